@@ -1,4 +1,4 @@
-"""Compiled kernels on disk: found again by the next process, and never older than any file they come from."""
+"""Kernel compilation: the disk cache and its invalidation, calls between kernels, and the compile notice."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def write(package: Path, name: str, text: str) -> None:
 
 
 def ask(package: Path, setup: str = "", **folders: Path) -> list[str]:
-    """What a process of its own prints: that it compiles, if it does, and the answer."""
+    """Return the output of a new process: "compiling" if it compiles, and the result."""
     environment = {**os.environ, "PYTHONPATH": str(package.parent), "PYTHONDONTWRITEBYTECODE": "1"}
     environment.pop("NUMBA_CACHE_DIR", None)
     environment |= {name: str(path) for name, path in folders.items()}
@@ -72,15 +72,15 @@ def ask(package: Path, setup: str = "", **folders: Path) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("elsewhere", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_a_changed_inner_file_is_compiled_anew_and_an_unchanged_one_is_found(package, tmp_path, elsewhere):
+def test_cache_is_invalidated_only_by_changed_dependency(package, tmp_path, elsewhere):
     folders = {"NUMBA_CACHE_DIR": tmp_path / "cache"} if elsewhere else {}
     assert ask(package, **folders) == ["compiling", "41"]
-    # Nor does a file count that no kernel imports.
+    # A file that no kernel imports does not invalidate the cache.
     write(package, "other", INNER.format(9))
     assert ask(package, **folders) == ["41"]
     before = (package / "kernels" / "inner.py").stat()
     write(package, "inner", INNER.format(3))
-    # Same size and same time: only the text tells.
+    # Keep size and mtime, so that only the content differs.
     os.utime(package / "kernels" / "inner.py", ns=(before.st_atime_ns, before.st_mtime_ns))
     assert ask(package, **folders) == ["compiling", "61"]
     assert ask(package, **folders) == ["61"]
@@ -95,7 +95,7 @@ def test_a_changed_inner_file_is_compiled_anew_and_an_unchanged_one_is_found(pac
         "from .inner import times",
     ],
 )
-def test_only_the_files_that_a_kernel_imports_count(package, importing):
+def test_cache_key_includes_only_imported_files(package, importing):
     write(package, "middle", "from k8slab.kernels.outer import run")
     write(package, "outer", OUTER.replace("from k8slab.kernels.inner import times", importing))
     files = {path.name for path in stamped(package, "middle")}
@@ -199,7 +199,7 @@ def _add_often(numbers, more):
     return _add_twice(numbers, more) + _add(numbers, 10)
 
 
-def test_a_kernel_gives_the_same_to_python_and_to_kernels():
+def test_kernel_gives_same_result_to_python_and_kernel_callers():
     numbers = np.zeros(1, dtype=np.int64)
     assert _add_often(numbers, np.int64(5)) == (1 + 5 + 3) + (1 + 5 + 10)
     assert _add(numbers, 1) == 17
@@ -208,11 +208,11 @@ def test_a_kernel_gives_the_same_to_python_and_to_kernels():
 
 
 def compiled_here(function):
-    """A kernel of its own that is found on no disk."""
+    """Return a new dispatcher for the kernel, without a disk cache."""
     return jit._dispatcher(function.py_func, {"error_model": "numpy", "nogil": True}, version_info.short)
 
 
-def test_a_called_kernel_is_compiled_once_for_numbers_written_out_and_others():
+def test_callee_is_compiled_once_for_literal_and_variable_arguments():
     compiled_here(_add_often)(np.zeros(1, dtype=np.int64), np.int64(5))
     assert len(_add._callee.overloads) == 1
 
@@ -223,7 +223,7 @@ class _Part(NamedTuple):
 
 
 class _Whole(NamedTuple):
-    """With parts of all sizes, and others within."""
+    """A nested tuple with fields of different sizes."""
 
     on: bool
     inner: _Part
@@ -267,7 +267,7 @@ def _sum_over(whole, maybe):
 
 @pytest.mark.parametrize("on", [False, True])
 @pytest.mark.parametrize("with_part", [False, True])
-def test_tuples_of_arrays_are_the_same_to_kernels_that_are_lent_them(on, with_part):
+def test_passing_tuples_by_reference_matches_python(on, with_part):
     def given():
         whole = _Whole(on, _Part(np.arange(3), 2), np.arange(6.0).reshape(3, 2), 0.5)
         return whole, _Part(np.zeros(1, dtype=np.int64), -1) if with_part else None
@@ -297,21 +297,21 @@ def _largest(numbers):
     return best.sign, best
 
 
-def test_what_a_kernel_gives_back_of_what_it_was_lent_stays_as_it_is():
+def test_returned_by_reference_tuple_is_not_overwritten():
     sign, best = _largest(np.arange(2))
     assert sign == best.sign == 3
     assert best.numbers.tolist() == [0, 1]
 
 
-def test_a_tuple_that_is_lent_is_one_argument():
+def test_by_reference_tuple_is_one_llvm_argument():
     compiled_here(_sum_over)(_Whole(True, _Part(np.arange(3), 2), np.zeros((3, 2)), 0.5), None)
     library = next(iter(_of_part._callee.overloads.values())).library
     (function,) = (each for each in library._final_module.functions if "_of_part" in each.name)
-    # What is returned, the exception, the tuple, the number.
+    # The return slot, the exception slot, the tuple and the index.
     assert len(list(function.arguments)) == 4
 
 
-def test_collecting_garbage_is_as_it_was_after_a_compilation():
+def test_compilation_restores_gc_state():
     @kernel
     def add(a):
         return a + 1
@@ -325,7 +325,7 @@ def test_collecting_garbage_is_as_it_was_after_a_compilation():
             gc.enable()
 
 
-def test_a_mistake_in_a_called_kernel_is_told_by_its_name():
+def test_typing_error_in_callee_is_reported():
     @kernel
     def inner(x):
         return x.nothing
@@ -339,8 +339,8 @@ def test_a_mistake_in_a_called_kernel_is_told_by_its_name():
 
 
 @pytest.mark.long
-def test_what_can_not_be_kept_beside_the_files_is_kept_for_the_user(package, tmp_path):
-    # A file of the folder's name keeps root out as well, as a read-only install keeps others.
+def test_read_only_install_uses_user_cache(package, tmp_path):
+    # A file named like the folder simulates a read-only install, even for root.
     (package / "kernels" / "__pycache__").write_text("")
     home = {"HOME": tmp_path / "home", "XDG_CACHE_HOME": tmp_path / "home" / "cache"}
     assert ask(package, **home) == ["compiling", "41"]
@@ -348,7 +348,7 @@ def test_what_can_not_be_kept_beside_the_files_is_kept_for_the_user(package, tmp
 
 
 @pytest.mark.long
-def test_where_nothing_can_be_written_each_process_compiles(package, tmp_path):
+def test_unwritable_cache_compiles_in_every_process(package, tmp_path):
     (package / "kernels" / "__pycache__").write_text("")
     file = tmp_path / "file"
     file.write_text("")
@@ -356,7 +356,7 @@ def test_where_nothing_can_be_written_each_process_compiles(package, tmp_path):
         assert ask(package, HOME=file, XDG_CACHE_HOME=file) == ["compiling", "41"]
 
 
-def test_the_listener_is_told_once():
+def test_compile_listener_is_notified_once():
     told: list[str] = []
     compile_notice.add_listener(lambda: told.append("once"))
     compile_notice.notify()
@@ -365,7 +365,7 @@ def test_the_listener_is_told_once():
 
 
 @pytest.mark.parametrize(("listens", "looks", "said"), [(False, True, 1), (False, False, 0), (True, True, 0)])
-def test_who_sits_before_the_screen_is_told_where_nobody_listens(listens, looks, said, monkeypatch, capsys):
+def test_compile_notice_is_printed_only_on_terminal_without_listener(listens, looks, said, monkeypatch, capsys):
     monkeypatch.setattr(compile_notice, "_notified", False)
     monkeypatch.setattr(compile_notice, "_listeners", [lambda: None] if listens else [])
     monkeypatch.setattr(sys.stderr, "isatty", lambda: looks, raising=False)
@@ -375,7 +375,7 @@ def test_who_sits_before_the_screen_is_told_where_nobody_listens(listens, looks,
     assert capsys.readouterr().err == f"{compile_notice.MESSAGE}\n" * said
 
 
-def test_a_numba_that_was_not_tried_compiles_its_own_way():
+def test_untested_numba_version_uses_default_dispatcher():
     def add(a, b):
         return a + b
 

@@ -1,6 +1,6 @@
-"""One pod judged by a whole policy: gates, promised room, nodes that were never looked at, and what is told of them.
+"""Evaluation of one pod by a policy: gates, nominated pods, PreFilter results and their explanations.
 
-The recorded scenarios say the same of kube-scheduler's own profile; here a rule each stands by itself.
+The recorded scenarios cover these rules in combination. Here each is tested alone.
 """
 
 from __future__ import annotations
@@ -50,14 +50,14 @@ def judged(cluster: Cluster, workload: Workload, policy: str | Policy = "kube-de
 
 
 def named(*names: str) -> NodeTerm:
-    """A term that wants the node's name to be each of these."""
+    """Build a term that requires the node's name to equal each of `names`."""
     return NodeTerm(fields=tuple(Requirement("metadata.name", "In", (name,)) for name in names))
 
 
 # -- gates --------------------------------------------------------------------------
 
 
-def test_a_gated_pod_waits_whatever_is_free() -> None:
+def test_gated_pod_is_not_attempted() -> None:
     workload = pods_of((1, 1), (1, 1), specs=Codes.of([PodSpec(gates=("quota", "image")), None]))
     cluster = nodes_of((10, 10), (0, 0))
     found = judged(cluster, workload)
@@ -73,11 +73,11 @@ def test_a_gated_pod_waits_whatever_is_free() -> None:
     assert told.frame["refused_by"].tolist() == ["SchedulingGates"] * 2
     assert told.frame["reason"].tolist() == [found.gate] * 2
     assert told.text == f"p0 was not attempted by kube-default: {found.gate}."
-    assert told.plot().get_title(loc="left") == "Why p0 found no node"
+    assert told.plot().get_title(loc="left") == "Why p0 is unschedulable"
     assert k8slab.schedule(cluster, workload, path="scan").node_rows.tolist() == [-1, 0]
 
 
-def test_a_gated_pod_lets_nobody_go() -> None:
+def test_gated_pod_does_not_preempt() -> None:
     low = pods_of((8, 1), name="low", priority=np.array([-5], dtype=np.int32))
     cluster = nodes_of((10, 10), bound=low, bound_node=[0])
     placement = k8slab.schedule(cluster, pods_of((8, 1), specs=spec_of(gates=("wait",))))
@@ -91,13 +91,13 @@ def test_a_gated_pod_lets_nobody_go() -> None:
 @pytest.mark.parametrize(
     ("name", "priority", "chosen", "reason"),
     [
-        ("other", 5, 1, "Insufficient cpu"),  # as important: its room is kept
+        ("other", 5, 1, "Insufficient cpu"),  # equal priority: the capacity is reserved
         ("other", 6, 1, "Insufficient cpu"),
-        ("other", 4, 0, None),  # less important: it will find another node
-        ("p0", 5, 0, None),  # the pod itself, come back for the room that was made for it
+        ("other", 4, 0, None),  # lower priority: the nomination is ignored
+        ("p0", 5, 0, None),  # the nominated pod itself
     ],
 )
-def test_room_is_kept_for_nominated_pods_as_important(
+def test_capacity_is_reserved_for_nominated_pods_of_equal_or_higher_priority(
     name: str, priority: int, chosen: int, reason: str | None
 ) -> None:
     promised = Workload.of([name], [(8, 1, 1)], priority=np.array([priority], dtype=np.int32))
@@ -107,7 +107,7 @@ def test_room_is_kept_for_nominated_pods_as_important(
     assert found.chosen == chosen
     assert found.reasons() == ({} if reason is None else {reason: 1})
     assert found.feasible.tolist() == [reason is None, True]
-    # What is promised isn't in use: it counts in no score.
+    # Nominated pods do not affect scores.
     fit = found.raw[found.scores.index("NodeResourcesFit")]
     assert fit[1] == 0
     if reason is None:
@@ -115,19 +115,19 @@ def test_room_is_kept_for_nominated_pods_as_important(
 
 
 @pytest.mark.parametrize("rule", [KUBE, KUBE.sampled(1, at_least=1)])
-def test_a_promised_node_goes_before_better_ones(rule: Policy) -> None:
+def test_nominated_node_is_preferred_over_higher_score(rule: Policy) -> None:
     there = pods_of((4, 4), name="b")
     promised = pods_of((1, 1))
     known = {"bound": there, "bound_node": [1], "nominated": promised, "nominated_node": [1]}
     cluster = nodes_of((10, 10), (10, 10), (10, 10), **known)
     placement = k8slab.schedule(cluster, pods_of((1, 1), (1, 1)), rule, progress=False)
-    assert placement.node_rows.tolist() == [1, 0], "once it is there, the promise is over and others find the best"
+    assert placement.node_rows.tolist() == [1, 0], "only the nominated pod skips scoring"
     assert "That node was its nominated node." in placement.explain("p0").text
     state = cluster.new_state()
     assert Placer(rule, state).place([state.pod_row("p0")]).tolist() == [1]
 
 
-def test_a_promised_node_that_is_full_is_passed_over() -> None:
+def test_full_nominated_node_is_skipped() -> None:
     cluster = nodes_of((10, 10), (10, 10), bound=pods_of((9, 9), name="b"), bound_node=[1],
                        nominated=pods_of((4, 4)), nominated_node=[1])  # fmt: skip
     placement = k8slab.schedule(cluster, pods_of((4, 4)), KUBE, progress=False)
@@ -135,7 +135,7 @@ def test_a_promised_node_that_is_full_is_passed_over() -> None:
     assert "nominated" not in placement.explain("p0").text
 
 
-def test_a_promise_is_lost_to_a_more_important_pod() -> None:
+def test_higher_priority_pod_takes_nominated_node() -> None:
     promised = pods_of((1, 1), priority=np.array([5], dtype=np.int32))
     known = {"bound": pods_of((9, 9), name="b"), "bound_node": [0], "nominated": promised, "nominated_node": [0]}
     cluster = nodes_of((10, 10), (5, 5), **known)
@@ -145,8 +145,8 @@ def test_a_promise_is_lost_to_a_more_important_pod() -> None:
     assert placement.explain("p0").chosen == "n1"
 
 
-def test_a_node_must_do_without_the_nominated_pods_too() -> None:
-    # p0 wants to be where a web pod is; one is promised n0, but it may never come.
+def test_node_must_also_pass_filters_without_nominated_pods() -> None:
+    # p0 requires affinity to a web pod. One is nominated to n0, but it might never be bound.
     app = {"app": Codes.of(["web"])}
     near = PodTerm(HOSTNAME, (Requirement("app", "In", ("web",)),), ("default",))
     hosts = {HOSTNAME: Codes.of(["n0", "n1"])}
@@ -160,10 +160,10 @@ def test_a_node_must_do_without_the_nominated_pods_too() -> None:
     assert judged(running, workload).chosen == 0
 
 
-# -- before the filters ---------------------------------------------------------------
+# -- PreFilter ------------------------------------------------------------------------
 
 
-def test_terms_that_contradict_each_other_reject_the_pod_altogether() -> None:
+def test_conflicting_node_name_terms_fail_prefilter() -> None:
     workload = pods_of((1, 1), specs=spec_of(node_required=(named("n0", "n1"),)))
     cluster = nodes_of((10, 10), (10, 10), (0, 0))
     found = judged(cluster, workload)
@@ -178,7 +178,7 @@ def test_terms_that_contradict_each_other_reject_the_pod_altogether() -> None:
     assert frame["reason"].tolist() == ["pod affinity terms conflict"] * 3
 
 
-def test_nodes_that_the_pod_does_not_name_are_never_looked_at() -> None:
+def test_prefilter_excludes_nodes_not_named_by_pod() -> None:
     terms = tuple(map(named, ("n2", "n3", "elsewhere")))
     workload = pods_of((5, 5), specs=spec_of(node_required=terms))
     cluster = nodes_of((9, 9), (0, 0), (1, 1), (9, 9))
@@ -196,7 +196,7 @@ def test_nodes_that_the_pod_does_not_name_are_never_looked_at() -> None:
     assert (without.prefilter, without.feasible.tolist()) == (None, [True, False, False, True])
 
 
-# -- nodes that aren't in order ---------------------------------------------------------
+# -- unready and cordoned nodes ---------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -207,7 +207,7 @@ def test_nodes_that_the_pod_does_not_name_are_never_looked_at() -> None:
         (CORDONED, "node.kubernetes.io/unschedulable", "were unschedulable"),
     ],
 )
-def test_a_node_out_of_order_takes_pods_that_tolerate_it(state: int, key: str, told: str) -> None:
+def test_unready_or_cordoned_node_requires_toleration(state: int, key: str, told: str) -> None:
     cluster = nodes_of((10, 10), states=[state])
     tolerations: list[tuple[Toleration, ...]] = [
         (),
@@ -223,7 +223,7 @@ def test_a_node_out_of_order_takes_pods_that_tolerate_it(state: int, key: str, t
         if not fits:
             assert found.message() == f"0/1 nodes are available: 1 node(s) {told}."
             assert (found.filters[found.refused_by[0]], found.code[0]) == ("NodeUnschedulable", 2)
-    # By every path, and without that filter any pod is taken.
+    # All paths agree. Without the filter, any pod fits.
     for path in ("stepwise", "scan", "tree"):
         rows = k8slab.schedule(cluster, workload, "best-fit", path=path).node_rows
         assert rows.tolist() == [-1, 0, -1, -1, 0]
@@ -259,12 +259,12 @@ def test_removed_nodes_are_neither_chosen_nor_counted() -> None:
         ({"ignored": (GPU,)}, {"Insufficient cpu": 1, f"Insufficient {FPGA}": 1}),
         ({"ignored_groups": ("other.org",)}, {"Insufficient cpu": 1, f"Insufficient {GPU}": 1}),
         ({"ignored": (GPU,), "ignored_groups": ("other.org",)}, {"Insufficient cpu": 1}),
-        # Only extended resources can be ignored, and a group is no part of a name.
+        # Only extended resources can be ignored, and a group must match the whole prefix.
         ({"ignored": ("cpu",), "ignored_groups": ("cpu", "other", "example.com/gpu")}, {
             "Insufficient cpu": 1, f"Insufficient {GPU}": 1, f"Insufficient {FPGA}": 1}),
     ],
 )  # fmt: skip
-def test_fit_passes_over_extended_resources_that_it_is_told_to_ignore(
+def test_fit_skips_ignored_extended_resources(
     ignoring: dict[str, tuple[str, ...]], reasons: dict[str, int]
 ) -> None:
     schema = ResourceSchema.of([GPU, FPGA])
@@ -280,10 +280,10 @@ def test_fit_passes_over_extended_resources_that_it_is_told_to_ignore(
         assert (rows >= 0).tolist() == [without_gpu and "ignored_groups" in ignoring, without_gpu]
 
 
-# -- scores that take no part ---------------------------------------------------------------
+# -- skipped scores -------------------------------------------------------------------------
 
 
-def test_scores_that_pass_a_pod_over_count_nothing_whatever_their_weight() -> None:
+def test_skipped_scores_contribute_nothing() -> None:
     workload = pods_of((0, 0), (1, 1))
     cluster = nodes_of((10, 10), (20, 10))
     heavy = k8slab.policy("kube-default").with_weight("NodeAffinity", 50).with_weight("PodTopologySpread", 50)
@@ -321,18 +321,18 @@ def test_scores_that_pass_a_pod_over_count_nothing_whatever_their_weight() -> No
         ({"candidates": True}, "DefaultPreemption: candidates=True; expected an integer"),
     ],
 )
-def test_bad_arguments_of_preemption_are_told(arguments: dict[str, Any], message: str) -> None:
+def test_invalid_preemption_arguments_raise(arguments: dict[str, Any], message: str) -> None:
     with pytest.raises(InputError, match=message):
         DefaultPreemption(**arguments)
 
 
-def test_either_bound_of_the_search_may_be_nothing() -> None:
+def test_either_candidate_bound_may_be_zero() -> None:
     assert DefaultPreemption(candidates=0).arguments() == {"candidates": 0}
     assert DefaultPreemption(candidate_percent=0).arguments() == {"candidate_percent": 0}
     assert DefaultPreemption().arguments() == {}
 
 
-def test_a_policy_without_a_post_filter_refuses_to_preempt() -> None:
+def test_preemption_requires_post_filter() -> None:
     low = pods_of((8, 1), name="low", priority=np.array([-5], dtype=np.int32))
     cluster, workload = nodes_of((10, 10), bound=low, bound_node=[0]), pods_of((8, 1))
     best_fit = k8slab.policy("best-fit")
@@ -341,7 +341,7 @@ def test_a_policy_without_a_post_filter_refuses_to_preempt() -> None:
     with pytest.raises(InputError, match="policy 'best-fit' has no post_filter; call with_post_filter"):
         best_fit.preempt(snapshot, 0, found)
     assert k8slab.schedule(cluster, workload, best_fit).placed == 0
-    # Any policy may have one, and kube-default may do without.
+    # A post filter can be added to any policy, and removed from kube-default.
     preempting = best_fit.with_post_filter(DefaultPreemption(candidates=1))
     assert preempting.arguments()["post_filter"] == {"name": "DefaultPreemption", "candidates": 1}
     assert k8slab.schedule(cluster, workload, preempting).preempted()["pod"].tolist() == ["low0"]

@@ -1,4 +1,4 @@
-"""The FGD study's policies as policies like any other: on any cluster, by either path, beside the others."""
+"""The FGD study's policies through the general policy API, on both paths."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SCORED = {label: name for label, name in POLICIES.items() if label != "01-Random
 @pytest.mark.parametrize(("label", "name"), SCORED.items())
 @settings(max_examples=examples(25))
 @given(case=CASES.filter(lambda case: len(case[1][1])), own=st.booleans())
-def test_both_paths_equal_naive(label, name, case, own):
+def test_both_paths_match_reference(label, name, case, own):
     rows, (shapes, pods, _) = case
     used = list(dict.fromkeys(s for s, _ in pods))
     counts = [sum(s == row for s, _ in pods) for row in used]
@@ -44,7 +44,7 @@ def test_both_paths_equal_naive(label, name, case, own):
         covered += count
     weight = build_typical(taken, len(pods), MODELS).weight.tolist()
     typical = [(share, pod_of(shape)) for share, (shape, _) in zip(weight, taken, strict=True)]
-    # By default scores are in parts of the cluster's largest node.
+    # By default, scores are relative to the cluster's largest node.
     cpu, milli = max(node.cpu for node in nodes), max(1000 * len(node.gpus) for node in nodes)
     with mock.patch.multiple(naive, C=cpu if own else naive.C, G=max(milli, 1) if own else naive.G):
         expected = naive.naive_place(label, nodes, [pod_of(shapes[s], memory) for s, memory in pods], typical)
@@ -59,7 +59,7 @@ def test_both_paths_equal_naive(label, name, case, own):
 
 @given(case=CASES, seed=st.integers(0, 99))
 @settings(max_examples=examples(25))
-def test_random_takes_any_node_with_devices(case, seed):
+def test_random_policy_respects_gpu_capacity(case, seed):
     rows, (shapes, pods, _) = case
     placement = k8slab.schedule(cluster_of(rows), workload_of(shapes, pods or [(0, 0)]), "fgd-random", seed=seed)
     asked = np.array([shapes[s][1] * shapes[s][2] for s, _ in pods or [(0, 0)]])
@@ -67,7 +67,7 @@ def test_random_takes_any_node_with_devices(case, seed):
     assert (used <= [1000 * devices for _, _, devices, _ in rows]).all()
 
 
-def test_a_run_on_the_embedded_trace_is_the_studys():
+def test_placement_on_embedded_trace_matches_study():
     trace = read_trace(None, "default")
     arrivals = trace.arrivals(42)
     cluster, workload = k8slab.datasets.openb()
@@ -75,7 +75,7 @@ def test_a_run_on_the_embedded_trace_is_the_studys():
     node = {name: i for i, name in enumerate(cluster.names)}
     by_rank = [node[trace.node_names[i]] for i in arrivals.node_rows]
     ranked = Cluster.from_frame(cluster.to_frame().iloc[by_rank])
-    # The workload's own pods decide what is typical; the clones of the study stay away.
+    # Typical pods come from the workload itself, without the study's cloned pods.
     order = [row[trace.pod_names[i]] for i in arrivals.pod_rows[: len(workload)]]
     for label, name in SCORED.items():
         placement = k8slab.schedule(ranked, workload, name, order=order)
@@ -93,8 +93,8 @@ def test_kubernetes_gpus_are_whole_devices():
     assert placement.node_rows[6] == -1
 
 
-def test_devices_are_told_apart_where_their_sum_would_do():
-    """600 of each of two GPUs are taken: 800 are free together, and none has 500."""
+def test_gpu_share_must_fit_one_device():
+    """Each of two GPUs has 400 free: 800 in total, but neither fits 500."""
     cluster = cluster_of([(64_000, 9, 2, 0)])
     workload = workload_of([(0, 600, 1, ""), (0, 500, 1, "")], [(0, 0), (0, 0), (1, 0)])
     assert k8slab.schedule(cluster, workload, "fgd").node_rows.tolist() == [0, 0, -1]
@@ -103,7 +103,7 @@ def test_devices_are_told_apart_where_their_sum_would_do():
     assert "0/1 nodes are available: 1 Insufficient free GPU devices." in str(told)
 
 
-def test_models_are_told_apart():
+def test_gpu_model_constraint_is_respected():
     cluster = cluster_of([(64_000, 9, 2, 0), (64_000, 9, 2, 1)])
     workload = workload_of([(0, 600, 1, "P100"), (0, 600, 1, "V100")], [(0, 0), (1, 0)])
     placement = k8slab.schedule(cluster, workload, "fgd")
@@ -111,8 +111,8 @@ def test_models_are_told_apart():
     assert "2 node(s) didn't have a GPU of a model that the pod accepts" in str(placement.explain("p-1"))
 
 
-def test_room_is_left_for_the_gpus_of_a_promised_pod():
-    """Of two GPUs one is promised to the more important pod, which comes last."""
+def test_gpus_are_reserved_for_nominated_pod():
+    """One of two GPUs is reserved for the higher-priority pod, which arrives last."""
 
     def pod(name, gpus, priority=0, **status):
         container = {"name": "c", "resources": {"requests": {"nvidia.com/gpu": gpus}}}
@@ -135,7 +135,7 @@ def snapshot_of(name, rows, shapes, pods):
 @pytest.mark.parametrize("name", SCORED.values())
 @settings(max_examples=examples(25))
 @given(case=CASES.filter(lambda case: len(case[1][1])))
-def test_what_comes_and_goes_leaves_nothing(name, case):
+def test_forget_and_trial_restore_device_state(name, case):
     rows, (shapes, pods, _) = case
     snapshot = snapshot_of(name, rows, shapes, pods)
     start = [column.copy() for column in (*snapshot.devices.nodes, snapshot.devices.scratch.before)]
@@ -157,21 +157,21 @@ def test_what_comes_and_goes_leaves_nothing(name, case):
     assert all(np.array_equal(a, b) for a, b in zip(start, end, strict=True))
 
 
-def test_many_at_once_get_the_devices_that_they_get_one_by_one():
-    """Of 8 cores the last pod takes 4: by what is left then, the second would go to the other GPU."""
+def test_assume_all_allocates_devices_in_sequence():
+    """The last pod takes 4 of 8 cores. Charging it first would send the second pod to the other GPU."""
     rows, shapes = [(8000, 9, 2, 0)], [(0, 200, 1, ""), (1000, 500, 1, ""), (4000, 600, 1, "")]
     snapshot = snapshot_of("fgd", rows, shapes, [(0, 0), (1, 0), (2, 0)])
     snapshot.assume_all(np.arange(3), np.zeros(3, dtype=np.int64))
     assert [snapshot.devices.held(pod, 0).tolist() for pod in range(3)] == [[200, 0], [500, 0], [0, 600]]
 
 
-def test_a_pod_that_asks_part_of_a_second_gpu_is_refused():
-    with pytest.raises(InputError, match=r"pod 'p-0' requests 1,500 milli-GPU; expected a share of one GPU, up to 1,0"):
+def test_fractional_request_above_one_gpu_raises():
+    with pytest.raises(InputError, match=r"'p-0' requests 1,500 milli-GPU; expected a share of one GPU, up to 1,000"):
         k8slab.schedule(cluster_of([(9, 9, 2, 0)]), workload_of([(0, 500, 3, "")], [(0, 0)]), "fgd")
 
 
-def test_typical_pods_are_an_argument():
-    """Where all pods to come want whole GPUs, 700 of a used one are lost anyway; by default the shares can use them."""
+def test_typical_pods_can_be_configured():
+    """If typical pods need whole GPUs, the 700 left on a used one are already fragmented."""
     cluster = cluster_of([(64_000, 9, 2, 0)])
     bound = [(0, 300, 1, "")]
     workload = workload_of([(0, 300, 1, ""), (0, 100, 1, "")], [(0, 0), (1, 0), (1, 0), (1, 0)])
@@ -195,12 +195,12 @@ def test_typical_pods_are_an_argument():
         ([(0, 500, 1, "", 0)], r"and 0 pods; expected at least 1 pod"),
     ],
 )
-def test_typical_pods_that_are_none(typical, message):
+def test_invalid_typical_pods_raise(typical, message):
     with pytest.raises(InputError, match=message):
         policy("fgd", typical=typical)
 
 
-def test_a_largest_node_that_is_not_the_largest():
+def test_invalid_largest_node_arguments_raise():
     cluster, workload = cluster_of([(64_000, 9, 4, 0)]), workload_of([(0, 500, 1, "")], [(0, 0)])
     with pytest.raises(InputError, match=r"node 'n-0' has 4,000 milli-GPU; the policy's largest node has only 2,000"):
         k8slab.schedule(cluster, workload, policy("fgd-best-fit", largest_gpus=2))
@@ -210,7 +210,7 @@ def test_a_largest_node_that_is_not_the_largest():
         policy("fgd", resources={})
 
 
-def test_random_draws_the_gpu_of_a_share_by_the_seed():
+def test_random_device_choice_is_seeded_and_uniform():
     cluster = cluster_of([(64_000, 9, 4, 0)])
     workload = workload_of([(0, 1, 1, "")], [(0, 0)] * 90)
     first, again, other = (k8slab.schedule(cluster, workload, "fgd-random", seed=seed).devices for seed in (1, 1, 2))
@@ -219,12 +219,12 @@ def test_random_draws_the_gpu_of_a_share_by_the_seed():
     assert (np.abs((first > 0).sum(axis=0) - 22.5) < 5 * np.sqrt(90 * 3 / 16)).all()
 
 
-def test_a_node_of_more_gpus_than_bits_is_refused():
+def test_node_with_more_than_63_gpus_raises():
     with pytest.raises(InputError, match=r"node 'n-0' has 64 GPUs; expected at most 63"):
         k8slab.schedule(cluster_of([(9, 9, 64, 0)]), workload_of([(0, 500, 1, "")], [(0, 0)]), "fgd")
 
 
-def test_memory_of_shared_gpus_is_refused():
+def test_gpu_memory_request_raises():
     frame = {"node": ["a"], "cpu": [8], "memory": ["8Gi"], "aliyun.com/gpu-mem": [32], "aliyun.com/gpu-count": [2]}
     cluster = Cluster.from_frame(frame)
     pods = {"pod": ["p", "q"], "cpu": [1, 1], "memory": ["1Gi"] * 2}
@@ -233,28 +233,28 @@ def test_memory_of_shared_gpus_is_refused():
     assert k8slab.schedule(cluster, Workload.from_frame(pods), "fgd").placed == 2
 
 
-def test_a_choice_that_is_none():
+def test_unknown_device_choice_raises():
     with pytest.raises(InputError, match="choice='best' is not one of 'fullest', 'fragmented', 'random'"):
         plugins.GpuDevices("best")
 
 
 @pytest.mark.parametrize("name", gpu_policy_names())
-def test_without_gpus_they_place_like_first_fit_or_random(name):
+def test_gpu_policies_without_gpus_match_first_fit_or_random(name):
     cluster, workload = Cluster.synthetic(5, seed=0), Workload.synthetic(40, seed=0)
     other = "random" if name == "fgd-random" else "first-fit"
     expected = k8slab.schedule(cluster, workload, other).node_rows
     assert k8slab.schedule(cluster, workload, name).node_rows.tolist() == expected.tolist()
 
 
-def test_pods_that_a_node_has_no_room_for_are_counted():
-    """The compiled loop counts no pods; where a node runs out of room for them, the other path answers."""
+def test_pod_count_limit_falls_back_to_stepwise():
+    """The compiled loop does not count pods per node."""
     frame = cluster_of([(64_000, 9, 2, 0)]).to_frame().assign(pods=3)
     workload = workload_of([(0, 1, 1, "")], [(0, 0)] * 5)
     placement = k8slab.schedule(Cluster.from_frame(frame), workload, "fgd")
     assert (placement.placed, placement.path) == (3, "stepwise")
 
 
-def test_they_compare_with_others_and_run_again_from_the_manifest():
+def test_gpu_policy_comparison_reruns_from_manifest():
     cluster = cluster_of([(64_000, 2**40, 4, i % 2) for i in range(6)])
     shapes = [(4000, 460, 1, ""), (8000, 1000, 1, ""), (4000, 250, 1, "T4"), (2000, 1000, 2, "")]
     workload = workload_of(shapes, [(i % 4, 2**30) for i in range(40)])

@@ -1,5 +1,6 @@
-"""The kube-scheduler plug-ins by their properties, on scenarios that hypothesis makes: the library against
-the twin to the digit, what the order of nodes or one more node may change, and what a snapshot keeps.
+"""Properties of the kube-scheduler plugins on generated scenarios.
+
+Covers exact agreement with the reference scheduler, node order, added nodes and snapshot bookkeeping.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ from tests.support.strategies import at_least
 
 CATEGORIES = ("mixed", "preemption", "sequence", "gates")
 NEW = "new"
-# Enough to meet each rule's corners in seconds; the long tests try thousands.
+# Enough to reach each rule's edge cases in seconds. The long tests run thousands.
 few = settings(max_examples=at_least(10))
 some = settings(max_examples=at_least(20))
 
 
-# -- the library against the twin ------------------------------------------------
+# -- agreement with the reference ------------------------------------------------
 
 
 def assert_as_the_twin(case: Json) -> None:
@@ -46,7 +47,7 @@ def assert_as_the_twin(case: Json) -> None:
 @pytest.mark.parametrize("plugin", PLUGINS)
 @few
 @given(data=st.data())
-def test_each_plugin_decides_as_its_twin(plugin: str, data: st.DataObject) -> None:
+def test_each_plugin_matches_reference(plugin: str, data: st.DataObject) -> None:
     category = data.draw(st.sampled_from(CATEGORIES[:3]))
     assert_as_the_twin(data.draw(scenarios(*PLUGINS[plugin], category=category)))
 
@@ -54,12 +55,12 @@ def test_each_plugin_decides_as_its_twin(plugin: str, data: st.DataObject) -> No
 @pytest.mark.parametrize("category", CATEGORIES)
 @few
 @given(data=st.data())
-def test_all_plugins_together_decide_as_their_twins(category: str, data: st.DataObject) -> None:
+def test_all_plugins_together_match_reference(category: str, data: st.DataObject) -> None:
     assert_as_the_twin(data.draw(mixed_scenarios(category)))
 
 
 @pytest.mark.parametrize("category", CATEGORIES)
-def test_evenly_drawn_scenarios_are_decided_as_by_the_twin(category: str) -> None:
+def test_seeded_scenarios_match_reference(category: str) -> None:
     for seed in range(30):
         assert_as_the_twin(random_scenario(seed, category))
 
@@ -67,13 +68,13 @@ def test_evenly_drawn_scenarios_are_decided_as_by_the_twin(category: str) -> Non
 @pytest.mark.long
 @pytest.mark.parametrize("category", CATEGORIES)
 @pytest.mark.parametrize("first", range(0, 2000, 500))
-def test_thousands_of_scenarios_are_decided_as_by_the_twin(category: str, first: int) -> None:
+def test_thousands_of_seeded_scenarios_match_reference(category: str, first: int) -> None:
     for seed in range(first, first + 500):
         assert_as_the_twin(random_scenario(seed, category))
 
 
-def test_the_scenarios_meet_what_they_are_made_for() -> None:
-    """Strategies that drift away from the rules would leave the properties true and empty."""
+def test_generated_scenarios_cover_every_plugin() -> None:
+    """Without this coverage, the other properties could pass vacuously."""
     refused: dict[str, int] = {}
     told = {"scored": 0, "candidates": 0, "several best nodes": 0, "budgets broken": 0}
     scored: set[str] = set()
@@ -106,10 +107,8 @@ def test_the_scenarios_meet_what_they_are_made_for() -> None:
 @pytest.mark.parametrize("category", ["mixed", "preemption"])
 @some
 @given(data=st.data())
-def test_the_order_of_nodes_changes_nothing(category: str, data: st.DataObject) -> None:
-    """Ties are told as sets. The one thing that shows the order is an image that nodes give different sizes:
-    the first node's counts, so here all images are of one size.
-    """
+def test_node_order_does_not_affect_results(category: str, data: st.DataObject) -> None:
+    """Ties are compared as sets. Image sizes are made equal, because the first node's size of an image counts."""
     case = data.draw(mixed_scenarios(category))
     for image in images_of(case):
         image["sizeBytes"] = 2**29
@@ -129,9 +128,11 @@ def images_of(case: Json) -> Iterator[Json]:
 @pytest.mark.parametrize("category", ["mixed", "preemption"])
 @some
 @given(data=st.data())
-def test_a_node_that_fails_a_filter_changes_nothing_elsewhere(category: str, data: st.DataObject) -> None:
-    """But for two that count nodes. PodTopologySpread's filter: one that has all the keys and is included
-    brings a domain, which may be the emptiest. ImageLocality's score: an image is spread over more nodes.
+def test_infeasible_node_does_not_affect_other_nodes(category: str, data: st.DataObject) -> None:
+    """Two plugins that count nodes are exceptions.
+
+    PodTopologySpread's filter can gain a domain, which may be the emptiest. ImageLocality's score divides by the number
+    of nodes.
     """
     case = data.draw(mixed_scenarios(category))
     more = copy.deepcopy(case)
@@ -141,7 +142,7 @@ def test_a_node_that_fails_a_filter_changes_nothing_elsewhere(category: str, dat
     new = after["filter"].pop(NEW)
     assert new["reasons"]
     if brings_a_domain(more):
-        # Whom an earlier plug-in refused is refused as before; the others, only by the plug-ins from there on.
+        # Rejections by earlier plugins are unchanged. Only PodTopologySpread and later filters may differ.
         spreading = ("PodTopologySpread", "InterPodAffinity")
         moved = [name for name, verdict in after["filter"].items() if verdict != before["filter"][name]]
         verdicts = [told["filter"][name] for told in (before, after) for name in moved]
@@ -174,13 +175,13 @@ def wants_a_listed_image(more: Json) -> bool:
 
 
 def others_preempted(told: Json) -> Any:
-    """What preemption would do on the nodes but the new one."""
+    """Return the preemption results for all nodes except the new one."""
     found = told.get("preemption", {})
     parts = [found.get(key) or {} for key in ("candidates", "nonCandidates")]
     return found.get("ran"), [{name: one for name, one in part.items() if name != NEW} for part in parts]
 
 
-# -- what a snapshot keeps ---------------------------------------------------------------
+# -- snapshot bookkeeping ----------------------------------------------------------------
 
 
 def policy_of(case: Json) -> Policy:
@@ -188,7 +189,7 @@ def policy_of(case: Json) -> Policy:
 
 
 def snapshot_of(case: Json, bound: dict[str, str] | None = None) -> SchedulingSnapshot:
-    """The cluster of a sequence before its pending pods; some of which may be bound beforehand, under other names."""
+    """Build the snapshot of a sequence. The pods in `bound` are also bound beforehand, under other names."""
     pods = copy.deepcopy(case["pending"]["items"])
     for name, node in (bound or {}).items():
         pod = copy.deepcopy(next(pod for pod in pods if pod["metadata"]["name"] == name))
@@ -216,8 +217,8 @@ def placements(draw: st.DrawFn) -> tuple[Json, list[tuple[int, int]]]:
 
 @some
 @given(placements())
-def test_forgetting_takes_back_what_assuming_did(drawn: tuple[Json, list[tuple[int, int]]]) -> None:
-    """Ports aside: they are a set, so a pod that goes frees its own even where another has them too."""
+def test_forget_reverts_assume(drawn: tuple[Json, list[tuple[int, int]]]) -> None:
+    """Except for ports: they are a set, so a removed pod frees its port even if another pod uses it."""
     case, placed = drawn
     snapshot = snapshot_of(case)
     before, ports = kept(snapshot, ports=False), snapshot.ports.copy()
@@ -235,7 +236,7 @@ def test_forgetting_takes_back_what_assuming_did(drawn: tuple[Json, list[tuple[i
 
 @some
 @given(placements())
-def test_one_by_one_at_once_or_bound_before_is_the_same(drawn: tuple[Json, list[tuple[int, int]]]) -> None:
+def test_assume_and_assume_all_match_prebound_pods(drawn: tuple[Json, list[tuple[int, int]]]) -> None:
     case, placed = drawn
     one_by_one, at_once = snapshot_of(case), snapshot_of(case)
     for pod, row in placed:
@@ -256,7 +257,7 @@ def test_one_by_one_at_once_or_bound_before_is_the_same(drawn: tuple[Json, list[
 
 @some
 @given(placements(), st.data())
-def test_a_trial_leaves_everything_as_it_was(drawn: tuple[Json, list[tuple[int, int]]], data: st.DataObject) -> None:
+def test_trial_restores_snapshot(drawn: tuple[Json, list[tuple[int, int]]], data: st.DataObject) -> None:
     case, placed = drawn
     snapshot = snapshot_of(case)
     for pod, row in placed:
@@ -274,7 +275,7 @@ def test_a_trial_leaves_everything_as_it_was(drawn: tuple[Json, list[tuple[int, 
     assert kept(snapshot) == before
 
 
-# -- what these properties have found ----------------------------------------------------------
+# -- regressions -------------------------------------------------------------------------------
 
 
 def scenario(nodes: list[Json], pods: list[Json], **more: Any) -> Json:
@@ -294,8 +295,8 @@ def pod(name: str, on: str = "", requests: Json | None = None, status: Json | No
     return {"metadata": {"name": name, "labels": {"app": "x"}}, "spec": spec, "status": status or {}}
 
 
-def test_a_node_that_is_not_ready_is_refused_by_its_taint() -> None:
-    """Not by its condition under another plug-in's name: who tolerates the taint may go there."""
+def test_not_ready_node_is_rejected_by_its_taint() -> None:
+    """The condition itself rejects nothing, so a pod that tolerates the taint is feasible."""
     taints = [{"key": "node.kubernetes.io/not-ready", "effect": "NoExecute"}]
     unready = node("n", status={"conditions": [{"type": "Ready", "status": "False"}]}, taints=taints)
     refused = scenario([unready], [], pod=pod("p"))
@@ -307,7 +308,7 @@ def test_a_node_that_is_not_ready_is_refused_by_its_taint() -> None:
     assert run_scenario(scenario([unready], [], pod=tolerant))["filter"] == {"n": {"feasible": True}}
 
 
-def test_the_number_of_pods_is_no_resource_to_score() -> None:
+def test_pod_count_is_not_a_scored_resource() -> None:
     resources = {"resources": [{"name": "pods", "weight": 1}, {"name": "cpu", "weight": 1}]}
     fit = {"name": "NodeResourcesFit", "args": {"scoringStrategy": {"type": "LeastAllocated", **resources}}}
     balance = {"name": "NodeResourcesBalancedAllocation", "args": resources}
@@ -318,7 +319,7 @@ def test_the_number_of_pods_is_no_resource_to_score() -> None:
     assert_as_the_twin(case)
 
 
-def test_of_equal_victims_those_that_a_budget_protects_are_told_first() -> None:
+def test_budget_protected_victims_are_listed_first_among_equals() -> None:
     started = {"startTime": "2026-01-01T00:00:00Z"}
     bound = [pod(name, "n", {"cpu": "2"}, started) for name in ("free", "kept")]
     bound[0]["metadata"]["labels"] = {"app": "y"}
@@ -330,7 +331,7 @@ def test_of_equal_victims_those_that_a_budget_protects_are_told_first() -> None:
     assert_as_the_twin(case)
 
 
-def test_an_empty_domain_is_not_a_missing_one() -> None:
+def test_empty_topology_value_differs_from_missing_label() -> None:
     term = {"topologyKey": "rack", "labelSelector": {"matchLabels": {"app": "x"}}}
     apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     case = scenario([node("n", {"rack": ""}), node("m")], [pod("q", "n")], pod=pod("p", affinity=apart))
@@ -338,7 +339,7 @@ def test_an_empty_domain_is_not_a_missing_one() -> None:
     assert_as_the_twin(case)
 
 
-def test_a_resized_pod_counts_the_same_assumed_or_bound_before() -> None:
+def test_resized_pod_counts_the_same_assumed_or_bound() -> None:
     resized = {"name": "c", "resources": {"requests": {"hugepages-2Mi": "4Mi"}}}
     waiting = pod("p", requests={"hugepages-2Mi": "2Mi"}, status={"containerStatuses": [resized]})
     del waiting["spec"]["nodeName"]
@@ -349,7 +350,7 @@ def test_a_resized_pod_counts_the_same_assumed_or_bound_before() -> None:
     assert kept(assumed) == kept(snapshot_of(case, {"p": "n"}))
 
 
-def test_the_pods_of_a_sequence_leave_room_for_nominated_ones() -> None:
+def test_sequence_reserves_capacity_for_nominated_pods() -> None:
     nominated = pod("m", requests={"cpu": "3"}, status={"nominatedNodeName": "n"})
     case = scenario([node("n")], [], pending={"items": [pod("p", requests={"cpu": "2"})]})
     case["nominatedPods"] = {"items": [nominated]}

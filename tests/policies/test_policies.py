@@ -1,4 +1,4 @@
-"""Policies: every path decides as the slow twin does, over random clusters and workloads; users' plug-ins too."""
+"""Every placement path matches the reference implementation, with built-in and user plugins."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ KUBE = policies.policy("kube-default")
 
 
 def nodes_of(*allocatable, requested=None, taints=None, zones=None, schedulable=None) -> NodeColumns:
-    """Nodes of (cpu, memory, pods), all free and open unless said."""
+    """Build nodes from (cpu, memory, pods), empty and schedulable by default."""
     amounts = np.array(allocatable, dtype=np.int64).reshape(-1, 3).T.copy()
     count = amounts.shape[1]
     return NodeColumns(
@@ -63,19 +63,20 @@ def pods_of(*requests: tuple[int, int], tolerations=None) -> PodColumns:
 
 
 def placed(policy, nodes, pods, path=None, **options) -> list[int]:
-    """The node rows by one path, which is the path that was asked for."""
+    """Return the node rows, and assert that the requested path was used."""
     decisions = policy.place(nodes, pods, path=path, **options)
     assert path in (None, decisions.path)
     return decisions.node_rows.tolist()
 
 
 def by_every_path(policy, nodes, pods, **options) -> list[int]:
-    """The node rows, the same by every path; a score that compares nodes has no tree."""
+    """Return the node rows, and assert that all paths agree. The tree does not support normalized scores."""
     compares = any(score.name == "TaintToleration" and dislikes(nodes) for score, _ in policy.scores)
     rows = {path: placed(policy, nodes, pods, path, **options) for path in (PATHS[1:] if compares else PATHS)}
     assert all(found == rows["stepwise"] for found in rows.values())
     if compares:
-        with pytest.raises(InputError, match="'TaintToleration' is normalized across nodes. Use path='groups', path="):
+        message = r"score 'TaintToleration' is normalized across nodes\. Use path='groups', path='scan' or"
+        with pytest.raises(InputError, match=message):
             placed(policy, nodes, pods, "tree", **options)
     return rows["stepwise"]
 
@@ -86,7 +87,7 @@ def by_every_path(policy, nodes, pods, **options) -> list[int]:
 @pytest.mark.parametrize("name", policies.policy_names())
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), seed=SEEDS, ties=TIES)
-def test_every_path_decides_as_the_naive_loop(name, problem, seed, ties):
+def test_every_path_matches_reference(name, problem, seed, ties):
     rows = by_every_path(policies.policy(name), *problem, seed=seed, ties=ties)
     assert rows == naive.place(name, *problem, seed, ties)
 
@@ -94,16 +95,16 @@ def test_every_path_decides_as_the_naive_loop(name, problem, seed, ties):
 @pytest.mark.parametrize("name", ["kube-default", "best-fit", "dot-product"])
 @settings(max_examples=examples(40))
 @given(problem=problems(2**49), seed=SEEDS)
-def test_amounts_beyond_exact_floats_are_decided_in_integers(name, problem, seed):
+def test_amounts_beyond_exact_floats_match_reference(name, problem, seed):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(dispatch, "SMALL_PODS", -1)  # so that the size alone sends nothing to numpy
+        patch.setattr(dispatch, "SMALL_PODS", -1)  # so that small inputs do not select the stepwise path
         assert placed(policies.policy(name), *problem, seed=seed) == naive.place(name, *problem, seed)
 
 
 @pytest.mark.parametrize("name", ["kube-default", "most-allocated", "balanced"])
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), seed=SEEDS, ties=TIES, look=st.sampled_from([0.0, 5.0, 20.0]))
-def test_classes_without_a_column_decide_alike(name, problem, seed, ties, look):
+def test_tree_matches_stepwise_for_unindexed_classes(name, problem, seed, ties, look):
     assume(not dislikes(problem[0]))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(tree, "FEW_CLASSES", 0)
@@ -115,7 +116,7 @@ def test_classes_without_a_column_decide_alike(name, problem, seed, ties, look):
 
 
 @pytest.mark.parametrize("ties", ["lowest", "random"])
-def test_many_nodes_and_pods_of_many_requests_decide_as_the_scan(ties):
+def test_tree_matches_scan_with_many_request_classes(ties):
     rng = np.random.default_rng(0)
     shapes = rng.choice([(4000, 9000, 30), (8000, 7000, 10), (0, 9000, 40)], size=700)
     used = (shapes * rng.random((700, 1)) // 2).astype(np.int64)
@@ -127,7 +128,7 @@ def test_many_nodes_and_pods_of_many_requests_decide_as_the_scan(ties):
 
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), seed=SEEDS, ties=TIES, data=st.data())
-def test_pods_that_make_room_go_alike_by_every_path(problem, seed, ties, data):
+def test_preemption_is_identical_on_every_path(problem, seed, ties, data):
     nodes, pods = problem
     ranks = st.sampled_from([0, 0, 5, 10])
     priority = np.array(data.draw(st.lists(ranks, min_size=len(pods), max_size=len(pods))), dtype=np.int32)
@@ -142,7 +143,7 @@ def test_pods_that_make_room_go_alike_by_every_path(problem, seed, ties, data):
 
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), seed=SEEDS, weights=st.lists(st.integers(0, 3), min_size=7, max_size=7))
-def test_every_mix_of_scores_decides_alike_by_every_path(problem, seed, weights):
+def test_every_score_mix_is_identical_on_every_path(problem, seed, weights):
     singles = [name for name in policies.policy_names() if len(policies.policy(name).scores) == 1]
     mixed = policies.policy("random")
     for name, weight in zip(singles, weights, strict=True):
@@ -152,7 +153,7 @@ def test_every_mix_of_scores_decides_alike_by_every_path(problem, seed, weights)
 
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), gone=st.sampled_from(["NodeUnschedulable", "TaintToleration"]))
-def test_a_policy_without_a_filter_decides_alike_by_every_path(problem, gone):
+def test_removed_filter_is_ignored_on_every_path(problem, gone):
     nodes, pods = problem
     policy = policies.policy("best-fit").without(gone)
     if gone == "NodeUnschedulable":
@@ -162,7 +163,7 @@ def test_a_policy_without_a_filter_decides_alike_by_every_path(problem, gone):
     assert by_every_path(policy, nodes, pods) == naive.place("best-fit", opened, pods, 0)
 
 
-def test_a_deep_tree_decides_as_the_scan():
+def test_deep_tree_matches_scan():
     # Three levels of fan-out 8 and a ragged end: 601 nodes, 2,000 pods.
     rng = np.random.default_rng(5)
     nodes = nodes_of(*[(int(c), int(m), 20) for c, m in rng.integers(3, 9, (601, 2)) * (1000, 2**30)])
@@ -177,7 +178,7 @@ def test_a_deep_tree_decides_as_the_scan():
 
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), name=st.sampled_from(policies.policy_names()), seed=SEEDS)
-def test_nothing_is_over_committed_and_no_closed_node_taken(problem, name, seed):
+def test_placement_never_overcommits_or_uses_unschedulable_node(problem, name, seed):
     nodes, pods = problem
     before = nodes.requested.copy()
     rows = policies.policy(name).place(nodes, pods, seed=seed).node_rows
@@ -192,7 +193,7 @@ def test_nothing_is_over_committed_and_no_closed_node_taken(problem, name, seed)
 
 @settings(max_examples=examples(40))
 @given(data=st.data(), nodes=clusters(limit=EXACT // 4))
-def test_the_reasons_count_every_node_that_does_not_fit(data, nodes):
+def test_reasons_count_every_infeasible_node(data, nodes):
     pods = data.draw(workloads(nodes).filter(len))
     evaluation = policies.policy("kube-default").evaluate(nodes, pods, 0)
     assert ((evaluation.refused_by < 0) == evaluation.feasible).all()
@@ -208,7 +209,7 @@ def replace_first(pods: PodColumns) -> PodColumns:
 
 
 @given(SEEDS, st.integers(0, 2**62))
-def test_the_draw_of_the_numpy_path_is_the_kernels(seed, pod_row):
+def test_numpy_draw_matches_reference(seed, pod_row):
     assert draw01(seed, pod_row) == naive.draw01(seed, pod_row)
 
 
@@ -230,7 +231,7 @@ def test_random_ties_follow_the_seed_and_reach_every_node():
     assert min(np.bincount(rows, minlength=5)) > 50  # 80 each, standard deviation 8
 
 
-def test_a_pods_draw_does_not_depend_on_the_pods_before_it():
+def test_random_draw_is_independent_of_earlier_pods():
     nodes, pods = nodes_of(*[(1000, 1000, 1000)] * 7), pods_of(*[(0, 0)] * 50)
     policy = policies.policy("random")
     later = replace(pods, requests=pods.requests[20:], rows=pods.rows[20:], names=Names(prefix="pod-", count=30))
@@ -238,10 +239,10 @@ def test_a_pods_draw_does_not_depend_on_the_pods_before_it():
     assert by_every_path(policy, nodes, pods)[20:] == by_every_path(policy, nodes, later)
 
 
-# -- filters by hand ---------------------------------------------------------------
+# -- filter examples ---------------------------------------------------------------
 
 
-def test_cordoned_and_tainted_nodes_by_hand():
+def test_cordons_and_taints_filter_nodes():
     gpu = (Taint("dedicated", "gpu"),)
     nodes = nodes_of(
         *[(1000, 1000, 10)] * 4, taints=[gpu, (Taint("a", "", "PreferNoSchedule"),), gpu, ()],
@@ -252,7 +253,7 @@ def test_cordoned_and_tainted_nodes_by_hand():
     assert by_every_path(policies.policy("first-fit"), nodes, pods) == [1, 0, 0, 1]
 
 
-def test_no_node_fits_is_told_with_its_reasons():
+def test_unschedulable_pod_reports_reasons():
     gpu = (Taint("dedicated", "gpu"),)
     nodes = nodes_of(*[(1000, 1000, 10)] * 3, *[(1000, 10, 0)] * 2, taints=[gpu, (), (), (), ()])
     evaluation = policies.policy("kube-default").evaluate(nodes, pods_of((2000, 5)), 0)
@@ -262,7 +263,7 @@ def test_no_node_fits_is_told_with_its_reasons():
     assert evaluation.message() == f"0/5 nodes are available: 1 {told}, 2 Too many pods, 4 Insufficient cpu."
 
 
-def test_an_over_committed_node_takes_a_pod_that_asks_for_none_of_it():
+def test_overcommitted_resource_is_ignored_if_not_requested():
     nodes = nodes_of((1000, 1000, 10), requested=[(5000, 0, 1)])
     assert by_every_path(policies.policy("best-fit"), nodes, pods_of((0, 5), (1, 5))) == [0, -1]
 
@@ -270,7 +271,7 @@ def test_an_over_committed_node_takes_a_pod_that_asks_for_none_of_it():
 @pytest.mark.parametrize("nodes", [nodes_of(), nodes_of((0, 0, 0))])
 @pytest.mark.parametrize("pods", [pods_of(), pods_of((1, 1), (0, 0))])
 @pytest.mark.parametrize("name", policies.policy_names())
-def test_nothing_to_place_on_or_nothing_to_place(name, nodes, pods):
+def test_empty_cluster_or_workload_places_nothing(name, nodes, pods):
     assert by_every_path(policies.policy(name), nodes, pods) == [-1] * len(pods)
 
 
@@ -291,7 +292,7 @@ def test_progress_ends_with_the_number_of_pods():
         assert done[-1] == 321
 
 
-# -- users' plug-ins ---------------------------------------------------------------
+# -- user plugins ------------------------------------------------------------------
 
 
 @policies.score_plugin(weight=2, near=policies.label(ZONE) == "a")
@@ -318,7 +319,7 @@ def free_cpu(free_cpu_milli, score):
 
 @settings(max_examples=examples(30))
 @given(problem=problems(EXACT // 4))
-def test_a_static_plugin_runs_on_every_path_in_numpy_and_compiled(problem):
+def test_static_plugin_runs_on_every_path_plain_or_compiled(problem):
     plain = policies.policy("best-fit").with_score(prefer_a).with_filter(has_zone)
     compiled = policies.policy("best-fit").with_score(prefer_a_compiled).with_filter(has_zone)
     rows = by_every_path(plain, *problem)
@@ -328,14 +329,14 @@ def test_a_static_plugin_runs_on_every_path_in_numpy_and_compiled(problem):
     assert all(zones[row] is not None for row in rows if row >= 0)
 
 
-def test_a_static_score_wins_by_hand():
+def test_static_score_and_filter_decide_placement():
     nodes = nodes_of(*[(1000, 1000, 2)] * 4, zones=["b", "a", None, "a"])
     policy = policies.policy("first-fit").with_score(prefer_a)
     assert by_every_path(policy, nodes, pods_of(*[(1, 1)] * 6)) == [1, 1, 3, 3, 0, 0]
     assert by_every_path(policy.with_filter(has_zone), nodes, pods_of(*[(1, 1)] * 7)) == [1, 1, 3, 3, 0, 0, -1]
 
 
-def test_a_dynamic_plugin_runs_stepwise_and_says_why_not_elsewhere():
+def test_dynamic_plugin_runs_stepwise_and_rejects_tree_path():
     nodes = nodes_of((1000, 1000, 9), (1500, 1000, 9))
     policy = policies.policy("first-fit").with_score(free_cpu)
     pods = pods_of(*[(400, 1)] * 4)
@@ -344,7 +345,7 @@ def test_a_dynamic_plugin_runs_stepwise_and_says_why_not_elsewhere():
         policy.place(nodes, pods, path="tree")
 
 
-def test_a_score_of_fractions_is_not_rounded():
+def test_fractional_score_is_not_rounded():
     @policies.score_plugin(weight=0.5)
     def slightly(allocatable_cpu_milli, score):
         score[:] = allocatable_cpu_milli / 1000.0
@@ -354,7 +355,7 @@ def test_a_score_of_fractions_is_not_rounded():
     assert placed(policy, nodes, pods_of(*[(0, 0)] * 2000)) == [1] * 9 + [0] * 9 + [-1] * 1982
 
 
-def test_arrays_and_taints_are_inputs():
+def test_plugin_reads_arrays_and_taints():
     @policies.score_plugin(power=policies.array("watts"), spot=policies.taint("spot"))
     def frugal(power, spot, score):
         score[:] = 1000 - power - 500 * spot
@@ -367,7 +368,7 @@ def test_arrays_and_taints_are_inputs():
     assert by_every_path(policy, nodes, pods_of(*[(0, 0)] * 4)) == [2, 1, 0, -1]
 
 
-# -- plug-ins that misbehave -------------------------------------------------------
+# -- faulty plugins ----------------------------------------------------------------
 
 
 def run(plugin) -> None:
@@ -385,7 +386,7 @@ def test_nan_names_the_plugin_the_node_and_the_pod():
         run(oops)
 
 
-def test_a_score_left_unfilled_is_no_zero():
+def test_unfilled_score_raises():
     @policies.score_plugin
     def forgets(score):
         pass
@@ -394,7 +395,7 @@ def test_a_score_left_unfilled_is_no_zero():
         run(forgets)
 
 
-def test_a_wrong_shape_is_told():
+def test_wrong_shape_raises():
     @policies.score_plugin
     def wide(score):
         score[:] = np.zeros(7)
@@ -409,7 +410,7 @@ def test_a_wrong_shape_is_told():
         run(narrow)
 
 
-def test_what_numba_can_not_compile_is_told():
+def test_numba_compile_error_names_plugin():
     @policies.score_plugin
     @policies.kernel
     def wild(score):
@@ -419,7 +420,7 @@ def test_what_numba_can_not_compile_is_told():
         run(wild)
 
 
-def test_a_returned_array_is_told():
+def test_returning_an_array_raises():
     @policies.score_plugin
     def returns(score):
         return score + 1
@@ -428,7 +429,7 @@ def test_a_returned_array_is_told():
         run(returns)
 
 
-def test_a_plugins_own_error_is_kept():
+def test_plugin_exception_is_chained():
     @policies.score_plugin
     def divides(score):
         score[:] = 1 // 0
@@ -438,7 +439,7 @@ def test_a_plugins_own_error_is_kept():
     assert isinstance(caught.value.__cause__, ZeroDivisionError)
 
 
-def test_unknown_inputs_and_names_say_the_nearest():
+def test_invalid_inputs_and_names_raise_with_suggestions():
     with pytest.raises(UnknownName, match="did you mean 'free_cpu_milli'"):
 
         @policies.score_plugin

@@ -1,4 +1,4 @@
-"""Policies from a KubeSchedulerConfiguration: what is on, with which weight and arguments, and what is refused."""
+"""Policies from a KubeSchedulerConfiguration: enabled plugins, weights, arguments and validation."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Json = dict[str, Any]
 
 
 def configured(points: Json | None = None, **args: Json) -> Policy:
-    """The policy of one profile: its plug-ins by extension point, and arguments by plug-in."""
+    """Build the policy of one profile from plugins by extension point and arguments by plugin."""
     config = [{"name": name, "args": given} for name, given in args.items()]
     return policy_from_configuration({**HEADER, "profiles": [{"plugins": points or {}, "pluginConfig": config}]})
 
@@ -60,11 +60,11 @@ FILTERS = filters(policy("kube-default"))
 WEIGHTS = weights(policy("kube-default"))
 
 
-# -- which plug-ins ----------------------------------------------------------------
+# -- enabled plugins ---------------------------------------------------------------
 
 
 @pytest.mark.parametrize("source", [{}, HEADER, {"profiles": []}, {"profiles": None}, {"profiles": [{}]}])
-def test_what_says_nothing_is_the_default_profile(source: Json) -> None:
+def test_empty_configuration_gives_default_profile(source: Json) -> None:
     found, shipped = policy_from_configuration(source), policy("kube-default")
     assert found.filters == shipped.filters
     assert sorted(weights(found).items()) == sorted(weights(shipped).items())
@@ -73,14 +73,14 @@ def test_what_says_nothing_is_the_default_profile(source: Json) -> None:
     assert (found.ties, found.name) == ("random", "default-scheduler")
 
 
-def test_every_plugin_of_the_default_profile_is_known_or_passed_over() -> None:
+def test_every_default_plugin_is_implemented_or_ignored() -> None:
     ours = {*FILTERS, *WEIGHTS, "SchedulingGates", "DefaultPreemption"}
     assert ours | set(IGNORED_PLUGINS) == set(EXTENSION_POINTS)
     assert not ours & set(IGNORED_PLUGINS)
     assert {name: weight for name, weight in WEIGHTS.items() if weight != 1} == DEFAULT_WEIGHTS
 
 
-def test_a_point_switches_off_by_name_or_altogether() -> None:
+def test_plugins_are_disabled_by_name_or_wildcard() -> None:
     assert filters(configured({"filter": disabled("NodePorts", "NodeName")})) == [
         name for name in FILTERS if name not in ("NodePorts", "NodeName")
     ]
@@ -90,7 +90,7 @@ def test_a_point_switches_off_by_name_or_altogether() -> None:
     assert configured({"postFilter": disabled("*")}).post_filter is None
 
 
-def test_some_plugins_do_without_preparation() -> None:
+def test_some_plugins_run_without_prefilter_or_prescore() -> None:
     found = configured({"preFilter": disabled("NodeAffinity", "VolumeZone")})
     assert filters(found) == FILTERS
     scores = ("NodeResourcesFit", "NodeAffinity", "NodeResourcesBalancedAllocation")
@@ -98,7 +98,7 @@ def test_some_plugins_do_without_preparation() -> None:
     assert list(weights(found)) == list(scores)
 
 
-def test_multi_point_switches_off_everywhere() -> None:
+def test_multi_point_disables_every_extension_point() -> None:
     found = configured({"multiPoint": disabled("InterPodAffinity", "DefaultPreemption")})
     assert "InterPodAffinity" not in [*filters(found), *weights(found)]
     assert found.post_filter is None
@@ -108,27 +108,27 @@ def test_multi_point_switches_off_everywhere() -> None:
     assert found.post_filter is None
 
 
-def test_a_weight_that_is_missing_or_0_is_1_and_the_others_keep_theirs() -> None:
+def test_missing_or_zero_weight_defaults_to_one() -> None:
     found = configured({"score": enabled("NodeAffinity", TaintToleration=0, ImageLocality=7)})
     assert weights(found) == {**WEIGHTS, "NodeAffinity": 1, "TaintToleration": 1, "ImageLocality": 7}
     found = configured({"multiPoint": enabled("NodeAffinity", ImageLocality=7)})
     assert weights(found) == {**WEIGHTS, "NodeAffinity": 1, "ImageLocality": 7}
 
 
-def test_a_points_own_weight_beats_that_of_multi_point() -> None:
+def test_score_weight_overrides_multi_point_weight() -> None:
     both = {"multiPoint": enabled(TaintToleration=5), "score": enabled(TaintToleration=9)}
     assert weights(configured(both))["TaintToleration"] == 9
 
 
-def test_what_was_disabled_may_be_enabled_anew() -> None:
+def test_disabled_plugin_can_be_reenabled() -> None:
     both = {**disabled("*"), **enabled(NodeResourcesFit=3)}
     assert weights(configured({"score": both})) == {"NodeResourcesFit": 3}
     off = {**disabled("TaintToleration"), **enabled(TaintToleration=4)}
     assert weights(configured({"score": off}))["TaintToleration"] == 4
 
 
-def test_filters_are_asked_in_kube_schedulers_order() -> None:
-    """Named here and under multiPoint: first; then multiPoint's; last who is named here alone."""
+def test_filter_order_matches_kube_scheduler() -> None:
+    """The order is: listed under both filter and multiPoint, under multiPoint only, then under filter only."""
     found = configured({"filter": enabled("NodePorts", "NodeName")})
     assert filters(found) == ["NodePorts", "NodeName", *(n for n in FILTERS if n not in ("NodePorts", "NodeName"))]
     alone = {"multiPoint": disabled("NodeName"), "filter": enabled("NodeName")}
@@ -137,7 +137,7 @@ def test_filters_are_asked_in_kube_schedulers_order() -> None:
     assert filters(anew) == FILTERS
 
 
-def test_plugins_that_decide_nothing_here_are_passed_over() -> None:
+def test_plugins_without_effect_on_placement_are_ignored() -> None:
     points = {
         "queueSort": enabled("PrioritySort"),
         "bind": {**disabled("*"), **enabled("DefaultBinder")},
@@ -149,7 +149,7 @@ def test_plugins_that_decide_nothing_here_are_passed_over() -> None:
     assert (filters(found), weights(found)) == (FILTERS, WEIGHTS)
 
 
-def test_profiles_by_the_name_of_their_scheduler() -> None:
+def test_profile_is_selected_by_scheduler_name() -> None:
     source = {"profiles": [{"schedulerName": "one"}, {"schedulerName": "two", "plugins": {"score": disabled("*")}}]}
     assert policy_from_configuration(source).name == "one"
     assert weights(policy_from_configuration(source, "two")) == {}
@@ -158,7 +158,7 @@ def test_profiles_by_the_name_of_their_scheduler() -> None:
         policy_from_configuration(source, "tow")
 
 
-def test_a_policy_says_what_it_is_made_of() -> None:
+def test_policy_reports_summary_and_arguments() -> None:
     found = configured(NodeResourcesFit={"scoringStrategy": {"type": "MostAllocated"}})
     assert found.summary == "The profile default-scheduler of a KubeSchedulerConfiguration."
     assert "MostAllocated" in json.dumps(found.arguments())
@@ -167,7 +167,7 @@ def test_a_policy_says_what_it_is_made_of() -> None:
 # -- arguments ---------------------------------------------------------------------
 
 
-def test_arguments_of_the_resource_scores() -> None:
+def test_resource_score_arguments_are_parsed() -> None:
     resources = [{"name": "memory", "weight": 3}, {"name": "nvidia.com/gpu"}, {"name": "cpu", "weight": 0}]
     for kind, strategy in (("LeastAllocated", plugins.LeastAllocated), ("MostAllocated", plugins.MostAllocated)):
         found = configured(NodeResourcesFit={"scoringStrategy": {"type": kind, "resources": resources}})
@@ -179,14 +179,14 @@ def test_arguments_of_the_resource_scores() -> None:
     assert plugin(empty, "NodeResourcesFit") == plugins.NodeResourcesFit()
 
 
-def test_the_shape_of_requested_to_capacity_ratio() -> None:
+def test_requested_to_capacity_ratio_shape_is_parsed() -> None:
     shape = [{"utilization": 0, "score": 10}, {"utilization": 40}, {"utilization": 100, "score": 3}]
     strategy = {"type": "RequestedToCapacityRatio", "requestedToCapacityRatio": {"shape": shape}}
     found = plugin(configured(NodeResourcesFit={"scoringStrategy": strategy}), "NodeResourcesFit").strategy
     assert found == plugins.RequestedToCapacityRatio(None, ((0, 10), (40, 0), (100, 3)))
 
 
-def test_ignored_resources() -> None:
+def test_ignored_resources_are_parsed() -> None:
     found = configured(NodeResourcesFit={"ignoredResources": ["a.io/x"], "ignoredResourceGroups": ["b.io", "c.io"]})
     fit = plugin(found, "NodeResourcesFit")
     assert (fit.ignored, fit.ignored_groups) == (("a.io/x",), ("b.io", "c.io"))
@@ -194,7 +194,7 @@ def test_ignored_resources() -> None:
     assert score == fit
 
 
-def test_added_node_affinity() -> None:
+def test_added_node_affinity_is_parsed() -> None:
     term = {"matchExpressions": [{"key": "rack", "operator": "In", "values": ["r1"]}]}
     added = {REQUIRED: {"nodeSelectorTerms": [term]}, PREFERRED: [{"weight": 7, "preference": term}]}
     found = plugin(configured(NodeAffinity={"addedAffinity": added}), "NodeAffinity")
@@ -203,7 +203,7 @@ def test_added_node_affinity() -> None:
     assert plugin(configured(NodeAffinity={"addedAffinity": None}), "NodeAffinity") == plugins.NodeAffinity()
 
 
-def test_default_spread_constraints() -> None:
+def test_default_spread_constraints_are_parsed() -> None:
     constraint = {"topologyKey": "rack", "maxSkew": 2, "whenUnsatisfiable": "DoNotSchedule", "minDomains": 3}
     found = configured(PodTopologySpread={"defaultingType": "List", "defaultConstraints": [constraint]})
     expected = (SpreadConstraint("rack", 2, True, None, min_domains=3),)
@@ -213,7 +213,7 @@ def test_default_spread_constraints() -> None:
     assert plugin(configured(PodTopologySpread={"defaultingType": "System"}), "PodTopologySpread").defaults is None
 
 
-def test_arguments_of_inter_pod_affinity_and_preemption() -> None:
+def test_inter_pod_affinity_and_preemption_arguments_are_parsed() -> None:
     args = {"hardPodAffinityWeight": 0, "ignorePreferredTermsOfExistingPods": True}
     found = plugin(configured(InterPodAffinity=args), "InterPodAffinity")
     assert (found.hard_weight, found.ignore_preferred_of_existing) == (0, True)
@@ -227,7 +227,7 @@ def test_args_may_carry_their_kind() -> None:
     assert plugin(found, "InterPodAffinity").hard_weight == 5
 
 
-# -- where it comes from -----------------------------------------------------------
+# -- sources -----------------------------------------------------------------------
 
 YAML = """\
 apiVersion: kubescheduler.config.k8s.io/v1
@@ -257,7 +257,7 @@ def is_the_packer(found: Policy) -> bool:
     return (found.name, weights(found)["NodeResourcesFit"], strategy) == ("packer", 5, plugins.MostAllocated())
 
 
-def test_text_and_files_in_yaml_and_json(tmp_path: Path) -> None:
+def test_yaml_and_json_are_read_from_text_and_files(tmp_path: Path) -> None:
     yaml = pytest.importorskip("yaml")
     content = yaml.safe_load(YAML)
     (tmp_path / "config.yaml").write_text(YAML)
@@ -267,7 +267,7 @@ def test_text_and_files_in_yaml_and_json(tmp_path: Path) -> None:
         assert is_the_packer(policy_from_configuration(source))
 
 
-def test_policies_of_files_are_told_apart_by_the_files_names(tmp_path: Path) -> None:
+def test_policy_from_file_is_named_after_file(tmp_path: Path) -> None:
     paths = [tmp_path / name for name in ("spread.json", "pack.v2.json")]
     for path in paths:
         path.write_text(json.dumps(HEADER))
@@ -295,7 +295,7 @@ def test_policies_of_files_are_told_apart_by_the_files_names(tmp_path: Path) -> 
         ({1: 2}, "expected string keys, not 1"),
     ],
 )
-def test_what_is_no_configuration(source: Any, message: str) -> None:
+def test_invalid_configuration_raises(source: Any, message: str) -> None:
     pytest.importorskip("yaml")
     with pytest.raises(InputError) as caught:
         policy_from_configuration(source)
@@ -316,11 +316,12 @@ def test_what_is_no_configuration(source: Any, message: str) -> None:
         ({"score": enabled(ImageLocality="2")}, "enabled[0].weight is '2'; expected an integer"),
         ({"filter": enabled("ImageLocality")}, "filter.enabled is 'ImageLocality'; expected a plugin that implements"),
         ({"score": {"enabled": [{}]}}, "score.enabled[0].name is None; expected a string"),
-        ({"preFilter": disabled("NodeResourcesFit")}, "NodeResourcesFit is disabled at preFilter but enabled at filter"),
+        ({"preFilter": disabled("NodeResourcesFit")},
+         "NodeResourcesFit is disabled at preFilter but enabled at filter"),
         ({"preScore": disabled("*")}, "TaintToleration is disabled at preScore but enabled at score"),
     ],
 )  # fmt: skip
-def test_plugins_that_kube_scheduler_would_refuse(points: Json, message: str) -> None:
+def test_invalid_plugin_sets_raise(points: Json, message: str) -> None:
     with pytest.raises(InputError) as caught:
         configured(points)
     assert message in str(caught.value)
@@ -336,7 +337,8 @@ POINT = {"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyw
     [
         ("NodeResourcesFi", {}, "did you mean 'NodeResourcesFit'?"),
         ("NodeResourcesFit", [], "pluginConfig[0].args is []; expected an object"),
-        ("NodeResourcesFit", {"kind": "NodeAffinityArgs"}, "args.kind is 'NodeAffinityArgs'; expected NodeResourcesFitA"),
+        ("NodeResourcesFit", {"kind": "NodeAffinityArgs"},
+         "args.kind is 'NodeAffinityArgs'; expected NodeResourcesFitArgs"),
         ("NodeResourcesFit", {"scoringStrategi": {}}, "unknown argument of NodeResourcesFit 'scoringStrategi'"),
         ("NodeResourcesFit", {"ignoredResources": "x"}, "args.ignoredResources is a string; expected a list"),
         ("NodeResourcesFit", {"ignoredResourceGroups": ["a/b"]}, "ignoredResourceGroups[0] is 'a/b'; expected a group"),
@@ -344,11 +346,13 @@ POINT = {"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyw
         ("NodeResourcesFit", {"scoringStrategy": {"kind": "x"}}, "unknown field 'kind'"),
         ("NodeResourcesFit", {"scoringStrategy": {"resources": [{}]}}, "resources[0].name is None; expected a string"),
         ("NodeResourcesFit", {"scoringStrategy": {"resources": [{"name": "cpu", "weight": 101}]}}, "from 0 to 100"),
-        ("NodeResourcesFit", {"scoringStrategy": {"resources": [{"name": "cpu"}] * 2}}, "expected each resource at most once"),
+        ("NodeResourcesFit", {"scoringStrategy": {"resources": [{"name": "cpu"}] * 2}},
+         "expected each resource at most once"),
         ("NodeResourcesFit", {"scoringStrategy": RATIO}, "requestedToCapacityRatio is None; expected an object"),
         ("NodeResourcesBalancedAllocation", {"resources": [{"name": "cpu", "weight": 2}]}, "integer from 0 to 1"),
         ("NodeAffinity", {"addedAffinity": {"required": {}}}, "unknown field 'required'. Known: preferredDuring"),
-        ("NodeAffinity", {"addedAffinity": {REQUIRED: {"nodeSelectorTerms": [TERM]}}}, "operator is 'Is'; expected one"),
+        ("NodeAffinity", {"addedAffinity": {REQUIRED: {"nodeSelectorTerms": [TERM]}}},
+         "operator is 'Is'; expected one of"),
         ("NodeAffinity", {"addedAffinity": {PREFERRED: [{"weight": -1, "preference": {}}]}}, "[0].weight is -1"),
         ("PodTopologySpread", {"defaultConstraints": [POINT]}, "defaultingType is 'System'; expected List"),
         ("PodTopologySpread", {"defaultingType": "list"}, "defaultingType is 'list'; expected one of System, List"),
@@ -363,7 +367,7 @@ POINT = {"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyw
         ("ImageLocality", {"threshold": 1}, "ImageLocality takes no arguments"),
     ],
 )  # fmt: skip
-def test_arguments_that_kube_scheduler_would_refuse(name: str, args: Any, message: str) -> None:
+def test_invalid_plugin_arguments_raise(name: str, args: Any, message: str) -> None:
     with pytest.raises(InputError) as caught:
         configured(**{name: args})
     assert message in str(caught.value)
@@ -380,19 +384,19 @@ def test_arguments_that_kube_scheduler_would_refuse(name: str, args: Any, messag
         ([{"utilisation": 5}], "did you mean 'utilization'?"),
     ],
 )
-def test_shapes_that_do_not_rise(shape: Any, message: str) -> None:
+def test_invalid_shapes_raise(shape: Any, message: str) -> None:
     with pytest.raises(InputError) as caught:
         configured(NodeResourcesFit={"scoringStrategy": {**RATIO, "requestedToCapacityRatio": {"shape": shape}}})
     assert message in str(caught.value)
 
 
-def test_the_same_plugin_configured_twice() -> None:
+def test_duplicate_plugin_config_raises() -> None:
     twice = {"profiles": [{"pluginConfig": [{"name": "ImageLocality"}] * 2}]}
-    with pytest.raises(InputError, match=r"pluginConfig\[1\].name is 'ImageLocality'; expected each plugin at most once"):
+    with pytest.raises(InputError, match=r"pluginConfig\[1\].name is 'ImageLocality'; expected each plugin at most"):
         policy_from_configuration(twice)
 
 
-def test_the_same_default_constraint_twice() -> None:
+def test_duplicate_default_constraint_raises() -> None:
     with pytest.raises(InputError, match=r"defaultConstraints\[1\] is 'rack'; expected each topologyKey once"):
         configured(PodTopologySpread={"defaultingType": "List", "defaultConstraints": [POINT, POINT]})
 
@@ -407,20 +411,20 @@ def test_the_same_default_constraint_twice() -> None:
         ({"percentageOfNodesToScore": None}, None),
     ],
 )
-def test_the_share_of_nodes_to_score_is_heeded(document: Any, percentage: int | None) -> None:
+def test_percentage_of_nodes_to_score_sets_sampling(document: Any, percentage: int | None) -> None:
     sampling = policy_from_configuration(document).sampling
     assert sampling == (None if percentage is None else Sampling(percentage))
 
 
-def test_what_asks_others_is_said() -> None:
+def test_extenders_warn() -> None:
     with pytest.warns(UserWarning, match="extenders are not supported"):
         policy_from_configuration({"extenders": [{"urlPrefix": "http://x"}]})
 
 
-# -- the parsers that objects of a dump share ----------------------------------------
+# -- parsers shared with the manifest reader -----------------------------------------
 
 
-def test_selectors() -> None:
+def test_selectors_are_parsed() -> None:
     assert parse_selector(None, "s") is None
     assert parse_selector({}, "s") == ()
     rule = {"key": "b", "operator": "NotIn", "values": ["2", "1"]}
@@ -437,18 +441,19 @@ def test_selectors() -> None:
         ({"matchLabels": {"a": 1}}, "s.matchLabels.a is 1; expected a string"),
         ({"matchExpressions": {}}, "s.matchExpressions is {}; expected a list"),
         ({"matchExpressions": [{"operator": "In"}]}, "s.matchExpressions[0].key is None; expected a string"),
-        ({"matchExpressions": [{"key": "a", "operator": "Gt", "values": ["1"]}]}, "operator is 'Gt'; expected one of In"),
+        ({"matchExpressions": [{"key": "a", "operator": "Gt", "values": ["1"]}]},
+         "operator is 'Gt'; expected one of In"),
         ({"matchExpressions": [{"key": "a", "operator": "In"}]}, "values is []; expected at least one value for In"),
         ({"matchExpressions": [{"key": "a", "operator": "Exists", "values": ["1"]}]}, "expected no values for Exists"),
     ],
-)
-def test_selectors_that_do_not_parse(found: Any, message: str) -> None:
+)  # fmt: skip
+def test_invalid_selectors_raise(found: Any, message: str) -> None:
     with pytest.raises(InputError) as caught:
         parse_selector(found, "s")
     assert message in str(caught.value)
 
 
-def test_a_node_term_that_kube_scheduler_lets_match_nothing_is_kept_unless_told_otherwise() -> None:
+def test_invalid_node_term_is_kept_unless_strict() -> None:
     for rule in (
         {"key": "a", "operator": "Is", "values": ["b"]},
         {"key": "a", "operator": "Gt", "values": ["1", "2"]},
@@ -464,7 +469,7 @@ def test_a_node_term_that_kube_scheduler_lets_match_nothing_is_kept_unless_told_
     assert parse_node_term({}, "t") == NodeTerm()
 
 
-def test_node_terms() -> None:
+def test_node_terms_are_parsed_and_validated() -> None:
     assert parse_node_terms(None, "t") is None
     assert parse_node_terms({}, "t") == ()
     fields = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}
@@ -475,7 +480,7 @@ def test_node_terms() -> None:
         parse_preferred_node_terms([{"preference": fields}], "p")
 
 
-def test_spread_constraints() -> None:
+def test_spread_constraints_are_parsed_and_validated() -> None:
     policies = {"nodeAffinityPolicy": "Ignore", "nodeTaintsPolicy": "Honor", "labelSelector": {}}
     assert parse_spread_constraint({**POINT, **policies}, "c") == SpreadConstraint("rack", 1, False, (), 1, False, True)
     for change, message in (

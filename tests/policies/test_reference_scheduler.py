@@ -1,4 +1,4 @@
-"""The twin of kube-scheduler v1.34 against the recorded scenarios, and on examples worked by hand."""
+"""The reference implementation of kube-scheduler v1.34, against recorded scenarios and worked examples."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MIB = 2**20
 @pytest.mark.long
 @pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded scenarios are not part of the project")
 @pytest.mark.parametrize("category", CATEGORIES)
-def test_the_twin_decides_as_recorded(category: str) -> None:
+def test_reference_matches_recordings(category: str) -> None:
     wrong, cases = [], 0
     with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as lines:
         for line in lines:
@@ -37,15 +37,15 @@ def test_the_twin_decides_as_recorded(category: str) -> None:
 
 
 @pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded scenarios are not part of the project")
-def test_every_recorded_category_is_tried() -> None:
+def test_every_recorded_category_is_tested() -> None:
     assert sorted(path.name.split(".")[0] for path in RECORDED.glob("*.jsonl.gz")) == sorted(CATEGORIES)
 
 
-# -- small objects to make examples of -------------------------------------------
+# -- builders --------------------------------------------------------------------
 
 
 def node(name: str, labels: dict[str, str] | None = None, **spec: Any) -> dict[str, Any]:
-    """4 cores, 8 GiB and 110 pods unless told otherwise."""
+    """Build a node, by default with 4 cores, 8 GiB and 110 pods."""
     allocatable = spec.pop("allocatable", {"cpu": "4", "memory": "8Gi", "pods": "110"})
     status = {"allocatable": allocatable, "images": spec.pop("images", [])}
     return {"metadata": {"name": name, "labels": {HOSTNAME: name, **(labels or {})}}, "spec": spec, "status": status}
@@ -83,7 +83,7 @@ def verdicts(*args: Any, **more: Any) -> dict[str, str]:
 
 
 def scores(plugin: str, *args: Any, **more: Any) -> dict[str, tuple[int, int]]:
-    """Raw and normalised scores of one plug-in."""
+    """Return the raw and normalized scores of one plugin."""
     found = expectation(scenario(*args, **more))["scores"]
     parts = {name: entry["plugins"][plugin] for name, entry in found.items() if plugin in entry["plugins"]}
     return {name: (part["raw"], part["normalized"]) for name, part in parts.items()}
@@ -118,7 +118,7 @@ def test_amounts_are_added_exactly_and_rounded_up_once() -> None:
     assert both.requested("cpu") == 6
 
 
-def test_only_sidecars_before_it_run_beside_an_init_container() -> None:
+def test_init_container_counts_only_earlier_sidecars() -> None:
     first = {"name": "first", "resources": {"requests": {"cpu": "3"}}}
     sidecar = {"name": "sidecar", "restartPolicy": "Always", "resources": {"requests": {"cpu": "1"}}}
     assert asking({"cpu": "1"}, initContainers=[first, sidecar]).filter_request["cpu"] == 3000
@@ -129,7 +129,7 @@ def test_only_sidecars_before_it_run_beside_an_init_container() -> None:
 def test_pod_level_requests_count_everywhere_but_in_the_fit_score() -> None:
     it = asking({"cpu": "1"}, resources={"requests": {"cpu": "3"}})
     assert it.filter_request == it.requested == {"cpu": 3000}
-    assert it.nonzero_requested == {"cpu": 3000, "memory": 200 * MIB}  # nobody names memory
+    assert it.nonzero_requested == {"cpu": 3000, "memory": 200 * MIB}  # no memory request is set
     assert it.fit_score_request == {"cpu": 1000, "memory": 200 * MIB}
 
 
@@ -139,7 +139,7 @@ def test_a_container_that_lacks_requests_gets_defaults_and_an_explicit_zero_stay
     assert it.requested == {"cpu": 0, "memory": MIB}
 
 
-def test_a_resized_container_counts_the_most_of_spec_and_status() -> None:
+def test_resized_container_counts_maximum_of_spec_and_status() -> None:
     status = {"name": "c0", "resources": {"requests": {"cpu": "2"}}, "allocatedResources": {"cpu": "3"}}
     infeasible = [{"type": "PodResizePending", "reason": "Infeasible"}]
     assert asking({"cpu": "5"}, status={"containerStatuses": [status]}).requested["cpu"] == 5000
@@ -193,7 +193,7 @@ def test_node_selector_terms(term: dict[str, Any], fits: bool) -> None:
     assert node_selector_matches({"nodeSelectorTerms": [term]}, Node(node("n", {"size": "08"}))) is fits
 
 
-def test_names_in_every_term_narrow_the_nodes_and_conflicting_ones_end_the_cycle() -> None:
+def test_node_name_terms_narrow_nodes_or_fail_prefilter() -> None:
     def named(*names: str) -> dict[str, Any]:
         return {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]} for name in names]}
 
@@ -216,13 +216,13 @@ def test_ports_conflict_with_the_wildcard_and_with_the_same_address_only() -> No
     assert verdicts(ZONES, on_port("p", "::"), held) == {"a1": "F", "a2": taken, "b1": "F"}
 
 
-def test_fit_names_all_that_is_missing_and_whether_it_can_ever_fit() -> None:
+def test_fit_lists_all_shortages_and_whether_they_are_resolvable() -> None:
     small = {"cpu": "1", "memory": "1Gi", "pods": "1"}
     nodes = [node("full", allocatable=small), node("tiny", allocatable={**small, "cpu": "0.5"}), node("big")]
     bound = [pod("q", "full", cpu="3")]
     expected = {"full": "U; Too many pods; Insufficient cpu", "tiny": "R; Insufficient cpu", "big": "F"}
     assert verdicts(nodes, pod("p", cpu="1"), bound) == expected
-    # Over-committed in cpu, but this pod asks for none.
+    # CPU is overcommitted, but this pod requests none.
     assert verdicts(nodes, pod("p"), bound)["full"] == "U; Too many pods"
     message = expectation(scenario(nodes[:2], pod("p", cpu="1"), bound))["message"]
     assert message == "0/2 nodes are available: 1 Too many pods, 2 Insufficient cpu."
@@ -235,7 +235,7 @@ def test_ignored_resources_are_not_checked() -> None:
     assert verdicts([node("n")], gpu, pluginConfig=config) == {"n": "F"}
 
 
-def test_finished_pods_and_pods_of_unknown_nodes_do_not_exist() -> None:
+def test_finished_pods_and_pods_on_unknown_nodes_are_ignored() -> None:
     bound = [pod("q", "n", cpu="4", status={"phase": "Failed"}), pod("r", "gone", cpu="4")]
     assert verdicts([node("n")], pod("p", cpu="4"), bound) == {"n": "F"}
 
@@ -254,15 +254,15 @@ def test_spread_compares_with_the_emptiest_domain() -> None:
     one = [pod("q", "a1", labels=X)]
     it = pod("p", labels=X, topologySpreadConstraints=spread())
     assert verdicts(nodes, it, one) == {"a1": SKEWED, "a2": SKEWED, "b1": "F", "bare": missing}
-    # A pod that doesn't match its own selector adds nothing.
+    # A pod that does not match its own selector adds nothing.
     other = pod("p", topologySpreadConstraints=spread())
     assert verdicts(nodes, other, one) == {"a1": "F", "a2": "F", "b1": "F", "bare": missing}
-    # Three domains are wanted and two are there: the emptiest counts 0.
+    # With minDomains=3 and two domains, the minimum count is 0.
     few = pod("p", labels=X, topologySpreadConstraints=spread(minDomains=3))
     assert verdicts(nodes, few, [*one, pod("r", "b1", labels=X)])["b1"] == SKEWED
 
 
-def test_spread_leaves_out_terminating_pods_and_a_selector_of_everything_counts_none() -> None:
+def test_spread_ignores_terminating_pods_and_empty_selector_counts_none() -> None:
     leaving = [pod("q", "a1", labels=X, metadata={"deletionTimestamp": "2025-01-01T00:00:00Z"})]
     it = pod("p", labels=X, topologySpreadConstraints=spread())
     assert set(verdicts(ZONES, it, leaving).values()) == {"F"}
@@ -277,7 +277,7 @@ def test_spread_leaves_out_terminating_pods_and_a_selector_of_everything_counts_
     }
 
 
-def test_the_first_pod_that_wants_its_own_company_may_go_anywhere_with_the_key() -> None:
+def test_first_pod_with_self_affinity_fits_any_node_with_topology_key() -> None:
     nodes = [*ZONES, node("bare")]
     alone = "R; node(s) didn't match pod affinity rules"
     it = pod("p", labels=X, affinity=pods_near("podAffinity", app()))
@@ -286,7 +286,7 @@ def test_the_first_pod_that_wants_its_own_company_may_go_anywhere_with_the_key()
     assert set(verdicts(nodes, pod("p", affinity=pods_near("podAffinity", app()))).values()) == {alone}
 
 
-def test_anti_affinity_holds_both_ways() -> None:
+def test_anti_affinity_is_symmetric() -> None:
     apart = pods_near("podAntiAffinity", app())
     mine = "U; node(s) didn't match pod anti-affinity rules"
     theirs = "U; node(s) didn't satisfy existing pods anti-affinity rules"
@@ -297,19 +297,19 @@ def test_anti_affinity_holds_both_ways() -> None:
 
 
 def test_a_negative_namespace_selector_of_the_incoming_pod_reaches_every_namespace() -> None:
-    """The slip: it is tried against no labels at all."""
+    """An upstream quirk: the selector is matched against empty labels."""
     negative = {"matchExpressions": [{"key": "team", "operator": "NotIn", "values": ["red"]}]}
     namespaces = [{"metadata": {"name": "default", "labels": {"team": "red"}}}]
     apart = pods_near("podAntiAffinity", app(), namespaceSelector=negative)
     turned_down = "U; node(s) didn't match pod anti-affinity rules"
     mine = verdicts(ZONES, pod("p", affinity=apart), [pod("q", "b1", labels=X)], namespaces=namespaces)
     assert mine == {"a1": "F", "a2": "F", "b1": turned_down}
-    # An existing pod's selector is tried against the namespace's labels, as one would think.
+    # An existing pod's selector is matched against the namespace's labels.
     theirs = verdicts(ZONES, pod("p", labels=X), [pod("q", "b1", affinity=apart)], namespaces=namespaces)
     assert theirs["b1"] == "F"
 
 
-def test_nominated_pods_of_at_least_the_same_priority_take_room() -> None:
+def test_nominated_pods_of_equal_or_higher_priority_reserve_capacity() -> None:
     def nominated(priority: int) -> list[Any]:
         return [pod("q", cpu="4", priority=priority, status={"nominatedNodeName": "n"})]
 
@@ -320,7 +320,7 @@ def test_nominated_pods_of_at_least_the_same_priority_take_room() -> None:
     there = pod("q", labels=X, priority=9, status={"nominatedNodeName": "a1"})
     even = pod("p", labels=X, topologySpreadConstraints=spread())
     assert verdicts(ZONES, even, nominatedPods=[there]) == {"a1": SKEWED, "a2": "F", "b1": "F"}
-    # Nothing to check for at PreFilter: the nominated pod's anti-affinity cannot wake the plug-in up.
+    # PreFilter skips the plugin, so the nominated pod's anti-affinity is not checked.
     apart = pod("q", priority=9, affinity=pods_near("podAntiAffinity", app()), status={"nominatedNodeName": "a1"})
     assert verdicts(ZONES, pod("p", labels=X), nominatedPods=[apart])["a1"] == "F"
 
@@ -333,7 +333,7 @@ def test_taint_score_is_reversed() -> None:
         return node(name, taints=[{"key": f"k{i}", "effect": "PreferNoSchedule"} for i in range(count)])
 
     nodes = [tainted("none", 0), tainted("one", 1), tainted("three", 3)]
-    # The toleration is of another effect and helps nothing.
+    # The toleration has a different effect, so it does not apply.
     it = pod("p", tolerations=[{"operator": "Exists", "effect": "NoSchedule"}])
     assert scores("TaintToleration", nodes, it) == {"none": (0, 100), "one": (1, 67), "three": (3, 0)}
 
@@ -368,15 +368,15 @@ def test_fit_score_strategies(kind: str, raw: int) -> None:
     assert scores("NodeResourcesFit", nodes, pod("p"), pluginConfig=config) == {"n": (raw, raw)}
 
 
-def test_a_score_of_zero_leaves_requested_to_capacity_ratio_altogether() -> None:
+def test_requested_to_capacity_ratio_skips_zero_scores() -> None:
     shape = {"shape": [{"utilization": 50, "score": 0}, {"utilization": 100, "score": 10}]}
     strategy = {"type": "RequestedToCapacityRatio", "requestedToCapacityRatio": shape}
     config = {"NodeResourcesFit": {"scoringStrategy": strategy}}
-    # cpu is 75 % full: 50. memory is 2 % full: 0, and isn't counted. The mean is 50, not 25.
+    # cpu is 75 % full: 50. memory is 2 % full: 0, which is skipped. The mean is 50, not 25.
     assert scores("NodeResourcesFit", [node("n")], pod("p", cpu="3"), pluginConfig=config) == {"n": (50, 50)}
 
 
-def test_balanced_allocation_truncates_and_is_skipped_for_a_pod_that_asks_for_nothing() -> None:
+def test_balanced_allocation_truncates_and_skips_pod_without_requests() -> None:
     bound = [pod("q", "n", containers=[{"name": "c", "resources": {"requests": {"cpu": "1", "memory": "4Gi"}}}])]
     # cpu 1.01 of 4, memory 4 of 8 GiB: (0.5 - 0.2525) / 2 = 0.12375, so 87.625
     assert scores("NodeResourcesBalancedAllocation", [node("n")], pod("p", cpu="10m"), bound) == {"n": (87, 87)}
@@ -395,7 +395,7 @@ def test_image_score_grows_with_size_and_spread() -> None:
     nodes = [node("has", images=images), node("not")]
     # 1046 MiB on half the nodes count 523; (523 - 23) / (1000 - 23) is 51.17 %.
     assert scores("ImageLocality", nodes, pod("p")) == {"has": (51, 51), "not": (0, 0)}
-    # The first node that has it says the size.
+    # The size comes from the first node that has the image.
     nodes = [*nodes, node("late", images=[{"names": ["app:latest"], "sizeBytes": 1}])]
     assert scores("ImageLocality", nodes, pod("p"))["late"] == (69, 69)  # trunc(1046 * 2/3): (697.33 - 23) / 977
 
@@ -469,15 +469,15 @@ def test_budgets_are_charged_in_order_of_importance_and_their_pods_reprieved_fir
         return {"metadata": metadata, "spec": {"selector": selector}, "status": {"disruptionsAllowed": allowed}}
 
     bound = [pod("q", "n", cpu="2", priority=5, labels=X), pod("r", "n", cpu="2", priority=4, labels=X)]
-    budgets = [budget("x", app(), 1), budget("all", {}, 0)]  # an empty selector protects nobody
+    budgets = [budget("x", app(), 1), budget("all", {}, 0)]  # an empty selector protects no pod
     found = preempting([node("n")], bound, podDisruptionBudgets=budgets)
-    # q may go, r would be one too many: so r stays although it matters less.
+    # The budget allows q but not also r, so r is reprieved despite its lower priority.
     assert found["candidates"] == {"n": {"victims": ["default/q"], "numPDBViolations": 0}}
     found = preempting([node("n")], bound, cpu="4", podDisruptionBudgets=budgets)
     assert found["candidates"] == {"n": {"victims": ["default/q", "default/r"], "numPDBViolations": 1}}
 
 
-def test_the_choice_falls_on_low_priority_then_few_then_young_victims() -> None:
+def test_candidate_order_is_low_priority_then_few_then_young_victims() -> None:
     nodes = [node(name) for name in ("a", "b", "c", "d")]
     bound = [
         pod("a1", "a", cpu="4", priority=2, status=started(9)),
@@ -489,8 +489,8 @@ def test_the_choice_falls_on_low_priority_then_few_then_young_victims() -> None:
     assert preempting(nodes, bound, cpu="3")["nominatedTies"] == ["c"]
 
 
-def test_a_terminating_pod_was_never_counted_but_lowers_the_spread_when_it_goes() -> None:
-    """The slip of the incremental update: zone a counts 1 - 1 = 0 once `leaving` is taken away."""
+def test_removing_uncounted_terminating_pod_lowers_spread_count() -> None:
+    """A quirk of the incremental update: zone a counts 1 - 1 = 0 once `leaving` is removed."""
     gone = {"deletionTimestamp": "2025-01-01T00:00:00Z"}
     bound = [pod("q", "a1", labels=X, priority=99), pod("leaving", "a1", labels=X, metadata=gone)]
     spec = {"metadata": {"labels": X}, "topologySpreadConstraints": spread()}
@@ -498,15 +498,15 @@ def test_a_terminating_pod_was_never_counted_but_lowers_the_spread_when_it_goes(
     assert found["candidates"] == {"a1": {"victims": ["default/leaving"], "numPDBViolations": 0}}
 
 
-def test_the_first_of_two_pods_on_a_port_frees_it() -> None:
-    """The node's ports are a set: `stays` still has the port when `goes` has taken it out."""
+def test_removing_one_of_two_pods_on_a_port_frees_it() -> None:
+    """The node's ports are a set, so removing `goes` frees the port that `stays` still uses."""
     on_80 = {"containers": [{"name": "c", "ports": [{"hostPort": 80}]}]}
     bound = [pod("stays", "n", priority=99, **on_80), pod("goes", "n", **on_80)]
     found = preempting([node("n")], bound, spec=on_80)
     assert found["candidates"] == {"n": {"victims": ["default/goes"], "numPDBViolations": 0}}
 
 
-def test_why_no_pod_is_preempted() -> None:
+def test_failed_preemption_reports_reason() -> None:
     full, tiny = [pod("q", "n", cpu="4", priority=10)], node("tiny", allocatable={"cpu": "1", "pods": "9"})
     never = preempting([node("n")], full, spec={"preemptionPolicy": "Never"})
     assert never["message"].endswith("preemption: not eligible due to preemptionPolicy=Never.")
@@ -525,7 +525,7 @@ def test_why_no_pod_is_preempted() -> None:
 # -- sequences, and the comparison itself ----------------------------------------
 
 
-def test_each_pod_of_a_sequence_finds_the_ones_before_it() -> None:
+def test_each_pod_in_sequence_sees_earlier_placements() -> None:
     nodes = [node("a"), node("b")]
     case = {"category": "sequence", "nodes": {"items": nodes}, "pods": {"items": []}}
     case["pending"] = {"items": [pod(f"p{i}", cpu="3") for i in range(3)]}
@@ -535,7 +535,7 @@ def test_each_pod_of_a_sequence_finds_the_ones_before_it() -> None:
     assert third == {"pod": "default/p2", "feasible": 0, "message": "0/2 nodes are available: 2 Insufficient cpu."}
 
 
-def test_an_altered_expectation_is_noticed() -> None:
+def test_differences_reports_altered_expectation() -> None:
     case = scenario(ZONES, pod("p", cpu="1"))
     right = expectation(case)
     wrong = copy.deepcopy(right)

@@ -1,4 +1,4 @@
-"""A policy that samples nodes: scan = stepwise = the slow twin; what it tells, and what it takes."""
+"""Node sampling: the scan matches the stepwise path and the reference scheduler."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ BETA_ZONE, REGION = "failure-domain.beta.kubernetes.io/zone", "topology.kubernet
 
 @settings(max_examples=examples(25))
 @given(sequences(), PERCENTAGES, AT_LEAST, st.integers(0, 2**63 - 1), st.sampled_from(["lowest", "random"]), st.data())
-def test_the_scan_samples_as_stepwise_does(scenario, percentage, at_least, seed, ties, data):
+def test_sampled_scan_matches_stepwise(scenario, percentage, at_least, seed, ties, data):
     policy = policy_of(scenario).sampled(percentage, at_least=at_least)
     inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     given = {"seed": seed, "ties": ties, "search_start": data.draw(st.integers(0, 20))}
@@ -47,7 +47,7 @@ def test_the_scan_samples_as_stepwise_does(scenario, percentage, at_least, seed,
 
 @settings(max_examples=examples(10))
 @given(sequences(), PERCENTAGES, AT_LEAST, st.data())
-def test_pods_leave_as_stepwise_lets_them(scenario, percentage, at_least, data):
+def test_sampled_scan_matches_stepwise_with_departures(scenario, percentage, at_least, data):
     policy = replace(policy_of(scenario).sampled(percentage, at_least=at_least), post_filter=None)
     inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     pods = len(inputs[1])
@@ -62,8 +62,8 @@ def test_pods_leave_as_stepwise_lets_them(scenario, percentage, at_least, data):
 
 @settings(max_examples=examples(10))
 @given(sequences(), PERCENTAGES, AT_LEAST, st.integers(0, 6))
-def test_a_search_goes_on_where_the_last_call_ended(scenario, percentage, at_least, first):
-    """Placed in two calls, the later one told of the earlier, pods go where they go in one."""
+def test_search_start_resumes_previous_call(scenario, percentage, at_least, first):
+    """Placing in two calls, with the search position passed on, equals placing in one."""
     policy = replace(policy_of(scenario).sampled(percentage, at_least=at_least), post_filter=None)
     cluster, workload = cluster_of(scenario), workload_of(scenario)
     nodes, pods = build_columns(cluster, workload)
@@ -79,7 +79,7 @@ def test_a_search_goes_on_where_the_last_call_ended(scenario, percentage, at_lea
     run.snapshot.search_start = start
     again = place_stepwise(run, lambda done: None, part)
     assert again.node_rows[part:].tolist() == once.node_rows[part:].tolist()
-    # Where all nodes are looked at, it is of no matter where a search begins.
+    # The start position is irrelevant if all nodes are examined.
     assert once.starts is None or again.next_start == once.next_start
 
 
@@ -89,7 +89,7 @@ def narrows(scenario) -> bool:
 
 @settings(max_examples=examples(10))
 @given(sequences(), PERCENTAGES, AT_LEAST, st.data())
-def test_samples_are_the_twins(scenario, percentage, at_least, data):
+def test_sampling_matches_reference_scheduler(scenario, percentage, at_least, data):
     for item in scenario["nodes"]["items"]:
         for key, values in ((REGION, ["r1", "r2", None]), (BETA_ZONE, [None, None, "b"])):
             found = data.draw(st.sampled_from(values))
@@ -103,14 +103,14 @@ def test_samples_are_the_twins(scenario, percentage, at_least, data):
     assert policy.place(*inputs, path="stepwise", ties="lowest").node_rows.tolist() == chosen
 
 
-def test_how_many_are_enough_is_kube_schedulers_own() -> None:
+def test_nodes_to_find_matches_kube_scheduler() -> None:
     twin = Search(0, 0, 100)
     for nodes in (0, 1, 99, 100, 101, 199, 250, 1_000, 3_000, 5_000, 5_625, 6_000, 15_000, 100_000):
         assert Sampling().nodes_to_find(nodes) == twin.wanted(nodes)
     assert [Sampling(10).nodes_to_find(nodes) for nodes in (99, 500, 5_000)] == [99, 100, 500]
 
 
-def test_nodes_are_taken_zone_by_zone() -> None:
+def test_node_order_interleaves_zones() -> None:
     nodes, _ = inputs_of([node_of(f"n{i}", zone) for i, zone in enumerate("aabbbac")], pod_of("p"))
     assert node_order(nodes).tolist() == [0, 2, 6, 1, 3, 5, 4]
     gone = replace(nodes, alive=np.array([False, *[True] * 6]))
@@ -119,7 +119,7 @@ def test_nodes_are_taken_zone_by_zone() -> None:
 
 
 def test_each_search_begins_where_the_last_one_ended() -> None:
-    """Two that will do are enough; n1 is full, so the first search comes to three nodes."""
+    """Each search stops at two feasible nodes. n1 is full, so the first search examines three."""
     there = [node_of(f"n{i}") for i in range(5)] + [pod_of("old", "n1", cpu="4")]
     inputs = inputs_of(there, *[pod_of(f"p{i}") for i in range(4)])
     policy = policies.policy("least-allocated").sampled(1, at_least=2)
@@ -130,8 +130,8 @@ def test_each_search_begins_where_the_last_one_ended() -> None:
         assert decisions.node_rows.tolist() == [0, 3, 2, 4]
 
 
-def test_a_search_ends_at_the_first_that_is_one_too_many() -> None:
-    """kube-scheduler counts who is refused up to there as looked at, so that the next search begins behind them."""
+def test_search_stops_at_first_surplus_feasible_node() -> None:
+    """kube-scheduler counts the rejected nodes before that one as examined, so the next search starts after them."""
     there = [node_of(f"n{i}") for i in range(5)] + [pod_of("old", "n2", cpu="4")]
     inputs = inputs_of(there, *[pod_of(f"p{i}") for i in range(3)])
     policy = policies.policy("least-allocated").sampled(1, at_least=2)
@@ -142,8 +142,8 @@ def test_a_search_ends_at_the_first_that_is_one_too_many() -> None:
         assert decisions.node_rows.tolist() == [0, 3, 1]
 
 
-def test_a_search_that_finds_nothing_ends_where_it_began() -> None:
-    """Of five nodes n1 alone has room for the large pod; it is the one that makes the search go all the way round."""
+def test_exhaustive_search_keeps_start_position() -> None:
+    """Only n1 fits the large pod, so its search wraps around all five nodes."""
     there = [node_of(f"n{i}", cpu="2" if i != 1 else "4") for i in range(5)]
     inputs = inputs_of(there, *[pod_of(f"p{i}", cpu=cpu) for i, cpu in enumerate(["1", "9", "3", "3", "1"])])
     policy = policies.policy("least-allocated").sampled(1, at_least=2)
@@ -153,8 +153,8 @@ def test_a_search_that_finds_nothing_ends_where_it_began() -> None:
         assert decisions.node_rows.tolist() == [0, -1, 1, -1, 2]
 
 
-def test_large_clusters_are_sampled_alike_by_all_ties() -> None:
-    """400 of 1,000 nodes are looked at or more, with ties among many of them in an order that isn't that of rows."""
+def test_sampled_scan_matches_stepwise_on_large_cluster() -> None:
+    """At least 400 of 1,000 nodes are examined, with many ties, in an order that differs from row order."""
     cluster = Cluster.synthetic(1_000, zones=7)
     inputs = build_columns(cluster, Workload.synthetic(150, 10, cluster=cluster))
     for policy in (policies.policy(name).sampled() for name in ("kube-default", "first-fit")):
@@ -164,7 +164,7 @@ def test_large_clusters_are_sampled_alike_by_all_ties() -> None:
             assert fast.starts.tolist() == slow.starts.tolist()
 
 
-def test_what_was_not_looked_at_is_told() -> None:
+def test_explanation_marks_unexamined_nodes() -> None:
     there = {"kind": "List", "items": [node_of(f"n{i}") for i in range(4)]}
     waiting = {"kind": "List", "items": [pod_of(f"p{i}") for i in range(3)]}
     policy = policies.policy("kube-default").with_ties("lowest").sampled(1, at_least=2)
@@ -178,7 +178,7 @@ def test_what_was_not_looked_at_is_told() -> None:
     assert placement.manifest()["policy"]["sampling"] == {"percentage": 1, "at_least": 2}
 
 
-def test_where_all_are_looked_at_the_fast_paths_run() -> None:
+def test_sample_of_all_nodes_uses_tree_path() -> None:
     cluster, workload = Cluster.synthetic(90), Workload.synthetic(2_000, 10, cluster=Cluster.synthetic(90))
     policy = policies.policy("most-allocated")
     whole, sampled = (k8slab.schedule(cluster, workload, each) for each in (policy, policy.sampled()))
@@ -186,7 +186,7 @@ def test_where_all_are_looked_at_the_fast_paths_run() -> None:
     assert sampled.node_rows.tolist() == whole.node_rows.tolist()
 
 
-def test_a_comparison_can_be_made_again_with_its_samples() -> None:
+def test_sampled_comparison_reruns_from_manifest() -> None:
     cluster = Cluster.synthetic(120)
     workload = Workload.synthetic(300, cluster=cluster)
     chosen = ["best-fit", policies.policy("best-fit").sampled(5, at_least=10)]
@@ -204,12 +204,12 @@ def test_a_comparison_can_be_made_again_with_its_samples() -> None:
         ({"at_least": 0}, "sampled: at_least is 0; expected an integer, 1 or more"),
     ],
 )
-def test_bad_shares_are_told(arguments, message) -> None:
+def test_invalid_sampling_arguments_raise(arguments, message) -> None:
     with pytest.raises(InputError, match=message):
         policies.policy("best-fit").sampled(**arguments)
 
 
-def test_the_paths_that_look_at_all_nodes_refuse() -> None:
+def test_tree_and_groups_paths_reject_sampling() -> None:
     inputs = inputs_of([node_of(f"n{i}") for i in range(4)], pod_of("p"))
     policy = policies.policy("best-fit").sampled(1, at_least=2)
     for path in ("tree", "groups"):

@@ -1,4 +1,4 @@
-"""A hash of what a user's function does: the same for the same code, another for any that may decide otherwise."""
+"""`code_hash` is stable for equal code and changes with anything that can affect a function's result."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ def helper(values: Any) -> Any:
 
 
 def given(free_cpu_milli: Any, score: Any) -> None:
-    """Docstrings don't count."""
-    score[:] = helper(free_cpu_milli)  # nor do comments
+    """Docstrings are not hashed."""
+    score[:] = helper(free_cpu_milli)  # neither are comments
 
 
 def with_closure(limit: Any) -> Callable[..., None]:
@@ -55,7 +55,7 @@ class Plugin:
         return helper(decision)
 
 
-def test_layout_names_of_decorators_and_docstrings_do_not_count() -> None:
+def test_hash_ignores_layout_decorators_and_docstrings() -> None:
     one = given
 
     def given_again() -> Any:
@@ -71,7 +71,7 @@ def test_layout_names_of_decorators_and_docstrings_do_not_count() -> None:
 
 
 @pytest.mark.parametrize("function", [given, with_a_function_in_it, with_default, Plugin(1)])
-def test_what_is_read_from_around_counts(function: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hash_includes_referenced_globals(function: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     before = code_hash(function)
     assert code_hash(function) == before
     if function is with_default:
@@ -83,7 +83,7 @@ def test_what_is_read_from_around_counts(function: Any, monkeypatch: pytest.Monk
     assert code_hash(function) == before
 
 
-def test_closures_defaults_and_what_an_object_holds_count() -> None:
+def test_hash_includes_closures_defaults_and_attributes() -> None:
     assert code_hash(with_closure(1)) == code_hash(with_closure(1)) != code_hash(with_closure(2))
     assert code_hash(with_closure({1, 2})) == code_hash(with_closure({2, 1}))
     assert code_hash(with_closure(helper)) != code_hash(with_closure(with_closure))
@@ -94,7 +94,7 @@ def test_closures_defaults_and_what_an_object_holds_count() -> None:
     assert code_hash(partial(with_default, limit=1)) != code_hash(partial(with_default, limit=2))
 
 
-def test_code_without_a_source_counts_as_byte_code() -> None:
+def test_hash_falls_back_to_bytecode_without_source() -> None:
     def made(text: str) -> Any:
         names: dict[str, Any] = {}
         exec(text, names)
@@ -104,8 +104,8 @@ def test_code_without_a_source_counts_as_byte_code() -> None:
     assert code_hash(made(one)) == code_hash(made(one)) != code_hash(made(other))
 
 
-def test_another_process_gives_the_same(tmp_path: Any) -> None:
-    """Whatever its hash seed: sets and names come in no order of their own."""
+def test_hash_is_stable_across_processes(tmp_path: Any) -> None:
+    """Set order depends on PYTHONHASHSEED, and must not affect the hash."""
     (tmp_path / "mine.py").write_text(
         "A, B = {'x', 'y', 'z'}, 2\n\ndef f(a, score):\n    score[:] = a * B + len(A)\n"
     )

@@ -1,6 +1,6 @@
-"""Plug-ins as a notebook cell defines them: what they may ask for, how they mix, what is said when they misbehave.
+"""User-defined plugins: inputs, combination with policies, and error messages.
 
-That every path decides alike with them, and the commonest errors, stand in test_policies.
+See test_policies.py for agreement between paths and the most common errors.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def pods(count: int = 1) -> Workload:
 
 
 def decision() -> Decision:
-    """p0 before the four nodes."""
+    """Return the decision for p0 on the four nodes."""
     return Decision.of(*build_columns(cluster_of_four(), pods()), 0)
 
 
@@ -64,7 +64,7 @@ def function_of(*parameters: str, does=lambda *arrays: None):
 
 
 def seen(*names: str, **inputs) -> dict:
-    """What a plug-in's parameters, named or declared, were when it ran."""
+    """Run a plugin and return the values of its named and declared inputs."""
     got: dict = {}
 
     def remember(*arrays):
@@ -101,7 +101,7 @@ INPUTS = [
 
 
 @pytest.mark.parametrize(("given", "values", "text"), INPUTS, ids=[text for _, _, text in INPUTS])
-def test_declared_inputs(given, values, text):
+def test_declared_inputs_have_expected_values_and_repr(given, values, text):
     assert seen(given=given)["given"] == values
     assert repr(given) == f"NodeInput({text})"
 
@@ -110,7 +110,7 @@ def test_a_number_is_always_float():
     assert k8slab.label("none").number(missing=3).read(decision().nodes).dtype == np.float64
 
 
-def test_named_inputs():
+def test_named_inputs_have_expected_values():
     cpu = [f"{name}_cpu_milli" for name in ("allocatable", "requested", "used", "free", "request")]
     assert seen(*cpu) == {
         "allocatable_cpu_milli": [1000, 2000, 3000, 4000],
@@ -127,7 +127,7 @@ def test_named_inputs():
     assert seen("free_pods", "free_memory_bytes")["free_pods"] == [5] * 4
 
 
-def test_free_is_never_below_nothing():
+def test_free_is_never_negative():
     cluster = Cluster.of(["a"], [[10], [10], [5]], foreign=[[99], [0], [0]])
 
     @k8slab.score_plugin
@@ -154,12 +154,12 @@ def test_free_is_never_below_nothing():
         (("given", "free_memory_bytes"), False),
     ],
 )
-def test_what_depends_on_the_node_alone_is_known(parameters, static):
+def test_plugin_is_static_only_with_static_inputs(parameters, static):
     inputs = {"given": k8slab.label("rack")} if "given" in parameters else {}
     assert k8slab.score_plugin(**inputs)(function_of(*parameters)).plugin.static is static
 
 
-def test_inputs_can_not_be_written():
+def test_inputs_are_read_only():
     @k8slab.score_plugin
     def greedy(free, score):
         free[:] = 0
@@ -175,7 +175,7 @@ def test_inputs_can_not_be_written():
             plugin.raw(decision())
 
 
-# -- fast and slow -----------------------------------------------------------------
+# -- placement paths ---------------------------------------------------------------
 
 
 def likes(watts, score):
@@ -198,23 +198,23 @@ def by_every_path(policy, count: int = 15) -> list[int]:
     return rows["stepwise"]
 
 
-def test_a_static_plugin_runs_on_the_tree_and_a_dynamic_one_stepwise_alike():
+def test_static_and_dynamic_plugins_give_same_placement():
     base = k8slab.policy("worst-fit").without("TaintToleration")
     fast = by_every_path(base.with_score(likes_static))
     work = Workload.of([f"p{i}" for i in range(15)], [[200, 300, 1]] * 15)
     slow = schedule(cluster_of_four(), work, base.with_score(likes_dynamic))
     assert (slow.path, slow.node_rows.tolist()) == ("stepwise", fast)
     for path in ("tree", "scan"):
-        with pytest.raises(InputError, match="depends on more than static node attributes. Use path='stepwise'"):
+        with pytest.raises(InputError, match=r"depends on more than static node attributes\. Use path='stepwise'"):
             schedule(cluster_of_four(), work, base.with_score(likes_dynamic), path=path)
 
 
-def test_a_score_below_zero_runs_on_every_path():
+def test_negative_score_runs_on_every_path():
     assert by_every_path(k8slab.policy("first-fit").with_score(dislikes), 6) == [0, 0, 0, 0, 2, 2]
     assert by_every_path(k8slab.policy("worst-fit").with_score(dislikes, 100).with_score(likes_static)) is not None
 
 
-def test_scores_that_cancel_beyond_exactness_run_stepwise():
+def test_scores_inexact_in_float64_run_stepwise():
     def far(sign):
         name = f"far{sign}"
         return k8slab.score_plugin(name=name)(lambda score: score.__setitem__(slice(None), sign * 2.0**60))
@@ -225,7 +225,7 @@ def test_scores_that_cancel_beyond_exactness_run_stepwise():
     assert schedule(cluster_of_four(), pods(), policy).path == "stepwise"
 
 
-def test_a_filter_that_is_static_runs_on_every_path():
+def test_static_filter_runs_on_every_path():
     @k8slab.filter_plugin(rack=k8slab.label("rack"))
     def racked(rack, feasible):
         feasible[:] = [item is not None for item in rack]
@@ -235,7 +235,7 @@ def test_a_filter_that_is_static_runs_on_every_path():
     assert 1 in by_every_path(k8slab.policy("first-fit").without("TaintToleration"), 16)
 
 
-def test_a_derived_filter_is_not_taken_for_the_shipped_one():
+def test_subclassed_filter_is_not_treated_as_builtin():
     class Lenient(TaintToleration):
         def refuse(self, decision):
             return []
@@ -247,7 +247,7 @@ def test_a_derived_filter_is_not_taken_for_the_shipped_one():
         schedule(cluster_of_four(), work, policy, path="tree")
 
 
-def test_a_compiled_function_is_the_plain_one():
+def test_compiled_function_matches_plain_function():
     rng = np.random.default_rng(0)
 
     @k8slab.kernel
@@ -267,7 +267,7 @@ def test_a_compiled_function_is_the_plain_one():
     assert score.raw(decision()).tolist() == [10, 20, 30, 40]
 
 
-def test_text_for_numba_is_told_before_numba_is_asked():
+def test_string_input_to_compiled_plugin_raises():
     @k8slab.score_plugin(rack=k8slab.label("rack"))
     @k8slab.kernel
     def reads(rack, score):
@@ -277,10 +277,10 @@ def test_text_for_numba_is_told_before_numba_is_asked():
         reads.raw(decision())
 
 
-# -- weights and normalisation -----------------------------------------------------
+# -- weights and normalization -----------------------------------------------------
 
 
-def test_normalisation_by_hand():
+def test_normalization_matches_examples():
     feasible = np.array([True, True, True, False])
 
     def scaled(how, *raw):
@@ -297,7 +297,7 @@ def test_normalisation_by_hand():
         k8slab.score_plugin(normalize="most")
 
 
-def test_weights_come_with_the_plugin_unless_given():
+def test_weight_defaults_to_plugin_weight_and_is_validated():
     base = k8slab.policy("best-fit")
     assert base.with_score(likes_static).scores[-1] == (likes_static, 2)
     assert base.with_score(likes_static, 5).scores[-1][1] == 5
@@ -312,7 +312,7 @@ def test_weights_come_with_the_plugin_unless_given():
                 base.with_weight("BestFit", weight)
 
 
-def test_a_weight_of_a_half_runs_stepwise_and_counts():
+def test_fractional_weight_runs_stepwise():
     work = Workload.of(["p"], [[0, 0, 1]])
     policy = k8slab.policy("first-fit").without("TaintToleration").with_score(likes_static, 0.5)
     placement = schedule(cluster_of_four(), work, policy)
@@ -321,7 +321,7 @@ def test_a_weight_of_a_half_runs_stepwise_and_counts():
         schedule(cluster_of_four(), work, policy, path="tree")
 
 
-# -- policies made of others -------------------------------------------------------
+# -- derived policies --------------------------------------------------------------
 
 
 def test_variations_are_new_policies():
@@ -347,22 +347,22 @@ def test_variations_are_new_policies():
         assert bare.checks_fit is (item.name not in ("PodTopologySpread", "InterPodAffinity"))
         bare = bare.without(item.name)
     assert "filters none" in repr(bare)
-    # What goes by the name of a filter that scores too goes as both.
+    # Removing a plugin that both filters and scores removes both.
     assert [score.name for score, _ in bare.scores] == ["NodeResourcesBalancedAllocation", "ImageLocality"]
     assert "<td>filter</td><td style='text-align:left'>TaintToleration</td>" in made._repr_html_()
 
 
-def test_a_score_of_the_same_name_takes_its_place():
+def test_score_with_same_name_replaces_existing():
     heavier = k8slab.policy("best-fit").with_score(BestFit({"cpu": 1}), 7)
     ((score, weight),) = heavier.scores
     assert (score.resources, weight) == ({"cpu": 1}, 7)
 
 
-def test_unknown_plugins_are_told_with_the_nearest():
+def test_unknown_plugin_names_raise_with_suggestions():
     policy = k8slab.policy("kube-default")
     with pytest.raises(UnknownName, match="unknown plugin of kube-default 'ImageLocalty'; did you mean 'Image"):
         policy.without("ImageLocalty")
-    # A filter that doesn't score has no weight.
+    # A filter that does not score has no weight.
     with pytest.raises(UnknownName, match="unknown score of kube-default 'NodePorts'"):
         policy.with_weight("NodePorts", 2)
     assert {score.name: weight for score, weight in policy.with_weight("NodeResourcesFit", 2).scores} == {
@@ -377,11 +377,11 @@ def test_without_takes_a_plugin_out_of_filters_and_scores():
     lenient = k8slab.policy("kube-default").without("TaintToleration")
     assert "TaintToleration" not in lenient.plugin_names
     evaluation = lenient.evaluate(*build_columns(cluster_of_four(), pods()), 0)
-    assert evaluation.refusals[0][1].reason == "Insufficient example.com/nic"  # n1's taint "a" keeps no one away
+    assert evaluation.refusals[0][1].reason == "Insufficient example.com/nic"  # n1's taint "a" is ignored
     assert evaluation.feasible.tolist() == [False, True, False, True]
 
 
-def test_what_is_no_plugin_is_told():
+def test_object_of_wrong_plugin_kind_raises():
     policy = k8slab.policy("best-fit")
     with pytest.raises(PluginError, match=r"likes .* is not a score plugin; create one with @k8slab\.score_plugin"):
         policy.with_score(likes)
@@ -409,8 +409,8 @@ def test_resource_weights_and_shapes_are_checked():
     assert (line.shape, RequestedToCapacityRatio().shape) == (((0, 10), (100, 0)), ((0, 0), (70, 10), (100, 5)))
 
 
-def test_resources_that_nobody_has_are_left_out_if_kubernetes_knows_their_name():
-    # A profile is written for many clusters: "example.com/none" may be elsewhere, "gpus" is a typing error.
+def test_absent_resources_with_valid_names_are_ignored():
+    # A profile can serve many clusters: "example.com/none" may exist elsewhere, but "gpus" is a typo.
     for policy in ("kube-default", "best-fit", "dot-product", "requested-to-capacity"):
         plain, more = ({"cpu": 2, "memory": 1} | extra for extra in ({}, {"example.com/none": 5, "hugepages-2Mi": 1}))
         rows = [
@@ -422,15 +422,15 @@ def test_resources_that_nobody_has_are_left_out_if_kubernetes_knows_their_name()
     assert none.explain("p0").frame["LeastAllocated:raw"].dropna().tolist() == [0]
 
 
-# -- plug-ins that misbehave -------------------------------------------------------
+# -- faulty plugins ----------------------------------------------------------------
 
 
 def explained(plugin) -> None:
-    """Run a plug-in within a policy, as a user would."""
+    """Schedule one pod with the plugin added to a policy."""
     schedule(cluster_of_four(), pods(), k8slab.policy("best-fit").with_score(plugin))
 
 
-def test_infinity_is_told_as_nan_is():
+def test_infinite_score_raises():
     @k8slab.score_plugin
     def endless(free_cpu_milli, score):
         score[:] = np.where(free_cpu_milli > 2500, np.inf, 1.0)
@@ -439,7 +439,7 @@ def test_infinity_is_told_as_nan_is():
         explained(endless)
 
 
-def test_a_score_left_unfilled_in_part_is_told():
+def test_partly_unfilled_score_raises():
     @k8slab.score_plugin
     def half(score):
         score[:2] = 1.0
@@ -448,7 +448,7 @@ def test_a_score_left_unfilled_in_part_is_told():
         explained(half)
 
 
-def test_a_filter_that_fails_or_returns_is_told():
+def test_filter_that_raises_or_returns_is_reported():
     @k8slab.filter_plugin
     def breaks(feasible):
         raise KeyError("rack")
@@ -463,7 +463,7 @@ def test_a_filter_that_fails_or_returns_is_told():
             schedule(cluster_of_four(), pods(), k8slab.policy("best-fit").with_filter(plugin))
 
 
-def test_a_filter_may_look_at_what_runs_there_and_its_refusals_are_told():
+def test_dynamic_filter_rejections_are_explained():
     @k8slab.filter_plugin(name="half full at most")
     def cautious(used_cpu_milli, allocatable_cpu_milli, feasible):
         feasible[:] = 2 * used_cpu_milli <= allocatable_cpu_milli
@@ -475,7 +475,7 @@ def test_a_filter_may_look_at_what_runs_there_and_its_refusals_are_told():
     assert placement.explain(8).message == "0/4 nodes are available: 4 refused by half full at most."
 
 
-def test_missing_arrays_and_columns_are_told_when_it_runs():
+def test_missing_arrays_and_columns_raise_at_run_time():
     @k8slab.score_plugin(power=k8slab.array("wats"))
     def frugal(power, score):
         score[:] = power
@@ -496,7 +496,7 @@ def test_missing_arrays_and_columns_are_told_when_it_runs():
         explained(counts)
 
 
-def test_what_can_not_be_a_plugin_is_told_when_it_is_made():
+def test_invalid_plugin_signature_raises_at_definition():
     with pytest.raises(PluginError, match=r"'f': its last parameter must be the output 'score'; got \(\)"):
         k8slab.score_plugin(name="f")(lambda: None)
     with pytest.raises(PluginError, match="last parameter must be the output 'feasible'"):
@@ -511,7 +511,7 @@ def test_what_can_not_be_a_plugin_is_told_when_it_is_made():
         k8slab.score_plugin(name="f")(likes)
 
 
-def test_a_function_without_a_name_is_a_plugin_too():
+def test_partial_can_be_a_plugin():
     def scaled(factor, watts, score):
         score[:] = factor * watts
 
@@ -519,12 +519,12 @@ def test_a_function_without_a_name_is_a_plugin_too():
     assert (plugin.name, plugin.raw(decision()).tolist()) == ("partial", [30, 60, 90, 120])
 
 
-def test_a_label_that_is_one_mistake_from_a_known_one_is_warned_of():
+def test_misspelled_label_warns():
     with pytest.warns(UserWarning, match="no node has the label 'rakc'; did you mean 'rack'"):
         seen(rakc=k8slab.label("rakc"))
 
 
-def test_a_compiled_function_is_shown_by_its_name():
+def test_kernel_repr_shows_function_name():
     @k8slab.kernel
     def mine(score):
         score[:] = 1.0

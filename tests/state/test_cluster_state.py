@@ -1,4 +1,4 @@
-"""ClusterState: its verbs, what they refuse, its journal; and any history of them, checked the slow way."""
+"""ClusterState: mutations, validation, the journal, and random histories against a model."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ROOM = [1000, 1000, 10]
 
 
 class Ticks:
-    """A clock that goes on by one at each look."""
+    """A clock that advances by 1 ns on each read."""
 
     def __init__(self) -> None:
         self.time = 0
@@ -46,7 +46,7 @@ def state_of(nodes: int = 2, pods: int = 3) -> ClusterState:
 
 
 def snapshot(state: ClusterState) -> dict[str, Any]:
-    """All that can be read of a state, as plain data."""
+    """Return everything readable in a state as plain data."""
     nodes, pods = state.node_columns(), state.pod_columns(np.arange(state.pod_count))
     return {
         "journal": {name: column.tolist() for name, column in state.journal.columns().items()},
@@ -64,7 +64,7 @@ def snapshot(state: ClusterState) -> dict[str, Any]:
 # -- nodes -------------------------------------------------------------------------
 
 
-def test_nodes_are_added_with_all_that_describes_them():
+def test_add_nodes_stores_all_columns():
     state = ClusterState(ResourceSchema.of(["gpu"]))
     gpu = (Taint("dedicated", "gpu"),)
     rows = state.add_nodes(
@@ -86,7 +86,7 @@ def test_nodes_are_added_with_all_that_describes_them():
     state.check()
 
 
-def test_only_ready_nodes_that_are_there_are_schedulable():
+def test_only_live_ready_nodes_are_schedulable():
     state = state_of(nodes=5, pods=0)
     for row, code in enumerate(range(4)):
         state.set_node_state(row, code)
@@ -95,7 +95,7 @@ def test_only_ready_nodes_that_are_there_are_schedulable():
     assert [NODE_STATES[code] for code in state.node_state[:4]] == list(NodeState)
 
 
-def test_a_removed_name_comes_again_on_a_new_row():
+def test_reused_name_gets_new_row():
     state = state_of()
     state.remove_node(0)
     state.remove_pods(1)
@@ -109,7 +109,7 @@ def test_a_removed_name_comes_again_on_a_new_row():
     state.check()
 
 
-def test_a_node_is_updated_in_part_and_may_shrink_below_its_pods():
+def test_node_update_is_partial_and_may_shrink_below_usage():
     state = state_of()
     state.bind(0, 0)
     state.update_node(0, allocatable=[50, 50, 1])
@@ -137,7 +137,7 @@ def test_foreign_usage_is_charged_once_and_may_exceed_the_node():
 # -- pods --------------------------------------------------------------------------
 
 
-def test_pods_are_added_waiting_with_all_that_describes_them():
+def test_add_pods_stores_all_columns_as_pending():
     state = state_of(pods=0)
     tolerant = (Toleration("dedicated", "Exists"),)
     rows = state.add_pods(
@@ -162,7 +162,7 @@ def test_pods_are_added_waiting_with_all_that_describes_them():
     assert defaults.labels["app"][0] is None
 
 
-def test_pod_columns_are_of_the_waiting_pods_unless_rows_are_given():
+def test_pod_columns_default_to_pending_pods():
     state = state_of(pods=4)
     state.bind([1], [0])
     assert state.pod_columns().rows.tolist() == [0, 2, 3]
@@ -171,7 +171,7 @@ def test_pod_columns_are_of_the_waiting_pods_unless_rows_are_given():
     assert len(state.pod_columns(np.empty(0, dtype=np.int64))) == 0
 
 
-def test_a_pod_from_waiting_to_its_end_and_back():
+def test_pod_lifecycle_updates_phase_and_requested():
     state = state_of()
     state.bind([0, 2], [1, 0])
     assert state.pod_node.tolist() == [1, -1, 0]
@@ -186,7 +186,7 @@ def test_a_pod_from_waiting_to_its_end_and_back():
     assert state.requested.tolist() == [[0, 0], [0, 0], [0, 0]]
     state.bind(0, 0)
     state.set_phase(0, FAILED)
-    assert state.requested[:, 0].tolist() == [100, 200, 1], "what a failed pod holds it keeps"
+    assert state.requested[:, 0].tolist() == [100, 200, 1], "set_phase releases no capacity"
     state.finish(0, FAILED)
     assert not state.requested.any()
     state.remove_pods([0, 1])
@@ -205,7 +205,7 @@ def test_many_pods_on_one_node_are_charged_together():
     state.check()
 
 
-def test_a_pod_is_updated_and_its_node_charged_the_difference():
+def test_pod_update_charges_node_the_difference():
     state = state_of()
     state.bind(0, 0)
     state.update_pod(0, request=[300, 100, 1], priority=9, namespace="web")
@@ -217,11 +217,11 @@ def test_a_pod_is_updated_and_its_node_charged_the_difference():
     assert (columns.namespaces[0], columns.labels["app"][1], columns.tolerations[1]) == ("web", "x", (Toleration("a"),))
     state.update_pod(0, request=[9999, 100, 1], force=True)
     assert state.requested[0, 0] == 9999
-    state.update_pod(0, request=[9998, 100, 1])  # less of what is over-committed is no new commitment
+    state.update_pod(0, request=[9998, 100, 1])  # shrinking is allowed while overcommitted
     state.check()
 
 
-def test_force_binds_what_was_observed():
+def test_forced_bind_may_overcommit():
     state = state_of()
     state.update_node(0, allocatable=[0, 0, 0])
     state.bind([0, 1, 2], [0, 0, 0], force=True)
@@ -229,7 +229,7 @@ def test_force_binds_what_was_observed():
     state.check()
 
 
-def test_a_pod_that_asks_for_none_of_an_over_committed_resource_fits():
+def test_overcommitted_resource_is_ignored_if_not_requested():
     state = state_of(pods=0)
     state.set_foreign(0, [5000, 0, 0])
     rows = state.add_pods(["idle", "busy"], [[0, 10, 1], [1, 10, 1]])
@@ -250,7 +250,7 @@ def test_empty_batches_do_nothing():
     assert snapshot(state) == before
 
 
-# -- what is refused, and changes nothing ------------------------------------------
+# -- invalid calls -----------------------------------------------------------------
 
 
 def busy_state() -> ClusterState:
@@ -309,7 +309,8 @@ REFUSED = {
                              lambda s: s.add_pods(["x"], [[1, 1, 1]], namespaces=Codes.of(["a", "b"]))),
     "bind running": (StateConflict, "cannot bind pod 'p0': it is running on node 'n0'; expected an unbound pending pod",
                      lambda s: s.bind([1, 0], [1, 1])),
-    "bind finished": (StateConflict, "cannot bind pod 'p2': it is succeeded; expected an unbound", lambda s: s.bind(2, 1)),
+    "bind finished": (StateConflict, "cannot bind pod 'p2': it is succeeded; expected an unbound pending pod",
+                      lambda s: s.bind(2, 1)),
     "bind removed": (StateConflict, "pod 'p3' was removed", lambda s: s.bind(3, 1)),
     "bind no pod": (StateConflict, "pod row 4 does not exist: the state has 4 pod rows", lambda s: s.bind(4, 1)),
     "bind pod -1": (StateConflict, "pod row -1 does not exist", lambda s: s.bind(-1, 1)),
@@ -343,7 +344,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("case", REFUSED)
-def test_what_a_verb_refuses_it_names_and_leaves_as_it_was(case):
+def test_invalid_call_raises_and_leaves_state_unchanged(case):
     error, message, act = REFUSED[case]
     state = busy_state()
     before = snapshot(state)
@@ -367,7 +368,7 @@ def test_capacity_is_counted_over_the_batch():
     state.check()
 
 
-def test_what_is_handed_out_or_in_is_not_the_states_own():
+def test_state_does_not_alias_caller_arrays():
     state = state_of(nodes=1, pods=0)
     request = np.array([[1, 1, 1]])
     rows = state.add_pods(["a"], request)
@@ -399,7 +400,7 @@ FALSE = {
 
 
 @pytest.mark.parametrize("column", FALSE)
-def test_check_finds_a_falsified_column(column):
+def test_check_detects_corrupted_column(column):
     falsify, message = FALSE[column]
     state = busy_state()
     state.check()
@@ -411,7 +412,7 @@ def test_check_finds_a_falsified_column(column):
 # -- journal -----------------------------------------------------------------------
 
 
-def test_the_journal_tells_every_verb_in_order():
+def test_journal_records_every_mutation_in_order():
     state = state_of(nodes=2, pods=3)
     state.bind([0, 1], [1, 0])
     state.set_ready(0, NEVER)
@@ -449,7 +450,7 @@ def test_the_journal_tells_every_verb_in_order():
     ]  # fmt: skip
     assert set(frame["verb"]) == set(EVENT_TYPES)
     assert frame["time_ns"].is_monotonic_increasing
-    assert frame["time_ns"].nunique() == 15, "one time a verb, whatever its batch"
+    assert frame["time_ns"].nunique() == 15, "one timestamp per call"
     assert len(state.journal) == len(frame) == 20
     verb, pod, node, at_ns = state.record(state.version - 2)
     assert at_ns.tolist() == frame["time_ns"].tolist()[-3:]
@@ -459,7 +460,7 @@ def test_the_journal_tells_every_verb_in_order():
     assert not len(state.record(state.version).verb)
 
 
-def test_a_pod_runs_and_is_ready_by_arithmetic():
+def test_run_and_ready_times_follow_from_startup():
     state = ClusterState(clock=Ticks())
     state.add_nodes(["a"], ROOM_COLUMN)
     pods = state.add_pods(["fast", "slow"], np.tile([100, 200, 1], (2, 1)), startup_ns=[0, 500], owner=[-1, 3])
@@ -482,7 +483,7 @@ def test_a_pod_runs_and_is_ready_by_arithmetic():
             verb(1, 7)
 
 
-def test_pods_may_get_rows_before_they_arrive():
+def test_pods_can_be_added_before_arrival():
     state = state_of(nodes=1, pods=1)
     early = state.add_pods(["late-0", "late-1"], np.tile([100, 200, 1], (2, 1)), arrived=False)
     assert state.pending_rows().tolist() == [0]
@@ -498,7 +499,7 @@ def test_pods_may_get_rows_before_they_arrive():
     state.check()
 
 
-def test_an_empty_journal_is_a_frame_too():
+def test_empty_journal_converts_to_frame():
     journal = Journal()
     check_frame("journal", journal.to_frame())
     journal.append(3, "BOUND", np.empty(0, dtype=np.int64), np.empty(0, dtype=np.int64))
@@ -506,17 +507,17 @@ def test_an_empty_journal_is_a_frame_too():
     assert not len(journal.to_frame())
 
 
-def test_without_a_clock_it_is_always_zero():
+def test_time_is_zero_without_clock():
     state = ClusterState()
     state.add_nodes(["a"], ROOM_COLUMN)
     assert state.journal.columns()["time_ns"].tolist() == [0]
 
 
-# -- any history -------------------------------------------------------------------
+# -- random histories --------------------------------------------------------------
 
 
 def replayed(journal: Journal, nodes: int, pods: int) -> tuple[list[int], list[bool], list[bool]]:
-    """Where every pod is, and which pods and nodes are there: from the journal alone."""
+    """Rebuild each pod's node, and which pods and nodes exist, from the journal alone."""
     where, pod_there, node_there = [-1] * pods, [False] * pods, [False] * nodes
     columns = journal.columns()
     for verb, pod, node in zip(*(columns[name].tolist() for name in ("verb", "pod_row", "node_row")), strict=True):
@@ -545,7 +546,7 @@ CODES = st.integers(0, len(NODE_STATES) - 1)
 
 
 class History(RuleBasedStateMachine):
-    """Any verbs in any order, refused ones among them; the state is what a model of dictionaries says."""
+    """Random mutations, including invalid ones, checked against a model made of dictionaries."""
 
     @initialize()
     def begin(self) -> None:
@@ -669,7 +670,7 @@ class History(RuleBasedStateMachine):
         for pod in self.pods:
             node = int(state.pod_node[state.pod_row(pod)])
             assert (None if node < 0 else state.node_name(node)) == self.on.get(pod)
-        # Conservation: what all nodes hold is what the bound pods and the foreign usage ask for.
+        # Conservation: the nodes' requested amounts equal the bound pods' requests plus the foreign usage.
         alive = state.requested[:, state.node_alive].sum(axis=1)
         assert alive.tolist() == total([*(self.pods[pod] for pod in self.on), *self.foreign.values()])
 
@@ -688,7 +689,7 @@ TestHistory.settings = settings(max_examples=examples(60), stateful_step_count=5
 # -- threads -----------------------------------------------------------------------
 
 
-def test_eight_threads_at_once_leave_it_whole():
+def test_concurrent_mutations_keep_state_consistent():
     state = ClusterState(clock=Ticks())
     state.add_nodes(Names(prefix="n", count=4), np.tile([[10**6], [10**6], [10**6]], 4))
     failures: list[BaseException] = []
@@ -724,7 +725,7 @@ def test_eight_threads_at_once_leave_it_whole():
     assert replayed(state.journal, state.node_count, state.pod_count)[0] == state.pod_node.tolist()
 
 
-def test_two_threads_never_bind_beyond_capacity():
+def test_concurrent_binds_never_exceed_capacity():
     state = state_of(nodes=1, pods=40)
     state.update_node(0, allocatable=[10**6, 10**6, 10])
     bound: list[int] = []
@@ -747,10 +748,10 @@ def test_two_threads_never_bind_beyond_capacity():
     state.check()
 
 
-# -- what columns are made of ------------------------------------------------------
+# -- column types ------------------------------------------------------------------
 
 
-def test_codes():
+def test_codes_encode_and_decode_values():
     column = Codes.of(["b", None, "a", "b"])
     assert (column.values, column.codes.tolist(), len(column)) == (("b", "a"), [0, -1, 1, 0], 4)
     assert [column[row] for row in range(4)] == ["b", None, "a", "b"]
@@ -764,7 +765,7 @@ def test_codes():
     assert Codes.of([]).to_array().tolist() == []
 
 
-def test_names_are_listed_generated_or_picked():
+def test_names_support_lists_prefixes_and_selections():
     listed, made = Names(["a", "b", "c"]), Names(prefix="pod-", count=12)
     picked = made.take(np.array([11, 0, 3]))
     assert list(picked) == ["pod-11", "pod-0", "pod-3"] == picked.to_array().tolist()
@@ -783,7 +784,7 @@ def test_names_are_listed_generated_or_picked():
     assert Names(["a", "b", "a"]).take(np.array([0, 1])).repeated() is None
 
 
-def test_a_column_grows_and_keeps_what_it_has():
+def test_column_keeps_values_when_it_grows():
     column = Column(np.int64, fill=-1, leading=(2,))
     for count in (3, 0, 1, 40):
         column.extend(count, np.full((2, count), count))
@@ -792,7 +793,7 @@ def test_a_column_grows_and_keeps_what_it_has():
     assert column.view[0].tolist() == [3] * 3 + [1] + [40] * 40 + [-1] * 2
 
 
-def test_names_come_in_batches():
+def test_name_table_extends_in_batches():
     table = NameTable()
     table.extend(Names(prefix="n", count=3))
     assert table.snapshot() is table.snapshot()

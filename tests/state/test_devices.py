@@ -1,4 +1,4 @@
-"""GPU devices in the state: who holds which, as pods come and go; shares, whole ones, memory and slices."""
+"""GPU device accounting in the state: shares, whole GPUs, GPU memory and MIG slices."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ WANTS = st.sampled_from([0, 250, 400, 500, 1000, 2000, 3000])
 
 
 def gpu_state(*gpus: int, schema: ResourceSchema = GPUS, **columns: Any) -> ClusterState:
-    """Nodes n0, n1 ... with so many GPUs and plenty of the rest."""
+    """Build nodes n0, n1, ... with the given GPU counts and ample other resources."""
     state = ClusterState(schema)
     amounts = [[10**6] * len(gpus), [10**6] * len(gpus), [99] * len(gpus), [1000 * count for count in gpus]]
     state.add_nodes([f"n{i}" for i in range(len(gpus))], amounts, **columns)
@@ -45,7 +45,7 @@ def gpu_state(*gpus: int, schema: ResourceSchema = GPUS, **columns: Any) -> Clus
 
 
 def add(state: ClusterState, *wants: int, **columns: Any) -> np.ndarray:
-    """Pods that ask so many milli."""
+    """Add pods with the given milli-GPU requests."""
     first = state.pod_count
     names = [f"p{first + i}" for i in range(len(wants))]
     return state.add_pods(names, [[1, 1, 1, want] for want in wants], **columns)
@@ -55,10 +55,10 @@ def held(state: ClusterState, pod: int) -> list[int]:
     return state.pod_devices.amounts[pod].tolist()
 
 
-# -- by hand ---------------------------------------------------------------------------
+# -- examples --------------------------------------------------------------------------
 
 
-def test_a_share_goes_to_the_fullest_that_has_it_and_comes_back():
+def test_share_uses_fullest_fitting_device_and_is_released():
     state = gpu_state(2)
     pods = add(state, 600, 500, 300, 400)
     state.bind(pods[:3], [0, 0, 0])
@@ -76,15 +76,15 @@ def test_a_share_goes_to_the_fullest_that_has_it_and_comes_back():
     assert state.journal.to_frame().query("verb == 'BOUND'")["value"].tolist() == [1, 2, 1, 2]
 
 
-def test_whole_devices_are_the_first_that_are_free():
+def test_whole_gpus_use_first_idle_devices():
     state = gpu_state(4)
     pods = add(state, 100, 2000, 1000)
     state.bind(pods, [0, 0, 0])
     assert [held(state, pod) for pod in pods] == [[100, 0, 0, 0], [0, 1000, 1000, 0], [0, 0, 0, 1000]]
 
 
-def test_where_no_single_device_will_do_the_idlest_are_held():
-    """A policy that tells devices apart by nothing may put a pod there; so may a cluster that was observed."""
+def test_share_that_fits_no_device_spans_emptiest_devices():
+    """The pooled model or an observed cluster can bind such a pod."""
     state = gpu_state(2)
     pods = add(state, 600, 600, 500)
     state.bind(pods, [0, 0, 0])
@@ -94,14 +94,14 @@ def test_where_no_single_device_will_do_the_idlest_are_held():
     state.check()
 
 
-def test_a_policy_says_which_devices():
+def test_bind_accepts_explicit_devices():
     state = gpu_state(2)
     pods = add(state, 300, 300)
     state.bind(pods, [0, 0], devices=[[0, 300], [300, 0]])
     assert [held(state, pod) for pod in pods] == [[0, 300], [300, 0]]
 
 
-def test_devices_that_are_not_free_or_not_asked_are_refused_and_nothing_changes():
+def test_invalid_explicit_devices_raise_and_leave_state_unchanged():
     state = gpu_state(2)
     pods = add(state, 800, 300, 0)
     state.bind(pods[0], 0, devices=[[0, 800]])
@@ -118,7 +118,7 @@ def test_devices_that_are_not_free_or_not_asked_are_refused_and_nothing_changes(
     state.check()
 
 
-def test_a_pod_that_grows_and_a_node_that_changes():
+def test_devices_follow_pod_and_node_updates():
     state = gpu_state(1)
     pods = add(state, 300)
     state.bind(pods, [0])
@@ -143,8 +143,8 @@ def test_kubernetes_gpus_are_whole_and_a_state_without_gpus_has_no_columns():
     assert ClusterState().node_devices.capacity.shape == (0, 0)
 
 
-def test_memory_of_gpus_is_shared_like_milli():
-    """64 GiB over 4 GPUs are 16 of each; who asks 10 gets them of one."""
+def test_gpu_memory_is_allocated_per_device():
+    """64 GiB over 4 GPUs is 16 each, and a request of 10 is taken from one device."""
     schema = ResourceSchema.of(["aliyun.com/gpu-mem", "aliyun.com/gpu-count"])
     state = ClusterState(schema)
     state.add_nodes(["n"], [[10**6], [10**6], [99], [64], [4]])
@@ -154,7 +154,7 @@ def test_memory_of_gpus_is_shared_like_milli():
     assert [held(state, pod) for pod in pods] == [[10, 0, 0, 0], [0, 10, 0, 0], [6, 0, 0, 0]]
 
 
-def test_check_sees_what_is_wrong():
+def test_check_detects_corrupted_devices():
     state = gpu_state(1)
     pods = add(state, 300)
     state.bind(pods, [0])
@@ -172,7 +172,7 @@ def test_check_sees_what_is_wrong():
 
 
 def combinations(slicing):
-    """The slow way: all sets of placed slices of a device, by their sorted profiles."""
+    """Enumerate every valid set of slices on a device, as sorted profile names."""
     found, masks = set(), [(name, ((1 << size) - 1) << start) for name, (size, starts) in slicing.profiles.items()
                            for start in starts]
 
@@ -187,7 +187,7 @@ def combinations(slicing):
     return found
 
 
-def test_what_fits_on_a_sliced_gpu():
+def test_slice_combinations_match_a100_manual():
     """As NVIDIA's manual lists them for the A100: seven of 1g, 3g with 4g, never two of 4g."""
     fit = combinations(SLICINGS["A100-40GB"])
     assert ("1g.5gb",) * 7 in fit
@@ -202,7 +202,7 @@ def test_what_fits_on_a_sliced_gpu():
 @pytest.mark.parametrize("kind", SLICINGS)
 @given(data=st.data())
 @settings(max_examples=examples(40))
-def test_slices_are_given_only_in_combinations_that_fit(kind, data):
+def test_allocated_slices_form_valid_combinations(kind, data):
     slicing, fit = SLICINGS[kind], combinations(SLICINGS[kind])
     taken, given_so_far, there = 0, [], {}
     for step in range(12):
@@ -226,7 +226,7 @@ def sliced_state(*profiles: str | None) -> tuple[ClusterState, np.ndarray]:
     return state, add(state, *[125] * len(profiles), labels={SLICE_LABEL: Codes.of(profiles)})
 
 
-def test_slices_in_the_state():
+def test_state_allocates_and_releases_slices():
     state, pods = sliced_state("3g.20gb", "4g.20gb", "1g.5gb", "4g.20gb", None)
     state.bind(pods, [0] * 5)
     # 4g begins at slot 0 alone, which 3g has taken of the first GPU; of the second the other 4g finds it taken.
@@ -241,7 +241,7 @@ def test_slices_in_the_state():
     assert state.node_devices.slots.tolist() == [[0b111111, 0b1111]]
 
 
-def test_policies_place_slices_as_the_state_holds_them():
+def test_policy_and_state_agree_on_slices():
     wanted = ["3g.20gb", "4g.20gb", "1g.5gb", "4g.20gb", "7g.40gb"]
     milli = [500, 500, 125, 500, 1000]
     cluster = Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [2000],
@@ -256,11 +256,11 @@ def test_policies_place_slices_as_the_state_holds_them():
     assert state.pod_devices.slots[:3].tolist() == [[0b1111, 0], [0, 0b1111], [0b10000, 0]]
 
 
-# -- any history, and what policies make of it --------------------------------------------
+# -- random histories and policies --------------------------------------------------------
 
 
 class History(RuleBasedStateMachine):
-    """Pods come, go, grow and are bound; the naive twin is a list of free milli a node and a list a pod."""
+    """Random binds and releases, checked against lists of free milli-GPU per node and held milli-GPU per pod."""
 
     @initialize(gpus=st.lists(st.integers(0, 4), min_size=1, max_size=3))
     def begin(self, gpus):
@@ -322,7 +322,7 @@ TestHistory.settings = settings(max_examples=examples(25), stateful_step_count=2
 
 
 @given(st.lists(st.integers(0, 1000), min_size=1, max_size=8), WANTS)
-def test_choosing_takes_what_was_asked_and_never_more_than_is_free(free, want):
+def test_allocation_equals_request_and_never_exceeds_free(free, want):
     column, capacity = np.array(free), np.full(len(free), 1000)
     units = allocate_best_fit(column, capacity, want)
     if units is not None:
@@ -331,13 +331,13 @@ def test_choosing_takes_what_was_asked_and_never_more_than_is_free(free, want):
     assert allocate_emptiest(column, want).sum() == min(want, sum(free))
 
 
-def test_a_node_of_more_devices_than_bits_has_none_to_tell_apart():
+def test_node_with_more_than_63_gpus_has_no_tracked_devices():
     assert device_capacity(GPUS.names, np.array([[1], [1], [1], [64_000]])).shape == (1, 0)
 
 
 @pytest.mark.parametrize("name", ["fgd", "fgd-best-fit", "fgd-gpu-packing"])
-def test_a_policy_goes_on_from_the_devices_that_the_state_says(name):
-    """Bound by hand in a way no rule would choose: the policy sees those devices, not ones that it works out."""
+def test_policy_uses_device_allocation_from_state(name):
+    """The pods are bound as no built-in rule would bind them, so a recomputed allocation would differ."""
     state = gpu_state(2, 2)
     pods = add(state, 500, 500, 1000, 600)
     state.bind(pods[:2], [0, 0], devices=[[500, 0], [0, 500]])
@@ -352,7 +352,7 @@ def test_a_policy_goes_on_from_the_devices_that_the_state_says(name):
 
 
 @pytest.mark.parametrize("name", ["fgd", "fgd-gpu-clustering", "fgd-random"])
-def test_a_placements_state_holds_the_devices_that_the_policy_chose(name):
+def test_placement_state_has_devices_chosen_by_policy(name):
     cluster, workload = k8slab.datasets.openb()
     placement = k8slab.schedule(cluster, workload.take(np.arange(0, 400)), name, seed=3)
     state = placement.state()
@@ -364,7 +364,7 @@ def test_a_placements_state_holds_the_devices_that_the_policy_chose(name):
     assert frame["gpu_index"][row] == "-".join(map(str, np.flatnonzero(placement.devices[row])))
 
 
-def test_what_would_let_a_pod_run_is_asked_of_the_devices_as_they_are():
+def test_smallest_change_uses_current_device_allocation():
     cluster = Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [2000]})
     asked = {"pod": list("abc"), "cpu": [1] * 3, "memory": ["1Gi"] * 3, "gpu_milli": [600, 600, 500]}
     placement = k8slab.schedule(cluster, Workload.from_frame(asked), "fgd-best-fit")
@@ -374,16 +374,16 @@ def test_what_would_let_a_pod_run_is_asked_of_the_devices_as_they_are():
     assert "n) if it requested 0.1 less gpu." in str(placement.explain("c").smallest_change())
 
 
-def test_what_would_let_a_pod_of_several_gpus_run():
+def test_smallest_change_for_multi_gpu_pod_counts_whole_gpus():
     cluster = Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [2000]})
     asked = {"pod": list("ab"), "cpu": [1] * 2, "memory": ["1Gi"] * 2, "gpu_milli": [500, 2000]}
     placement = k8slab.schedule(cluster, Workload.from_frame(asked), "fgd")
-    # Of more than one GPU it would take whole ones, and one is free.
+    # A request above one GPU needs whole GPUs, and one is idle.
     assert "it requested 1 less gpu" in str(placement.explain("b").smallest_change())
 
 
 def naive_change(rows, shape, memory, requested, taken):
-    """By node what a pod needs lifted, and by how many milli it asks too much of GPUs.
+    """Yield, per node, the constraints that block a pod and its excess milli-GPU.
 
     rows : [(cpu, memory, devices, model)]; requested : [R][N]; taken : [N][D] milli
     """
@@ -401,7 +401,7 @@ def naive_change(rows, shape, memory, requested, taken):
 @pytest.mark.parametrize("name", ["fgd", "fgd-best-fit"])
 @settings(max_examples=examples(25))
 @given(case=CASES.filter(lambda case: len(case[1][1])))
-def test_the_smallest_change_looks_at_each_gpu(name, case):
+def test_smallest_change_matches_per_device_reference(name, case):
     rows, (shapes, pods, _) = case
     placement = k8slab.schedule(cluster_of(rows), workload_of(shapes, pods), name)
     for row in np.flatnonzero(placement.node_rows < 0).tolist():
@@ -421,7 +421,7 @@ def test_the_smallest_change_looks_at_each_gpu(name, case):
             assert change.cuts.get("gpu", 0) == needs[int(change.best.removeprefix("n-"))][1]
 
 
-def test_another_model_is_told_as_one():
+def test_smallest_change_suggests_other_gpu_model():
     cluster = cluster_of([(64_000, 9, 1, 0), (64_000, 9, 1, 1)])
     placement = k8slab.schedule(cluster, workload_of([(0, 600, 1, "T4")], [(0, 0)] * 2), "fgd")
     assert placement.explain("p-1").smallest_change().text == (
@@ -430,8 +430,8 @@ def test_another_model_is_told_as_one():
     )
 
 
-def test_who_names_a_slice_gets_that_one_or_none():
-    """Half of the card is taken: who named all of it can have none, who just asks as much can have the other half."""
+def test_named_slice_request_cannot_shrink_to_other_slice():
+    """Half of the GPU is in use. A pod that names the full slice can get nothing; a plain request can get half."""
     cluster = Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [1000],
                                   f"label:{SLICING_LABEL}": ["A100-40GB"]})
     workload = Workload.from_frame({"pod": list("abc"), "cpu": [1] * 3, "memory": ["1Gi"] * 3,

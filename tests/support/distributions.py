@@ -1,4 +1,4 @@
-"""Whether two samples may be of one distribution."""
+"""A two-sample test for equal distributions."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from scipy.special import kolmogorov
 
 
 def chance_of(one: Any, other: Any) -> float:
-    """Kolmogorov and Smirnov's test: how often two samples of one distribution are as far apart, if both are large.
+    """Return the asymptotic p-value of the two-sample Kolmogorov-Smirnov test.
 
-    scipy.stats has it as well, but takes two seconds to import, in each process of the tests.
+    scipy.stats has this test too, but takes two seconds to import in each test process.
     """
     one, other = np.sort(one), np.sort(other)
     both = np.concatenate([one, other])

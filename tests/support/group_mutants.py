@@ -1,4 +1,4 @@
-"""Seeded mistakes: the kernels that place by groups, with one passage replaced, run as plain Python."""
+"""Mutants of the group placement kernels: one source passage is replaced, and the result runs as plain Python."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 KERNELS = "k8slab.kernels.scheduling"
-# From the innermost on: each takes the names of those before it.
+# In import order: each module imports from those before it.
 FILES = ("group_forest", "group_counts", "group_placement")
 
 
 class Mutant(NamedTuple):
-    """A mistake: in `file`, `right` is replaced by `wrong`."""
+    """A mutation that replaces `right` with `wrong` in `file`."""
 
     name: str
     file: str
@@ -21,24 +21,26 @@ class Mutant(NamedTuple):
 
 
 MUTANTS = [
-    Mutant("the last of equals", "group_placement", "lowest = min(lowest, descend(", "lowest = max(0, descend("),
-    Mutant("a cell's nodes are left out of the choice", "group_placement", "if in_cell else 0):", "if False else 0):"),
-    Mutant("each marked node is barred", "group_counts", "if _is_excluded(node, selector_class, marks, usage, inter_pod):",
-        "if True:"),
-    Mutant("a mark isn't carried up", "group_counts", "if propagate and was_feasible:", "if False:"),
-    Mutant("a marked node still counts", "group_counts", "forest.fits[group, c] -= np.int32(was_feasible)", "pass"),
-    Mutant("the lowest amount stays", "group_counts", "if marks.counters[counter, DOMAINS_AT_MIN] == 0:", "if False:"),
-    Mutant("skew is one too much", "group_placement", "high = rows[j, 2] + (", "high = 1 + rows[j, 2] + ("),
-    Mutant("none may be the first", "group_placement", "(rows[j, 2] == 0) | (usage", "(rows[j, 2] >= 0) | (usage"),
+    Mutant("tie goes to the wrong node", "group_placement", "lowest = min(lowest, descend(",
+           "lowest = max(0, descend("),
+    Mutant("cell nodes are never chosen", "group_placement", "if in_cell else 0):", "if False else 0):"),
+    Mutant("every marked node is excluded", "group_counts",
+           "if _is_excluded(node, selector_class, marks, usage, inter_pod):", "if True:"),
+    Mutant("mark is not propagated", "group_counts", "if propagate and was_feasible:", "if False:"),
+    Mutant("marked node still counts", "group_counts", "forest.fits[group, c] -= np.int32(was_feasible)", "pass"),
+    Mutant("minimum count is stale", "group_counts", "if marks.counters[counter, DOMAINS_AT_MIN] == 0:", "if False:"),
+    Mutant("skew is off by one", "group_placement", "high = rows[j, 2] + (", "high = 1 + rows[j, 2] + ("),
+    Mutant("self-affinity exception is lost", "group_placement", "(rows[j, 2] == 0) | (usage",
+           "(rows[j, 2] >= 0) | (usage"),
     Mutant("groups count as nodes", "group_placement", "nodes += scratch.candidates[COUNT, i] if", "nodes += 1 if"),
-    Mutant("company counts for nothing", "group_placement", "if most > least:", "if most >= least + 1e9:"),
-    Mutant("entries keep their scores", "group_counts", "= value[marks.classes[j, CLASS]]", "+= 0"),
-    Mutant("ports that are taken are free", "group_forest", "if usage.ports[inter_pod.rows[j, 0], node]:", "if False:"),
+    Mutant("affinity score is ignored", "group_placement", "if maximum > minimum:", "if maximum >= minimum + 1e9:"),
+    Mutant("entry scores are stale", "group_counts", "= value[marks.classes[j, CLASS]]", "+= 0"),
+    Mutant("used ports count as free", "group_forest", "if usage.ports[inter_pod.rows[j, 0], node]:", "if False:"),
 ]  # fmt: skip
 
 
 def planted(mutant: Mutant) -> Any:
-    """A function in place of `place_by_groups`, with the mistake: plain Python, as a compilation takes 20 s."""
+    """Return the mutated `place_by_groups` as plain Python, because compiling it takes 20 s."""
     package = import_module(KERNELS)
     names: dict[str, dict[str, Any]] = {}
     for name in FILES:
@@ -50,7 +52,7 @@ def planted(mutant: Mutant) -> Any:
         space: dict[str, Any] = {"__name__": f"{KERNELS}.{name}"}
         exec(compile(source, f"{name}.py", "exec"), space)
         for key, value in list(space.items()):
-            # What it imports from the others comes from their copies; each has names of its own as well.
+            # Redirect imports between these modules to their copies.
             home = str(getattr(value, "__module__", "")).removeprefix(f"{KERNELS}.")
             space[key] = names[home][key] if home in names else value
         names[name] = space
@@ -58,7 +60,7 @@ def planted(mutant: Mutant) -> Any:
 
 
 def kernel(function: Any) -> Any:
-    """Compiles nothing."""
+    """Replace the numba decorator with a no-op."""
     return function
 
 

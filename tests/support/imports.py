@@ -15,7 +15,7 @@ PACKAGE = Path(k8slab.__file__).parent
 
 @dataclass(frozen=True)
 class Import:
-    """One imported module, and where it stands."""
+    """One imported module and the location of the import."""
 
     file: str
     line: int
@@ -32,7 +32,7 @@ class Import:
 
     @property
     def ours(self) -> str | None:
-        """The layer of ours that is imported, if any."""
+        """The imported k8slab layer, or None for another package."""
         parts = self.module.split(".")
         return (parts[1] if len(parts) > 1 else "__init__") if parts[0] == "k8slab" else None
 
@@ -71,7 +71,7 @@ def _imports(file: str, body: list[ast.stmt], place: str) -> Iterator[Import]:
 
 
 def dotted(node: ast.AST) -> str:
-    """What a name or an attribute says; ast.unparse takes ten times as long for that."""
+    """Return the dotted text of a name or attribute. ast.unparse is ten times slower."""
     if isinstance(node, ast.Attribute):
         return f"{dotted(node.value)}.{node.attr}"
     return node.id if isinstance(node, ast.Name) else "()"

@@ -1,4 +1,4 @@
-"""Three orchestrators in one process, under one virtual clock: what the tests of a cluster share."""
+"""Three replicated orchestrators in one process, on one virtual clock."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ NAMES = ("a", "b", "c")
 
 
 class Killed(BaseException):
-    """The leader's process ends here."""
+    """Simulates a crash of the leader's process."""
 
 
 class Fatal(LocalNetwork):
-    """Ends a member at the n-th message that it would send, counted from when it is armed."""
+    """Crashes member `victim` after it has sent `left` more messages."""
 
     victim, left = "", -1
     sent = 0
@@ -40,9 +40,9 @@ class Fatal(LocalNetwork):
 
 
 class Trio:
-    """Three members under one virtual clock and one source of health.
+    """Three members that share a virtual clock and a health source.
 
-    Raft's time passes every half second, and in the last of each `run` and every 5 s each is stepped.
+    Raft ticks every half second. Each member is stepped every 5 s and at the end of each `run`.
     """
 
     def __init__(self, network=None, names=NAMES, store=MemoryLogStore, **options):
@@ -80,10 +80,10 @@ class Trio:
             if leading:
                 return max(leading, key=lambda member: member.consensus.standing[1])
             self.run(1)
-        raise AssertionError("nobody leads after a minute")
+        raise AssertionError("no leader after a minute")
 
     def ask(self, what):
-        """As a client does: ask whoever leads, and if it can't be said whether that was done, ask again."""
+        """Call `what` on the leader, and retry while the outcome is unknown, as a client would."""
         for _ in range(100):
             leader = self.leader()
             try:
@@ -100,18 +100,18 @@ def pod(name, **fields):
 
 
 def told(member):
-    """All that a member holds: pods and nodes as values, in order."""
+    """Return a member's pods and nodes, in order."""
     member.get_cluster_stats()
     return member.pods.list_pods(), member.nodes.list_nodes()
 
 
 def mind(member):
-    """Everything that a member keeps alike with the others, as it goes into a snapshot."""
+    """Return a member's replicated state, as it is stored in a snapshot."""
     member.get_cluster_stats()
     return plain(member._intents._take_snapshot()["parts"])
 
 
-# What only who leads keeps count of, and what is looked up anew from time to time.
+# Leader-only counters and caches, which may differ between members.
 OWN = {
     "_made", "_pods", "_starts", "_succeeded", "_failed", "_bound", "_all",
     "_values", "_listed", "last_scale_time",
@@ -119,7 +119,7 @@ OWN = {
 
 
 def plain(value):
-    """Values that `==` compares whole: arrays as lists, objects as what they hold."""
+    """Convert a value for deep comparison with `==`: arrays to lists, and objects to their attributes."""
     if isinstance(value, dict):
         return {key: plain(one) for key, one in value.items() if key not in OWN}
     if isinstance(value, list | tuple | deque):

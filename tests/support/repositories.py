@@ -1,4 +1,4 @@
-"""Repositories to run services and contracts on: ours, and such as users write in an evening."""
+"""Built-in and minimal user-style repositories for service and contract tests."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from k8slab.state import ClusterState
 
 
 class PlainPods:
-    """A dictionary of copies, with the old methods only. Its own lock isn't reentrant, as a user's may not be."""
+    """A dictionary of copies with only the required methods. Its lock is not reentrant, as a user's might not be."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
@@ -42,9 +42,9 @@ class PlainPods:
 
 
 class PlainNodes:
-    """As PlainPods. Its `state` is no cluster state, which no service must take it for."""
+    """Like PlainPods. Its `state` is not a ClusterState, and services must not treat it as one."""
 
-    __hash__ = None  # type: ignore[assignment]  # as a dataclass of a user's has none
+    __hash__ = None  # type: ignore[assignment]  # unhashable, like a user's dataclass
 
     def __init__(self) -> None:
         self.state = "open"
@@ -70,7 +70,7 @@ class PlainNodes:
 
 
 class ReferencePods(PlainPods):
-    """The original's: hands out the very objects that it keeps. Breaks the contract, and services bear it."""
+    """Returns the stored objects instead of copies. This breaks the contract, but services tolerate it."""
 
     def save_pod(self, pod: Pod) -> None:
         self.kept[pod.pod_id] = pod
@@ -132,7 +132,7 @@ def pod(pod_id: str, **changes: Any) -> Pod:
 
 
 def assert_accounts_balance(pods: Any, nodes: Any) -> None:
-    """Every pod on a node stands in its list and no other, and each node's usage is the sum of their requests."""
+    """Assert that each node lists exactly its pods, and that its usage is the sum of their requests."""
     for node in nodes.list_nodes():
         here = [one for one in pods.list_pods() if one.node_id == node.node_id and one.phase is not PodPhase.SUCCEEDED]
         assert sorted(node.pods) == sorted(one.pod_id for one in here)

@@ -1,7 +1,7 @@
-"""What hypothesis draws where whole decisions are compared: small clusters and pods as Kubernetes' own objects.
+"""Hypothesis strategies for small clusters and pods as Kubernetes objects.
 
-Few labels, zones, ports and sizes, so that pods meet: most draws have ties, full domains,
-pods that want one another and pods that don't, and some pods that fit nowhere.
+There are few labels, zones, ports and sizes, so most examples have ties, full domains, affinity, anti-affinity and some
+unschedulable pods.
 """
 
 from __future__ import annotations
@@ -285,7 +285,7 @@ def sequences(draw: st.DrawFn) -> Object:
 
 
 def cluster_of(scenario: Object) -> Cluster:
-    """The library's cluster: all but the pods to schedule."""
+    """Build the Cluster from everything except the pending pods."""
     items = [{"kind": kind, **item} for key, kind in KINDS.items() for item in scenario[key]["items"]]
     return Cluster.from_kubernetes({"kind": "List", "items": items})
 

@@ -1,4 +1,4 @@
-"""A placer that is easily understood: the node with the most free cpu, the lowest row among equals."""
+"""A simple reference placer: the node with the most free CPU, and the lowest row among ties."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from k8slab.state import ClusterState
 
 
 class MostFree:
-    """Keeps its own count of what nodes hold, from the state's columns at each `place`."""
+    """Reads free capacity from the state at each `place`."""
 
     def __init__(self, policy: Policy, state: ClusterState, seed: int) -> None:
         self._state = state
@@ -32,7 +32,7 @@ class MostFree:
         return np.array([self._decide(free, pod) for pod in np.asarray(pod_rows).tolist()], dtype=np.int64)
 
     def forget(self, pod_rows: Ints) -> None:
-        """It keeps nothing in mind."""
+        """Do nothing: placements are not remembered."""
 
     def _free(self) -> Ints:
         free = self._state.allocatable - self._state.requested
@@ -50,7 +50,7 @@ class MostFree:
 
 
 class MostFreePlayer(MostFree):
-    """The same, able to live through comings, waits and goings: one instant after another, by lists."""
+    """MostFree with fast-forwarding, one time step after another, in plain lists."""
 
     def __init__(self, policy: Policy, state: ClusterState, seed: int) -> None:
         super().__init__(policy, state, seed)
@@ -78,7 +78,7 @@ class MostFreePlayer(MostFree):
         )  # fmt: skip
 
     def mark_synced(self) -> None:
-        """It reads the state each time."""
+        """Do nothing: the state is read on every call."""
 
 
 class _Life:
@@ -106,7 +106,7 @@ class _Life:
         )
 
     def step(self, now_ns: int) -> bool:
-        """Live through an instant; False, and nothing done, if something else would follow."""
+        """Simulate one time step. Return False without applying it if another controller would have to react."""
         pods, free = self._course.pods, self._free.copy()
         over = sorted(end for end in self._ends if end[0] == now_ns)
         told = [(now_ns, ENDED, row, node) for _, row, node in over]

@@ -10,7 +10,7 @@ Json = dict[str, Any]
 
 
 def kept(snapshot: SchedulingSnapshot, *, ports: bool = True) -> Json:
-    """All that a snapshot keeps up to date, by names that another of the same cluster has as well."""
+    """Return a snapshot's mutable state, keyed so that snapshots of the same cluster can be compared."""
     names = snapshot.nodes.schema.names
     amounts = {"requested": snapshot.nodes.requested, "nonzero": snapshot.nonzero}
     return {

@@ -1,8 +1,7 @@
-"""What hypothesis draws: amounts for kernels, whole clusters and workloads for policies.
+"""Hypothesis strategies: amounts for kernels, and clusters and workloads for policies.
 
-Drawn on purpose, because rules have their corners there: no node, no capacity, nodes
-that hold more than they may, pods that ask for nothing, equal nodes (ties), amounts
-as large as float64 takes exactly, and larger ones.
+They favor edge cases: no nodes, no capacity, overcommitted nodes, empty requests, ties, and amounts at and beyond the
+exact range of float64.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from hypothesis.extra.numpy import arrays
 from k8slab.domain.columns import NOT_STARTED, Codes, Names, NodeColumns, PodColumns, Taint, Toleration
 from k8slab.domain.resources import ResourceSchema
 
-EXACT = 2**53 // 10_000  # the kernels multiply by up to 10,000 and want whole numbers below 2**53
+EXACT = 2**53 // 10_000  # the kernels multiply by up to 10,000 and need integers below 2**53
 READY, NOT_READY, UNKNOWN, CORDONED = range(4)  # codes into domain.models.NODE_STATES
 
 
@@ -43,28 +42,28 @@ class Pairs(NamedTuple):
 
     @property
     def of_use(self) -> tuple[np.ndarray, ...]:
-        """What the strategies are given."""
+        """The arguments of the allocation scores."""
         return self.used, self.allocatable, self.request, self.weight, self.scalar
 
     @property
     def of_rest(self) -> tuple[np.ndarray, ...]:
-        """What the packing scores are given."""
+        """The arguments of the packing scores."""
         return self.used, self.allocatable, self.weight, self.largest
 
 
 def amounts(limit: int = EXACT) -> st.SearchStrategy[int]:
-    """Zero, small and large amounts, each often enough to meet."""
+    """Draw zero, small and large amounts, each frequently."""
     return st.one_of(st.just(0), st.integers(0, 12), st.integers(0, limit))
 
 
 @st.composite
 def pairs(draw: st.DrawFn, shape: tuple[int, int] | None = None) -> Pairs:
-    """Amounts in float64 as the kernels take them; `used` holds the request, and may exceed what there is."""
+    """Draw float64 kernel inputs. `used` includes the request and may exceed `allocatable`."""
     shape = shape or (draw(st.integers(1, 5)), draw(st.integers(0, 7)))
     allocatable = draw(arrays(np.int64, shape, elements=amounts()))
     largest = allocatable.max(axis=1, initial=0) + draw(arrays(np.int64, shape[0], elements=st.sampled_from([0, 0, 5])))
     largest = np.minimum(largest, EXACT)
-    # No node could take a pod that asks for more than the largest has, and its scores mean nothing.
+    # A request above the largest node fits nowhere, so its scores are meaningless.
     request = np.minimum(draw(arrays(np.int64, shape, elements=amounts())), largest[:, None])
     before = draw(arrays(np.int64, shape, elements=amounts(EXACT // 2)))
     if draw(st.booleans()):
@@ -78,7 +77,7 @@ def pairs(draw: st.DrawFn, shape: tuple[int, int] | None = None) -> Pairs:
 
 @st.composite
 def shapes(draw: st.DrawFn) -> tuple[np.ndarray, np.ndarray]:
-    """Points of a broken line: percentages that rise, scores 0..100 that do what they like."""
+    """Draw a piecewise linear shape: increasing percentages and arbitrary scores from 0 to 100."""
     xs = sorted(draw(st.sets(st.integers(0, 100), min_size=1, max_size=5)))
     ys = draw(st.lists(st.integers(0, 10), min_size=len(xs), max_size=len(xs)))
     return np.array(xs, dtype=np.float64), np.array(ys, dtype=np.float64) * 10.0
@@ -86,7 +85,7 @@ def shapes(draw: st.DrawFn) -> tuple[np.ndarray, np.ndarray]:
 
 @st.composite
 def contests(draw: st.DrawFn) -> tuple[np.ndarray, np.ndarray]:
-    """Scores with many ties, and which rows may win."""
+    """Draw scores with many ties, and a feasibility mask."""
     count = draw(st.integers(0, 12))
     score = draw(arrays(np.float64, count, elements=st.integers(0, 3).map(float)))
     return score, draw(arrays(np.bool_, count))
@@ -108,7 +107,7 @@ TOLERATIONS = (
 
 @st.composite
 def codes(draw: st.DrawFn, count: int, values: tuple[Any, ...]) -> Codes[Any]:
-    """A column of some of these values, -1 (none) among its codes; the first value is no default."""
+    """Draw a column of these values, including code -1 (none). The first value is not a default."""
     known = values[: draw(st.integers(0, len(values)))]
     return Codes(draw(arrays(np.int32, count, elements=st.integers(-1, len(known) - 1))), known)
 
@@ -141,7 +140,7 @@ def clusters(draw: st.DrawFn, max_nodes: int = 20, limit: int = EXACT) -> NodeCo
 
 @st.composite
 def workloads(draw: st.DrawFn, nodes: NodeColumns, max_pods: int = 40) -> PodColumns:
-    """Pods of few shapes cut to the size of the cluster's largest node, some of one, some asking for nothing."""
+    """Draw pods of a few shapes, scaled to the largest node, including empty requests."""
     count, width = draw(st.integers(0, max_pods)), len(nodes.schema)
     most = nodes.allocatable.max(axis=1, initial=0)
     part = draw(arrays(np.int64, (5, width), elements=st.sampled_from([0, 1, 7, 50, 130, 500, 1001])))

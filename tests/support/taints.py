@@ -6,5 +6,4 @@ from k8slab.domain.columns import NodeColumns
 
 
 def dislikes(nodes: NodeColumns) -> bool:
-    """Whether the taints that are in use hold a PreferNoSchedule one."""
     return any(taint.effect == "PreferNoSchedule" for taints in nodes.taints.values for taint in taints)

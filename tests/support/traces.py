@@ -19,7 +19,7 @@ def columns(state: ClusterState) -> dict[str, list[Any]]:
 
 
 def trace(rows: list[tuple[int, int, int, int]]) -> Workload:
-    """(arrival, duration, cpu, priority) of each pod; they arrive in this order where they come together."""
+    """Build a workload from (arrival, duration, cpu, priority). Simultaneous pods arrive in list order."""
     at, lasting, cpu, priority = (np.array(column) for column in zip(*rows, strict=True))
     requests = np.stack([cpu, np.full(len(rows), 100), np.ones(len(rows), dtype=np.int64)], axis=1)
     pods = Workload.of([f"p{i}" for i in range(len(rows))], requests, priority=priority)

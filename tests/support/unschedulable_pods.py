@@ -78,9 +78,9 @@ LARGE_CASES = [
         {"nodeSelector": {"disk": "ssd"}, "affinity": {**near(term("x", ZONE)), **far(term("web", HOSTNAME))}},
         4, 50, True,
     ),
-    # Of nodes with one taint the zones hold 33, 34 and 33 pods.
+    # Among nodes with the same taint, the zones hold 33, 34 and 33 pods.
     ({"topologySpreadConstraints": [spread(nodeTaintsPolicy="Honor")]}, 1, 50, True),
-    # Taint, zone and spread; with 50 taints that decide who counts there are more sets than are tried.
+    # Taint, zone and spread. The 50 taints affect the spread counts, so the search is incomplete.
     (
         {"nodeSelector": {ZONE: "z9"},
          "topologySpreadConstraints": [spread(nodeTaintsPolicy="Honor", minDomains=9)]},

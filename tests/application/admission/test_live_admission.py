@@ -1,4 +1,4 @@
-"""Quotas, limit ranges and priority classes before every pod that enters a live cluster, whichever way it comes."""
+"""Live admission: quotas, limit ranges and priority classes apply to every way of creating a pod."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def used(orchestrator, namespace="default"):
     return {name: float(amount) for name, amount in orchestrator.quotas(namespace)[0].used.items()}
 
 
-def test_a_refusal_says_what_is_used_and_what_the_limit_is(clock):
+def test_quota_rejection_reports_usage_and_limit(clock):
     orchestrator = made(clock, CPU_3)
     for number in range(2):
         assert orchestrator.schedule_pod(pod(f"p{number}", cpu_request=1.25))
@@ -59,7 +59,7 @@ def test_a_refusal_says_what_is_used_and_what_the_limit_is(clock):
     assert orchestrator.schedule_pod(pod("small", cpu_request=0.5))
     assert orchestrator.schedule_pod(pod("elsewhere", cpu_request=5.0, namespace="other"))
     assert used(orchestrator) == {"requests.cpu": 3, "pods": 3}
-    # Room comes back when a pod ends or is deleted.
+    # Finished and deleted pods release their quota.
     orchestrator.pods.update_pod_phase("p0", PodPhase.SUCCEEDED)
     assert orchestrator.pods.delete_pod("small")
     assert used(orchestrator) == {"requests.cpu": 1.25, "pods": 1}
@@ -67,7 +67,7 @@ def test_a_refusal_says_what_is_used_and_what_the_limit_is(clock):
     assert_accounts_balance(orchestrator.pods, orchestrator.nodes)
 
 
-def test_a_deployment_gets_what_may_enter_and_the_rest_when_there_is_room(clock):
+def test_deployment_creates_remaining_pods_when_quota_is_released(clock):
     orchestrator = made(clock, CPU_3)
     orchestrator.deploy("web", pod("template", cpu_request=1.0), 5)
     live(orchestrator, clock)
@@ -80,7 +80,7 @@ def test_a_deployment_gets_what_may_enter_and_the_rest_when_there_is_room(clock)
     assert [one.pod_id for one in orchestrator.pods.list_pods()] == ["web-0", "web-2", "web-3"]
 
 
-def test_an_autoscaler_that_is_refused_goes_on(clock):
+def test_rejected_scale_up_emits_event_and_does_not_raise(clock):
     orchestrator = made(clock, CPU_3)
     for number in range(3):
         assert orchestrator.schedule_pod(pod(f"web-{number}", cpu_request=1.0))
@@ -93,7 +93,7 @@ def test_an_autoscaler_that_is_refused_goes_on(clock):
     assert orchestrator.controller_rows("events")[-1]["event"] == "FailedCreate"
 
 
-def test_limit_ranges_fill_in_and_keep_out(clock):
+def test_limit_ranges_apply_defaults_and_reject_violations(clock):
     limits = [LimitRange(default_request={"cpu": "250m"}, max={"memory": "2Gi"}, default={"memory": "1Gi"})]
     orchestrator = made(clock, Namespace(name="team", limits=limits))
     plain = pod("plain", namespace="team", cpu_request=0.0)
@@ -108,7 +108,7 @@ def test_limit_ranges_fill_in_and_keep_out(clock):
     assert orchestrator.get_pod_status("saved").cpu_request == 0.25
 
 
-def test_what_pods_may_use_is_asked_for_too(clock):
+def test_quotas_and_limit_ranges_apply_to_limits(clock):
     of_limits = Namespace(quotas=[Quota(hard={"limits.cpu": 5})], limits=[LimitRange(max={"cpu": 2})])
     with made(clock, of_limits) as orchestrator:
         assert orchestrator.schedule_pod(pod("a", cpu_limit=1.0))
@@ -123,7 +123,7 @@ def test_what_pods_may_use_is_asked_for_too(clock):
             orchestrator.schedule_pod(pod("c", cpu_limit=0.1))
 
 
-def test_priority_classes_have_quotas_of_their_own(clock):
+def test_priority_class_quota_counts_only_that_class(clock):
     urgent = Quota(name="urgent", hard={"pods": 1}, priority_classes=["urgent"])
     orchestrator = made(clock, Namespace(quotas=[urgent]), priority_classes={"urgent": 1000})
     assert orchestrator.schedule_pod(pod("a", priority=1000))
@@ -132,7 +132,7 @@ def test_priority_classes_have_quotas_of_their_own(clock):
         orchestrator.schedule_pod(pod("c", priority=1000))
 
 
-def test_a_pod_that_grows_is_asked_again(clock):
+def test_updated_pod_is_admitted_again(clock):
     orchestrator = made(clock, CPU_3, Namespace(name="small", quotas=[Quota(hard={"pods": 0})]))
     grows = pod("grows", cpu_request=1.0)
     assert orchestrator.schedule_pod(grows)
@@ -151,7 +151,7 @@ def test_a_pod_that_grows_is_asked_again(clock):
     assert used(orchestrator) == {"requests.cpu": 0, "pods": 0}
 
 
-def test_what_was_there_before_is_charged_though_it_exceeds(clock):
+def test_existing_pods_are_charged_even_above_quota(clock):
     state = ClusterState(clock=clock)
     pods, nodes = InMemoryPodRepository(state), InMemoryNodeRepository(state)
     for number in range(4):
@@ -166,12 +166,12 @@ def test_what_was_there_before_is_charged_though_it_exceeds(clock):
         orchestrator.schedule_pod(pod("unsaid", cpu_request=0.0))
 
 
-def test_bad_input(clock):
+def test_invalid_admission_arguments_raise(clock):
     with pytest.raises(InputError, match="two namespaces are named 'default'"):
         made(clock, CPU_3, CPU_3)
     with pytest.raises(InputError, match=r"priority class 'high': value=1\.5; expected an integer"):
         made(clock, CPU_3, priority_classes={"high": 1.5})
-    with pytest.raises(InputError, match="priority class 'x': value=1099511627776; expected an integer from -2147483648"):
+    with pytest.raises(InputError, match="class 'x': value=1099511627776; expected an integer from -2147483648"):
         made(clock, priority_classes={"x": 2**40})
     with pytest.raises(InputError, match="namespaces require pods stored in a state"):
         made(clock, CPU_3, pods=PlainPods(), nodes=PlainNodes())
@@ -179,7 +179,7 @@ def test_bad_input(clock):
         KubernetesOrchestrator(clock=clock).quotas("default")
 
 
-def test_a_new_leader_charges_what_is_there():
+def test_new_leader_charges_existing_pods():
     class Ruled(Trio):
         def start(self, name):
             self.members[name] = KubernetesOrchestrator(
@@ -199,7 +199,7 @@ def test_a_new_leader_charges_what_is_there():
         trio.ask(lambda leader: leader.schedule_pod(pod("late", cpu_request=1.25)))
 
 
-def test_a_pod_that_has_ended_is_charged_for_nothing_whatever_is_written_of_it():
+def test_updating_finished_pod_charges_nothing():
     orchestrator = KubernetesOrchestrator(clock=VirtualClock(0), namespaces=[CPU_3])
     orchestrator.schedule_pod(pod("p", cpu_request=1.0))
     orchestrator.pods.update_pod_phase("p", PodPhase.SUCCEEDED)
@@ -217,7 +217,7 @@ steps = st.lists(
 
 @settings(max_examples=examples(40), deadline=None)
 @given(steps)
-def test_a_quota_is_never_exceeded_and_always_the_sum_of_what_is_there(history):
+def test_quota_usage_equals_active_requests_and_stays_within_limit(history):
     orchestrator = KubernetesOrchestrator(clock=VirtualClock(0), namespaces=[CPU_3])
     for verb, number, quarters in history:
         name, held = f"p{number}", orchestrator.get_pod_status(f"p{number}")

@@ -1,4 +1,4 @@
-"""Admission of every pod that enters a simulated cluster: quotas are charged, never exceeded, and given back."""
+"""Simulated admission: quotas are charged, released and never exceeded."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def refusals(run):
 
 
 def held_over_time(run, resource):
-    """The most that pods which had come and hadn't ended requested together."""
+    """Return the peak total request of the pods that had arrived and not ended."""
     pods = run.frames.pods
     amount = np.ones(len(pods)) if resource == "pods" else pods[resource].to_numpy(float)
     end = np.where(pods["ended_s"].isna(), np.inf, pods["ended_s"])
@@ -53,7 +53,7 @@ def held_over_time(run, resource):
     return np.cumsum(change[order]).max()
 
 
-def test_a_deployment_gets_as_many_pods_as_its_quota_allows_and_says_so_once():
+def test_deployment_stops_at_quota_and_reports_once():
     quota = Namespace(quotas=[Quota(hard={"requests.cpu": "5", "pods": 8})])
     run = simulated(Deployment("web", ONE, replicas=9), quota)
     assert len(run.frames.pods) == 5
@@ -62,7 +62,7 @@ def test_a_deployment_gets_as_many_pods_as_its_quota_allows_and_says_so_once():
     assert dict(used) == {"requests.cpu": Fraction(5), "pods": 5}
 
 
-def test_room_that_comes_back_is_taken_at_once():
+def test_released_quota_is_reused_immediately():
     quota = Namespace(quotas=[Quota(hard={"pods": 3})])
     jobs = Job("crunch", ONE, completions=6, parallelism=6, durations="10m")
     run = simulated(jobs, quota)
@@ -72,7 +72,7 @@ def test_room_that_comes_back_is_taken_at_once():
     assert held_over_time(run, "pods") == 3
 
 
-def test_who_waits_for_room_hears_of_it_though_others_looked_first():
+def test_rejected_workload_retries_after_another_reader_sees_released_quota():
     parts = [Deployment("first", ONE, replicas=3), Deployment("late", ONE, replicas=1)]
     world = simulated(parts, Namespace(quotas=[Quota(hard={"pods": 3})]))._world
     world.workloads.scale(0, 2)
@@ -82,15 +82,15 @@ def test_who_waits_for_room_hears_of_it_though_others_looked_first():
     assert len(world.workloads.pods(1)) == 1
 
 
-def test_who_has_ended_still_counts_as_an_object():
+def test_finished_pods_count_toward_object_count_quota():
     job = Job("j", ONE, completions=20, parallelism=2, durations="1m")
     for hard, made in (({"count/pods": 5, "pods": 2}, 5), ({"pods": 2}, 20)):
         assert len(simulated(job, Namespace(quotas=[Quota(hard=hard)])).frames.pods) == made
 
 
 @pytest.mark.parametrize(("hard", "replaced"), [({"pods": 6}, 600), ({"count/pods": 6}, 7200)])
-def test_who_is_lost_with_a_node_counts_as_an_object_alone(hard, replaced):
-    """One is told to go after five minutes, was to be gone 30 s later, and counts for as long again."""
+def test_pod_on_lost_node_counts_only_toward_object_count_quota(hard, replaced):
+    """The pod is evicted after 5 minutes, has 30 s of grace, and is charged for another 30 s."""
     node = {"node": "node-0", "at": "1m", "duration": "119m"}
     parts = Deployment("web", ONE, replicas=6)
     run = simulated(parts, Namespace(quotas=[Quota(hard=hard)]), faults=[ListedFailures(events=[node])], until="3h")
@@ -101,13 +101,13 @@ def test_who_is_lost_with_a_node_counts_as_an_object_alone(hard, replaced):
     assert list(quota.used.values()) == [6]
 
 
-def test_another_namespace_enters_unasked():
+def test_quota_does_not_apply_to_other_namespaces():
     quota = Namespace(name="team", quotas=[Quota(hard={"pods": 1})])
     parts = [Deployment("a", ONE, replicas=4), Deployment("b", ONE, replicas=4, namespace="team")]
     assert simulated(parts, quota).frames.pods["workload"].value_counts().to_dict() == {"a": 4, "b": 1}
 
 
-def test_a_scale_up_beyond_the_quota_stays_within_it():
+def test_hpa_scale_up_stays_within_quota():
     quota = Namespace(quotas=[Quota(hard={"requests.cpu": "4"})])
     web = Deployment("web", ONE, load=Load("10"))
     run = simulated(web, quota, autoscalers=[HorizontalAutoscaler("web")])
@@ -115,12 +115,12 @@ def test_a_scale_up_beyond_the_quota_stays_within_it():
     assert run.frames.scaling["desired"].max() > 4
 
 
-def test_daemon_sets_are_asked_too():
+def test_daemon_sets_respect_quota():
     quota = Namespace(quotas=[Quota(hard={"pods": 4})])
     assert len(simulated(DaemonSet("agent", ONE), quota).frames.pods) == 4
 
 
-def test_limit_ranges_fill_in_and_refuse():
+def test_limit_ranges_apply_defaults_and_reject_violations():
     limits = Namespace(limits=[LimitRange(default_request={"cpu": "250m"}, max={"memory": "2Gi"}, default={
         "memory": "2Gi"})])  # fmt: skip
     parts = [
@@ -136,25 +136,25 @@ def test_limit_ranges_fill_in_and_refuse():
     ]
 
 
-def test_daemon_sets_leave_out_nodes_that_are_smaller_than_a_default():
+def test_daemon_set_skips_nodes_smaller_than_default_request():
     cluster = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": [4, 0.5], "memory": ["8Gi"] * 2})
     limits = Namespace(limits=[LimitRange(default_request={"cpu": 1})])
     run = k8slab.Simulation(cluster, DaemonSet("agent", {}), namespaces=[limits]).run("10m")
     assert run.frames.pods[["node", "cpu_milli"]].to_numpy().tolist() == [["a", 1000]]
 
 
-def test_a_limit_range_takes_what_it_does_not_say_from_what_it_does():
+def test_limit_range_derives_missing_defaults():
     rule = LimitRange(min={"cpu": "50m"}, max={"cpu": 8, "memory": "2Gi"}, default={"cpu": 2}).rule()
     assert rule.default == {"cpu": 2, "memory": 2 * 2**30}
     assert rule.default_request == {"cpu": 2, "memory": 2 * 2**30}
     assert LimitRange(min={"cpu": 1}).rule().default_request == {"cpu": 1}
     assert LimitRange(type="Pod", min={"cpu": 1}, max={"cpu": 8}).rule().default == {}
-    # So pods without a limit enter where there is a greatest.
+    # A maximum implies a default limit, so pods without a limit are admitted.
     bounds = Namespace(limits=[LimitRange(min={"cpu": "50m"}, max={"cpu": 8})])
     assert len(simulated(Deployment("web", ONE, replicas=3), bounds).frames.pods) == 3
 
 
-def test_what_was_not_let_in_is_said():
+def test_rejections_appear_in_metrics_and_answer():
     parts = [Deployment("web", ONE, replicas=3), Job("heavy", {"cpu": "9", "memory": "1Gi"})]
     run = simulated(parts, Namespace(quotas=[Quota(hard={"pods": 1})], limits=[LimitRange(max={"cpu": 8})]))
     told = run.metrics["pods_refused"][0]
@@ -166,7 +166,7 @@ def test_what_was_not_let_in_is_said():
     assert "Admission" not in free.answer()
 
 
-def test_pods_of_a_stream_and_of_a_trace_are_asked_and_filled():
+def test_trace_pods_get_defaults_and_respect_quota():
     rules = Namespace(quotas=[Quota(hard={"requests.cpu": "3"})], limits=[LimitRange(default_request={"cpu": "1"})])
     trace = k8slab.Workload.from_frame({"pod": list("abcde"), "cpu": [0, 0, 0, 0, 2], "memory": ["1Gi"] * 5})
     run = simulated(trace, rules)
@@ -175,20 +175,20 @@ def test_pods_of_a_stream_and_of_a_trace_are_asked_and_filled():
     assert refusals(run) == ["exceeded quota 'quota': requests.cpu"] * 2
 
 
-def test_a_container_that_does_not_state_what_a_quota_tracks_is_refused():
+def test_container_without_quota_tracked_request_is_rejected():
     quota = Namespace(quotas=[Quota(hard={"requests.cpu": "3"})])
     run = simulated(Deployment("web", {"memory": "1Gi"}), quota)
     assert refusals(run) == ["web: failed quota 'quota': must specify requests.cpu for main"]
 
 
-def test_quotas_of_a_priority_class():
+def test_priority_class_quota_counts_only_that_class():
     quota = Namespace(quotas=[Quota(hard={"pods": 1}, priority_classes=["high"])])
     parts = [Deployment("vip", ONE, replicas=3, priority=100), Deployment("plain", ONE, replicas=3)]
     run = simulated(parts, quota, priority_classes={"high": 100})
     assert run.frames.pods["workload"].value_counts().to_dict() == {"plain": 3, "vip": 1}
 
 
-def test_every_cluster_has_the_priority_classes_of_the_system():
+def test_system_priority_classes_are_predefined():
     quota = Namespace(quotas=[Quota(hard={"pods": 1}, priority_classes=["system-node-critical"])])
     parts = [Deployment(name, ONE, replicas=3, priority=2_000_000_000 + more) for name, more in (("a", 0), ("b", 1000))]
     assert simulated(parts, quota).frames.pods["workload"].value_counts().to_dict() == {"a": 3, "b": 1}
@@ -196,7 +196,7 @@ def test_every_cluster_has_the_priority_classes_of_the_system():
 
 @settings(max_examples=at_least(8), deadline=None)
 @given(st.integers(1, 12), st.integers(500, 6000), st.integers(0, 5))
-def test_no_quota_is_ever_exceeded(pods, cpu_milli, seed):
+def test_quota_is_never_exceeded(pods, cpu_milli, seed):
     quota = Namespace(quotas=[Quota(hard={"pods": pods, "requests.cpu": f"{cpu_milli}m"})])
     shapes = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": ["500m", 2], "memory": ["1Gi", "2Gi"]})
     stream = PodStream("batch", shapes, Poisson("30s"), Exponential("5m"))
@@ -230,8 +230,10 @@ def test_no_quota_is_ever_exceeded(pods, cpu_milli, seed):
         (lambda: Quota(hard={3: 1}), InputError, "hard: 3=1; expected a string key"),
         (lambda: LimitRange(min=3), InputError, "limit range: min: 3; expected a mapping"),
         (lambda: Namespace(name=None), InputError, "name: None; expected a string"),
-        (lambda: Namespace(quotas=[{"hard": {}}]), InputError, "quotas contains {'hard': {}}; expected a list of Quotas"),
-        (lambda: Namespace(limits=[Quota(hard={})]), InputError, "limits contains a Quota; expected a list of LimitRanges"),
+        (lambda: Namespace(quotas=[{"hard": {}}]), InputError,
+         "quotas contains {'hard': {}}; expected a list of Quotas"),
+        (lambda: Namespace(limits=[Quota(hard={})]), InputError,
+         "limits contains a Quota; expected a list of LimitRanges"),
         (lambda: simulated(Deployment("a", ONE), "team"), InputError, "namespaces contains 'team'; expected a list of"),
         (lambda: simulated(Deployment("a", ONE), priority_classes=["x"]), InputError,
          r"priority_classes: \['x'\]; expected a mapping of names to values"),
@@ -244,6 +246,6 @@ def test_no_quota_is_ever_exceeded(pods, cpu_milli, seed):
          "priority class 'x': value=1099511627776; expected an integer from -2147483648 to 2147483647"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_asked(make, error, message):
+def test_invalid_admission_arguments_raise(make, error, message):
     with pytest.raises(error, match=message):
         make()

@@ -1,4 +1,4 @@
-"""The same drains and detectors under the entities' API, on a clock that is moved by hand."""
+"""Drains and failure detectors through the entity API, on a virtual clock."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def actions(made: KubernetesOrchestrator) -> list[str]:
     return [event.action_taken for event in made.get_healing_events(1000)]
 
 
-def test_a_drain_empties_a_node_and_its_pods_run_elsewhere():
+def test_drain_empties_node_and_reschedules_pods():
     made = orchestrator()
     pods = [web(number) for number in range(6)]
     assert all(made.schedule_pod(pod) for pod in pods)
@@ -52,7 +52,7 @@ def test_a_drain_empties_a_node_and_its_pods_run_elsewhere():
     assert actions(made) == ["drain", "evict", "evict", "drained"]
     assert made.get_healing_events()[0].description == "2 pods"
     assert made.healer.drain_lasts(node)
-    # The pods hold their node for their grace of 30 s.
+    # The pods stay on the node for their 30 s grace period.
     settle(made, 25)
     assert len(made.get_node_status("node-1").pods) == 2
     settle(made, 10)
@@ -64,7 +64,7 @@ def test_a_drain_empties_a_node_and_its_pods_run_elsewhere():
     assert made.schedule_pod(web(9))
 
 
-def test_a_drain_honours_a_budget_and_asks_again():
+def test_drain_respects_disruption_budget_and_retries():
     budget = Budget("web", BudgetSpec(min_available=5), selector=(WEB,))
     made = orchestrator(budget)
     assert all(made.schedule_pod(web(number)) for number in range(6))
@@ -84,12 +84,12 @@ def test_a_drain_honours_a_budget_and_asks_again():
     assert actions(made)[-1] == "drained"
     assert made.get_healing_events()[-1].description.startswith("all admitted after 3")
     refused = [event for event in made.get_healing_events(1000) if not event.success]
-    assert len(refused) == 1  # told once, however often it asks
+    assert len(refused) == 1  # one event for all retries
 
 
 @pytest.mark.parametrize("begin", [KubernetesOrchestrator.drain, KubernetesOrchestrator.drain_node])
 @pytest.mark.parametrize("given", ["at construction", "by protect"])
-def test_every_eviction_is_held_to_every_budget_and_uncordon_ends_every_drain(given, begin):
+def test_evictions_respect_budgets_and_uncordon_cancels_drain(given, begin):
     own = Budget("web", BudgetSpec(min_available="100%"), selector=(WEB,))
     made = orchestrator(*[own] * (given == "at construction"))
     made.deploy("web", web(0), 6)
@@ -112,7 +112,7 @@ def test_every_eviction_is_held_to_every_budget_and_uncordon_ends_every_drain(gi
     assert made.get_node_status("node-1").state is NodeState.READY
 
 
-def test_a_node_that_isnt_there_and_repositories_of_their_own():
+def test_drain_rejects_unknown_node_and_separate_repositories():
     made = orchestrator()
     with pytest.raises(UnknownName, match=r"unknown node 'node-9'; did you mean 'node-[123]'\?"):
         made.healer.drain_node(Node("node-9", "node-9", NodeState.READY))
@@ -122,7 +122,7 @@ def test_a_node_that_isnt_there_and_repositories_of_their_own():
     apart.continue_drains()
 
 
-def test_a_detector_of_ones_choice_learns_how_often_a_node_is_heard_from():
+def test_custom_detector_learns_heartbeat_interval():
     state, clock = ClusterState(), VirtualClock(1_000 * SECOND_NS)
     pods, nodes, failed = InMemoryPodRepository(state), InMemoryNodeRepository(state), []
     nodes.save_node(Node("n", "n", NodeState.READY))
@@ -135,7 +135,7 @@ def test_a_detector_of_ones_choice_learns_how_often_a_node_is_heard_from():
         health.report_heartbeat("n")
         monitor.check_node_health()
         clock.advance(60)
-    # 60 s is what this node always takes: 5.6 deviations of a second more, and it is given up.
+    # The interval is always 60 s, so the node fails after 5.6 more standard deviations of 1 s.
     clock.advance(5)
     monitor.check_node_health()
     assert failed == []

@@ -1,4 +1,4 @@
-"""Live, healing as Kubernetes does: the controllers of simulated runs under the facade, on a clock moved by hand."""
+"""Kubernetes-style healing in the live orchestrator, on a virtual clock."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def seconds_since(rows, began_ns):
     return [(row["time_ns"] - began_ns) / S for row in rows]
 
 
-def test_a_silent_node_is_unknown_then_tainted_and_its_pods_are_evicted(made, clock):
+def test_silent_node_becomes_unknown_then_tainted_and_pods_are_evicted(made, clock):
     made.deploy("web", pod("template"), 3)
     made.heal_as_kubernetes()
     live(made, clock, 30)
@@ -52,7 +52,7 @@ def test_a_silent_node_is_unknown_then_tainted_and_its_pods_are_evicted(made, cl
     live(made, clock, 50)
     assert made.get_node_status(lost).state is NodeState.READY
     live(made, clock, 10)
-    # Seen last at the look before it fell silent, and given up at the first look later than that by over 50 s.
+    # The node fails at the first check that is more than 50 s after its last observed heartbeat.
     assert made.get_node_status(lost).state is NodeState.UNKNOWN
     state = made.pods.state
     row = state.pod_row("web-0")
@@ -66,7 +66,7 @@ def test_a_silent_node_is_unknown_then_tainted_and_its_pods_are_evicted(made, cl
     assert seconds_since(evicted, began)[0] == pytest.approx(355, abs=10)
     (event,) = made.get_healing_events()
     assert (event.event_type, event.pod_id, event.metadata["reason"].split()[0]) == ("pod_evict", "web-0", "taint")
-    # Another was made at once, and runs elsewhere; the lost one is there until its node is heard from.
+    # A replacement is created immediately. The evicted pod remains until its node reports again.
     after = {p.pod_id for p in made.pods.list_pods()}
     assert before < after
     made.health.report_heartbeat(lost)
@@ -77,7 +77,7 @@ def test_a_silent_node_is_unknown_then_tainted_and_its_pods_are_evicted(made, cl
     assert "web-0" not in {p.pod_id for p in made.pods.list_pods()}
 
 
-def test_a_node_that_is_heard_from_again_is_ready_and_keeps_its_pods(made, clock):
+def test_recovered_node_becomes_ready_and_keeps_pods(made, clock):
     made.deploy("web", pod("template"), 3)
     made.heal_as_kubernetes(detector=FixedTimeout(20 * S))
     live(made, clock, 10)
@@ -94,7 +94,7 @@ def test_a_node_that_is_heard_from_again_is_ready_and_keeps_its_pods(made, clock
     assert made.pods.state.node_taints(made.pods.state.node_row(lost)) == ()
 
 
-def test_a_container_that_fails_again_and_again_waits_longer_each_time(made, clock):
+def test_crash_loop_backoff_doubles(made, clock):
     made.deploy("web", pod("template"), 1)
     made.heal_as_kubernetes()
     live(made, clock, 5)
@@ -114,7 +114,7 @@ def test_a_container_that_fails_again_and_again_waits_longer_each_time(made, clo
     assert made.get_pod_status("web-0") == restarted
 
 
-def test_pods_go_from_a_node_that_a_user_taints_and_from_one_where_they_stay_for_a_while(made, clock):
+def test_no_execute_taint_evicts_after_toleration_seconds(made, clock):
     made.deploy("web", pod("template"), 6)
     made.deploy("patient", pod("template", tolerations=["maint:NoExecute@60"]), 3)
     made.heal_as_kubernetes()
@@ -132,7 +132,7 @@ def test_pods_go_from_a_node_that_a_user_taints_and_from_one_where_they_stay_for
     assert {row["reason"] for row in evicted} == {"taint maint"}
     assert [row["pod"].partition("-")[0] for row in evicted] == ["web", "web", "patient"]
     assert seconds_since(evicted, began) == [0, 0, 60]
-    # Who comes there later has its 60 s as well, each time anew; the 30 s in between are its grace.
+    # The 60 s count from each binding, and the 30 s in between are the grace period.
     for other in ("node-2", "node-3"):
         made.drain(other)
     came = clock.now()
@@ -141,7 +141,7 @@ def test_pods_go_from_a_node_that_a_user_taints_and_from_one_where_they_stay_for
     assert seconds_since([row for row in made.controller_rows("healing") if row["pod"] == "late"], came) == [65, 155]
 
 
-def test_a_pod_that_moves_after_so_many_restarts(made, clock):
+def test_pod_is_replaced_after_move_after_restarts(made, clock):
     made.deploy("web", pod("template"), 1)
     made.heal_as_kubernetes(move_after=1)
     live(made, clock, 5)
@@ -151,7 +151,7 @@ def test_a_pod_that_moves_after_so_many_restarts(made, clock):
     assert [p.pod_id for p in made.pods.list_pods()] == ["web-1"]
 
 
-def test_probes_notice_what_is_reported_ill(made, clock):
+def test_probes_detect_reported_failure(made, clock):
     made.deploy("web", pod("template"), 1)
     probes = Probes(
         readiness=Probe(ProbeKind.READINESS, period_seconds=5, failure_threshold=2),
@@ -173,9 +173,9 @@ def test_probes_notice_what_is_reported_ill(made, clock):
     assert [row["reason"] for row in made.controller_rows("healing")] == ["liveness probe failed"]
 
 
-def test_bad_input_is_named(made):
+def test_invalid_healing_calls_raise(made):
     made.deploy("web", pod("template"), 1)
-    with pytest.raises(StateConflict, match="not enabled. Call heal_as_kubernetes"):
+    with pytest.raises(StateConflict, match=r"not enabled\. Call heal_as_kubernetes"):
         made.report_ill("web-0")
     with pytest.raises(UnknownName, match="unknown workload 'wep'; did you mean 'web'"):
         made.heal_as_kubernetes(probes={"wep": Probes()})
@@ -188,7 +188,7 @@ def test_bad_input_is_named(made):
         made.report_ill("web-9")
 
 
-def test_left_alone_it_stays_healthy(made, clock):
+def test_healthy_cluster_emits_no_events(made, clock):
     made.deploy("web", pod("template"), 3)
     made.heal_as_kubernetes()
     live(made, clock, 3600, by=60)

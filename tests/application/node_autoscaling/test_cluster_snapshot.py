@@ -1,4 +1,4 @@
-"""cluster-autoscaler's snapshot: its kernels against the scalar rules, and kept in step against made anew."""
+"""cluster-autoscaler's snapshot: kernels match the scalar rules, and incremental updates match a rebuild."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def without(has, want):
 
 def snapshot_of(request, allowed, free, is_open):
     kinds, nodes = len(request), len(free)
-    # Verdicts have room for nodes that will come.
+    # The mask has spare columns for nodes added later.
     wide = np.zeros((kinds, nodes + 2), dtype=np.bool_)
     wide[:, :nodes] = np.array(allowed, dtype=np.bool_).reshape(kinds, nodes)
     return SnapshotArrays(
@@ -66,7 +66,10 @@ def naive_fill(classes, request, allowed, free, is_open, coming, on_template, ro
 
 
 def naive_empty(nodes, tried, where, moves, classes, request, allowed, free, takes, budget_of, left):
-    """Which nodes go; what moved stays moved, and stands behind those that were there. left : of each budget"""
+    """Return which nodes can be drained in turn. Moved pods stay moved, behind the pods already on their target.
+
+    `left` is the number of disruptions that each budget allows.
+    """
     left = list(left)
     free, takes, where, order, goes = [list(has) for has in free], list(takes), list(where), list(range(len(where))), []
     for node, may in zip(nodes, tried, strict=True):
@@ -94,7 +97,7 @@ def naive_empty(nodes, tried, where, moves, classes, request, allowed, free, tak
 
 @st.composite
 def kept_for_others(draw, request, free):
-    """Classes and nodes of some for whom room is kept, and what is free without it."""
+    """Draw (class, node) reservations, and the free capacity that remains after them."""
     one = st.tuples(st.integers(0, max(0, len(request) - 1)), st.integers(0, max(0, len(free) - 1)))
     kept = draw(st.lists(one, max_size=3)) if request and free else []
     left = [list(has) for has in free]
@@ -104,7 +107,7 @@ def kept_for_others(draw, request, free):
 
 
 @given(shelves(), st.lists(st.integers(0, 1), max_size=3), st.data())
-def test_who_has_room_equals_naive_and_leaves_no_trace(case, coming, data):
+def test_first_fit_matches_reference_and_restores_snapshot(case, coming, data):
     request, free, allowed, classes, _, is_open = case
     yes = st.lists(st.booleans(), min_size=2, max_size=2)
     on_template = data.draw(st.lists(yes, min_size=len(request), max_size=len(request)))
@@ -112,7 +115,7 @@ def test_who_has_room_equals_naive_and_leaves_no_trace(case, coming, data):
     snapshot, found = snapshot_of(request, allowed, free, is_open), np.empty(len(classes), dtype=np.int64)
     kinds, groups = np.array(classes, dtype=np.int32), np.array(coming, dtype=np.int64)
     kept, left_free = data.draw(kept_for_others(request, free))
-    # Twice, as the second time it is known where there is no room.
+    # The second pass uses the cached positions of full nodes.
     for _ in range(2):
         simulate_first_fit(kinds, kept, groups, np.array(on_template, dtype=np.bool_), np.array(rooms), snapshot, found)
         assert found.tolist() == naive_fill(classes, request, allowed, left_free, is_open, coming, on_template, rooms)
@@ -120,10 +123,10 @@ def test_who_has_room_equals_naive_and_leaves_no_trace(case, coming, data):
 
 
 @given(shelves(), st.randoms(use_true_random=False), st.data())
-def test_emptying_nodes_in_turn_equals_naive_and_leaves_no_trace(case, random, data):
+def test_sequential_drains_match_reference_and_restore_snapshot(case, random, data):
     request, free, allowed, classes, where, is_open = case
     nodes = data.draw(st.lists(st.integers(0, max(0, len(free) - 1)), unique=True)) if free else []
-    # 0 moves, 1 goes with its node, 2 holds it.
+    # 0: movable, 1: removed with its node, 2: blocks removal.
     kind = random.choices([0, 1, 2], [6, 2, 1], k=len(classes))
     shut = [random.random() < 0.2 for _ in free]
     snapshot = snapshot_of(request, allowed, free, is_open)
@@ -133,7 +136,7 @@ def test_emptying_nodes_in_turn_equals_naive_and_leaves_no_trace(case, random, d
     codes = np.array([classes[p] for p in rows], dtype=np.int32), np.array([kind[p] for p in rows], dtype=np.int8)
     tried, moves = [all(kind[p] < 2 for p in pods) for pods in mine], [one == 0 for one in kind]
     takes = [there and not closed for there, closed in zip(is_open, shut, strict=True)]
-    # The last budget stands for none.
+    # The last budget means "no budget".
     budget_of, left = [random.randrange(3) for _ in classes], [random.randrange(3), random.randrange(3), 99]
     guards = np.array([[budget_of[p] == b for pods in mine for p in pods] for b in (0, 1)], dtype=np.bool_)
     kept, left_free = data.draw(kept_for_others(request, free))
@@ -153,7 +156,7 @@ def test_emptying_nodes_in_turn_equals_naive_and_leaves_no_trace(case, random, d
 
 
 @given(shelves(), st.data())
-def test_where_a_class_has_no_room_is_kept_in_step(case, data):
+def test_first_fit_cache_follows_node_changes(case, data):
     request, free, allowed, classes, _, is_open = case
     snapshot, found = snapshot_of(request, allowed, free, is_open), np.empty(len(classes), dtype=np.int64)
     kinds, nobody = np.array(classes, dtype=np.int32), np.zeros(0, dtype=np.int64)
@@ -173,7 +176,7 @@ def test_where_a_class_has_no_room_is_kept_in_step(case, data):
 
 
 @given(st.lists(st.tuples(st.integers(0, 4), st.integers(0, 2), st.integers(0, 2)), max_size=20))
-def test_pods_of_a_node_stand_in_the_order_they_were_bound(told: list[tuple[int, int, Any]]):
+def test_pods_by_node_index_keeps_binding_order(told: list[tuple[int, int, Any]]):
     on: dict[int, list[int]] = {0: [], 1: [], 2: []}
     record = []
     for pod, node, verb in told:
@@ -200,7 +203,7 @@ def test_pods_of_a_node_stand_in_the_order_they_were_bound(told: list[tuple[int,
 
 
 @given(st.lists(st.lists(st.tuples(st.integers(0, 3), st.booleans(), st.integers(0, 2)), max_size=5), max_size=4))
-def test_nodes_counted_as_they_change_equal_those_counted_anew(rounds):
+def test_incremental_node_counts_match_recount(rounds):
     group, by_state = np.array([0, 1, 1, -1], dtype=np.int32), np.array([SCHEDULABLE, UNREADY, CORDONED], dtype=np.int8)
     alive, state, condition = np.zeros(4, dtype=np.bool_), np.zeros(4, dtype=np.int8), np.zeros(4, dtype=np.int8)
     counts = np.zeros((2, 3), dtype=np.int64)
@@ -214,12 +217,12 @@ def test_nodes_counted_as_they_change_equal_those_counted_anew(rounds):
         assert counts.tolist() == [[sum(on & (group == g)) for g in (0, 1, -1)] for on in (alive, alive & (state == 1))]
 
 
-# Its node, whether it is there or only has room kept, its kind, whether it is leaving.
+# (node, bound rather than reserved, kind, terminating)
 POD = st.tuples(st.integers(0, 3), st.booleans(), st.sampled_from([MOVES, STAYS, 2]), st.booleans())
 
 
 @given(st.lists(POD, max_size=10), st.lists(st.integers(0, 3), unique=True))
-def test_who_would_have_to_go_equals_naive(pods, nodes):
+def test_pods_to_evict_match_reference(pods, nodes):
     home, there, kind, leaving = np.array(pods, dtype=np.int64).reshape(-1, 4).T
     bound, coming, rows = np.flatnonzero(there), np.flatnonzero(there == 0), np.array(nodes, dtype=np.int64)
     holders = PodsByNodeIndex(*np.full((2, 4), -1), *np.full((3, len(pods)), -1))

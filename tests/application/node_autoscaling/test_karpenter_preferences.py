@@ -1,4 +1,4 @@
-"""Karpenter's simulated scheduling of pods that look at others or prefer something, by hand and against a slow twin."""
+"""Karpenter's scheduling simulation with inter-pod constraints and preferences, by example and against a reference."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ MANY = 99
 
 
 def spec_of(app, rules, wishes):
-    """What a pod of an app says if it has these rules and preferences."""
+    """Build the spec of a pod of `app` with these constraints and preferences."""
 
     def meant(app):
         return (Requirement("app", "In", (str(app),)),)
@@ -60,7 +60,7 @@ def spec_of(app, rules, wishes):
 
 
 class Shop:
-    """What trials ask of a NodeProviderPort. coming : options of nodes that are on their way"""
+    """The part of NodeProviderPort that the simulator uses. `coming` lists the options of upcoming nodes."""
 
     def __init__(self, problem, state, coming):
         self._state = state
@@ -85,12 +85,12 @@ def template(name, cores, zone, taints):
 
 
 def trials_of(problem, coming=(), *, wishes=True):
-    """A TrialScheduler on a cluster that is as the problem says; pods have the rows of their numbers."""
+    """Build a SchedulingSimulator for the problem. Pod rows equal pod numbers."""
     return parts_of(problem, coming, wishes=wishes)[-1]
 
 
 def parts_of(problem, coming=(), *, wishes=True):
-    """The state, its Fits and the TrialScheduler."""
+    """Return the state, its FeasibilityCache and the SchedulingSimulator."""
     state, pods, nodes = ClusterState(), range(len(problem.duty)), range(problem.ready)
     held = [sum(problem.request[pod][0] for pod in pods if problem.home[pod] == node) for node in nodes]
     states = [NODE_STATES.index(NodeState.READY if problem.is_open[n] else NodeState.CORDONED) for n in nodes]
@@ -123,10 +123,10 @@ def parts_of(problem, coming=(), *, wishes=True):
 
 
 def cluster(pods, options, nodes=(), coming=(), limits=(MANY, MANY), slow=((), ()), easy=()):
-    """A problem for the twin.
+    """Build a problem for the reference implementation.
 
     pods    : (cores, app, rules, preferences, node or -1)     nodes : (zone, cores, open)
-    options : (zone, cores, price, pool)     coming : those of nodes on their way     limits : cores of each pool
+    options : (zone, cores, price, pool)     coming : options of upcoming nodes     limits : cores of each pool
     slow    : nodes and pools with a PreferNoSchedule taint     easy : pods that tolerate it
     """
     home, every = [pod[4] for pod in pods], [True] * (len(nodes) + len(coming))
@@ -151,7 +151,7 @@ def cluster(pods, options, nodes=(), coming=(), limits=(MANY, MANY), slow=((), (
 
 @st.composite
 def clusters(draw):
-    """A few pods of two apps, on and off a few nodes in two zones; and options of nodes that are on their way."""
+    """Draw a few pods of two apps, a few nodes in two zones, and the options of upcoming nodes."""
     about, cores, weight = st.integers(0, 1), st.integers(1, 4), st.integers(1, 3)
     options = draw(st.lists(st.tuples(about, cores, st.integers(1, 3), about), min_size=1, max_size=4))
     nodes = draw(st.lists(st.tuples(about, cores, st.sampled_from([True, True, True, False])), max_size=3))
@@ -169,7 +169,7 @@ def clusters(draw):
 
 
 def answer(trial):
-    """As the twin tells it; nodes that are on their way are one there."""
+    """Convert a result to the reference's format, which does not distinguish upcoming nodes."""
     if trial is None:
         return None
     where = dict(zip(trial.pods.tolist(), trial.node.tolist(), strict=True))
@@ -187,7 +187,7 @@ def expected(problem, queue, **how):
 
 @settings(max_examples=examples(100), deadline=None)
 @given(clusters(), st.sampled_from([True, True, False]))
-def test_pods_that_prefer_something_equal_naive(case, heeded):
+def test_placement_with_preferences_matches_reference(case, heeded):
     problem, coming = case
     trials = trials_of(problem, coming, wishes=heeded)
     problem = problem if heeded else replace(problem, wishes=[[] for _ in problem.wishes])
@@ -205,13 +205,13 @@ def test_pods_that_prefer_something_equal_naive(case, heeded):
         assert answer(found) == expected(problem, queue, closed=(node,), strict=True, most=1, among=pods.tolist())
 
 
-# -- by hand --------------------------------------------------------------------------------------
+# -- examples -------------------------------------------------------------------------------------
 
 
 def placed(*pods, options, free=3, slow=((), ()), wishes=True):
-    """Where pods go: a node's number, the zones that a new one may be in, None for nowhere.
+    """Return each pod's node number, the possible zones of its new node, or None.
 
-    Node 0 in zone 0 has a pod of app 0 and some cores free, node 1 in zone 1 is full of app 1.
+    Node 0 in zone 0 has a pod of app 0 and `free` cores. Node 1 in zone 1 is full with app 1.
     """
     there = [(1, 0, [], [], 0), (4, 1, [], [], 1)]
     problem = cluster([*there, *pods], options, [(0, 1 + free, True), (1, 4, True)], slow=slow)
@@ -235,39 +235,39 @@ def placed(*pods, options, free=3, slow=((), ()), wishes=True):
         (Wish("spread", "zone"), {1}),
     ],
 )
-def test_a_node_is_launched_for_a_preference_and_if_none_can_be_any_will_do(wish, zones):
+def test_preference_launches_node_or_is_relaxed(wish, zones):
     both, too_small = [(0, 8, 1, 0), (1, 8, 2, 0)], [(1, 0, 1, 0)]
     assert placed((1, 0, [], [], -1), options=both) == [0]
     assert placed((1, 0, [], [wish], -1), options=both) == [zones]
     assert placed((1, 0, [], [wish], -1), options=too_small) == [0]
 
 
-def test_who_gives_a_preference_up_does_so_before_the_next_ones_turn():
+def test_pod_relaxes_preferences_before_next_pod_is_placed():
     picky, easy = (2, 0, [], [Wish("node", "zone", 1)], -1), (1, 0, [], [], -1)
     assert placed(picky, easy, options=[(0, 0, 1, 0)], free=2) == [0, None]
 
 
-def test_who_found_no_place_prefers_all_again_once_company_may_be_there():
+def test_requeued_pod_gets_its_preferences_back():
     wish, rule = Wish("node", "zone", 1), Wish("near", "host", 2)
     large, small, picky = (3, 0, [rule], [wish], -1), (1, 2, [], [], -1), (1, 2, [], [wish], -1)
     assert placed(large, small, picky, options=[(1, 8, 1, 0)], free=8) == [{1}, 0, {1}]
 
 
 @pytest.mark.parametrize("heeded", [True, False])
-def test_of_required_node_terms_the_first_that_can_be_had_counts(heeded):
+def test_first_satisfiable_required_node_term_is_used(heeded):
     here, there, nowhere = (Wish("node", "zone", zone) for zone in (0, 1, 2))
     both = [(0, 8, 1, 0), (1, 8, 2, 0)]
     for terms, where in [((there, here), {1}), ((here, there), 0), ((nowhere, there, here), {1}), ((nowhere, here), 0)]:
         assert placed((1, 0, list(terms), [], -1), options=both, wishes=heeded) == [where]
 
 
-def test_a_required_node_term_is_given_up_before_any_preference():
+def test_required_node_term_is_relaxed_before_preferences():
     terms, wish = [Wish("node", "zone", 0), Wish("node", "zone", 1)], Wish("near", "zone", 1)
     assert placed((1, 0, terms, [wish], -1), options=[(0, 8, 1, 0), (1, 8, 2, 0)]) == [{1}]
     assert placed((1, 0, terms, [wish], -1), options=[(0, 8, 1, 0)]) == [None]
 
 
-def test_the_last_constraint_takes_the_place_of_the_one_that_is_given_up():
+def test_relaxed_spread_constraint_is_swapped_with_last():
     zone, rack, row = (SpreadConstraint(key, 1, hard=False, selector=()) for key in ("zone", "rack", "row"))
     hard = replace(zone, hard=True)
     steps = relaxations(PodSpec(spread=(hard, zone, rack, row)), RelaxationPolicy(preferences=True, taints=False))
@@ -276,26 +276,26 @@ def test_the_last_constraint_takes_the_place_of_the_one_that_is_given_up():
 
 
 @pytest.mark.parametrize("heeded", [True, False])
-def test_a_disliked_taint_keeps_away_until_nothing_else_is_left_to_give_up(heeded):
+def test_prefer_no_schedule_taint_is_tolerated_last(heeded):
     pod, first, second = (1, 0, [], [], -1), (0, 8, 1, 0), (1, 8, 2, 1)
     assert placed(pod, options=[first, second], free=0, slow=([], [0]), wishes=heeded) == [{1}]
     assert placed(pod, options=[first], free=0, slow=([], [0]), wishes=heeded) == [{0}]
-    # Of nodes that are there it is the same.
+    # The same applies to existing nodes.
     assert placed(pod, options=[first, second], slow=([0], [0]), wishes=heeded) == [{1}]
     assert placed(pod, options=[first], slow=([0], [0]), wishes=heeded) == [0]
-    # Other preferences go first.
+    # Other preferences are relaxed first.
     picky = (1, 0, [], [Wish("node", "zone", 0)], -1)
     assert placed(picky, options=[first, second], slow=([0], [0]), wishes=heeded) == [{1}]
 
 
-def test_where_no_pool_has_a_disliked_taint_nobody_puts_up_with_one():
+def test_prefer_no_schedule_is_not_tolerated_unless_a_pool_has_it():
     pod, new, small = (1, 0, [], [], -1), [(1, 8, 1, 0)], [(1, 0, 1, 0)]
     assert placed(pod, options=new) == [0]
     assert placed(pod, options=new, slow=([0], [])) == [{1}]
     assert placed(pod, options=small, slow=([0], [])) == [None]
 
 
-def test_a_node_that_gets_a_disliked_taint_is_avoided_from_then_on():
+def test_node_is_avoided_after_prefer_no_schedule_taint_is_added():
     problem = cluster([(1, 0, [], [], -1)], [(0, 4, 1, 0), (0, 4, 1, 1)], [(0, 4, True)], slow=([], [0]), easy=[0])
     state, fits, trials = parts_of(problem)
 
@@ -309,12 +309,12 @@ def test_a_node_that_gets_a_disliked_taint_is_avoided_from_then_on():
     assert found() == ({}, [([0], [0])])
 
 
-def test_who_needs_company_is_tried_again_once_it_may_be_there():
+def test_pod_with_affinity_is_retried_after_its_target_is_placed():
     large, small = (3, 0, [Wish("near", "host", 2)], [], -1), (1, 2, [], [], -1)
     assert placed(large, small, options=[(0, 0, 1, 0)], free=4) == [0, 0]
 
 
-def test_host_ports_are_kept_apart_where_one_node_is_taken_away(monkeypatch):
+def test_removal_simulation_respects_host_ports(monkeypatch):
     pods, nodes = [(1, 0, [], [], 0), (1, 1, [], [], 1)], [(0, 4, True), (0, 4, True)]
     problem, said = cluster(pods, [(0, 4, 1, 0)], nodes), spec_of
 
@@ -322,7 +322,7 @@ def test_host_ports_are_kept_apart_where_one_node_is_taken_away(monkeypatch):
         monkeypatch.setitem(globals(), "spec_of", lambda *given: replace(said(*given), **told))
         trials = trials_of(problem)
         scene = trials.build_input(np.arange(2), np.full(2, MOVING, dtype=np.int8), np.ones(1, dtype=np.bool_))
-        # Twice, as nothing of a trial may be left behind.
+        # Run twice to check that a simulation leaves no state behind.
         found = [answer(trials.simulate_removal(scene, np.array([0]), np.array([0]))) for _ in range(2)]
         assert found[0] == found[1]
         return found[0]

@@ -1,4 +1,4 @@
-"""The autoscaler's loop: the compiled pass against the scalar rule, timelines by hand, syncs that needn't be made."""
+"""The HPA controller: compiled sync against the scalar rule, example timelines, and skipped syncs."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ CPU_AT_60 = MetricSpec("Resource", "Utilization", 60, "cpu")
 
 
 class Workloads:
-    """A ScalePort of so many workloads, whose pods a test makes and ends itself."""
+    """A ScalePort for workloads whose pods the test creates and ends."""
 
     def __init__(self, *replicas: int) -> None:
         self.wanted = list(replicas)
@@ -60,7 +60,7 @@ class Workloads:
 
 
 class Metrics:
-    """A MetricsPort: each pod's use as it is set, of both resources and of the container; None where there is none."""
+    """A MetricsPort that reports `used[row]` for every resource and container. None means no sample."""
 
     window_ns = 15 * S
 
@@ -95,7 +95,7 @@ class Metrics:
 
 
 class Bench:
-    """A cluster with workloads, driven by hand under one HorizontalScaler."""
+    """A cluster with workloads and one HorizontalScaler, stepped by the test."""
 
     def __init__(self, hpas, replicas, compiled, steady=False, targets=None, **options):
         self.clock = VirtualClock()
@@ -138,7 +138,7 @@ class Bench:
         )  # fmt: skip
 
 
-# -- the twin ------------------------------------------------------------------------
+# -- compiled against scalar ---------------------------------------------------------
 
 METRICS = st.one_of(
     st.builds(lambda t: MetricSpec("Resource", "Utilization", t, "cpu"), st.integers(1, 150)),
@@ -240,8 +240,8 @@ def without_cpu_request(*more_metrics):
 @without_cpu_request(MetricSpec("Resource", "Utilization", 1, "memory"))
 @settings(max_examples=examples(60), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(autoscalers(), min_size=3, max_size=3), st.booleans(), ACTS)
-def test_the_compiled_pass_is_the_scalar_rule(hpas, shared, acts):
-    """Over any history: proposals, conditions, what is written, and whether time alone may change it."""
+def test_compiled_sync_matches_scalar_rule(hpas, shared, acts):
+    """Compare proposals, conditions, written replicas and the steady flag over random histories."""
     targets = [0, 1, 1] if shared else [0, 1, 2]
     one, two = (Bench(hpas, [3, 2, 4], compiled, targets=targets) for compiled in (True, False))
     for owner in (0, 0, 0, 1, 1, 2):
@@ -258,7 +258,7 @@ def test_the_compiled_pass_is_the_scalar_rule(hpas, shared, acts):
     }
 
 
-# -- by hand ---------------------------------------------------------------------------
+# -- examples --------------------------------------------------------------------------
 
 
 @pytest.fixture(params=[True, False], ids=["compiled", "scalar"])
@@ -280,18 +280,18 @@ def old_pods(bench, count, used):
 
 
 def keep(bench, used):
-    """As a controller would: as many pods as wanted, each using so much."""
+    """Create pods up to the desired count, as a controller would, and set the usage of each."""
     missing = bench.scale.wanted[0] - len(bench.scale.rows)
     for _ in range(missing):
         bench.pod(0)
     bench.metrics.used = {row: used for row, _ in bench.scale.rows}
 
 
-def test_steps_up_at_most_double_or_go_to_four(compiled):
+def test_scale_up_is_limited_to_double_or_four(compiled):
     bench = Bench([hpa(most=30)], [2], compiled)
     old_pods(bench, 2, 3000)  # 600 %: ten times as many
     wanted = []
-    for _ in range(4):  # nobody else is there yet, and what was wanted first still holds
+    for _ in range(4):  # no new pod exists yet, so the first recommendation still applies
         bench.sync()
         wanted.append(bench.scale.wanted[0])
         bench.clock.advance(15)
@@ -305,7 +305,7 @@ def test_hpa_reads_requests_with_pod_level_resources_disabled(compiled):
     assert bench.scale.wanted == [4]
 
 
-def test_steps_down_wait_for_five_minutes(compiled):
+def test_scale_down_waits_for_stabilization_window(compiled):
     bench = Bench([hpa(most=4)], [2], compiled)
     old_pods(bench, 2, 3000)  # 600 %: ten times as many
     bench.sync()
@@ -316,7 +316,7 @@ def test_steps_down_wait_for_five_minutes(compiled):
         bench.clock.advance(15)
         bench.sync()
         assert bench.scale.wanted == [4], seconds
-    # The 20 of 300 s ago still counts; 315 s after it nothing does.
+    # The recommendation of 20 still counts after 300 s, but not after 315 s.
     assert bench.scaler.conditions("a0")["AbleToScale"].reason == "ScaleDownStabilized"
     bench.clock.advance(15)
     bench.sync()
@@ -326,7 +326,7 @@ def test_steps_down_wait_for_five_minutes(compiled):
     assert (rows["replicas"][-1], rows["desired"][-1], rows["proposed"][-1]) == (4, 1, 0)
 
 
-def test_policies_limit_the_steps_of_a_minute(compiled):
+def test_scaling_policy_limits_change_per_period(compiled):
     two_a_minute = ScalingRules(policies=(ScalingPolicy("Pods", 2, 60),))
     bench = Bench([hpa(most=50, up=two_a_minute)], [2], compiled)
     old_pods(bench, 2, 3000)
@@ -336,11 +336,11 @@ def test_policies_limit_the_steps_of_a_minute(compiled):
         wanted.append(bench.scale.wanted[0])
         keep(bench, 3000)
         bench.clock.advance(15)
-    # The step of now - 60 s is just forgotten. Pods that were just made are taken to use nothing.
+    # A change expires after exactly 60 s. New pods are assumed to use nothing.
     assert wanted == [4, 4, 4, 4, 6, 6, 6, 6, 8]
 
 
-def test_young_pods_do_not_count_until_they_are_ready_and_sampled_for_a_window(compiled):
+def test_new_pods_count_only_after_ready_for_a_metric_window(compiled):
     bench = Bench([hpa()], [2], compiled)
     old_pods(bench, 2, 300)
     young = bench.pod(0, startup_s=20)
@@ -351,7 +351,7 @@ def test_young_pods_do_not_count_until_they_are_ready_and_sampled_for_a_window(c
     assert bench.sync()[3] == [373]  # (300 + 300 + 5000) / 1500
 
 
-def test_a_target_that_cannot_be_reached_is_a_condition(compiled):
+def test_max_replicas_sets_scaling_limited_condition(compiled):
     bench = Bench([hpa(most=4)], [3], compiled)
     old_pods(bench, 3, 5000)
     for _ in range(3):
@@ -363,7 +363,7 @@ def test_a_target_that_cannot_be_reached_is_a_condition(compiled):
     assert bench.sink.columns("scaling")["limited"].tolist()[-1] == "TooManyReplicas"
 
 
-def test_two_autoscalers_of_one_workload_are_both_refused(compiled):
+def test_two_autoscalers_on_one_workload_are_both_inactive(compiled):
     bench = Bench([hpa(), hpa()], [3], compiled, targets=[0, 0])
     old_pods(bench, 3, 5000)
     bench.sync()
@@ -372,7 +372,7 @@ def test_two_autoscalers_of_one_workload_are_both_refused(compiled):
         assert bench.scaler.conditions(name)["ScalingActive"].reason == "AmbiguousSelector"
 
 
-def test_a_scale_that_cannot_be_written_is_said_and_tried_again(compiled):
+def test_failed_scale_update_is_reported_and_retried(compiled):
     bench = Bench([hpa(up=ScalingRules(0))], [3], compiled)
     old_pods(bench, 3, 1000)
     write = bench.scale.scale
@@ -387,10 +387,10 @@ def test_a_scale_that_cannot_be_written_is_said_and_tried_again(compiled):
     bench.scale.scale = write
     bench.clock.advance(15)
     bench.sync()
-    assert bench.scale.wanted == [7]  # max(3 + 4, 2 * 3): the failed step was not remembered as one
+    assert bench.scale.wanted == [7]  # max(3 + 4, 2 * 3): the failed update is not in the history
 
 
-def test_what_cannot_be_made_is_refused():
+def test_unknown_target_and_duplicate_name_raise():
     with pytest.raises(UnknownName, match="unknown workload 'w7'; did you mean"):
         Bench([hpa()], [1], False, targets=[7])
     bench = Bench([hpa()], [1], False)
@@ -399,11 +399,11 @@ def test_what_cannot_be_made_is_refused():
         HorizontalScaler(bench.state, bench.scale, bench.metrics, bench.sink, twice, compiled=False)
 
 
-# -- syncs that needn't be made ----------------------------------------------------------
+# -- skipped syncs -----------------------------------------------------------------------
 
 
 def live(bench, until_s, changes, steady):
-    """Run by the calendar's rule; changes : second -> what happens then, before or after the autoscaler's turn."""
+    """Run the scaler as the calendar would. `changes` maps (second, "before" or "after" the sync) to a callback."""
     bench.metrics.steady = steady
     bench.scaler._ticks.next_ns = bench.clock.now()
     start, syncs, told = bench.clock.now() // S, 0, []
@@ -418,7 +418,7 @@ def live(bench, until_s, changes, steady):
                     bench.scaler.run_once(second * S)
             if change is not None:
                 change(bench)
-                # A second round of the instant.
+                # A second pass in the same time step.
                 at = bench.scaler.next_ns(second * S)
                 if at is not None and at <= second * S:
                     syncs += 1
@@ -434,11 +434,11 @@ def live(bench, until_s, changes, steady):
     ),
     st.booleans(),
 )
-def test_leaving_syncs_out_changes_nothing(uses, with_behavior):
+def test_skipping_syncs_does_not_change_results(uses, with_behavior):
     def change(used):
         def to(bench):
             bench.metrics.used = {row: used for row, _ in bench.scale.rows}
-            # Something in the state moved: that is what wakes it.
+            # A state change wakes the scaler.
             bench.state.set_ready(np.array([bench.scale.rows[0][0]]), 0)
 
         return to
@@ -455,7 +455,7 @@ def test_leaving_syncs_out_changes_nothing(uses, with_behavior):
     assert left_out <= all_made
 
 
-def test_a_cluster_in_which_nothing_happens_costs_nothing(compiled):
+def test_steady_cluster_syncs_only_once(compiled):
     bench = Bench([hpa()], [3], compiled, steady=True)
     old_pods(bench, 3, 300)
     syncs, told, _ = live(bench, 1600, {}, steady=True)

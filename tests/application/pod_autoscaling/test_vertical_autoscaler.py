@@ -1,4 +1,4 @@
-"""Right-sizing in a simulated cluster: what is requested follows what is used."""
+"""The vertical autoscaler in a simulation: requests follow usage."""
 
 from __future__ import annotations
 
@@ -56,13 +56,13 @@ def alive(run):
         ((700, 1000), 1, False),
     ],
 )
-def test_old_pods_are_changed_for_a_tenth_of_cpu_and_memory_together(target, hours, wrong):
+def test_old_pod_needs_update_at_ten_percent_combined_difference(target, hours, wrong):
     asked, bounds = np.array([[1000, 1000]]), (np.array([500, 500]), np.array([1500, 1500]))
     assert needs_update(asked, np.array(target), *bounds, np.array([int(hours * HOUR)])).tolist() == [wrong]
     assert needs_update(asked * 2, np.array(target), *bounds, np.array([0])).tolist() == [True]
 
 
-def test_pods_that_ask_too_much_are_made_anew_with_less():
+def test_recreate_mode_lowers_oversized_requests():
     run = simulated()
     pods = alive(run)
     assert len(pods) == 4
@@ -73,24 +73,24 @@ def test_pods_that_ask_too_much_are_made_anew_with_less():
         "cpu_requested_percent"].iloc[0] / 3  # fmt: skip
 
 
-def test_half_of_the_replicas_run_while_the_others_are_made_anew():
+def test_recreate_mode_evicts_at_most_half_of_replicas():
     told = simulated(replicas=5).frames.right_sizing.groupby("time_ns").size()
     assert told.tolist()[:3] == [2, 2, 1]
 
 
-def test_in_place_nobody_has_to_go():
+def test_in_place_mode_resizes_without_eviction():
     run = simulated("in-place")
     assert len(run.frames.pods) == 4
     assert (alive(run)["cpu_milli"] < 1000).all()
     assert set(run.frames.right_sizing["action"]) == {"resize"}
 
 
-def test_in_place_too_half_of_the_replicas_change_at_a_time_and_a_single_one_never():
+def test_in_place_mode_resizes_half_at_a_time_and_skips_single_replica():
     assert simulated("in-place", replicas=5).frames.right_sizing.groupby("time_ns").size().tolist()[:3] == [2, 2, 1]
     assert not len(simulated("in-place", replicas=1).frames.right_sizing)
 
 
-def test_off_and_initial_leave_pods_alone():
+def test_off_and_initial_modes_do_not_update_pods():
     for mode in ("off", "initial"):
         run = simulated(mode, until="6h")
         assert (run.frames.pods["cpu_milli"] == 4000).all()
@@ -98,7 +98,7 @@ def test_off_and_initial_leave_pods_alone():
         assert run._world.parts["vertical"].recommendations().target_cpu_milli[0] < 1000
 
 
-def test_budgets_and_the_least_number_of_replicas_are_heeded():
+def test_updater_respects_budgets_and_min_replicas():
     held = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=0)])
     assert not len(simulated(health=held, until="2h").frames.right_sizing)
     assert not len(simulated(replicas=1, until="2h").frames.right_sizing)
@@ -108,7 +108,7 @@ def test_budgets_and_the_least_number_of_replicas_are_heeded():
     assert ready.min() >= 3
 
 
-def test_who_cannot_change_leaves_its_turn_to_the_next():
+def test_infeasible_resize_does_not_block_other_pods():
     """The first two fill a small node."""
     cluster = k8slab.Cluster.from_frame({"node": ["small", "large"], "cpu": [1, 16], "memory": ["32Gi"] * 2})
     web = Deployment("web", {"cpu": "500m", "memory": "1Gi"}, replicas=4, load=Load(cpu=8))
@@ -117,25 +117,25 @@ def test_who_cannot_change_leaves_its_turn_to_the_next():
     assert run.frames.right_sizing["pod"].tolist()[:2] == ["web-2", "web-3"]
 
 
-def test_pods_that_wait_for_a_node_are_left_alone():
-    """Upstream's updater lists only pods that have one, and counts no others as replicas either."""
+def test_pending_pods_are_not_updated():
+    """The upstream updater lists only bound pods, and counts only those as replicas."""
     cluster = k8slab.Cluster.from_frame({"node": ["large", "a", "b"], "cpu": [8, 4, 4], "memory": ["32Gi"] * 3})
     web = Deployment("web", {"cpu": 5}, replicas=4, usage=Usage(cpu=0.1))
     run = k8slab.Simulation(cluster, web, autoscalers=[VerticalAutoscaler("web")]).run("1d")
     run._world.state.check()
     assert sorted(alive(run)["cpu_milli"]) == [5000] * 4
     assert alive(run)["node"].notna().sum() == 1
-    # Who is made anew for another reason asks for less.
+    # A pod that is recreated for another reason gets the lower request.
     assert run._world.workloads.request(run._world.workloads.owner("web"))[0] < 1000
 
 
-def test_what_is_allowed_bounds_what_is_asked():
+def test_min_and_max_allowed_bound_requests():
     run = simulated("in-place", min_allowed={"cpu": "2"}, max_allowed={"memory": "1Gi"})
     assert (alive(run)["cpu_milli"] == 2000).all()
     assert (alive(run)["memory_bytes"] == 2**30).all()
 
 
-def test_a_kill_for_memory_raises_what_is_asked():
+def test_oom_kill_raises_memory_recommendation():
     usage = Usage(cpu=0.5, memory=0.95)
     kills = OomKills(limit_factor=1.0, ramp="1h", name="oom")
     calm = simulated("in-place", until="6h", usage=usage)
@@ -148,8 +148,8 @@ def test_a_kill_for_memory_raises_what_is_asked():
 
 
 @pytest.mark.parametrize("mode", ["recreate", "in-place"])
-def test_who_is_killed_soon_after_its_start_is_given_more_at_once(mode):
-    """Few pods hold more than they request, so all are within the bounds: they would be killed for twelve hours."""
+def test_quick_oom_kill_triggers_immediate_update(mode):
+    """All requests are within the recommended bounds, so without this rule the kills would continue for 12 hours."""
     uneven = Usage(cpu=0.5, memory=0.8, spread=0.3)
     run = simulated(mode, "3h", replicas=10, usage=uneven, faults=[OomKills()])
     killed = run.frames.healing.query("reason == 'OOMKilled'")
@@ -158,36 +158,36 @@ def test_who_is_killed_soon_after_its_start_is_given_more_at_once(mode):
     assert set(run.frames.right_sizing["pod"]) == set(killed["pod"])
 
 
-def test_pods_whose_container_waits_to_be_restarted_count_as_running():
-    """As Kubernetes has their phase: else the last two would stay until both are up at a round's instant, at 6 m."""
+def test_pods_in_restart_backoff_count_as_running():
+    """Their phase is Running in Kubernetes. Otherwise the last two would wait until both are up, at 6 minutes."""
     run = simulated("recreate", "8m", usage=Usage(cpu=0.5, memory=1.3), faults=[OomKills(ramp="10s")])
     assert run.frames.right_sizing.groupby("time_ns").size().to_dict() == {60 * SECOND_NS: 2, 120 * SECOND_NS: 2}
 
 
-def test_the_furthest_off_go_first_and_those_that_grow_before_all():
+def test_update_order_is_scale_ups_first_then_largest_difference():
     asked, target = np.array([[100, 50], [110, 50], [60, 50], [50, 50], [100, 40], [60, 50]]), np.array([100, 40])
     assert update_order(asked, target).tolist() == [3, 2, 5, 1, 0, 4]
 
 
 @pytest.mark.parametrize("mode", ["recreate", "in-place"])
-def test_requests_come_to_rest_a_margin_above_what_is_used(mode):
-    """A pod that is given more doesn't use more."""
+def test_requests_converge_to_usage_plus_margin(mode):
+    """A larger request does not increase usage."""
     run = simulated(mode, "26h", usage=Usage(cpu=0.5, memory=1.3), faults=[OomKills(ramp="5m")])
     pods = alive(run)
     assert pods["cpu_milli"].between(2000 * 1.1, 2000 * 1.25).all()
-    # A kill counts as a fifth more than was used.
+    # An OOM kill counts as 1.2 times the usage.
     assert (pods["memory_bytes"] / (1.3 * 8 * 2**30)).between(1.1, 1.2 * 1.25).all()
     assert run.frames.pods["restarts"].sum() <= 8
     assert run.frames.right_sizing["time_ns"].max() < 13 * HOUR
 
 
-def test_a_container_that_is_given_more_in_time_is_not_killed():
+def test_timely_resize_prevents_oom_kill():
     run = simulated("in-place", "2h", usage=Usage(memory=1.3), faults=[OomKills(ramp="1h")])
     assert set(run.frames.right_sizing["action"]) == {"resize"}
     assert not run.frames.pods["restarts"].any()
 
 
-def test_utilization_is_what_is_used_of_what_is_requested_now():
+def test_hpa_utilization_uses_resized_requests():
     web = Deployment("web", FAT, replicas=4, usage=Usage(cpu=0.1))
     scaler = HorizontalAutoscaler("web", 4, 8, [Metric(utilization=99)])
     run = k8slab.Simulation(CLUSTER, web, autoscalers=[scaler, VerticalAutoscaler("web", "in-place")]).run("1h")
@@ -196,7 +196,7 @@ def test_utilization_is_what_is_used_of_what_is_requested_now():
     assert (seen.iloc[0], seen.iloc[-1]) == (10, 100 * 400 // asked)
 
 
-def test_a_workload_that_never_ran_is_not_sized():
+def test_workload_without_samples_keeps_its_requests():
     queue = Metric(kind="External", name="queue", average=10, source=lambda now_ns: 40 if now_ns >= HOUR else 0)
     web = Deployment("web", FAT, replicas=0, usage=Usage(cpu=0.1))
     for mode in ("initial", "recreate", "in-place"):
@@ -205,7 +205,7 @@ def test_a_workload_that_never_ran_is_not_sized():
         assert pods["cpu_milli"].tolist() == [4000] * 4
 
 
-def test_what_was_requested_before_a_resize_stays_so():
+def test_resize_does_not_rewrite_past_utilization():
     run = simulated("in-place", until="4h", usage=Usage(cpu=0.1, memory=0.1))
     told, pods = run.frames.right_sizing, run.frames.pods
     assert sorted(told["pod"]) == sorted(pods["pod"])
@@ -229,7 +229,7 @@ def of_a_busy_one(mode, until, **rules):
     return k8slab.Simulation(CLUSTER, web, autoscalers=[scaler], namespaces=[Namespace(**rules)]).run(until)
 
 
-def test_resizes_are_asked_of_quotas():
+def test_resize_respects_quota():
     run = of_a_busy_one("in-place", "1h", quotas=[Quota(hard={"requests.cpu": 4})])
     asked = sorted(alive(run)["cpu_milli"])
     assert asked[:3] == [500] * 3
@@ -239,8 +239,8 @@ def test_resizes_are_asked_of_quotas():
 
 
 @pytest.mark.parametrize("mode", ["initial", "in-place"])
-def test_who_was_refused_enters_once_less_is_asked(mode):
-    """Two of three pods of 4 cores fit; the other workload's pod only once the first two were resized."""
+def test_rejected_pod_is_admitted_after_requests_shrink(mode):
+    """Two of three 4-core pods fit the quota. The other workload's pod fits only after those two are resized."""
     parts = [Deployment("web", FAT, replicas=3, usage=Usage(cpu=0.1)), Deployment("api", FAT, replicas=1)]
     quotas = Namespace(quotas=[Quota(hard={"requests.cpu": 10})])
     scaler = VerticalAutoscaler("web", mode)
@@ -265,8 +265,8 @@ def test_recommendations_stay_within_limit_ranges(mode, limits, asked):
     assert not len(run.frames.events)
 
 
-def test_a_pod_that_stood_for_its_class_may_be_resized():
-    """The player's table is made anew with nodes; it must not take a resized pod for what its class requests."""
+def test_resizing_class_representative_does_not_corrupt_score_index():
+    """Adding a node rebuilds the index, which must not take the resized pod's request for that of its class."""
     state = ClusterState()
     state.add_nodes(["a"], [[2000], [10], [10]])
     pods = state.add_pods(["p", "q", "r"], [[1000, 1, 1]] * 3)
@@ -292,6 +292,6 @@ def test_a_pod_that_stood_for_its_class_may_be_resized():
          "unknown deployment 'wep'; did you mean 'web'"),
     ],
 )  # fmt: skip
-def test_what_cannot_be(make, error, message):
+def test_invalid_vertical_autoscaler_arguments_raise(make, error, message):
     with pytest.raises(error, match=message):
         make()

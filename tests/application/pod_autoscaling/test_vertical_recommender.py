@@ -1,4 +1,4 @@
-"""The recommender of many workloads against the scalar rule, workload by workload."""
+"""The vectorized recommender against the scalar rule."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MINUTE, DAY = 60 * 10**9, 24 * 3600 * 10**9
 
 
 class Naive:
-    """One histogram a workload, one peak a pod; after upstream's ContainerState."""
+    """One histogram per workload and one peak per pod, following upstream's ContainerState."""
 
     def __init__(self, workloads: int, pods: int) -> None:
         self.cpu = [DecayingHistogram(CPU_CORES) for _ in range(workloads)]
@@ -77,7 +77,7 @@ def told(naive: Naive) -> list[list[int]]:
 samples = st.lists(
     st.tuples(
         st.sampled_from(["cpu", "memory", "oom"]),
-        st.integers(0, 2),  # workload, which is the pod's too
+        st.integers(0, 2),  # workload, also used as the pod
         st.floats(0, 1e4) | st.sampled_from([0.0, 0.01, 1e9]),
         st.integers(0, 3 * DAY) | st.integers(0, 200 * DAY),
     ),
@@ -87,7 +87,7 @@ samples = st.lists(
 
 @settings(max_examples=examples(150), deadline=None)
 @given(samples)
-def test_equals_the_scalar_rule(given_samples):
+def test_recommender_matches_scalar_rule(given_samples):
     fast, slow = VerticalRecommender(3, 3), Naive(3, 3)
     clock = 0
     for kind, w, value, at in given_samples:
@@ -107,7 +107,7 @@ def test_equals_the_scalar_rule(given_samples):
     check_frame("recommendations", found.to_frame(["a", "b", "c"]))
 
 
-def test_many_samples_at_once_are_as_one_after_another():
+def test_batched_samples_match_sequential_samples():
     rng = np.random.default_rng(0)
     fast, slow = VerticalRecommender(20, 20), Naive(20, 20)
     workload = rng.integers(20, size=4000)
@@ -121,7 +121,7 @@ def test_many_samples_at_once_are_as_one_after_another():
     assert [one.tolist() for one in vars(fast.recommend()).values()] == told(slow)
 
 
-def test_a_kill_raises_the_request_and_an_old_one_does_not():
+def test_oom_kill_raises_target_unless_it_is_old():
     one = np.array([0])
     fast = VerticalRecommender(1, 1)
     fast.add_cpu(np.zeros(1440, dtype=np.int64), np.full(1440, 0.2), np.arange(1440) * MINUTE)
@@ -136,7 +136,7 @@ def test_a_kill_raises_the_request_and_an_old_one_does_not():
     assert MEMORY_INTERVAL_NS == DAY
 
 
-def test_nothing_known_asks_for_the_least_and_bounds_nothing():
+def test_no_samples_recommends_the_minimum():
     found = VerticalRecommender(1, 1).recommend()
     assert found.target_cpu_milli.tolist() == [25]
     assert found.target_memory_bytes.tolist() == [250 * 2**20]

@@ -41,7 +41,7 @@ class Wire:
         return next(m for m in self.managers.values() if m.get_raft_state().role is ConsensusRole.LEADER)
 
 
-def test_entries_are_applied_everywhere_in_one_order_each_once():
+def test_entries_are_applied_once_and_in_order_on_every_member():
     wire = Wire("abc", seed=3)
     leader = wire.leader()
     for number in range(5):
@@ -52,7 +52,7 @@ def test_entries_are_applied_everywhere_in_one_order_each_once():
     assert list(wire.applied.values()) == [[{"intent": number} for number in range(5)]] * 3
 
 
-def test_a_manager_starts_again_from_its_store():
+def test_manager_restarts_from_its_store():
     store = MemoryLogStore()
     manager = ConsensusManager("n", store=store)
     manager.start_consensus_protocol()
@@ -68,7 +68,7 @@ def test_a_manager_starts_again_from_its_store():
 
 
 class Full(MemoryLogStore):
-    """A disk that is full after so many writes."""
+    """A store that raises ENOSPC after `writes` writes."""
 
     def __init__(self, writes):
         super().__init__()
@@ -81,7 +81,7 @@ class Full(MemoryLogStore):
         super().save(ready)
 
 
-def test_a_manager_whose_store_fails_leads_no_more_and_says_why():
+def test_store_failure_stops_manager_with_reason():
     manager = ConsensusManager("n", store=Full(writes=3))
     manager.start_consensus_protocol()
     assert manager.append_log_entry({"number": 0})
@@ -94,7 +94,7 @@ def test_a_manager_whose_store_fails_leads_no_more_and_says_why():
         manager.conduct_election()
 
 
-def test_messages_of_another_cluster_or_of_nobody_are_refused():
+def test_messages_from_other_cluster_or_non_member_are_rejected():
     manager = ConsensusManager("n", peers=["m"], cluster="blue")
     with pytest.raises(ForeignMessage, match="belongs to cluster 'green', but 'n' is in 'blue'"):
         manager.receive(Envelope("green", Message("heartbeat", "m", "n", 1)))
@@ -103,12 +103,12 @@ def test_messages_of_another_cluster_or_of_nobody_are_refused():
     assert manager.get_raft_state().term == 0
 
 
-def test_messages_go_to_one_place():
+def test_send_and_transport_are_mutually_exclusive():
     with pytest.raises(InputError, match="send and transport are mutually exclusive"):
         ConsensusManager("n", send=print, transport=Wire("a"))
 
 
-def test_a_store_that_fails_slowly_stops_the_member_and_not_the_process():
+def test_slow_store_failure_stops_member_without_deadlock():
     class Full(MemoryLogStore):
         def save(self, ready):
             time.sleep(0.8)  # meanwhile the member's own thread waits for the lock
@@ -131,7 +131,7 @@ def test_a_store_that_fails_slowly_stops_the_member_and_not_the_process():
     assert "disk full" in said[0]
 
 
-def test_a_manager_whose_apply_raises_stops_and_says_why(caplog):
+def test_apply_failure_stops_manager_with_reason(caplog):
     seen = []
     manager = ConsensusManager("n", apply=lambda entry: seen.append(int(entry["number"])))
     manager.start_consensus_protocol()
@@ -144,7 +144,7 @@ def test_a_manager_whose_apply_raises_stops_and_says_why(caplog):
     assert caplog.text.count("member 'n' stopped: applying a committed entry failed") == 1
 
 
-def test_what_apply_appends_itself_comes_after_what_it_applies():
+def test_entries_appended_during_apply_are_applied_in_order():
     seen, kept = [], []
 
     def halve(entry):
@@ -163,8 +163,8 @@ def test_what_apply_appends_itself_comes_after_what_it_applies():
     assert manager.compact(lambda: list(seen))
 
 
-def test_messages_behind_one_that_fails_are_sent(caplog):
-    """As a socket to a host that is down does."""
+def test_failed_send_does_not_block_later_messages(caplog):
+    """`send` raises, as a socket to an unreachable host does."""
     managers = {}
 
     def send(message):
@@ -180,4 +180,4 @@ def test_messages_behind_one_that_fails_are_sent(caplog):
     assert {record.getMessage() for record in caplog.records} == {
         "messages for member 'a' are lost: ConnectionRefusedError: a is down"
     }
-    assert len(caplog.records) <= 2, "said for every message"
+    assert len(caplog.records) <= 2, "logged for every message"

@@ -1,4 +1,4 @@
-"""The calendar: who is called when, in which order; and the streams that loops draw from."""
+"""The event calendar's order of controllers, random streams and the event log."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from k8slab.infrastructure.clocks import VirtualClock
 
 
 class Loop:
-    """Due at these instants; tells when it ran."""
+    """A controller that is due at the given times and records its runs."""
 
     def __init__(self, name: str, rank: int, due: list[int], told: list[tuple[int, str]]) -> None:
         self.name = name
@@ -51,7 +51,7 @@ def test_controllers_run_by_time_then_rank_then_name():
     assert calendar.next_ns() == NEVER
 
 
-def test_what_a_later_rank_wakes_runs_again_in_the_same_instant():
+def test_controller_woken_by_later_rank_runs_in_same_time_step():
     told: list[tuple[int, str]] = []
     first = Loop("first", Rank.PODS, [], told)
 
@@ -65,7 +65,7 @@ def test_what_a_later_rank_wakes_runs_again_in_the_same_instant():
     assert told == [(3, "waker"), (3, "first")]
 
 
-def test_loops_that_never_settle_are_named():
+def test_endless_triggering_raises_with_controller_names():
     class Restless(Loop):
         def next_ns(self, now_ns: int) -> int | None:
             return now_ns
@@ -78,7 +78,7 @@ def test_loops_that_never_settle_are_named():
         calendar.run_until(1)
 
 
-def test_time_does_not_go_back_and_names_are_unique():
+def test_past_time_and_duplicate_name_raise():
     clock = VirtualClock(start_ns=10)
     calendar = Calendar(clock, [Loop("a", Rank.HEALTH, [], [])])
     with pytest.raises(InputError, match="cannot run until 9 ns: the clock is already at 10 ns"):
@@ -87,7 +87,7 @@ def test_time_does_not_go_back_and_names_are_unique():
         calendar.add(Loop("a", Rank.PODS, [], []))
 
 
-def test_ticks_that_were_slept_through_are_not_made_up_for():
+def test_missed_ticks_are_skipped():
     ticks = Ticks(15)
     ticks.take(0)
     assert ticks.next_ns == 15
@@ -99,7 +99,7 @@ def test_ticks_that_were_slept_through_are_not_made_up_for():
         Ticks(0)
 
 
-def test_a_stream_is_a_function_of_seed_and_name_alone():
+def test_random_stream_depends_only_on_seed_and_name():
     ask = Streams(3)
     drawn = {name: ask.generator(name).random(3).tolist() for name in ("faults", "arrivals")}
     other = Streams(3)
@@ -112,7 +112,7 @@ def test_a_stream_is_a_function_of_seed_and_name_alone():
         Streams(-1)
 
 
-def test_the_event_log_keeps_rows_in_order():
+def test_event_log_keeps_rows_in_order():
     log = EventLog()
     rest = {"event": "Evicted", "node_row": -1, "detail": ""}
     log.emit("events", time_ns=1, controller="a", pod_row=[4, 5], **rest)

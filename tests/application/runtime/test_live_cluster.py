@@ -1,4 +1,4 @@
-"""Live: the controllers of simulated runs under the facade, in one thread, by any clock."""
+"""The simulation's controllers in the live orchestrator, on virtual and wall clocks."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def running(orchestrator, prefix="web"):
     return [one.pod_id for one in pods if one.phase is PodPhase.RUNNING and one.pod_id.startswith(prefix)]
 
 
-def test_a_deployment_is_kept_at_its_number(orchestrator):
+def test_deployment_maintains_replica_count(orchestrator):
     orchestrator.deploy("web", pod("template", cpu_request=1.0, labels={"app": "web"}), 3)
     orchestrator.step()
     assert running(orchestrator) == ["web-0", "web-1", "web-2"]
@@ -58,20 +58,20 @@ def test_a_deployment_is_kept_at_its_number(orchestrator):
     assert len(running(orchestrator)) == 1
 
 
-def test_a_deployments_pods_are_like_its_template(orchestrator, clock):
+def test_deployment_pods_match_template(orchestrator, clock):
     template = pod("template", container_image="web:2", cpu_request=1.0, cpu_limit=4.0, memory_limit=4096.0, priority=3)
     orchestrator.deploy("web", template, 2)
     orchestrator.step()
     made = orchestrator.get_pod_status("web-0")
     own = {"pod_id": "web-0", "name": "web-0", "node_id": made.node_id, "phase": made.phase}
     assert made == replace(template, **own, created_at=from_ns(clock.now()))
-    # A quarter of its limit is no reason for the threshold rule to grow.
+    # Usage at a quarter of the limit does not trigger the threshold autoscaler.
     orchestrator.configure_autoscaling(AutoScalingConfig("a", "web", "default", max_replicas=5))
     live(orchestrator, clock, 600)
     assert len(running(orchestrator)) == 2
 
 
-def test_an_autoscaler_follows_reported_use(orchestrator, clock):
+def test_hpa_follows_reported_usage(orchestrator, clock):
     orchestrator.deploy("web", pod("template", cpu_request=1.0), 2)
     orchestrator.autoscale("web", HPA)
 
@@ -87,18 +87,18 @@ def test_an_autoscaler_follows_reported_use(orchestrator, clock):
     limited = orchestrator.autoscaler_conditions("web")["ScalingLimited"]
     assert (limited.status, limited.reason) == ("True", "TooManyReplicas")
     live(orchestrator, clock, 200, report(0.1))
-    assert len(running(orchestrator)) == 8  # what was wanted five minutes ago still counts
+    assert len(running(orchestrator)) == 8  # within the 5-minute stabilization window
     live(orchestrator, clock, 400, report(0.1))
     assert len(running(orchestrator)) == 2
-    live(orchestrator, clock, 120)  # nobody reports: nothing is known, and nothing done
+    live(orchestrator, clock, 120)  # without metrics, the autoscaler does nothing
     assert orchestrator.autoscaler_conditions("web")["ScalingActive"].reason == "FailedGetResourceMetric"
     assert len(running(orchestrator)) == 2
 
 
-def test_an_autoscaler_whose_pods_report_late_follows_them_then(orchestrator, clock):
+def test_hpa_recovers_when_metrics_arrive_late(orchestrator, clock):
     orchestrator.deploy("web", pod("template", cpu_request=1.0), 2)
     orchestrator.autoscale("web", HPA)
-    live(orchestrator, clock, 600)  # nobody reports
+    live(orchestrator, clock, 600)  # no metrics
     assert orchestrator.autoscaler_conditions("web")["ScalingActive"].reason == "FailedGetResourceMetric"
     for one in running(orchestrator):
         orchestrator.metrics.report_usage(one, cpu=1.0, memory=100)
@@ -106,7 +106,7 @@ def test_an_autoscaler_whose_pods_report_late_follows_them_then(orchestrator, cl
     assert len(running(orchestrator)) == 4
 
 
-def test_an_autoscaler_can_be_changed_and_removed(orchestrator, clock):
+def test_hpa_can_be_replaced_and_removed(orchestrator, clock):
     orchestrator.deploy("web", pod("template", cpu_request=1.0), 2)
 
     def report():
@@ -124,14 +124,14 @@ def test_an_autoscaler_can_be_changed_and_removed(orchestrator, clock):
         orchestrator.autoscaler_conditions("web")
 
 
-def test_evictions_charge_the_budget_and_victims_are_made_anew_or_wait(orchestrator, clock):
+def test_eviction_charges_budget_and_pod_is_replaced_or_requeued(orchestrator, clock):
     orchestrator.deploy("web", pod("template"), 3)
     orchestrator.step()
     orchestrator.protect("web", "web", min_available=2)
     assert orchestrator.evict("web-0")
     assert not orchestrator.evict("web-1")
     orchestrator.step()
-    assert "web-3" in running(orchestrator)  # made anew at once
+    assert "web-3" in running(orchestrator)  # replaced immediately
     live(orchestrator, clock, 30)
     assert running(orchestrator) == ["web-1", "web-2", "web-3"]
     assert orchestrator.evict("web-1")
@@ -140,10 +140,10 @@ def test_evictions_charge_the_budget_and_victims_are_made_anew_or_wait(orchestra
     orchestrator.schedule_pod(pod("bare"))
     assert orchestrator.evict("bare", "test")
     live(orchestrator, clock, 30)
-    assert orchestrator.get_pod_status("bare").phase is PodPhase.RUNNING  # it waited, and was placed again
+    assert orchestrator.get_pod_status("bare").phase is PodPhase.RUNNING  # requeued and scheduled again
 
 
-def test_a_drain_waits_for_the_budget_and_ends(orchestrator, clock):
+def test_drain_waits_for_budget_and_completes(orchestrator, clock):
     orchestrator.deploy("web", pod("template"), 3)
     orchestrator.step()
     orchestrator.protect("web", "web", max_unavailable=1)
@@ -159,7 +159,7 @@ def test_a_drain_waits_for_the_budget_and_ends(orchestrator, clock):
     assert {"node_drain", "pod_evict", "node_drained"} <= {e.event_type for e in orchestrator.get_healing_events()}
 
 
-def test_a_controller_of_ones_own_runs_on_the_same_calendar(orchestrator, clock):
+def test_custom_controller_runs_on_the_calendar(orchestrator, clock):
     class Counter:
         name, rank = "counter", 75
 
@@ -181,7 +181,7 @@ def test_a_controller_of_ones_own_runs_on_the_same_calendar(orchestrator, clock)
 
 
 class Broken:
-    """A health source whose connection is lost, and a controller with a mistake: due at once, and again."""
+    """Both a health source that has lost its connection and a controller that is always due and raises."""
 
     name, rank = "broken", 0
 
@@ -198,7 +198,7 @@ class Broken:
 
 
 class Lost(Broken):
-    """Doesn't even know when it is due."""
+    """A controller whose `next_ns` raises."""
 
     name = "lost"
 
@@ -206,16 +206,16 @@ class Lost(Broken):
         raise IndexError("no time is known")
 
 
-def test_who_fails_keeps_no_other_from_its_work(clock, caplog):
+def test_failing_controller_does_not_block_others(clock, caplog):
     with KubernetesOrchestrator(clock=clock, health=Broken()) as orchestrator:
         orchestrator.add_controller(Broken())
         orchestrator.add_controller(Lost())
         orchestrator.pods.save_pod(pod("late"))
-        # By hand: the first failure is raised once all had their turn.
+        # A manual step raises the first failure after every controller has run.
         with pytest.raises(KeyError, match="a mistake"):
             orchestrator.step()
         assert orchestrator.get_pod_status("late").phase is PodPhase.RUNNING
-        # As in the background: what failed rests, and is tried again 5 s later.
+        # In the background, a failed controller is retried after 5 s.
         orchestrator.pods.save_pod(pod("later"))
         told = []
         for seconds in (0, 4, 1):
@@ -227,7 +227,7 @@ def test_who_fails_keeps_no_other_from_its_work(clock, caplog):
         assert orchestrator.get_pod_status("later").phase is PodPhase.RUNNING
 
 
-def test_a_step_by_hand_says_what_failed_though_the_background_is_due_meanwhile(orchestrator):
+def test_manual_step_raises_despite_concurrent_background_run(orchestrator):
     threads = []
 
     class Slow(Broken):
@@ -244,7 +244,7 @@ def test_a_step_by_hand_says_what_failed_though_the_background_is_due_meanwhile(
         thread.join()
 
 
-def test_bad_input_is_named(orchestrator):
+def test_invalid_workload_calls_raise(orchestrator):
     orchestrator.deploy("web", pod("template"), 1)
     for act, message in (
         (lambda: orchestrator.deploy("web", pod("t"), 1), "two workloads are named 'web'"),
@@ -275,7 +275,7 @@ def test_bad_input_is_named(orchestrator):
 # -- one thread ------------------------------------------------------------------------------
 
 
-def test_one_thread_does_it_all_and_is_woken_when_something_is_due():
+def test_single_control_thread_wakes_when_work_is_due():
     with KubernetesOrchestrator() as orchestrator:
         orchestrator.deploy("web", pod("template"), 2)
         orchestrator.autoscale("web", HPA)
@@ -285,12 +285,12 @@ def test_one_thread_does_it_all_and_is_woken_when_something_is_due():
         assert len(orchestrator.pods.list_pods()) == 2
         assert [t.name for t in threading.enumerate() if t.name.startswith("k8slab-")] == ["k8slab-control"]
     assert not [t for t in threading.enumerate() if t.name.startswith("k8slab-")]
-    orchestrator.scale("web", 1)  # it still answers
+    orchestrator.scale("web", 1)  # still usable after closing
     orchestrator.step()
     assert len(orchestrator.pods.list_pods()) == 1
 
 
-def test_many_threads_at_once_keep_the_accounts(monkeypatch):
+def test_concurrent_calls_keep_accounting_consistent(monkeypatch):
     monkeypatch.setattr(facade, "INTERVAL_S", 0.02)
     raised = []
     with KubernetesOrchestrator() as orchestrator:
@@ -307,7 +307,7 @@ def test_many_threads_at_once_keep_the_accounts(monkeypatch):
                         orchestrator.metrics.report_usage(one, 0.1, 10)
                     if count % 4 == 0:
                         for one in running(orchestrator)[:1]:
-                            with contextlib.suppress(UnknownName):  # gone since
+                            with contextlib.suppress(UnknownName):  # removed in the meantime
                                 orchestrator.evict(one)
                     if number == 0 and count == 6:
                         orchestrator.drain("node-1")
@@ -326,8 +326,8 @@ def test_many_threads_at_once_keep_the_accounts(monkeypatch):
 
 
 @pytest.mark.long
-def test_it_idles_at_under_a_hundredth_of_a_core():
-    """A hundred pods, a deployment and an autoscaler: what its thread takes of the CPU over 11 s, two rounds."""
+def test_idle_cpu_usage_is_below_one_percent():
+    """Measure the control thread's CPU time over 11 s (two check periods) with 100 pods and an autoscaler."""
     spent = []
     with KubernetesOrchestrator() as orchestrator:
         orchestrator.deploy("web", pod("template", cpu_request=0.1), 10)
@@ -337,7 +337,7 @@ def test_it_idles_at_under_a_hundredth_of_a_core():
         time.sleep(0.5)
 
         class Meter:
-            """Says what the thread had used when it was asked."""
+            """Records the control thread's CPU time at each run."""
 
             name, rank = "meter", 1000
 

@@ -1,4 +1,4 @@
-"""Preemption under the orchestrator: the same services as in a simulation, by the clock that one is given."""
+"""Preemption in the live orchestrator, on a virtual clock."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def fill(orchestrator):
         assert orchestrator.schedule_pod(pod(f"low-{number}", priority=priority, **BIG))
 
 
-def test_a_more_important_pod_takes_the_room_after_the_victims_grace(orchestrator, clock):
+def test_preemptor_binds_after_victim_grace_period(orchestrator, clock):
     fill(orchestrator)
     victim_on = {name: where(orchestrator, name)[0] for name in ("low-0", "low-1", "low-2")}["low-1"]
     vip = pod("vip", priority=10, **BIG)
@@ -57,23 +57,23 @@ def test_a_more_important_pod_takes_the_room_after_the_victims_grace(orchestrato
     assert [row["event"] for row in orchestrator.controller_rows("events")] == ["Nominated"]
     live(orchestrator, clock, 25)
     assert where(orchestrator, "vip") == ("", PodPhase.PENDING)
-    assert where(orchestrator, "low-1") == (victim_on, PodPhase.RUNNING)  # it has its 30 s
+    assert where(orchestrator, "low-1") == (victim_on, PodPhase.RUNNING)  # 30 s grace period
     assert not orchestrator.schedule_pod(pod("vip", priority=10, **BIG))
-    assert len(told(orchestrator)) == 1, "a pod whose victims are on their way out isn't helped twice"
+    assert len(told(orchestrator)) == 1, "no second preemption while victims are terminating"
     live(orchestrator, clock, 5)
     assert where(orchestrator, "vip") == (victim_on, PodPhase.RUNNING)
     assert where(orchestrator, "low-1") == ("", PodPhase.PENDING)
     assert any(event.pod_id == "low-1" for event in orchestrator.get_healing_events())
 
 
-def test_the_room_is_kept_from_those_of_lower_priority(orchestrator, clock):
+def test_nominated_capacity_is_reserved_from_lower_priority(orchestrator, clock):
     fill(orchestrator)
     clock.advance(2)
     assert not orchestrator.schedule_pod(pod("vip", priority=10, **BIG))
     live(orchestrator, clock, 30 - 5)
     orchestrator.step()
     clock.advance(5)
-    # Only what is due: the victim ends; the round that places pods comes 3 s later.
+    # Run only what is due: the victim ends, and the next scheduling pass is 3 s later.
     orchestrator._control.calendar.remove("pending-check")
     orchestrator._control.run_due()
     assert where(orchestrator, "low-1") == ("", PodPhase.PENDING)
@@ -82,7 +82,7 @@ def test_the_room_is_kept_from_those_of_lower_priority(orchestrator, clock):
     assert orchestrator.schedule_pod(pod("vip", priority=10, **BIG))
 
 
-def test_nobody_goes_in_vain_or_for_an_equal(orchestrator):
+def test_no_preemption_for_equal_priority_or_oversized_pod(orchestrator):
     fill(orchestrator)
     for name, priority, cpu in (("equal", 1, 14.0), ("huge", 10, 15.5)):
         assert not orchestrator.schedule_pod(pod(name, priority=priority, cpu_request=cpu))
@@ -91,7 +91,7 @@ def test_nobody_goes_in_vain_or_for_an_equal(orchestrator):
 
 
 @pytest.mark.parametrize("plain", [False, True])
-def test_policies_that_preempt_nobody_and_repositories_without_a_state(clock, plain):
+def test_no_preemption_without_post_filter_or_shared_state(clock, plain):
     options = {"pods": PlainPods(), "nodes": PlainNodes(), "policy": "kube-default"} if plain else {}
     with KubernetesOrchestrator(clock=clock, **options) as orchestrator:
         fill(orchestrator)
@@ -101,7 +101,7 @@ def test_policies_that_preempt_nobody_and_repositories_without_a_state(clock, pl
         assert where(orchestrator, "low-1")[1] is PodPhase.RUNNING
 
 
-def test_victims_are_those_that_no_budget_protects(orchestrator, clock):
+def test_victims_without_budget_are_preferred(orchestrator, clock):
     for name in ("held", "free"):
         orchestrator.deploy(name, pod("template", **BIG), 1)
     orchestrator.protect("held", "held", min_available=1)
@@ -115,7 +115,7 @@ def test_victims_are_those_that_no_budget_protects(orchestrator, clock):
     assert where(orchestrator, "free-1") == ("", PodPhase.PENDING)
 
 
-def test_who_waits_already_is_helped_in_a_round(orchestrator, clock):
+def test_pending_pods_preempt_in_scheduling_pass(orchestrator, clock):
     fill(orchestrator)
     for name, priority in (("later", 4), ("first", 10)):
         orchestrator.pods.save_pod(pod(name, priority=priority, **BIG))
@@ -128,7 +128,7 @@ def test_who_waits_already_is_helped_in_a_round(orchestrator, clock):
     assert {where(orchestrator, name)[1] for name in ("first", "later")} == {PodPhase.RUNNING}
 
 
-def test_less_important_pods_of_a_round_leave_the_promised_room(orchestrator, clock):
+def test_lower_priority_pods_in_same_pass_respect_nomination(orchestrator, clock):
     fill(orchestrator)
     free = orchestrator.nodes.list_nodes()[0].cpu_allocatable - BIG["cpu_request"]
     orchestrator.pods.save_pod(pod("vip", priority=10, cpu_request=BIG["cpu_request"] + free))
@@ -139,8 +139,8 @@ def test_less_important_pods_of_a_round_leave_the_promised_room(orchestrator, cl
     assert [where(orchestrator, f"small-{number}")[1] for number in range(3)].count(PodPhase.PENDING) == 1
 
 
-def test_a_simulation_of_the_same_chooses_the_same(orchestrator, clock):
-    """Ten pods on three nodes: who goes, from where, when, and who has which node in the end."""
+def test_live_preemption_matches_simulation(orchestrator, clock):
+    """Compare victims, nodes, times and final placements for ten pods on three nodes."""
     shapes = [(9, 0), (9, 1), (9, 2), (5, 0), (5, 1), (4, 0), (8, 5), (12, 7), (6, 6), (14, 9)]
     rows = [(f"p{k}", cpu, priority) for k, (cpu, priority) in enumerate(shapes)]
     at = [70 * number for number in range(len(rows))]
@@ -176,7 +176,7 @@ def test_a_simulation_of_the_same_chooses_the_same(orchestrator, clock):
             assert node == pods.loc[name, "node"], name
 
 
-def test_a_new_leader_goes_on_with_the_victims_of_the_last(monkeypatch):
+def test_new_leader_continues_preemption(monkeypatch):
     class Preempting(Trio):
         def start(self, name):
             self.members[name] = KubernetesOrchestrator(

@@ -1,4 +1,4 @@
-"""Pods that found no node are tried again when something changed that lets them in, and whatever happens in time."""
+"""Pending pods are retried after a relevant change, and after a timeout in any case."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ APART = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
 
 
 def cluster(cpu: list[int], racks: str) -> k8slab.Cluster:
-    """Nodes n0, n1, ... with so many cpus, in these racks."""
+    """Build nodes n0, n1, ... with the given cores and racks."""
     names = [f"n{k}" for k in range(len(cpu))]
     labels = {"rack": Codes.of(list(racks)), "name": Codes.of(names)}
     sizes = [[1000 * n for n in cpu], [2**34] * len(cpu), [20] * len(cpu)]
@@ -37,29 +37,29 @@ def cluster(cpu: list[int], racks: str) -> k8slab.Cluster:
 
 
 def found(nodes: k8slab.Cluster, by: Policy, *parts: Any) -> tuple[str | None, float]:
-    """Where the pod of "web" went, and how long it waited."""
+    """Return the node of pod web-0 and its pending time."""
     pods = k8slab.Simulation(nodes, [*parts], policy=by).run("20m").frames.pods.set_index("pod")
     return pods.node["web-0"], pods.pending_s["web-0"]
 
 
-def test_a_pod_is_let_in_when_one_goes_that_kept_it_from_another_node():
+def test_retry_when_anti_affinity_pod_leaves_another_node():
     # The node that changes is too small for it.
     lonely = Job("lonely", {"cpu": 1}, durations="1m", spec={"affinity": APART, "nodeSelector": {"name": "n0"}})
     web = Deployment("web", {"cpu": 4}, labels=WEB)
     assert found(cluster([1, 8], "rr"), KUBE, lonely, web) == ("n1", 60)
 
 
-def test_a_pod_is_let_in_when_one_goes_that_its_services_pods_are_spread_with():
+def test_retry_when_pod_of_same_service_leaves_spread_domain():
     spread = PodTopologySpread((SpreadConstraint("rack", 1, True, None),))
     by = replace(KUBE, filters=tuple(spread if item.name == spread.name else item for item in KUBE.filters))
     service = Service("default", "web", (Requirement("app", "In", ("web",)),))
     nodes = replace(cluster([1, 8, 1], "rrs"), objects=ApiObjects(services=(service,)))
     first = Job("first", {"cpu": 1}, durations="1m", labels=WEB, spec={"nodeSelector": {"name": "n0"}})
-    # Not a deployment's, whose ReplicaSet would have it spread with its own pods alone.
+    # A Job, because a Deployment's ReplicaSet would restrict spreading to its own pods.
     assert found(nodes, by, first, Job("web", {"cpu": 4}, labels=WEB, durations="1h")) == ("n1", 60)
 
 
-def test_a_pod_is_let_in_when_one_comes_that_it_wants_to_be_near():
+def test_retry_when_affinity_target_is_bound():
     near = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{**NEAR_WEB, "labelSelector": LATE}]}}
     late = Job("late", {"cpu": 1}, at="1m", durations="1h", labels={"app": "late"})
     web = Deployment("web", {"cpu": 4}, spec={"affinity": near})
@@ -67,7 +67,7 @@ def test_a_pod_is_let_in_when_one_comes_that_it_wants_to_be_near():
 
 
 class Moody(MostFree):
-    """Refuses all at first, for reasons of its own."""
+    """Rejects every pod while `refuses` is set."""
 
     refuses = True
 
@@ -75,7 +75,7 @@ class Moody(MostFree):
         return np.full(len(pod_rows), -1) if self.refuses else super().place(pod_rows)
 
 
-def test_after_five_minutes_all_are_asked_again():
+def test_pending_pods_are_retried_after_five_minutes():
     state = cluster([1], "r").new_state()
     state.add_pods(["web"], [[1000, 0, 1]])
     placer = Moody(KUBE, state, 0)
@@ -89,7 +89,7 @@ def test_after_five_minutes_all_are_asked_again():
 
 
 @pytest.mark.parametrize(("amount", "node"), [(500, 0), (900, -1)])
-def test_a_pod_that_asks_for_less_than_before_makes_room(amount, node):
+def test_retry_when_bound_pod_lowers_its_request(amount, node):
     state = cluster([1], "r").new_state()
     state.add_pods(["there", "web"], [[1000, 0, 1], [500, 0, 1]])
     state.bind(0, 0)

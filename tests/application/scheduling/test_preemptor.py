@@ -1,4 +1,4 @@
-"""Preemption in a simulated run: who goes, when, whose budget is charged, and what the frames say."""
+"""Preemption in a simulation: victims, timing, budgets and result frames."""
 
 from __future__ import annotations
 
@@ -36,47 +36,47 @@ def told(run, action):
     return [(row.time_ns / S, row.pod, row.node, row.reason) for row in rows.itertuples()]
 
 
-def test_a_more_important_pod_takes_the_room_after_the_victims_grace():
+def test_preemptor_binds_after_victim_grace_period():
     run = Simulation(nodes(1), trace([(0, 1000, 800, 0), (10, 50, 800, 5)])).run("5m")
     assert told(run, "preempt") == [(10, "p0", "n0", "preempted by p1")]
     pods = run.frames.pods.set_index("pod")
     assert pods.loc["p1", "bound_s"] == 40  # 30 s of grace later
     assert pods.loc["p1", "ended_s"] == 90
-    assert pods.loc["p0", "outcome"] == "running"  # it waited, and came back when there was room
+    assert pods.loc["p0", "outcome"] == "running"  # requeued, and bound again when capacity was free
     assert run.metrics["pods_evicted"] == (1, "count")
     assert run.frames.events.query("event == 'Nominated'")[["pod", "node"]].to_numpy().tolist() == [["p1", "n0"]]
 
 
-def test_nobody_goes_for_an_equal():
+def test_no_preemption_for_equal_priority():
     run = Simulation(nodes(1), trace([(0, 1000, 800, 5), (10, 50, 800, 5)])).run("5m")
     assert told(run, "preempt") == []
     assert run.frames.pods.set_index("pod").loc["p1", "outcome"] == "pending"
 
 
-def test_its_room_is_kept_from_those_of_lower_priority():
-    # p2 would fit where p0 leaves, and comes while p1 waits for that.
+def test_nominated_capacity_is_reserved_from_lower_priority():
+    # p2 fits beside the terminating p0, and arrives while p1 is nominated.
     run = Simulation(nodes(1), trace([(0, 1000, 800, 0), (10, 500, 900, 5), (20, 50, 150, 0)])).run("2m")
     pods = run.frames.pods.set_index("pod")
     assert pods.loc["p1", "bound_s"] == 40
     assert pods.loc["p2", "outcome"] == "pending"
 
 
-def test_a_promise_ends_where_a_more_important_pod_takes_the_node():
+def test_nomination_is_cleared_when_higher_priority_pod_takes_node():
     run = Simulation(nodes(1), trace([(0, 9999, 800, 0), (10, 50, 900, 5), (20, 9999, 700, 10), (100, 50, 200, 0)]))
     pods = run.run("1h").frames.pods.set_index("pod")
     assert pods.loc["p2", "bound_s"] == 40
     assert pods.loc["p1", "outcome"] == "pending"
-    assert pods.loc["p3", "bound_s"] == 100, "300 mCPU are free, and nobody can have a right to them"
+    assert pods.loc["p3", "bound_s"] == 100, "300 mCPU are free, and no nomination reserves them"
 
 
-def test_a_promise_in_vain_is_taken_back_and_who_waited_because_of_it_is_tried_at_once():
-    # p3 comes as p0 goes, and takes the room that p1 was promised.
+def test_clearing_nomination_retries_blocked_pods_immediately():
+    # p3 arrives as p0 ends, and takes the capacity that was reserved for p1.
     run = Simulation(nodes(1), trace([(0, 9999, 800, 0), (10, 50, 900, 5), (15, 50, 150, 0), (40, 9999, 700, 10)]))
     pods = run.run("2m").frames.pods.set_index("pod")
     assert pods["bound_s"].fillna(-1).tolist() == [0, -1, 40, 40]
 
 
-def test_who_was_promised_a_node_that_fails_is_helped_elsewhere():
+def test_pod_preempts_elsewhere_when_nominated_node_fails():
     dark = ListedFailures(events=[{"node": "n0", "at": "105s", "duration": "5h"}])
     rows = [(0, 99999, 800, 0), (0, 99999, 800, 1), (100, 50, 800, 5)]
     run = Simulation(nodes(2), trace(rows), faults=[dark], health=Health()).run("30m")
@@ -85,8 +85,8 @@ def test_who_was_promised_a_node_that_fails_is_helped_elsewhere():
     assert run.frames.pods.set_index("pod").loc["p2", "bound_s"] == tainted + 30
 
 
-def test_a_victim_that_is_given_up_at_once_waits_for_another_node():
-    # Nobody knows yet that n0 is dark when p1 wants to go there.
+def test_victim_on_failed_node_is_rescheduled_elsewhere():
+    # The failure of n0 is not detected yet when p1 preempts there.
     dark = ListedFailures(events=[{"node": "n0", "at": "95s", "duration": "5h"}])
     rows = [(0, 99999, 800, 0), (0, 200, 800, 9), (100, 50, 800, 5)]
     run = Simulation(nodes(2), trace(rows), faults=[dark], health=Health()).run("5m")
@@ -95,15 +95,15 @@ def test_a_victim_that_is_given_up_at_once_waits_for_another_node():
     assert pods.loc["p0", ["node", "outcome"]].tolist() == ["n1", "running"]
 
 
-def test_less_important_pods_of_the_same_instant_come_after_who_has_to_go():
+def test_preemption_precedes_lower_priority_pods_of_same_time_step():
     rows = [(0, 9999, 750, 0), (10, 50, 1000, 9), (10, 50, 250, 0)]
     run = Simulation(nodes(1), trace(rows)).run("2m")
     assert [pod for _, pod, *_ in told(run, "preempt")] == ["p0"]
     assert run.frames.pods["bound_s"].tolist() == [0, 40, 90]
 
 
-def test_all_of_an_instant_are_decided_as_if_they_had_come_one_after_another():
-    """As the scheduler with a queue decides, which takes pod by pod."""
+def test_batch_preemption_matches_queued_scheduler():
+    """QueuedScheduler handles one pod at a time."""
     draw = np.random.default_rng(3)
     for _ in range(12):
         sizes, ranks = draw.integers(1, 5, 14) * 250, draw.choice([0, 0, 1, 3, 9], 14)
@@ -118,14 +118,14 @@ def test_all_of_an_instant_are_decided_as_if_they_had_come_one_after_another():
             assert getattr(world.state, column).tolist() == getattr(state, column).tolist()
 
 
-def test_a_daemon_sets_pod_comes_back_after_the_one_that_it_went_for():
+def test_preempted_daemon_set_pod_returns_after_preemptor_ends():
     agent, job = DaemonSet("agent", {"cpu": 1}), Job("job", {"cpu": 2}, at="1m", priority=10, durations="5m")
     pods = Simulation(nodes(1, 2000), [agent, job]).run("10m").frames.pods.set_index("pod")
     assert pods.loc["job-0", ["bound_s", "ended_s"]].tolist() == [90, 390]
     assert pods["bound_s"].to_dict() == {"agent-0": 0, "job-0": 90, "agent-1": 390}
 
 
-def test_victims_are_those_that_no_budget_protects():
+def test_victims_without_budget_are_preferred():
     web = [Deployment(name, {"cpu": "800m", "memory": "100"}, replicas=1) for name in ("held", "free")]
     budget = DisruptionBudget(name="held", workload="held", min_available=1)
     urgent = trace([(60, 500, 800, 5)])
@@ -133,13 +133,13 @@ def test_victims_are_those_that_no_budget_protects():
     assert [(pod, reason) for _, pod, _, reason in told(run, "preempt")] == [("free-0", "preempted by p0")]
     both = Health(budgets=[budget, DisruptionBudget(name="free", workload="free", min_available=1)])
     run = Simulation(nodes(2), [*web, urgent], health=both).run("3m")
-    # Budgets are honoured as far as that goes: somebody has to go all the same.
+    # Budgets are best effort: if every candidate is protected, one is still preempted.
     assert len(told(run, "preempt")) == 1
 
 
 @pytest.mark.parametrize("seed", range(examples(6)))
-def test_searches_that_are_spared_would_have_found_nobody(seed, monkeypatch):
-    """Pods of all priorities on a crowded cluster, some of whose nodes only few may use."""
+def test_skipping_victim_searches_does_not_change_results(seed, monkeypatch):
+    """Uses pods of mixed priorities on a full cluster with some tainted nodes."""
     rng = np.random.default_rng(seed)
     taints = Codes.of([(), (Taint("own"),), (), (Taint("own"),)])
     least = Workload.of(["x", "y"], [[300, 100, 1]] * 2, priority=[-5, -5])
@@ -169,14 +169,14 @@ def test_searches_that_are_spared_would_have_found_nobody(seed, monkeypatch):
     assert 0 < searches[0] < searches[1]
 
 
-def test_a_policy_without_a_post_filter_preempts_nobody():
+def test_no_preemption_without_post_filter():
     rows = trace([(0, 1000, 800, 0), (10, 50, 800, 5)])
     run = Simulation(nodes(1), rows, policy="least-allocated").run("5m")
     assert told(run, "preempt") == []
 
 
 @pytest.mark.parametrize("seed", [0, 1])
-def test_it_is_the_same_each_time_and_the_table_serves_again_afterwards(seed):
+def test_preemption_is_deterministic_and_keeps_indexed_path(seed):
     rows = [(t, 40, 400, t % 4) for t in range(0, 300, 9)]
     made = Simulation(nodes(2), trace(rows), seed=seed)
     one, two = made.run("30m"), made.run("30m")

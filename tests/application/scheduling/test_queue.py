@@ -1,4 +1,4 @@
-"""The scheduling queue: its rules by hand, its hints as tables, and the whole against an obvious twin."""
+"""The scheduling queue: ordering, backoff, queueing hints, and equivalence with a reference implementation."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def gated(*gates: str, name: str = "p") -> PodInfo:
 
 @pytest.mark.parametrize("make", [SchedulingQueue, NaiveQueue])
 @pytest.mark.parametrize("clock", [VirtualClock(), WallClock()], ids=["virtual", "wall"])
-def test_queues_keep_the_contract(make, clock):
+def test_queues_satisfy_port_contract(make, clock):
     queue = make(clock)
     assert isinstance(queue, SchedulingQueuePort)
     assert (queue.pop(), queue.next_flush_ns()) == (None, None)
@@ -107,10 +107,10 @@ def test_queues_keep_the_contract(make, clock):
     assert queue.pop() is None
 
 
-# -- who goes first -----------------------------------------------------------------
+# -- ordering -----------------------------------------------------------------------
 
 
-def test_higher_priority_goes_first_then_the_longer_wait_then_the_earlier_arrival():
+def test_order_is_priority_then_timestamp_then_arrival():
     queue, clock = queue_at()
     for name, priority in (("a", 0), ("b", 5), ("c", -3), ("d", 5), ("e", 0)):
         queue.add(PodInfo(name, priority=priority))
@@ -119,19 +119,19 @@ def test_higher_priority_goes_first_then_the_longer_wait_then_the_earlier_arriva
     assert popped(queue) == ["b", "d", "late", "a", "e", "c"]
 
 
-def test_who_comes_back_goes_behind_those_of_his_priority():
+def test_requeued_pod_goes_behind_equal_priority():
     queue, clock = queue_at()
     queue.add(PodInfo("a"))
     queue.add(PodInfo("b"))
     queue.requeue_unschedulable(queue.pop(), FIT)
     queue.move_on(FREED)
     queue.add(PodInfo("c"))
-    clock.advance(10)  # its second of back-off is over
+    clock.advance(10)  # the 1 s backoff has expired
     queue.add(PodInfo("d"))
     assert popped(queue) == ["b", "a", "c", "d"]
 
 
-def test_int32_is_the_range_of_priorities():
+def test_priority_range_is_int32():
     queue, _ = queue_at()
     for priority in (-(2**31), 0, 2**31 - 1):
         queue.add(PodInfo(str(priority), priority=priority))
@@ -143,29 +143,29 @@ def test_int32_is_the_range_of_priorities():
         PodInfo("web", "shop", priority=2**31)
 
 
-def test_a_change_of_priority_counts_at_once():
+def test_priority_update_reorders_immediately():
     queue, _ = queue_at()
     a, b = PodInfo("a", priority=1), PodInfo("b")
     queue.add(a)
     queue.add(b)
-    for priority in (3, 1, 3):  # back and forth leaves stale places in the heap
+    for priority in (3, 1, 3):  # leaves stale entries in the heap
         assert queue.update(replace(b, priority=priority)) == "active"
     assert popped(queue) == ["b", "a"]
 
 
-# -- back-off ------------------------------------------------------------------------
+# -- backoff -------------------------------------------------------------------------
 
 
-def test_refusals_and_errors_are_counted_apart():
+def test_rejections_and_errors_have_separate_backoff_counts():
     queue, clock = queue_at(100.5)
     pod = PodInfo("p")
     queue.add(pod)
 
     def seconds_until_try(requeue) -> float:
-        """From coming back to the flush that lets it go, with nobody there to pop it early."""
+        """Return the time from requeueing to the flush that activates the pod, without an early pop."""
         came_back = clock.now()
         requeue()
-        queue.move_on(ROOM)  # takes it from the pool to the back-off; nothing if it erred
+        queue.move_on(ROOM)  # moves an unschedulable pod to backoff; no effect after an error
         clock.sleep_until(queue.next_flush_ns())
         assert place(queue, pod) in ("backoff", "error", "active")
         assert queue.pop() == pod
@@ -178,21 +178,21 @@ def test_refusals_and_errors_are_counted_apart():
         queue.requeue_error(pod)
 
     assert queue.pop() == pod
-    # The wait ends in the second that holds it, and the flush comes after that second: 100.5 + 1 -> 102.
+    # The flush comes at the first whole second after the backoff expires: 100.5 + 1 -> 102.
     assert seconds_until_try(refuse) == 1.5
-    assert seconds_until_try(refuse) == 3.0  # now from whole seconds: n seconds, and the rest of the last
+    assert seconds_until_try(refuse) == 3.0  # from a whole second, a backoff of n seconds takes n + 1
     assert seconds_until_try(refuse) == 5.0
-    assert seconds_until_try(err) == 2.0  # the first error in a row, whatever came before
+    assert seconds_until_try(err) == 2.0  # the first consecutive error, regardless of earlier rejections
     assert seconds_until_try(err) == 3.0
-    assert seconds_until_try(refuse) == 9.0  # the fourth refusal
-    assert seconds_until_try(err) == 2.0  # a refusal forgave the errors
+    assert seconds_until_try(refuse) == 9.0  # the fourth rejection
+    assert seconds_until_try(err) == 2.0  # a rejection resets the error count
     assert seconds_until_try(refuse) == 11.0
     assert seconds_until_try(refuse) == 11.0
     standing = queue.get(pod)
     assert (standing.attempts, standing.unschedulable, standing.errors) == (10, 6, 0)
 
 
-def test_backoff_leaves_in_whole_seconds_after_the_one_it_ends_in():
+def test_backoff_ends_at_next_whole_second():
     pod = PodInfo("p")
     queue, clock = with_refused(pod, seconds=100.9)
     queue.move_on(FREED)
@@ -205,7 +205,7 @@ def test_backoff_leaves_in_whole_seconds_after_the_one_it_ends_in():
     assert (place(queue, pod), queue.next_flush_ns()) == ("active", None)
 
 
-def test_with_nobody_active_the_backoff_queue_is_popped_before_its_time():
+def test_backoff_queue_is_popped_early_when_active_queue_is_empty():
     queue, clock = with_refused(PodInfo("low"), seconds=100.1)
     clock.advance(0.5)
     queue.add(PodInfo("high", priority=9))
@@ -216,7 +216,7 @@ def test_with_nobody_active_the_backoff_queue_is_popped_before_its_time():
     assert popped(queue) == ["fresh", "high", "low"]
 
 
-def test_an_earlier_second_goes_before_a_higher_priority():
+def test_backoff_order_is_expiry_second_then_priority():
     queue, clock = with_refused(PodInfo("low"), seconds=100.9)
     clock.advance(0.2)
     queue.add(PodInfo("high", priority=9))
@@ -225,7 +225,7 @@ def test_an_earlier_second_goes_before_a_higher_priority():
     assert popped(queue) == ["low", "high"]
 
 
-def test_who_erred_is_never_popped_before_its_time():
+def test_error_backoff_is_never_popped_early():
     queue, clock = queue_at()
     queue.add(PodInfo("p"))
     assert queue.requeue_error(queue.pop()) == "error"
@@ -236,7 +236,7 @@ def test_who_erred_is_never_popped_before_its_time():
     assert queue.pop().name == "p"
 
 
-def test_a_pod_whose_backoff_is_over_goes_straight_to_the_active():
+def test_pod_with_expired_backoff_moves_to_active_queue():
     queue, clock = with_refused(PodInfo("p"))
     clock.advance(1.999)
     assert queue.move_on(FREED) == 1
@@ -247,23 +247,23 @@ def test_a_pod_whose_backoff_is_over_goes_straight_to_the_active():
     assert place(queue, PodInfo("p")) == "active"
 
 
-def test_without_backoff_errors_come_back_at_once():
+def test_disabled_backoff_requeues_errors_immediately():
     queue, _ = queue_at(backoff=Backoff(max_ns=0))
     queue.add(PodInfo("p"))
     assert queue.requeue_error(queue.pop()) == "active"
 
 
-def test_backoff_with_other_bounds():
+def test_custom_backoff_doubles_up_to_maximum():
     backoff = Backoff(3 * SECOND_NS, 20 * SECOND_NS)
     assert [backoff.duration_ns(n) // SECOND_NS for n in (0, 1, 2, 3, 4, 500)] == [0, 3, 6, 12, 20, 20]
 
 
-# -- the pool ---------------------------------------------------------------------------
+# -- unschedulable pool -----------------------------------------------------------------
 
 
-def test_the_pool_is_left_at_the_first_half_minute_after_five():
+def test_unschedulable_pods_are_flushed_at_first_tick_after_five_minutes():
     queue, clock = with_refused(PodInfo("p"), seconds=107.25)
-    clock.sleep_until(round(407.25 * SECOND_NS))  # five minutes to the nanosecond are not over five
+    clock.sleep_until(round(407.25 * SECOND_NS))  # exactly five minutes do not exceed the limit
     assert queue.flush() == 0
     assert queue.next_flush_ns() == round(437.25 * SECOND_NS)  # every 30 s from the queue's start
     clock.sleep_until(round(437.25 * SECOND_NS) - 1)
@@ -273,24 +273,24 @@ def test_the_pool_is_left_at_the_first_half_minute_after_five():
     assert popped(queue) == ["p"]
 
 
-def test_a_late_look_finds_what_a_timely_one_would_have():
+def test_late_flush_uses_time_of_last_tick():
     queue, clock = with_refused(PodInfo("old"))
     clock.advance(20)
     queue.add(PodInfo("young"))
     queue.requeue_unschedulable(queue.pop(), FIT)
-    clock.sleep_until(445 * SECOND_NS)  # young waits for 325 s, but only 310 at the last look
-    assert queue.counts()["unschedulable"] == 2  # nothing looked yet
+    clock.sleep_until(445 * SECOND_NS)  # young has waited 325 s, but 310 s at the last tick
+    assert queue.counts()["unschedulable"] == 2  # not flushed yet
     assert queue.flush() == 2
     queue, clock = with_refused(PodInfo("old"))
     clock.advance(31)
     queue.add(PodInfo("young"))
     queue.requeue_unschedulable(queue.pop(), FIT)
-    clock.sleep_until(459 * SECOND_NS)  # 328 s, but 299 at the last look, at 430
+    clock.sleep_until(459 * SECOND_NS)  # 328 s, but 299 s at the last tick, at 430
     assert queue.flush() == 1
     assert place(queue, PodInfo("young")) == "unschedulable"
 
 
-def test_who_still_backs_off_after_five_minutes_goes_to_backoff():
+def test_flushed_pod_with_unexpired_backoff_moves_to_backoff_queue():
     queue, clock = queue_at(backoff=Backoff(600 * SECOND_NS, 600 * SECOND_NS))
     queue.add(PodInfo("p"))
     queue.requeue_unschedulable(queue.pop(), FIT)
@@ -299,7 +299,7 @@ def test_who_still_backs_off_after_five_minutes_goes_to_backoff():
     assert place(queue, PodInfo("p")) == "backoff"
 
 
-def test_gates_hold_a_pod_until_the_last_is_gone():
+def test_pod_is_gated_until_last_gate_is_removed():
     queue, clock = queue_at()
     pod = gated("a", "b")
     queue.add(pod)
@@ -315,7 +315,7 @@ def test_gates_hold_a_pod_until_the_last_is_gone():
     assert popped(queue) == ["p"]
 
 
-def test_a_preemptor_is_held_while_deletions_are_sent():
+def test_preemptor_is_held_during_victim_deletion():
     queue, _ = queue_at()
     pod = PodInfo("p")
     queue.add(pod)
@@ -325,12 +325,12 @@ def test_a_preemptor_is_held_while_deletions_are_sent():
     assert place(queue, pod) == "gated"
     assert queue.get(pod).rejected_by == ("DefaultPreemption", "NodeResourcesFit")
     queue.release(pod)
-    assert queue.move_on(ROOM) == 0  # it hears of deletions alone
+    assert queue.move_on(ROOM) == 0  # only pod deletions apply
     assert queue.move_on(FREED) == 1
     assert place(queue, pod) == "backoff"
 
 
-def test_a_preemptor_whose_deletions_failed_is_activated():
+def test_released_preemptor_can_be_activated():
     queue, _ = queue_at()
     queue.add(PodInfo("p"))
     pod = queue.pop()
@@ -345,7 +345,7 @@ def test_a_preemptor_whose_deletions_failed_is_activated():
 # -- events ---------------------------------------------------------------------------
 
 
-def test_an_event_moves_only_whom_it_may_help():
+def test_event_moves_only_pods_it_may_help():
     large, small = PodInfo("large", requests={"cpu": 9000}), PodInfo("small", requests={"cpu": 8000})
     queue, _ = with_refused(large, small)
     assert queue.move_on(NodeAdded(NodeInfo("n", allocatable={"cpu": 8000}))) == 0  # no pod is allowed there
@@ -353,12 +353,12 @@ def test_an_event_moves_only_whom_it_may_help():
     assert (place(queue, large), place(queue, small)) == ("unschedulable", "backoff")
 
 
-def test_any_of_the_refusing_plugins_may_be_helped():
+def test_hint_of_any_rejecting_plugin_moves_pod():
     queue, _ = with_refused(PodInfo("p"), rejected_by=("NodeAffinity", "NodePorts", *FIT))
     assert queue.move_on(FREED) == 1
 
 
-def test_a_plugin_that_pends_lets_a_pod_skip_its_backoff():
+def test_hint_of_pending_plugin_skips_backoff():
     queue, _ = queue_at()
     queue.add(PodInfo("p"))
     assert queue.requeue_unschedulable(queue.pop(), FIT, pending=("Quota",)) == "unschedulable"
@@ -367,7 +367,7 @@ def test_a_plugin_that_pends_lets_a_pod_skip_its_backoff():
     assert place(queue, PodInfo("p")) == "active"
 
 
-def test_where_another_plugin_is_helped_the_backoff_stays():
+def test_hint_of_rejecting_plugin_keeps_backoff():
     queue, _ = queue_at(hints={**in_tree_hints(), "Quota": ()})
     queue.add(PodInfo("p"))
     queue.requeue_unschedulable(queue.pop(), FIT, pending=("Quota",))
@@ -388,7 +388,7 @@ def test_events_in_flight_are_replayed(event, pending, where):
     assert queue.requeue_unschedulable(pod, FIT, pending) == where
 
 
-def test_events_are_kept_for_each_pod_from_its_own_start():
+def test_in_flight_pod_sees_only_events_since_its_pop():
     queue, _ = queue_at()
     for name in "abc":
         queue.add(PodInfo(name))
@@ -401,8 +401,8 @@ def test_events_are_kept_for_each_pod_from_its_own_start():
     assert queue.requeue_unschedulable(c, FIT) == "unschedulable"
 
 
-def test_events_of_a_long_flight_are_let_go_of_behind_it():
-    """Binding takes its time, so pods overlap; each sees what came since it was popped, and no more is kept."""
+def test_old_in_flight_events_are_discarded():
+    """Pods overlap in flight. Each sees the events since its pop, and older events are dropped."""
     queue, _ = queue_at()
     asks = [PodInfo(str(number), requests={"cpu": 8000 + number}) for number in range(40)]
     for pod in asks:
@@ -412,23 +412,23 @@ def test_events_of_a_long_flight_are_let_go_of_behind_it():
         room = NodeInfo("n", allocatable={"cpu": 8000 + number, "pods": 1})
         queue.move_on(NodeAdded(room if number % 3 else replace(room, allocatable={})))
         assert flying.pop(0) == pod
-        # Only the newest event has room for it, and that came while it flew.
+        # Only the newest node fits the pod, and it was added while the pod was in flight.
         assert queue.requeue_unschedulable(pod, FIT) == ("backoff" if number % 3 else "unschedulable")
         flying.append(queue.pop())
         assert flying[-1] == asks[number + 3]
         assert len(queue._queue._events) <= 6
 
 
-def test_pods_in_flight_hear_that_others_waited_too_long():
+def test_unschedulable_timeout_reaches_in_flight_pods():
     queue, clock = with_refused(PodInfo("a", requests={"cpu": 9000}))
     clock.advance(320)
     queue.add(PodInfo("b"))
     b = queue.pop()
-    clock.advance(10)  # a leaves the pool by an event that means everybody
+    clock.advance(10)  # pod a is flushed by a wildcard event
     assert queue.requeue_unschedulable(b, FIT) == "backoff"
 
 
-def test_a_pod_that_was_held_and_deleted_isnt_held_when_it_is_made_anew():
+def test_deleting_pod_clears_its_hold():
     queue, _ = with_refused(P)
     queue.hold(P)
     queue.delete(P)
@@ -436,7 +436,7 @@ def test_a_pod_that_was_held_and_deleted_isnt_held_when_it_is_made_anew():
     assert popped(queue) == ["p"]
 
 
-def test_activating_a_pod_in_flight_counts_when_it_is_back():
+def test_activating_in_flight_pod_takes_effect_on_requeue():
     queue, _ = queue_at()
     queue.add(PodInfo("a"))
     queue.add(PodInfo("b"))
@@ -446,7 +446,7 @@ def test_activating_a_pod_in_flight_counts_when_it_is_back():
     assert queue.requeue_unschedulable(a, FIT) == "backoff"
 
 
-def test_a_change_in_flight_is_kept_and_replayed():
+def test_in_flight_update_is_kept_and_replayed():
     queue, _ = queue_at()
     pod = PodInfo("p", requests={"cpu": 9000})
     queue.add(pod)
@@ -457,7 +457,7 @@ def test_a_change_in_flight_is_kept_and_replayed():
     assert queue.pop() == smaller
 
 
-def test_a_change_of_a_refused_pod_may_help_it():
+def test_relevant_update_requeues_unschedulable_pod():
     pod = PodInfo("p")
     queue, _ = with_refused(pod, rejected_by=("TaintToleration",))
     assert queue.update(replace(pod, labels={"a": "b"})) == "unschedulable"
@@ -465,7 +465,7 @@ def test_a_change_of_a_refused_pod_may_help_it():
     assert queue.update(replace(pod, priority=7)) == "backoff"
 
 
-def test_a_lost_nomination_frees_what_it_held_for_those_below():
+def test_cleared_nomination_requeues_equal_and_lower_priority():
     lower, higher = PodInfo("lower", priority=1), PodInfo("higher", priority=3)
     equal = PodInfo("equal", priority=2)
     queue, _ = with_refused(lower, equal, higher)
@@ -479,7 +479,7 @@ def test_a_lost_nomination_frees_what_it_held_for_those_below():
     assert place(queue, lower) == "backoff"
 
 
-def test_deleted_pods_are_forgotten_wherever_they_are():
+def test_delete_removes_pod_from_any_sub_queue():
     pods = [PodInfo("active"), PodInfo("unschedulable"), PodInfo("error"), gated("g", name="gated")]
     queue, _ = queue_at()
     for pod in pods:
@@ -534,7 +534,7 @@ def now_with(pod: PodInfo, **changes) -> PodUpdated:
 
 
 HINTS = [
-    # plug-in, event, pod, whether it may help
+    # plugin, event, pod, whether the event may help
     ("NodeUnschedulable", NodeAdded(BARE), P, True),
     ("NodeUnschedulable", NodeAdded(CORDONED), P, False),
     ("NodeUnschedulable", NodeUpdated(CORDONED, BARE), P, True),
@@ -657,11 +657,11 @@ HINTS = [
 
 
 @pytest.mark.parametrize(("plugin", "event", "pod", "expected"), HINTS)
-def test_hints(plugin, event, pod, expected):
+def test_queueing_hints_match_table(plugin, event, pod, expected):
     assert hint(plugin, event, pod) is expected
 
 
-def test_a_queue_heeds_its_scheduler_unless_it_was_made_with_hints():
+def test_queue_uses_scheduler_hints_unless_created_with_hints():
     for hints, moved in ((None, 0), ({}, 1)):
         queue, _ = queue_at(hints=hints)
         queue.heed({"Quota": ()})
@@ -670,25 +670,25 @@ def test_a_queue_heeds_its_scheduler_unless_it_was_made_with_hints():
         assert queue.move_on(FREED) == moved
 
 
-def test_every_plugin_that_refuses_has_hints_both_ways():
+def test_hint_table_covers_both_outcomes_for_every_plugin():
     told = {plugin: {expected for name, _, _, expected in HINTS if name == plugin} for plugin in in_tree_hints()}
     told.pop("DefaultPreemption")
     assert all(answers == {True, False} for answers in told.values()), told
 
 
-def test_hints_know_a_profiles_added_affinity_and_default_constraints():
+def test_hints_use_added_affinity_and_default_spread():
     hints = in_tree_hints(added_required=IN_ZONE, default_spread=lambda pod: SPREAD.spec.spread)
     assert hint("NodeAffinity", NodeAdded(Z1), P, hints)
     assert not hint("NodeAffinity", NodeAdded(Z2), P, hints)
     assert not hint("NodeAffinity", NodeUpdated(Z2, Z1), P, hints)  # the pod's own terms matched before
     assert hint("PodTopologySpread", PodAdded(bound(app="web")), P, hints)
-    assert not hint("PodTopologySpread", PodAdded(bound(app="web")), SOFTLY, hints)  # it names its own
+    assert not hint("PodTopologySpread", PodAdded(bound(app="web")), SOFTLY, hints)  # the pod has its own constraints
 
 
-# -- values of the columns ----------------------------------------------------------------
+# -- conversion from columns --------------------------------------------------------------
 
 
-def test_values_are_read_off_the_columns():
+def test_node_and_pod_info_are_read_from_columns():
     state = Cluster.synthetic(nodes=3, zones=1, seed=0).new_state()
     nodes = state.node_columns()
     pods = Workload.synthetic(pods=5, seed=0).columns(nodes.schema)
@@ -702,10 +702,10 @@ def test_values_are_read_off_the_columns():
     assert node_info(state.node_columns(), 1).unschedulable
 
 
-# -- for people ------------------------------------------------------------------------------
+# -- display ---------------------------------------------------------------------------------
 
 
-def test_frame_and_html_tell_who_waits_where_and_why():
+def test_frame_and_html_show_sub_queue_and_reason():
     queue, clock = with_refused(PodInfo("<b>", priority=4))
     queue.add(gated("g"))
     queue.add(PodInfo("next"))
@@ -734,7 +734,8 @@ def test_frame_and_html_tell_who_waits_where_and_why():
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda q: q.requeue_unschedulable(q.pop(), ()), "pod 'default/p': no rejecting plugin is named; use requeue_error()"),
+        (lambda q: q.requeue_unschedulable(q.pop(), ()),
+         "pod 'default/p': no rejecting plugin is named; use requeue_error()"),
         (lambda q: q.requeue_unschedulable(q.pop(), "NodeName"), "rejected_by is the string 'NodeName'; expected a"),
         (lambda q: q.requeue_unschedulable(q.pop(), FIT, "Quota"), "pending is the string 'Quota'"),
         (lambda q: q.move_on(PodAdded(P)), "PodAdded of pod 'default/p': it is not bound; use add()"),
@@ -745,15 +746,15 @@ def test_frame_and_html_tell_who_waits_where_and_why():
         (lambda q: Backoff(2, 1), "Backoff: max_ns is 1; expected 0 or at least initial_ns (2)"),
         (lambda q: SchedulingQueue(VirtualClock(), leftover_ns=-1), "leftover_ns is -1; expected 0 or more"),
     ],
-)
-def test_what_makes_no_sense_is_refused(make, message):
+)  # fmt: skip
+def test_invalid_queue_arguments_raise(make, message):
     queue, _ = queue_at()
     queue.add(P)
     with pytest.raises(InputError, match=re.escape(message)):
         make(queue)
 
 
-def test_a_pod_is_in_one_place_only():
+def test_conflicting_queue_operations_raise():
     queue, _ = queue_at()
     queue.add(P)
     with pytest.raises(StateConflict, match=r"cannot add pod 'default/p': the queue already has this key \(active\)"):
@@ -763,14 +764,14 @@ def test_a_pod_is_in_one_place_only():
     with pytest.raises(StateConflict, match="cannot requeue pod 'default/q': it is not in the queue"):
         queue.requeue_error(PodInfo("q"))
     queue.delete(queue.pop())
-    with pytest.raises(StateConflict, match="deleted in flight and hasn't come back; pods that share a name need diff"):
+    with pytest.raises(StateConflict, match="deleted in flight and is not requeued yet; pods that share a name need"):
         queue.add(P)
     queue.add(replace(P, uid="2"))
     queue.done(P)
     assert popped(queue) == ["p"]
 
 
-# -- anything in any order ------------------------------------------------------------------------
+# -- random histories -----------------------------------------------------------------------------
 
 NAMES = st.sampled_from("abcde")
 PRIORITIES = st.sampled_from([-1, 0, 0, 7])
@@ -807,7 +808,7 @@ STEPS = st.one_of(
 
 
 def did(queue, flying: list[PodInfo], verb: str, *arguments):
-    """What a step gives, or that it is refused. Those in flight are named by number, in the order popped."""
+    """Apply a step and return its result, or "refused" on a conflict. In-flight pods are indexed in pop order."""
     if verb in ("done", "requeue_error", "refuse"):
         if not flying:
             return None
@@ -822,7 +823,7 @@ def did(queue, flying: list[PodInfo], verb: str, *arguments):
 
 
 @given(st.integers(0, 3 * SECOND_NS), st.lists(STEPS, max_size=60))
-def test_whatever_happens_the_queue_is_as_its_twin(start_ns, steps):
+def test_queue_matches_reference_for_any_history(start_ns, steps):
     clock = VirtualClock(start_ns)
     queue, twin = SchedulingQueue(clock), NaiveQueue(clock)
     flying: list[PodInfo] = []
@@ -842,7 +843,7 @@ def test_whatever_happens_the_queue_is_as_its_twin(start_ns, steps):
         assert sum(queue.counts().values()) == len(queue.pods())
     for pod in flying:
         assert queue.requeue_unschedulable(pod, FIT) == twin.requeue_unschedulable(pod, FIT)
-    # Left alone, everybody but the gated is let go in the end, and pops in one order.
+    # Eventually every pod that is not gated becomes active, and both queues pop in the same order.
     for _ in range(200):
         due = queue.next_flush_ns()
         if due is None:
@@ -855,7 +856,7 @@ def test_whatever_happens_the_queue_is_as_its_twin(start_ns, steps):
     assert {one.queue for one in queue.pods()} <= {"gated", "in flight"}
 
 
-def test_next_flush_is_when_the_first_moves_and_no_sooner():
+def test_next_flush_is_exact_time_of_first_move():
     queue, clock = with_refused(PodInfo("a"), PodInfo("b", requests={"cpu": 9000}), seconds=3.125)
     queue.move_on(ROOM)
     moves = []
@@ -867,8 +868,7 @@ def test_next_flush_is_when_the_first_moves_and_no_sooner():
     assert moves == [(5.0, 1), (333.125, 1)]
 
 
-def test_many_pods_cost_what_few_do():
-    """Each verb looks at what it needs: counted, not timed."""
+def test_event_evaluates_hints_only_for_affected_pods():
     looks = 0
 
     def looking(event, pod) -> bool:
@@ -885,11 +885,11 @@ def test_many_pods_cost_what_few_do():
         queue.requeue_unschedulable(queue.pop(), FIT if number < 3 else ("NodeAffinity",))
     assert queue.move_on(FREED) == 1
     assert looks == 3
-    assert queue.move_on(NodeUpdated(Z1, Z2)) == 0  # NodeResourcesFit didn't register for labels
+    assert queue.move_on(NodeUpdated(Z1, Z2)) == 0  # NodeResourcesFit does not register label changes
     assert looks == 3
 
 
-def test_what_is_taken_out_and_put_back_leaves_no_heap_of_leavings():
+def test_repeated_updates_keep_heap_bounded():
     queue, _ = queue_at()
     for number in range(50):
         queue.add(PodInfo(str(number)))

@@ -1,4 +1,4 @@
-"""The scheduler's loop: what it hears, whom it tries when, who must leave; on a real state, by either clock."""
+"""QueuedScheduler: events, retries and preemption on a real state, with virtual and wall clocks."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ FULL = "0/1 nodes are available: 1 Insufficient cpu."
 
 
 class HeardQueue(SchedulingQueue):
-    """A queue that remembers what it was told of the cluster."""
+    """A queue that records the events and pod calls that it receives."""
 
     def __init__(self, clock: Any, **options: Any) -> None:
         super().__init__(clock, **options)
@@ -93,7 +93,7 @@ class Lab:
         return int(self.state.add_nodes([name], column, labels=named)[0])
 
     def pod(self, name: str, cpu: int = 1000, priority: int = 0, spec: PodSpec | None = None, **labels: str) -> int:
-        """Adds a pod that waits; gives its row."""
+        """Add a pending pod and return its row."""
         request = self.state.schema.vector({"cpu": cpu, "pods": 1})[None]
         named = {key: Codes.constant(value, 1) for key, value in labels.items()}
         specs = None if spec is None else Codes.constant(spec, 1)
@@ -105,11 +105,11 @@ class Lab:
         return row
 
     def said(self) -> list[tuple[str, str]]:
-        """(pod, outcome) of each try so far."""
+        """Return (pod, outcome) for each attempt so far."""
         return [(attempt.pod, attempt.outcome) for attempt in self.scheduler.attempts]
 
     def times(self, pod: str) -> list[float]:
-        """When a pod was tried, in seconds."""
+        """Return the times of a pod's attempts, in seconds."""
         return [attempt.time_ns / SECOND_NS for attempt in self.scheduler.attempts if attempt.pod == pod]
 
     def where(self, pod: str) -> str:
@@ -117,7 +117,7 @@ class Lab:
         return self.state.node_name(node_row) if node_row >= 0 else ""
 
     def waits(self, pod: str) -> str:
-        """The queue that a pod is in, "" if it doesn't wait."""
+        """Return a pod's sub-queue, or "" if it is not queued."""
         return next((one.queue for one in self.queue.pods() if one.pod.name == pod), "")
 
 
@@ -134,7 +134,7 @@ def lab() -> Iterator[Callable[..., Lab]]:
         one.state.check()
         waiting = [one.state.pod_name(row) for row in one.state.pending_rows().tolist()]
         one.scheduler.catch_up()
-        assert sorted(told.pod.name for told in one.queue.pods()) == sorted(waiting), "the queue has who waits"
+        assert sorted(told.pod.name for told in one.queue.pods()) == sorted(waiting), "queue differs from state"
 
 
 def refuse_all(name: str = "picky", *, error: bool = False) -> Any:
@@ -147,10 +147,10 @@ def refuse_all(name: str = "picky", *, error: bool = False) -> Any:
     return filter_plugin(refuse)
 
 
-# -- whose turn it is ---------------------------------------------------------------------
+# -- ordering -----------------------------------------------------------------------------
 
 
-def test_higher_priority_goes_first_then_who_came_first(lab):
+def test_order_is_priority_then_arrival(lab):
     it = lab()
     it.node("n", cpu=10_000)
     for name, priority in (("a", 0), ("b", 5), ("c", -3), ("d", 5), ("e", 0)):
@@ -160,7 +160,7 @@ def test_higher_priority_goes_first_then_who_came_first(lab):
     assert it.scheduler.run_once() is None
 
 
-def test_pods_go_where_the_policy_says(lab):
+def test_policy_chooses_the_node(lab):
     it = lab(rule="most-allocated")
     it.node("empty", cpu=4000)
     fuller = it.node("fuller", cpu=4000)
@@ -171,8 +171,8 @@ def test_pods_go_where_the_policy_says(lab):
     assert it.where("new") == "fuller"
 
 
-def test_a_search_goes_on_where_the_one_of_the_last_pod_ended(lab):
-    """Two nodes that will do are enough, in whatever cycle they were tried; the fifth node joins in the middle."""
+def test_sampling_resumes_after_previous_pod(lab):
+    """Each search stops at two feasible nodes. The fifth node is added midway."""
     it = lab(rule=policy("most-allocated").sampled(1, at_least=2))
     for name in "abcd":
         it.node(name)
@@ -186,7 +186,7 @@ def test_a_search_goes_on_where_the_one_of_the_last_pod_ended(lab):
     for name in "45":
         it.pod(name, 10)
     it.scheduler.run()
-    # a and b; c and d; then e, and round to a.
+    # The samples are a and b; c and d; then e and a.
     assert [it.where(name) for name in "345"] == ["a", "c", "a"]
     it.pod("large", 5000)
     it.pod("6", 10)
@@ -194,7 +194,7 @@ def test_a_search_goes_on_where_the_one_of_the_last_pod_ended(lab):
     assert it.where("6") == "c"
 
 
-def test_a_promised_node_is_tried_without_a_search(lab):
+def test_nominated_node_is_tried_before_sampling(lab):
     leaving: list[Any] = []
     spreading = replace(policy("least-allocated"), post_filter=policy("kube-default").post_filter)
     it = lab(evict=leaving.append, rule=spreading.sampled(1, at_least=1))
@@ -207,25 +207,25 @@ def test_a_promised_node_is_tried_without_a_search(lab):
     it.state.remove_pods(leaving[0])
     it.state.remove_pods(it.state.pod_row("low-a"))
     it.scheduler.run()
-    assert it.where("vip") == "b", "one that will do is enough, and a comes first; but b was promised"
+    assert it.where("vip") == "b", "sampling would find a first, but b is nominated"
     it.pod("next", 100)
     it.scheduler.run()
     assert it.where("next") == "a"
 
 
-def test_errors_back_off_for_longer_and_longer(lab):
+def test_error_backoff_grows_exponentially(lab):
     it = lab(make_state=Refusing)
     it.node("n")
     it.pod("p")
     it.state.refusals = 6
     it.scheduler.run(until_ns=200 * SECOND_NS)
-    # 1, 2, 4, 8, 10 and 10 s from each try; a second counts as over when the next begins.
+    # Backoffs of 1, 2, 4, 8, 10 and 10 s, each extended to the next whole second.
     assert it.times("p") == [100, 102, 105, 110, 119, 130, 141]
     assert it.said() == [("p", "error")] * 6 + [("p", "bound")]
     assert it.clock.now() == 200 * SECOND_NS
 
 
-def test_who_backs_off_is_tried_when_nobody_else_waits(lab):
+def test_backoff_pod_is_tried_when_active_queue_is_empty(lab):
     it = lab()
     it.node("n")
     small = it.running("small", 0, cpu=100)
@@ -235,7 +235,7 @@ def test_who_backs_off_is_tried_when_nobody_else_waits(lab):
     it.state.finish(small)
     it.scheduler.run()
     assert it.said() == [("big", "unschedulable"), ("other", "bound"), ("big", "unschedulable")]
-    assert it.times("big") == [100, 100], "its back-off is cut short"
+    assert it.times("big") == [100, 100], "its backoff is cut short"
 
 
 class Refusing(ClusterState):
@@ -250,7 +250,7 @@ class Refusing(ClusterState):
         super().bind(pod_rows, node_rows, **how)
 
 
-def test_a_binding_that_fails_is_told_and_the_others_go_on(lab):
+def test_bind_failure_is_recorded_and_other_pods_proceed(lab):
     it = lab(make_state=Refusing)
     it.node("n", cpu=2000)
     it.pod("first")
@@ -266,7 +266,7 @@ def test_a_binding_that_fails_is_told_and_the_others_go_on(lab):
     assert it.where("first") == "n"
 
 
-def test_a_plug_in_that_fails_is_told_and_tried_again(lab):
+def test_plugin_error_is_recorded_and_retried(lab):
     it = lab(rule=policy("first-fit").with_filter(refuse_all(error=True)))
     it.node("n")
     it.pod("p")
@@ -275,7 +275,7 @@ def test_a_plug_in_that_fails_is_told_and_tried_again(lab):
     assert all(one.outcome == "error" and "no mood" in one.message for one in it.scheduler.attempts)
 
 
-def test_a_fault_ends_the_loop_but_loses_no_pod(lab):
+def test_unexpected_exception_propagates_and_keeps_pod_queued(lab):
     @dataclass(frozen=True)
     class Broken:
         name: str = "Broken"
@@ -291,10 +291,10 @@ def test_a_fault_ends_the_loop_but_loses_no_pod(lab):
     assert it.waits("p") == "error"
 
 
-# -- what lets a pod try again ---------------------------------------------------------------
+# -- retries ---------------------------------------------------------------------------------
 
 
-def test_a_node_that_helps_lets_a_pod_try_again_and_no_other(lab):
+def test_only_a_fitting_new_node_triggers_retry(lab):
     it = lab()
     it.node("n", cpu=500)
     it.pod("p")
@@ -319,7 +319,7 @@ def test_a_node_that_helps_lets_a_pod_try_again_and_no_other(lab):
     ],
     ids=["uncordoned", "ready", "untainted", "grown", "less foreign usage", "asks for less"],
 )
-def test_changes_that_help(lab, hindered, helped):
+def test_only_relevant_changes_trigger_retry(lab, hindered, helped):
     it = lab()
     it.node("n")
     it.pod("p")
@@ -327,14 +327,14 @@ def test_changes_that_help(lab, hindered, helped):
     assert it.scheduler.run() == 1
     it.state.update_node(0, labels={"colour": "red"})
     it.state.set_foreign(0, it.state.foreign[:, 0])
-    assert it.scheduler.run() == 0, "not what it waits for"
+    assert it.scheduler.run() == 0, "irrelevant changes trigger no retry"
     helped(it.state)
     assert it.scheduler.run() == 1
     assert it.said() == [("p", "unschedulable"), ("p", "bound")]
 
 
 @pytest.mark.parametrize("end", ["finish", "remove_pods", "unbind"])
-def test_room_that_a_pod_leaves(lab, end):
+def test_released_capacity_triggers_retry(lab, end):
     it = lab()
     it.node("n")
     old = it.running("old", 0)
@@ -343,12 +343,12 @@ def test_room_that_a_pod_leaves(lab, end):
     it.clock.advance(20)
     getattr(it.state, end)(old)
     it.scheduler.run()
-    # An evicted pod came last, and is active; one whose back-off is over is active again from when it came.
+    # An unbound pod is queued last. A pod whose backoff has expired keeps its earlier timestamp.
     assert it.where("new") == "n"
     assert it.waits("old") == ("unschedulable" if end == "unbind" else "")
 
 
-def test_a_pod_near_which_another_wants_to_be(lab):
+def test_binding_affinity_target_triggers_retry(lab):
     near = PodSpec(affinity=(PodTerm(HOSTNAME, (Requirement("app", "In", ("db",)),), ("default",)),))
     it = lab()
     for name in ("a", "b", "c"):
@@ -362,7 +362,7 @@ def test_a_pod_near_which_another_wants_to_be(lab):
     assert it.where("web") == it.where("db")
 
 
-def test_a_pod_that_the_profile_spreads_hears_of_room_in_its_domain(lab):
+def test_default_spread_constraint_triggers_retry_on_pod_removal(lab):
     constraint = {"maxSkew": 1, "topologyKey": HOSTNAME, "whenUnsatisfiable": "DoNotSchedule"}
     arguments = {"defaultingType": "List", "defaultConstraints": [constraint]}
     profile = {"pluginConfig": [{"name": "PodTopologySpread", "args": arguments}]}
@@ -381,7 +381,7 @@ def test_a_pod_that_the_profile_spreads_hears_of_room_in_its_domain(lab):
     assert it.times("second") == [100, 110]
 
 
-def test_a_pod_that_names_its_node_waits_for_it(lab):
+def test_pod_with_node_name_affinity_waits_for_that_node(lab):
     named = NodeTerm(fields=(Requirement("metadata.name", "In", ("mine",)),))
     it = lab()
     it.node("other")
@@ -395,7 +395,7 @@ def test_a_pod_that_names_its_node_waits_for_it(lab):
     assert it.where("p") == "mine"
 
 
-def test_gates_hold_a_pod_until_the_last_is_gone(lab):
+def test_pod_is_gated_until_last_gate_is_removed(lab):
     it = lab()
     it.node("n")
     row = it.pod("p", spec=PodSpec(gates=("quota", "image")))
@@ -409,30 +409,30 @@ def test_gates_hold_a_pod_until_the_last_is_gone(lab):
     assert it.where("p") == "n"
 
 
-def test_five_minutes_are_enough(lab):
+def test_unschedulable_pod_is_retried_after_five_minutes(lab):
     it = lab()
     it.node("n", cpu=500)
     it.pod("p")
     it.scheduler.run()
     assert it.scheduler.next_ns() == 430 * SECOND_NS
     it.scheduler.run(until_ns=900 * SECOND_NS)
-    # Looked at every 30 s from the start of the queue on, for those that wait for more than 300 s.
+    # Every 30 s from the queue's start, pods that have waited more than 300 s are flushed.
     assert it.times("p") == [100, 430, 760]
 
 
-def test_without_nodes_a_pod_backs_off(lab):
+def test_pod_backs_off_when_there_are_no_nodes(lab):
     it = lab()
     it.pod("p")
     attempt = it.scheduler.run_once()
     assert (attempt.outcome, attempt.message) == ("unschedulable", "no nodes available to schedule pods")
     assert it.waits("p") == "error"
     it.node("n")
-    assert it.scheduler.run() == 0, "nothing refused it, so nothing can help but time"
+    assert it.scheduler.run() == 0, "no plugin rejected it, so no event can requeue it"
     it.scheduler.run(until_ns=102 * SECOND_NS)
     assert it.where("p") == "n"
 
 
-# -- what it hears --------------------------------------------------------------------------
+# -- events ---------------------------------------------------------------------------------
 
 
 def heard(it: Lab) -> list[Event]:
@@ -441,7 +441,7 @@ def heard(it: Lab) -> list[Event]:
     return list(it.queue.heard)
 
 
-def test_each_change_is_one_event_told_once(lab):
+def test_each_state_change_yields_one_event(lab):
     it = lab()
     first, second = it.node("first"), it.node("second", cpu=1)
     runs = it.running("runs", first, cpu=10, app="web")
@@ -480,7 +480,7 @@ def test_each_change_is_one_event_told_once(lab):
     assert heard(it) == []
 
 
-def test_what_changed_back_is_no_news(lab):
+def test_reverted_changes_yield_no_events(lab):
     it = lab()
     it.node("n")
     runs = it.running("runs", 0)
@@ -498,7 +498,7 @@ def test_what_changed_back_is_no_news(lab):
     assert len(it.queue.pods_told) == told
 
 
-def test_what_it_did_itself_it_tells_once(lab):
+def test_own_binding_yields_one_event(lab):
     it = lab()
     it.node("n")
     it.pod("waits", cpu=9000, priority=1)
@@ -510,7 +510,7 @@ def test_what_it_did_itself_it_tells_once(lab):
     assert it.queue.pods_told == [("add", "waits"), ("add", "p")]
 
 
-def test_a_pod_that_somebody_else_binds_removes_or_renames_leaves_the_queue(lab):
+def test_externally_changed_pod_leaves_queue(lab):
     it = lab()
     it.node("n", cpu=2000)
     rows = [it.pod(name, cpu=9000) for name in ("bound", "removed", "moved", "leaving", "failed")]
@@ -528,7 +528,7 @@ def test_a_pod_that_somebody_else_binds_removes_or_renames_leaves_the_queue(lab)
     it.state.remove_pods(rows[3])
 
 
-def test_a_pod_that_was_replaced_by_one_of_its_name_is_another(lab):
+def test_recreated_pod_with_same_name_is_scheduled(lab):
     it = lab()
     it.node("n", cpu=500)
     old = it.pod("p")
@@ -539,7 +539,7 @@ def test_a_pod_that_was_replaced_by_one_of_its_name_is_another(lab):
     assert int(it.state.pod_node[new]) == 0
 
 
-def test_it_begins_with_what_is_there(lab):
+def test_scheduler_starts_from_existing_state(lab):
     it = lab()
     it.node("n", cpu=3000)
     it.running("before", 0)
@@ -549,10 +549,10 @@ def test_it_begins_with_what_is_there(lab):
     it.pod("p")
     it.scheduler.run()
     assert it.said() == [("promised", "bound"), ("p", "bound")]
-    assert it.queue.heard == [PodAdded(it.queue.heard[0].pod)], "of its own binding, while somebody waited"
+    assert it.queue.heard == [PodAdded(it.queue.heard[0].pod)], "only its own binding, while a pod was queued"
 
 
-def test_a_promise_ends_where_the_pod_had_a_node(lab):
+def test_binding_clears_nomination(lab):
     it = lab(rule="best-fit")
     it.node("n")
     promised = it.pod("promised", cpu=5000)
@@ -565,7 +565,7 @@ def test_a_promise_ends_where_the_pod_had_a_node(lab):
     assert [one.pod.nominated for one in it.queue.pods()] == [""]
 
 
-def test_objects_that_change_are_seen(lab):
+def test_changed_api_objects_refresh_snapshot(lab):
     it = lab()
     it.node("n", cpu=5000)
     for name in "abcde":
@@ -583,7 +583,7 @@ def test_objects_that_change_are_seen(lab):
 # -- preemption --------------------------------------------------------------------------------
 
 
-def test_a_victim_goes_and_the_preemptor_gets_its_node(lab):
+def test_preemptor_gets_victim_node(lab):
     it = lab()
     it.node("n")
     low = it.running("low", 0)
@@ -592,7 +592,7 @@ def test_a_victim_goes_and_the_preemptor_gets_its_node(lab):
     assert (attempt.outcome, attempt.node, attempt.victims) == ("preempting", "n", ("low",))
     assert attempt.message == FULL
     assert not it.state.pod_alive[low]
-    assert it.waits("vip") == "unschedulable", "until the deletion is heard of"
+    assert it.waits("vip") == "unschedulable", "until the deletion event arrives"
     assert it.scheduler.run() == 1
     assert it.where("vip") == "n"
     verbs = [(one.verb, one.value) for one in it.state.changes(0)]
@@ -600,7 +600,7 @@ def test_a_victim_goes_and_the_preemptor_gets_its_node(lab):
 
 
 @pytest.mark.parametrize("priority", [10, 3])
-def test_a_promised_node_is_kept_for_the_preemptor(lab, priority):
+def test_nominated_node_is_reserved_for_preemptor(lab, priority):
     leaving: list[Any] = []
     it = lab(evict=leaving.append)
     it.node("n")
@@ -621,7 +621,7 @@ def test_a_promised_node_is_kept_for_the_preemptor(lab, priority):
     assert {it.where("rival"), it.where("late")} == {""}
 
 
-def test_a_more_important_pod_takes_the_promised_node(lab):
+def test_higher_priority_pod_takes_nominated_node(lab):
     leaving: list[Any] = []
     it = lab(evict=leaving.append)
     it.node("n")
@@ -631,14 +631,14 @@ def test_a_more_important_pod_takes_the_promised_node(lab):
     it.pod("boss", priority=20)
     it.scheduler.run()
     assert it.said() == [("vip", "preempting"), ("boss", "preempting"), ("vip", "unschedulable")]
-    assert len(leaving) == 1, "who leaves already isn't told again"
+    assert len(leaving) == 1, "a terminating pod is not evicted again"
     assert [one.pod.nominated for one in it.queue.pods() if one.pod.name == "vip"] == [""]
     it.state.remove_pods(leaving[0])
     it.scheduler.run()
     assert (it.where("boss"), it.where("vip")) == ("n", "")
 
 
-def test_promises_of_other_nodes_stand(lab):
+def test_preemption_keeps_nominations_on_other_nodes(lab):
     it = lab(evict=lambda rows: None)
     for row in (it.node("a"), it.node("b")):
         it.running(f"low-{row}", row)
@@ -650,7 +650,7 @@ def test_promises_of_other_nodes_stand(lab):
     assert "boss" in list(promised.pods.names)
 
 
-def test_an_error_takes_the_promise_back(lab):
+def test_error_clears_nomination(lab):
     leaving: list[Any] = []
     it = lab(evict=leaving.append, make_state=Refusing)
     it.node("n")
@@ -664,7 +664,7 @@ def test_an_error_takes_the_promise_back(lab):
     assert it.state.node_columns().nominated is None
 
 
-def test_while_victims_end_no_others_are_asked(lab):
+def test_no_new_victims_while_victims_terminate(lab):
     leaving: list[Any] = []
     it = lab(evict=leaving.append)
     for row in (it.node("a"), it.node("b")):
@@ -674,10 +674,10 @@ def test_while_victims_end_no_others_are_asked(lab):
     it.scheduler.run(until_ns=500 * SECOND_NS)
     assert it.said() == [("vip", "preempting"), ("vip", "unschedulable")]
     assert len(leaving) == 1
-    assert [one.pod.nominated for one in it.queue.pods()] == ["a"], "the promise stands"
+    assert [one.pod.nominated for one in it.queue.pods()] == ["a"], "the nomination is kept"
 
 
-def test_the_promised_node_goes_before_better_ones_once_there_is_room(lab):
+def test_nominated_node_is_preferred_over_higher_score(lab):
     leaving: list[Any] = []
     spreading = replace(policy("least-allocated"), post_filter=policy("kube-default").post_filter)
     it = lab(evict=leaving.append, rule=spreading)
@@ -692,7 +692,7 @@ def test_the_promised_node_goes_before_better_ones_once_there_is_room(lab):
     assert it.where("vip") == "n"
 
 
-def test_another_node_is_taken_while_the_promised_one_is_full(lab):
+def test_other_node_is_used_while_nominated_node_is_full(lab):
     it = lab(evict=lambda rows: None)
     it.node("n")
     it.running("low", 0)
@@ -704,7 +704,7 @@ def test_another_node_is_taken_while_the_promised_one_is_full(lab):
     assert it.state.node_columns().nominated is None
 
 
-def test_budgets_decide_where_victims_are(lab):
+def test_victims_without_budget_are_preferred(lab):
     it = lab()
     for row, app in ((it.node("guarded"), "db"), (it.node("free"), "web")):
         it.running(f"low-{app}", row, app=app)
@@ -716,7 +716,7 @@ def test_budgets_decide_where_victims_are(lab):
     assert (it.where("vip"), it.where("low-db")) == ("free", "guarded")
 
 
-def test_who_may_not_preempt_waits(lab):
+def test_no_preemption_with_policy_never_or_equal_priority(lab):
     it = lab()
     it.node("n")
     it.running("low", 0)
@@ -727,7 +727,7 @@ def test_who_may_not_preempt_waits(lab):
     assert it.where("low") == "n"
 
 
-def test_without_a_post_filter_nobody_preempts(lab):
+def test_no_preemption_without_post_filter(lab):
     it = lab(rule="best-fit")
     it.node("n")
     it.running("low", 0)
@@ -736,7 +736,7 @@ def test_without_a_post_filter_nobody_preempts(lab):
     assert it.where("low") == "n"
 
 
-def test_a_promise_is_taken_back_when_preemption_can_no_longer_help(lab):
+def test_nomination_is_cleared_when_preemption_cannot_help(lab):
     leaving: list[Any] = []
     it = lab(evict=leaving.append)
     it.node("n")
@@ -746,12 +746,12 @@ def test_a_promise_is_taken_back_when_preemption_can_no_longer_help(lab):
     it.state.remove_pods(leaving[0])
     it.running("static", 0, priority=100)
     it.scheduler.run()
-    # Once more because a promise that is taken back makes room, as kube-scheduler sees it.
+    # As in kube-scheduler, clearing a nomination frees capacity and triggers one more attempt.
     assert it.said() == [("vip", "preempting"), ("vip", "unschedulable"), ("vip", "unschedulable")]
     assert it.state.node_columns().nominated is None
 
 
-def test_victims_that_refuse_to_leave_are_an_error(lab):
+def test_failed_eviction_is_an_error(lab):
     def refuse(rows: Any) -> None:
         raise StateConflict("the API server said: no")
 
@@ -765,7 +765,7 @@ def test_victims_that_refuse_to_leave_are_an_error(lab):
     assert it.where("low") == "n"
 
 
-def test_a_plug_in_that_fails_in_the_dry_run_is_an_error(lab):
+def test_plugin_failure_in_dry_run_is_an_error(lab):
     asked: list[int] = []
 
     def moody(feasible: Any) -> None:
@@ -786,7 +786,7 @@ def test_a_plug_in_that_fails_in_the_dry_run_is_an_error(lab):
 # -- policies and seeds -----------------------------------------------------------------------
 
 
-def test_a_policy_that_overcommits_may(lab):
+def test_policy_without_fit_filter_can_overcommit(lab):
     it = lab(rule=policy("first-fit").without("NodeResourcesFit"))
     it.node("n")
     it.pod("a", cpu=800)
@@ -797,7 +797,7 @@ def test_a_policy_that_overcommits_may(lab):
         it.state.bind(it.pod("c"), 0)
 
 
-def test_what_users_filters_refuse_any_event_may_help(lab):
+def test_any_event_retries_pod_rejected_by_user_filter(lab):
     it = lab(rule=policy("first-fit").with_filter(refuse_all()))
     it.node("n")
     it.pod("p")
@@ -808,7 +808,7 @@ def test_what_users_filters_refuse_any_event_may_help(lab):
 
 
 def filled(seed: int = 0) -> Lab:
-    """A run that has everything: ties, priorities, pods that end and nodes that come and go."""
+    """Run a scenario with ties, priorities, completions and cordons."""
     it = Lab(seed=seed)
     for number in range(8):
         it.node(f"n{number}", cpu=4000)
@@ -825,7 +825,7 @@ def filled(seed: int = 0) -> Lab:
     return it
 
 
-def test_a_run_is_a_function_of_its_seed():
+def test_run_is_deterministic_for_a_seed():
     frame = filled().scheduler.to_frame()
     assert set(frame["outcome"]) == {"bound", "unschedulable", "preempting"}
     assert frame.to_csv().encode() == filled().scheduler.to_frame().to_csv().encode()
@@ -833,7 +833,7 @@ def test_a_run_is_a_function_of_its_seed():
     check_frame("scheduling_attempts", frame)
 
 
-def test_ties_are_drawn_by_the_seed(lab):
+def test_tie_breaking_depends_on_seed(lab):
     frames = []
     for seed in (0, 0, 1):
         it = lab(seed=seed)
@@ -847,13 +847,13 @@ def test_ties_are_drawn_by_the_seed(lab):
     assert not frames[0].equals(frames[2])
 
 
-def test_a_seed_that_is_none():
+def test_negative_seed_raises():
     clock = VirtualClock()
     with pytest.raises(InputError, match="seed"):
         QueuedScheduler(ClusterState(), "kube-default", SchedulingQueue(clock), clock, seed=-1)
 
 
-# -- against one snapshot a pod -----------------------------------------------------------------
+# -- snapshot sharing ---------------------------------------------------------------------------
 
 APP = PodTerm(HOSTNAME, (Requirement("app", "In", ("a",)),), ("default",))
 SPECS = (
@@ -897,7 +897,7 @@ def do(it: Lab, deed: str, what: Any) -> None:
 
 
 @given(deeds=st.lists(DEED, max_size=12))
-def test_sharing_a_snapshot_decides_nothing(deeds):
+def test_snapshot_sharing_does_not_change_decisions(deeds):
     frames = []
     with pytest.MonkeyPatch.context() as patch:
         for shared in (1, 1024):
@@ -913,7 +913,7 @@ def test_sharing_a_snapshot_decides_nothing(deeds):
     assert frames[0] == frames[1]
 
 
-def test_pods_that_go_one_after_another_share_a_snapshot(lab):
+def test_consecutive_pods_share_a_snapshot(lab):
     it = lab()
     it.node("n", cpu=10**6, pods=1000)
     for number in range(200):
@@ -923,14 +923,14 @@ def test_pods_that_go_one_after_another_share_a_snapshot(lab):
     it.state.node_columns = lambda: (looks.append(1), look())[1]
     it.scheduler.run()
     assert len(it.scheduler.attempts) == 200
-    assert len(looks) < 20, "so many snapshots were taken"
+    assert len(looks) < 20, "too many snapshots"
 
 
-# -- clocks, threads, people ------------------------------------------------------------------------
+# -- clocks, threads and display --------------------------------------------------------------------
 
 
 @pytest.mark.long
-def test_it_is_the_same_by_the_wall_clock(lab):
+def test_scheduler_runs_on_wall_clock(lab):
     it = lab(clock=WallClock(), make_state=Refusing)
     it.node("n")
     it.running("low", 0)
@@ -944,7 +944,7 @@ def test_it_is_the_same_by_the_wall_clock(lab):
     assert 1 <= it.times("vip")[2] - it.times("vip")[1] <= 3
 
 
-def test_others_may_change_the_state_meanwhile(lab):
+def test_scheduler_tolerates_concurrent_state_changes(lab):
     it = lab(clock=WallClock())
     it.node("n", cpu=100_000, pods=1000)
 
@@ -965,7 +965,7 @@ def test_others_may_change_the_state_meanwhile(lab):
     assert int((it.state.pod_node >= 0).sum()) == 66
 
 
-def test_the_record_is_a_frame_and_a_page(lab):
+def test_attempts_render_as_frame_and_html(lab):
     it = lab()
     assert repr(it.scheduler) == "<QueuedScheduler kube-default: no attempts>"
     check_frame("scheduling_attempts", it.scheduler.to_frame())
@@ -988,7 +988,7 @@ def test_the_record_is_a_frame_and_a_page(lab):
     assert "<b>, low" not in page
 
 
-def test_the_page_shows_the_last_tries(lab):
+def test_html_shows_only_latest_attempts(lab):
     it = lab()
     it.node("n", cpu=10**6, pods=100)
     for number in range(25):
@@ -1000,14 +1000,14 @@ def test_the_page_shows_the_last_tries(lab):
     assert "default/p4<" not in page
 
 
-# -- what the loop needs of a state ---------------------------------------------------------------
+# -- state port -----------------------------------------------------------------------------------
 
 
-def test_the_state_is_an_adapter_of_the_port():
+def test_cluster_state_implements_port():
     assert isinstance(ClusterState(), ClusterStatePort)
 
 
-def test_changes_are_told_from_where_one_left_off(lab):
+def test_changes_resume_from_offset(lab):
     it = lab()
     it.node("a")
     it.pod("p")
@@ -1022,7 +1022,7 @@ def test_changes_are_told_from_where_one_left_off(lab):
 
 
 @pytest.mark.parametrize("end", ["finish", "remove_pods"])
-def test_who_is_gone_was_promised_nothing(lab, end):
+def test_ending_pod_clears_nomination(lab, end):
     it = lab()
     it.node("n")
     row = it.pod("p")
@@ -1032,7 +1032,7 @@ def test_who_is_gone_was_promised_nothing(lab, end):
     assert it.state.node_columns().nominated is None
 
 
-def test_pods_get_the_devices_that_the_policy_chose(lab):
+def test_pods_get_devices_chosen_by_policy(lab):
     it = lab(rule="fgd-random", seed=5, make_state=partial(ClusterState, ResourceSchema.of(["gpu"])))
     node = it.state.schema.vector({"cpu": 1000, "memory": 2**30, "pods": 99, "gpu": 4000})
     it.state.add_nodes(["n"], node[:, None])

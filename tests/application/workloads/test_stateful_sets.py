@@ -1,4 +1,4 @@
-"""StatefulSets in a simulated run: ordered starts, names that stay, one replacement at a time."""
+"""StatefulSets in a simulation: ordered startup, stable names and one replacement at a time."""
 
 from __future__ import annotations
 
@@ -36,14 +36,13 @@ def lives(run):
 
 
 def check(run):
-    """No two of one name at a time."""
     for _, mine in run.frames.pods.groupby("pod"):
         ends = mine["ended_s"].fillna(np.inf)
         spans = sorted(zip(mine["arrived_s"], ends, strict=True))
         assert all(end <= begin for (_, end), (begin, _) in itertools.pairwise(spans)), spans
 
 
-def test_pods_come_in_order_each_when_the_one_before_is_ready():
+def test_pods_start_in_order_after_predecessor_is_ready():
     run = simulated(StatefulSet("db", ONE, replicas=4, startup="20s"))
     assert [(name, at) for name, at, *_ in lives(run)] == [("db-0", 0), ("db-1", 20), ("db-2", 40), ("db-3", 60)]
     at_once = simulated(StatefulSet("db", ONE, replicas=4, startup="20s", parallel=True))
@@ -52,13 +51,13 @@ def test_pods_come_in_order_each_when_the_one_before_is_ready():
     assert [at for _, at, *_ in lives(ready)] == [0] * 30
 
 
-def test_one_that_finds_no_node_holds_up_those_after_it():
+def test_unschedulable_pod_blocks_successors():
     big = {"cpu": "1000", "memory": "1Gi"}
     run = simulated(StatefulSet("big", big, replicas=3))
     assert [name for name, *_ in lives(run)] == ["big-0"]
 
 
-def test_a_drained_pod_comes_back_under_its_name_one_at_a_time():
+def test_drained_pods_are_recreated_by_name_one_at_a_time():
     db = StatefulSet("db", ONE, replicas=6, startup="30s")
     first = simulated(db)
     node = first.frames.pods["node"].iloc[0]
@@ -73,13 +72,13 @@ def test_a_drained_pod_comes_back_under_its_name_one_at_a_time():
     again = pods[pods["pod"].duplicated()]
     assert sorted(again["pod"]) == sorted(on)
     assert (pods.groupby("pod").size() <= 2).all()
-    # The budget lets go of one; the next goes when that is ready again: 10 s of grace and 30 s later.
+    # The budget allows one eviction at a time: 10 s of grace plus 30 s of startup.
     gaps = np.diff(np.sort(again["arrived_s"]))
     assert (gaps >= 40).all(), gaps
     assert set(run.frames.availability.query("time_s > 600")["ready"]) == {5, 6}
 
 
-def test_a_pod_on_a_dead_node_is_not_replaced_until_it_is_gone():
+def test_pod_on_failed_node_is_replaced_only_after_it_ends():
     db = StatefulSet("db", ONE, replicas=4)
     web = k8slab.simulation.Deployment("web", ONE, replicas=4)
     node = simulated(db, web).frames.pods.set_index("pod").loc["db-0", "node"]
@@ -87,14 +86,15 @@ def test_a_pod_on_a_dead_node_is_not_replaced_until_it_is_gone():
     pods = simulated(db, web, faults=[dead]).frames.pods
     mine = pods[pods["pod"] == "db-0"]
     assert len(mine) == 2
-    # Evicted some 350 s after the node died, it ends when the node is back; a deployment's successor came at once.
+    # The pod is evicted about 350 s after the failure, but ends only when the node recovers. A Deployment replaces its
+    # pod immediately.
     assert mine["arrived_s"].tolist()[1] == 40 * 60
     later = pods[(pods["workload"] == "web") & (pods["arrived_s"] > 0)]
     assert later["arrived_s"].between(600 + 330, 600 + 370).all()
     assert len(later)
 
 
-def test_a_counterfactual_compares_each_life_of_a_name():
+def test_counterfactual_compares_each_pod_of_a_reused_name():
     db = StatefulSet("db", ONE, replicas=4)
     node = simulated(db, until="1m").frames.pods["node"].iloc[0]
     faults = [ListedFailures(events=[{"at": "10m", "duration": "30m", "node": node}])]
@@ -104,7 +104,7 @@ def test_a_counterfactual_compares_each_life_of_a_name():
     assert (found.pods()["pending_s_difference"] == 0).all()
 
 
-def test_the_same_seed_gives_the_same_and_scenarios_may_have_them():
+def test_scenario_stateful_sets_are_deterministic_and_validated():
     table = {
         "cluster": {"nodes": 3}, "until": "30m",
         "statefulset": [{"name": "db", "replicas": 3, "requests": ONE, "startup": "10s"}],
@@ -127,7 +127,7 @@ def test_the_same_seed_gives_the_same_and_scenarios_may_have_them():
         ({"replicas": 900}, "900 ordered replicas would start in one time step; set startup above 0"),
     ],
 )
-def test_bad_input(given, message):
+def test_invalid_stateful_set_arguments_raise(given, message):
     with pytest.raises(InputError, match=message):
         StatefulSet("db", ONE, **given)
 
@@ -138,7 +138,7 @@ members = st.dictionaries(
 
 
 @given(members, st.integers(0, 6), st.booleans())
-def test_a_step_never_hurries(given_members, replicas, parallel):
+def test_next_step_respects_ordering_guarantees(given_members, replicas, parallel):
     now = 5
     step = next_step(given_members, replicas, now, parallel=parallel)
     assert not set(step.make) & given_members.keys(), "a name is given twice"
@@ -149,15 +149,15 @@ def test_a_step_never_hurries(given_members, replicas, parallel):
     else:
         assert len(step.make) + len(step.remove) <= 1
         for number in step.make:
-            assert set(range(number)) <= set(fine), "one before it isn't ready"
+            assert set(range(number)) <= set(fine), "a predecessor is not ready"
         assert not step.remove or set(range(replicas)) <= set(fine)
     if step == ((), (), NEVER) and not parallel:
-        # Nothing to do: all is as wanted, or somebody is waited for whose time nobody knows.
+        # No action: the set is complete, or it waits for a pod with no known ready or end time.
         waits = any(m.terminating or m.ready_ns == NEVER for m in given_members.values())
         assert waits or set(given_members) == set(range(replicas))
 
 
-def test_scaling_down_takes_the_highest_first():
+def test_scale_down_removes_highest_ordinal_first():
     def life(n, ready=0, leaving=False):
         return {n: Member(n, ready * S, leaving)}
 

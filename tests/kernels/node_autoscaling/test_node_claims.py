@@ -1,4 +1,4 @@
-"""Simulated scheduling by Karpenter's rules: the kernels against the slow twin, and what holds of any answer."""
+"""Karpenter's scheduling kernels against the reference implementation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ FAILED = {"STUCK": node_claims.UNSCHEDULABLE, "MANY": node_claims.CLAIM_LIMIT, "
 
 @st.composite
 def problems(draw, most_pods=9, least_options=0):
-    """Small amounts, so that rooms are just enough or just not; some of every list may be empty."""
+    """Draw small amounts, so that capacity is often borderline. Any list may be empty."""
     resources = draw(st.integers(1, 2))
     amounts = st.lists(st.integers(0, 4), min_size=resources, max_size=resources)
     classes = draw(st.integers(1, 4))
@@ -77,7 +77,7 @@ def arrays(problem, price=None):
 
 @settings(max_examples=examples(200), deadline=None)
 @given(problems(), st.booleans(), st.integers(1, 9), st.booleans())
-def test_scheduling_equals_naive(problem, strict, most, with_starts):
+def test_schedule_matches_reference(problem, strict, most, with_starts):
     pods, given_ = len(problem.pod_class), arrays(problem)
     if with_starts:
         node_claims.advance_starts(*given_[:2])
@@ -96,7 +96,7 @@ def test_scheduling_equals_naive(problem, strict, most, with_starts):
     for number, claim in enumerate(opened):
         assert np.flatnonzero(left[number]).tolist() == claim.options
         assert np.flatnonzero(target == len(problem.free) + number).tolist() == claim.pods
-        # What a claim promises: whichever of its options comes, it holds all its pods.
+        # Every option of a claim must fit all of the claim's pods.
         assert all(can_hold(problem, g, claim.pods[: n + 1]) for g in claim.options for n in range(len(claim.pods)))
     assert {pod: int(node) for pod, node in enumerate(target) if 0 <= node < len(problem.free)} == where
     assert given_[1].free.tolist() == problem.free
@@ -104,7 +104,7 @@ def test_scheduling_equals_naive(problem, strict, most, with_starts):
 
 @settings(max_examples=examples(200), deadline=None)
 @given(problems(least_options=1), st.data())
-def test_the_first_node_that_could_go_equals_naive(problem, data):
+def test_find_consolidatable_matches_reference(problem, data):
     pods, options = len(problem.pod_class), len(problem.room)
     nodes = data.draw(st.permutations(range(problem.ready))) if problem.ready else []
     home = data.draw(st.lists(st.integers(-1, max(len(nodes) - 1, -1)), min_size=pods, max_size=pods))
@@ -157,16 +157,15 @@ def test_the_first_node_that_could_go_equals_naive(problem, data):
 
 
 def relieved(problem, option):
-    """A node of this option less counts against the limits of its pool."""
+    """Return the problem with one node of this option credited to its pool's limits."""
     remaining = [list(row) for row in problem.remaining]
     pool = problem.pool[option]
     remaining[pool] = [left + size for left, size in zip(remaining[pool], problem.capacity[option], strict=True)]
     return replace(problem, remaining=remaining)
 
 
-def test_an_example_by_hand():
-    """Two pods of 3 and one of 2 on options of 4 and 8: the first opens, the second narrows to the large, the last
-    opens nothing but goes where pods are fewest that hold it."""
+def test_reference_narrows_claim_options_as_pods_are_added():
+    """Pods of 3, 3 and 2 on options of 4 and 8: the first opens a claim, the second narrows it, the third fits."""
     problem = Problem(
         duty=[0, 0, 0], pod_class=[0, 0, 1], request=[[3], [2]], allowed=[[], []], free=[], is_open=[], ready=0,
         on_option=[[True, True], [True, True]], room=[[4], [8]], capacity=[[4], [8]], pool=[0, 0], remaining=[[100]],
@@ -179,7 +178,7 @@ def test_an_example_by_hand():
 
 
 @given(shelves(), st.randoms(use_true_random=False))
-def test_classes_begin_at_the_first_of_the_nodes_that_have_room_again(case, random):
+def test_lower_starts_moves_to_first_node_with_free_capacity(case, random):
     request, free, *_ = case
     place = random.sample(range(len(free)), len(free))
     rows, before = place[: random.randint(0, len(free))], [random.randint(0, len(free)) for _ in request]

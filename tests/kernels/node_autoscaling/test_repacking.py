@@ -1,4 +1,4 @@
-"""Pods tried on other nodes: the kernels against the scalar rules, and what must always hold."""
+"""Repacking kernels of cluster-autoscaler against the scalar rules."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.support.strategies import examples
 
 
 def naive_empty(nodes, where, classes, request, allowed, free, is_open):
-    """Where each pod would go, and which pod of each node fits nowhere."""
+    """Return each pod's target node and, per node, the first pod that fits nowhere."""
     targets, stuck = [-1] * len(classes), []
     for node in nodes:
         left, came, failed = [list(has) for has in free], [], -1
@@ -64,7 +64,7 @@ def lists(where, nodes, pods):
 
 
 @given(shelves(), st.randoms(use_true_random=False))
-def test_emptying_nodes_equals_naive(case, random):
+def test_simulate_each_drain_matches_reference(case, random):
     request, free, allowed, classes, where, is_open = case
     nodes = list(range(len(free)))
     random.shuffle(nodes)
@@ -88,7 +88,7 @@ pod_shapes = st.builds(PodShape, st.integers(0, 1100), st.integers(0, 1100))
     st.integers(0, 6),
     st.integers(1, 5),
 )
-def test_packing_new_nodes_is_the_estimators_rule(given_groups, limit, pods_a_node):
+def test_pack_new_matches_estimator(given_groups, limit, pods_a_node):
     groups = [PodGroup(shape, count) for shape, count in given_groups]
     template = NodeShape(1000, 1000, pods_a_node)
     limiter = EstimationLimiter([Threshold(limit, 0)])
@@ -107,7 +107,7 @@ def test_packing_new_nodes_is_the_estimators_rule(given_groups, limit, pods_a_no
     assert taken[2] == placed.sum()
 
 
-def test_a_class_that_may_not_use_the_template_leaves_an_empty_node_for_the_next():
+def test_class_rejected_by_template_leaves_empty_node_for_next_class():
     request = np.array([[5, 5, 1], [1, 1, 1]], dtype=np.int64)
     placed, taken = np.zeros(2, dtype=np.int64), np.zeros(3, dtype=np.int64)
     used = pack_new(
@@ -117,7 +117,7 @@ def test_a_class_that_may_not_use_the_template_leaves_an_empty_node_for_the_next
     assert (used, placed.tolist(), taken.tolist()) == (2, [0, 3], [3, 3, 3])
 
 
-# -- which nodes are worth trying ----------------------------------------------------------
+# -- scale-down eligibility ----------------------------------------------------------------
 
 NODE = st.tuples(
     st.booleans(), st.integers(0, 3), st.integers(-1, 1),
@@ -133,22 +133,22 @@ def naive_share(has, used, left_out):
 
 
 def naively_worth_trying(node, unready_enabled, thresholds, gpu_group):
-    """cpu and memory are rows 0 and 1, GPUs row 2; state 1 is not ready, 2 unknown.
+    """Resources 0, 1 and 2 are CPU, memory and GPU. State 1 is NotReady and state 2 is Unknown.
 
-    Of each resource a node holds what counts, and what those request that are left out.
+    `holds` has, per resource, the counted requests and the requests of ignored pods.
     """
     alive, state, group, has, holds = node
     if not alive or group < 0:
         return False
     shares = [naive_share(has[r], *holds[r]) if has[r] else None for r in range(3)]
     if not gpu_group[group] and None in shares[:2]:
-        return False  # a share of nothing is an error, whether the node is ready or not
+        return False  # zero allocatable is an error, even on an unready node
     used = (shares[2] or 0) if gpu_group[group] else max(shares[:2])
     return unready_enabled if state in (1, 2) else used <= thresholds[group]
 
 
 @given(st.lists(NODE, max_size=6), st.booleans(), st.lists(st.booleans(), min_size=2, max_size=2))
-def test_nodes_worth_trying_equal_naive(nodes, unready_enabled, gpu_group):
+def test_eligibility_matches_reference(nodes, unready_enabled, gpu_group):
     thresholds = [Fraction(1, 2), Fraction(3, 4)]
     alive, state, group, has, holds = zip(*nodes, strict=True) if nodes else [()] * 5
     rules = EligibilityRules(
@@ -165,7 +165,7 @@ def test_nodes_worth_trying_equal_naive(nodes, unready_enabled, gpu_group):
     columns = ScaleDownNodes(condition, np.array(group, dtype=np.int32), has, has - holds.sum(axis=2))
     update_eligibility(rows, columns, left_out, rules, found)
     assert found.tolist() == [naively_worth_trying(node, unready_enabled, thresholds, gpu_group) for node in nodes]
-    # The same where those who count have yet to come; it makes no node worth trying that wasn't.
+    # Reservations give the same result, and never make an ineligible node eligible.
     before, idle = columns._replace(free=has - holds[:, :, 1]), rows > 0
     apply_reservations(rows, rows, holds[:, :, 0].copy(), before, left_out, rules, idle)
     assert idle.tolist() == (found & (rows > 0)).tolist()

@@ -1,4 +1,4 @@
-"""What the ready pods of a workload have of its load: the kernel against the plain sum."""
+"""Pod usage kernels against plain arithmetic."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ PODS = st.lists(st.tuples(st.integers(0, 5), st.sampled_from([0, 5 * HOUR, NEVER
 
 
 @given(PODS, st.lists(st.integers(-1, len(LOADS) - 1), max_size=5), st.integers(0, 48 * HOUR))
-def test_a_load_is_shared_evenly_by_the_ready_pods_of_its_workload(pods, load_of, now_ns):
+def test_load_is_shared_evenly_by_ready_pods(pods, load_of, now_ns):
     curve = np.array([(3000, 0.5, 8 * HOUR, 24 * HOUR), (250, 1, 14 * HOUR, 24 * HOUR), (0, 0, 14 * HOUR, 24 * HOUR),
                       (7000, 0, 14 * HOUR, HOUR)]).T.copy()  # fmt: skip
-    # Rows of the state beside those of the workloads' pods.
+    # Odd rows belong to no workload.
     ready_ns = np.full(2 * len(pods), NEVER)
     rows = np.arange(len(pods)) * 2
     ready_ns[rows] = [at for _, at in pods]
@@ -40,8 +40,8 @@ def test_a_load_is_shared_evenly_by_the_ready_pods_of_its_workload(pods, load_of
     st.lists(st.integers(0, 2**45), min_size=3, max_size=3),
     st.floats(0, 20),
 )
-def test_a_pod_uses_its_share_of_what_its_workload_describes(pods, described, share):
-    """Whatever it was made with, and requests now; of a pod without a workload it is what that requests."""
+def test_usage_is_share_of_declared_request(pods, described, share):
+    """Resizing does not change usage, except for a pod without a workload, which follows its current request."""
     state = ClusterState(clock=VirtualClock())
     state.add_nodes(["n"], [[0], [2**60], [99]])
     rows = np.arange(len(pods))
@@ -50,7 +50,7 @@ def test_a_pod_uses_its_share_of_what_its_workload_describes(pods, described, sh
     usage = PodUsage(state, scale=None)
     for owner, request in enumerate(described):
         usage.set_declared_request(owner, np.array([0, request, 1]))
-    # The last pod was never named: it uses all.
+    # The last pod has no share set, so it uses its full request.
     usage.set_share(rows[:-1], Usage(memory=share), np.random.default_rng(0))
     state.bind(rows, np.zeros(len(rows), dtype=np.int64))
     for row, (_, _, now) in enumerate(pods):

@@ -1,4 +1,4 @@
-"""Draws that depend on what they are for alone: the compiled mixer against Python's whole numbers."""
+"""The compiled keyed random generator against Python integers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def mixed(seed: int, *words: int) -> int:
 
 
 @given(st.integers(0, WORD), st.lists(st.tuples(st.integers(0, 2**62), st.integers(-1, 9)), max_size=5))
-def test_a_draw_is_a_function_of_seed_row_and_attempt(seed, starts):
+def test_draw_depends_only_on_seed_row_and_attempt(seed, starts):
     rows, attempts = np.array(starts, dtype=np.int64).reshape(-1, 2).T.copy()
     expected = [((mixed(seed, *start) >> 11) + 0.5) / 2.0**53 for start in starts]
     assert uniform(seed, rows, attempts).tolist() == expected

@@ -1,4 +1,4 @@
-"""Timers: a compiled heap, against a list that is sorted."""
+"""The compiled timer heap against a sorted list."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ DUE = st.lists(st.tuples(st.sampled_from([0, 1, 5, 5, 9, 40, NEVER]), st.integer
 
 
 @given(st.lists(st.tuples(DUE, st.sets(st.integers(0, 9)), st.sampled_from([0, 1, 5, 6, 50])), max_size=6))
-def test_the_last_timers_of_rows_come_by_time_and_then_by_row(rounds):
+def test_latest_timer_per_row_fires_in_time_then_row_order(rounds):
     timers, naive, ever = Timers(), {}, []
     timers.extend(10)
     for come, cancelled, before_ns in rounds:
@@ -30,7 +30,7 @@ def test_the_last_timers_of_rows_come_by_time_and_then_by_row(rounds):
 
 
 @given(st.lists(st.tuples(st.sampled_from([0, 7, NEVER]), st.sampled_from([0, 5, NEVER]), st.integers(-1, 1))))
-def test_pods_that_run_end_after_their_lifetime(pods):
+def test_completion_time_is_start_plus_lifetime(pods):
     start, lifetime, node = np.array(pods, dtype=np.int64).reshape(-1, 3).T.copy()
     rows, found = np.arange(len(pods))[::-1].copy(), np.empty_like(start)
     completion_times(rows, start[rows], lifetime, node.astype(np.int32), found)

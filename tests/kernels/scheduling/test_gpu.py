@@ -1,4 +1,4 @@
-"""The kernels of GPU devices equal their slow twins, keep their promises, and give what the hand gives."""
+"""GPU placement kernels: equivalence with the reference implementation, invariants and examples."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def placed_by_kernel(policy, nodes, shapes, pods, typical, seed=1):
 
 @policies
 @given(case=CASES)
-def test_placing_equals_naive(policy, case):
+def test_placement_matches_reference(policy, case):
     rows, (shapes, pods, counts) = case
     nodes = empty_nodes(rows)
     twins = naive_nodes(nodes)
@@ -61,7 +61,7 @@ def test_placing_equals_naive(policy, case):
 
 
 def check_nodes(nodes, twins):
-    """What is kept beside the devices is what a count of them gives."""
+    """Assert that the cached per-node totals match the devices."""
     assert nodes.milli.min() >= 0
     assert nodes.cpu.tolist() == [node.cpu for node in twins]
     assert nodes.memory.tolist() == [node.memory for node in twins]
@@ -75,7 +75,7 @@ def check_nodes(nodes, twins):
 
 
 @given(case=CASES, seed=st.integers(0, 2**63 - 1))
-def test_random_placement_keeps_within_capacity_and_fails_only_where_nothing_fits(case, seed):
+def test_random_placement_respects_capacity_and_fails_only_if_nothing_fits(case, seed):
     rows, (shapes, pods, counts) = case
     nodes = empty_nodes(rows)
     twins = naive_nodes(nodes)
@@ -92,7 +92,7 @@ def test_random_placement_keeps_within_capacity_and_fails_only_where_nothing_fit
     check_nodes(nodes, twins)
 
 
-def test_random_takes_every_feasible_node_and_device_as_often():
+def test_random_placement_is_uniform_over_nodes_and_devices():
     nodes = empty_nodes([(128_000, 9, 2, 0)] * 4)
     shape = (0, 1, 1, "")
     typical = build_typical([(shape, 1)], 1, MODELS)
@@ -106,7 +106,7 @@ GPUS = st.lists(st.integers(0, 1000), min_size=1, max_size=8)
 
 
 @given(GPUS, st.integers(0, 40_000), st.integers(0, 1), st.lists(st.tuples(SHAPES, st.integers(1, 9)), min_size=1))
-def test_both_forms_of_fragmentation_equal_naive(gpus, cpu, model, taken):
+def test_both_fragmentation_kernels_match_reference(gpus, cpu, model, taken):
     typical = build_typical(taken, sum(count for _, count in taken) + 1, MODELS)
     weighed = [(weight, pod_of(shape)) for weight, (shape, _) in zip(typical.weight.tolist(), taken, strict=True)]
     classes = np.empty(7)
@@ -120,7 +120,7 @@ def test_both_forms_of_fragmentation_equal_naive(gpus, cpu, model, taken):
     assert gpu.fragment_exactly(node, 0, typical) / typical.total == pytest.approx(total, abs=1e-6)
 
 
-def test_fragmentation_by_hand():
+def test_fragmentation_matches_worked_example():
     """A node with 4 cores and devices of 300 and 1000; typical pods in quarters, each in another class."""
     typical = build_typical(
         [((1000, 0, 0, ""), 1), ((1000, 500, 1, ""), 1), ((9000, 500, 1, ""), 1), ((1000, 500, 1, "P100"), 1)],
@@ -129,12 +129,12 @@ def test_fragmentation_by_hand():
     )
     classes = np.empty(7)
     total = gpu.fragment(4000, np.array([300, 1000]), 2, 0, typical, classes)
-    # q1, q2: 300 are too few; q3: 1000 serve; q4: 9 cores aren't there; xl; xr; no access
+    # q1; q2: 300 is too little; q3: 1000 fits; q4: 9 cores do not fit; xl; xr; no access
     assert classes.tolist() == [0.0, 75.0, 250.0, 325.0, 325.0, 0.0, 325.0]
     assert total == 1050.0
 
 
-def test_scores_by_hand():
+def test_scores_match_worked_examples():
     node = empty_nodes([(64_000, 0, 8, 0)])
     assert gpu.dot_product(64_000, 4000, 128_000, 8000, LARGEST) == 50
     assert gpu.best_fit(64_000, 4000, 64_000, 4000, LARGEST) == 100
@@ -150,8 +150,8 @@ def test_scores_by_hand():
     assert gpu.gpu_clustering(node, 0, 1000, 1, LARGEST) == 0
 
 
-def test_fgd_prefers_the_device_that_nobody_else_can_use():
-    """A quarter of a device goes where 250 are left, not where 600 serve the typical half."""
+def test_fgd_prefers_device_unusable_by_typical_pods():
+    """A 250-milli pod takes the device with 250 free, which keeps the one with 600 for the typical 500."""
     node = empty_nodes([(64_000, 0, 2, 0)])
     node.milli[0], node.idle[0], node.whole[0] = [600, 250], 850, 0
     shapes = to_kernel_shapes([(0, 250, 1, "")], MODELS)
@@ -162,8 +162,8 @@ def test_fgd_prefers_the_device_that_nobody_else_can_use():
     assert score == int(100 / (1 + np.exp(-0.25)))
 
 
-def test_the_twin_tells_a_wrong_score():
-    """The comparison above would see a score that is off by one device."""
+def test_reference_fgd_matches_worked_example():
+    """The reference's score depends on the device, so the comparison detects a wrong device."""
     node = naive.Node(8000, 0, [1000, 600], 0)
     pod = naive.Pod(0, 0, 500, 1, frozenset({0}))
     typical = [(1.0, replace(pod, milli=1000))]
@@ -180,8 +180,8 @@ def _sum_of(pair):
 
 
 @pytest.mark.parametrize(("options", "counted"), [({}, True), ({"_nrt": False}, False)])
-def test_kernels_that_borrow_are_compiled_without_reference_counts(options, counted):
-    """What `_jit.borrowing_kernel` asks of numba does what it is for, or placing pods would be 2.7 times slower."""
+def test_nrt_option_disables_reference_counting(options, counted):
+    """`no_refcount_kernel` relies on this numba option. Without it, placement is 2.7 times slower."""
     inner = njit(**options)(_sum_of)
     outer = njit(**options)(lambda pair: inner(pair) + inner(pair))
     assert outer(Pair(np.array([1]), np.array([2]))) == 6
@@ -189,10 +189,10 @@ def test_kernels_that_borrow_are_compiled_without_reference_counts(options, coun
     assert ("NRT_incref" in compiled or "NRT_decref" in compiled) == counted
 
 
-def test_the_kernels_here_borrow():
+def test_gpu_kernel_has_no_reference_counting():
     assert gpu.place.targetoptions["_nrt"] is False
 
 
-def test_without_the_option_they_are_compiled_all_the_same(monkeypatch):
+def test_no_refcount_kernel_works_without_nrt_option(monkeypatch):
     monkeypatch.delattr("numba.core.options.DefaultOptions._nrt")
     assert "_nrt" not in jit.no_refcount_kernel(_sum_of).targetoptions

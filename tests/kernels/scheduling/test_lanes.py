@@ -1,4 +1,4 @@
-"""The steps that are written in vectors, against the same in numpy or one by one."""
+"""SIMD primitives against NumPy and scalar references."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def _raise(rows, child, row, held, counts, was, had):
 
 
 def _family(dtype, held, seed, values):
-    """Twelve rows, of which 2 to 9 are sisters and 11 is above them, and how many nodes below each have what it has."""
+    """Draw twelve rows, where 2 to 9 are siblings and 11 is their parent, and the tie count of each sibling."""
     draw = np.random.default_rng(seed)
     rows = (draw.integers(0, values, (12, LANES)) + np.iinfo(dtype).max - values).astype(dtype)
     there = np.ones((9, LANES), "u1") if held is None else draw.integers(1, 32, (9, LANES)).astype(held)
@@ -53,7 +53,7 @@ def _family(dtype, held, seed, values):
 
 
 def _most(rows, there):
-    """What row 11 has to be, and how many have that."""
+    """Return the expected maxima and tie counts of row 11."""
     most = rows[2:10].max(axis=0)
     return most.tolist(), (there[1:] * (rows[2:10] == most).astype("u2")).sum(axis=0).tolist()
 
@@ -64,7 +64,7 @@ COUNTED = pytest.mark.parametrize(("held", "counts"), [(None, "u1"), ("u1", "u1"
 @COUNTED
 @settings(max_examples=examples(40))
 @given(dtype=st.sampled_from(["u1", "u2", "u4"]), seed=st.integers(0, 2**32), values=st.integers(1, 9))
-def test_a_row_is_the_maxima_of_eight_and_how_many_have_them(held, counts, dtype, seed, values):
+def test_recompute_parent_gives_maxima_and_tie_counts(held, counts, dtype, seed, values):
     _, rows, there = _family(dtype, held, seed, values)
     found, before = np.full((1, LANES), 3, counts), rows[11].tolist()
     was, had = np.zeros((1, LANES), dtype), np.zeros((1, LANES), counts)
@@ -84,7 +84,7 @@ def _carry(rows, was, held, had, counts, kept):
 @COUNTED
 @settings(max_examples=examples(40))
 @given(dtype=st.sampled_from(["u1", "u2", "u4"]), seed=st.integers(0, 2**32), values=st.integers(1, 9))
-def test_a_change_is_carried_as_if_all_eight_were_looked_at(held, counts, dtype, seed, values):
+def test_update_parent_matches_full_recompute(held, counts, dtype, seed, values):
     held = held or "u1"
     draw, rows, there = _family(dtype, held, seed, values)
     found = np.zeros((1, LANES), counts)
@@ -121,7 +121,7 @@ def _pick(rows, first, c, best, counts, rank):
     dtype=st.sampled_from(["u1", "u2", "u4"]), held=st.sampled_from([None, "u1", "u2"]), seed=st.integers(0, 2**32),
     values=st.integers(1, 4),
 )  # fmt: skip
-def test_the_node_of_a_rank_is_found_among_eight_rows(dtype, held, seed, values):
+def test_pick_tied_finds_sibling_by_rank(dtype, held, seed, values):
     draw = np.random.default_rng(seed)
     rows = (draw.integers(0, values, (12, LANES)) + np.iinfo(dtype).max - values).astype(dtype)
     top = 9 if held is None else np.iinfo(held).max
@@ -129,7 +129,7 @@ def test_the_node_of_a_rank_is_found_among_eight_rows(dtype, held, seed, values)
     first, c = 3, int(draw.integers(LANES))
     column = rows[first : first + 8, c]
     best = column.max()
-    # Each tied node by the row that it is below, in order, and where it is there.
+    # The number of tied nodes below each sibling.
     each = np.where(column == best, 1 if counts is None else counts[1:, c].astype(int), 0)
     for rank in {0, int(draw.integers(each.sum())), int(each.sum()) - 1}:
         row = int(np.searchsorted(np.cumsum(each), rank, side="right"))
@@ -144,7 +144,7 @@ def _count_equal(numbers, first, wanted):
 
 
 @given(seed=st.integers(0, 2**32), values=st.sampled_from([1, 3, 256]), first=st.sampled_from([0, 7, LANES]))
-def test_equal_numbers_are_counted_64_at_once(seed, values, first):
+def test_count_equal_matches_numpy(seed, values, first):
     numbers = (255 - np.random.default_rng(seed).integers(0, values, (1, 2 * LANES))).astype(np.uint8)
     for wanted in (numbers[0, first], np.uint8(255), np.uint8(0)):
         assert _count_equal(numbers, first, wanted) == (numbers[0, first : first + LANES] == wanted).sum()
@@ -157,7 +157,7 @@ def test_equal_numbers_are_counted_64_at_once(seed, values, first):
     weights=st.tuples(st.integers(0, 3), st.integers(1, 100), st.integers(1, 100), st.integers(0, 3)),
     seed=st.integers(0, 2**32),
 )
-def test_whole_points_are_those_of_the_pair(has, least, weights, seed):
+def test_fixed_point_scores_match_fused_scores(has, least, weights, seed):
     draw = np.random.default_rng(seed)
     steps = np.array([[max(amount // 8, 1)] for amount in has]) if seed % 2 else np.ones((2, 1))
     request = (
@@ -192,7 +192,7 @@ def test_whole_points_are_those_of_the_pair(has, least, weights, seed):
     assert not best[:2].any()
 
 
-def test_what_is_not_whole_is_left_to_the_pair():
+def test_fixed_point_is_rejected_when_inexact():
 
     pair = FusedScorer(0, 1, True, np.ones(4))
     none = np.zeros((1, LANES), np.int32)
@@ -207,7 +207,7 @@ def test_what_is_not_whole_is_left_to_the_pair():
 
 @no_refcount_kernel
 def _slots(has, holds, pair, ask, whole, first, left, part, raised, found):
-    """Score one pod on nodes that stand in the slots from `first` on. has, holds : float64[2, M]"""
+    """Score one pod on the nodes in the slots from `first` on. has, holds : float64[2, M]"""
     for i in range(has.shape[1]):
         store_slot(has[:, i], holds[:, i], pair, left, part, raised, first + i)
     weights = (whole[0], whole[1], whole[2], whole[3], whole[4])
@@ -215,7 +215,7 @@ def _slots(has, holds, pair, ask, whole, first, left, part, raised, found):
 
 
 def naive_slot(can, held, ask, weights, bonus):
-    """1 + the score of a node, 0 where the pod doesn't fit; and the balance before it is floored."""
+    """Return score + 1, or 0 if the pod does not fit, and the balance before flooring."""
     left = [Fraction(c - h - a) for c, h, a in zip(can, held, ask, strict=True)]
     of_use, *of_each, of_balance = weights
     percent = [floor(100 * free / c) for free, c in zip(left, can, strict=True)]
@@ -232,7 +232,7 @@ def naive_slot(can, held, ask, weights, bonus):
     weights=st.tuples(st.integers(0, 3), st.integers(1, 100), st.integers(1, 100), st.integers(0, 3)),
     seed=st.integers(0, 2**32),
 )
-def test_a_pods_points_on_many_nodes_are_those_of_fractions(shape, ask, weights, seed):
+def test_slot_scores_match_exact_fractions(shape, ask, weights, seed):
     draw, first, nodes, slots = np.random.default_rng(seed), 8, 13, 16
     can = np.array(shape)[:, None] * draw.integers(1, 3, (2, nodes))
     can = np.minimum(can, 2**30 - 1)
@@ -252,7 +252,7 @@ def test_a_pods_points_on_many_nodes_are_those_of_fractions(shape, ask, weights,
         assert found[0].tolist() == [points for points, _ in wanted] + [0] * (slots - nodes)
 
 
-def test_no_pod_fits_into_an_empty_slot():
+def test_empty_slots_are_infeasible():
     left, part, raised = np.full((2, 8), -np.inf), np.ones((2, 8)), np.zeros((1, 8), np.int32)
     found, whole, none = np.full((1, 8), 5, np.int32), np.ones(5, np.int32), np.zeros((2, 0))
     assert not _slots(none, none, FusedScorer(0, 1, True, np.ones(4)), np.zeros(2), whole, 0, left, part, raised, found)

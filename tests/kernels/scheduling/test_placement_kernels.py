@@ -1,4 +1,4 @@
-"""Every kernel of placement equals its slow twin, keeps its promises, and gives what the hand gives."""
+"""Placement kernels: equivalence with the reference implementations, invariants and examples."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SEEDS = st.integers(0, 2**63 - 1)
 
 
 def filled(kernel: Callable[..., None], *arguments: np.ndarray) -> list[float]:
-    """The scores that a kernel writes, into an array that held nonsense before."""
+    """Return the scores that a kernel writes into an array prefilled with an invalid value."""
     score = np.full(arguments[0].shape[1], -7.0)
     kernel(*arguments, score)
     return score.tolist()
@@ -47,7 +47,7 @@ def vector(*amounts: float) -> np.ndarray:
     return np.array(amounts, dtype=np.float64)
 
 
-# -- equal to the twins --------------------------------------------------------
+# -- equivalence with the references -------------------------------------------
 
 
 @given(pairs())
@@ -59,7 +59,7 @@ def test_resource_fit_equals_naive(case):
 
 @pytest.mark.parametrize("name", ["least_allocated", "most_allocated"])
 @given(case=pairs())
-def test_scores_of_use_equal_naive(name, case):
+def test_allocation_scores_equal_naive(name, case):
     assert filled(getattr(fast, name), *case.of_use) == getattr(naive, name)(*case.of_use)
 
 
@@ -78,7 +78,7 @@ def test_requested_to_capacity_equals_naive(case, shape):
 
 @pytest.mark.parametrize("name", ["best_fit", "worst_fit"])
 @given(case=pairs())
-def test_scores_of_what_is_left_equal_naive(name, case):
+def test_packing_scores_equal_naive(name, case):
     assert filled(getattr(fast, name), *case.of_rest) == getattr(naive, name)(*case.of_rest)
 
 
@@ -140,7 +140,7 @@ def test_score_pairs_is_the_weighted_sum(case, data, shape, plugin_weights):
 
 
 @given(st.lists(st.tuples(*[st.sampled_from([0, 1, -1, 2**40])] * 2), max_size=60))
-def test_group_rows_numbers_equal_rows_alike(rows):
+def test_group_rows_gives_equal_rows_the_same_number(rows):
     table = np.array(rows, dtype=np.int64).reshape(len(rows), 2)
     group, first = np.full(len(rows), -7, dtype=np.int32), np.full(len(rows), -7)
     count = groups.group_rows(table, group, first)
@@ -173,21 +173,21 @@ def test_scores_stay_within_their_range(case):
 
 
 @given(pairs())
-def test_a_pod_that_fits_never_over_commits_what_it_asks_for(case):
+def test_fitting_pod_never_overcommits_requested_resources(case):
     for i, fit in enumerate(fits(case)):
         asked = case.request[:, i] > 0
         assert fit == bool((case.used[asked, i] <= case.allocatable[asked, i]).all())
 
 
 @given(pairs())
-def test_resource_fit_never_brings_back_a_node(case):
+def test_resource_fit_never_makes_node_feasible(case):
     feasible = np.zeros(case.used.shape[1], dtype=np.bool_)
     fast.resource_fit(case.used, case.allocatable, case.request, ~case.scalar, feasible)
     assert not feasible.any()
 
 
 @given(pairs())
-def test_least_and_most_allocated_add_up_to_100_or_the_two_floors_less(case):
+def test_least_and_most_allocated_sum_to_100_up_to_rounding(case):
     assume(case.weight.any())
     least, most = filled(fast.least_allocated, *case.of_use), filled(fast.most_allocated, *case.of_use)
     counted = (case.weight > 0)[:, None] & (case.allocatable > 0) & (~case.scalar[:, None] | (case.request > 0))
@@ -197,13 +197,13 @@ def test_least_and_most_allocated_add_up_to_100_or_the_two_floors_less(case):
 
 
 @given(pairs())
-def test_best_fit_is_worst_fit_upside_down(case):
+def test_best_fit_is_complement_of_worst_fit(case):
     best, worst = filled(fast.best_fit, *case.of_rest), filled(fast.worst_fit, *case.of_rest)
     assert [b + w for b, w in zip(best, worst, strict=True)] == [10_000] * len(best)
 
 
 @given(contests(), SEEDS)
-def test_the_winner_is_feasible_and_none_scores_higher(contest, seed):
+def test_selected_node_is_feasible_with_highest_score(contest, seed):
     score, feasible = contest
     for row in (choice.select_lowest(*contest), choice.select_random(*contest, np.uint64(seed), np.int64(0))):
         assert (row >= 0) == bool(feasible.any())
@@ -212,7 +212,7 @@ def test_the_winner_is_feasible_and_none_scores_higher(contest, seed):
             assert score[row] == score[feasible].max()
 
 
-def test_random_ties_are_even():
+def test_random_tie_breaking_is_uniform():
     score, feasible = np.zeros(4), np.array([True, False, True, True])
     rows = [choice.select_random(score, feasible, np.uint64(1), np.int64(p)) for p in range(3_000)]
     counts = np.bincount(rows, minlength=4)
@@ -221,7 +221,7 @@ def test_random_ties_are_even():
     assert (abs(counts[[0, 2, 3]] - 1_000) < 95).all()
 
 
-# -- by hand -------------------------------------------------------------------
+# -- worked examples -----------------------------------------------------------
 # A node of 4 cores and 8 GiB that would hold 1 core and 4 GiB: 25 % and 50 % full.
 
 USED, CAN, BOTH, ASKED = column(1000, 4 * GIB), column(4000, 8 * GIB), vector(1, 1), column(500, GIB)
@@ -229,27 +229,27 @@ NEVER = np.array([False, False])
 USE = (USED, CAN, ASKED, BOTH, NEVER)
 
 
-def test_resource_fit_by_hand():
+def test_resource_fit_matches_examples():
     def fit(used: np.ndarray, asked: np.ndarray) -> list[bool]:
         return fits(Pairs(used, CAN, asked, BOTH, NEVER, vector(1, 1)))
 
     assert fit(USED, column(500, 0)) == [True]
     assert fit(column(4001, 0), column(500, 0)) == [False]
-    # Memory is over-committed, but the pod asks for none.
+    # Memory is overcommitted, but the pod requests none.
     assert fit(column(500, 9 * GIB), column(500, 0)) == [True]
     feasible = np.array([True])
     fast.resource_fit(column(4001, 0), CAN, column(500, 0), np.array([False, True]), feasible)
-    assert feasible.tolist() == [True]  # cpu isn't checked
+    assert feasible.tolist() == [True]  # cpu is not checked
 
 
-def test_kube_scores_by_hand():
+def test_kube_scores_match_examples():
     assert filled(fast.least_allocated, *USE) == [62]  # (75 + 50) / 2 = 62.5
     assert filled(fast.most_allocated, *USE) == [37]  # (25 + 50) / 2 = 37.5
     assert filled(fast.most_allocated, *USE[:3], vector(3, 1), NEVER) == [31]  # (3 * 25 + 50) / 4 = 31.25
     assert balanced(USED, CAN, ASKED, 2) == [87]  # 1 - |0.25 - 0.5| / 2 = 0.875
 
 
-def test_a_scalar_resource_counts_for_pods_that_ask_for_it():
+def test_scalar_resource_is_scored_only_if_requested():
     scalar = np.array([False, True])
     assert filled(fast.least_allocated, USED, CAN, column(500, 0), BOTH, scalar) == [75]
     assert filled(fast.most_allocated, USED, CAN, column(500, 0), BOTH, scalar) == [25]
@@ -257,19 +257,19 @@ def test_a_scalar_resource_counts_for_pods_that_ask_for_it():
     assert filled(fast.balanced_allocation, USED, CAN, column(500, 0), np.arange(2), scalar) == [100]
 
 
-def test_balanced_allocation_takes_no_part_for_a_pod_that_asks_for_nothing_of_it():
+def test_balanced_allocation_is_zero_for_pod_without_requests():
     assert balanced(USED, CAN, column(0, 0), 2) == [0]
     assert balanced(USED, CAN, column(0, 1), 2) == [87]
 
 
-def test_balanced_allocation_of_three_by_hand():
+def test_balanced_allocation_of_three_resources_matches_example():
     # Fractions 0, 0.5, 1: mean 0.5, sd sqrt(0.5 / 3) = 0.408.
     assert balanced(column(0, 1, 2), column(2, 2, 2), column(0, 1, 0), 3) == [59]
-    # A resource that the node lacks is no fraction; of one fraction there is no spread.
+    # A resource that the node lacks is skipped, and a single fraction has no deviation.
     assert balanced(column(1, 0), column(2, 0), column(1, 0), 2) == [100]
 
 
-def test_requested_to_capacity_by_hand():
+def test_requested_to_capacity_matches_examples():
     rising, falling = (vector(0, 100), vector(0, 100)), (vector(0, 100), vector(100, 0))
     assert filled(fast.requested_to_capacity, *USE, *rising) == [38]  # (25 + 50) / 2 = 37.5, rounded
     assert filled(fast.requested_to_capacity, *USE, *falling) == [63]  # (75 + 50) / 2 = 62.5
@@ -278,21 +278,21 @@ def test_requested_to_capacity_by_hand():
     assert filled(fast.requested_to_capacity, *one, vector(0, 30), vector(100, 0)) == [67]
 
 
-def test_packing_scores_by_hand():
+def test_packing_scores_match_examples():
     largest = vector(8000, 8 * GIB)
     # 3 of 8 cores and 4 of 8 GiB left: (3750 + 5000) / 2.
     assert filled(fast.worst_fit, USED, CAN, BOTH, largest) == [4375]
     assert filled(fast.best_fit, USED, CAN, BOTH, largest) == [5625]
 
 
-def test_dot_product_by_hand():
+def test_dot_product_matches_example():
     largest, request = vector(4000, 8 * GIB), column(1000, 1 * GIB)
     # Free before the pod: 4 of 4 cores, 5 of 8 GiB. Asked: 2500 and 1250 parts of 10,000.
     # (2500 * 10000 + 1250 * 6250) / 3750 = 8750.
     assert filled(fast.dot_product, USED, CAN, BOTH, request, largest) == [8750]
 
 
-def test_draws_by_hand():
+def test_splitmix64_matches_published_value():
     # splitmix64's own sequence from state 0 begins with 0xE220A8397B1DCDAF (Vigna's reference code).
     assert naive.splitmix64(naive.GOLDEN) == 0xE220A8397B1DCDAF
     assert choice.draw01(np.uint64(7), np.int64(0)) != choice.draw01(np.uint64(7), np.int64(1))

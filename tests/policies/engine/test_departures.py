@@ -1,4 +1,4 @@
-"""Pods that leave while others come: every path decides as a loop that takes them off one by one."""
+"""Pod departures during placement: every path matches a pod-by-pod loop."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TIES = st.sampled_from(["lowest", "random"])
 
 
 def one_by_one(policy: Policy, nodes: NodeColumns, pods: PodColumns, leave: np.ndarray, seed: int, ties) -> list[int]:
-    """The rows by a loop over pods, before each of which those that leave give back what they held."""
+    """Return node rows from a loop that releases the departing pods before each arrival."""
     requested, rows = nodes.requested.copy(), []
     for pod in range(len(pods)):
         for gone in np.flatnonzero(leave[:pod] == pod).tolist():
@@ -42,7 +42,7 @@ def one_by_one(policy: Policy, nodes: NodeColumns, pods: PodColumns, leave: np.n
 @pytest.mark.parametrize("name", ["kube-default", "best-fit"])
 @settings(max_examples=examples(30))
 @given(problem=problems(EXACT // 4), seed=SEEDS, ties=TIES, look=st.sampled_from([0.0, 1e9]), data=st.data())
-def test_every_path_decides_as_the_loop(name, problem, seed, ties, look, data):
+def test_every_path_matches_reference_loop(name, problem, seed, ties, look, data):
     nodes, pods = problem
     leave = data.draw(departures(len(pods)))
     policy = policies.policy(name)
@@ -59,7 +59,7 @@ def test_every_path_decides_as_the_loop(name, problem, seed, ties, look, data):
 
 @settings(max_examples=examples(25))
 @given(sequences(), SEEDS, TIES, st.data())
-def test_who_left_keeps_nobody_away_and_attracts_nobody(scenario, seed, ties, data):
+def test_departed_pods_do_not_affect_inter_pod_constraints(scenario, seed, ties, data):
     inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     leave, policy = data.draw(departures(len(inputs[1]))), replace(policy_of(scenario), post_filter=None)
     fast, slow = (
@@ -68,7 +68,7 @@ def test_who_left_keeps_nobody_away_and_attracts_nobody(scenario, seed, ties, da
     assert fast.node_rows.tolist() == slow.node_rows.tolist()
 
 
-# -- what a user sees ----------------------------------------------------------------
+# -- public API ----------------------------------------------------------------------
 
 
 def crowded() -> tuple[k8slab.Cluster, k8slab.Workload]:
@@ -77,7 +77,7 @@ def crowded() -> tuple[k8slab.Cluster, k8slab.Workload]:
     return cluster, k8slab.Workload.of([f"p{i}" for i in range(4)], [[500, 1000, 1]] * 4)
 
 
-def test_those_that_leave_make_room() -> None:
+def test_departures_release_capacity() -> None:
     assert k8slab.schedule(*crowded()).node_rows.tolist() == [0, 0, -1, -1]
     placement = k8slab.schedule(*crowded(), departures=[2, -1, 3, -1])
     assert placement.node_rows.tolist() == [0, 0, 0, 0]
@@ -94,18 +94,18 @@ def test_those_that_leave_make_room() -> None:
     assert [judged.chosen for judged in placement.replay(range(4))] == [0, 0, 0, 0]
 
 
-def test_where_pods_leave_and_others_may_preempt_numpy_decides() -> None:
+def test_departures_with_preemption_use_stepwise_path() -> None:
     cluster, workload = crowded()
     ranked = k8slab.Workload.of(["a", "b", "c", "d"], workload.requests, priority=[0, 0, 0, 9])
     placement = k8slab.schedule(cluster, ranked, departures=[-1, 2, -1, -1])
     assert placement.path == "stepwise"
     assert placement.node_rows.tolist() == [0, 0, -1, 0]
     assert [eviction.row for eviction in placement.evictions] == [2]
-    with pytest.raises(InputError, match="'scan': pod departures are combined with preemption. Use path='stepwise'"):
+    with pytest.raises(InputError, match=r"'scan': pod departures are combined with preemption\. Use path='stepwise'"):
         k8slab.schedule(cluster, ranked, departures=[-1, 2, -1, -1], path="scan")
 
 
-def test_departures_count_arrivals_whatever_the_order() -> None:
+def test_departures_are_indexed_by_arrival_order() -> None:
     placement = k8slab.schedule(*crowded(), order=[3, 2, 1, 0], departures=[-1, -1, -1, 2])
     assert placement.node_rows.tolist() == [-1, 0, 0, 0]
 
@@ -116,10 +116,10 @@ def test_departures_count_arrivals_whatever_the_order() -> None:
         ([1, 2], r"departures must contain one integer for each of the workload's 4 pods; got int64 of shape \(2,\)"),
         ([0.5, 1, 1, 1], "got float64 of shape"),
         ([0, -1, -1, -1], r"departures\[0\] is 0, but the pod has arrival index 0; expected an index from 1 to 3"),
-        ([-1, -1, 4, -1], r"departures\[2\] is 4, but the pod has arrival index 2; .* from 3 to 3, or -1 if the pod stays"),
+        ([-1, -1, 4, -1], r"departures\[2\] is 4, but the pod has arrival index 2; .* from 3 to 3, or -1 if the pod"),
         ([-2, -1, -1, -1], r"departures\[0\] is -2"),
     ],
 )
-def test_departures_that_are_none_are_refused(leave: list[float], message: str) -> None:
+def test_invalid_departures_raise(leave: list[float], message: str) -> None:
     with pytest.raises(InputError, match=message):
         k8slab.schedule(*crowded(), departures=leave)

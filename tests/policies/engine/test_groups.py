@@ -1,4 +1,4 @@
-"""Placing by groups of alike nodes: the same as by the scan, by numpy and by the slow twin, pod by pod."""
+"""The groups path matches the scan, the stepwise path and the reference scheduler."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ from tests.support.strategies import examples
 
 SEEDS = st.integers(0, 2**63 - 1)
 TIES = st.sampled_from(["lowest", "random"])
-# Every topology key read host by host, as many keys as usual making groups, all of them.
+# No topology key forms groups, the default fraction, or every key forms groups.
 PARTS = st.sampled_from([0.0, grouping.MAX_GROUP_FRACTION, 2.0])
 
 
 def grouped(policy: Policy, nodes: NodeColumns, pods: PodColumns, part: float = 1 / 8, **options: Any) -> list[int]:
-    """What the groups decide, which is what the scan decides."""
+    """Place by groups, assert that the scan agrees, and return the node rows."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(grouping, "MAX_GROUP_FRACTION", part)
         fast = placed(policy, nodes, pods, "groups", **options)
@@ -44,14 +44,14 @@ def grouped(policy: Policy, nodes: NodeColumns, pods: PodColumns, part: float = 
 
 
 def repeated(scenario: Any, times: int) -> tuple[NodeColumns, PodColumns]:
-    """A scenario's inputs, its pods to schedule coming again and again: cells fill, split and empty."""
+    """Return a scenario's inputs with the pending pods repeated, so that cells fill, split and empty."""
     workload = workload_of(scenario)
     rows = np.tile(np.arange(len(workload)), times)
     many = replace(workload.take(rows), names=Names(prefix="q", count=len(rows)))
     return build_columns(cluster_of(scenario), many)
 
 
-# What pods of one app say of one another.
+# Constraints between pods of one app.
 NEAR = {"podAffinity": {REQUIRED: [{"topologyKey": HOSTNAME, "labelSelector": APP}]}}
 LIKING = {
     "podAffinity": {PREFERRED: [{"weight": 9, "podAffinityTerm": {"topologyKey": HOSTNAME, "labelSelector": APP}}]}
@@ -76,9 +76,9 @@ SAYINGS = [
 
 @st.composite
 def crowds(draw: st.DrawFn) -> tuple[NodeColumns, PodColumns]:
-    """Nodes that many pods of one app fill; each pod says one thing of the others, most of them the same.
+    """Draw nodes and many pods of one app, with up to three distinct specs.
 
-    Thirty nodes make trees of more than one level.
+    Thirty nodes give trees of more than one level.
     """
     count = draw(st.sampled_from([2, 3, 5, 9, 30, 30]))
     sizes = draw(st.lists(st.sampled_from(["300m", "1", "4"]), min_size=count, max_size=count))
@@ -97,26 +97,26 @@ def crowds(draw: st.DrawFn) -> tuple[NodeColumns, PodColumns]:
 
 @settings(max_examples=examples(25))
 @given(sequences(), SEEDS, TIES, PARTS, st.integers(1, 4))
-def test_groups_decide_and_evict_as_the_scan(scenario, seed, ties, part, times):
+def test_groups_match_scan_with_preemption(scenario, seed, ties, part, times):
     grouped(policy_of(scenario), *repeated(scenario, times), part, seed=seed, ties=ties)
 
 
 @settings(max_examples=examples(25))
 @given(crowds(), SEEDS, TIES, PARTS)
-def test_groups_decide_as_the_scan_in_a_crowd(inputs, seed, ties, part):
+def test_groups_match_scan_for_single_app(inputs, seed, ties, part):
     grouped(KUBE, *inputs, part, seed=seed, ties=ties)
 
 
 @pytest.mark.long
 @settings(max_examples=examples(500), deadline=None)
 @given(sequences(), SEEDS, TIES, PARTS, st.integers(1, 6))
-def test_groups_decide_and_evict_as_the_scan_at_length(scenario, seed, ties, part, times):
+def test_groups_match_scan_with_preemption_many_examples(scenario, seed, ties, part, times):
     grouped(policy_of(scenario), *repeated(scenario, times), part, seed=seed, ties=ties)
 
 
 @settings(max_examples=examples(15))
 @given(sequences(), PARTS)
-def test_groups_decide_as_the_twin(scenario, part):
+def test_groups_match_reference_scheduler(scenario, part):
     policy = replace(policy_of(scenario), post_filter=None)
     steps = expectation(scenario)["steps"]
     chosen = [int(step["chosen"][1:]) if "chosen" in step else -1 for step in steps]
@@ -126,7 +126,7 @@ def test_groups_decide_as_the_twin(scenario, part):
 
 @settings(max_examples=examples(10))
 @given(sequences(), SEEDS, TIES, PARTS)
-def test_groups_decide_as_stepwise(scenario, seed, ties, part):
+def test_groups_match_stepwise(scenario, seed, ties, part):
     policy, inputs = policy_of(scenario), repeated(scenario, 2)
     stepwise = placed(policy, *inputs, "stepwise", seed=seed, ties=ties)
     assert grouped(policy, *inputs, part, seed=seed, ties=ties) == stepwise.node_rows.tolist()
@@ -134,7 +134,7 @@ def test_groups_decide_as_stepwise(scenario, seed, ties, part):
 
 @settings(max_examples=examples(10))
 @given(sequences(), PARTS, st.data())
-def test_removed_nodes_and_gated_pods_decide_alike(scenario, part, data):
+def test_groups_match_scan_with_removed_nodes_and_gated_pods(scenario, part, data):
     for item in scenario["pending"]["items"]:
         if data.draw(st.integers(0, 3)) == 0:
             item["spec"]["schedulingGates"] = [{"name": "quota"}]
@@ -146,14 +146,14 @@ def test_removed_nodes_and_gated_pods_decide_alike(scenario, part, data):
 
 @settings(max_examples=examples(10))
 @given(sequences(), PARTS, st.sampled_from(["kube-default", "most-allocated", "best-fit", "balanced"]))
-def test_other_policies_decide_alike_too(scenario, part, name):
+def test_groups_match_scan_for_other_policies(scenario, part, name):
     known = name if name in policies.policy_names() else "kube-default"
     grouped(policies.policy(known), *repeated(scenario, 2), part)
 
 
 @settings(max_examples=examples(10))
 @given(sequences(), PARTS, st.integers(-9, 700), st.integers(-9, 9))
-def test_scores_of_users_decide_alike_too(scenario, part, here, there):
+def test_groups_match_scan_with_user_score(scenario, part, here, there):
     @score_plugin(inside=label(ZONE) == "a")
     def taste(inside: Any, score: Any) -> None:
         score[:] = np.where(inside, here, there)
@@ -161,11 +161,11 @@ def test_scores_of_users_decide_alike_too(scenario, part, here, there):
     grouped(policy_of(scenario).with_score(taste), *repeated(scenario, 2), part)
 
 
-# -- mistakes -------------------------------------------------------------------------
+# -- mutation tests -------------------------------------------------------------------
 
 
-def search(mutant: Mutant, examples: int) -> None:
-    """The first two properties above, of kernels with a mistake."""
+def search(place_by_groups, examples: int) -> None:
+    """Run the first two properties above with another implementation of `place_by_groups`."""
 
     @settings(max_examples=examples, derandomize=True, database=None, deadline=None, phases=[Phase.generate])
     @given(sequences(), SEEDS, TIES, PARTS, st.integers(1, 4))
@@ -178,27 +178,29 @@ def search(mutant: Mutant, examples: int) -> None:
         grouped(KUBE, *inputs, part, seed=seed, ties=ties)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(group_placement, "place_by_groups", planted(mutant))
+        patch.setattr(group_placement, "place_by_groups", place_by_groups)
         crowded()
-        # What one start draws hangs on hypothesis' version, and of fourteen starts one missed a mistake.
+        # Examples depend on the Hypothesis version, and one seed in fourteen missed a mutant.
         for start in (1, 2):
             begun_at(start)(crowded)()
         anywhere()
 
 
 @pytest.mark.long
-def test_kernels_without_a_mistake_pass_in_plain_python_too() -> None:
-    search(Mutant("none", "forest", "FANOUT = 8", "FANOUT = 8"), 50)
+def test_unmutated_kernels_pass_in_plain_python() -> None:
+    search(planted(Mutant("none", "group_forest", "FANOUT = 8", "FANOUT = 8")), 50)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name.replace(" ", "-"))
-def test_the_property_finds_each_mistake(mutant: Mutant) -> None:
+def test_properties_catch_each_mutant(mutant: Mutant) -> None:
+    # Outside of `raises`, so that a mutant that does not match the source fails the test.
+    place_by_groups = planted(mutant)
     with pytest.raises((AssertionError, IndexError)):
-        search(mutant, 400)
+        search(place_by_groups, 400)
 
 
-# -- by hand -------------------------------------------------------------------------
+# -- examples ------------------------------------------------------------------------
 
 def nodes_of(count: int, **allocatable: str) -> list[dict[str, Any]]:
     return [node(f"n{i}", "abc"[i % 3], **allocatable) for i in range(count)]
@@ -208,47 +210,47 @@ def many(count: int, **spec: Any) -> list[dict[str, Any]]:
     return [pod(f"p{i}", cpu="100m", **spec) for i in range(count)]
 
 
-def test_one_pod_a_host_and_then_none() -> None:
-    # All nodes end up barred, and the last pods have no candidate.
+def test_host_anti_affinity_allows_one_pod_per_node() -> None:
+    # Every node ends up excluded, so the last pods have no candidate.
     assert grouped(KUBE, *inputs_of(nodes_of(9), *many(11, affinity=APART))) == [*range(9), -1, -1]
 
 
-def test_all_pods_go_where_the_first_went() -> None:
+def test_host_affinity_places_all_pods_with_the_first() -> None:
     assert grouped(KUBE, *inputs_of(nodes_of(9), *many(5, affinity=NEAR))) == [0] * 5
 
 
 @pytest.mark.parametrize("path", ["stepwise", "scan", "groups"])
-def test_what_others_prefer_counts_only_where_the_policy_heeds_it(path: Any) -> None:
+def test_preferred_terms_of_existing_pods_can_be_ignored(path: Any) -> None:
     there = [*nodes_of(3), pod("drawing", on="n2", affinity=LIKING)]
     for ignoring, row in ((False, 2), (True, 0)):
         args = {"ignorePreferredTermsOfExistingPods": ignoring}
         config = {"profiles": [{"pluginConfig": [{"name": "InterPodAffinity", "args": args}]}]}
         policy = policy_from_configuration(config).with_ties("lowest")
-        # One that prefers something itself is scored by what others prefer in any case.
+        # Existing pods' preferences always count for a pod that has preferences of its own.
         for spec, wanted in (({}, row), ({"affinity": INDIFFERENT}, 2)):
             inputs = inputs_of(there, pod("p", cpu="100m", **spec))
             assert placed(policy, *inputs, path).node_rows.tolist() == [wanted], (ignoring, spec)
 
 
-def test_a_liked_host_wins_until_it_is_full() -> None:
+def test_preferred_affinity_fills_one_host_at_a_time() -> None:
     rows = grouped(KUBE, *inputs_of(nodes_of(9, cpu="300m"), *many(7, affinity=LIKING)))
     assert sorted(np.bincount(rows).tolist()) == [0, 1, 3, 3] or rows == [0, 0, 0, 1, 1, 1, 2]
 
 
-def test_hosts_fill_level_by_level_by_force() -> None:
+def test_hard_host_spread_fills_hosts_evenly() -> None:
     rows = grouped(KUBE, *inputs_of(nodes_of(9), *many(27, topologySpreadConstraints=BY_HOST)))
     assert [sorted(rows[i : i + 9]) for i in (0, 9, 18)] == [list(range(9))] * 3
 
 
-def test_all_nodes_stand_apart_and_scores_still_tie() -> None:
-    # Every node holds a pod of the kin before the first comes: nothing but one cell is left.
+def test_scores_tie_when_every_node_is_marked() -> None:
+    # Every node starts with a matching pod, so all nodes are in one cell.
     nodes = nodes_of(9)
     there = [pod(f"old{i}", f"n{i}", cpu="100m") for i in range(9)]
     rows = grouped(KUBE, *inputs_of([*nodes, *there], *many(18, topologySpreadConstraints=RATHER_BY_HOST)))
     assert sorted(rows[:9]) == sorted(rows[9:]) == list(range(9))
 
 
-def test_nodes_without_labels_are_passed_over_by_force_only() -> None:
+def test_spread_avoids_nodes_without_topology_label() -> None:
     nodes = nodes_of(4)
     for item in nodes[:2]:
         item["metadata"]["labels"] = {}
@@ -257,13 +259,13 @@ def test_nodes_without_labels_are_passed_over_by_force_only() -> None:
 
 
 @pytest.mark.parametrize("part", [0.0, 2.0])
-def test_ties_are_drawn_among_groups_cells_and_rows(part: float) -> None:
+def test_random_ties_vary_with_seed(part: float) -> None:
     inputs = inputs_of(nodes_of(30), *many(60, topologySpreadConstraints=RATHER_BY_HOST, affinity=LIKING))
     rows = {tuple(grouped(KUBE, *inputs, part, ties="random", seed=seed)) for seed in range(5)}
     assert len(rows) == 5
 
 
-def test_a_victim_that_barred_its_node_leaves_it_to_others() -> None:
+def test_preempting_anti_affinity_target_makes_node_feasible() -> None:
     nodes = [node("n0"), node("n1", cpu="1")]
     mates = {"app": "mate"}
     away = {"podAntiAffinity": {REQUIRED: [{"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": mates}}]}}
@@ -274,24 +276,24 @@ def test_a_victim_that_barred_its_node_leaves_it_to_others() -> None:
     assert grouped(KUBE, *inputs_of([*nodes, barring], *waiting)) == [1, 0, 0]
 
 
-def test_a_node_counts_who_came_for_the_one_that_had_to_go() -> None:
+def test_node_score_includes_preemptor() -> None:
     nodes = [node("n0"), node("n1")]
     there = [pod("light", "n0", cpu="2"), pod("kept", "n1", cpu="3", priority=100)]
-    # The first leaves less room on n0 than there is on n1, though there was more before it came.
+    # n0 has more free capacity than n1 before the preemption, and less after it.
     waiting = [pod("first", cpu="3500m", priority=10), pod("late", cpu="300m")]
     assert grouped(KUBE, *inputs_of([*nodes, *there], *waiting)) == [0, 1]
 
 
 @pytest.mark.long  # compiles everything for wider integers
-def test_large_scores_have_room() -> None:
+def test_large_weights_do_not_overflow() -> None:
     heavy = KUBE.with_weight("NodeResourcesFit", 1_000_000)
     grouped(heavy, *inputs_of(nodes_of(9), *many(30, topologySpreadConstraints=RATHER_BY_HOST)), ties="random")
 
 
-# -- which path ----------------------------------------------------------------------
+# -- path selection ------------------------------------------------------------------
 
 
-def test_groups_are_taken_where_they_pay_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_groups_are_chosen_for_large_clusters(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dispatch, "SMALL_PODS", -1)
     inputs = inputs_of(nodes_of(200), *many(20, affinity=APART))
     assert KUBE.place(*inputs).path == "groups"
@@ -300,17 +302,17 @@ def test_groups_are_taken_where_they_pay_off(monkeypatch: pytest.MonkeyPatch) ->
     assert KUBE.place(*few).path == "scan"
 
 
-def test_why_there_are_no_groups_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsupported_groups_path_reports_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     promised = {**pod("q"), "status": {"nominatedNodeName": "n0"}}
-    with pytest.raises(InputError, match="path 'groups': a pending pod has a nominated node. Use path='stepwise'"):
+    with pytest.raises(InputError, match=r"path 'groups': a pending pod has a nominated node\. Use path='stepwise'"):
         KUBE.place(*inputs_of([node("n0"), promised], pod("p")), path="groups")
     selecting = [pod("p"), pod("q", nodeSelector={ZONE: "a"})]
     monkeypatch.setattr(scan, "STATIC_TABLE_BYTES", 1)
-    with pytest.raises(InputError, match=r"path 'groups': its pods have too many distinct node .*\. Use path='scan' or"):
+    with pytest.raises(InputError, match=r"'groups': its pods have too many distinct node .*\. Use path='scan' or"):
         KUBE.place(*inputs_of([node("n0")], *selecting), path="groups")
 
 
-def test_no_pods_are_placed_by_groups_too() -> None:
+def test_groups_accept_empty_workload() -> None:
     cluster = Cluster.from_kubernetes({"kind": "List", "items": [node("n0")]})
     none = Workload.from_kubernetes({"kind": "List", "items": [pod("p")]}).take(np.zeros(0, dtype=np.int64))
     assert len(placed(KUBE, *build_columns(cluster, none), "groups").node_rows) == 0

@@ -1,4 +1,4 @@
-"""kube-scheduler's recorded decisions, made again by groups: every node chosen is one of those it would have taken."""
+"""The groups path reproduces kube-scheduler's recorded decisions."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def chooses_as_recorded(category: str, every: int) -> None:
         try:
             found = chosen(scenario)
         except InputError as error:
-            # Numpy decides where a pod was promised a node or amounts are beyond float64, whatever path is asked for.
+            # Nominated pods and amounts that are inexact in float64 require the stepwise path.
             if not any(reason in str(error) for reason in ("nominated node", "not exact in float64")):
                 raise
             continue
@@ -63,7 +63,7 @@ def recorded(scenario: Json) -> list[str | None]:
 
 
 def chosen(scenario: Json) -> list[str | None]:
-    """The same by path groups, without preemption, as the verdicts were recorded."""
+    """Return the node that the groups path chooses for each pod, without preemption, as in the recordings."""
     # The lowest row is then the first name.
     nodes = sorted(scenario["nodes"]["items"], key=lambda node: str(node["metadata"]["name"]))
     cluster = Cluster.from_kubernetes(suite._dump({**scenario, "nodes": {"items": nodes}}))

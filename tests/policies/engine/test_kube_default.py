@@ -1,4 +1,4 @@
-"""kube-default with all its plug-ins: scan = stepwise = the slow twin, for whole sequences, with preemption too."""
+"""kube-default: the scan matches the stepwise path and the reference scheduler, including preemption."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.strategies import examples
 
 
 def scanned(policy: Policy, nodes: NodeColumns, pods: PodColumns, **options: Any) -> Decisions:
-    """What the scan decides, which is what numpy decides."""
+    """Place by scan, assert that the stepwise path agrees, and return the decisions."""
     fast, slow = (placed(policy, nodes, pods, path, **options) for path in ("scan", "stepwise"))
     assert fast.node_rows.tolist() == slow.node_rows.tolist()
     assert fast.evictions == slow.evictions
@@ -36,7 +36,7 @@ def scanned(policy: Policy, nodes: NodeColumns, pods: PodColumns, **options: Any
 
 @settings(max_examples=examples(25))
 @given(sequences())
-def test_the_scan_decides_as_the_twin(scenario):
+def test_scan_matches_reference_scheduler(scenario):
     policy = replace(policy_of(scenario), post_filter=None)
     steps = expectation(scenario)["steps"]
     chosen = [int(step["chosen"][1:]) if "chosen" in step else -1 for step in steps]
@@ -46,13 +46,13 @@ def test_the_scan_decides_as_the_twin(scenario):
 
 @settings(max_examples=examples(25))
 @given(sequences(), SEEDS, TIES)
-def test_the_scan_decides_as_stepwise_and_evicts_the_same(scenario, seed, ties):
+def test_scan_matches_stepwise_with_preemption(scenario, seed, ties):
     scanned(policy_of(scenario), *build_columns(cluster_of(scenario), workload_of(scenario)), seed=seed, ties=ties)
 
 
 @settings(max_examples=examples(15))
 @given(sequences(), st.data())
-def test_removed_nodes_and_gated_pods_decide_alike(scenario, data):
+def test_scan_matches_stepwise_with_removed_nodes_and_gated_pods(scenario, data):
     for waiting in scenario["pending"]["items"]:
         if data.draw(st.integers(0, 3)) == 0:
             waiting["spec"]["schedulingGates"] = [{"name": "quota"}]
@@ -65,13 +65,13 @@ def test_removed_nodes_and_gated_pods_decide_alike(scenario, data):
 
 @settings(max_examples=examples(15))
 @given(sequences(), st.sampled_from(policies.policy_names()))
-def test_every_shipped_policy_heeds_other_pods_by_the_scan(scenario, name):
+def test_scan_matches_stepwise_for_every_builtin_policy(scenario, name):
     scanned(policies.policy(name), *build_columns(cluster_of(scenario), workload_of(scenario)))
 
 
 @settings(max_examples=examples(10))
 @given(sequences())
-def test_tables_that_do_not_fit_in_memory_together_are_made_one_after_another(scenario):
+def test_chunked_static_tables_give_same_placement(scenario):
     inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     whole = placed(policy_of(scenario), *inputs, "scan")
     with pytest.MonkeyPatch.context() as patch:
@@ -81,10 +81,10 @@ def test_tables_that_do_not_fit_in_memory_together_are_made_one_after_another(sc
     assert parts.evictions == whole.evictions
 
 
-# -- by hand -------------------------------------------------------------------------
+# -- examples ------------------------------------------------------------------------
 
 
-def test_one_pod_a_host_and_then_none() -> None:
+def test_host_anti_affinity_allows_one_pod_per_node() -> None:
     nodes = [node(f"n{i}") for i in range(3)]
     inputs = inputs_of(nodes, *[pod(f"p{i}", affinity=APART) for i in range(4)])
     assert scanned(KUBE, *inputs).node_rows.tolist() == [0, 1, 2, -1]
@@ -98,20 +98,20 @@ def test_zones_fill_evenly() -> None:
     assert [(rows == 2).sum(), (rows < 0).sum()] == [4, 1]
 
 
-def test_too_few_domains_count_an_empty_one() -> None:
+def test_min_domains_treats_missing_domain_as_empty() -> None:
     nodes = [node("n0", "a"), node("n1", "b")]
     three = [{**EVEN[0], "minDomains": 3}]
     inputs = inputs_of(nodes, *[pod(f"p{i}", topologySpreadConstraints=three) for i in range(3)])
     assert scanned(KUBE, *inputs).node_rows.tolist() == [0, 1, -1]
 
 
-def test_pods_make_room_one_after_another_and_what_came_between_is_known() -> None:
+def test_successive_preemptions_see_earlier_placements() -> None:
     nodes = [node("n0"), node("n1"), pod("old", "n0", cpu="4"), pod("older", "n1", cpu="3")]
     waiting = (
         pod("small"),  # n1 is full now
-        pod("first", cpu="4", priority=10),  # "old" goes
-        pod("late"),  # nothing is free, and nobody matters less
-        pod("second", cpu="4", priority=10),  # "older" and "small" go
+        pod("first", cpu="4", priority=10),  # preempts "old"
+        pod("late"),  # nothing is free, and no pod has a lower priority
+        pod("second", cpu="4", priority=10),  # preempts "older" and "small"
         pod("third", cpu="4", priority=10),
     )
     decisions = scanned(KUBE, *inputs_of(nodes, *waiting))
@@ -120,7 +120,7 @@ def test_pods_make_room_one_after_another_and_what_came_between_is_known() -> No
         (0, True, 0, 1), (1, True, 1, 3), (0, False, 1, 3)]  # fmt: skip
 
 
-def test_the_tree_knows_who_made_room() -> None:
+def test_tree_is_updated_after_preemption() -> None:
     nodes = [node("n0"), node("n1"), pod("old", "n0", cpu="4"), pod("older", "n1", cpu="3")]
     waiting = (pod("small"), pod("first", cpu="4", priority=10), pod("late"), pod("next", priority=10), pod("last"))
     inputs = inputs_of(nodes, *waiting)
@@ -130,16 +130,16 @@ def test_the_tree_knows_who_made_room() -> None:
     assert len(decisions.evictions) == 2
 
 
-def test_a_pod_that_never_preempts_stays_out() -> None:
+def test_preemption_policy_never_leaves_pod_unschedulable() -> None:
     nodes = [node("n0"), pod("old", "n0", cpu="4")]
     inputs = inputs_of(nodes, pod("meek", priority=10, preemptionPolicy="Never"), pod("p", priority=10))
     assert scanned(KUBE, *inputs).node_rows.tolist() == [-1, 0]
 
 
-# -- which path ----------------------------------------------------------------------
+# -- path selection ------------------------------------------------------------------
 
 
-def test_the_fastest_path_that_heeds_all_is_taken(monkeypatch) -> None:
+def test_fastest_supported_path_is_chosen(monkeypatch) -> None:
     monkeypatch.setattr(dispatch, "SMALL_PODS", -1)
     nodes, plain = [node(f"n{i}") for i in range(3)], pod("p")
     assert KUBE.place(*inputs_of(nodes, plain)).path == "tree"
@@ -164,15 +164,15 @@ def nothing_asked() -> dict[str, Any]:
         (nothing_asked(), "a pod is charged or scored with amounts other than its requests"),
     ],
 )
-def test_why_there_is_no_tree_is_told(waiting: dict[str, Any], reason: str) -> None:
+def test_unsupported_tree_path_reports_reason(waiting: dict[str, Any], reason: str) -> None:
     inputs = inputs_of([node("n0"), pod("old", "n0")], waiting)
     others = "Use path='groups', path='scan' or path='stepwise'"
     with pytest.raises(InputError, match=f"cannot use path 'tree': {reason}. {others}"):
         KUBE.place(*inputs, path="tree")
 
 
-def test_why_there_is_no_compiled_path_is_told() -> None:
+def test_unsupported_scan_path_reports_reason() -> None:
     promised = {**pod("q"), "status": {"nominatedNodeName": "n0"}}
     inputs = inputs_of([node("n0"), promised], pod("p"))
-    with pytest.raises(InputError, match="path 'scan': a pending pod has a nominated node. Use path='stepwise'"):
+    with pytest.raises(InputError, match=r"path 'scan': a pending pod has a nominated node\. Use path='stepwise'"):
         KUBE.place(*inputs, path="scan")

@@ -1,4 +1,4 @@
-"""Preemption on the compiled paths: the kernel's dry run = the numpy one = the slow twin's = what was recorded."""
+"""Compiled preemption matches the stepwise path, the reference scheduler and kube-scheduler's recordings."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ Object = dict[str, Any]
 
 
 def plain(made: Object) -> Object:
-    """A pod without anything that looks at other pods or ports; what it asks and tolerates stays."""
+    """Remove a pod's affinity, spread constraints and host ports."""
     made["spec"] |= {"affinity": {}, "topologySpreadConstraints": []}
     for container in made["spec"]["containers"]:
         container["ports"] = []
@@ -54,7 +54,7 @@ def plain(made: Object) -> Object:
 
 @st.composite
 def crowds(draw: st.DrawFn, most_pending: int = 12) -> Object:
-    """Full nodes of pods of few priorities and starts, some protected; and pods that want in."""
+    """Draw full nodes with few distinct priorities and start times, some budgets, and pending pods."""
     count = draw(st.integers(1, 6))
     bound = draw(st.integers(count, 5 * count))
     found = {
@@ -76,7 +76,7 @@ def crowds(draw: st.DrawFn, most_pending: int = 12) -> Object:
 
 
 def both(policy: Policy, nodes: NodeColumns, pods: PodColumns, **options: Any) -> Decisions:
-    """What the scan decides, which is what numpy decides."""
+    """Place by scan, assert that the stepwise path agrees, and return the decisions."""
     fast, slow = (policy.place(nodes, pods, path=path, **options) for path in ("scan", "stepwise"))
     assert fast.node_rows.tolist() == slow.node_rows.tolist()
     assert fast.evictions == slow.evictions
@@ -88,14 +88,14 @@ RULES = st.builds(DefaultPreemption, candidate_percent=st.sampled_from([0, 10, 5
 
 @settings(max_examples=examples(15))
 @given(crowds(), RULES, SEEDS, TIES)
-def test_the_kernel_lets_go_whom_numpy_lets_go(scenario, rule, seed, ties):
+def test_kernel_victims_match_stepwise(scenario, rule, seed, ties):
     assert_kernel_as_numpy(scenario, rule, seed, ties)
 
 
 @pytest.mark.long
 @settings(max_examples=examples(250))
 @given(crowds(), RULES, SEEDS, TIES)
-def test_the_kernel_lets_go_whom_numpy_lets_go_at_length(scenario, rule, seed, ties):
+def test_kernel_victims_match_stepwise_many_examples(scenario, rule, seed, ties):
     assert_kernel_as_numpy(scenario, rule, seed, ties)
 
 
@@ -104,7 +104,7 @@ def assert_kernel_as_numpy(scenario: Object, rule: DefaultPreemption, seed: int,
     inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     slow = policy.place(*inputs, path="stepwise", seed=seed, ties=ties)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(PlacementRun, "place", None)  # the scan must not ask numpy
+        patch.setattr(PlacementRun, "place", None)  # the scan must not fall back to NumPy
         fast = policy.place(*inputs, path="scan", seed=seed, ties=ties)
     assert fast.node_rows.tolist() == slow.node_rows.tolist()
     assert fast.evictions == slow.evictions
@@ -112,7 +112,7 @@ def assert_kernel_as_numpy(scenario: Object, rule: DefaultPreemption, seed: int,
 
 @settings(max_examples=examples(10))
 @given(crowds(most_pending=1))
-def test_the_kernel_decides_as_the_twin(scenario):
+def test_kernel_matches_reference_scheduler(scenario):
     (waiting,) = scenario["pending"]["items"]
     rest = {key: value for key, value in scenario.items() if key != "pending"}
     expected = expectation({**rest, "category": "preemption", "pod": waiting})
@@ -124,7 +124,7 @@ def test_the_kernel_decides_as_the_twin(scenario):
 
 @settings(max_examples=examples(10))
 @given(crowds(most_pending=8), RULES)
-def test_pod_after_pod_is_decided_as_by_the_twin(scenario, rule):
+def test_successive_preemptions_match_reference_scheduler(scenario, rule):
     waiting = [Pod(item) for item in scenario["pending"]["items"]]
     told = placed_in_turn(TwinCluster(scenario), waiting, (rule.candidate_percent, rule.candidates))
     cluster, workload = cluster_of(scenario), workload_of(scenario)
@@ -134,7 +134,7 @@ def test_pod_after_pod_is_decided_as_by_the_twin(scenario, rule):
 
 
 def in_turn(decisions: Decisions, cluster: Cluster, workload: Workload) -> list[tuple[str, list[str]]]:
-    """As the twin tells it: where each pod went when it came, and who had to go for it."""
+    """Return each pod's node on arrival and its victims, in the reference's format."""
     where = decisions.node_rows.tolist()
     victims: list[list[str]] = [[] for _ in where]
     for eviction in decisions.evictions:
@@ -161,7 +161,7 @@ def assert_as_told(scenario: Object, expected: Object, decisions: Decisions) -> 
 
 
 @pytest.mark.skipif(not RECORDED.exists(), reason="needs the recordings of kube-scheduler")
-def test_the_compiled_path_decides_as_kube_scheduler_was_seen_to_do() -> None:
+def test_compiled_preemption_matches_recordings() -> None:
     preempted = 0
     with gzip.open(RECORDED / "preemption.jsonl.gz", "rt") as lines:
         for scenario in map(json.loads, lines):
@@ -175,18 +175,18 @@ def test_the_compiled_path_decides_as_kube_scheduler_was_seen_to_do() -> None:
     assert preempted >= 20
 
 
-# -- by hand ----------------------------------------------------------------------------
+# -- examples ---------------------------------------------------------------------------
 
 
-def test_what_stays_when_odd_amounts_go_is_counted_to_the_last_unit() -> None:
-    """The unit of cpu has to divide what may go, not only what is there and what comes: 1.5 cores stay, not 1."""
+def test_cpu_unit_divides_victim_requests() -> None:
+    """The CPU unit must also divide the requests of potential victims: 1.5 cores stay in use, not 1."""
     there = [node_of("n0"), pod_of("odd", "n0", cpu="2500m"), pod_of("stays", "n0", cpu="1500m", priority=9)]
     waiting = [pod_of("first", cpu="2", priority=5), pod_of("second", cpu="1")]
     decisions = both(KUBE, *inputs_of(there, *waiting))
     assert decisions.node_rows.tolist() == [0, -1]
 
 
-def test_of_equals_those_whom_a_budget_protects_are_named_first() -> None:
+def test_budget_protected_victims_are_listed_first_among_equals() -> None:
     budget = {
         "kind": "PodDisruptionBudget",
         "metadata": {"name": "keep", "namespace": "default"},
@@ -214,7 +214,7 @@ def of_app(app: str, made: Object) -> Object:
 
 
 @pytest.mark.parametrize("decided_by_numpy", [(), (0,), (1,)])
-def test_who_went_has_used_up_a_budget_for_those_after(decided_by_numpy: tuple[int, ...]) -> None:
+def test_earlier_victims_consume_budget(decided_by_numpy: tuple[int, ...]) -> None:
     term = {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "nobody"}}}
     looks = {"podAntiAffinity": {REQUIRED: [term]}}
     there = [node_of(name) for name in ("a", "b", "c")]
@@ -228,7 +228,7 @@ def test_who_went_has_used_up_a_budget_for_those_after(decided_by_numpy: tuple[i
     assert [placement.explain(row).chosen for row in range(3)] == ["a", "c", "b"]
 
 
-def test_a_budget_counts_no_pod_that_was_leaving() -> None:
+def test_terminating_victim_does_not_consume_budget() -> None:
     there = [node_of(name) for name in ("a", "b", "c")]
     there += [of_app("db", pod_of(f"db-{name}", name, cpu="4")) for name in ("a", "b")]
     there[3]["metadata"]["deletionTimestamp"] = "2025-01-01T00:00:00Z"
@@ -237,8 +237,8 @@ def test_a_budget_counts_no_pod_that_was_leaving() -> None:
     assert both(KUBE, *inputs).node_rows.tolist() == [0, 1, 2]
 
 
-def test_once_enough_are_found_who_breaks_a_budget_too_is_no_candidate_any_more() -> None:
-    """The search goes on for one that breaks none; b, where a less important pod would go, comes too late."""
+def test_budget_violating_candidates_are_capped_at_candidate_limit() -> None:
+    """The search continues only for a node without violations, so b is skipped despite its lower-priority victim."""
     there = [node_of("a"), node_of("b"), *(of_app("db", pod_of(f"db-{name}", name, cpu="4")) for name in ("a", "b"))]
     there[2]["spec"]["priority"] = 1
     waiting = pod_of("p", cpu="4", priority=9)
@@ -251,8 +251,8 @@ def test_once_enough_are_found_who_breaks_a_budget_too_is_no_candidate_any_more(
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_profile_may_ask_for_room_before_it_asks_for_taints(seed: int) -> None:
-    """A search then looks at full nodes that the pod may not use, too, and begins among them."""
+def test_preemption_works_with_fit_filter_before_taint_filter(seed: int) -> None:
+    """The search then also covers full nodes whose taints the pod does not tolerate, and can start at one."""
     policy = replace(KUBE, filters=KUBE.filters[::-1], post_filter=DefaultPreemption(0, 1))
     there = [node_of(f"n{i}") for i in range(6)] + [pod_of(f"old{i}", f"n{i}", cpu="4") for i in range(6)]
     for item in there[1:6:2]:
@@ -261,7 +261,7 @@ def test_a_profile_may_ask_for_room_before_it_asks_for_taints(seed: int) -> None
     assert sorted(both(policy, *inputs, ties="random", seed=seed).node_rows.tolist()) == [0, 2, 4]
 
 
-def test_no_budget_protects_a_pod_without_labels_whatever_else_is_known_of_it() -> None:
+def test_budget_never_protects_pod_without_labels() -> None:
     there = [node_of("a"), node_of("b"), pod_of("bare", "a", cpu="4"), pod_of("kept", "b", cpu="4", priority=5)]
     bare, kept = (item["metadata"] for item in there[2:])
     bare["labels"], bare["annotations"] = {}, {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"}
@@ -273,7 +273,7 @@ def test_no_budget_protects_a_pod_without_labels_whatever_else_is_known_of_it() 
     assert both(KUBE, *inputs_of([*there, budget], pod_of("p", cpu="4", priority=9))).node_rows.tolist() == [0]
 
 
-def test_a_pod_that_looks_at_others_is_decided_by_numpy_in_between() -> None:
+def test_pods_with_and_without_anti_affinity_preempt_in_one_run() -> None:
     apart = {"podAntiAffinity": {REQUIRED: [{"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "x"}}}]}}
     there = [node_of(f"n{i}") for i in range(3)] + [pod_of(f"old{i}", f"n{i}", cpu="4", priority=i) for i in range(3)]
     for item in there[3:]:
@@ -283,7 +283,7 @@ def test_a_pod_that_looks_at_others_is_decided_by_numpy_in_between() -> None:
     assert decisions.node_rows.tolist() == [-1, -1, 2, 0, 1]
 
 
-def test_on_one_node_nothing_is_counted_twice() -> None:
+def test_host_port_preemption_on_single_node_counts_pods_once() -> None:
     web = [{"containerPort": 8, "hostPort": 80}]
     waiting = [pod_of("p0"), pod_of("p1", priority=10), pod_of("p2")]
     for item in waiting[:2]:
@@ -292,7 +292,7 @@ def test_on_one_node_nothing_is_counted_twice() -> None:
 
 
 @pytest.mark.parametrize("bytes_kept", [0, 10**9])
-def test_what_searches_found_may_be_forgotten(monkeypatch: pytest.MonkeyPatch, bytes_kept: int) -> None:
+def test_result_does_not_depend_on_search_cache_size(monkeypatch: pytest.MonkeyPatch, bytes_kept: int) -> None:
     monkeypatch.setattr(preemption, "CACHE_BYTES", bytes_kept)
     there = [node_of(f"n{i}") for i in range(4)]
     there += [pod_of(f"old{i}", f"n{i % 4}", cpu="2", priority=i % 3) for i in range(8)]
@@ -304,13 +304,13 @@ def test_what_searches_found_may_be_forgotten(monkeypatch: pytest.MonkeyPatch, b
     ("runs", "spec", "node"),
     [
         ({"priority": 9}, {}, "n0"),
-        # Nobody matters less than this, so that nobody is asked about.
+        # No pod has a lower priority, so the victim search is skipped.
         ({"priority": 0}, {"priority": 0}, "n0"),
-        # What it was promised stands where the pod mustn't ask.
+        # The nomination is kept if the pod may not preempt.
         ({"priority": 9}, {"preemptionPolicy": "Never"}, None),
     ],
 )
-def test_who_fits_nowhere_and_can_not_be_helped_keeps_no_room(
+def test_failed_preemption_clears_nomination(
     runs: Object, spec: Object, node: str | None
 ) -> None:
     promised = {**pod_of("big", cpu="4", **{"priority": 5, **spec}), "status": {"nominatedNodeName": "n0"}}
@@ -318,6 +318,6 @@ def test_who_fits_nowhere_and_can_not_be_helped_keeps_no_room(
     dump = {"kind": "List", "items": items}
     placement = schedule(Cluster.from_kubernetes(dump), Workload.from_kubernetes(dump, "pending"), progress=False)
     assert placement.to_frame().set_index("pod")["node"].fillna("").tolist() == ["", node or ""]
-    # What is told later of each decision is told of the same promises.
+    # Explanations and replays see the same nominations.
     assert placement.explain("default/small").chosen == node
     assert [judged.chosen for judged in placement.replay([0, 1])] == [-1, 0 if node else -1]

@@ -1,4 +1,4 @@
-"""The Player decides as the Placer does, whatever happens to nodes and pods between."""
+"""IndexedPlacer matches Placer after any changes to nodes and pods."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ POLICIES = ("kube-default", "most-allocated", "best-fit", "worst-fit")
 
 @settings(max_examples=examples(15), deadline=None)
 @given(st.lists(PODS, min_size=1, max_size=25), st.sampled_from(POLICIES), st.sampled_from([1, 30 * SECOND_NS]))
-def test_a_run_is_the_same_under_player_and_placer(rows, name, scale):
+def test_simulation_is_identical_with_both_placers(rows, name, scale):
     rows = [(at * scale, lasting * scale, *others) for at, lasting, *others in rows]
     parts = [trace(rows), Deployment("web", {"cpu": "150m"}, replicas=2),
              Job("job", {"cpu": "200m"}, completions=4, parallelism=2, durations=7e-9)]  # fmt: skip
@@ -76,7 +76,7 @@ def pod(state: ClusterState, name: str, cpu: int, **more: Any) -> np.ndarray:
     return state.add_pods([name], state.schema.vector({"cpu": cpu, "memory": 100, "pods": 1})[None], **more)
 
 
-# Pods that count for more than they request: in scores alone, and for a node as well.
+# Pods with adjusted requests: for scoring only, and for node accounting too.
 SPECS = (
     None,
     PodSpec(adjustments=(Adjustment("cpu", nonzero=200, scored=250), Adjustment("memory", nonzero=200, scored=200))),
@@ -98,7 +98,7 @@ ACTIONS = st.one_of(
 @settings(max_examples=examples(40), deadline=None)
 @example([("place", [(700, None)]), ("state", (3, 1)), ("grow", (1, 3000)), ("place", [(700, None)])], "best-fit")
 @given(st.lists(ACTIONS, max_size=14), st.sampled_from(POLICIES))
-def test_it_keeps_in_step_with_any_history(actions, name):
+def test_indexed_placer_matches_placer_after_any_history(actions, name):
     state = NODES.new_state()
     player = IndexedPlacer(policy(name), state)
     count = 0
@@ -126,7 +126,7 @@ def test_it_keeps_in_step_with_any_history(actions, name):
             state.add_nodes([f"n{state.node_count}"], [[what * 700], [1000], [4]])
 
 
-# Pods that others matter to, or that matter to others, or that score nodes by what is said of them.
+# Pods with inter-pod constraints, images or node preferences.
 WEB = (Requirement("app", "In", ("web",)),)
 NEAR_WEB = PodTerm(ZONE, WEB, ("default",))
 SOCIAL = (
@@ -150,7 +150,7 @@ ANYBODY = st.tuples(
 )  # fmt: skip
 HISTORY = st.one_of(
     st.tuples(st.just("place"), st.lists(ANYBODY, min_size=1, max_size=3)),
-    # Somebody else decides on these, so that the Player never heard of them.
+    # Bound externally, so the IndexedPlacer has not seen them.
     st.tuples(st.just("bound"), st.tuples(ANYBODY, st.integers(0, 3))),
     st.tuples(st.just("end"), st.integers(0, 50)),
     st.tuples(st.just("evict"), st.integers(0, 50)),
@@ -161,7 +161,7 @@ HISTORY = st.one_of(
 
 
 def of(state: ClusterState, first: int, pods: list[Any]) -> np.ndarray:
-    """Rows of new pods, each with a spec, a label, a namespace and tolerations."""
+    """Add pods from (cpu, spec, app, namespace, tolerations) and return their rows."""
     rows = [
         pod(state, f"p{first + k}", cpu, specs=Codes.of([spec]), labels={"app": Codes.of([app or None])},
             namespaces=Codes.of([namespace]), tolerations=Codes.of([tolerations]))
@@ -174,7 +174,7 @@ def of(state: ClusterState, first: int, pods: list[Any]) -> np.ndarray:
 @example([("taint", (3, (SPOT,))), ("place", [A_WEB]), ("taint", (1, (SPOT, SLOW)))], 0)
 @example([("place", [A_WEB]), ("bound", ((0, SOCIAL[3], "db", "other", ()), 3))], 1)
 @given(st.lists(HISTORY, max_size=14), st.integers(0, 2))
-def test_pods_that_look_at_others_are_decided_as_by_a_placer_and_the_others_by_the_table(history, services):
+def test_constrained_pods_match_placer_and_index_stays_in_use(history, services):
     state = NODES.new_state()
     for node in range(4):
         state.update_node(node, labels={ZONE: str(node % 2), HOSTNAME: f"h{node}"})
@@ -208,7 +208,7 @@ def test_pods_that_look_at_others_are_decided_as_by_a_placer_and_the_others_by_t
     assert player.path == "churn"
 
 
-def test_what_a_pod_comes_to_say_of_others_holds_for_those_who_were_asked_for_before():
+def test_added_anti_affinity_applies_to_previously_seen_pods():
     state = NODES.new_state()
     for node in range(4):
         state.update_node(node, labels={ZONE: str(node % 2)})
@@ -226,7 +226,7 @@ APPS = st.lists(st.tuples(st.sampled_from("abx"), st.sampled_from([100, 900, 400
 
 @settings(max_examples=examples(30), deadline=None)
 @given(st.lists(st.tuples(APPS, st.integers(0, 99)), min_size=1, max_size=12), st.booleans(), st.integers(0, 9))
-def test_pods_that_are_spread_softly_need_no_placer(history, by_default, seed):
+def test_soft_spread_needs_no_fallback_placer(history, by_default, seed):
     state, own = ZONES.new_state(), {}
     for app in "ab":
         selector = (Requirement("app", "In", (app,)),)
@@ -249,7 +249,7 @@ def test_pods_that_are_spread_softly_need_no_placer(history, by_default, seed):
         state.bind(rows[told >= 0], told[told >= 0])
         bound = np.flatnonzero(state.pod_node >= 0)
         if len(bound):
-            # One ends, and one is told to go: it holds its room, but isn't counted.
+            # One pod ends. Another is terminating: it keeps its capacity but does not count for spreading.
             state.finish(int(bound[gone % len(bound)]))
             state.set_leaving(bound[-1:], 1)
 
@@ -259,8 +259,8 @@ PROMISED = st.tuples(st.sampled_from([0, 300, 700, 900]), st.integers(0, 3), st.
 
 @settings(max_examples=examples(60), deadline=None)
 @given(st.lists(st.lists(PROMISED, min_size=1, max_size=5), min_size=1, max_size=5), st.booleans(), st.integers(0, 9))
-def test_nodes_keep_room_for_those_who_were_promised_them(rounds, spread, seed):
-    """Who waits is tried again with those who came, in any order; a promise may be given anew, or taken back."""
+def test_nominated_pods_reserve_capacity_without_fallback_placer(rounds, spread, seed):
+    """Pending pods are retried with new ones in random order, and nominations are changed or cleared."""
     state, rule, dice = NODES.new_state(), policy("kube-default"), np.random.default_rng(seed)
     state.set_objects(ApiObjects(services=(Service("default", "all", (Requirement("app", "Exists"),)),) * spread))
     player = IndexedPlacer(rule, state, seed=seed)
@@ -281,7 +281,7 @@ def test_nodes_keep_room_for_those_who_were_promised_them(rounds, spread, seed):
             state.nominate(waiting[:1], int(dice.integers(-1, 4)))
 
 
-def test_pods_that_compare_nodes_are_left_to_the_placer_and_end_what_is_lived_through():
+def test_fallback_pod_ends_fast_forward():
     state = NODES.new_state()
     player = IndexedPlacer(policy("kube-default"), state)
     spread = PodSpec(spread=(SpreadConstraint("zone", 1, False, ()),))
@@ -296,7 +296,7 @@ def test_pods_that_compare_nodes_are_left_to_the_placer_and_end_what_is_lived_th
     )
 
 
-def test_a_policy_that_always_compares_nodes_is_left_to_the_placer():
+def test_sampling_policy_always_uses_fallback_placer():
     state = NODES.new_state()
     sampling = policy("kube-default").sampled(10, at_least=1)
     player, rows = IndexedPlacer(sampling, state), pod(state, "p", 100)
@@ -306,7 +306,7 @@ def test_a_policy_that_always_compares_nodes_is_left_to_the_placer():
 
 
 def course(come: list[tuple[int, int, int]], **pods: Any) -> FastForwardInput:
-    """(when, row, lifetime) of pods that come; none waits, none runs."""
+    """Build an interval from (time, row, lifetime) of arrivals, with no pending or running pods."""
     at, rows, lasting = (np.array(column, dtype=np.int64) for column in zip(*come, strict=True))
     numbers = {name: np.zeros(len(come), dtype=np.int64) for name in IntervalPods._fields}
     given = {**numbers, "may_wait": np.ones(len(come), bool), "may_bind": np.ones(len(come), bool), **pods}
@@ -316,20 +316,20 @@ def course(come: list[tuple[int, int, int]], **pods: Any) -> FastForwardInput:
     return FastForwardInput(100, at, come_and_run, Completions(none, none, none, none), none, 0, rules, NO_JOINS)
 
 
-def test_what_something_else_would_follow_from_is_not_lived_through():
+def test_fast_forward_stops_before_pod_that_may_not_wait():
     state = NODES.new_state()
     player = IndexedPlacer(policy("most-allocated"), state)
     work = Workload.of(["a", "b", "c", "d"], [[1900, 10, 1], [1900, 10, 1], [100, 10, 1], [100, 10, 1]])
     a, b, c = work.add_to(state)[:3].tolist()
     come = [(1, a, 50), (2, b, 50), (2, c, 50)]
     told = player.fast_forward(course(come, may_wait=np.zeros(3, bool)))
-    # The second fits nowhere: its instant isn't begun, and all is as before it.
+    # The second pod fits nowhere, so its whole time step is rolled back.
     assert told is not None
     assert (told.before_ns, told.events.pod.tolist(), told.events.event_type.tolist()) == (2, [a, a], [ADDED, BOUND])
     assert (player._built.index.requested * player._built.units.T).sum(axis=0).tolist() == [1900, 10, 1]
 
 
-def test_those_who_wait_are_tried_when_a_pod_ends():
+def test_fast_forward_retries_pending_pods_on_completion():
     state = NODES.new_state()
     player = IndexedPlacer(policy("most-allocated"), state)
     work = Workload.of(["a", "b", "c"], [[1900, 10, 1], [1900, 10, 1], [100, 10, 1]])
@@ -345,7 +345,7 @@ def test_those_who_wait_are_tried_when_a_pod_ends():
     assert (told.queue.tolist(), told.attempts, told.failed_ns.tolist(), told.failed.tolist()) == ([], 5, [2], [1])
 
 
-def test_nodes_that_join_are_open_from_then_on_and_those_that_did_not_are_forgotten():
+def test_fast_forward_opens_joined_nodes_and_drops_later_ones():
     state = NODES.new_state()
     player = IndexedPlacer(policy("most-allocated"), state)
     work = Workload.of(["a", "b", "c"], [[1900, 10, 1], [1900, 10, 1], [1900, 10, 1]])
@@ -356,7 +356,7 @@ def test_nodes_that_join_are_open_from_then_on_and_those_that_did_not_are_forgot
     come = course([(1, a, 50), (2, b, 50), (6, c, 50)], may_wait=np.array([True, True, False]))._replace(joins=joins)
     told = player.fast_forward(come, [small, like, like])
     assert told is not None
-    # b waits until a node comes that is large enough; c finds none at 6, which is for somebody else to live through.
+    # b is pending until a large node joins. c fits nowhere at time 6, which ends the interval.
     happened = zip(told.events.at_ns.tolist(), told.events.event_type.tolist(), told.events.node.tolist(), strict=True)
     assert list(happened) == [
         (1, ADDED, -1), (1, BOUND, told.events.node[1]), (2, ADDED, -1), (3, JOINED, there), (5, JOINED, there + 1),
@@ -367,7 +367,7 @@ def test_nodes_that_join_are_open_from_then_on_and_those_that_did_not_are_forgot
 
 
 def naively_all_have_room(pods: list[Any], groups: list[tuple[int, int]]) -> bool:
-    """Pod by pod, the most important first. pods : (request, priority, the group it shuns); groups : (nodes, room)"""
+    """First fit by descending priority. pods : (request, priority, excluded group); groups : (nodes, capacity)"""
     nodes = [[group, room] for group, (count, room) in enumerate(groups) for _ in range(count)]
     for request, _, shunned in sorted(pods, key=lambda one: -one[1]):
         node = next((one for one in nodes if one[0] != shunned and one[1] >= request), None)
@@ -383,7 +383,7 @@ def naively_all_have_room(pods: list[Any], groups: list[tuple[int, int]]) -> boo
 )
 @example([(2, 0, -1), (2, 0, -1), (3, 0, -1), (3, 0, -1)], [(2, 5)])
 @example([(2, 0, -1), (2, 0, -1), (3, 1, -1), (3, 1, -1)], [(2, 5)])
-def test_a_course_ends_at_a_look_unless_all_who_wait_have_room_on_upcoming_nodes(pods, groups):
+def test_fast_forward_stops_at_scan_unless_pending_pods_fit_upcoming_nodes(pods, groups):
     state = NODES.new_state()
     rows = [pod(state, f"p{k}", 10**6).item() for k in range(len(pods))]
     (request, priority, shunned), (nodes, room) = np.array(pods).T.copy(), np.array(groups).T.copy()
@@ -397,7 +397,7 @@ def test_a_course_ends_at_a_look_unless_all_who_wait_have_room_on_upcoming_nodes
 
 
 def naively_put_off(came: list[int], others: int, boots: list[int]) -> tuple[int, list[list[int]]]:
-    """Looks every 10 until 95, at pods that wait for ever: when the course ends, and who waited at each before."""
+    """Scan every 10 ns until 95 with pods that never fit. Return the interval's end and each scan's pending pods."""
     stop, asked, waited = 95, 0, []
     for look in range(10, 95, 10):
         rows = [row for row, at in enumerate(came) if at < look]
@@ -415,7 +415,7 @@ def naively_put_off(came: list[int], others: int, boots: list[int]) -> tuple[int
     st.integers(0, 2),
     st.lists(st.integers(0, 60), max_size=12).map(lambda boots: sorted(boots, reverse=True)),
 )
-def test_a_course_goes_on_over_looks_until_a_node_could_join_that_they_ask_for(came, others, boots):
+def test_fast_forward_defers_scans_until_requested_node_could_join(came, others, boots):
     state = NODES.new_state()
     pods = [(at, pod(state, f"p{at}", 10**6).item(), 50) for at in came]
     arrears = DeferredScans(np.array(boots, dtype=np.int64), others, np.zeros((2, len(boots)), dtype=np.int64))
@@ -427,7 +427,7 @@ def test_a_course_goes_on_over_looks_until_a_node_could_join_that_they_ask_for(c
     assert (told.before_ns, waited) == naively_put_off(came, others, boots)
 
 
-def test_nodes_that_come_and_go_get_rows_of_the_table():
+def test_index_follows_added_and_removed_nodes():
     state = NODES.new_state()
     player = IndexedPlacer(policy("kube-default"), state)
     for step in range(200):
@@ -446,7 +446,7 @@ def test_nodes_that_come_and_go_get_rows_of_the_table():
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.sampled_from([0, 4, 8, 9]), st.integers(0, 2)), max_size=4))
-def test_amounts_are_put_on_the_board_in_whole_units_or_refused(told):
+def test_put_amounts_rejects_fractional_units(told):
     naive, changed = [[1, 1] for _ in range(3)], 0
     for node, cpu, pods in told:
         changed += (naive[node][0] != cpu / 4) + (naive[node][1] != pods)
@@ -460,7 +460,7 @@ def test_amounts_are_put_on_the_board_in_whole_units_or_refused(told):
 
 
 @pytest.mark.parametrize(("cpu", "resized", "node"), [(300, 700, -1), (400, 200, 0)])
-def test_a_pod_that_is_resized_in_place_leaves_others_what_it_leaves_now(cpu, resized, node):
+def test_in_place_resize_updates_free_capacity(cpu, resized, node):
     state = Cluster.of(["a"], [[1000], [1000], [9]]).new_state()
     rows = Workload.of(["x", "y", "z"], [[cpu, 1, 1]] * 3).add_to(state)
     player = IndexedPlacer(policy("kube-default"), state)

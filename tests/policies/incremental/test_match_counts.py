@@ -1,4 +1,4 @@
-"""Pods counted by group and node are those that a look at all pods finds."""
+"""Incremental per-node counts of matching pods against a full recount."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ACTS = st.sampled_from(["add", "add", "bind", "finish", "leave", "unbind", "remo
 
 @settings(max_examples=examples(40), deadline=None)
 @given(st.lists(st.tuples(ACTS, st.integers(0, 99)), max_size=40))
-def test_it_counts_as_a_look_at_all_pods_does(history):
+def test_match_counts_equal_full_recount(history):
     state = NODES.new_state()
     crowding = MatchCounts(state)
     asked = GROUPS[:2]

@@ -1,4 +1,4 @@
-"""The Placer decides as a fresh policy on the state as it is, whatever happened to the state before."""
+"""Placer matches a fresh policy run on the current state, after any history."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def a_state() -> ClusterState:
 
 
 class History:
-    """Random verbs on a state, drawn by hypothesis; what is legal at the time."""
+    """Random valid mutations of a state, drawn by Hypothesis."""
 
     def __init__(self, data: st.DataObject) -> None:
         self.state = a_state()
@@ -64,7 +64,7 @@ class History:
         return np.concatenate(rows)
 
     def change(self) -> None:
-        """One verb that isn't the placer's."""
+        """Apply one mutation that does not come from the placer."""
         state = self.state
         nodes = np.flatnonzero(state.node_alive)
         bound = np.flatnonzero(state.pod_node >= 0)
@@ -112,7 +112,7 @@ SAME_FOR_ALL = settings(max_examples=examples(30), suppress_health_check=[Health
 
 @SAME_FOR_ALL
 @given(st.data(), st.sampled_from(NAMES), st.integers(0, 5), st.sampled_from(["lowest", "random"]))
-def test_a_placer_decides_as_a_fresh_policy_after_any_history(large, data, name, seed, ties):
+def test_placer_matches_fresh_policy_after_any_history(large, data, name, seed, ties):
     history, policy = History(data), policies.policy(name)
     history.add_nodes()
     decider = Placer(policy, history.state, seed=seed, ties=ties)
@@ -131,7 +131,7 @@ def test_a_placer_decides_as_a_fresh_policy_after_any_history(large, data, name,
 
 @SAME_FOR_ALL
 @given(st.data(), st.sampled_from(NAMES), st.sampled_from(["lowest", "random"]))
-def test_pods_that_are_placed_and_not_bound_yet_count(large, data, name, ties):
+def test_placed_but_unbound_pods_are_counted(large, data, name, ties):
     history, policy = History(data), policies.policy(name)
     history.add_nodes()
     decider = Placer(policy, history.state, ties=ties)
@@ -143,7 +143,7 @@ def test_pods_that_are_placed_and_not_bound_yet_count(large, data, name, ties):
     assert decider.place(waiting).tolist() == wanted
 
 
-def test_a_sampling_policy_goes_back_to_where_it_searched_for_who_is_forgotten():
+def test_forget_rewinds_sampling_position():
     state = ClusterState()
     state.add_nodes([f"n{k}" for k in range(5)], [[4000] * 5, [4000] * 5, [9] * 5])
     pods = state.add_pods(["a", "b", "c", "d"], [[500, 500, 1]] * 4)
@@ -156,7 +156,7 @@ def test_a_sampling_policy_goes_back_to_where_it_searched_for_who_is_forgotten()
 
 @SAME_FOR_ALL
 @given(st.data(), st.sampled_from([1, 40, 70]), st.integers(1, 3), st.sampled_from(["lowest", "random"]))
-def test_a_sampling_policy_searches_on_where_it_ended(large, data, percentage, at_least, ties):
+def test_sampling_position_persists_across_calls(large, data, percentage, at_least, ties):
     history = History(data)
     policy = policies.policy("kube-default").sampled(percentage, at_least=at_least)
     history.add_nodes()
@@ -175,8 +175,8 @@ def test_a_sampling_policy_searches_on_where_it_ended(large, data, percentage, a
         history.state.bind(waiting[placed], found[placed])
 
 
-def test_each_pod_begins_where_the_search_for_the_last_one_ended() -> None:
-    """Two nodes that will do are enough, of four that are alike: first two, then the other two."""
+def test_sampling_resumes_after_previous_pod() -> None:
+    """Each search stops at two of four equal nodes, so the searches alternate between the pairs."""
     state = a_state()
     state.add_nodes([f"n{i}" for i in range(4)], [[9000] * 4, [9000] * 4, [9] * 4])
     decider = Placer(policies.policy("first-fit").sampled(1, at_least=2), state)
@@ -184,7 +184,7 @@ def test_each_pod_begins_where_the_search_for_the_last_one_ended() -> None:
     for name in ("a", "b", "c"):
         pod = state.add_pods([name], [[100, 100, 1]])
         rows += decider.place(pod).tolist()
-    # The third isn't bound yet when the fourth comes.
+    # None of the pods is bound yet.
     assert rows == [0, 2, 0]
     assert decider.path == "stepwise"
 
@@ -195,7 +195,7 @@ def two_nodes() -> tuple[ClusterState, Placer]:
     return state, Placer(policies.policy("first-fit"), state)
 
 
-def test_pods_fill_one_node_then_the_next_and_come_back_when_one_leaves() -> None:
+def test_first_fit_reuses_released_capacity() -> None:
     state, decider = two_nodes()
     pods = state.add_pods([f"p{i}" for i in range(3)], [[600, 1000, 1]] * 3)
     rows = decider.place(pods)
@@ -205,13 +205,13 @@ def test_pods_fill_one_node_then_the_next_and_come_back_when_one_leaves() -> Non
     assert decider.place(state.add_pods(["late"], [[600, 1000, 1]])).tolist() == [0]
 
 
-def test_a_node_that_fails_takes_no_pod() -> None:
+def test_not_ready_node_is_skipped() -> None:
     state, decider = two_nodes()
     state.set_node_state(0, 1)
     assert decider.place(state.add_pods(["p"], [[600, 1000, 1]])).tolist() == [1]
 
 
-def test_nobody_is_preempted() -> None:
+def test_placer_never_preempts() -> None:
     state = a_state()
     state.add_nodes(["n0"], [[1000], [4000], [5]])
     low = state.add_pods(["low"], [[1000, 1000, 1]])
@@ -220,7 +220,7 @@ def test_nobody_is_preempted() -> None:
     assert Placer(policies.policy("kube-default"), state).place(high).tolist() == [-1]
 
 
-def test_a_users_plugin_reads_the_arrays_that_were_given() -> None:
+def test_user_plugin_receives_node_arrays() -> None:
     state, _ = two_nodes()
 
     @policies.score_plugin(heat=policies.array("heat"))
@@ -233,7 +233,7 @@ def test_a_users_plugin_reads_the_arrays_that_were_given() -> None:
     assert decider.place(state.add_pods(["p"], [[600, 1000, 1]])).tolist() == [1]
 
 
-def test_a_pod_that_has_a_node_is_refused() -> None:
+def test_placing_assigned_or_removed_pod_raises() -> None:
     state, decider = two_nodes()
     pod = state.add_pods(["p"], [[600, 1000, 1]])
     decider.place(pod)
@@ -247,8 +247,8 @@ def test_a_pod_that_has_a_node_is_refused() -> None:
         decider.place(pod)
 
 
-def test_of_waiting_pods_that_are_alike_one_is_asked_until_somebody_finds_a_node(monkeypatch) -> None:
-    """Two want to be near an app that nobody runs yet: they are refused, and asked again once it came."""
+def test_equal_unschedulable_pods_are_evaluated_once_until_a_pod_is_placed(monkeypatch) -> None:
+    """Two pods require affinity to an absent app. Equal pods are evaluated again after that app is placed."""
     near = PodSpec(affinity=(PodTerm(HOSTNAME, (Requirement("app", "In", ("db",)),), ("default",)),))
     state = ClusterState()
     state.add_nodes(["n"], [[4000], [4000], [9]], labels={HOSTNAME: Codes.of(["n"])})

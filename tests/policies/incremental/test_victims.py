@@ -1,4 +1,4 @@
-"""Who has to go in a state that changes: compiled code says what the policy says, search after search."""
+"""The compiled victim search matches the policy's own search while the state changes."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ PICKY = PodSpec(node_selector=(("disk", "ssd"),))
 
 
 class Story:
-    """A crowded cluster to which things happen by chance. specs : what pods may say"""
+    """A full cluster under random mutations. Pods draw their spec from `specs`."""
 
     def __init__(self, seed: int, specs: tuple[PodSpec | None, ...], budgets: int) -> None:
         self.rng = np.random.default_rng(seed)
@@ -50,7 +50,7 @@ class Story:
         self.budgets = DisruptionBudgets(self.state, every[:budgets])
 
     def join(self, count: int) -> None:
-        """Nodes, some of which are equal."""
+        """Add nodes, some of which are equal."""
         names = [f"n{self.state.node_count + k}" for k in range(count)]
         cpu = self.rng.choice([2000, 4000], count)
         taints = Codes.of([OWN if own else () for own in self.rng.random(count) < 0.2])
@@ -58,7 +58,7 @@ class Story:
         self.state.add_nodes(names, [cpu, np.full(count, 9000), np.full(count, 9)], taints=taints, labels=labels)
 
     def come(self, count: int) -> None:
-        """Pods that wait, of few priorities."""
+        """Add pending pods with few distinct priorities."""
         rng, first = self.rng, self.state.pod_count
         requests = np.stack([rng.choice([0, 500, 700, 2500], count), rng.choice([0, 1000, 3000], count),
                              np.ones(count, dtype=np.int64)], axis=1)  # fmt: skip
@@ -70,7 +70,7 @@ class Story:
         )  # fmt: skip
 
     def go_on(self) -> None:
-        """One thing happens, or a few."""
+        """Apply one random mutation."""
         rng, state = self.rng, self.state
         self.clock.sleep_until(self.clock.now() + int(rng.integers(0, 3)))
         waiting, there = state.pending_rows(), np.flatnonzero(state.pod_node >= 0)
@@ -103,7 +103,7 @@ class Story:
                 self.fill()
 
     def fill(self) -> None:
-        """Pods that fit somewhere get a node."""
+        """Bind every pending pod that fits a node."""
         state = self.state
         for pod in state.pending_rows().tolist():
             free = state.allocatable - state.requested
@@ -126,7 +126,7 @@ RULES = [(DefaultPreemption(), "random"), (DefaultPreemption(), "lowest"), (Defa
 
 
 @pytest.mark.parametrize("seed", range(examples(120)))
-def test_compiled_code_lets_go_whom_the_policy_lets_go(seed: int) -> None:
+def test_compiled_victims_match_policy(seed: int) -> None:
     rule, ties = RULES[seed % 3]
     by = replace(KUBE, post_filter=rule, ties=ties)
     specs = ((None,), (None, NEVER, PICKY), (None, APART, WEB), (None, NEAR, EVEN))[seed // 3 % 4]
@@ -141,7 +141,7 @@ def test_compiled_code_lets_go_whom_the_policy_lets_go(seed: int) -> None:
 
 
 @pytest.mark.parametrize("compiled", [False, True])
-def test_what_was_found_holds_no_longer_where_a_budget_gets_short_elsewhere(compiled: bool) -> None:
+def test_cached_search_is_invalidated_by_budget_change_on_other_node(compiled: bool) -> None:
     state = ClusterState(clock=VirtualClock())
     nodes = state.add_nodes(["kept", "free", "far"], [[1000] * 3, [1000] * 3, [5] * 3])
     apps = Codes.of(["a", "b", "a"])
@@ -160,7 +160,7 @@ def test_what_was_found_holds_no_longer_where_a_budget_gets_short_elsewhere(comp
 
 
 @pytest.mark.parametrize("compiled", [False, True])
-def test_of_pods_that_are_alike_one_is_enough_to_see_that_nobody_can_help(monkeypatch, compiled: bool) -> None:
+def test_failed_search_is_not_repeated_for_equal_pods(monkeypatch, compiled: bool) -> None:
     state = ClusterState(clock=VirtualClock())
     node = state.add_nodes(["n"], [[1000], [1000], [50]])
     there = state.add_pods(["low"], [[1000, 0, 1]])
@@ -176,7 +176,7 @@ def test_of_pods_that_are_alike_one_is_enough_to_see_that_nobody_can_help(monkey
 
 
 @pytest.mark.parametrize(("app", "asked"), [("b", 0), ("a", 1)])
-def test_the_policy_is_asked_only_where_one_who_may_go_matters(monkeypatch, app: str, asked: int) -> None:
+def test_policy_fallback_is_used_only_if_victim_affects_constraints(monkeypatch, app: str, asked: int) -> None:
     state = ClusterState(clock=VirtualClock())
     node = state.add_nodes(["n"], [[1000], [1000], [5]])
     state.bind(state.add_pods(["low"], [[1000, 0, 1]], labels={"app": Codes.of([app])}), node)
@@ -191,16 +191,16 @@ def test_the_policy_is_asked_only_where_one_who_may_go_matters(monkeypatch, app:
 
 
 class Fussy:
-    """A filter of somebody's own."""
+    """A user-defined filter."""
 
     name = "Fussy"
 
     def refuse(self, decision: Any) -> list[Any]:
-        """Nothing."""
+        """Accept every node."""
         return []
 
 
-def test_filters_that_nobody_knows_are_left_to_the_policy() -> None:
+def test_victim_finder_does_not_support_custom_filters() -> None:
     state = ClusterState()
     state.add_nodes(["n"], [[1000], [1000], [5]])
     pods = state.pod_columns(state.add_pods(["p"], [[1000, 0, 1]], priority=1))
