@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import traceback
 from dataclasses import FrozenInstanceError, replace
 
@@ -13,6 +14,7 @@ from k8slab.infrastructure import VirtualClock, compaction
 from k8slab.simulation import Deployment, DisruptionBudget, Health, NodeGroup, Usage, cluster_of
 from tests.support.custom_controllers import MACHINE, POOL, Script, wait
 from tests.support.orchestrators import Trio, pod
+from tests.support.paths import ROOT
 
 WEB = pod("web", cpu_request=0.5, memory_request=256)
 
@@ -252,3 +254,11 @@ def test_restarts_are_watched_in_an_orchestrator():
     live.health.report_failure("web-0")
     advance()
     assert [(event.kind, event.pod) for event in script.events] == [("pod_restarted", "web-0")]
+
+
+def test_the_manual_runs_as_written():
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/controllers.md").read_text(encoding="utf-8"), re.DOTALL)
+    names = {"__name__": "manual"}
+    for block in blocks:
+        exec(block, names)
+    assert names["healed"].frames.node_scaling["action"].tolist() == ["scale-up", "scale-down", "removed", "joined"]
