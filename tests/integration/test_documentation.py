@@ -1,0 +1,175 @@
+"""Run the examples in README.md and docs/, and check links and reference tables against the code.
+
+The conventions for code blocks are in docs/contributing.md.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import fields
+from importlib import import_module
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+import k8slab
+from k8slab import simulation
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe
+from k8slab.experiments.runtime.scenario import AUTOSCALERS, TOP_LEVEL_KEYS, WORKLOADS, parse_scenario
+from k8slab.experiments.runtime.scenario_health import DETECTORS
+from k8slab.simulation.distributions import DISTRIBUTIONS
+from k8slab.simulation.health.faults import KINDS as FAULTS
+from k8slab.simulation.workloads.arrivals import ARRIVALS
+from tests.support.paths import ROOT
+
+PAGES = ["README.md", *sorted(f"docs/{file.name}" for file in ROOT.glob("docs/*.md"))]
+# Pages whose examples take more than about 3 s with compiled kernels.
+LONG_PAGES: set[str] = set()
+FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+FILE_NAME = re.compile(r"# ([\w-]+\.\w+)\n")
+
+
+class Block(NamedTuple):
+    """A fenced code block. `output` is the text block that directly follows it, if any."""
+
+    language: str
+    code: str
+    line: int
+    output: str | None
+
+
+def read(page: str) -> str:
+    return (ROOT / page).read_text(encoding="utf-8")
+
+
+def blocks(text: str) -> list[Block]:
+    found = []
+    for match in FENCE.finditer(text):
+        following = FENCE.match(text[match.end() :].lstrip())
+        output = following[2] if following and following[1] == "text" else None
+        found.append(Block(match[1], match[2], text.count("\n", 0, match.start(2)), output))
+    return found
+
+
+def pages_with(language: str) -> list[str]:
+    return [page for page in PAGES if any(block.language == language for block in blocks(read(page)))]
+
+
+def write_files(page: str, folder: Path) -> None:
+    """Save each block whose first line is a comment with a file name."""
+    for block in blocks(read(page)):
+        if name := FILE_NAME.match(block.code):
+            (folder / name[1]).write_text(block.code, encoding="utf-8")
+
+
+def stripped_lines(text: str) -> list[str]:
+    return [line.rstrip() for line in text.splitlines()]
+
+
+def sections(page: str) -> dict[str, str]:
+    """Return the text under each heading, without code blocks, by the heading's anchor."""
+    _, *parts = re.split(r"^#+ (.*)$", FENCE.sub("", read(page)), flags=re.MULTILINE)
+    anchors = [re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in parts[::2]]
+    return dict(zip(anchors, parts[1::2], strict=True))
+
+
+def code_spans(text: str) -> set[str]:
+    return {span.strip("[]") for span in re.findall(r"`([^`]+)`", text)}
+
+
+def test_output_is_only_a_text_block_that_follows_directly():
+    text = "```python\na\n```\n\n```text\n1\n```\n```python\nb\n```\nProse.\n```text\n2\n```\n"
+    found = [block for block in blocks(text) if block.language == "python"]
+    assert found == [Block("python", "a\n", 1, "1\n"), Block("python", "b\n", 8, None)]
+
+
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(page, marks=[pytest.mark.long] if page in LONG_PAGES else []) for page in pages_with("python")],
+)
+def test_python_examples_print_the_output_shown(page, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    write_files(page, tmp_path)
+    namespace = {"__name__": "__main__"}
+    for block in blocks(read(page)):
+        if block.language == "python":
+            # The padding makes tracebacks show the line numbers of the page.
+            exec(compile("\n" * block.line + block.code, ROOT / page, "exec", dont_inherit=True), namespace)
+            printed = capsys.readouterr().out
+            if block.output is not None:
+                assert stripped_lines(printed) == stripped_lines(block.output), f"{page}, line {block.line}"
+
+
+@pytest.mark.parametrize("page", pages_with("toml"))
+def test_toml_examples_are_valid_scenarios(page, tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(tmp_path)
+    write_files(page, tmp_path)
+    for block in blocks(read(page)):
+        if block.language == "toml":
+            assert parse_scenario(block.code, f"{page}, line {block.line}", folder=tmp_path).simulation.parts
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_relative_links_have_targets(page):
+    broken = []
+    for link in re.findall(r"\]\(([^)\s]+)\)", FENCE.sub("", read(page))):
+        path, _, anchor = link.partition("#")
+        target = (ROOT / page).parent / path if path else ROOT / page
+        if "://" not in link and (not target.exists() or (anchor and anchor not in sections(str(target)))):
+            broken.append(link)
+    assert broken == []
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_source_paths_exist(page):
+    layers = "|".join(folder.name for folder in (ROOT / "k8slab").iterdir() if folder.is_dir())
+    paths = re.findall(rf"[` ]((?:{layers}|k8slab|tests|benchmarks)/[\w/]*(?:\.py|\.toml|/))[` \n]", read(page))
+    assert [path for path in paths if not (ROOT / path).exists() and not (ROOT / "k8slab" / path).exists()] == []
+
+
+def test_readme_links_every_page_and_notebook():
+    notebooks = [f"notebooks/{file.name}" for file in ROOT.glob("notebooks/*.ipynb")]
+    assert [file for file in [*PAGES[1:], *notebooks] if f"]({file})" not in read("README.md")] == []
+
+
+def test_api_page_lists_every_public_name():
+    listed = {span.removeprefix("k8slab.") for span in code_spans(read("docs/api.md"))}
+    assert set(k8slab.__all__) - listed == {"__version__"}
+
+
+def keys_of(*classes: type) -> set[str]:
+    return {field.name.removesuffix("_ns") for cls in classes for field in fields(cls) if field.init}
+
+
+def scenario_keys() -> dict[str, set[str]]:
+    """Return the keys and kinds that the parser accepts, by the section of the reference that must list them."""
+    kinds = {
+        kind: {kind, *keys_of(getattr(import_module(path.partition(":")[0]), path.partition(":")[2]))}
+        for kind, path in AUTOSCALERS.items()
+    }
+    s = simulation
+    return {
+        "top-level": set(TOP_LEVEL_KEYS),
+        "traces-and-streams": {*ARRIVALS, *DISTRIBUTIONS}
+        | keys_of(s.PodStream, *ARRIVALS.values(), *DISTRIBUTIONS.values()),
+        "workloads": {*WORKLOADS} | keys_of(*WORKLOADS.values(), s.Usage, s.Load),
+        "node-autoscalers": kinds.pop("cluster")
+        | kinds.pop("karpenter")
+        | keys_of(s.NodeGroup, s.NodePool, s.NodeBudget),
+        "descheduler": kinds.pop("descheduler"),
+        "pod-autoscalers": keys_of(s.Metric, s.ScalingBehavior, s.AutoscalerFlags).union(*kinds.values()),
+        "faults": {*FAULTS} | keys_of(*FAULTS.values()),
+        "health": {*DETECTORS} | keys_of(s.Health, Probes, Probe, *DETECTORS.values()) - {"budgets", "drains"},
+        "budgets-and-drains": keys_of(s.DisruptionBudget, s.Drain),
+        "namespaces": keys_of(s.Namespace, s.Quota, s.LimitRange),
+        "store": keys_of(s.Store),
+    }
+
+
+def test_scenario_reference_lists_every_key():
+    text = sections("docs/scenarios.md")
+    missing = {section: keys - code_spans(text[section]) for section, keys in scenario_keys().items()}
+    assert {section: keys for section, keys in missing.items() if keys} == {}
