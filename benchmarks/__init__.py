@@ -1,1 +1,1 @@
-"""The benchmarks: `pytest benchmarks`. Each asserts its answer before its time counts."""
+"""Benchmarks, run with `pytest benchmarks`. Each asserts its result as well as measuring its time."""

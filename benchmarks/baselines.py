@@ -1,8 +1,7 @@
-"""What the engine is measured against: the original service's loop, and a scan in vectorised numpy.
+"""Baselines for `schedule()`: the original service's Python loop, and a vectorized NumPy scan.
 
-Both are written as well as their kind allows, place under the same rules (fit, score in
-whole numbers, highest score, lowest row) and give the same rows, which the benchmarks
-assert. The numpy scores are also what the kernels are compared with, one by one.
+Both use the same rules as `schedule()` (resource fit, integer scores, ties to the lowest row), and the benchmarks
+assert equal placements. The NumPy score functions are also the baselines of the individual kernels.
 """
 
 from __future__ import annotations
@@ -20,12 +19,12 @@ Floats = np.ndarray
 Score = Callable[..., Floats]
 
 
-# -- the original's loop -------------------------------------------------------
+# -- Python loop ---------------------------------------------------------------
 
 
 @dataclass(slots=True)
 class PlainNode:
-    """A node as the original service held it, in a list; amounts are whole."""
+    """A node as the original service stored it, with integer amounts."""
 
     ready: bool
     cpu_milli: int
@@ -37,17 +36,14 @@ class PlainNode:
 
 
 def plain_nodes(cluster: Cluster) -> list[PlainNode]:
-    """The cluster's nodes as entities."""
+    """Convert the cluster's nodes to objects."""
     assert cluster.schema.names == ("cpu", "memory", "pods")
     ready = (cluster.states == 0).tolist()
     return [PlainNode(*row) for row in zip(ready, *cluster.allocatable.tolist(), strict=True)]
 
 
 def python_loop(cluster: Cluster, workload: Workload, pods: int, policy: str) -> Callable[[], list[int]]:
-    """Places the first pods: for each one a loop over all nodes that filters, scores and keeps the best.
-
-    policy : one of SCORES, which has its score in numpy
-    """
+    """Return a function that places the first `pods` pods by looping over all nodes. `policy` is a key of SCORES."""
     nodes, most, balanced = plain_nodes(cluster), policy == "most-allocated", policy == "kube-default"
     requests = [tuple(request) for request in workload.requests[:pods].tolist()]
     return lambda: [_place_one(nodes, *request, most, balanced) for request in requests]
@@ -68,8 +64,8 @@ def _place_one(nodes: list[PlainNode], cpu: int, memory: int, slots: int, most: 
             cpu_left = 100 * (node.cpu_milli - cpu_used) // node.cpu_milli
             score = (cpu_left + 100 * (node.memory_bytes - memory_used) // node.memory_bytes) // 2
         if balanced:
-            apart = abs(cpu_used / node.cpu_milli - memory_used / node.memory_bytes)
-            score += int((1.0 - apart / 2.0) * 100.0)
+            difference = abs(cpu_used / node.cpu_milli - memory_used / node.memory_bytes)
+            score += int((1.0 - difference / 2.0) * 100.0)
         if score > best_score:
             best_score, best_row = score, row
     if best_row >= 0:
@@ -80,14 +76,14 @@ def _place_one(nodes: list[PlainNode], cpu: int, memory: int, slots: int, most: 
     return best_row
 
 
-# -- vectorised numpy ----------------------------------------------------------
+# -- Vectorized NumPy ----------------------------------------------------------
 
 
 def numpy_scan(cluster: Cluster, workload: Workload, pods: int, policy: str) -> Callable[[], list[int]]:
-    """Places the first pods: for each one a filter, the scores and an argmax over whole columns.
+    """Return a function that places the first `pods` pods by filtering and scoring whole columns.
 
-    As general as the engine: any resources, any weights, nodes that lack a resource.
-    Resource-major and float64, the faster choices in numpy too.
+    Like `schedule()`, it supports any resources and weights. Arrays are resource-major float64, which is the fastest
+    layout in NumPy too.
     """
     allocatable = cluster.allocatable.astype(np.float64)
     requested = cluster.requested().astype(np.float64)
@@ -115,7 +111,7 @@ def numpy_scan(cluster: Cluster, workload: Workload, pods: int, policy: str) -> 
 
 
 def resource_fit(used: Floats, allocatable: Floats, request: Floats) -> np.ndarray:
-    """bool[N]: what the pod asks for is free."""
+    """Return bool[N]: whether the request fits each node."""
     return ((request <= 0.0) | (used <= allocatable)).all(axis=0)
 
 
@@ -139,14 +135,14 @@ def most_allocated(used: Floats, allocatable: Floats, weight: Floats) -> Floats:
 def requested_to_capacity(
     used: Floats, allocatable: Floats, weight: Floats, shape_x: Floats, shape_y: Floats
 ) -> Floats:
-    """kube-scheduler's RequestedToCapacityRatio, by a table of its 101 values."""
+    """kube-scheduler's RequestedToCapacityRatio, using a lookup table of its 101 values."""
     percent = np.floor(100.0 * np.minimum(used, allocatable) / np.maximum(allocatable, 1.0)).astype(np.int64)
-    line = np.array([_on_line(x, shape_x, shape_y) for x in range(101)])[percent]
+    line = np.array([_interpolate(x, shape_x, shape_y) for x in range(101)])[percent]
     weights = weight[:, None] * ((allocatable > 0.0) & (line > 0.0))
     return np.floor((weights * line).sum(axis=0) / np.maximum(weights.sum(axis=0), 1.0) + 0.5)
 
 
-def _on_line(x: int, shape_x: Floats, shape_y: Floats) -> float:
+def _interpolate(x: int, shape_x: Floats, shape_y: Floats) -> float:
     after = int(np.searchsorted(shape_x, x))
     if after in (0, len(shape_x)):
         return float(shape_y[min(after, len(shape_y) - 1)])
@@ -155,12 +151,12 @@ def _on_line(x: int, shape_x: Floats, shape_y: Floats) -> float:
 
 
 def balanced_allocation(used: Floats, allocatable: Floats, weight: Floats) -> Floats:
-    """kube-scheduler's NodeResourcesBalancedAllocation, of two resources that every node has."""
+    """kube-scheduler's NodeResourcesBalancedAllocation, for two resources that every node has."""
     first, second = np.minimum(1.0, used[weight > 0.0] / allocatable[weight > 0.0])
     return np.trunc((1.0 - np.abs((first - second) / 2.0)) * 100.0)
 
 
-# By policy; those of kube-default that pods take part in who say nothing but what they request.
+# The scores of each policy. For kube-default, only those that apply to pods without constraints.
 SCORES: dict[str, tuple[Score, ...]] = {
     "most-allocated": (most_allocated,),
     "least-allocated": (least_allocated,),
@@ -169,30 +165,30 @@ SCORES: dict[str, tuple[Score, ...]] = {
 
 
 def worst_fit(used: Floats, allocatable: Floats, weight: Floats, largest: Floats) -> Floats:
-    """What would be left, in parts of 10,000 of the largest node."""
+    """The remaining capacity, in ten-thousandths of the largest node."""
     left = np.floor(10_000.0 * np.maximum(allocatable - used, 0.0) / largest[:, None])
     return np.floor((weight[:, None] * left).sum(axis=0) / weight.sum())
 
 
 def best_fit(used: Floats, allocatable: Floats, weight: Floats, largest: Floats) -> Floats:
-    """The other way round."""
+    """The complement of `worst_fit`."""
     return 10_000.0 - worst_fit(used, allocatable, weight, largest)
 
 
 def dot_product(used: Floats, allocatable: Floats, weight: Floats, request: Floats, largest: Floats) -> Floats:
-    """Tetris' alignment."""
+    """The alignment score of Tetris."""
     free = np.floor(10_000.0 * np.maximum(allocatable - (used - request), 0.0) / largest[:, None])
     demand = weight[:, None] * np.ceil(10_000.0 * request / largest[:, None])
     return np.floor((demand * free).sum(axis=0) / demand.sum(axis=0))
 
 
 def select_lowest(score: Floats, feasible: np.ndarray) -> int:
-    """The lowest feasible row of the highest score."""
+    """Return the lowest feasible row with the highest score."""
     return int(np.argmax(np.where(feasible, score, -1.0)))
 
 
 def select_random(score: Floats, feasible: np.ndarray, draw: float) -> int:
-    """The feasible row of the highest score that a draw in [0, 1) picks."""
+    """Return the feasible row with the highest score, breaking ties by a draw in [0, 1)."""
     masked = np.where(feasible, score, -1.0)
     tied: Any = np.flatnonzero(masked == masked.max())
     return int(tied[int(draw * len(tied))])

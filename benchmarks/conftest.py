@@ -1,4 +1,4 @@
-"""What a benchmark's JSON says of the machine: what matters for speed, and not whose machine it is."""
+"""Record the library versions in the benchmark JSON, and omit the host name."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""How the benchmarks of placing measure, and what each leaves in the JSON for `python -m benchmarks.table`.
+"""Helpers that time placement and record the results for `python -m benchmarks.table`.
 
-Seconds are CPU seconds of the whole call, from Cluster and Workload to a finished Placement:
-all ways of placing run on one core, and the machine's other work then shifts no ratio.
+Times are CPU seconds of the whole call, from Cluster and Workload to Placement. Every implementation runs on one
+core, so other load on the machine has little effect on the ratios.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from typing import Any, Final, NamedTuple
 
 import k8slab
 
-# From the slowest on; pods a second stand under these names in `extra_info`.
+# The keys of the rates (pods per second) in `extra_info`, slowest first.
 PATHS: Final = ("plain Python", "numpy", "full scan", "engine")
 ROUNDS: Final = 3
 
 
-class Slower(NamedTuple):
-    """Another way of placing the first pods. run gives their node rows."""
+class Baseline(NamedTuple):
+    """A slower implementation. `run` places the first `pods` pods and returns their node rows."""
 
     path: str
     pods: int
@@ -31,7 +31,7 @@ class Slower(NamedTuple):
 
 
 def cpu_seconds(run: Callable[[], Any], rounds: int = ROUNDS) -> tuple[Any, float]:
-    """What a run gives, and the median of its CPU seconds."""
+    """Return the result of `run` and its median CPU time in seconds."""
     times = []
     for _ in range(rounds):
         start = time.process_time()
@@ -41,10 +41,7 @@ def cpu_seconds(run: Callable[[], Any], rounds: int = ROUNDS) -> tuple[Any, floa
 
 
 def peak_bytes(run: Callable[[], Any]) -> int:
-    """The most that a run held at once beyond what was there, its result included.
-
-    Of arrays and objects made from Python; what a kernel allocates for itself isn't seen.
-    """
+    """Return the peak memory that `run` allocates, including its result but not allocations inside kernels."""
     gc.collect()
     tracemalloc.start()
     try:
@@ -55,7 +52,7 @@ def peak_bytes(run: Callable[[], Any]) -> int:
 
 
 def digest(node_rows: Any) -> str:
-    """Twelve hex digits that differ where any pod went elsewhere."""
+    """Return a 12-digit hash of a placement."""
     return hashlib.sha256(node_rows.astype("<i8").tobytes()).hexdigest()[:12]
 
 
@@ -63,14 +60,14 @@ def measure(
     benchmark: Any,
     cluster: k8slab.Cluster,
     workload: k8slab.Workload,
-    slower: list[Slower],
+    baselines: list[Baseline],
     *,
     rounds: int = ROUNDS,
-    **told: Any,
+    **info: Any,
 ) -> k8slab.Placement:
-    """Time kube-default by the engine, and its first pods by slower ways, which must send them to the same nodes.
+    """Time kube-default with `schedule()` and with each baseline, and assert that the placements are equal.
 
-    told : what else is to stand in the JSON, such as `row` and `reach` of the table, or `sweep` and `x` of a plot
+    `info` is added to the JSON: `row` for a row of the table, or `sweep` and `x` for a point of a plot.
     """
 
     def place() -> k8slab.Placement:
@@ -79,21 +76,21 @@ def measure(
     placement = benchmark.pedantic(place, rounds=rounds, warmup_rounds=1)
     assert (placement.requested() <= placement.allocatable).all()
     rates = {"engine": len(workload) / benchmark.stats.stats.median}
-    for path, pods, run, times in slower:
+    for path, pods, run, times in baselines:
         found, seconds = cpu_seconds(run, times)
-        assert list(found) == placement.node_rows[:pods].tolist(), f"{path} places otherwise"
+        assert list(found) == placement.node_rows[:pods].tolist(), f"{path} gives a different placement"
         rates[path] = pods / seconds
     sizes = {"nodes": len(cluster), "pods": len(workload), "path": placement.path}
     memory = {"digest": digest(placement.node_rows), "peak_bytes": peak_bytes(place)}
-    benchmark.extra_info.update(sizes | memory | told | rates)
-    print(f"\n{', '.join(f'{path} {rate:,.0f}' for path, rate in rates.items())} pods a second by {placement.path}")
+    benchmark.extra_info.update(sizes | memory | info | rates)
+    print(f"\n{', '.join(f'{path} {rate:,.0f}' for path, rate in rates.items())} pods/s ({placement.path})")
     return placement
 
 
-def by_library(
+def library_baseline(
     path: str, cluster: k8slab.Cluster, workload: k8slab.Workload, pods: int, rounds: int = ROUNDS
-) -> Slower:
-    """kube-default by path "scan" or "stepwise" of the library; compiled beforehand."""
+) -> Baseline:
+    """Return a warmed-up baseline that runs kube-default on the path "scan" or "stepwise"."""
     first = workload.take(range(pods))
 
     def run() -> list[int]:
@@ -101,4 +98,4 @@ def by_library(
         return rows.tolist()
 
     k8slab.schedule(cluster, first.take(range(1)), "kube-default", ties="lowest", path=path, progress=False)
-    return Slower({"scan": "full scan", "stepwise": "numpy"}[path], pods, run, rounds)
+    return Baseline({"scan": "full scan", "stepwise": "numpy"}[path], pods, run, rounds)

@@ -1,4 +1,4 @@
-"""Kubernetes objects to measure by: nodes of six shapes in three zones, and deployments with their pods."""
+"""Kubernetes objects for benchmarks: nodes of six shapes in three zones, and the pods of several apps."""
 
 from __future__ import annotations
 
@@ -18,48 +18,48 @@ PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
 HARD: Final = {"whenUnsatisfiable": "DoNotSchedule"}
 SOFT: Final = {"whenUnsatisfiable": "ScheduleAnyway"}
 Object = dict[str, Any]
-Says = Callable[[int], Object]
+SpecFactory = Callable[[int], Object]
 
 
 def selector(app: int) -> Object:
     return {"matchLabels": {"app": f"app-{app}"}}
 
 
-def nothing(app: int) -> Object:
+def no_constraints(app: int) -> Object:
     return {}
 
 
-def spread(*rules: Object) -> Says:
-    """Even over domains, by rules of topologyKey and whenUnsatisfiable."""
+def spread(*rules: Object) -> SpecFactory:
+    """Topology spread constraints. Each rule gives `topologyKey` and `whenUnsatisfiable`."""
     return lambda app: {
         "topologySpreadConstraints": [{"maxSkew": 1, "labelSelector": selector(app), **rule} for rule in rules]
     }
 
 
-def apart(app: int) -> Object:
-    """No two pods of an app on one host, each host a domain of its own."""
+def host_anti_affinity(app: int) -> Object:
+    """Required anti-affinity: at most one pod of an app per host."""
     return {"podAntiAffinity": {REQUIRED: [{"topologyKey": HOSTNAME, "labelSelector": selector(app)}]}}
 
 
-def together(app: int) -> Object:
-    """The pods of an app rather in one zone."""
+def zone_affinity(app: int) -> Object:
+    """Preferred affinity: the pods of an app in one zone."""
     term = {"topologyKey": ZONE, "labelSelector": selector(app)}
     return {"podAffinity": {PREFERRED: [{"weight": 50, "podAffinityTerm": term}]}}
 
 
-def near_disks(app: int) -> Object:
-    """Rather on a node with the disk that the app likes."""
+def disk_affinity(app: int) -> Object:
+    """Preferred node affinity for one of two disk types."""
     rule = {"key": "disk", "operator": "In", "values": [("ssd", "hdd")[app % 2]]}
     return {"nodeAffinity": {PREFERRED: [{"weight": 10, "preference": {"matchExpressions": [rule]}}]}}
 
 
-def affinity(*terms: Says) -> Says:
-    """All of these in a pod's affinity."""
+def affinity(*terms: SpecFactory) -> SpecFactory:
+    """Combine several affinity terms."""
     return lambda app: {"affinity": {key: value for term in terms for key, value in term(app).items()}}
 
 
 def nodes(count: int, tainted: bool = False) -> list[Object]:
-    """Names whose order is that of the rows. tainted : every fourth would rather have no pods."""
+    """Return nodes whose names sort in row order. With `tainted`, every fourth has a PreferNoSchedule taint."""
     taint = {"key": "old", "value": "", "effect": "PreferNoSchedule"}
     return [
         {
@@ -78,7 +78,7 @@ def nodes(count: int, tainted: bool = False) -> list[Object]:
 
 
 def services(apps: int) -> list[Object]:
-    """A service an app, which brings kube-scheduler's default spreading."""
+    """Return one Service per app, which enables kube-scheduler's default topology spread."""
     return [
         {
             "kind": "Service",
@@ -89,24 +89,24 @@ def services(apps: int) -> list[Object]:
     ]
 
 
-def pod(app: int, says: Says) -> Object:
-    """A pod of an app; apps ask for up to 200 different amounts."""
+def pod(app: int, spec_of: SpecFactory) -> Object:
+    """Return a pod of an app. There are up to 200 distinct requests."""
     requests = {"cpu": f"{50 * (1 + app % 20)}m", "memory": f"{128 * (1 + app // 20 % 10)}Mi"}
-    spec = {"containers": [{"name": "c", "image": "app", "resources": {"requests": requests}}], **says(app)}
+    spec = {"containers": [{"name": "c", "image": "app", "resources": {"requests": requests}}], **spec_of(app)}
     metadata = {"name": f"p{app}", "namespace": "default", "labels": {"app": f"app-{app}"}}
     return {"kind": "Pod", "metadata": metadata, "spec": spec, "status": {}}
 
 
 class Deployments(NamedTuple):
-    """A cluster and the pods of its apps in a random order, for the library and for the slow twin."""
+    """A cluster and shuffled pods, as k8slab inputs and as objects for the reference scheduler."""
 
     cluster: k8slab.Cluster
     workload: k8slab.Workload
     objects: dict[str, list[Object]]
     apps: np.ndarray
 
-    def by_twin(self, pods: int) -> list[int]:
-        """Node rows of the first pods by plain Python, plug-in by plug-in and node by node."""
+    def place_by_reference(self, pods: int) -> list[int]:
+        """Return the node rows that the plain Python reference scheduler chooses for the first pods."""
         kinds = self.objects["pods"]
         pending = [
             {**kinds[app], "metadata": {**kinds[app]["metadata"], "name": f"p{i}"}}
@@ -118,11 +118,11 @@ class Deployments(NamedTuple):
 
 
 def deployments(
-    count: int, apps: int, pods: int, says: Says, *, with_services: bool = False, tainted: bool = False
+    count: int, apps: int, pods: int, spec_of: SpecFactory, *, with_services: bool = False, tainted: bool = False
 ) -> Deployments:
-    """So many nodes, and so many pods of so many apps."""
+    """Build `count` nodes, and `pods` pods that belong to `apps` apps."""
     objects = {"nodes": nodes(count, tainted), "services": services(apps) if with_services else []}
-    objects["pods"] = [pod(app, says) for app in range(apps)]
+    objects["pods"] = [pod(app, spec_of) for app in range(apps)]
     order = np.random.default_rng(0).permutation(np.arange(pods) % apps)
     cluster = k8slab.Cluster.from_kubernetes({"kind": "List", "items": [*objects["nodes"], *objects["services"]]})
     kinds = k8slab.Workload.from_kubernetes({"kind": "List", "items": objects["pods"]})

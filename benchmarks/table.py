@@ -1,8 +1,8 @@
-"""What `pytest benchmarks --benchmark-json=FILE` measured, as a Markdown table and as a picture.
+"""Turn the output of `pytest benchmarks --benchmark-json=FILE` into a Markdown table and a plot.
 
-    python -m benchmarks.table FILE ...                      # prints the table; of several runs, one after another
-    python -m benchmarks.table FILE --picture speed.png      # draws pods a second against nodes, classes, plug-ins
-    python -m benchmarks.table FILE --readme README.md       # puts the table where README has the last one
+python -m benchmarks.table FILE ...              # print the table and write it into docs/performance.md
+python -m benchmarks.table FILE --picture PNG    # also plot throughput against nodes, classes and plugins
+python -m benchmarks.table FILE --print-only     # leave the page unchanged
 """
 
 from __future__ import annotations
@@ -20,43 +20,45 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 BEGIN, END = "<!-- speed table -->", "<!-- end of speed table -->"
+PAGE: Final = Path(__file__).resolve().parents[1] / "docs" / "performance.md"
 Info = dict[str, Any]
 
-# sweep: (title, what stands under the horizontal axis)
+LABELS: Final = dict(zip(PATHS, ("Python", "NumPy", "Full scan", "schedule()"), strict=True))
+# sweep: (title, x-axis label)
 SWEEPS: Final = {
-    "nodes": ("100 classes of requests", "nodes"),
-    "classes": ("10,000 nodes", "classes of requests"),
-    "plug-ins": ("5,000 nodes, 100 deployments", "score plug-ins at work"),
+    "nodes": ("100 request classes", "Nodes"),
+    "classes": ("10,000 nodes", "Request classes"),
+    "plugins": ("5,000 nodes, 100 Deployments", "Active score plugins"),
 }
 
 
 def read(*paths: Path) -> dict[str, Any]:
-    """pytest-benchmark's JSON; of several files the benchmarks of all, on the machine of the first.
+    """Read and merge pytest-benchmark JSON files.
 
-    Raises ValueError where no benchmark in a file says pods a second.
+    Raises ValueError if a file has no placement rates, or if the files come from different machines.
     """
     parts: list[dict[str, Any]] = [json.loads(path.read_text(encoding="utf-8")) for path in paths]
     for path, part in zip(paths, parts, strict=True):
         if not any("engine" in info for info in infos(part)):
-            wanted = "wanted what `pytest benchmarks --benchmark-json=FILE` writes"
-            raise ValueError(f"{path.name} has no benchmark with an engine's pods a second; {wanted}")
+            remedy = "Pass the output of `pytest benchmarks --benchmark-json=FILE`."
+            raise ValueError(f"{path.name} has no placement rates. {remedy}")
         if machine(part | {"datetime": ""}) != machine(parts[0] | {"datetime": ""}):
-            raise ValueError(f"{path.name} is of another machine than {paths[0].name}; wanted runs of one machine")
+            raise ValueError(f"{path.name} and {paths[0].name} differ in hardware or versions. Measure both again.")
     return parts[0] | {"benchmarks": [each for part in parts for each in part.get("benchmarks", [])]}
 
 
-def infos(told: dict[str, Any]) -> list[Info]:
-    """What each benchmark left, with its parameter `name` as its row where it says none."""
-    return [{"row": (each["params"] or {}).get("name"), **each["extra_info"]} for each in told.get("benchmarks", [])]
+def infos(results: dict[str, Any]) -> list[Info]:
+    """Return each benchmark's `extra_info`. The row label defaults to the parameter `name`."""
+    return [{"row": (each["params"] or {}).get("name"), **each["extra_info"]} for each in results.get("benchmarks", [])]
 
 
-def table(told: dict[str, Any]) -> str:
-    """Pods a second a workload, in Markdown, with machine and versions under it."""
-    rows = [info for info in infos(told) if "engine" in info and "sweep" not in info]
-    rates = (f"{path}, pods/s" for path in PATHS)
-    head = ["workload", "nodes", "pods", *rates, "engine / full scan", "path", "peak memory"]
+def table(results: dict[str, Any]) -> str:
+    """Return a Markdown table of pods per second by workload, followed by the hardware and versions."""
+    rows = [info for info in infos(results) if "engine" in info and "sweep" not in info]
+    rates = (f"{LABELS[path]} (pods/s)" for path in PATHS)
+    head = ["Workload", "Nodes", "Pods", *rates, "Speedup over full scan", "Path", "Peak memory"]
     lines = [head, ["---", *["---:"] * (len(head) - 1)], *(_cells(info) for info in rows)]
-    return "\n".join([*(f"| {' | '.join(line)} |" for line in lines), "", machine(told)])
+    return "\n".join([*(f"| {' | '.join(line)} |" for line in lines), "", machine(results)])
 
 
 def _cells(info: Info) -> list[str]:
@@ -68,37 +70,37 @@ def _cells(info: Info) -> list[str]:
 
 
 def _number(value: float | None) -> str:
-    """Three digits of it are all that a second run would find again."""
+    """Format an integer exactly, and a measurement with three significant digits."""
     if value is None:
         return ""
     return f"{value:,}" if isinstance(value, int) else f"{float(f'{value:.3g}'):,.{1 if value < 10 else 0}f}"
 
 
-def machine(told: dict[str, Any]) -> str:
-    """On what it ran, and when."""
-    info = told["machine_info"]
-    versions = f"Python {info['python_version']}, numpy {info.get('numpy', '?')}, numba {info.get('numba', '?')}"
+def machine(results: dict[str, Any]) -> str:
+    """Describe the hardware, versions and date of a run."""
+    info = results["machine_info"]
+    versions = f"Python {info['python_version']}, NumPy {info.get('numpy', '?')}, numba {info.get('numba', '?')}"
     cpu = f"{info['cpu'].get('brand_raw', info['machine'])}, {info['cpu'].get('count', '?')} cores"
-    return f"CPU seconds of one core, medians; {cpu}; {versions}; {told['datetime'][:10]}."
+    return f"Median CPU time on one core; {cpu}; {versions}; {results['datetime'][:10]}."
 
 
-def picture(told: dict[str, Any]) -> Figure:
-    """Pods a second by each way of placing, one plot a sweep that was measured."""
+def picture(results: dict[str, Any]) -> Figure:
+    """Plot the throughput of each implementation, with one panel per measured sweep."""
     from matplotlib import pyplot as plt
 
     from k8slab.analysis import style
 
-    points = {sweep: [info for info in infos(told) if info.get("sweep") == sweep] for sweep in SWEEPS}
+    points = {sweep: [info for info in infos(results) if info.get("sweep") == sweep] for sweep in SWEEPS}
     drawn = [sweep for sweep in SWEEPS if points[sweep]]
     if not drawn:
-        raise ValueError("there is nothing to draw: no benchmark of benchmarks/test_sweeps.py is in the file")
+        raise ValueError("nothing to plot: the results include no benchmark from benchmarks/test_sweeps.py")
     figure, axes = plt.subplots(
         1, len(drawn), figsize=(1.6 + 4.1 * len(drawn), 4.0), sharey=True, squeeze=False, layout="constrained"
     )
     for ax, sweep in zip(axes[0], drawn, strict=True):
         _lines(ax, points[sweep])
-        title, below = SWEEPS[sweep]
-        style.finish(ax, title, below, "pods a second" if ax is axes[0, 0] else "")
+        title, x_label = SWEEPS[sweep]
+        style.finish(ax, title, x_label, "Throughput (pods/s)" if ax is axes[0, 0] else "")
     style.legend(axes[0, -1], handles=axes[0, 0].get_lines()[::-1])
     return figure
 
@@ -111,9 +113,9 @@ def _lines(ax: Axes, points: Sequence[Info]) -> None:
     where = [info["x"] for info in points] if numbers else list(range(len(points)))
     for position, path in enumerate(PATHS):
         rates = [info.get(path, float("nan")) for info in points]
-        place = len(PATHS) - 1 - position  # the engine's line is the one to see first
-        look = {**style.line(place), "marker": style.MARKERS[place], "markersize": 5}
-        ax.plot(where, rates, label=path, **look)
+        place = len(PATHS) - 1 - position  # schedule() gets the first, most prominent style
+        line_style = {**style.line(place), "marker": style.MARKERS[place], "markersize": 5}
+        ax.plot(where, rates, label=LABELS[path], **line_style)
     ax.set_yscale("log")
     style.thousands(ax.yaxis)
     if numbers:
@@ -123,32 +125,33 @@ def _lines(ax: Axes, points: Sequence[Info]) -> None:
         ax.set_xticks(where, [info["x"] for info in points], rotation=30, ha="right")
 
 
-def into_readme(text: str, new: str) -> str:
-    """README with another table between its two marks. Raises ValueError without them."""
+def replace_table(text: str, new: str) -> str:
+    """Replace the table between the two markers. Raises ValueError if they are missing."""
     before, begin, rest = text.partition(BEGIN)
     _, end, after = rest.partition(END)
     if not begin or not end:
-        raise ValueError(f"there is no place for the table: wanted {BEGIN} and, after it, {END}")
+        raise ValueError(f"the page has no place for the table: expected {BEGIN} followed by {END}")
     return f"{before}{BEGIN}\n{new}\n{END}{after}"
 
 
 def main(arguments: Iterable[str] | None = None) -> None:
-    """The command."""
+    """Run the command."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.table", description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("results", type=Path, nargs="+", help="what pytest --benchmark-json wrote")
-    parser.add_argument("--picture", type=Path, help="an SVG or PNG to draw")
-    parser.add_argument("--readme", type=Path, help="a text to put the table into, between its marks")
-    given = parser.parse_args(None if arguments is None else list(arguments))
+    parser.add_argument("results", type=Path, nargs="+", help="files written by pytest --benchmark-json")
+    parser.add_argument("--picture", type=Path, help="the SVG or PNG file for the plot")
+    parser.add_argument("--page", type=Path, default=PAGE, help="the page to update (default: docs/performance.md)")
+    parser.add_argument("--print-only", action="store_true", help="do not update the page")
+    options = parser.parse_args(None if arguments is None else list(arguments))
     try:
-        told = read(*given.results)
-        if given.picture:
-            picture(told).savefig(given.picture, dpi=130)
-        if given.readme:
-            text = into_readme(given.readme.read_text(encoding="utf-8"), table(told))
-            given.readme.write_text(text, encoding="utf-8")
+        results = read(*options.results)
+        if options.picture:
+            picture(results).savefig(options.picture, dpi=130)
+        if not options.print_only:
+            text = replace_table(options.page.read_text(encoding="utf-8"), table(results))
+            options.page.write_text(text, encoding="utf-8")
     except (OSError, ValueError) as error:
         parser.error(str(error))
-    print(table(told))
+    print(table(results))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Nodes that come and go, at size: what-if for every node, a million samples of usage, an autoscaled cluster."""
+"""Autoscaling at scale: removable nodes, VPA recommendations, cluster-autoscaler and Karpenter."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import time
 import numpy as np
 import pytest
 
-from benchmarks.test_simulation import AT_A_TIME, living
+from benchmarks.test_simulation import CONCURRENT_PODS, full_simulation
 from k8slab import Cluster, Simulation, Workload, removable_nodes, schedule
 from k8slab.application.pod_autoscaling.vertical_recommender import VerticalRecommender
 from k8slab.experiments.runtime.run import Run
@@ -25,28 +25,28 @@ from k8slab.simulation import (
 )
 
 DAY_NS = 86_400 * 10**9
-WEEK_S = 90
+MAX_WEEK_S = 90
 
 
-@pytest.mark.parametrize(("nodes", "pods", "most_s"), [(1_000, 30_000, 5), (5_000, 150_000, 60)])
+@pytest.mark.parametrize(("nodes", "pods", "limit_s"), [(1_000, 30_000, 5), (5_000, 150_000, 60)])
 @pytest.mark.parametrize("policy", ["least-allocated", "most-allocated"])
-def test_what_if_for_every_node(nodes, pods, most_s, policy, record_property):
+def test_removable_nodes(nodes, pods, limit_s, policy, record_property):
     cluster = Cluster.synthetic(nodes=nodes, seed=0)
     state = schedule(cluster, Workload.synthetic(pods=pods, classes=100, cluster=cluster, seed=0), policy).state()
     removable_nodes(schedule(Cluster.synthetic(3), Workload.synthetic(pods=9)), bare_pods_move=True, progress=False)
-    began = time.process_time()
+    start = time.process_time()
     found = removable_nodes(state, bare_pods_move=True, progress=False)
-    seconds = time.process_time() - began
+    seconds = time.process_time() - start
     record_property("cpu_s", seconds)
     print(f"{nodes:,} nodes, {pods:,} pods, {policy}: {seconds:.2f} s of CPU; {found}")
     moved = found.moves.groupby("node", sort=False).size()
-    could = found.frame[found.frame["removable"] & (found.frame["pods"] > 0)].set_index("node")["pods"]
-    assert (moved.reindex(could.index) == could).all()
+    removable = found.frame[found.frame["removable"] & (found.frame["pods"] > 0)].set_index("node")["pods"]
+    assert (moved.reindex(removable.index) == removable).all()
     assert (found.moves["node"] != found.moves["target"]).all()
-    assert seconds < most_s
+    assert seconds < limit_s
 
 
-def test_a_million_samples_of_ten_thousand_workloads(record_property):
+def test_vpa_cpu_and_memory_samples(record_property):
     rng = np.random.default_rng(0)
     count, workloads = 1_000_000, 10_000
     workload, cores = rng.integers(workloads, size=count), rng.gamma(2.0, 0.3, count)
@@ -54,16 +54,16 @@ def test_a_million_samples_of_ten_thousand_workloads(record_property):
     at = np.arange(count) * (7 * DAY_NS // count)
     VerticalRecommender(1, 1).recommend()
     for each in (VerticalRecommender(1, 1), VerticalRecommender(workloads, workloads)):
-        few = slice(1) if each.confidence().size == 1 else slice(None)
-        who = np.zeros(1, dtype=np.int64) if each.confidence().size == 1 else workload
-        began = time.process_time()
-        each.add_cpu(who, cores[few], at[few])
-        each.add_memory(who, who, memory[few], at[few])
+        samples = slice(1) if each.confidence().size == 1 else slice(None)
+        owners = np.zeros(1, dtype=np.int64) if each.confidence().size == 1 else workload
+        start = time.process_time()
+        each.add_cpu(owners, cores[samples], at[samples])
+        each.add_memory(owners, owners, memory[samples], at[samples])
         found = each.recommend()
-    seconds = time.process_time() - began
+    seconds = time.process_time() - start
     record_property("cpu_s", seconds)
-    print(f"a million samples of each, ten thousand workloads: {seconds:.2f} s of CPU")
-    # The 90th percentile of gamma(2, 0.3) is 1.167 cores: with the bucket's end and 15 % more.
+    print(f"1,000,000 CPU and memory samples, 10,000 workloads: {seconds:.2f} s of CPU")
+    # The 90th percentile of gamma(2, 0.3) is 1.167 cores: the target adds bucket rounding and a 15 % margin.
     assert 1.167 * 1.10 < np.median(found.target_cpu_milli) / 1000 < 1.167 * 1.30
     assert seconds < 2
 
@@ -72,7 +72,7 @@ SHAPES = Workload.synthetic(pods=30_000, classes=100, cluster=Cluster.synthetic(
 
 
 def autoscaled(pods: int, days: float) -> Simulation:
-    """The week's 28,000 pods at a time, for long: some 6,000 nodes come, and few go."""
+    """About 28,000 long-running pods at a time. About 6,000 nodes are added and few are removed."""
     catalogue = InstanceCatalogue.example()
     groups = [
         NodeGroup(name="general", instance_type=catalogue["general-32"], min_size=500, initial=1_000, max_size=8_000),
@@ -87,13 +87,13 @@ def autoscaled(pods: int, days: float) -> Simulation:
 
 
 @pytest.mark.parametrize("share", [0.03, 0.1, 1.0])
-def test_a_part_of_the_autoscaled_week(share, record_property):
-    """Near linear in time."""
+def test_cluster_autoscaler_with_steady_load(share, record_property):
+    """The time should be nearly linear in the simulated duration."""
     simulation = autoscaled(500_000, 7)
     simulation.run("20m")
-    began = time.process_time()
+    start = time.process_time()
     run = simulation.run(7 * share * 86_400.0)
-    seconds = time.process_time() - began
+    seconds = time.process_time() - start
     record_property("cpu_s", seconds)
     nodes = run.frames.node_groups.groupby("start_ns")["nodes"].sum()
     pods = hashlib.sha256(run.frames.pods.to_csv().encode()).hexdigest()[:12]
@@ -104,13 +104,13 @@ def test_a_part_of_the_autoscaled_week(share, record_property):
     assert run.metrics["nodes_launched"][0] > 0
     assert run.metrics["pods_placed"][0] + run.metrics["pods_never_placed"][0] == run.metrics["pods_arrived"][0]
     assert run.metrics["pods_never_placed"][0] < 0.01 * run.metrics["pods_arrived"][0]
-    # Money is for nodes that are there or on their way: no less than for those that are there.
+    # Booting nodes are billed too, so the node hours are at least those of the ready nodes.
     assert run.metrics["node_hours"][0] >= run.metrics["nodes_ready_mean"][0] * 7 * 24 * share * 0.999
-    assert seconds < WEEK_S
+    assert seconds < MAX_WEEK_S
 
 
-def breathing(pods: int, days: float) -> Simulation:
-    """Pods that run for four hours and come by day: each day some 4,500 nodes join, and about as many are drained."""
+def daily_cycle(pods: int, days: float) -> Simulation:
+    """Four-hour pods with a strong daily cycle. About 4,500 nodes are added and removed each day."""
     catalogue = InstanceCatalogue.example()
     groups = [
         NodeGroup(name="general", instance_type=catalogue["general-16"], min_size=1_000, initial=1_000, max_size=8_000),
@@ -125,39 +125,38 @@ def breathing(pods: int, days: float) -> Simulation:
 
 
 def timed(simulation: Simulation, days: float, record_property) -> tuple[float, Run]:
-    """Seconds of CPU, and a run of which holds what must of any whose nodes come and go."""
+    """Run an autoscaled simulation, check its invariants, and return the CPU seconds and the run."""
     simulation.run("8h" if days > 1 else "20m")
-    began = time.process_time()
+    start = time.process_time()
     run = simulation.run(days * 86_400.0)
-    seconds = time.process_time() - began
+    seconds = time.process_time() - start
     record_property("cpu_s", seconds)
     nodes = run.frames.node_groups.groupby("start_ns")["nodes"].sum()
     found = {name: int(run.metrics[name][0]) for name in ("nodes_launched", "nodes_removed", "pods_evicted")}
     print(f"{days:g} days: {seconds:.1f} s of CPU; {nodes.min():,.0f} to {nodes.max():,.0f} nodes; {run}; {found}")
     assert run.metrics["pods_placed"][0] + run.metrics["pods_never_placed"][0] == run.metrics["pods_arrived"][0] > 0
-    # Some wait for nodes that boot while the run ends.
+    # A few pods are still waiting for booting nodes when the run ends.
     assert run.metrics["pods_never_placed"][0] < 0.01 * run.metrics["pods_arrived"][0]
     assert (run.frames.node_intervals["end"] == "removed").sum() == found["nodes_removed"]
-    # A node goes once its pods are gone: none runs where there is no node.
+    # No pod is bound to a removed node.
     state = run._world.state
     assert state.node_alive[state.pod_node[state.pod_node >= 0]].all()
     return seconds, run
 
 
 @pytest.mark.parametrize(("days", "joined", "removed"), [(1, 5_500, 1_500), (2, 10_000, 5_500), (7, 32_000, 27_000)])
-def test_days_of_nodes_that_come_and_go(days, joined, removed, record_property):
-    """Of a week with 500,000 pods."""
-    seconds, run = timed(breathing(500_000, 7), days, record_property)
+def test_cluster_autoscaler_with_daily_cycle(days, joined, removed, record_property):
+    """Pods arrive at a rate of 500,000 per week."""
+    seconds, run = timed(daily_cycle(500_000, 7), days, record_property)
     assert run.metrics["nodes_launched"][0] > joined
     assert run.metrics["nodes_removed"][0] > removed
     assert run.frames.node_groups.groupby("start_ns")["nodes"].sum().between(1_000, 8_000).all()
-    assert seconds < WEEK_S
+    assert seconds < MAX_WEEK_S
 
 
-def living_and_autoscaled() -> Simulation:
-    """The week of test_simulation, with its 200 autoscalers, budgets, probes and faults, on nodes that are bought: its
-    pods come in one wave, so that 1,000 nodes grow to 8,000 and half of them go again."""
-    week, catalogue, every = living(7), InstanceCatalogue.example(), 7 * 86_400 / 500_000
+def full_autoscaled_simulation() -> Simulation:
+    """`full_simulation` with cluster-autoscaler. One wave of pods grows 1,000 nodes to 8,000, then half are removed."""
+    week, catalogue, every = full_simulation(7), InstanceCatalogue.example(), 7 * 86_400 / 500_000
     groups = [
         NodeGroup(name=f"{kind}-{zone}", instance_type=catalogue[kind], zone=zone, min_size=least, max_size=8_000)
         for kind, zone, least in [("general-32", "a", 500), ("general-32", "b", 500), ("memory-32", "c", 0)]
@@ -168,28 +167,28 @@ def living_and_autoscaled() -> Simulation:
     )
     return week.replaced(
         cluster=cluster_of(groups),
-        workload=[PodStream("batch", SHAPES, wave, Exponential(AT_A_TIME * every)), *week.parts[1:]],
+        workload=[PodStream("batch", SHAPES, wave, Exponential(CONCURRENT_PODS * every)), *week.parts[1:]],
         autoscalers=[*week.autoscalers, autoscaler],
     )
 
 
-def test_the_week_with_all_loops_on(record_property):
-    seconds, run = timed(living_and_autoscaled(), 7, record_property)
+def test_cluster_autoscaler_with_all_controllers(record_property):
+    seconds, run = timed(full_autoscaled_simulation(), 7, record_property)
     assert run.metrics["nodes_launched"][0] > 7_000
     assert run.metrics["nodes_removed"][0] > 4_000
     assert {"restart", "evict", "drain"} <= set(run.frames.healing["action"])
     assert run.frames.scaling["workload"].nunique() == 200
-    assert seconds < WEEK_S
+    assert seconds < MAX_WEEK_S
 
 
 @pytest.mark.parametrize("days", [0.2, 1, pytest.param(7, marks=pytest.mark.long)])
-def test_days_under_karpenter(days, record_property):
-    """The pods of `breathing`; the whole week takes minutes."""
+def test_karpenter_with_daily_cycle(days, record_property):
+    """The pods of `daily_cycle`. The full week takes minutes."""
     types = ["general-16", "general-32", "memory-16", "memory-32", "compute-16", "compute-36"]
     pool = NodePool(instance_types=types, initial={"general-16": 1_000}, consolidate_after="5m")
     karpenter = Karpenter(node_pools=[pool])
-    simulation = breathing(500_000, 7).replaced(cluster=cluster_of(karpenter.groups), autoscalers=[karpenter])
+    simulation = daily_cycle(500_000, 7).replaced(cluster=cluster_of(karpenter.groups), autoscalers=[karpenter])
     _, run = timed(simulation, days, record_property)
     assert run.metrics["nodes_launched"][0] > 2_500 * days
-    # The thousand that nobody needs at night are consolidated away.
+    # The 1,000 initial nodes are idle at night and are consolidated.
     assert run.metrics["nodes_removed"][0] > 900

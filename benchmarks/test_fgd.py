@@ -1,4 +1,4 @@
-"""One FGD run of 1,213 nodes and some 10,900 pods, fragmentation after each, against its naive twin in one run."""
+"""One FGD run (1,213 nodes, about 10,900 pods, fragmentation after each pod) against the naive reference."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from k8slab.experiments.fgd.trace import Shape, Trace, read_trace
 from tests.reference import naive_gpu as naive
 
 SEED = 42
-NAIVE_PODS = 8  # a pod takes the twin half a second
-TIMES_FASTER = 5_000
+NAIVE_PODS = 8  # the reference takes half a second per pod
+MIN_SPEEDUP = 5_000
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +32,7 @@ def pod_of(trace: Trace, shape: Shape, memory: int = 0) -> naive.Pod:
 
 
 def run_naive(trace: Trace) -> list[tuple[int, list[int], float]]:
-    """Where the first pods go, rows by rank."""
+    """Place the first pods with the naive reference. Nodes are numbered in the run's shuffled order."""
     arrivals = trace.arrivals(SEED)
     rows = arrivals.node_rows.tolist()
     nodes = trace.nodes
@@ -46,7 +46,7 @@ def run_naive(trace: Trace) -> list[tuple[int, list[int], float]]:
     return naive.naive_place("06-FGD", naive_nodes, naive_pods(trace, arrivals.pod_rows[:NAIVE_PODS].tolist()), typical)
 
 
-# CPU time: both run on one core, and the machine's other work then shifts no ratio.
+# CPU time, so that other load on the machine does not change the ratios.
 @pytest.mark.benchmark(timer=time.process_time)
 @pytest.mark.parametrize("policy", POLICIES)
 def test_one_run(benchmark: Any, trace: Trace, policy: str) -> None:
@@ -58,14 +58,14 @@ def test_one_run(benchmark: Any, trace: Trace, policy: str) -> None:
 
 
 @pytest.mark.benchmark(timer=time.process_time)
-def test_against_the_naive_twin(benchmark: Any, trace: Trace) -> None:
+def test_speedup_over_naive_reference(benchmark: Any, trace: Trace) -> None:
     arrivals = trace.arrivals(SEED)
     run = benchmark.pedantic(run_fgd, (trace, "06-FGD", SEED, arrivals), rounds=7, warmup_rounds=1)
-    began = time.process_time()
+    start = time.process_time()
     expected = run_naive(trace)
-    naive_seconds = (time.process_time() - began) / NAIVE_PODS
+    naive_seconds = (time.process_time() - start) / NAIVE_PODS
     ranks = {row: rank for rank, row in enumerate(arrivals.node_rows.tolist())}
     assert [ranks[row] for row in run.node[:NAIVE_PODS].tolist()] == [node for node, *_ in expected]
     ratio = naive_seconds / (benchmark.stats.stats.median / len(run.pods))
     benchmark.extra_info["times_faster_than_naive"] = round(ratio)
-    assert ratio > TIMES_FASTER
+    assert ratio > MIN_SPEEDUP

@@ -1,4 +1,4 @@
-"""Each kernel on 100,000 nodes against the same formula in vectorised numpy, in one run."""
+"""Each kernel on 100,000 nodes against the same formula in vectorized NumPy."""
 
 from __future__ import annotations
 
@@ -16,17 +16,16 @@ from k8slab.kernels.scheduling import scores
 
 NODES = 100_000
 SHAPE = (np.array([0.0, 70.0, 100.0]), np.array([0.0, 100.0, 50.0]))
-# Times as fast as numpy that each must be, on a noisy machine. numpy fits, chooses and balances two
-# resources in one or two passes that are SIMD already: there a kernel's gain is that it needs no
-# Python between the passes, and it only must not fall behind.
+# Minimum speedups over NumPy, with a margin for noise. NumPy already does the fit, the selection and the balance score
+# in one or two SIMD passes. Those kernels only avoid Python between the passes, so they just have to keep up.
 SCORES = dict.fromkeys(("least_allocated", "most_allocated", "worst_fit", "best_fit", "dot_product"), 3.0)
 PASSES = dict.fromkeys(("resource_fit", "balanced_allocation", "select_lowest", "select_random"), 0.6)
-WANTED = SCORES | PASSES | {"requested_to_capacity": 1.0}
+MIN_SPEEDUP = SCORES | PASSES | {"requested_to_capacity": 1.0}
 
 
 @pytest.fixture(scope="module")
 def columns() -> dict[str, Any]:
-    """100,000 nodes of three shapes in all states of use, and one pod."""
+    """100,000 nodes of three shapes with random usage, and one pod."""
     draw = np.random.default_rng(0)
     shapes = np.array([(16_000, 2**37, 110), (32_000, 2**37, 110), (64_000, 2**38, 250)], dtype=np.float64).T
     allocatable = np.ascontiguousarray(shapes[:, draw.integers(0, 3, NODES)])
@@ -44,8 +43,8 @@ def columns() -> dict[str, Any]:
     }
 
 
-def both(name: str, c: dict[str, Any]) -> tuple[Callable[[], Any], Callable[[], Any]]:
-    """The kernel and the numpy formula on the same arrays."""
+def implementations(name: str, c: dict[str, Any]) -> tuple[Callable[[], Any], Callable[[], Any]]:
+    """Return the kernel and the NumPy formula, bound to the same arrays."""
     kernel, plain = getattr(choice if "select" in name else scores, name), getattr(baselines, name)
     if name == "select_lowest":
         return (lambda: kernel(c["score"], c["feasible"])), (lambda: plain(c["score"], c["feasible"]))
@@ -58,7 +57,7 @@ def both(name: str, c: dict[str, Any]) -> tuple[Callable[[], Any], Callable[[], 
     if name == "resource_fit":
         feasible = np.ones(NODES, dtype=np.bool_)
         arguments = [c["used"], c["allocatable"], c["request"]]
-        return _filling(kernel, [*arguments, np.ones(3, dtype=np.bool_)], feasible), (lambda: plain(*arguments))
+        return _with_output(kernel, [*arguments, np.ones(3, dtype=np.bool_)], feasible), (lambda: plain(*arguments))
     extra = {
         "requested_to_capacity": SHAPE,
         "worst_fit": (c["largest"],),
@@ -72,10 +71,10 @@ def both(name: str, c: dict[str, Any]) -> tuple[Callable[[], Any], Callable[[], 
         given = [c["used"], c["allocatable"], c["request"], np.array([0, 1]), np.zeros(3, dtype=np.bool_)]
     elif name in ("least_allocated", "most_allocated", "requested_to_capacity"):
         given = [c["used"], c["allocatable"], c["request"], weight, np.zeros(3, dtype=np.bool_), *extra]
-    return _filling(kernel, given, np.empty(NODES)), (lambda: plain(*arguments))
+    return _with_output(kernel, given, np.empty(NODES)), (lambda: plain(*arguments))
 
 
-def _filling(kernel: Callable[..., None], arguments: list[Any], out: Any) -> Callable[[], Any]:
+def _with_output(kernel: Callable[..., None], arguments: list[Any], out: Any) -> Callable[[], Any]:
     def run() -> Any:
         kernel(*arguments, out)
         return out
@@ -84,7 +83,7 @@ def _filling(kernel: Callable[..., None], arguments: list[Any], out: Any) -> Cal
 
 
 def median_seconds(work: Callable[[], object], rounds: int) -> float:
-    """The middle of several runs, the first left out."""
+    """Return the median time of several runs, after one warm-up run."""
     work()
     times = []
     for _ in range(rounds):
@@ -94,9 +93,9 @@ def median_seconds(work: Callable[[], object], rounds: int) -> float:
     return statistics.median(times)
 
 
-@pytest.mark.parametrize("name", WANTED)
+@pytest.mark.parametrize("name", MIN_SPEEDUP)
 def test_kernel_against_numpy(benchmark: Any, columns: dict[str, Any], name: str) -> None:
-    kernel, plain = both(name, columns)
+    kernel, plain = implementations(name, columns)
     np.testing.assert_array_equal(kernel(), plain())
     benchmark.pedantic(kernel, rounds=100, warmup_rounds=3)
     numpy_seconds = median_seconds(plain, 20)
@@ -104,4 +103,4 @@ def test_kernel_against_numpy(benchmark: Any, columns: dict[str, Any], name: str
     ratio = numpy_seconds / seconds
     benchmark.extra_info.update(numpy_s=numpy_seconds, times_numpy=ratio)
     print(f"\n{name}: {1e6 * seconds:,.0f} us, numpy {1e6 * numpy_seconds:,.0f} us ({ratio:.1f} x)")
-    assert ratio > WANTED[name], f"{name} is {ratio:.1f} times as fast as numpy, wants {WANTED[name]}"
+    assert ratio > MIN_SPEEDUP[name], f"{name} is {ratio:.1f} times as fast as NumPy; expected {MIN_SPEEDUP[name]}"

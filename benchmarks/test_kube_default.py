@@ -1,4 +1,4 @@
-"""kube-default in its full form on 5,000 nodes: the engine, the full scan, numpy and the slow twin in one run."""
+"""kube-default with inter-pod constraints on 5,000 nodes: `schedule()`, full scan, NumPy and the Python reference."""
 
 from __future__ import annotations
 
@@ -7,55 +7,66 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from benchmarks.measuring import Slower, by_library, measure
-from benchmarks.objects import HARD, HOSTNAME, SOFT, ZONE, Says, affinity, apart, deployments, nothing, spread, together
+from benchmarks.measuring import Baseline, library_baseline, measure
+from benchmarks.objects import (
+    HARD,
+    HOSTNAME,
+    SOFT,
+    ZONE,
+    SpecFactory,
+    affinity,
+    deployments,
+    host_anti_affinity,
+    no_constraints,
+    spread,
+    zone_affinity,
+)
 
 NODES = 5_000
-# How many of the pods the slower ones place.
-SCANNED_PODS, STEPWISE_PODS, TWIN_PODS = 4_000, 100, 15
-EVENLY = spread({"topologyKey": ZONE, **HARD}, {"topologyKey": HOSTNAME, **SOFT}, {"topologyKey": ZONE, **SOFT})
+# The number of pods that each baseline places.
+SCANNED_PODS, STEPWISE_PODS, REFERENCE_PODS = 4_000, 100, 15
+SPREAD = spread({"topologyKey": ZONE, **HARD}, {"topologyKey": HOSTNAME, **SOFT}, {"topologyKey": ZONE, **SOFT})
 BY_ZONE_AND_HOST = spread({"topologyKey": ZONE, **HARD}, {"topologyKey": HOSTNAME, **SOFT})
 
 
 class Row(NamedTuple):
-    """says : what a pod of an app asks for; scan, reach : pods a second wanted of the full scan and of the engine.
+    """A workload, the minimum rates (pods/s) of the full scan and of `schedule()`, and the expected path."""
 
-    path : the engine's
-    """
-
-    says: Says
+    spec_of: SpecFactory
     apps: int
     pods: int
-    scan: int
-    reach: int
+    min_scan_rate: int
+    min_rate: int
     path: str = "groups"
     with_services: bool = False
 
 
 ROWS = {
-    "plain": Row(nothing, 20, 4_000, 10_000, 10_000, path="tree"),
-    "system default spread": Row(nothing, 20, 4_000, 2_000, 2_000, with_services=True),
-    "hard and soft spread": Row(EVENLY, 20, 4_000, 2_000, 2_000, with_services=True),
-    "anti-affinity by host": Row(affinity(apart), 20, 4_000, 2_000, 2_000),
-    "affinity by zone": Row(affinity(together), 20, 4_000, 2_000, 2_000),
-    "zone spread by force, hostname spread rather": Row(BY_ZONE_AND_HOST, 200, 100_000, 2_000, 50_000),
-    "anti-affinity by host, preferred affinity by zone": Row(affinity(apart, together), 200, 100_000, 2_000, 30_000),
+    "no constraints": Row(no_constraints, 20, 4_000, 10_000, 10_000, path="tree"),
+    "system default spread": Row(no_constraints, 20, 4_000, 2_000, 2_000, with_services=True),
+    "hard and soft spread": Row(SPREAD, 20, 4_000, 2_000, 2_000, with_services=True),
+    "hard hostname anti-affinity": Row(affinity(host_anti_affinity), 20, 4_000, 2_000, 2_000),
+    "soft zone affinity": Row(affinity(zone_affinity), 20, 4_000, 2_000, 2_000),
+    "hard zone spread, soft hostname spread": Row(BY_ZONE_AND_HOST, 200, 100_000, 2_000, 50_000),
+    "hard hostname anti-affinity, soft zone affinity": Row(
+        affinity(host_anti_affinity, zone_affinity), 200, 100_000, 2_000, 30_000
+    ),
 }
 
 
 @pytest.mark.benchmark(timer=time.process_time)
 @pytest.mark.parametrize("name", ROWS)
-def test_kube_default_in_full(benchmark: Any, name: str) -> None:
+def test_kube_default_with_constraints(benchmark: Any, name: str) -> None:
     row = ROWS[name]
-    given = deployments(NODES, row.apps, row.pods, row.says, with_services=row.with_services)
-    slower = [
-        by_library("scan", given.cluster, given.workload, SCANNED_PODS),
-        by_library("stepwise", given.cluster, given.workload, STEPWISE_PODS),
-        Slower("plain Python", TWIN_PODS, lambda: given.by_twin(TWIN_PODS), rounds=1),
+    inputs = deployments(NODES, row.apps, row.pods, row.spec_of, with_services=row.with_services)
+    baselines = [
+        library_baseline("scan", inputs.cluster, inputs.workload, SCANNED_PODS),
+        library_baseline("stepwise", inputs.cluster, inputs.workload, STEPWISE_PODS),
+        Baseline("plain Python", REFERENCE_PODS, lambda: inputs.place_by_reference(REFERENCE_PODS), rounds=1),
     ]
-    told = {"row": name, "classes": row.apps, "reach": row.reach}
-    placement = measure(benchmark, given.cluster, given.workload, slower, rounds=5, **told)
+    info = {"row": name, "classes": row.apps, "target": row.min_rate}
+    placement = measure(benchmark, inputs.cluster, inputs.workload, baselines, rounds=5, **info)
     assert placement.path == row.path
     assert placement.placed == row.pods
-    assert benchmark.extra_info["full scan"] > row.scan
-    assert benchmark.extra_info["engine"] > row.reach
+    assert benchmark.extra_info["full scan"] > row.min_scan_rate
+    assert benchmark.extra_info["engine"] > row.min_rate

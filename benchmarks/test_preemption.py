@@ -1,4 +1,4 @@
-"""Preemption on a full cluster of 5,000 nodes, four priorities: the kernel, numpy and the slow twin in one run."""
+"""Preemption on a full cluster of 5,000 nodes with four priorities: `schedule()`, NumPy and the Python reference."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ import pytest
 import k8slab
 from benchmarks.measuring import PATHS, cpu_seconds, peak_bytes
 from k8slab.domain.columns import NOT_STARTED
-from tests.reference.kube.objects import Cluster as TwinCluster
+from tests.reference.kube.objects import Cluster as ReferenceCluster
 from tests.reference.kube.objects import Pod
 from tests.reference.kube.scenario import placed_in_turn
 
-NODES, PODS, WANTED = 5_000, 20_000, 5_000
+NODES, PODS, MIN_RATE = 5_000, 20_000, 5_000
 PRIORITIES = (0, 100, 1_000, 10_000)
-# How many of the pods the slower ones place.
-STEPWISE_PODS, TWIN_PODS = 10, 3
+# The number of pods that each baseline places.
+STEPWISE_PODS, REFERENCE_PODS = 10, 3
 Object = dict[str, Any]
 Placed = tuple[list[int], tuple[Any, ...]]
 
 
 def sizes(rng: np.random.Generator) -> list[tuple[int, int]]:
-    """mCPU and MiB of pods that fill 16 cores and are a little less than fits in their memory."""
+    """Return (mCPU, MiB) requests that add up to exactly 16 cores and fit in a node's memory."""
     cores = [16]
     while cores[-1] > 0:
         cores.append(cores[-1] - int(rng.integers(1, 4)))
@@ -51,7 +51,7 @@ def pod(name: str, size: tuple[int, int], priority: int, on: str = "", started: 
 
 @pytest.fixture(scope="module")
 def objects() -> dict[str, list[Object]]:
-    """No core is free, and each pod that wants in asks for one to three."""
+    """A cluster without free CPU, and pending pods that request one to three cores."""
     rng = np.random.default_rng(7)
     running = []
     for number in range(NODES):
@@ -70,7 +70,7 @@ def placed(cluster: k8slab.Cluster, workload: k8slab.Workload, path: Any, ties: 
     return placement.node_rows.tolist(), placement.evictions
 
 
-# CPU time: all run on one core, and the machine's other work then shifts no ratio.
+# CPU time, so that other load on the machine does not change the ratios.
 @pytest.mark.benchmark(timer=time.process_time)
 @pytest.mark.parametrize("ties", ["lowest", "random"])
 def test_preemption_on_a_full_cluster(benchmark: Any, objects: dict[str, list[Object]], ties: Any) -> None:
@@ -78,53 +78,54 @@ def test_preemption_on_a_full_cluster(benchmark: Any, objects: dict[str, list[Ob
     workload = k8slab.Workload.from_kubernetes({"kind": "List", "items": objects["pending"]})
     rows, evictions = benchmark.pedantic(placed, (cluster, workload, None, ties), rounds=5, warmup_rounds=1)
     rate = PODS / benchmark.stats.stats.median
-    print(f"\nties {ties}: {rate:,.0f} pods a second, wants {WANTED:,}; {len(evictions):,} had to go")
+    print(f"\nties {ties}: {rate:,.0f} pods/s, target {MIN_RATE:,}; {len(evictions):,} pods preempted")
     assert_plausible(cluster, workload, rows, evictions)
     row = f"preemption on a full cluster, 4 priorities, ties {ties}"
     peak = peak_bytes(lambda: k8slab.schedule(cluster, workload, ties=ties))
-    print(f"at most {peak / 2**20:.0f} MiB at once, {peak / len(rows):,.0f} bytes a pod")
-    told = {"row": row, "nodes": NODES, "pods": PODS, "reach": WANTED, "path": "scan", "peak_bytes": peak}
-    benchmark.extra_info.update(told, engine=rate)
+    print(f"peak memory {peak / 2**20:.0f} MiB, {peak / len(rows):,.0f} bytes per pod")
+    info = {"row": row, "nodes": NODES, "pods": PODS, "target": MIN_RATE, "path": "scan", "peak_bytes": peak}
+    benchmark.extra_info.update(info, engine=rate)
 
     few = workload.take(np.arange(STEPWISE_PODS))
     slow, seconds = cpu_seconds(lambda: placed(cluster, few, "stepwise", ties), rounds=1)
     assert slow == placed(cluster, few, "scan", ties)
     benchmark.extra_info["numpy"] = STEPWISE_PODS / seconds
     if ties == "lowest":
-        few = workload.take(np.arange(TWIN_PODS))
+        few = workload.take(np.arange(REFERENCE_PODS))
         lists = {key: {"items": items} for key, items in objects.items() if key != "pending"}
-        twin, waiting = TwinCluster({**lists, "pluginConfig": []}), [Pod(obj) for obj in objects["pending"][:TWIN_PODS]]
-        told, seconds = cpu_seconds(lambda: placed_in_turn(twin, waiting, (10, 100)), rounds=1)
-        assert told == in_turn(cluster, few, *placed(cluster, few, "scan", ties))
-        benchmark.extra_info["plain Python"] = TWIN_PODS / seconds
+        reference = ReferenceCluster({**lists, "pluginConfig": []})
+        waiting = [Pod(obj) for obj in objects["pending"][:REFERENCE_PODS]]
+        expected, seconds = cpu_seconds(lambda: placed_in_turn(reference, waiting, (10, 100)), rounds=1)
+        assert expected == as_reference(cluster, few, *placed(cluster, few, "scan", ties))
+        benchmark.extra_info["plain Python"] = REFERENCE_PODS / seconds
     print({path: f"{value:,.2f}" for path, value in benchmark.extra_info.items() if path in PATHS})
-    assert rate > WANTED
+    assert rate > MIN_RATE
 
 
 def assert_plausible(cluster: k8slab.Cluster, workload: k8slab.Workload, rows: list[int], evictions: Any) -> None:
-    """Nobody goes for a pod that matters no more, no node holds more than it has, and most of the room is in use."""
+    """Check that victims have lower priority, that no node is overcommitted, and that the cluster stays full."""
     running = cluster.bound
     assert running is not None
-    left = np.ones(len(running), dtype=np.bool_)
+    remaining = np.ones(len(running), dtype=np.bool_)
     for eviction in evictions:
         victim = running.priority[eviction.row] if eviction.bound else workload.priority[eviction.row]
         assert victim < workload.priority[eviction.by]
-        left[eviction.row] &= not eviction.bound
-    held = np.zeros_like(cluster.allocatable)
-    there = np.array(rows)
-    for row in range(len(held)):
-        np.add.at(held[row], cluster.bound_node[left], running.requests[left, row])
-        np.add.at(held[row], there[there >= 0], workload.requests[there >= 0, row])
-    assert (held <= cluster.allocatable).all()
-    assert held[0].sum() > 0.98 * cluster.allocatable[0].sum()
+        remaining[eviction.row] &= not eviction.bound
+    requested = np.zeros_like(cluster.allocatable)
+    chosen = np.array(rows)
+    for row in range(len(requested)):
+        np.add.at(requested[row], cluster.bound_node[remaining], running.requests[remaining, row])
+        np.add.at(requested[row], chosen[chosen >= 0], workload.requests[chosen >= 0, row])
+    assert (requested <= cluster.allocatable).all()
+    assert requested[0].sum() > 0.98 * cluster.allocatable[0].sum()
     assert (running.started_ns != NOT_STARTED).all()
 
 
-def in_turn(cluster: k8slab.Cluster, workload: k8slab.Workload, rows: list[int], evictions: Any) -> list[Any]:
-    """As the twin tells it; of these few pods none goes again."""
+def as_reference(cluster: k8slab.Cluster, workload: k8slab.Workload, rows: list[int], evictions: Any) -> list[Any]:
+    """Convert a placement to the reference's format. None of these few pods is itself preempted."""
     running = cluster.bound
     assert running is not None
     assert all(eviction.bound for eviction in evictions)
-    gone = [[running.names[e.row] for e in evictions if e.by == pod] for pod in range(len(rows))]
-    return [("" if row < 0 else cluster.names[row], names) for row, names in zip(rows, gone, strict=True)]
+    victims = [[running.names[e.row] for e in evictions if e.by == pod] for pod in range(len(rows))]
+    return [("" if row < 0 else cluster.names[row], names) for row, names in zip(rows, victims, strict=True)]
 

@@ -1,6 +1,6 @@
-"""kube-default, as it comes, on up to 100,000 nodes: the engine, the full scan and plain numpy in one run.
+"""kube-default on up to 100,000 nodes: `schedule()`, the full scan and NumPy.
 
-Seconds are CPU seconds of the whole call, from Cluster and Workload to a finished Placement.
+Times are CPU seconds of the whole call, from Cluster and Workload to Placement.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from k8slab.policies.results import Decisions
 
 
 class Row(NamedTuple):
-    """A workload of the table. reach : seconds wanted; scanned : how many first pods the full scan places too."""
+    """A workload of the table, its target time, and the number of pods that the full scan also places."""
 
     nodes: int
     pods: int
     classes: int
     churn: bool
-    reach: float
+    target_s: float
     rounds: int
     scanned: int
 
@@ -36,13 +36,13 @@ ROWS = {
     "100 classes, 5,000 nodes": Row(5_000, 100_000, 100, False, 1 / 15, 5, 2_000),
     "100 classes, 100,000 nodes": Row(100_000, 1_000_000, 100, False, 1.0, 5, 200),
     "1,000 classes, 100,000 nodes": Row(100_000, 1_000_000, 1_000, False, 4.0, 3, 200),
-    "every pod its own": Row(100_000, 1_000_000, 1_000_000, False, 60.0, 1, 200),
+    "all requests distinct": Row(100_000, 1_000_000, 1_000_000, False, 60.0, 1, 200),
     "50 % churn, 1,000 classes": Row(100_000, 1_000_000, 1_000, True, 8.0, 3, 200),
 }
 
 
 def inputs(row: Row) -> tuple[k8slab.Cluster, k8slab.Workload, np.ndarray | None]:
-    """A cluster, pods for four fifths of it, and when half of them leave: when as many have come as there are nodes."""
+    """Return a cluster, pods that fill 80 % of it, and departures: every second pod leaves `nodes` arrivals later."""
     cluster = k8slab.Cluster.synthetic(nodes=row.nodes, zones=3, seed=0)
     workload = k8slab.Workload.synthetic(pods=row.pods, classes=row.classes, seed=0, cluster=cluster)
     if not row.churn:
@@ -73,7 +73,7 @@ def test_table(benchmark: Any, name: str, ties: Any) -> None:
     assert (placement.requested() <= cluster.allocatable).all()
     found = digest(placement.node_rows)
     each = benchmark.stats.stats.median / row.pods
-    told = {"engine": 1 / each}
+    info = {"engine": 1 / each}
     for way, path, pods in (("full scan", "scan", row.scanned), ("numpy", "stepwise", 50)):
         first = workload.take(np.arange(pods))
         times = []
@@ -81,26 +81,26 @@ def test_table(benchmark: Any, name: str, ties: Any) -> None:
             slow, seconds = timed(cluster, first, path=path, ties=ties)
             assert digest(slow.node_rows) == digest(placement.node_rows[:pods])
             times.append(seconds)
-        told[way] = pods / statistics.median(times)
+        info[way] = pods / statistics.median(times)
     sizes = {"nodes": row.nodes, "pods": row.pods, "classes": row.classes, "path": placement.path}
     memory = peak_bytes(lambda: timed(cluster, workload, departures=leave, ties=ties))
-    benchmark.extra_info.update(told | sizes, row=f"{name}, ties {ties}", digest=found, peak_bytes=memory)
-    benchmark.extra_info["reach"] = row.pods / row.reach
-    rates = ", ".join(f"{way} {rate:,.0f}" for way, rate in told.items())
-    print(f"\n{name}, ties {ties}: {benchmark.stats.stats.median:.3f} s, wants {row.reach:.3f}", end="; ")
-    print(f"pods a second: {rates}; {memory / 2**20:,.0f} MiB; {found}")
+    benchmark.extra_info.update(info | sizes, row=f"{name}, ties {ties}", digest=found, peak_bytes=memory)
+    benchmark.extra_info["target"] = row.pods / row.target_s
+    rates = ", ".join(f"{way} {rate:,.0f}" for way, rate in info.items())
+    print(f"\n{name}, ties {ties}: {benchmark.stats.stats.median:.3f} s, target {row.target_s:.3f}", end="; ")
+    print(f"pods/s: {rates}; {memory / 2**20:,.0f} MiB; {found}")
 
 
-# Of the table's first rows the seconds that the prototype took where the wanted ones were set.
+# The prototype's seconds for the first three rows, on the machine for which the targets were set.
 PROTOTYPE = dict(zip(ROWS, (0.045, 0.83, 5.2), strict=False))
 
 
 @pytest.mark.parametrize("ties", ["lowest", "random"])
 @pytest.mark.parametrize("name", PROTOTYPE)
-def test_beside_the_prototype(name: str, ties: Any) -> None:
-    """What is wanted, on any machine: seconds by the same factor above or below the prototype's, in one run."""
+def test_time_relative_to_prototype(name: str, ties: Any) -> None:
+    """Check the targets on any machine, as ratios to the prototype's time in the same run."""
     cluster, workload, _ = inputs(ROWS[name])
-    place, shares, wanted = prototype(cluster, workload), [], ROWS[name].reach / PROTOTYPE[name]
+    place, shares, max_ratio = prototype(cluster, workload), [], ROWS[name].target_s / PROTOTYPE[name]
     timed(cluster, workload, ties=ties)
     assert (place() >= 0).all()
     for _ in range(3):
@@ -109,45 +109,45 @@ def test_beside_the_prototype(name: str, ties: Any) -> None:
         theirs = time.process_time() - start
         shares.append(timed(cluster, workload, ties=ties)[1] / theirs)
     share = statistics.median(shares)
-    print(f"\n{name}, ties {ties}: {share:.2f} of the prototype's {theirs:.2f} s, wants {wanted:.2f}")
-    assert share < wanted
+    print(f"\n{name}, ties {ties}: {share:.2f} of the prototype's {theirs:.2f} s, target {max_ratio:.2f}")
+    assert share < max_ratio
 
 
 @pytest.mark.parametrize("ties", ["lowest", "random"])
 @pytest.mark.parametrize("classes", [100, 1_000])
-def test_a_pod_costs_little_more_on_ten_times_the_nodes(classes: int, ties: Any) -> None:
-    """From 10,000 to 100,000 nodes, ten pods a node on both: 1.3 times as much a pod is wanted."""
+def test_cost_per_pod_on_ten_times_the_nodes(classes: int, ties: Any) -> None:
+    """From 10,000 to 100,000 nodes, with ten pods per node. The target is 1.3 times the cost per pod."""
     each = []
     for nodes in (10_000, 100_000):
         cluster = k8slab.Cluster.synthetic(nodes=nodes, zones=3, seed=0)
         workload = k8slab.Workload.synthetic(pods=10 * nodes, classes=classes, seed=0, cluster=cluster)
         timed(cluster, workload, ties=ties)
         each.append(min(timed(cluster, workload, ties=ties)[1] for _ in range(3)) / len(workload))
-    print(f"\n{classes} classes, ties {ties}: {1e6 * each[0]:.2f} us a pod, then {1e6 * each[1]:.2f}", end=": ")
-    print(f"{each[1] / each[0]:.2f} times, wants 1.3")
+    print(f"\n{classes} classes, ties {ties}: {1e6 * each[0]:.2f} us per pod, then {1e6 * each[1]:.2f}", end=": ")
+    print(f"{each[1] / each[0]:.2f} times, target 1.3")
     assert each[1] < 3 * each[0]
 
 
 @pytest.mark.parametrize("ties", ["lowest", "random"])
-def test_memory_a_pod_and_a_node(ties: Any) -> None:
-    """Beyond the columns, 1,000 classes on 20,000 nodes: under 100 bytes a pod and 3 KB a node are wanted.
+def test_memory_per_pod_and_node(ties: Any) -> None:
+    """Memory beyond the input columns, for 1,000 classes on 20,000 nodes.
 
-    A pod's share is what twice as many pods take more, and a node's what is left of the peak.
+    The cost per pod is the increase when the pods double. The rest of the peak is attributed to the nodes.
     """
     nodes, peaks = 20_000, []
     cluster = k8slab.Cluster.synthetic(nodes=nodes, zones=3, seed=0)
     for pods in (100_000, 200_000):
         workload = k8slab.Workload.synthetic(pods=pods, classes=1_000, seed=0, cluster=cluster)
         peaks.append(peak_bytes(placing(cluster, workload, ties)))
-    a_pod = (peaks[1] - peaks[0]) / 100_000
-    a_node = (peaks[0] - 100_000 * a_pod) / nodes
-    print(f"\nties {ties}: {a_pod:,.1f} bytes a pod, wants 100; {a_node:,.0f} bytes a node, wants 3,000")
-    assert a_pod < 100
-    assert a_node < 3_000
+    per_pod = (peaks[1] - peaks[0]) / 100_000
+    per_node = (peaks[0] - 100_000 * per_pod) / nodes
+    print(f"\nties {ties}: {per_pod:,.1f} bytes per pod (limit 100), {per_node:,.0f} bytes per node (limit 3,000)")
+    assert per_pod < 100
+    assert per_node < 3_000
 
 
 def placing(cluster: k8slab.Cluster, workload: k8slab.Workload, ties: Any) -> Callable[[], Decisions]:
-    """Decides on all pods, by the engine, on columns that are made already."""
+    """Return a warmed-up function that places all pods on prebuilt columns."""
     nodes, pods = build_columns(cluster, workload)
     policy = k8slab.policy("kube-default")
 

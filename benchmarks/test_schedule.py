@@ -1,4 +1,4 @@
-"""schedule() from 1,000 to 100,000 nodes, and against the two baselines in one run. Every answer is asserted."""
+"""`schedule()` on 1,000 to 100,000 nodes, and against the Python and NumPy baselines."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ CLASSES = 100
 
 
 def inputs(nodes: int, pods: int) -> tuple[k8slab.Cluster, k8slab.Workload]:
-    """A cluster, and pods that fill four fifths of it."""
+    """Return a cluster, and pods that fill 80 % of it."""
     cluster = k8slab.Cluster.synthetic(nodes=nodes, seed=0)
     return cluster, k8slab.Workload.synthetic(pods=pods, classes=CLASSES, seed=0, cluster=cluster)
 
 
 def assert_sound(placement: k8slab.Placement, pods: int) -> None:
-    """Every pod has a node, and no node more than it may."""
+    """Check that every pod is placed and that no node is overcommitted."""
     assert placement.placed == pods
     assert (placement.requested() <= placement.cluster.allocatable).all()
 
@@ -45,40 +45,40 @@ def test_schedule(benchmark: Any, nodes: int, policy: str) -> None:
     benchmark.extra_info["pods_per_second"] = 10 * nodes / benchmark.stats.stats.median
 
 
-# name: (baseline, pods that it places, runs, times faster that schedule() must be)
+# name: (baseline, number of pods that it places, rounds, minimum speedup of schedule())
 BASELINES: dict[str, tuple[Callable[..., Any], int, int, int]] = {
     "plain Python": (python_loop, 150, 3, 1_000),
     "numpy": (numpy_scan, 1_000, 5, 100),
 }
 
 
-# CPU time: all three run on one core, and the machine's other work then shifts no ratio.
+# CPU time, so that other load on the machine does not change the ratios.
 @pytest.mark.benchmark(timer=time.process_time)
 @pytest.mark.parametrize("policy", ["most-allocated", "least-allocated"])
-def test_against_the_loop_and_numpy(benchmark: Any, policy: str) -> None:
-    """5,000 nodes, 100 classes: 1,000 times the original's loop, 100 times numpy, the same placements."""
+def test_speedup_over_python_and_numpy(benchmark: Any, policy: str) -> None:
+    """5,000 nodes and 100 classes, with equal placements."""
     cluster, workload = inputs(5_000, 500_000)
     placement = benchmark.pedantic(k8slab.schedule, (cluster, workload, policy), rounds=5, warmup_rounds=1)
     assert_sound(placement, 500_000)
     ours = 500_000 / benchmark.stats.stats.median
-    print(f"\n{policy}: {ours:,.0f} pods a second")
+    print(f"\n{policy}: {ours:,.0f} pods/s")
     row = f"{policy}, 100 classes"
     benchmark.extra_info.update(row=row, nodes=5_000, pods=500_000, path=placement.path, engine=ours)
     slow = []
-    for name, (baseline, pods, rounds, wanted) in BASELINES.items():
+    for name, (baseline, pods, rounds, min_speedup) in BASELINES.items():
         rate = pods / statistics.median(
             timed(baseline(cluster, workload, pods, policy), placement.node_rows[:pods].tolist())
             for _ in range(rounds)
         )
         benchmark.extra_info[name] = rate
-        print(f"    {name}: {rate:,.0f} pods a second; {ours / rate:,.0f} times, wants {wanted:,}")
-        if ours < wanted * rate:
+        print(f"    {name}: {rate:,.0f} pods/s; {ours / rate:,.0f} times, target {min_speedup:,}")
+        if ours < min_speedup * rate:
             slow.append(name)
     assert not slow, f"too slow against {slow}, see above"
 
 
 def timed(place: Callable[[], list[int]], expected: list[int]) -> float:
-    """The CPU seconds that a baseline took to give the expected rows."""
+    """Return the CPU seconds of a baseline, and check its placement."""
     start = time.process_time()
     rows = place()
     seconds = time.process_time() - start
@@ -103,32 +103,32 @@ print(json.dumps({"inputs_s": made - start, "schedule_s": done - made, "peak_byt
 """
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads the peak of memory from /proc")
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads the peak memory from /proc")
 @pytest.mark.parametrize("policy", ["most-allocated", "least-allocated"])
 def test_a_million_pods_on_a_hundred_thousand_nodes(benchmark: Any, tmp_path: Path, policy: str) -> None:
-    """In an interpreter of its own, compiled code on disk: schedule() in 10 s; under 2 GB with its inputs."""
+    """In a new interpreter with cached kernels: under 10 s, and under 2 GB including the inputs."""
     warm, small = inputs(1_000, 10_000)
     k8slab.schedule(warm, small, policy, path="tree")
     rows = tmp_path / "rows.npy"
-    told: list[dict[str, float]] = []
+    results: list[dict[str, float]] = []
 
     def run() -> None:
         command = [sys.executable, "-c", MILLION, policy, str(rows)]
-        told.append(json.loads(subprocess.run(command, cwd=ROOT, check=True, capture_output=True).stdout))
+        results.append(json.loads(subprocess.run(command, cwd=ROOT, check=True, capture_output=True).stdout))
 
     benchmark.pedantic(run, rounds=3)
-    schedule_s = statistics.median(run["schedule_s"] for run in told)
-    peak = max(run["peak_bytes"] for run in told)
-    benchmark.extra_info.update(schedule_s=schedule_s, peak_bytes=peak, inputs_s=told[0]["inputs_s"])
-    print(f"\n{policy}: {schedule_s:.2f} s, {1_000_000 / schedule_s:,.0f} pods a second, {peak / 2**20:,.0f} MiB")
+    schedule_s = statistics.median(run["schedule_s"] for run in results)
+    peak = max(run["peak_bytes"] for run in results)
+    benchmark.extra_info.update(schedule_s=schedule_s, peak_bytes=peak, inputs_s=results[0]["inputs_s"])
+    print(f"\n{policy}: {schedule_s:.2f} s, {1_000_000 / schedule_s:,.0f} pods/s, {peak / 2**20:,.0f} MiB")
 
     cluster = k8slab.Cluster.synthetic(nodes=100_000, zones=3, seed=0)
     workload = k8slab.Workload.synthetic(pods=1_000_000, classes=100, seed=0)
     node_rows = np.load(rows)
     assert (node_rows >= 0).all()
-    held = np.zeros((100_000, 3), dtype=np.int64)
-    np.add.at(held, node_rows, workload.requests)
-    assert (held <= cluster.allocatable.T).all()
+    requested = np.zeros((100_000, 3), dtype=np.int64)
+    np.add.at(requested, node_rows, workload.requests)
+    assert (requested <= cluster.allocatable.T).all()
     assert node_rows[:200].tolist() == numpy_scan(cluster, workload, 200, policy)()
     assert schedule_s < 10.0
     assert peak < 2e9

@@ -1,4 +1,4 @@
-"""A week of a living cluster, and beside it the loop that everybody writes: an event heap and a numpy scan."""
+"""A simulated week of 5,000 nodes, and a comparison with a conventional event loop that scans all nodes in NumPy."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from benchmarks.baselines import balanced_allocation, least_allocated, resource_fit, select_lowest
-from k8slab import Cluster, Simulation, Workload
+from k8slab import Cluster, Simulation, Workload, policy
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
@@ -31,54 +31,56 @@ from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, M
 from k8slab.simulation.runtime.engine import new_world
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 
-NODES, AT_A_TIME = 5_000, 28_000
-ASKED = 3_000  # pods of the other model: each takes it a scan
-TIMES = 50  # 65 and 66 were measured
-WEEK_S = 60
+NODES, CONCURRENT_PODS = 5_000, 28_000
+BASELINE_PODS = 3_000  # each costs the baseline one scan
+MIN_SPEEDUP = 50
+MAX_WEEK_S = 60
 
 
 def setup(pods: int, days: float) -> Simulation:
-    """So many pods over so many days, 28,000 at a time once it is full."""
+    """Return a simulation of `pods` arrivals over `days` days, with 28,000 running in the steady state."""
     cluster = Cluster.synthetic(nodes=NODES, seed=0)
     shapes = Workload.synthetic(pods=30_000, classes=100, cluster=cluster, seed=0)
     every = days * 86_400 / pods
-    stream = PodStream("batch", shapes, Poisson(every), Exponential(AT_A_TIME * every))
+    stream = PodStream("batch", shapes, Poisson(every), Exponential(CONCURRENT_PODS * every))
     return Simulation(cluster, stream)
 
 
 class ScannedPods:
-    """The first pods of a simulation, and their placement by a vectorised scan of all nodes.
+    """The first pods of a simulation, placed by a vectorized scan with kube-default's resource filter and scores.
 
-    kube-default's fit, LeastAllocated and BalancedAllocation. at, lasting : int64[most] as lists, ns
+    `at` and `lifetimes` are lists of nanoseconds.
     """
 
-    def __init__(self, simulation: Simulation, until_ns: int, most: int) -> None:
+    def __init__(self, simulation: Simulation, until_ns: int, count: int) -> None:
         world = new_world(simulation.cluster, simulation.parts, simulation.policy, simulation.seed, until_ns)
         arrivals = next(one for one in world.calendar.controllers if isinstance(one, ArrivalController))
         at, rows = arrivals.ahead(until_ns)
-        self.at, self.lasting = at[:most].tolist(), world.kubelets.lifetime(rows[:most]).tolist()
-        self._requests = world.state.pod_request[rows[:most]].astype(np.float64)[:, :, None]
-        self._has, self._holds = world.state.allocatable.astype(np.float64), np.zeros((3, NODES))
+        self.at = at[:count].tolist()
+        self.lifetimes = world.kubelets.lifetime(rows[:count]).tolist()
+        self._requests = world.state.pod_request[rows[:count]].astype(np.float64)[:, :, None]
+        self._allocatable, self._requested = world.state.allocatable.astype(np.float64), np.zeros((3, NODES))
         self._weight = np.array([float(name in ("cpu", "memory")) for name in world.state.schema.names])
-        self.chosen = [-1] * most
+        self.chosen = [-1] * count
 
     def place(self, k: int) -> None:
-        used = self._holds + self._requests[k]
-        score = least_allocated(used, self._has, self._weight) + balanced_allocation(used, self._has, self._weight)
-        self.chosen[k] = select_lowest(score, resource_fit(used, self._has, self._requests[k]))
-        self._holds[:, self.chosen[k]] += self._requests[k, :, 0]
+        used = self._requested + self._requests[k]
+        score = least_allocated(used, self._allocatable, self._weight)
+        score += balanced_allocation(used, self._allocatable, self._weight)
+        self.chosen[k] = select_lowest(score, resource_fit(used, self._allocatable, self._requests[k]))
+        self._requested[:, self.chosen[k]] += self._requests[k, :, 0]
 
     def release(self, k: int) -> None:
-        self._holds[:, self.chosen[k]] -= self._requests[k, :, 0]
+        self._requested[:, self.chosen[k]] -= self._requests[k, :, 0]
 
 
 def generator_model(pods: ScannedPods) -> None:
-    """A generator a pod on a heap of events: simpy's loop without its objects, and somewhat faster."""
+    """One generator per pod on an event heap: SimPy's loop without its objects, and somewhat faster."""
 
     def pod(k: int) -> Iterator[int]:
         yield pods.at[k]
         pods.place(k)
-        yield pods.at[k] + pods.lasting[k]
+        yield pods.at[k] + pods.lifetimes[k]
         pods.release(k)
 
     made = [pod(k) for k in range(len(pods.at))]
@@ -92,13 +94,13 @@ def generator_model(pods: ScannedPods) -> None:
 
 
 def simpy_model(pods: ScannedPods) -> None:
-    """A process a pod, and one that starts them."""
+    """One SimPy process per pod, and one that starts them."""
     simpy = pytest.importorskip("simpy")
     environment = simpy.Environment()
 
     def pod(k: int) -> Iterator[object]:
         pods.place(k)
-        yield environment.timeout(pods.lasting[k])
+        yield environment.timeout(pods.lifetimes[k])
         pods.release(k)
 
     def source() -> Iterator[object]:
@@ -111,22 +113,22 @@ def simpy_model(pods: ScannedPods) -> None:
 
 
 @pytest.mark.parametrize("pods", [50_000, 150_000, 500_000])
-def test_pods_that_come_and_go(pods, record_property):
-    """Near linear in events: 0.1x, 0.3x and 1x of the week."""
+def test_arrivals_and_completions(pods, record_property):
+    """10 %, 30 % and 100 % of the week. The time should be nearly linear in the events."""
     simulation = setup(pods, 7 * pods / 500_000)
     simulation.run("1s")  # compiles
-    began = time.process_time()
+    start = time.process_time()
     run = simulation.run(7 * pods / 500_000 * 86_400.0)
-    seconds = time.process_time() - began
-    record_property("us_a_pod", 1e6 * seconds / pods)
-    print(f"{pods:,} pods: {seconds:.2f} s of CPU, {1e6 * seconds / pods:.1f} us a pod")
-    came = run.metrics["pods_arrived"][0]
-    assert came == pytest.approx(pods, rel=0.02)
-    assert run.metrics["pods_placed"][0] == came
+    seconds = time.process_time() - start
+    record_property("us_per_pod", 1e6 * seconds / pods)
+    print(f"{pods:,} pods: {seconds:.2f} s of CPU, {1e6 * seconds / pods:.1f} us per pod")
+    arrived = run.metrics["pods_arrived"][0]
+    assert arrived == pytest.approx(pods, rel=0.02)
+    assert run.metrics["pods_placed"][0] == arrived
 
 
-def living(days: float) -> Simulation:
-    """The same with 200 deployments that have probes, budgets and autoscalers, and with every kind of fault."""
+def full_simulation(days: float) -> Simulation:
+    """Return the week with 200 Deployments that have probes, budgets and HPAs, and with eight kinds of faults."""
     names = [f"web-{number:03d}" for number in range(200)]
     web = [
         Deployment(name, {"cpu": "500m", "memory": "512Mi"}, replicas=10, startup="20s",
@@ -149,45 +151,42 @@ def living(days: float) -> Simulation:
 
 
 @pytest.mark.parametrize("days", [0.7, 2.1, 7.0, pytest.param(21.0, marks=pytest.mark.long)])
-def test_a_week_that_lives(days, record_property):
-    """0.1x, 0.3x, 1x and, as that takes minutes, with `-m long` 3x of the week, all controllers on.
-
-    Heartbeats every 10 s, autoscalers every 15 s. A machine whose caches others use
-    as well takes a fifth longer than a quiet one.
-    """
-    simulation = living(days)
+def test_week_with_all_controllers(days, record_property):
+    """Heartbeats every 10 s and HPA syncs every 15 s. Other load on the machine adds about 20 % through the caches."""
+    simulation = full_simulation(days)
     simulation.run("5m")  # compiles
-    began = time.process_time()
+    start = time.process_time()
     run = simulation.run(days * 86_400.0)
-    seconds = time.process_time() - began
+    seconds = time.process_time() - start
     events = run.journal_entries + sum(len(run.frames[name]) for name in ("healing", "health", "scaling", "faults"))
     peak_gb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1e6
-    record_property("us_an_event", 1e6 * seconds / events)
+    record_property("us_per_event", 1e6 * seconds / events)
     each = 1e6 * seconds / events
     print(f"{days:g} days: {seconds:.1f} s of CPU, {events:,} events, {each:.0f} us each; {peak_gb:.2f} GB")
     assert run.metrics["pods_placed"][0] == run.metrics["pods_arrived"][0]
     assert {"restart", "evict"} <= set(run.frames.healing["action"])
     assert peak_gb < 2
-    assert seconds < WEEK_S * max(1.0, days / 7)
+    assert seconds < MAX_WEEK_S * max(1.0, days / 7)
 
 
 @pytest.mark.parametrize("model", [simpy_model, generator_model])
-def test_fifty_times_the_loop_that_everybody_writes(model):
-    """A day: the same arrivals and departures, controllers off in both. simpy, where it is installed, isn't needed."""
-    simulation = setup(500_000, 7)
+def test_speedup_over_event_loop(model):
+    """One day of the same arrivals and completions, without other controllers."""
+    # The baseline breaks ties by the lowest row.
+    simulation = setup(500_000, 7).replaced(policy=policy("kube-default").with_ties("lowest"))
     simulation.run("1s")
     spent = []
     for _ in range(3):
-        began = time.process_time()
+        start = time.process_time()
         run = simulation.run("1d")
-        spent.append((time.process_time() - began) / run.metrics["pods_placed"][0])
-        pods = ScannedPods(simulation, 86_400 * SECOND_NS, ASKED)
-        began = time.process_time()
+        spent.append((time.process_time() - start) / run.metrics["pods_placed"][0])
+        pods = ScannedPods(simulation, 86_400 * SECOND_NS, BASELINE_PODS)
+        start = time.process_time()
         model(pods)
-        spent[-1] = spent[-1], (time.process_time() - began) / ASKED
+        spent[-1] = spent[-1], (time.process_time() - start) / BASELINE_PODS
     ours, theirs = np.median(spent, axis=0)
     times = np.median([each / own for own, each in spent])
-    print(f"{model.__name__}: ours {1e6 * ours:.1f} us a pod, theirs {1e6 * theirs:.1f} us: {times:.0f} times")
+    print(f"{model.__name__}: k8slab {1e6 * ours:.1f} us per pod, baseline {1e6 * theirs:.1f} us: {times:.0f} times")
     names = simulation.cluster.names
-    assert run.frames.pods["node"].tolist()[:ASKED] == [names[row] for row in pods.chosen]
-    assert times > TIMES
+    assert run.frames.pods["node"].tolist()[:BASELINE_PODS] == [names[row] for row in pods.chosen]
+    assert times > MIN_SPEEDUP

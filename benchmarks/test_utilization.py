@@ -1,4 +1,4 @@
-"""Utilization of 1,000,000 pods on 100,000 nodes, by node, zone and namespace, against pandas in the same run."""
+"""Utilization of 1,000,000 pods on 100,000 nodes by node, zone and namespace, against pandas."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ def columns() -> dict[str, Any]:
 
 
 def by_kernel(columns: dict[str, Any]) -> list[Any]:
-    """[R, N], [R, Z] and [R, K] in one call."""
+    """Return the sums by node [R, N], zone [R, Z] and namespace [R, K], from one call."""
     sums = [np.empty((RESOURCES, groups), dtype=np.int64) for groups in (NODES, ZONES, NAMESPACES)]
     usage(*columns.values(), *sums)
     return sums
 
 
 def placed_pods(columns: dict[str, Any]) -> pd.DataFrame:
-    """What a researcher holds: a row a placed pod, with the names of its node, zone and namespace."""
+    """Return one row per placed pod, with the names of its node, zone and namespace."""
     placed = columns["node_row"] >= 0
     node = columns["node_row"][placed]
     frame = pd.DataFrame(columns["requests"][placed], columns=AMOUNTS)
@@ -51,7 +51,7 @@ def by_pandas(pods: pd.DataFrame) -> list[pd.DataFrame]:
 
 
 def best_of(rounds: int, work: Callable[[], object]) -> float:
-    """The least seconds of several runs."""
+    """Return the shortest time of several runs, in seconds."""
     times = []
     for _ in range(rounds):
         start = time.perf_counter()
@@ -64,8 +64,8 @@ def test_usage_of_a_million_pods(benchmark: Any, columns: dict[str, Any]) -> Non
     pods = placed_pods(columns)
     by_kernel(columns)  # compiles
     sums = benchmark.pedantic(by_kernel, (columns,), rounds=100)
-    for key, found, wanted in zip(KEYS, sums, by_pandas(pods), strict=True):
-        named = wanted.reindex([f"{key}-{i}" for i in range(found.shape[1])], fill_value=0)
+    for key, found, expected in zip(KEYS, sums, by_pandas(pods), strict=True):
+        named = expected.reindex([f"{key}-{i}" for i in range(found.shape[1])], fill_value=0)
         np.testing.assert_array_equal(found, named.to_numpy().T)
 
     numbered = pods.assign(**{key: pods[key].str.rsplit("-").str[-1].astype("int32") for key in KEYS})
@@ -75,5 +75,5 @@ def test_usage_of_a_million_pods(benchmark: Any, columns: dict[str, Any]) -> Non
     benchmark.extra_info.update(pandas_s=names, pandas_integer_keys_s=numbers)
     print(f"\n1,000,000 pods: {1e3 * ours:.1f} ms, pandas groupby {1e3 * names:.0f} ms by name ({names / ours:.0f} x), "
           f"{1e3 * numbers:.0f} ms by number ({numbers / ours:.0f} x)")
-    assert ours < 0.020, f"{1000 * ours:.1f} ms for a million pods, wants less than 20"
-    assert names > 20 * ours, f"pandas took {names / ours:.1f} times as long, wants 20"
+    assert ours < 0.020, f"{1000 * ours:.1f} ms for a million pods; expected less than 20"
+    assert names > 20 * ours, f"pandas took {names / ours:.1f} times as long; expected 20"

@@ -1,4 +1,4 @@
-"""what_if() against as many calls of schedule(), on one core and on all: the same placements, and what it saves."""
+"""`what_if()` on one core and on all cores, against one `schedule()` call per variant."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NODES, PODS, VARIANTS = 5_000, 100_000, 16
 
 
 def variants(kind: str) -> dict[str, dict[str, Any]]:
-    """Sixteen of a kind: other seeds of random ties, other weights of a score, other requests."""
+    """Return 16 variants that differ in the seed, a score weight or the requests."""
     made: dict[str, dict[str, Any]] = {}
     for number in range(VARIANTS):
         changes: dict[str, dict[str, Any]] = {
@@ -30,7 +30,7 @@ def variants(kind: str) -> dict[str, dict[str, Any]]:
 
 
 def wall_seconds(run: Any, rounds: int = 3) -> tuple[Any, float]:
-    """What a run gives, and the least seconds by the wall."""
+    """Return the result of `run` and its shortest wall-clock time in seconds."""
     found, times = None, []
     for _ in range(rounds):
         start = time.perf_counter()
@@ -43,36 +43,36 @@ def wall_seconds(run: Any, rounds: int = 3) -> tuple[Any, float]:
 def test_sixteen_variants_in_one_call(benchmark: Any, kind: str) -> None:
     cluster = k8slab.Cluster.synthetic(nodes=NODES, zones=3, seed=0)
     workload = k8slab.Workload.synthetic(pods=PODS, classes=100, seed=0, cluster=cluster)
-    asked = variants(kind)
+    requested = variants(kind)
     cores = len(os.sched_getaffinity(0))
 
     def one_by_one() -> list[k8slab.Placement]:
-        return [alone(cluster, workload, changes) for changes in asked.values()]
+        return [schedule_variant(cluster, workload, changes) for changes in requested.values()]
 
     def at_once(workers: int) -> k8slab.WhatIf:
-        return k8slab.what_if(cluster, workload, asked, workers=workers, progress=False)
+        return k8slab.what_if(cluster, workload, requested, workers=workers, progress=False)
 
     at_once(1), one_by_one()
-    separate, apart = wall_seconds(one_by_one)
-    told = {"one by one": apart}
+    separate, separate_s = wall_seconds(one_by_one)
+    timings = {"one by one": separate_s}
     for workers in sorted({1, cores}):
-        found, told[f"{workers} at a time"] = wall_seconds(lambda workers=workers: at_once(workers))
+        found, timings[f"{workers} at a time"] = wall_seconds(lambda workers=workers: at_once(workers))
         hashes = [digest(each.node_rows) for each in separate]
         assert [digest(each.node_rows) for each in found.placements.values()] == hashes
         assert found.frame["placed"].tolist() == [each.placed for each in separate]
     assert len(set(hashes)) > VARIANTS // 2
-    benchmark.extra_info.update(nodes=NODES, pods=PODS, variants=VARIANTS, seconds=told, cores=cores)
+    benchmark.extra_info.update(nodes=NODES, pods=PODS, variants=VARIANTS, seconds=timings, cores=cores)
     benchmark.pedantic(at_once, (cores,), rounds=1)
-    ways = ", ".join(f"{way} {seconds:.2f} s" for way, seconds in told.items())
+    ways = ", ".join(f"{way} {seconds:.2f} s" for way, seconds in timings.items())
     print(f"\n{VARIANTS} {kind} of {PODS:,} pods on {NODES:,} nodes: {ways}")
-    # Its table of numbers is made too, which schedule() doesn't.
-    assert told["1 at a time"] < 1.4 * apart
+    # what_if() also computes the metrics frame, which schedule() does not.
+    assert timings["1 at a time"] < 1.4 * separate_s
     if cores > 1:
-        assert told[f"{cores} at a time"] < 0.7 * apart
+        assert timings[f"{cores} at a time"] < 0.7 * separate_s
 
 
-def alone(cluster: k8slab.Cluster, workload: k8slab.Workload, changes: dict[str, Any]) -> k8slab.Placement:
-    """A variant by schedule(): what a user would write who has no what_if()."""
+def schedule_variant(cluster: k8slab.Cluster, workload: k8slab.Workload, changes: dict[str, Any]) -> k8slab.Placement:
+    """Compute one variant with `schedule()`."""
     policy = k8slab.policy("kube-default")
     for score, weight in changes.get("weights", {}).items():
         policy = policy.with_weight(score, weight)

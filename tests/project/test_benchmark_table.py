@@ -1,4 +1,4 @@
-"""The table and the picture made of the benchmarks' JSON."""
+"""The table and plot that `python -m benchmarks.table` generates."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ MACHINE = {"python_version": "3.11.7", "machine": "x86_64", "cpu": {"brand_raw":
 RATES = {"plain Python": 8.34, "numpy": 812.4, "full scan": 16_349.0, "engine": 1_503_211.0}
 
 
-def told(*infos: dict[str, Any], name: str | None = None) -> dict[str, Any]:
+def results_of(*infos: dict[str, Any], name: str | None = None) -> dict[str, Any]:
     benchmarks = [{"params": {"name": name} if name else None, "extra_info": info} for info in infos]
     return {"machine_info": MACHINE, "benchmarks": benchmarks, "datetime": "2026-11-23T18:00:00"}
 
@@ -23,72 +23,76 @@ def row(**more: Any) -> dict[str, Any]:
     return {"row": "plain", "nodes": 5_000, "pods": 100_000, "path": "tree", "peak_bytes": 3 * 2**20, **RATES, **more}
 
 
-def test_a_row_a_workload() -> None:
-    lines = table.table(told(row(), {"numpy_s": 1.0}, row(sweep="nodes", x=5_000))).splitlines()
+def test_table_has_one_row_per_workload() -> None:
+    lines = table.table(results_of(row(), {"numpy_s": 1.0}, row(sweep="nodes", x=5_000))).splitlines()
     assert lines[2] == "| plain | 5,000 | 100,000 | 8.3 | 812 | 16,300 | 1,500,000 | 91.9 | tree | 3 MiB |"
     assert lines[3] == ""
     assert lines[4] == (
-        "CPU seconds of one core, medians; CPU X, 2 cores; Python 3.11.7, numpy 2.4, numba ?; 2026-11-23."
+        "Median CPU time on one core; CPU X, 2 cores; Python 3.11.7, NumPy 2.4, numba ?; 2026-11-23."
     )
     assert len({line.count("|") for line in lines[:3]}) == 1
 
 
-def test_runs_in_several_files_are_one_table(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_files_from_one_machine_are_merged(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     first, second, other = tmp_path / "a.json", tmp_path / "b.json", tmp_path / "c.json"
-    first.write_text(json.dumps(told(row())))
-    second.write_text(json.dumps(told(row(row="churn"))))
-    other.write_text(json.dumps(told(row()) | {"machine_info": {**MACHINE, "numpy": "1.0"}}))
-    table.main([str(first), str(second)])
+    first.write_text(json.dumps(results_of(row())))
+    second.write_text(json.dumps(results_of(row(row="churn"))))
+    other.write_text(json.dumps(results_of(row()) | {"machine_info": {**MACHINE, "numpy": "1.0"}}))
+    table.main([str(first), str(second), "--print-only"])
     assert [line.split(" | ")[0] for line in capsys.readouterr().out.splitlines()[2:4]] == ["| plain", "| churn"]
     with pytest.raises(SystemExit):
-        table.main([str(first), str(other)])
-    assert "c.json is of another machine than a.json" in " ".join(capsys.readouterr().err.split())
+        table.main([str(first), str(other), "--print-only"])
+    assert "c.json and a.json differ in hardware or versions" in " ".join(capsys.readouterr().err.split())
 
 
-def test_what_was_not_measured_stays_empty_and_the_parameter_names_the_row() -> None:
-    found = table.table(told({"engine": 12.34}, name="100 classes")).splitlines()[2]
+def test_missing_values_stay_empty_and_row_defaults_to_parameter() -> None:
+    found = table.table(results_of({"engine": 12.34}, name="100 classes")).splitlines()[2]
     assert found == "| 100 classes |  |  |  |  |  | 12 |  |  |  |"
 
 
-def test_the_picture_has_a_plot_a_sweep_and_a_line_a_way() -> None:
+def test_plot_has_one_panel_per_sweep_and_one_line_per_implementation() -> None:
     points = [row(sweep="nodes", x=nodes) for nodes in (10_000, 1_000)]
-    figure = table.picture(told(*points, row(sweep="plug-ins", x="+ taints")))
+    figure = table.picture(results_of(*points, row(sweep="plugins", x="+ taints")))
     nodes, plugins = figure.axes
-    assert [line.get_label() for line in nodes.get_lines()] == list(table.PATHS)
+    assert [line.get_label() for line in nodes.get_lines()] == ["Python", "NumPy", "Full scan", "schedule()"]
     assert nodes.get_lines()[3].get_xydata().tolist() == [[1_000.0, RATES["engine"]], [10_000.0, RATES["engine"]]]
-    assert (nodes.get_xscale(), nodes.get_yscale(), nodes.get_ylabel()) == ("log", "log", "pods a second")
+    assert (nodes.get_xscale(), nodes.get_yscale(), nodes.get_ylabel()) == ("log", "log", "Throughput (pods/s)")
     assert [tick.get_text() for tick in plugins.get_xticklabels()] == ["+ taints"]
 
 
-def test_the_command_draws_and_replaces_the_table(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    results, readme, drawn = tmp_path / "r.json", tmp_path / "README.md", tmp_path / "speed.svg"
-    results.write_text(json.dumps(told(row(), row(sweep="classes", x=100))))
-    readme.write_text(f"before\n{table.BEGIN}\nold\n{table.END}\nafter\n")
-    table.main([str(results), "--readme", str(readme), "--picture", str(drawn)])
+def test_command_writes_plot_and_replaces_table(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    results, page, plot = tmp_path / "r.json", tmp_path / "page.md", tmp_path / "speed.svg"
+    results.write_text(json.dumps(results_of(row(), row(sweep="classes", x=100))))
+    page.write_text(f"before\n{table.BEGIN}\nold\n{table.END}\nafter\n")
+    table.main([str(results), "--page", str(page), "--picture", str(plot)])
     printed = capsys.readouterr().out
-    assert readme.read_text() == f"before\n{table.BEGIN}\n{printed}{table.END}\nafter\n"
-    assert drawn.read_text().startswith("<?xml")
+    assert page.read_text() == f"before\n{table.BEGIN}\n{printed}{table.END}\nafter\n"
+    assert plot.read_text().startswith("<?xml")
 
 
 @pytest.mark.parametrize(
     ("infos", "text", "message"),
     [
-        ([{"numpy_s": 1.0}], "", "r.json has no benchmark with an engine's pods a second; wanted what `pytest"),
-        ([row()], "no marks", "there is no place for the table: wanted <!-- speed table --> and, after it,"),
+        ([{"numpy_s": 1.0}], "", "r.json has no placement rates. Pass the output of `pytest"),
+        ([row()], "no marks", "the page has no place for the table: expected <!-- speed table --> followed by"),
     ],
 )
-def test_it_says_what_is_wrong(
+def test_invalid_input_is_reported_and_page_is_unchanged(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], infos: list[Any], text: str, message: str
 ) -> None:
-    results, readme = tmp_path / "r.json", tmp_path / "README.md"
-    results.write_text(json.dumps(told(*infos)))
-    readme.write_text(text)
+    results, page = tmp_path / "r.json", tmp_path / "page.md"
+    results.write_text(json.dumps(results_of(*infos)))
+    page.write_text(text)
     with pytest.raises(SystemExit):
-        table.main([str(results), "--readme", str(readme)])
+        table.main([str(results), "--page", str(page)])
     assert message in " ".join(capsys.readouterr().err.split())
-    assert readme.read_text() == text
+    assert page.read_text() == text
 
 
-def test_nothing_to_draw() -> None:
-    with pytest.raises(ValueError, match="there is nothing to draw: no benchmark of benchmarks/test_sweeps"):
-        table.picture(told(row()))
+def test_default_page_has_the_markers() -> None:
+    assert "\nnew\n" in table.replace_table(table.PAGE.read_text(encoding="utf-8"), "new")
+
+
+def test_plot_without_sweeps_raises() -> None:
+    with pytest.raises(ValueError, match=r"nothing to plot: .* benchmarks/test_sweeps"):
+        table.picture(results_of(row()))
