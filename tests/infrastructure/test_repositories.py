@@ -1,4 +1,4 @@
-"""The repositories: one contract for all adapters, and what a window on a state adds."""
+"""The repository contract for all adapters, and repositories that share a cluster state."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.repositories import PlainNodes, PlainPods, ReferenceNodes, Re
 
 
 def on_one_state_with_others() -> ClusterState:
-    """A state on which other things happened: rows were removed, labels exist."""
+    """Return a state with removed rows and existing labels."""
     state = ClusterState()
     pods, nodes = InMemoryPodRepository(state), InMemoryNodeRepository(state)
     nodes.save_node(Node("gone", "gone", NodeState.READY, labels={"rack": "r1"}))
@@ -36,7 +36,7 @@ def on_one_state_with_others() -> ClusterState:
     [InMemoryPodRepository, PlainPods, lambda: InMemoryPodRepository(on_one_state_with_others())],
     ids=["own state", "plain", "shared state"],
 )
-def test_pod_repositories_keep_the_contract(make):
+def test_pod_repositories_satisfy_contract(make):
     check_pod_repository(make)
 
 
@@ -45,7 +45,7 @@ def test_pod_repositories_keep_the_contract(make):
     [InMemoryNodeRepository, PlainNodes, lambda: InMemoryNodeRepository(on_one_state_with_others())],
     ids=["own state", "plain", "shared state"],
 )
-def test_node_repositories_keep_the_contract(make):
+def test_node_repositories_satisfy_contract(make):
     check_node_repository(make)
 
 
@@ -86,22 +86,22 @@ class InventsPods(PlainPods):
         (InventsPods, "must change only the phase"),
     ],
 )
-def test_the_contract_says_what_an_adapter_does_wrong(make, message):
+def test_contract_reports_pod_adapter_violation(make, message):
     with pytest.raises(AssertionError, match=message):
         check_pod_repository(make)
 
 
-def test_the_contract_lets_an_adapters_own_error_through():
+def test_contract_propagates_adapter_exception():
     with pytest.raises(KeyError):
         check_pod_repository(RaisesWhenDeletedTwice)
 
 
-def test_the_contract_says_what_a_node_adapter_does_wrong():
+def test_contract_reports_node_adapter_violation():
     with pytest.raises(AssertionError, match="get_node, after the object that was saved was changed"):
         check_node_repository(ReferenceNodes)
 
 
-# -- one state behind both ---------------------------------------------------------
+# -- shared state ------------------------------------------------------------------
 
 
 def node_of(nodes, node_id: str = "n") -> Node:
@@ -117,7 +117,7 @@ def usage(node: Node) -> tuple[float, float, list[str]]:
 EMPTY = Node("n", "n", NodeState.READY)
 
 
-def test_a_saved_pod_is_charged_to_its_node_and_a_deleted_one_gives_back():
+def test_saving_pod_charges_node_and_deleting_releases_it():
     pods, nodes = shared()
     nodes.save_node(EMPTY)
     pods.save_pod(pod("p", node_id="n", phase=PodPhase.RUNNING))
@@ -131,10 +131,10 @@ def test_a_saved_pod_is_charged_to_its_node_and_a_deleted_one_gives_back():
 
 @pytest.mark.parametrize("node_first", [True, False])
 @pytest.mark.parametrize("known", [True, False])
-def test_a_service_may_save_node_and_pod_in_either_order(node_first, known):
-    """As services written against the ports do: read, change both, save both."""
+def test_node_and_pod_can_be_saved_in_either_order(node_first, known):
+    """Services that use the ports read both objects, change them and save both."""
     pods, nodes = shared()
-    nodes.save_node(replace(EMPTY, cpu_used=1.0, memory_used=100.0))  # and some usage nobody explains
+    nodes.save_node(replace(EMPTY, cpu_used=1.0, memory_used=100.0))  # unattributed usage
     if known:
         pods.save_pod(pod("p"))
     placed = pod("p", node_id="n", phase=PodPhase.RUNNING)
@@ -159,7 +159,7 @@ def test_a_service_may_save_node_and_pod_in_either_order(node_first, known):
     nodes.state.check()
 
 
-def test_usage_that_no_pod_explains_stays():
+def test_unattributed_usage_is_kept():
     pods, nodes = shared()
     nodes.save_node(replace(EMPTY, cpu_used=10.0))
     pods.save_pod(pod("p", node_id="n", phase=PodPhase.RUNNING))
@@ -171,8 +171,8 @@ def test_usage_that_no_pod_explains_stays():
     nodes.state.check()
 
 
-def test_a_node_saved_beside_a_move_neither_loses_nor_doubles_the_pod():
-    """A heartbeat saved from an old snapshot, while a pod came or went."""
+def test_saving_stale_node_neither_loses_nor_duplicates_pod():
+    """For example, a heartbeat is saved from a stale copy while a pod is bound or unbound."""
     pods, nodes = shared()
     nodes.save_node(EMPTY)
     old = node_of(nodes)
@@ -185,10 +185,10 @@ def test_a_node_saved_beside_a_move_neither_loses_nor_doubles_the_pod():
     assert usage(node_of(nodes)) == (0, 0, [])
 
 
-def test_a_node_saved_after_its_pods_were_removed_is_not_charged_for_them():
-    """A label saved on an old snapshot, which says nothing new of pods and usage."""
+def test_saving_stale_node_does_not_charge_removed_pods():
+    """A label is saved on a stale copy whose pods and usage were not edited."""
     pods, nodes = shared()
-    nodes.save_node(replace(EMPTY, cpu_used=1.0))  # of usage that nobody explains
+    nodes.save_node(replace(EMPTY, cpu_used=1.0))  # unattributed usage
     for name in "pqr":
         pods.save_pod(pod(name, node_id="n", phase=PodPhase.RUNNING))
     old = node_of(nodes)
@@ -197,13 +197,13 @@ def test_a_node_saved_after_its_pods_were_removed_is_not_charged_for_them():
     old.labels["team"] = "a"
     nodes.save_node(old)
     assert usage(node_of(nodes)) == (1.5, 512, ["r"])
-    old.cpu_used = 4.0  # that does, of both
+    old.cpu_used = 4.0  # editing the usage makes the copy's usage and pod list authoritative
     nodes.save_node(old)
     assert usage(node_of(nodes)) == (4.0, 1536, ["p", "q", "r"])
     nodes.state.check()
 
 
-def test_a_pod_on_an_unknown_node_waits_for_it_to_be_known():
+def test_pod_on_unknown_node_is_charged_when_node_is_saved():
     pods, nodes = shared()
     pods.save_pod(pod("p", node_id="later", phase=PodPhase.RUNNING))
     assert pods.get_pod("p").node_id == "later"
@@ -231,7 +231,7 @@ def test_observed_overcommitment_is_kept():
     nodes.state.check()
 
 
-def test_a_succeeded_pod_gives_back_and_a_failed_one_keeps_for_its_restart():
+def test_succeeded_pod_releases_resources_and_failed_pod_keeps_them():
     pods, nodes = shared()
     nodes.save_node(EMPTY)
     for name in ("done", "failed"):
@@ -242,7 +242,7 @@ def test_a_succeeded_pod_gives_back_and_a_failed_one_keeps_for_its_restart():
     assert [one.node_id for one in pods.list_pods()] == ["n", "n"]
 
 
-def test_what_the_verbs_of_the_state_do_is_seen_through_the_window():
+def test_state_mutations_are_visible_through_repositories():
     pods, nodes = shared()
     state = nodes.state
     nodes.save_node(EMPTY)
@@ -250,7 +250,7 @@ def test_what_the_verbs_of_the_state_do_is_seen_through_the_window():
     state.bind(0, 0)
     assert (pods.get_pod("p").node_id, pods.get_pod("p").phase) == ("n", PodPhase.RUNNING)
     assert pods.get_pod("p").cpu_request == 0.1234567
-    assert node_of(nodes).cpu_used == 0.124  # as Kubernetes counts: up to a whole milli-CPU
+    assert node_of(nodes).cpu_used == 0.124  # rounded up to a whole mCPU, as in Kubernetes
     state.update_pod(0, request=np.array([250, 2**20, 1]), priority=5, tolerations=())
     state.update_node(0, allocatable=np.array([1000, 2**30, 10]), labels={"zone": "z"})
     state.set_node_state(0, NODE_STATES.index(NodeState.CORDONED))
@@ -262,17 +262,17 @@ def test_what_the_verbs_of_the_state_do_is_seen_through_the_window():
     assert (pods.get_pod("p").node_id, pods.get_pod("p").phase) == ("n", PodPhase.FAILED)
 
 
-def test_a_described_cluster_is_seen_as_entities():
+def test_synthetic_cluster_is_visible_as_entities():
     state = Cluster.synthetic(nodes=5, zones=2, seed=0).new_state()
     nodes, pods = InMemoryNodeRepository(state), InMemoryPodRepository(state)
     first = nodes.list_nodes()[0]
     assert first.node_id == state.node_name(0)
     assert first.cpu_allocatable == state.allocatable[0, 0] / 1000
     assert first.labels["topology.kubernetes.io/zone"]
-    assert nodes.get_node(first.node_id) == first  # its made-up fields are made up once
+    assert nodes.get_node(first.node_id) == first  # generated fields are stable
     limit = int(state.allocatable[2, 0])
     nodes.save_node(replace(first, taints=["gpu"]))
-    assert state.allocatable[2, 0] == limit  # what an entity doesn't speak of stays
+    assert state.allocatable[2, 0] == limit  # columns without an entity field are kept
     pods.save_pod(pod("p", node_id=first.node_id, phase=PodPhase.RUNNING))
     state.check()
 
@@ -289,7 +289,7 @@ def test_a_described_cluster_is_seen_as_entities():
         ({"labels": {"a": ["b"]}}, r"label 'a' is \['b'\]; expected a string key and value"),
     ],
 )
-def test_a_pod_that_no_column_can_hold_is_refused_and_nothing_changed(changes, message):
+def test_invalid_pod_is_rejected_and_changes_nothing(changes, message):
     pods, nodes = shared()
     pods.save_pod(pod("p"))
     with pytest.raises(InputError, match=message):
@@ -307,20 +307,20 @@ def test_a_pod_that_no_column_can_hold_is_refused_and_nothing_changed(changes, m
         ({"state": "ready"}, "state is 'ready'; expected a NodeState"),
     ],
 )
-def test_a_node_that_no_column_can_hold_is_refused(changes, message):
+def test_invalid_node_is_rejected(changes, message):
     _, nodes = shared()
     with pytest.raises(InputError, match=message):
         nodes.save_node(replace(EMPTY, **changes))
     assert nodes.list_nodes() == []
 
 
-def test_the_dust_of_float_sums_is_no_usage():
+def test_float_rounding_error_is_not_usage():
     _, nodes = shared()
     nodes.save_node(replace(EMPTY, cpu_used=0.1 + 0.2 - 0.3, memory_used=-1e-12))
     assert nodes.state.requested[:, 0].tolist() == [0, 0, 0]
 
 
-def test_a_state_is_forgotten_with_its_windows():
+def test_state_is_garbage_collected_with_its_repositories():
     pods, _ = shared()
     pods.save_pod(pod("p"))
     state = weakref.ref(pods.state)
@@ -329,7 +329,7 @@ def test_a_state_is_forgotten_with_its_windows():
     assert state() is None
 
 
-# -- anything in any order -----------------------------------------------------------
+# -- random operation sequences ------------------------------------------------------
 
 PODS = st.sampled_from(["p", "q", "r"])
 NODES = st.sampled_from(["a", "b"])
@@ -344,7 +344,7 @@ STEPS = st.one_of(
 
 
 @given(st.lists(STEPS, max_size=25))
-def test_whatever_is_saved_in_whatever_order_the_columns_add_up(steps):
+def test_state_stays_consistent_under_any_operation_sequence(steps):
     pods, nodes = shared()
     for kind, name, *rest in steps:
         if kind == "pod":

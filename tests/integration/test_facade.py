@@ -1,4 +1,4 @@
-"""The orchestrator: everything wired together."""
+"""KubernetesOrchestrator with all its services."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def clock():
 
 @pytest.fixture(params=[None, *PAIRS], ids=["default", *(make.__name__ for make in PAIRS)])
 def orchestrator(request, clock):
-    """An orchestrator on a clock that stands still, on each kind of repository."""
+    """An orchestrator on a virtual clock, with each kind of repository."""
     repos = dict(zip(("pods", "nodes"), request.param(), strict=True)) if request.param else {}
     with KubernetesOrchestrator(clock=clock, **repos) as made:
         yield made
@@ -40,16 +40,16 @@ def orchestrator(request, clock):
 
 
 def live(orchestrator, clock, seconds: float) -> None:
-    """Let time pass, with a control step every 5 s."""
+    """Advance the clock, with a control step every 5 s."""
     for _ in range(int(seconds / 5)):
         clock.advance(5)
         orchestrator.step()
 
 
-# -- what is there -------------------------------------------------------------------
+# -- initial state and queries -------------------------------------------------------
 
 
-def test_three_ready_nodes_are_there(orchestrator):
+def test_starts_with_three_ready_nodes(orchestrator):
     nodes = [orchestrator.get_node_status(f"node-{number}") for number in (1, 2, 3)]
     assert [node.name for node in nodes] == ["k8s-node-1", "k8s-node-2", "k8s-node-3"]
     assert [node.labels["zone"] for node in nodes] == ["zone-2", "zone-3", "zone-1"]
@@ -59,7 +59,7 @@ def test_three_ready_nodes_are_there(orchestrator):
     assert orchestrator.get_pod_status("nobody") is None
 
 
-def test_the_statistics_are_those_of_an_empty_cluster_then_of_a_full_one(orchestrator):
+def test_cluster_stats_reflect_pods_and_utilization(orchestrator):
     assert orchestrator.get_cluster_stats() == {
         "total_nodes": 3,
         "ready_nodes": 3,
@@ -80,7 +80,7 @@ def test_the_statistics_are_those_of_an_empty_cluster_then_of_a_full_one(orchest
     assert stats["memory_utilization"] == 100 * 48000 / 192000
 
 
-def test_scheduling_under_the_facade(orchestrator):
+def test_schedule_pod_spreads_pods_and_rejects_oversized_pod(orchestrator):
     pods = [pod(f"p{number}") for number in range(4)]
     assert all(orchestrator.schedule_pod(one) for one in pods)
     assert [one.node_id for one in pods] == ["node-1", "node-2", "node-3", "node-1"]
@@ -90,7 +90,7 @@ def test_scheduling_under_the_facade(orchestrator):
     assert orchestrator.get_pod_status("huge") is None
 
 
-def test_what_was_fetched_and_changed_counts_when_saved(orchestrator):
+def test_changes_to_fetched_node_apply_when_saved(orchestrator):
     node = orchestrator.get_node_status("node-1")
     node.state = NodeState.CORDONED
     if not isinstance(orchestrator.nodes, ReferenceNodes):
@@ -99,7 +99,7 @@ def test_what_was_fetched_and_changed_counts_when_saved(orchestrator):
     assert orchestrator.get_node_status("node-1").state is NodeState.CORDONED
 
 
-def test_the_log_of_a_cluster_of_one(orchestrator):
+def test_single_member_commits_log_entries(orchestrator):
     assert orchestrator.get_raft_state().role is ConsensusRole.LEADER
     assert orchestrator.append_log_entry({"op": "bind"})
     state = orchestrator.get_raft_state()
@@ -110,10 +110,10 @@ def test_a_node_id_names_the_member_of_the_raft_cluster(clock):
     assert KubernetesOrchestrator("other", clock=clock).get_raft_state().node_id == "other"
 
 
-# -- what it does by itself ------------------------------------------------------------
+# -- control loop ----------------------------------------------------------------------
 
 
-def test_left_alone_it_stays_healthy(orchestrator, clock):
+def test_idle_cluster_stays_healthy(orchestrator, clock):
     assert orchestrator.schedule_pod(pod("p"))
     live(orchestrator, clock, seconds=600)
     stats = orchestrator.get_cluster_stats()
@@ -121,14 +121,14 @@ def test_left_alone_it_stays_healthy(orchestrator, clock):
     assert orchestrator.get_node_status("node-1").last_heartbeat == from_ns(clock.now())
 
 
-def test_left_alone_for_long_between_two_steps_it_stays_healthy(orchestrator, clock):
-    """A laptop that slept."""
+def test_nodes_stay_ready_after_long_gap_between_steps(orchestrator, clock):
+    """For example, after the machine was suspended."""
     clock.advance(24 * 3600)
     orchestrator.step()
     assert orchestrator.get_cluster_stats()["ready_nodes"] == 3
 
 
-def test_a_failed_pod_reaches_the_healer(orchestrator):
+def test_failed_pod_is_restarted_three_times_then_rescheduled(orchestrator):
     orchestrator.schedule_pod(pod("p"))
     for count in (1, 2, 3):
         orchestrator.health.report_failure("p")
@@ -136,7 +136,7 @@ def test_a_failed_pod_reaches_the_healer(orchestrator):
         healed = orchestrator.get_pod_status("p")
         assert (healed.phase, healed.node_id, healed.restart_count) == (PodPhase.RUNNING, "node-1", count)
     orchestrator.pods.update_pod_phase("p", PodPhase.FAILED)
-    orchestrator.step()  # taken off, and placed by the same step
+    orchestrator.step()  # unbound and rescheduled in the same step
     moved = orchestrator.get_pod_status("p")
     assert (moved.phase, moved.node_id, moved.restart_count) == (PodPhase.RUNNING, "node-1", 3)
     assert [event.event_type for event in orchestrator.get_healing_events()] == ["pod_failure"] * 4
@@ -157,7 +157,7 @@ def test_a_silent_node_is_evacuated_and_its_pods_are_placed_elsewhere(orchestrat
     assert {event.event_type for event in orchestrator.get_healing_events()} == {"node_evacuation"}
 
 
-def test_what_finds_no_node_waits_until_there_is_one(orchestrator, clock):
+def test_unschedulable_pod_stays_pending_until_node_is_added(orchestrator, clock):
     for number in (1, 2, 3):
         orchestrator.schedule_pod(pod(f"p{number}", cpu_request=10.0))
     orchestrator.health.silence("node-3")
@@ -182,7 +182,7 @@ def test_check_autoscaling_ends_with_a_scheduling_step(orchestrator, clock):
     assert orchestrator.get_cluster_stats()["running_pods"] == 10
 
 
-def test_faults_come_only_when_they_are_switched_on(clock):
+def test_fault_model_causes_failures_that_are_healed(clock):
     health = FaultModel(pod_mtbf_s=300, seed=7)
     with KubernetesOrchestrator(clock=clock, health=health) as orchestrator:
         for number in range(10):
@@ -194,7 +194,7 @@ def test_faults_come_only_when_they_are_switched_on(clock):
         assert_accounts_balance(orchestrator.pods, orchestrator.nodes)
 
 
-def test_a_run_is_a_function_of_its_seed():
+def test_same_seed_gives_same_healing_events():
     def run(seed: int) -> list[tuple[str, ...]]:
         clock = VirtualClock()
         health = FaultModel(pod_mtbf_s=60, node_mtbf_s=2000, seed=seed)
@@ -207,10 +207,10 @@ def test_a_run_is_a_function_of_its_seed():
     assert run(1) == run(1) != run(2)
 
 
-# -- adapters of the user's --------------------------------------------------------------
+# -- custom adapters ---------------------------------------------------------------------
 
 
-def test_nodes_of_the_users_own_are_all_there_are(clock):
+def test_custom_node_repository_gets_no_default_nodes(clock):
     nodes = InMemoryNodeRepository()
     nodes.save_node(Node("mine", "mine", NodeState.READY, last_heartbeat=from_ns(clock.now())))
     orchestrator = KubernetesOrchestrator(nodes=nodes, clock=clock)
@@ -224,7 +224,7 @@ def test_nodes_of_the_users_own_are_all_there_are(clock):
     assert orchestrator.get_cluster_stats()["ready_nodes"] == 0
 
 
-def test_another_orchestrator_takes_over_what_is_stored(clock):
+def test_new_orchestrator_resumes_from_repositories(clock):
     pods, nodes = PlainPods(), PlainNodes()
     with KubernetesOrchestrator(pods=pods, nodes=nodes, clock=clock) as first:
         first.schedule_pod(pod("p"))
@@ -235,7 +235,7 @@ def test_another_orchestrator_takes_over_what_is_stored(clock):
         assert second.get_pod_status("p").phase is PodPhase.RUNNING
 
 
-def test_a_policy_by_name(clock):
+def test_policy_can_be_selected_by_name(clock):
     orchestrator = KubernetesOrchestrator(clock=clock, policy="most-allocated")
     pods = [pod(f"p{number}") for number in range(3)]
     assert all(orchestrator.schedule_pod(one) for one in pods)
@@ -262,11 +262,11 @@ def test_the_background_thread_steps_and_stops(monkeypatch):
             threading.Event().wait(0.01)
     assert placed.is_set()
     assert control_threads() == []
-    assert orchestrator.schedule_pod(pod("q"))  # it still answers
+    assert orchestrator.schedule_pod(pod("q"))  # still usable after closing
     orchestrator.close()
 
 
-def test_a_step_that_fails_is_logged_and_the_next_one_comes(monkeypatch, caplog):
+def test_failed_step_is_logged_and_loop_continues(monkeypatch, caplog):
     monkeypatch.setattr(facade, "INTERVAL_S", 0.01)
     again = threading.Event()
 
@@ -285,7 +285,7 @@ def test_a_step_that_fails_is_logged_and_the_next_one_comes(monkeypatch, caplog)
     assert "the database is away" in caplog.text
 
 
-def test_an_orchestrator_that_nobody_holds_is_gone_with_its_thread():
+def test_unreferenced_orchestrator_is_collected_and_its_thread_stops():
     orchestrator = KubernetesOrchestrator()
     (thread,) = control_threads()
     gone = weakref.ref(orchestrator)
@@ -296,7 +296,7 @@ def test_an_orchestrator_that_nobody_holds_is_gone_with_its_thread():
     assert not thread.is_alive()
 
 
-def test_a_clock_of_ones_own_starts_no_thread_unless_told_to(clock):
+def test_custom_clock_starts_no_thread_by_default(clock):
     with KubernetesOrchestrator(clock=clock):
         assert control_threads() == []
     with KubernetesOrchestrator(clock=WallClock(), background=True):
@@ -305,7 +305,7 @@ def test_a_clock_of_ones_own_starts_no_thread_unless_told_to(clock):
         assert control_threads() == []
 
 
-def test_there_is_one_orchestrator_also_under_concurrent_first_calls(monkeypatch):
+def test_singleton_is_created_once_under_concurrent_calls(monkeypatch):
     monkeypatch.setattr(facade, "_instance", None)
     start, got = threading.Barrier(8), []
 
@@ -327,7 +327,7 @@ def test_there_is_one_orchestrator_also_under_concurrent_first_calls(monkeypatch
         got[0].close()
 
 
-def test_a_wall_clock_goes_on_when_the_systems_is_set(monkeypatch):
+def test_wall_clock_ignores_system_time_changes(monkeypatch):
     earliest = time.time_ns()
     clock = WallClock()
     before = clock.now()
@@ -337,7 +337,7 @@ def test_a_wall_clock_goes_on_when_the_systems_is_set(monkeypatch):
         assert 0 <= clock.now() - before < 60 * 10**9
 
 
-def test_clocks_wait():
+def test_sleep_until_advances_clocks_monotonically():
     clock = WallClock()
     before = clock.now()
     clock.sleep_until(before + 10**7)
@@ -350,6 +350,6 @@ def test_clocks_wait():
     assert from_ns(virtual.now()) - from_ns(0) == timedelta(0)
 
 
-def test_repr_says_how_the_cluster_is() -> None:
+def test_repr_summarizes_nodes_and_pods() -> None:
     with KubernetesOrchestrator() as orchestrator:
         assert repr(orchestrator) == "<KubernetesOrchestrator: 3 of 3 nodes ready, 0 of 0 pods running>"

@@ -1,4 +1,4 @@
-"""Three orchestrators in one process: what one decides is so for all, and a killed leader loses and doubles nothing."""
+"""Three orchestrators in one process: writes are replicated, and leader failure loses or duplicates no pod."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.orchestrators import NAMES, Fatal, Trio, deploy_once, pod, to
 
 
 def story(trio):
-    """A day of a cluster: placements, a scaling, a restart, a lost node; gives the pods that were promised."""
+    """Schedule, scale, restart a pod and lose a node. Return the pods whose scheduling was acknowledged."""
     promised = []
     for number in range(3):
         placed = pod(f"p-{number}")
@@ -46,7 +46,7 @@ def judge(trio, promised):
     leader = trio.leader()
     pods, nodes = told(leader)
     names = [one.pod_id for one in pods]
-    assert set(promised) <= set(names), "a promised pod is lost"
+    assert set(promised) <= set(names), "an acknowledged pod is lost"
     assert len(set(names)) == len(names)
     assert sum(name.startswith("web-") for name in names) == 4, names
     assert {one.phase for one in pods} == {PodPhase.RUNNING}
@@ -54,7 +54,7 @@ def judge(trio, promised):
     assert {one.node_id for one in pods} <= ready == {"node-1", "node-3"}
     assert sorted(name for node in nodes for name in node.pods) == sorted(names), "a pod is on no node, or on two"
     assert sum(node.cpu_used for node in nodes) == pytest.approx(0.25 * len(names))
-    # Reported once, it may have been told to the one that was killed.
+    # The failure is reported once, possibly to the member that was killed.
     assert {event.pod_id for event in leader.get_healing_events() if event.event_type == "pod_failure"} <= {"p-0"}
     for member in trio.members.values():
         assert told(member) == (pods, nodes)
@@ -62,7 +62,7 @@ def judge(trio, promised):
         member.pods.state.check()
 
 
-def test_each_holds_what_the_leader_decided():
+def test_all_members_replicate_the_leaders_state():
     trio = Trio()
     judge(trio, story(trio))
     assert len(trio.members) == 3
@@ -90,20 +90,20 @@ def killed_at(point):
     trio.network.victim, trio.network.left = victim, point
     promised = story(trio)
     judge(trio, promised)
-    assert victim not in trio.members, "it outlived its end"
-    # It comes back with what it had stored, and holds what the others hold.
+    assert victim not in trio.members, "the leader was not killed"
+    # The member restarts from its store and catches up.
     trio.network.victim = ""
     trio.start(victim)
     judge(trio, promised)
 
 
 @pytest.mark.parametrize("point", [0, 1, 2, 3, 5, 8, 13, 21, 34, 55, 89, 144])
-def test_a_killed_leader_loses_and_doubles_no_pod(point):
+def test_killed_leader_loses_and_duplicates_no_pod(point):
     killed_at(point)
 
 
 @pytest.mark.long
-def test_a_leader_killed_anywhere_loses_and_doubles_no_pod():
+def test_leader_killed_at_any_point_loses_and_duplicates_no_pod():
     total = sends_of_a_story()
     assert total > 400
     for point in range(0, total, 11):
@@ -111,14 +111,14 @@ def test_a_leader_killed_anywhere_loses_and_doubles_no_pod():
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_lost_messages_lose_and_double_no_pod(seed):
+def test_message_loss_loses_and_duplicates_no_pod(seed):
     trio = Trio(LocalNetwork(loss=0.15, seed=seed))
     promised = story(trio)
     trio.network._loss = 0.0
     judge(trio, promised)
 
 
-def test_a_leader_cut_off_decides_nothing_and_learns_what_was_decided():
+def test_partitioned_leader_commits_nothing_and_catches_up():
     trio = Trio()
     old = trio.leader()
     trio.network.cut(old.consensus.member_id)
@@ -134,7 +134,7 @@ def test_a_leader_cut_off_decides_nothing_and_learns_what_was_decided():
     assert {member.get_pod_status("kept").node_id for member in trio.members.values()} == {"node-1"}
 
 
-def test_who_does_not_lead_says_who_does():
+def test_follower_rejects_writes_and_names_the_leader():
     trio = Trio()
     leader = trio.leader()
     trio.run(1)
@@ -155,7 +155,7 @@ def test_who_does_not_lead_says_who_does():
         alone.schedule_pod(pod("p"))
 
 
-def test_what_was_configured_outlives_the_leader():
+def test_configuration_survives_leader_failure():
     trio = Trio()
     leader = trio.leader()
     leader.deploy("web", pod("t"), 4)
@@ -170,14 +170,14 @@ def test_what_was_configured_outlives_the_leader():
     new = trio.leader()
     assert new.autoscaler_conditions("web")
     trio.run(40)
-    # The pod that was told to go is gone, another is there, and the budget is asked still.
+    # The evicted pod has been replaced, and the budget is still enforced.
     names = sorted(one.pod_id for one in new.pods.list_pods() if one.pod_id.startswith("web"))
     assert names == ["web-1", "web-2", "web-3", "web-4"]
     assert [new.evict(name) for name in names] == [True, False, False, False]
     assert trio.leader() is new
 
 
-def test_entries_of_ones_own_are_replicated_and_never_carried_out():
+def test_user_entries_are_replicated_but_not_executed():
     trio = Trio()
     leader = trio.leader()
     assert leader.append_log_entry({"op": "note", "text": "hello"})
@@ -188,7 +188,7 @@ def test_entries_of_ones_own_are_replicated_and_never_carried_out():
         assert [entry["text"] for entry in member.get_raft_state().log if entry.get("op") == "note"] == ["hello"]
 
 
-def test_a_refused_verb_is_refused_to_who_asked_and_changes_nothing_anywhere():
+def test_invalid_mutation_raises_for_caller_and_changes_no_member():
     trio = Trio()
     leader = trio.leader()
     before = told(leader)
@@ -211,7 +211,7 @@ class Full(MemoryLogStore):
         super().save(ready)
 
 
-def test_a_leader_whose_store_fails_stops_and_the_others_go_on():
+def test_leader_with_failed_store_stops_and_cluster_continues():
     trio = Trio(store=Full)
     leader = trio.leader()
     name = leader.consensus.member_id
@@ -226,7 +226,7 @@ def test_a_leader_whose_store_fails_stops_and_the_others_go_on():
     assert [member.get_pod_status("p").node_id for member in trio.members.values() if member.leads] == ["node-1"]
 
 
-def test_a_cluster_needs_a_network_and_keeps_its_own_repositories():
+def test_invalid_cluster_options_are_rejected():
     with pytest.raises(InputError, match=r"member 'a' has peers \(b, c\) but no network: pass LocalNetwork\(\)"):
         KubernetesOrchestrator("a", peers=NAMES, clock=VirtualClock())
     alone = KubernetesOrchestrator(clock=VirtualClock())
@@ -240,13 +240,13 @@ def test_a_cluster_needs_a_network_and_keeps_its_own_repositories():
         LocalNetwork(loss=1.5)
 
 
-def test_every_verb_that_changes_a_state_is_an_intent():
+def test_every_state_mutation_is_replicated():
     changes = {
         verb.__name__  # An alias has the name of the method that it forwards to.
         for name, verb in inspect.getmembers(ClusterState, inspect.isfunction)
         if not name.startswith("_") and re.search(r"self\._log\(|self\._stamp\(", inspect.getsource(verb))
     }
-    # Stretches of simulated runs alone are played; services, budgets and the like are in no journal.
+    # Only simulations call play(). set_objects() writes no journal event.
     assert changes - {"play"} | {"set_objects"} == set(STATE_MUTATIONS)
     assert all(callable(getattr(ClusterState, verb)) for verb in STATE_MUTATIONS)
     for name, method in inspect.getmembers(ClusterState, inspect.isfunction):
@@ -254,7 +254,7 @@ def test_every_verb_that_changes_a_state_is_an_intent():
             assert getattr(ReplicatedState, name) is vars(ReplicatedState)[method.__name__], name
 
 
-def test_threads_may_ask_while_members_live_by_the_wall_clock():
+def test_concurrent_writes_succeed_on_wall_clock():
     network = LocalNetwork()
     members = [KubernetesOrchestrator(name, peers=NAMES, network=network) for name in NAMES]
     try:
@@ -286,7 +286,7 @@ def test_threads_may_ask_while_members_live_by_the_wall_clock():
             member.close()
 
 
-def test_a_pod_in_the_log_is_not_the_callers():
+def test_logged_pod_is_a_copy_of_the_callers():
     trio = Trio()
     mine = pod("p", labels={"app": "web"})
     assert trio.leader().schedule_pod(mine)
@@ -296,7 +296,7 @@ def test_a_pod_in_the_log_is_not_the_callers():
     assert replace(mine, labels={"app": "web"}) == trio.leader().get_pod_status("p")
 
 
-def test_a_follower_changes_nothing_while_it_takes_in_what_was_decided():
+def test_follower_rejects_writes_while_applying_entries():
     trio = Trio()
     leader = trio.leader()
     trio.run(1)
@@ -305,7 +305,7 @@ def test_a_follower_changes_nothing_while_it_takes_in_what_was_decided():
     leader.consensus.send_heartbeats()
     verbs, busy = follower._intents._handlers, threading.Event()
     save = verbs["save_pod"]
-    # It takes a while, in which another thread asks.
+    # Slow the handler down, so that another thread can attempt a write meanwhile.
     verbs["save_pod"] = lambda *given: (busy.set(), time.sleep(0.3), save(*given))[2]
     reader = threading.Thread(target=follower.get_cluster_stats)
     reader.start()
@@ -316,7 +316,7 @@ def test_a_follower_changes_nothing_while_it_takes_in_what_was_decided():
     assert not any(member.autoscaler._configs for member in trio.members.values())
 
 
-def test_a_closed_leader_leads_no_more():
+def test_closed_leader_steps_down():
     network = LocalNetwork()
     first, *others = (KubernetesOrchestrator(name, peers="abc", network=network) for name in "abc")
     first.consensus.conduct_election()
@@ -328,8 +328,8 @@ def test_a_closed_leader_leads_no_more():
 
 
 @pytest.mark.parametrize("leader", NAMES)
-def test_a_cluster_made_once_more_has_nothing_to_do_with_the_one_before(leader, caplog):
-    """As by a notebook's cell that is run again, while the threads of the old members go on."""
+def test_recreated_cluster_is_independent_of_the_previous_one(leader, caplog):
+    """For example, a notebook cell is run again while the threads of the old members continue."""
     old = Trio()
     old.members[leader].consensus.conduct_election()
     assert old.leader().schedule_pod(pod("old"))
@@ -347,7 +347,7 @@ def test_a_cluster_made_once_more_has_nothing_to_do_with_the_one_before(leader, 
     assert not caplog.records
 
 
-def test_a_member_that_comes_back_with_an_empty_log_stops_and_that_is_logged(caplog):
+def test_member_restarted_with_empty_log_stops_and_logs_error(caplog):
     trio = Trio()
     trio.leader().schedule_pod(pod("p"))
     trio.run(1)
@@ -360,10 +360,10 @@ def test_a_member_that_comes_back_with_an_empty_log_stops_and_that_is_logged(cap
     assert [f"member '{name}' stopped" in record.getMessage() for record in caplog.records] == [True]
 
 
-def test_a_failure_that_was_told_to_all_is_healed_once():
-    """By one who can't know who leads: the others' news of it are old when they come to lead."""
+def test_failure_reported_to_all_members_is_healed_once():
+    """A reporter may not know the leader. A follower's copy of the report is stale when it becomes leader."""
     trio = Trio(names=())
-    trio.health = None  # to each its own
+    trio.health = None  # each member gets its own health source
     for name in NAMES:
         trio.stores[name] = MemoryLogStore()
         trio.start(name)
@@ -381,12 +381,12 @@ def test_a_failure_that_was_told_to_all_is_healed_once():
     trio.run(20)
     assert restarts() == [1, 0]
     fail("q")
-    trio.kill(trio.leader().consensus.member_id)  # it could not heal this one any more
+    trio.kill(trio.leader().consensus.member_id)  # before it can heal this pod
     trio.run(30)
     assert restarts() == [1, 1]
 
 
-def test_a_follower_tells_events_as_soon_as_it_counts_them():
+def test_followers_report_healing_events_and_rows_consistently():
     trio = Trio()
     leader = trio.leader()
     leader.schedule_pod(pod("p"))
@@ -396,5 +396,5 @@ def test_a_follower_tells_events_as_soon_as_it_counts_them():
         assert len(member.controller_rows("healing")) == len(member.get_healing_events()) == 1
 
 
-def test_a_leaders_own_entries_are_not_told():
+def test_log_hides_leader_no_op_entries():
     assert all("intent" in entry for entry in Trio().leader().get_raft_state().log)

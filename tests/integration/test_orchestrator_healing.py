@@ -1,4 +1,4 @@
-"""Drains and Kubernetes' healing in a cluster of orchestrators: what one leader has begun, the next goes on with."""
+"""Drains and Kubernetes-style healing continue across leader changes."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from tests.support.orchestrators import Fatal, Trio, deploy_once, mind, pod
 PROBES = {"web": Probes(liveness=Probe(ProbeKind.LIVENESS), readiness=Probe(ProbeKind.READINESS))}
 
 def on(leader, node_id):
-    """Pods on a node, those that are leaving with them."""
+    """Return the pods on a node, including terminating pods."""
     return sorted(one.pod_id for one in leader.pods.list_pods() if one.node_id == node_id)
 
 
 def killed(trio):
-    """End who leads; gives who leads next."""
+    """Kill the leader and return the next one."""
     trio.kill(trio.leader().consensus.member_id)
     trio.run(20)
     return trio.leader()
 
 
 def once(act, *said):
-    """Ask, unless it is so already because the one asked before had it decided at its end."""
+    """Make a request idempotent: ignore the errors that show that the previous leader already committed it."""
 
     def ask(leader):
         try:
@@ -45,7 +45,7 @@ def once(act, *said):
 
 
 @pytest.mark.parametrize("verb", ["drain", "drain_node"])
-def test_a_drain_goes_on_under_the_next_leader(verb):
+def test_drain_continues_under_next_leader(verb):
     trio = Trio()
     leader = trio.leader()
     leader.deploy("web", pod("t"), 6)
@@ -58,7 +58,7 @@ def test_a_drain_goes_on_under_the_next_leader(verb):
     assert len(staying) >= 2
     assert leader.get_node_status(node).state is NodeState.CORDONED
     if verb == "drain":
-        # The budget allows nothing until there is one pod more.
+        # The budget allows no eviction until there is one more pod.
         trio.run(60)
         assert on(leader, node) == staying
     new = killed(trio)
@@ -76,7 +76,7 @@ def test_a_drain_goes_on_under_the_next_leader(verb):
     assert minds[0] == minds[1]
 
 
-def test_a_pods_grace_ends_when_its_first_leader_said():
+def test_grace_period_survives_leader_change():
     trio = Trio()
     leader = trio.leader()
     leader.deploy("web", pod("t"), 2)
@@ -89,7 +89,7 @@ def test_a_pods_grace_ends_when_its_first_leader_said():
     assert trio.ask(lambda leader: leader.get_pod_status("web-0")) is None
 
 
-def test_events_of_controllers_are_told_by_every_member():
+def test_all_members_report_controller_events():
     trio = Trio()
     leader = trio.leader()
     leader.deploy("web", pod("t"), 2)
@@ -104,7 +104,7 @@ def test_events_of_controllers_are_told_by_every_member():
     assert len({event.event_id for event in leader.get_healing_events()}) == len(leader.get_healing_events())
 
 
-# -- healing as Kubernetes ------------------------------------------------------------------
+# -- Kubernetes-style healing ---------------------------------------------------------------
 
 
 def healing(**options):
@@ -116,14 +116,14 @@ def healing(**options):
     return trio, leader
 
 
-def test_a_silent_node_is_given_up_by_whoever_leads():
+def test_taint_eviction_timer_survives_leader_change():
     trio, leader = healing()
     lost = on(leader, "node-2")
     assert lost
     trio.health.silence("node-2")
     trio.run(70)
     assert [member.get_node_status("node-2").state for member in trio.members.values()] == [NodeState.UNKNOWN] * 3
-    # Its pods are to go 300 s after it was tainted, whoever leads then.
+    # Its pods are evicted 300 s after the taint, under any leader.
     tainted = next(row["time_ns"] for row in leader.controller_rows("events") if row["event"] == "TaintAdded")
     new = killed(trio)
     trio.run((tainted - trio.clock.now()) / 1e9 + 290)
@@ -136,7 +136,7 @@ def test_a_silent_node_is_given_up_by_whoever_leads():
     there = [one for one in new.pods.list_pods() if one.pod_id not in lost]
     assert len(there) == 4
     assert {one.node_id for one in there} == {"node-1", "node-3"}
-    # Heard from again, it is trusted, and what was told to go there is gone.
+    # When heartbeats resume, the node is Ready and its terminating pods are removed.
     trio.health._beating.add("node-2")
     trio.run(10)
     assert new.get_node_status("node-2").state is NodeState.READY
@@ -145,7 +145,7 @@ def test_a_silent_node_is_given_up_by_whoever_leads():
     assert minds[0] == minds[1]
 
 
-def test_a_new_leader_has_patience_with_all_it_has_not_heard_and_with_none_that_is_unknown():
+def test_new_leader_restarts_grace_period_but_keeps_unknown_nodes():
     trio, _ = healing()
     trio.health.silence("node-2")
     trio.run(70)
@@ -155,12 +155,12 @@ def test_a_new_leader_has_patience_with_all_it_has_not_heard_and_with_none_that_
     state = lambda name: new.get_node_status(name).state  # noqa: E731
     assert (state("node-2"), state("node-3")) == (NodeState.UNKNOWN, NodeState.READY)
     trio.run(35)
-    assert state("node-3") is NodeState.READY, "the leader before had no patience left, the new one has"
+    assert state("node-3") is NodeState.READY, "the new leader did not restart the grace period"
     trio.run(30)
     assert state("node-3") is NodeState.UNKNOWN
 
 
-def test_a_back_off_is_not_begun_anew_by_the_next_leader():
+def test_restart_backoff_survives_leader_change():
     trio, leader = healing()
     for _ in range(3):
         trio.health.report_failure("web-0")
@@ -174,7 +174,7 @@ def test_a_back_off_is_not_begun_anew_by_the_next_leader():
     assert [row["detail"] for row in rows] == [*details, "CrashLoopBackOff, 40 s"]
 
 
-def test_a_probe_that_fails_under_one_leader_has_its_container_restarted_under_the_next():
+def test_failing_probe_restarts_container_under_next_leader():
     trio, leader = healing()
     leader.report_ill("web-0")
     trio.run(6)
@@ -187,7 +187,7 @@ def test_a_probe_that_fails_under_one_leader_has_its_container_restarted_under_t
         assert int(member.pods.state.pod_restarts[row]) == 1
 
 
-def test_what_is_refused_alone_is_refused_in_a_cluster():
+def test_invalid_healing_requests_are_rejected_in_a_cluster():
     trio = Trio()
     leader = trio.leader()
     with pytest.raises(UnknownName, match="unknown workload 'wep'"):
@@ -204,11 +204,11 @@ def test_what_is_refused_alone_is_refused_in_a_cluster():
             ask()
 
 
-# -- a leader's end anywhere in a story of drains and healing ---------------------------------------
+# -- leader failure at any point of a scenario ------------------------------------------------------
 
 
 def story(trio):
-    """Two bare pods and a workload under a budget, a drain, a crash, an illness and a lost node."""
+    """Run two bare pods and a budgeted workload through a drain, a crash, a failing probe and a node failure."""
     trio.ask(deploy_once("web", 4))
     trio.ask(once(lambda leader: leader.heal_as_kubernetes(probes=PROBES), "already"))
     trio.ask(once(lambda leader: leader.protect("budget", "web", min_available=3), "named"))
@@ -238,9 +238,9 @@ def judge(trio):
     assert sum(one.pod_id.startswith("web-") for one in there) == 5
     assert {(one.node_id, one.phase) for one in there} == {("node-3", PodPhase.RUNNING)}
     assert nodes["node-1"].state is NodeState.CORDONED
-    assert nodes["node-1"].pods == [], "its drain has ended with who began it"
+    assert nodes["node-1"].pods == [], "the drain stopped with the leader that started it"
     assert nodes["node-2"].state is NodeState.UNKNOWN
-    assert set(nodes["node-2"].pods) == leaving, "nobody is there to end them"
+    assert set(nodes["node-2"].pods) == leaving, "terminating pods must remain on the unreachable node"
     drained = [row for row in leader.controller_rows("healing") if row["action"] == "drained"]
     assert [row["node"] for row in drained] == ["node-1"]
     minds = [mind(member) for member in trio.members.values()]
@@ -255,14 +255,14 @@ def killed_at(point):
     trio.network.victim, trio.network.left = victim, point
     story(trio)
     judge(trio)
-    assert victim not in trio.members, "it outlived its end"
+    assert victim not in trio.members, "the leader was not killed"
     trio.network.victim = ""
     trio.start(victim)
     trio.run(10)
     judge(trio)
 
 
-def test_the_story_ends_well_by_itself_and_with_messages_lost():
+def test_scenario_converges_with_and_without_message_loss():
     for network in (LocalNetwork(), LocalNetwork(loss=0.1, seed=1)):
         trio = Trio(network, snapshot_every=60)
         story(trio)
@@ -271,12 +271,12 @@ def test_the_story_ends_well_by_itself_and_with_messages_lost():
 
 
 @pytest.mark.parametrize("point", [40, 77, 150, 400, 900])
-def test_a_killed_leader_forgets_no_drain_and_no_node(point):
+def test_drain_and_node_failure_survive_killed_leader(point):
     killed_at(point)
 
 
 @pytest.mark.long
-def test_a_leader_killed_anywhere_forgets_no_drain_and_no_node():
+def test_drain_and_node_failure_survive_leader_killed_at_any_point():
     trio = Trio(Fatal(), snapshot_every=60)
     trio.network.victim = trio.leader().consensus.member_id
     story(trio)
@@ -286,7 +286,7 @@ def test_a_leader_killed_anywhere_forgets_no_drain_and_no_node():
 
 
 @pytest.mark.parametrize("verb", ["heal_failed_pod", "update_pod_phase"])
-def test_what_could_not_be_committed_is_healed_later(verb):
+def test_uncommitted_healing_is_retried(verb):
     trio = Trio()
     leader = trio.leader()
     for name in ("p", "q"):

@@ -1,4 +1,4 @@
-"""A long life of orchestrators: their log is compacted, and who was away comes back by a snapshot."""
+"""Orchestrators compact their Raft log, and lagging members catch up by snapshot."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ EVERY = 40
 
 
 def busy(trio, rounds):
-    """Leave traces in everything that a snapshot must hold."""
+    """Change every part of the state that a snapshot must contain."""
     for number in range(rounds):
         trio.ask(lambda leader, number=number: leader.schedule_pod(pod(f"p-{number}")))
         trio.ask(deploy_once("web", 2 + number % 3))
@@ -51,7 +51,7 @@ def first_index(member):
 
 
 @pytest.mark.parametrize("how", ["cut off", "killed"])
-def test_a_member_that_was_away_over_a_compaction_comes_back_by_a_snapshot(how):
+def test_member_that_missed_compaction_catches_up_by_snapshot(how):
     trio = Trio(snapshot_every=EVERY)
     configured(trio)
     trio.run(1)
@@ -62,15 +62,15 @@ def test_a_member_that_was_away_over_a_compaction_comes_back_by_a_snapshot(how):
     else:
         trio.kill(away)
     busy(trio, 8)
-    assert first_index(trio.leader()) > before + 1, "nothing was compacted that it lacks"
+    assert first_index(trio.leader()) > before + 1, "no entry that the member lacks was compacted"
     if how == "cut off":
         trio.network.heal()
     else:
         trio.start(away)
     trio.run(15)
-    assert first_index(trio.members[away]) > before, "it was brought up entry by entry"
+    assert first_index(trio.members[away]) > before, "the member caught up without a snapshot"
     alike(trio)
-    # What it holds now it can go on with.
+    # The restored state must be usable after a leader change.
     for name, member in list(trio.members.items()):
         if name != away and member.leads:
             trio.kill(name)
@@ -81,7 +81,7 @@ def test_a_member_that_was_away_over_a_compaction_comes_back_by_a_snapshot(how):
         trio.leader().protect("budget", "web", min_available=1)
 
 
-def test_all_may_begin_again_from_their_snapshots():
+def test_all_members_restart_from_snapshots():
     trio = Trio(snapshot_every=EVERY)
     configured(trio)
     busy(trio, 6)
@@ -92,7 +92,7 @@ def test_all_may_begin_again_from_their_snapshots():
     for name in list(trio.members):
         trio.kill(name)
     for name in trio.stores:
-        assert trio.stores[name].base_index > 0, "a log kept whole"
+        assert trio.stores[name].base_index > 0, "the log was never compacted"
         trio.start(name)
     trio.run(30)
     alike(trio)
@@ -101,7 +101,7 @@ def test_all_may_begin_again_from_their_snapshots():
         trio.leader().heal_as_kubernetes()
 
 
-def test_a_snapshot_that_is_lost_is_sent_again():
+def test_lost_snapshot_is_resent():
     class Lossy(LocalNetwork):
         """Loses the first snapshots."""
 
@@ -123,22 +123,22 @@ def test_a_snapshot_that_is_lost_is_sent_again():
     alike(trio)
 
 
-def test_the_log_of_a_long_lived_cluster_stays_short():
+def test_cluster_log_stays_bounded():
     trio = Trio(snapshot_every=EVERY)
     trio.run(300)
     for name, member in trio.members.items():
         decided = member.get_raft_state().commit_index
         assert decided > 4 * EVERY
-        # A turn of all controllers may come between two looks.
+        # All controllers may run between two compaction checks.
         assert len(member.get_raft_state().log) <= 2 * EVERY
         assert len(trio.stores[name].entries) <= 2 * EVERY
         assert len(member._intents._outcomes) <= 1
-        member.get_cluster_stats()  # a follower may not have looked since the leader's last turn
+        member.get_cluster_stats()  # makes a follower apply the leader's latest entries
         assert not member._intents._committed
     alike(trio)
 
 
-def test_the_log_of_one_alone_stays_short_too():
+def test_single_member_log_stays_bounded():
     store = MemoryLogStore()
     alone = KubernetesOrchestrator(clock=VirtualClock(), store=store, snapshot_every=10)
     for number in range(95):
@@ -152,18 +152,18 @@ def test_the_log_of_one_alone_stays_short_too():
     assert [entry["number"] for entry in again.get_raft_state().log] == [*numbers, 95]
 
 
-def test_whoever_makes_something_of_entries_compacts_when_that_is_due():
+def test_consensus_manager_compacts_when_due_and_restores():
     store, done = MemoryLogStore(), []
     manager = ConsensusManager("n", store=store, apply=done.append, snapshot_every=4)
     manager.start_consensus_protocol()
     for number in range(4):
         assert not manager.compact(lambda: list(done))
         assert manager.append_log_entry({"number": number})
-    assert not manager.compact(lambda: None), "it could not say what it has"
+    assert not manager.compact(lambda: None), "compacted without snapshot data"
     assert manager.compact(lambda: list(done))
     assert not manager.compact(lambda: list(done))
     manager.append_log_entry({"number": 4})
-    # The snapshot, and the entries behind it that are committed again.
+    # The new manager restores the snapshot and reapplies the entries after it.
     back = []
     again = ConsensusManager("n", store=store, apply=back.append, restore=back.extend, snapshot_every=4)
     again.start_consensus_protocol()
@@ -172,7 +172,7 @@ def test_whoever_makes_something_of_entries_compacts_when_that_is_due():
     assert [entry["number"] for entry in again.get_raft_state().log] == [2, 3, 4, 5]
 
 
-def test_nothing_that_an_object_has_in_mind_is_left_out_of_snapshots():
+def test_snapshots_include_all_controller_state():
     trio = Trio()
     leader = trio.leader()
     leader.deploy("web", pod("t"), 2)
@@ -193,7 +193,7 @@ def test_nothing_that_an_object_has_in_mind_is_left_out_of_snapshots():
     parts = leader._intents._take_snapshot()["parts"]
     assert parts["state"].keys() == vars(leader.pods.state).keys() - {"_clock", "_intents", "lock", "schema"}
     assert parts["records"].keys() == {"pods", "nodes", "claims", "stranded"}
-    # Who asks whom, or what is read off the state by whoever comes to lead; no VPA sizes workloads live.
+    # Collaborators, and caches that a new leader rebuilds from the state. No VPA runs in a live cluster.
     assert vars(live.workloads).keys() - parts["workloads"].keys() == {
         "_state", "_sink", "_intents", "_requeue_ns", "_on_create", "_dirty", "_members", "_removed", "_rejections",
         "_retry_ns", "_seen", "_failure_streaks", "_request_overrides", "daemon_filter",
@@ -201,6 +201,6 @@ def test_nothing_that_an_object_has_in_mind_is_left_out_of_snapshots():
 
 
 @pytest.mark.parametrize("wrong", [0, -1, 2.5, True, "many"])
-def test_a_wrong_snapshot_every_is_refused(wrong):
+def test_invalid_snapshot_every_is_rejected(wrong):
     with pytest.raises(InputError, match=r"snapshot_every=.*; expected an integer, 1 or more"):
         KubernetesOrchestrator(clock=VirtualClock(), snapshot_every=wrong)

@@ -1,7 +1,7 @@
-"""The API that must keep working: names, fields, defaults and meanings, claim by claim.
+"""The original API keeps its names, fields, defaults and behavior.
 
-Services run on every kind of repository: ours on one state and on two, a user's that keeps
-copies, one that hands out what it keeps as the original did, and a mixture.
+Services are tested on every kind of repository: the built-in ones on a shared state and on separate states, a custom
+one that stores copies, one that returns references as the original did, and a mixture.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def node(node_id: str, **changes) -> Node:
 
 @pytest.fixture(params=PAIRS, ids=[make.__name__ for make in PAIRS])
 def repos(request):
-    """A pod and a node repository that must balance at the end of each test."""
+    """A pod and a node repository whose accounting is checked after each test."""
     pods, nodes = request.param()
     yield pods, nodes
     assert_accounts_balance(pods, nodes)
@@ -83,13 +83,13 @@ def repos(request):
         ),
     ],
 )
-def test_names_are_where_they_were(module, names):
+def test_original_names_are_importable(module, names):
     imported = importlib.import_module(module)
     for name in names.split():
         assert inspect.isclass(getattr(imported, name)) or callable(getattr(imported, name))
 
 
-def test_names_are_the_same_wherever_they_are_imported_from():
+def test_top_level_names_are_the_domain_classes():
     assert k8slab.Pod is Pod
     assert k8slab.NodeState is NodeState
 
@@ -137,7 +137,7 @@ def test_names_are_the_same_wherever_they_are_imported_from():
         ),
     ],
 )  # fmt: skip
-def test_entities_have_the_fields_defaults_and_order_that_they_had(entity, required, defaults):
+def test_entities_keep_fields_defaults_and_order(entity, required, defaults):
     names = [*required.split(), *defaults]
     assert [field.name for field in fields(entity)][: len(names)] == names
     assert [f.name for f in fields(entity) if f.default is MISSING and f.default_factory is MISSING] == required.split()
@@ -162,7 +162,7 @@ def test_entities_have_the_fields_defaults_and_order_that_they_had(entity, requi
         (ScalingDirection, "up down none"),
     ],
 )
-def test_enums_have_the_values_that_they_had(enum, values):
+def test_enums_keep_their_values(enum, values):
     assert [member.value for member in enum] == values.split()
     assert [member.name for member in enum] == values.upper().split()
 
@@ -187,7 +187,7 @@ def test_services_have_the_methods_of_their_ports(port, service):
     assert issubclass(service, getattr(ports, port))  # without inheriting from it
 
 
-def test_services_are_built_as_they_were():
+def test_services_accept_original_constructor_arguments():
     pods, nodes = InMemoryPodRepository(), InMemoryNodeRepository()
     for service in (PodScheduler, AutoScaler, SelfHealer, HealthMonitor):
         service(pods, nodes)
@@ -198,7 +198,7 @@ def test_services_are_built_as_they_were():
 # -- scheduling --------------------------------------------------------------------
 
 
-def test_schedule_pod_says_where_charges_the_node_and_stores_both(repos):
+def test_schedule_pod_binds_pod_charges_node_and_saves_both(repos):
     pods, nodes = repos
     nodes.save_node(node("n"))
     given_pod = pod("p", cpu_request=1.5, memory_request=100)
@@ -210,7 +210,7 @@ def test_schedule_pod_says_where_charges_the_node_and_stores_both(repos):
 
 
 @pytest.mark.parametrize("cannot", [{"cpu_request": 15.001}, {"memory_request": 60000.5}])
-def test_no_fit_is_false_and_changes_nothing(repos, cannot):
+def test_unschedulable_pod_returns_false_and_changes_nothing(repos, cannot):
     pods, nodes = repos
     nodes.save_node(node("n"))
     given_pod = pod("p", **cannot)
@@ -230,7 +230,7 @@ def test_no_fit_is_false_and_changes_nothing(repos, cannot):
         (NodeState.CORDONED, "unschedulable", "were unschedulable"),
     ],
 )
-def test_only_ready_nodes_are_candidates_but_for_pods_that_tolerate_others(repos, state, taint, told):
+def test_non_ready_node_accepts_only_tolerating_pods(repos, state, taint, told):
     pods, nodes = repos
     nodes.save_node(node("n", state=state))
     scheduler = PodScheduler(pods, nodes)
@@ -267,14 +267,14 @@ def test_only_ready_nodes_are_candidates_but_for_pods_that_tolerate_others(repos
         ("odd:text", ["odd:text"], True),
     ],
 )
-def test_taints_keep_pods_away_that_do_not_tolerate_them(taint, tolerations, fits):
+def test_taints_reject_pods_without_toleration(taint, tolerations, fits):
     for make in (shared, plain):
         pods, nodes = make()
         nodes.save_node(node("n", taints=[taint]))
         assert PodScheduler(pods, nodes).schedule_pod(pod("p", tolerations=tolerations)) is fits
 
 
-def test_a_refusal_says_why():
+def test_explain_lists_rejection_reasons():
     pods, nodes = shared()
     nodes.save_node(node("small", cpu_allocatable=0.1))
     nodes.save_node(node("tainted", taints=["dedicated=gpu"]))
@@ -285,7 +285,7 @@ def test_a_refusal_says_why():
     )
 
 
-def test_a_pod_that_is_to_be_moved_is_no_neighbour_of_itself():
+def test_rescheduled_pod_does_not_conflict_with_itself():
     apart = PodTerm(HOSTNAME, (Requirement("app", "In", ("web",)),), ("default",))
     pods, nodes = shared()
     state = nodes.state
@@ -312,7 +312,7 @@ def test_removed_nodes_are_not_counted():
     assert PodScheduler(pods, nodes).explain(pod("p")) == "1/1 nodes are available."
 
 
-def test_no_pod_has_to_go_for_another():
+def test_schedule_pod_does_not_preempt():
     pods, nodes = shared()
     nodes.save_node(node("n"))
     scheduler = PodScheduler(pods, nodes, policy="kube-default")
@@ -321,10 +321,10 @@ def test_no_pod_has_to_go_for_another():
     assert pods.get_pod("low").node_id == "n"
 
 
-def test_the_least_used_node_is_preferred_by_the_mean_of_its_fractions(repos):
+def test_node_with_lowest_mean_utilization_is_preferred(repos):
     pods, nodes = repos
     scheduler = PodScheduler(pods, nodes)
-    # By fractions, not amounts: a has less in use, b is the emptier. Before the pod, not after.
+    # Utilization is a fraction, measured before placing the pod: a uses less, but b has the lower utilization.
     nodes.save_node(node("a", cpu_allocatable=4.0, memory_allocatable=8000))
     nodes.save_node(node("b", cpu_allocatable=64.0, memory_allocatable=8000))
     pods.save_pod(pod("on-a", cpu_request=2.0, memory_request=0))
@@ -346,8 +346,8 @@ def test_ties_go_to_the_node_first_saved(repos):
     assert [one.node_id for one in placed] == ["z", "a", "m"]
 
 
-def test_the_preference_equals_the_originals_loop():
-    """The original's rule, written out naively, on floats of cores and MiB."""
+def test_node_choice_matches_original_algorithm():
+    """The reference is the original loop, on floats of cores and MiB."""
     amounts = st.integers(0, 20).map(lambda quarter: quarter / 4)
     hosts = st.lists(st.tuples(amounts, amounts, amounts, amounts), min_size=0, max_size=6)
 
@@ -376,7 +376,7 @@ def test_the_preference_equals_the_originals_loop():
     check()
 
 
-def test_a_node_with_nothing_allocatable_divides_nothing_by_zero(repos):
+def test_node_with_zero_allocatable_accepts_only_empty_requests(repos):
     pods, nodes = repos
     nodes.save_node(node("none", cpu_allocatable=0, memory_allocatable=0))
     scheduler = PodScheduler(pods, nodes)
@@ -384,11 +384,11 @@ def test_a_node_with_nothing_allocatable_divides_nothing_by_zero(repos):
     assert scheduler.schedule_pod(pod("wants nothing", cpu_request=0, memory_request=0))
 
 
-def test_no_nodes_is_no_fit(repos):
+def test_scheduling_fails_without_nodes(repos):
     assert not PodScheduler(*repos).schedule_pod(pod("p"))
 
 
-def test_a_pod_that_runs_is_charged_once_however_often_it_is_scheduled(repos):
+def test_running_pod_is_charged_once_if_scheduled_again(repos):
     pods, nodes = repos
     for node_id in "ab":
         nodes.save_node(node(node_id))
@@ -400,7 +400,7 @@ def test_a_pod_that_runs_is_charged_once_however_often_it_is_scheduled(repos):
     assert [host.cpu_used for host in nodes.list_nodes()] == [0.5, 0]
 
 
-def test_a_failed_pod_is_moved_and_what_it_held_counts_as_free(repos):
+def test_rescheduled_failed_pod_can_reuse_its_resources(repos):
     pods, nodes = repos
     nodes.save_node(node("n", cpu_allocatable=1.0))
     scheduler = PodScheduler(pods, nodes)
@@ -420,14 +420,14 @@ def test_tenths_of_cores_fill_a_node_exactly(repos):
     assert nodes.get_node("n").cpu_used == 1.0
 
 
-def test_no_part_of_a_milli_is_promised_that_is_not_there(repos):
+def test_allocatable_cpu_is_rounded_down(repos):
     pods, nodes = repos
     nodes.save_node(node("n", cpu_allocatable=0.9996))
     assert not PodScheduler(pods, nodes).schedule_pod(pod("p", cpu_request=1.0))
     assert PodScheduler(pods, nodes).schedule_pod(pod("p", cpu_request=0.999))
 
 
-def test_a_request_that_is_no_amount_is_refused_before_anything_changes(repos):
+def test_negative_request_is_rejected_and_changes_nothing(repos):
     pods, nodes = repos
     nodes.save_node(node("n"))
     with pytest.raises(InputError, match="pod 'p': cpu_request is -1"):
@@ -435,7 +435,7 @@ def test_a_request_that_is_no_amount_is_refused_before_anything_changes(repos):
     assert pods.list_pods() == []
 
 
-def test_what_waits_is_placed_by_priority_then_in_order(repos):
+def test_pending_pods_are_scheduled_by_priority_then_order(repos):
     pods, nodes = repos
     nodes.save_node(node("n", cpu_allocatable=1.0))
     for name, priority in (("low", 0), ("high", 10), ("next", 0)):
@@ -445,7 +445,7 @@ def test_what_waits_is_placed_by_priority_then_in_order(repos):
     assert [one.phase for one in pods.list_pods()] == [RUNNING, RUNNING, PENDING, SUCCEEDED]
 
 
-def test_placing_what_waits_first_takes_back_what_ended(repos):
+def test_schedule_pending_first_releases_finished_pods(repos):
     pods, nodes = repos
     nodes.save_node(node("n", cpu_allocatable=0.5))
     scheduler = PodScheduler(pods, nodes)
@@ -457,7 +457,7 @@ def test_placing_what_waits_first_takes_back_what_ended(repos):
     assert pods.get_pod("p").node_id == "n"
 
 
-def test_any_policy_can_choose():
+def test_scheduler_accepts_policy_name():
     pods, nodes = shared()
     for node_id in "ab":
         nodes.save_node(node(node_id))
@@ -491,7 +491,7 @@ def test_eight_threads_overfill_no_node_and_lose_no_pod(make):
     assert_accounts_balance(pods, nodes)
 
 
-def test_services_of_all_kinds_at_once_keep_the_accounts():
+def test_concurrent_services_keep_accounting_consistent():
     pods, nodes = shared()
     for number in range(3):
         nodes.save_node(node(f"n{number}"))
@@ -546,7 +546,7 @@ def config_of(**changes) -> AutoScalingConfig:
 
 
 def replicas(count: int, cpu: float, memory: float = 0.5, phase: PodPhase = RUNNING) -> list[Pod]:
-    """Pods that request these parts of their limits."""
+    """Return pods that request these fractions of their limits."""
     parts = {"cpu_request": cpu, "cpu_limit": 1.0, "memory_request": memory * 1000, "memory_limit": 1000}
     return [pod(f"web-{i}", phase=phase, created_at=START, **parts) for i in range(count)]
 
@@ -556,7 +556,7 @@ def replicas(count: int, cpu: float, memory: float = 0.5, phase: PodPhase = RUNN
     [
         (0.71, 0.1, 3, "up"),  # cpu or memory above its target
         (0.1, 0.81, 3, "up"),
-        (0.70, 0.80, 3, "none"),  # not at it
+        (0.70, 0.80, 3, "none"),  # exactly at the targets
         (0.34, 0.39, 3, "down"),  # both below half of it
         (0.35, 0.39, 3, "none"),
         (0.34, 0.40, 3, "none"),
@@ -565,7 +565,7 @@ def replicas(count: int, cpu: float, memory: float = 0.5, phase: PodPhase = RUNN
         (0.1, 0.1, 0, "none"),
     ],
 )
-def test_the_threshold_rule(cpu, memory, count, expected):
+def test_threshold_rule_gives_scaling_direction(cpu, memory, count, expected):
     direction = threshold_direction(config_of(), replicas(count, cpu, memory), to_ns(START))
     assert direction is ScalingDirection(expected)
 
@@ -574,13 +574,13 @@ def test_the_threshold_rule(cpu, memory, count, expected):
     ("cpu", "seconds", "expected"),
     [(0.9, 59, "none"), (0.9, 60, "up"), (0.1, 60, "none"), (0.1, 299, "none"), (0.1, 300, "down")],
 )
-def test_both_cooldowns_read_one_clock(cpu, seconds, expected):
+def test_both_cooldowns_count_from_last_scale_time(cpu, seconds, expected):
     config = config_of(last_scale_time=START)
     now = to_ns(START + timedelta(seconds=seconds))
     assert threshold_direction(config, replicas(3, cpu, cpu), now) is ScalingDirection(expected)
 
 
-def test_pods_that_wait_are_not_averaged_but_count_as_replicas():
+def test_pending_pods_count_as_replicas_but_not_in_utilization():
     pods = [*replicas(1, 0.9), *replicas(9, 0.0, phase=PENDING)]
     assert threshold_direction(config_of(), pods, 0) is ScalingDirection.NONE
     assert threshold_direction(config_of(max_replicas=11), pods, 0) is ScalingDirection.UP
@@ -592,7 +592,7 @@ def test_pods_without_limits_have_no_utilization():
     assert threshold_direction(config_of(), unlimited, 0) is ScalingDirection.NONE
 
 
-def test_who_leaves_first():
+def test_scale_down_removes_pending_then_youngest_pod():
     old, young = replicas(2, 0.5)
     young.created_at = START + MINUTE
     waits = replace(old, phase=PENDING)
@@ -627,7 +627,7 @@ def test_scaling_up_stores_a_pending_pod_like_the_others(repos):
     assert len({one.pod_id for one in pods.list_pods()}) == 4
 
 
-def test_scaling_down_gives_the_resources_back(repos):
+def test_scaling_down_releases_resources(repos):
     pods, nodes = repos
     nodes.save_node(node("n"))
     place(pods, nodes, replicas(3, 0.1, 0.1))
@@ -639,7 +639,7 @@ def test_scaling_down_gives_the_resources_back(repos):
     assert nodes.get_node("n").memory_used == 200
 
 
-def test_only_pods_of_the_namespace_and_prefix_belong(repos):
+def test_scaling_affects_only_pods_with_namespace_and_prefix(repos):
     pods, nodes = repos
     nodes.save_node(node("n"))
     place(pods, nodes, [pod("web-a", cpu_request=0.9), pod("api-a", cpu_request=0.1)])
@@ -651,7 +651,7 @@ def test_only_pods_of_the_namespace_and_prefix_belong(repos):
     assert len(pods.list_pods()) == 2
 
 
-def test_scaling_by_hand(repos):
+def test_manual_scaling_records_time_only_on_change(repos):
     pods, nodes = repos
     scaler, config = AutoScaler(pods, nodes), config_of()
     scaler.scale_deployment(config, ScalingDirection.NONE)
@@ -671,7 +671,7 @@ def test_a_naive_datetime_is_taken_as_utc():
 # -- healing -----------------------------------------------------------------------
 
 
-def test_a_failed_pod_restarts_three_times_and_is_then_placed_anew(repos):
+def test_failed_pod_restarts_three_times_then_is_rescheduled(repos):
     pods, nodes = repos
     nodes.save_node(node("n"))
     clock = VirtualClock(to_ns(START))
@@ -713,7 +713,7 @@ def test_a_failure_reported_twice_is_healed_once(repos):
 
 
 @pytest.mark.parametrize("state", [NodeState.NOT_READY, NodeState.UNKNOWN])
-def test_a_pod_does_not_restart_on_a_node_that_is_away(repos, state):
+def test_pod_does_not_restart_on_unready_node(repos, state):
     pods, nodes = repos
     nodes.save_node(node("n"))
     one = pod("p")
@@ -723,7 +723,7 @@ def test_a_pod_does_not_restart_on_a_node_that_is_away(repos, state):
     assert (one.phase, one.node_id, one.restart_count) == (PENDING, "", 0)
 
 
-def test_healing_bears_a_pod_or_a_node_that_nobody_knows(repos):
+def test_healing_tolerates_unknown_pod_or_node(repos):
     pods, nodes = repos
     healer = SelfHealer(pods, nodes)
     stray = pod("p", node_id="ghost", phase=FAILED)
@@ -755,7 +755,7 @@ def test_evacuation_cordons_and_empties_a_node(repos):
     assert (event.event_type, event.pod_id, event.node_id, event.success) == ("node_evacuation", "1", "a", True)
 
 
-def test_evacuation_empties_a_node_of_what_nobody_explains():
+def test_evacuation_clears_unattributed_usage():
     for make in PAIRS:
         pods, nodes = make()
         nodes.save_node(node("n", cpu_used=3.0, memory_used=10.0, pods=["ghost"]))
@@ -781,7 +781,7 @@ def test_the_last_thousand_events_are_kept():
 
 
 class Calls:
-    """Remembers whom it was called back for."""
+    """Records the pods and nodes passed to the failure callbacks."""
 
     def __init__(self) -> None:
         self.pods: list[str] = []
@@ -832,7 +832,7 @@ def test_a_reported_heartbeat_keeps_a_node_ready(repos):
     assert calls.nodes == ["silent", "own", "reports"]
 
 
-def test_a_running_pod_found_failed_is_told_once_a_failure(repos):
+def test_pod_failure_callback_runs_once_per_failure(repos):
     pods, nodes = repos
     nodes.save_node(node("n"))
     health, calls = ReportedHealth(), Calls()
@@ -846,7 +846,7 @@ def test_a_running_pod_found_failed_is_told_once_a_failure(repos):
     monitor.check_pod_health()
     assert calls.pods == ["p"]
     assert pods.get_pod("p").phase is FAILED
-    pods.update_pod_phase("q", FAILED)  # by someone else
+    pods.update_pod_phase("q", FAILED)  # not through the health source
     monitor.check_pod_health()
     assert calls.pods == ["p", "q"]
     pods.update_pod_phase("p", RUNNING)
@@ -868,7 +868,7 @@ def test_a_pod_healed_at_once_can_fail_again_before_the_next_check(repos):
     assert (pods.get_pod("p").phase, pods.get_pod("p").restart_count) == (PENDING, 3)
 
 
-def test_no_dice_are_thrown_without_a_fault_model(repos):
+def test_no_random_failures_without_fault_model(repos):
     pods, nodes = repos
     nodes.save_node(node("n"))
     place(pods, nodes, [pod("p")])
@@ -879,7 +879,7 @@ def test_no_dice_are_thrown_without_a_fault_model(repos):
     assert calls.pods == []
 
 
-def test_the_fault_model_is_a_function_of_its_seed():
+def test_fault_model_is_deterministic_for_a_seed():
     def history(seed: int) -> list[tuple[str, ...]]:
         model, pods, nodes = FaultModel(pod_mtbf_s=100, node_mtbf_s=200, repair_s=60, seed=seed), [], []
         pods = [pod(f"p{i}") for i in range(20)]
@@ -893,7 +893,7 @@ def test_the_fault_model_is_a_function_of_its_seed():
     assert history(1) == history(1) != history(2)
 
 
-def test_the_fault_model_fails_as_often_as_it_says():
+def test_fault_model_failure_rate_matches_mtbf():
     model, pods = FaultModel(pod_mtbf_s=1000), [pod(f"p{i}") for i in range(100)]
     failures = sum(len(model.failed_pods(pods, second * 10**9)) for second in range(0, 10_001, 10))
     assert 900 < failures < 1100  # 100 pods x 10,000 s / 1,000 s, give or take 3 sigma
@@ -902,7 +902,7 @@ def test_the_fault_model_fails_as_often_as_it_says():
         FaultModel(pod_mtbf_s=0)
 
 
-def test_a_silent_node_of_the_fault_model_comes_back():
+def test_fault_model_repairs_silent_nodes():
     model, hosts = FaultModel(node_mtbf_s=50, repair_s=40, seed=3), [node("n")]
     heard = [bool(model.heard_from(hosts, second * 10**9)) for second in range(0, 1000, 10)]
     runs = "".join("." if beat else "x" for beat in heard).rstrip("x").split(".")
@@ -926,7 +926,7 @@ def test_monitoring_runs_in_the_background_until_stopped(monkeypatch):
 # -- consensus -----------------------------------------------------------------------
 
 
-def test_a_manager_alone_follows_until_it_elects_itself():
+def test_single_manager_is_follower_until_election():
     manager = ConsensusManager("n")
     state = manager.get_raft_state()
     assert (state.role, state.term, state.voted_for, state.log) == (ConsensusRole.FOLLOWER, 0, None, [])
@@ -938,7 +938,7 @@ def test_a_manager_alone_follows_until_it_elects_itself():
     assert state.election_timeout == 5.0
 
 
-def test_the_log_holds_the_callers_own_entries_and_no_others():
+def test_log_contains_only_copies_of_caller_entries():
     manager = ConsensusManager("n")
     manager.start_consensus_protocol()
     entries = [{"op": "bind", "pods": ["p"]}, {"op": "scale"}, {"term": "the caller's"}]
@@ -955,7 +955,7 @@ def test_the_log_holds_the_callers_own_entries_and_no_others():
     assert manager.get_raft_state().log[0]["pods"] == ["p"]
 
 
-def test_a_leader_alone_remains_so():
+def test_single_leader_keeps_its_term():
     clock = VirtualClock()
     manager = ConsensusManager("n", clock=clock)
     manager.start_consensus_protocol()
@@ -969,8 +969,8 @@ def test_a_leader_alone_remains_so():
     assert state.last_heartbeat_time == from_ns(clock.now())
 
 
-def test_a_member_of_a_larger_cluster_whose_peers_are_silent_never_leads():
-    """The original made up the votes of two absent members."""
+def test_member_without_reachable_peers_never_leads():
+    """The original implementation assumed the votes of two absent members."""
     manager = ConsensusManager("n", peers=["m", "o"])
     for _ in range(500):
         manager.tick()
@@ -981,11 +981,12 @@ def test_a_member_of_a_larger_cluster_whose_peers_are_silent_never_leads():
     assert not manager.append_log_entry({"op": "bind"})
 
 
-def test_three_managers_that_hear_one_another_elect_one_and_copy_its_log():
+def test_three_managers_elect_one_leader_and_replicate_its_log():
     managers: dict[str, ConsensusManager] = {}
     mail = []
     for name in "abc":
-        managers[name] = ConsensusManager(name, peers="abc", send=mail.append, seed=1)  # its own name does no harm
+        # peers may include the member itself
+        managers[name] = ConsensusManager(name, peers="abc", send=mail.append, seed=1)
 
     def deliver() -> None:
         while mail:

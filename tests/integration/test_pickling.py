@@ -1,4 +1,4 @@
-"""What notebooks send between processes comes back as it was, or says how."""
+"""Results survive pickling, or explain what to pickle instead."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def again(thing):
     return pickle.loads(pickle.dumps(thing))
 
 
-def test_a_placement_that_was_looked_at_comes_back():
+def test_placement_round_trips_after_display():
     placement = k8slab.schedule(CLUSTER, WORKLOAD, progress=False)
     placement._repr_html_()
     back = again(placement)
@@ -26,7 +26,7 @@ def test_a_placement_that_was_looked_at_comes_back():
     assert repr(back.explain(3)) == repr(placement.explain(3))
 
 
-def test_variants_and_states_come_back():
+def test_variants_and_states_round_trip():
     found = k8slab.what_if(CLUSTER, WORKLOAD, {"more": {"requests": 1.1}}, progress=False)
     assert again(found).frame.equals(found.frame)
     state = found["more"].state()
@@ -35,7 +35,7 @@ def test_variants_and_states_come_back():
     assert np.array_equal(back.requested, state.requested)
 
 
-def test_a_state_that_came_back_keeps_what_is_written_while_it_grows():
+def test_unpickled_state_keeps_writes_when_it_grows():
     state = CLUSTER.new_state()
     state.add_nodes(["sixth"], state.allocatable[:, :1])
     back = again(state)
@@ -44,7 +44,7 @@ def test_a_state_that_came_back_keeps_what_is_written_while_it_grows():
     assert back.node_alive.tolist() == [False, *[True] * 6]
 
 
-def test_a_run_says_what_to_send_instead():
+def test_pickling_a_run_fails_and_suggests_alternatives():
     simulation = k8slab.Simulation(CLUSTER, Deployment("web", {"cpu": 1}))
     run = simulation.run("1m")
     with pytest.raises(TypeError, match=r"Pickle its frames or metrics"):

@@ -1,4 +1,4 @@
-"""Seeded mistakes: the shipped Raft core with one passage of one module replaced."""
+"""Mutants of the Raft core, each with one source passage replaced, and the schedules that detect them."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ LAB = "k8slab.simulation.raft"
 
 @dataclass(frozen=True)
 class Mutant:
-    """A mistake: in `module`, `right` is replaced by `wrong`.
+    """A seeded bug: in `module`, the text `right` is replaced by `wrong`.
 
-    family : the schedules that look for it; random ones, or such as lead where it matters
+    family : the family of schedules that detects the bug, either "random" or a targeted one
     """
 
     name: str
@@ -34,13 +34,13 @@ class Mutant:
 
 MUTANTS = [
     Mutant(
-        "the vote is not kept",
+        "vote is not persisted",
         "core",
         "state if state != previous else None",
         "state if state.commit != previous.commit else None",
     ),
     Mutant(
-        "it acknowledges before the disk has it",
+        "response is sent before persisting",
         "core",
         "self.replies.append(message)",
         "(self.replies if message.target == self.member_id else self.messages).append(message)",
@@ -53,19 +53,19 @@ MUTANTS = [
         family="figure 8",
     ),
     Mutant(
-        "entries are taken wherever the log is long enough",
+        "append skips the term check",
         "log",
         "if not self.matches(index, term):\n            return None",
         "if index > self.last_index:\n            return None",
     ),
     Mutant(
-        "a late message cuts what follows",
+        "stale append truncates the log",
         "log",
         "conflict = self.find_conflict(entries)",
         "conflict = index + 1 if entries else 0",
     ),
     Mutant(
-        "a leader takes over a newer term and stays leader",
+        "leader does not step down on a newer term",
         "core",
         "self.become_follower(message.term, message.source if from_leader else NO_MEMBER)",
         "self.term, self.vote = message.term, NO_MEMBER",
@@ -91,7 +91,7 @@ MUTANTS = [
         family="swap",
     ),
     Mutant(
-        "a heartbeat commits what the follower may not have",
+        "heartbeat commits beyond the match index",
         "replication",
         "commit = min(progress.match, raft.log.committed)",
         "commit = raft.log.committed",
@@ -103,13 +103,13 @@ MUTANTS = [
         "return self.slice(max(1, self.applying), last,",
     ),
     Mutant(
-        "a leader answers reads without asking whether it still leads",
+        "leader answers reads without confirming leadership",
         "leader",
         "    if raft.config.lease_reads:\n        answer_read",
         "    if True:\n        answer_read",
     ),
     Mutant(
-        "a new leader answers reads before it knows what is committed",
+        "a new leader answers reads before committing in its term",
         "leader",
         "elif raft.log.term(raft.log.committed) != raft.term:",
         "elif False:",
@@ -125,7 +125,7 @@ MUTANTS = [
 
 @contextmanager
 def mutated(mutant: Mutant) -> Iterator[ModuleType]:
-    """The laboratory, imported anew over the core with its mistake."""
+    """Import a fresh copy of the lab module that uses the mutated core."""
     package = sys.modules["k8slab.domain"], sys.modules["k8slab.simulation"]
     kept = {name: sys.modules.pop(name) for name in list(sys.modules) if name.startswith((CORE, LAB))}
     finder = _Finder(mutant)
@@ -144,7 +144,7 @@ def mutated(mutant: Mutant) -> Iterator[ModuleType]:
 
 
 class _Finder:
-    """Finds the one module that has the mistake, and leaves the others to the rest."""
+    """An import finder for the mutated module only."""
 
     def __init__(self, mutant: Mutant) -> None:
         self._mutant = mutant
@@ -165,15 +165,15 @@ class _Loader(SourceFileLoader):
     def get_code(self, fullname):
         source = Path(self.path).read_text(encoding="utf-8")
         found = source.count(self._mutant.right)
-        assert found == 1, f"{self._mutant.right!r} stands {found} times in {self._mutant.module}"
+        assert found == 1, f"{self._mutant.right!r} occurs {found} times in {self._mutant.module}"
         return compile(source.replace(self._mutant.right, self._mutant.wrong), self.path, "exec")
 
 
-# -- families of schedules, made of the laboratory's own values -------------------
+# -- schedule families ------------------------------------------------------------
 
 
 def runs(lab: ModuleType, family: str, seeds: range) -> Iterator[Any]:
-    """Play the schedules of a family."""
+    """Yield the runs of a family's schedules."""
     if family == "random":
         yield from lab.RaftLab().search(seeds)
         return
@@ -184,7 +184,7 @@ def runs(lab: ModuleType, family: str, seeds: range) -> Iterator[Any]:
 
 
 def figure_8(lab: ModuleType, faults: ModuleType, seed: int) -> tuple[Any, Any]:
-    """Leaders that write a little and are cut off, in ever new groups; nobody writes on election (Raft figure 8)."""
+    """Leaders write briefly and are partitioned, with no entry on election (figure 8 of the Raft paper)."""
     dice = RandomStream(seed, "figure 8")
     names, ms = ("n1", "n2", "n3", "n4", "n5"), faults.MS
     actions = []
@@ -202,7 +202,7 @@ def figure_8(lab: ModuleType, faults: ModuleType, seed: int) -> tuple[Any, Any]:
 
 
 def swap(lab: ModuleType, faults: ModuleType, seed: int) -> tuple[Any, Any]:
-    """Two of three are to make room for two others; the leader is cut off with these while it happens."""
+    """Replace voters with two spares, while the leader is partitioned together with the spares."""
     dice = RandomStream(seed, "swap")
     names, spares, ms = ("n1", "n2", "n3"), ("n8", "n9"), faults.MS
     change = sys.modules[f"{CORE}.membership"].Change

@@ -1,4 +1,4 @@
-"""ResourceQuota and LimitRange, worked by hand, with properties."""
+"""ResourceQuota and LimitRange admission: worked examples and properties."""
 
 from __future__ import annotations
 
@@ -55,17 +55,17 @@ def pod(*containers, init=(), **more):
 WEB = pod(container(2, 100))
 
 
-# -- lists -------------------------------------------------------------------------
+# -- resource lists ----------------------------------------------------------------
 
 
-def test_arithmetic_knows_what_is_not_named():
+def test_resource_list_arithmetic_handles_missing_resources():
     a, b = {"cpu": 3, "memory": 5}, {"cpu": 4, "pods": 1}
     assert lists.add(a, b) == {"cpu": 7, "memory": 5, "pods": 1}
     assert lists.subtract(a, b) == {"cpu": -1, "memory": 5, "pods": -1}
     assert lists.subtract_floor_zero(a, b) == {"cpu": 0, "memory": 5, "pods": 0}
     assert lists.maximum(a, b) == {"cpu": 4, "memory": 5, "pods": 1}
     assert lists.maximum({"cpu": -1}, {}) == {"cpu": -1}
-    assert lists.exceeded(b, a) == ["cpu"]  # a has no pods, so nothing is said of them
+    assert lists.exceeded(b, a) == ["cpu"]  # a does not limit pods
     assert not lists.less_or_equal(b, a)
     assert lists.equals(a, dict(a))
     assert not lists.equals(a, {**a, "pods": 0})
@@ -81,40 +81,40 @@ amounts = st.dictionaries(st.sampled_from(["cpu", "memory", "pods"]), st.integer
 
 
 @given(amounts, amounts)
-def test_what_is_taken_away_can_be_given_back(a, b):
+def test_subtract_undoes_add_and_maximum_is_an_upper_bound(a, b):
     assert lists.remove_zeros(lists.subtract(lists.add(a, b), b)) == lists.remove_zeros(a)
     assert lists.less_or_equal(a, lists.maximum(a, b))
 
 
-# -- a pod as a whole --------------------------------------------------------------
+# -- pod requests and limits -------------------------------------------------------
 
 
-def test_what_a_pod_needs_at_once():
+def test_pod_requests_include_init_containers_sidecars_and_overhead():
     side, init = container(1, restart_always=True), container(5)
     assert pod_requests(pod(container(2), container(1, 7), init=(side,)))["cpu"] == 4
-    assert pod_requests(pod(container(2), init=(side, init)))["cpu"] == 6  # the sidecar runs already
+    assert pod_requests(pod(container(2), init=(side, init)))["cpu"] == 6  # the sidecar is already running
     assert pod_requests(pod(container(2), init=(init, side)))["cpu"] == 5
     assert pod_requests(pod(container(2), overhead={"cpu": 1, "memory": 3})) == {"cpu": 3, "memory": 3}
 
 
-def test_overhead_is_added_to_limits_that_there_are():
+def test_overhead_is_added_only_to_nonzero_limits():
     assert pod_limits(pod(container(2, limit=4), overhead={"cpu": 1, "memory": 3})) == {"cpu": 5}
     assert pod_limits(pod(container(2), overhead={"cpu": 1})) == {}
     assert pod_limits(pod(container(0, limit=0), overhead={"cpu": 1})) == {"cpu": 0}
 
 
-def test_pod_level_resources_go_before_the_sum():
+def test_pod_level_resources_override_container_sum():
     whole = pod(container(2, 100), requests={"cpu": 9, "example.com/x": 1}, limits={})
     assert pod_requests(whole) == {"cpu": 9, "memory": 100}
 
 
-def test_while_it_is_resized_the_larger_of_asked_and_granted_counts():
+def test_resize_counts_larger_of_spec_and_status_requests():
     resized = pod(container(2, status_requests={"cpu": 3}), container(1))
     assert pod_requests(resized)["cpu"] == 4
     assert pod_requests(resized, in_place_resize=False)["cpu"] == 3
 
 
-def test_best_effort():
+def test_best_effort_means_no_cpu_or_memory_resources():
     assert is_best_effort(pod(container()))
     assert is_best_effort(pod(ContainerResources("c", {"example.com/x": 1}, {"cpu": 0})))
     assert not is_best_effort(pod(container(), init=(container(1),)))
@@ -124,7 +124,7 @@ def test_best_effort():
 # -- usage -------------------------------------------------------------------------
 
 
-def test_what_a_pod_uses_of_a_quota():
+def test_pod_usage_lists_requests_limits_and_counts():
     odd = ContainerResources(
         "c", {"cpu": 1, "hugepages-2Mi": 4, "example.com/gpu": 2}, {"cpu": 3, "example.com/gpu": 2}
     )
@@ -140,14 +140,14 @@ def test_what_a_pod_uses_of_a_quota():
     }
 
 
-def test_devices_asked_for_by_their_class_count_like_extended_resources():
+def test_device_class_requests_count_as_extended_resources():
     name = "deviceclass.resource.kubernetes.io/gpu"
     asking = pod(ContainerResources("c", {name: 2}))
     assert pod_usage(asking, 0) == {"count/pods": 1, "pods": 1, f"requests.{name}": 2}
     assert not create(asking, ResourceQuota("q", {f"requests.{name}": 1}, {f"requests.{name}": 0})).admitted
 
 
-def test_what_ended_or_is_lost_counts_by_number_alone():
+def test_finished_or_overdue_pod_uses_only_object_count():
     leaving = replace(WEB, deleted_ns=0, deletion_grace_seconds=30)
     assert pod_usage(replace(WEB, phase="Succeeded"), 0) == {"count/pods": 1}
     assert pod_usage(leaving, 30 * S) == pod_usage(WEB, 0)
@@ -155,7 +155,7 @@ def test_what_ended_or_is_lost_counts_by_number_alone():
     assert total_usage([WEB, replace(WEB, phase="Failed")], [], 0)["count/pods"] == 2
 
 
-def test_services_and_claims():
+def test_usage_of_services_and_claims():
     assert usage_of(Service("LoadBalancer", 3), 0)["services.nodeports"] == 3
     assert usage_of(Service("LoadBalancer", 3, node_ports=0), 0)["services.nodeports"] == 0
     assert usage_of(Service("NodePort", 2), 0) == {
@@ -168,7 +168,7 @@ def test_services_and_claims():
     assert half["requests.storage"] == half["gold.storageclass.storage.k8s.io/requests.storage"] == 5
 
 
-def test_what_a_quota_makes_containers_state():
+def test_missing_resources_lists_containers_without_tracked_requests():
     two = pod(container(1, name="b"), container(name="a"), init=(container(memory=1, name="i"),))
     assert missing_resources(two, ["cpu", "memory", "pods", "ephemeral-storage"]) == {
         "cpu": ["a", "i"],
@@ -178,7 +178,7 @@ def test_what_a_quota_makes_containers_state():
     assert missing_resources(replace(two, limits={"cpu": 1}), ["cpu", "memory"]) == {}
 
 
-def test_which_resources_of_a_quota_an_object_uses_at_all():
+def test_matching_resources_depend_on_object_kind():
     names = {
         "pods", "count/pods", "limits.memory", "hugepages-2Mi", "requests.hugepages-2Mi", "requests.example.com/gpu",
         "example.com/gpu", "services", "services.nodeports", "count/services", "persistentvolumeclaims",
@@ -192,7 +192,7 @@ def test_which_resources_of_a_quota_an_object_uses_at_all():
     assert matching_resources(PersistentVolumeClaim(1), names) == claims
 
 
-def test_a_pod_that_leaves_without_a_grace_counts():
+def test_terminating_pod_without_grace_period_is_charged():
     assert pod_usage(replace(WEB, deleted_ns=0), 999 * S) == pod_usage(WEB, 0)
 
 
@@ -217,12 +217,12 @@ def test_a_pod_that_leaves_without_a_grace_counts():
         ),
     ],
 )
-def test_scopes(scope, inside, outside):
+def test_scope_selects_matching_pods(scope, inside, outside):
     assert matching_scopes(inside, [scope]) == [scope]
     assert matching_scopes(outside, [scope]) == []
 
 
-def test_bad_scopes_are_named():
+def test_unknown_scope_or_operator_is_rejected():
     with pytest.raises(UnknownName, match="unknown quota scope 'Besteffort'; did you mean 'BestEffort'"):
         ScopeSelector("Besteffort")
     with pytest.raises(UnknownName, match="unknown scope operator 'Is'"):
@@ -250,51 +250,51 @@ def test_an_admitted_pod_is_charged():
     assert create(WEB, dry_run=True).quotas[0].used == QUOTA.used
 
 
-def test_what_exceeds_a_quota_is_refused_and_nothing_charged():
+def test_pod_exceeding_quota_is_rejected_and_not_charged():
     other = replace(QUOTA, name="small", hard={"pods": 1})
     answer = create(WEB, QUOTA, other)
     assert (answer.admitted, answer.message) == (False, "exceeded quota 'small': pods")
     assert answer.quotas == (QUOTA, other)
 
 
-def test_a_quota_that_is_exceeded_blocks_only_what_adds_to_it():
+def test_exceeded_quota_blocks_only_the_exceeded_resource():
     full = replace(QUOTA, hard={"requests.storage": 1, "cpu": 5}, used={"requests.storage": 9, "cpu": 1})
     assert create(WEB, full).admitted
 
 
-def test_containers_must_state_what_is_tracked():
+def test_containers_must_specify_tracked_resources():
     answer = create(pod(container(1)))
     assert (answer.admitted, answer.message) == (False, "failed quota 'q': must specify memory for c")
     assert "status unknown for quota 'q': memory" in create(WEB, replace(QUOTA, used={"cpu": 1, "pods": 1})).message
 
 
-def test_a_quota_with_scopes_counts_only_what_is_within_them():
+def test_scoped_quota_counts_only_matching_pods():
     scoped = replace(QUOTA, scopes=(ScopeSelector("Terminating"),), hard={"pods": 1})
     assert create(WEB, scoped).quotas == (scoped,)
     assert not create(replace(WEB, active_deadline_seconds=9), scoped).admitted
     services = ResourceQuota("s", {"services": 0}, {"services": 0}, scopes=(ScopeSelector("Terminating"),))
-    assert create(Service(), services).admitted  # scopes are about pods
+    assert create(Service(), services).admitted  # scopes apply only to pods
     assert not create(Service(), replace(services, scopes=())).admitted
 
 
-def test_an_update_is_charged_for_what_it_adds():
+def test_update_is_charged_for_the_increase():
     claims = ResourceQuota("c", {"requests.storage": 100}, {"requests.storage": 10})
     old = PersistentVolumeClaim(10)
     assert update(PersistentVolumeClaim(30), old, claims).quotas[0].used == {"requests.storage": 30}
     assert update(PersistentVolumeClaim(5), old, claims).quotas[0].used == {"requests.storage": 10}
     assert not update(PersistentVolumeClaim(101), old, claims).admitted
-    created = update(PersistentVolumeClaim(30), None, claims)  # there was nothing: charged as a create
+    created = update(PersistentVolumeClaim(30), None, claims)  # no old object, so charged as a create
     assert created.quotas[0].used == {"requests.storage": 40}
     assert "quota usage is negative for requests.storage" in create(PersistentVolumeClaim(-1), claims).message
 
 
-def test_an_update_that_creates_is_charged_whole_and_looked_at_as_an_update():
+def test_create_on_update_is_charged_in_full_but_filtered_as_an_update():
     limited = replace(WEB, active_deadline_seconds=9)
     assert update(limited, WEB, QUOTA, was_stored=False).quotas == create(WEB).quotas != (QUOTA,)
     assert update(WEB, WEB, QUOTA, was_stored=False).quotas == (QUOTA,)
 
 
-def test_which_updates_of_pods_are_looked_at():
+def test_quota_checks_only_relevant_operations_and_subresources():
     big = pod(container(99, 1))
     assert update(big, WEB).admitted
     assert not update(big, WEB, subresource="resize").admitted
@@ -313,7 +313,7 @@ def test_limited_resources_need_a_quota_that_covers_them():
     wide = replace(QUOTA, hard={**QUOTA.hard, "requests.cpu": 9}, used={**QUOTA.used, "requests.cpu": 0})
     assert create(WEB, wide, limited=[rule]).admitted
     assert create(Service(), QUOTA, limited=[rule]).admitted
-    # An update that adds anything at all is looked at whole, though it adds no cpu.
+    # An update that adds any resource is checked in full, even if it adds no CPU.
     more = replace(WEB, overhead={"memory": 1})
     resized = AdmissionRequest("Update", more, WEB, "resize")
     assert admit(resized, (QUOTA,), [rule]).message == "insufficient quota to consume: requests.cpu"
@@ -324,12 +324,12 @@ def test_limited_resources_need_a_quota_that_covers_them():
     covering = replace(QUOTA, scopes=(ScopeSelector("PriorityClass", "In", ("high",)),))
     assert create(replace(WEB, priority_class="high"), covering, limited=[high]).admitted
     assert create(WEB, QUOTA, limited=[high]).admitted
-    # A rule's scopes hold for pods even where it limits the resources of others.
+    # A rule's scopes apply to pods even if it limits another kind.
     assert not create(replace(WEB, priority_class="high"), QUOTA, limited=[replace(high, kind="services")]).admitted
 
 
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 200)), max_size=12))
-def test_no_history_of_admissions_exceeds_a_quota(requested):
+def test_no_sequence_of_admissions_exceeds_quota(requested):
     quotas = (QUOTA,)
     for cpu, memory in requested:
         quotas = admit(AdmissionRequest("Create", pod(container(cpu, memory))), quotas, ()).quotas
@@ -343,7 +343,7 @@ def item(kind="Container", **bounds):
     return LimitRangeItem(kind, **bounds)
 
 
-def test_defaults_fill_in_what_is_not_stated():
+def test_limit_range_defaults_fill_missing_values():
     rule = item(default={"cpu": 75 * MILLI, "memory": 10}, default_request={"cpu": 50 * MILLI, "memory": 5})
     filled = limit_range_defaults(container(memory=512), rule)
     assert filled.requests == {"cpu": 50 * MILLI, "memory": 512}
@@ -368,11 +368,11 @@ def test_defaults_fill_in_what_is_not_stated():
             "a limit of 2 cpu to a request of 1, a ratio of 1.5 at the most",
         ),
         (container(0, limit=2), {"max_limit_request_ratio": {"cpu": 2}}, "no request or no limit of cpu"),
-        # Upstream's ratio is a float, and here the next one above 32.2.
+        # Upstream computes the ratio as a float, which here is just above 32.2.
         (container(5, limit=161), {"max_limit_request_ratio": {"cpu": Fraction(161, 5)}}, "a limit of 161 cpu"),
     ],
 )
-def test_bounds_of_a_container(checked, bounds, message):
+def test_container_bounds_report_violations(checked, bounds, message):
     for whole in (pod(checked), pod(init=(checked,))):
         found = violations(whole, item(**bounds))
         assert len(found) == (message is not None)
@@ -380,14 +380,14 @@ def test_bounds_of_a_container(checked, bounds, message):
             assert found[0].startswith(message)
 
 
-def test_bounds_of_a_pod_are_of_its_sums():
+def test_pod_bounds_apply_to_container_sums():
     both = pod(container(60), container(60))
     assert violations(both, item("Pod", min={"cpu": 100})) == []
     assert len(violations(both, item(min={"cpu": 100}))) == 2
     side = pod(container(1000, limit=1500), init=(container(1500, restart_always=True),))
     assert violations(side, item("Pod", max={"cpu": 2000})) == ["a request of 2,500 cpu, 2,000 at the most"]
     assert violations(both, item("PersistentVolumeClaim", min={"storage": 1})) == []
-    # Neither the overhead nor what a resize has granted is asked for by a container.
+    # Overhead and status requests do not count as container requests.
     loaded = replace(pod(replace(container(60, limit=60), status_requests={"cpu": 90})), overhead={"cpu": 50})
     assert violations(loaded, item("Pod", max={"cpu": 60})) == []
     assert violations(loaded, item("Pod", min={"cpu": 61})) == [
@@ -396,13 +396,13 @@ def test_bounds_of_a_pod_are_of_its_sums():
     ]
 
 
-def test_what_a_container_may_request_instead():
+def test_request_bounds_follow_limit_ranges():
     web = container(2, 100, limit=4)
     ranges = [
         LimitRangeItem("Container", min={"cpu": 1}, max={"cpu": 6, "memory": 50}),
         LimitRangeItem("Pod", max={"cpu": 5}),
     ]
-    # Its limit may grow by a half, and by a quarter for the pod's sake; of memory it has no limit.
+    # The container maximum lets the CPU limit grow by 50%, and the pod maximum by 25%. There is no memory limit.
     assert request_bounds(web, ranges) == ({"cpu": 1}, {"cpu": Fraction(5, 2)})
     assert request_bounds(web, [LimitRangeItem("Pod", min={"cpu": 1, "memory": 9})]) == ({"cpu": 1}, {})
     assert request_bounds(web, [LimitRangeItem("Container", max_limit_request_ratio={"cpu": 3})])[0] == {
@@ -411,7 +411,7 @@ def test_what_a_container_may_request_instead():
     assert request_bounds(web, [LimitRangeItem("PersistentVolumeClaim", max={"cpu": 1})]) == ({}, {})
 
 
-def test_bounds_of_a_claim():
+def test_claim_bounds_report_violations():
     rule = item("PersistentVolumeClaim", min={"storage": 5}, max={"storage": 9})
     assert [len(claim_violations(storage, rule)) for storage in (4, 5, 9, 10)] == [1, 0, 0, 1]
     assert claim_violations(1, item("PersistentVolumeClaim", max={"files": 1})) == [
@@ -419,7 +419,7 @@ def test_bounds_of_a_claim():
     ]
 
 
-def test_only_creates_of_whole_living_pods_are_looked_at():
+def test_limit_range_applies_only_to_creation_of_non_terminating_pods():
     rule = item(min={"cpu": 1}, default={"cpu": 8}, default_request={"cpu": 2})
     bare = pod(container())
     filled, wrong = admit_pod(bare, [rule, item(max={"cpu": 4})], "Create")
@@ -431,6 +431,6 @@ def test_only_creates_of_whole_living_pods_are_looked_at():
         assert admit_pod(checked, [rule], operation, subresource) == (checked, [])
 
 
-def test_a_type_that_is_none():
+def test_unknown_limit_range_type_is_rejected():
     with pytest.raises(UnknownName, match="did you mean 'Container'"):
         item("container")

@@ -1,4 +1,4 @@
-"""Disruption budgets and evictions, worked by hand, with properties."""
+"""Pod disruption budgets and evictions: worked examples and properties."""
 
 from __future__ import annotations
 
@@ -40,18 +40,18 @@ def allowed(spec, matched, scales=None, disrupted=None, now_ns=0):
     ("value", "total", "up", "down"),
     [(7, 3, 7, 7), ("34%", 3, 2, 1), ("50%", 4, 2, 2), ("0%", 9, 0, 0), ("100%", 9, 9, 9), ("-10%", 15, -1, -2)],
 )
-def test_percentages_round_as_asked(value, total, up, down):
+def test_percentages_round_in_the_requested_direction(value, total, up, down):
     assert scaled_value(value, total, round_up=True) == up
     assert scaled_value(value, total, round_up=False) == down
 
 
 @pytest.mark.parametrize("value", ["#%", "5", "%", "1.5%", "", " 5%", True, 1.5, None])
-def test_what_is_neither_a_number_nor_a_percentage(value):
+def test_value_must_be_integer_or_percentage(value):
     with pytest.raises(InputError, match="neither an integer nor a percentage"):
         scaled_value(value, 10, round_up=True)
 
 
-def test_a_whole_min_available_counts_the_pods_there_are():
+def test_integer_min_available_counts_matching_pods():
     status = allowed(WEB, pods(3))
     assert (status.disruptions_allowed, status.current_healthy, status.desired_healthy, status.expected_pods) == (
         1, 3, 2, 3,
@@ -62,24 +62,24 @@ def test_a_whole_min_available_counts_the_pods_there_are():
 def test_a_percentage_counts_the_scales_of_distinct_controllers():
     mixed = [*pods(5, 6, "rc"), *(replace(pod, name=f"r{pod.name}", controller="rs") for pod in pods(4))]
     status = allowed(BudgetSpec(min_available="28%"), mixed, {"rc": 11, "rs": 11})
-    # 28 % of 22 is 6.16, so 7 of the 9 that are healthy.
+    # 28% of 22 is 6.16, so 7 of the 9 healthy pods must remain.
     assert (status.expected_pods, status.desired_healthy, status.disruptions_allowed) == (22, 7, 2)
     bare = [BudgetPod("p", None, True)]
     assert allowed(BudgetSpec(max_unavailable=1), bare).disruptions_allowed == 0
 
 
-def test_max_unavailable_rounds_up_too():
+def test_max_unavailable_percentage_rounds_up():
     status = allowed(BudgetSpec(max_unavailable="10%"), pods(7), {"web": 7})
     assert (status.desired_healthy, status.disruptions_allowed) == (6, 1)
     assert allowed(BudgetSpec(max_unavailable=9), pods(7), {"web": 7}).desired_healthy == 0
 
 
-def test_a_budget_without_a_bound_asks_for_no_scale():
+def test_budget_without_bound_needs_no_controller_scale():
     status = allowed(BudgetSpec(), pods(3, controller="gone"))
     assert (status.disruptions_allowed, status.current_healthy, status.expected_pods) == (0, 3, 0)
 
 
-def test_an_admitted_eviction_is_held_against_the_budget_for_two_minutes():
+def test_admitted_eviction_counts_against_budget_for_two_minutes():
     assert DISRUPTED_POD_TIMEOUT_NS == 120 * 10**9
     matched = pods(3)
     held = allowed(WEB, matched, disrupted={"p0": 0, "gone": 0}, now_ns=1)
@@ -115,14 +115,14 @@ def test_a_dry_run_changes_nothing():
 
 
 @pytest.mark.parametrize("pod", [EvictedPod("p", phase) for phase in ("Pending", "Succeeded", "Failed")])
-def test_what_does_not_run_goes_unasked(pod):
+def test_non_running_or_unprotected_pod_is_always_evictable(pod):
     spent = BudgetStatus(0, 2, 2, 2)
     assert evict(pod, spent).outcome is Eviction.ADMITTED
     assert evict(replace(READY, deleting=True), spent).outcome is Eviction.ADMITTED
     assert admit_eviction(READY, [], 0).outcome is Eviction.ADMITTED
 
 
-def test_a_pod_that_is_not_ready():
+def test_unready_pod_follows_unhealthy_eviction_policy():
     sick = EvictedPod("p", ready=False)
     met, short, none_wanted = BudgetStatus(0, 2, 2, 3), BudgetStatus(0, 1, 2, 3), BudgetStatus(0, 0, 0, 0)
     assert evict(sick, met) == replace(evict(sick, met), outcome=Eviction.ADMITTED, status=met)
@@ -139,7 +139,7 @@ def test_two_budgets_for_one_pod_are_an_error():
 
 
 @given(st.integers(0, 12), st.integers(0, 6), st.integers(0, 20))
-def test_no_run_of_evictions_goes_below_what_is_wanted(healthy, unhealthy, wanted):
+def test_evictions_never_go_below_min_available(healthy, unhealthy, wanted):
     matched = pods(healthy, unhealthy)
     spec = BudgetSpec(min_available=wanted)
     status = allowed(spec, matched)
@@ -162,13 +162,13 @@ def test_no_run_of_evictions_goes_below_what_is_wanted(healthy, unhealthy, wante
         (lambda: allowed(BudgetSpec("50%"), pods(1)), "no scale for controller 'web'"),
     ],
 )
-def test_bad_input_is_named(make, message):
+def test_invalid_budget_is_rejected(make, message):
     with pytest.raises(InputError, match=message):
         make()
 
 
-def test_evictions_are_refused_by_whatever_selects_a_pod_though_it_has_no_labels():
-    # Preemption alone passes pods without labels over; the API's evictions did so up to policy/v1beta1.
+def test_budget_protects_matching_pods_without_labels():
+    # Only preemption skips pods without labels. The eviction API did so up to policy/v1beta1.
     state = ClusterState()
     nodes = state.add_nodes(["n"], [[1000], [1000], [10]])
     rows = state.add_pods(["bare", "free"], [[1, 1, 1]] * 2, labels={"free": Codes.of([None, "yes"])})

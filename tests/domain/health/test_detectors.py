@@ -1,4 +1,4 @@
-"""Failure detectors: deadlines by arithmetic against the rule stepped second by second."""
+"""Failure detectors: closed-form deadlines against step-by-step reference implementations."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def arrivals_of(gaps_ms: list[int]) -> np.ndarray:
 
 
 def stepped_lease(arrivals: list[int], grace: int, period: int, until: int) -> list[tuple[int, int]]:
-    """The controller pass by pass: when Ready becomes Unknown, and when a heartbeat ends it."""
+    """Run the controller pass by pass, and return the intervals in which Ready is Unknown."""
     monitor, health, found, unknown = NodeMonitor(grace), None, [], None
     for now in range(period * (arrivals[0] // period), until, period):
         came = [at for at in arrivals if at <= now]
@@ -44,17 +44,17 @@ def stepped_lease(arrivals: list[int], grace: int, period: int, until: int) -> l
 
 
 @given(gaps, st.integers(1, 60), st.integers(1, 12))
-def test_the_lease_monitors_deadline_is_the_pass_at_which_the_rule_changes(gaps_ms, grace_s, period_s):
+def test_lease_monitor_matches_stepped_node_monitor(gaps_ms, grace_s, period_s):
     arrivals, grace, period = arrivals_of(gaps_ms), grace_s * SECOND_NS, period_s * SECOND_NS
     until = int(arrivals[-1]) + 100 * SECOND_NS
     begin, end = suspected(LeaseMonitor(grace, period), arrivals, until)
-    # Between two passes a node can be heard from and be trusted again unseen; the rule sees it at its next pass.
+    # A heartbeat between two passes ends the suspicion, although the controller sees it only at its next pass.
     stepped = stepped_lease(arrivals.tolist(), grace, period, until)
     assert list(zip(begin.tolist(), end.tolist(), strict=True)) == stepped
 
 
 def naive_phi(detector: PhiAccrual, arrivals: list[int], k: int) -> int:
-    """From the definition: phi reaches its threshold."""
+    """Return the time at which phi reaches its threshold, from the definition."""
     intervals = [b - a for a, b in pairwise(arrivals[: k + 1])]
     window = [i // MS for i in intervals if i <= detector.longest_ns][-detector.window :]
     mean = fmean(window) if window else detector.expected_ns / MS
@@ -66,7 +66,7 @@ def naive_phi(detector: PhiAccrual, arrivals: list[int], k: int) -> int:
 
 
 @given(gaps, st.floats(0.5, 12), st.integers(1, 12))
-def test_phis_deadline_is_where_phi_reaches_its_threshold(gaps_ms, threshold, window):
+def test_phi_deadline_is_where_phi_reaches_threshold(gaps_ms, threshold, window):
     arrivals = arrivals_of(gaps_ms)
     detector = PhiAccrual(threshold, window)
     found = detector.deadlines(arrivals).tolist()
@@ -74,15 +74,15 @@ def test_phis_deadline_is_where_phi_reaches_its_threshold(gaps_ms, threshold, wi
         assert deadline == pytest.approx(naive_phi(detector, arrivals.tolist(), k), abs=1000, rel=1e-12)
 
 
-def test_phi_by_hand():
-    # Intervals of 9, 10 and 11 s: mean 10 s, deviation sqrt(2/3) s; the chance to be later than
-    # 3.09 deviations is a thousandth.
+def test_phi_deadline_matches_worked_example():
+    # Intervals of 9, 10 and 11 s: mean 10 s, deviation sqrt(2/3) s. The probability of exceeding 3.09 deviations is
+    # 0.001.
     arrivals = arrivals_of([1000, 9000, 10_000, 11_000])
     deadline = PhiAccrual(threshold=3, min_deviation_ns=1).deadlines(arrivals)[-1]
     assert (deadline - arrivals[-1]) / SECOND_NS == pytest.approx(10 + 3.0902 * (2 / 3) ** 0.5, abs=1e-3)
 
 
-def test_a_silence_is_suspected_until_it_ends():
+def test_node_is_suspected_until_next_heartbeat():
     arrivals = np.array([0, 10, 20, 100, 110], dtype=np.int64)
     begin, end = suspected(FixedTimeout(30), arrivals, until_ns=200)
     assert (begin.tolist(), end.tolist()) == ([50, 140], [100, 200])
@@ -103,7 +103,7 @@ class _Own:
         return self.answer(arrivals_ns)
 
 
-def test_a_users_own_detector_is_any_object_with_deadlines():
+def test_custom_detector_needs_only_the_protocol():
     own = _Own(lambda arrivals: arrivals + 5)
     assert isinstance(own, FailureDetector)
     assert suspected(own, np.array([0, 10], dtype=np.int64), 12)[0].tolist() == [5]
@@ -120,7 +120,7 @@ def test_a_users_own_detector_is_any_object_with_deadlines():
         (lambda arrivals: arrivals - 1, r"deadline -1 ns is before its arrival at 0 ns"),
     ],
 )
-def test_a_broken_detector_is_named(answer, message):
+def test_invalid_deadlines_raise_plugin_error(answer, message):
     with pytest.raises(PluginError, match=message):
         suspected(_Own(answer), np.array([0, 10], dtype=np.int64), 20)
 
@@ -135,6 +135,6 @@ def test_a_broken_detector_is_named(answer, message):
         (lambda: PhiAccrual(threshold=400), r"probability 10\^-400 is too small"),
     ],
 )
-def test_a_detector_that_could_never_work_is_refused(make, message):
+def test_invalid_detector_parameters_are_rejected(make, message):
     with pytest.raises(InputError, match=message):
         make()

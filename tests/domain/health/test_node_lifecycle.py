@@ -1,4 +1,4 @@
-"""Zones, heartbeats, taints and the queue of nodes to taint, worked by hand, with properties."""
+"""Node lifecycle: zone states, heartbeats, taints and the eviction queue."""
 
 from __future__ import annotations
 
@@ -54,17 +54,17 @@ RATES = EvictionRates()
     ("ready", "not_ready", "state"),
     [(0, 0, NORMAL), (5, 0, NORMAL), (0, 1, FULL), (1, 2, NORMAL), (2, 3, PARTIAL), (9, 11, PARTIAL), (46, 54, NORMAL)],
 )
-def test_a_zones_state(ready, not_ready, state):
+def test_zone_state_follows_ready_counts(ready, not_ready, state):
     assert zone_state(ready, not_ready) is state
 
 
-def test_a_zones_rate():
+def test_eviction_rate_depends_on_zone_state_and_size():
     assert RATES.for_zone(NORMAL, 10) == RATES.for_zone(FULL, 10) == 0.1
     assert (RATES.for_zone(PARTIAL, 51), RATES.for_zone(PARTIAL, 50)) == (0.01, 0.0)
     assert RATES.for_zone(FULL, 99, all_zones_full=True) == 0.0
 
 
-def test_when_every_zone_falls_silent_it_is_us():
+def test_evictions_stop_while_all_zones_are_fully_disrupted():
     first = evaluate_zones({"a": (5, 0), "b": (5, 0)}, {}, RATES)
     assert (first.step, first.rates) == (DisruptionStep.NONE, {"a": 0.1, "b": 0.1})
     one = evaluate_zones({"a": (0, 5), "b": (5, 0)}, first.states, RATES)
@@ -77,12 +77,12 @@ def test_when_every_zone_falls_silent_it_is_us():
     assert (back.step, back.rates) == (DisruptionStep.LEFT, {"a": 0.1, "b": 0.0})
 
 
-def test_a_zone_whose_nodes_are_all_excluded_is_not_looked_at():
+def test_zone_with_only_excluded_nodes_is_ignored():
     found = evaluate_zones({"a": (0, 5), "b": (0, 0)}, {}, RATES)
     assert (found.step, dict(found.states)) == (DisruptionStep.ENTERED, {"a": FULL})
 
 
-def test_labels():
+def test_labels_determine_exclusion_and_zone_key():
     assert excluded_from_disruption({"node.kubernetes.io/exclude-disruption": "false"})
     assert not excluded_from_disruption({})
     assert zone_key({"topology.kubernetes.io/region": "eu", "topology.kubernetes.io/zone": "a"}) == "eu:a"
@@ -91,13 +91,13 @@ def test_labels():
 
 
 @pytest.mark.parametrize("counts", [(-1, 0), (0, -1)])
-def test_no_zone_has_less_than_no_nodes(counts):
+def test_negative_node_count_is_rejected(counts):
     with pytest.raises(InputError, match="expected 0 or more of each"):
         zone_state(*counts)
 
 
 @given(st.integers(0, 300), st.integers(0, 300))
-def test_more_silent_nodes_are_never_a_better_state(ready, not_ready):
+def test_more_unready_nodes_never_improve_zone_state(ready, not_ready):
     order = [NORMAL, PARTIAL, FULL]
     worse = zone_state(max(0, ready - 1), not_ready + 1)
     assert order.index(worse) >= order.index(zone_state(ready, not_ready))
@@ -113,9 +113,9 @@ def seen(heartbeat=0, lease=None, ready="True"):
     return NodeObservation(-(10**6) * S, ready, heartbeat, lease)
 
 
-def test_a_node_is_unknown_strictly_after_its_grace():
+def test_node_becomes_unknown_strictly_after_grace_period():
     health, change = MONITOR.observe(seen(-900 * S), None, 0)
-    assert change is None  # first seen now, however old it says it is
+    assert change is None  # the grace period starts at the first observation, whatever the heartbeat time
     assert MONITOR.observe(seen(-900 * S), health, 40 * S)[1] is None
     _, change = MONITOR.observe(seen(-900 * S), health, 40 * S + 1)
     assert (change.ready, change.reason, change.pods_not_ready) == ("Unknown", "NodeStatusUnknown", True)
@@ -125,24 +125,24 @@ def test_a_node_is_unknown_strictly_after_its_grace():
 
 
 @pytest.mark.parametrize("news", [{"heartbeat": 1}, {"lease": 2}])
-def test_any_news_counts_from_when_it_is_seen(news):
+def test_new_heartbeat_or_lease_counts_from_observation_time(news):
     health, _ = MONITOR.observe(seen(lease=1), None, 0)
     health, change = MONITOR.observe(seen(**{"lease": 1, **news}), health, 3600 * S)
     assert change is None
     assert health.probe_ns == 3600 * S
 
 
-def test_an_older_lease_or_the_same_is_no_news():
+def test_older_or_equal_lease_does_not_reset_grace_period():
     health, _ = MONITOR.observe(seen(lease=5), None, 0)
     for lease in (4, 5):
         assert MONITOR.observe(seen(lease=lease), health, 41 * S)[1].reason == "NodeStatusUnknown"
 
 
-def test_the_graces_are_kube_controller_managers():
+def test_default_grace_periods_match_kube_controller_manager():
     assert (NodeMonitor().grace_ns, NodeMonitor().startup_grace_ns) == (50 * S, 60 * S)
 
 
-def test_a_node_that_never_spoke_has_the_startup_grace_from_its_creation():
+def test_node_without_status_gets_startup_grace_from_creation():
     silent = NodeObservation(0)
     health, change = MONITOR.observe(silent, None, 60 * S)
     assert change is None
@@ -152,14 +152,14 @@ def test_a_node_that_never_spoke_has_the_startup_grace_from_its_creation():
     assert renewed.probe_ns == 3600 * S
 
 
-def test_a_status_that_is_gone_is_no_news():
+def test_removed_status_does_not_reset_grace_period():
     health, _ = MONITOR.observe(seen(), None, 0)
     gone, change = MONITOR.observe(seen(None, ready=None), health, 60 * S)
     assert (gone.probe_ns, change) == (0, None)
     assert MONITOR.observe(seen(None, ready=None), gone, 61 * S)[1].reason == "NodeStatusNeverUpdated"
 
 
-def test_a_heartbeat_without_a_condition_is_an_error():
+def test_condition_without_heartbeat_is_rejected():
     with pytest.raises(InputError, match="expected both ready and heartbeat_ns, or neither"):
         NodeObservation(0, "True")
 
@@ -167,7 +167,7 @@ def test_a_heartbeat_without_a_condition_is_an_error():
 # -- taints ------------------------------------------------------------------------
 
 
-def test_conditions_are_told_by_taints():
+def test_conditions_map_to_no_schedule_taints():
     foreign = [Taint("gpu", "", "NoSchedule"), Taint(UNREACHABLE, "", "NoExecute")]
     stale = Taint("node.kubernetes.io/disk-pressure", "", "NoSchedule")
     conditions = {"Ready": "False", "MemoryPressure": "True", "DiskPressure": "False"}
@@ -177,7 +177,7 @@ def test_conditions_are_told_by_taints():
     assert no_schedule_taints({"Ready": "True"}, after)[:] == foreign
 
 
-def test_one_no_execute_taint_tells_readiness():
+def test_ready_condition_maps_to_one_no_execute_taint():
     other = Taint("maintenance", "", "NoExecute")
     unreachable = no_execute_taints("Unknown", [other])
     assert unreachable == [other, Taint(UNREACHABLE, "", "NoExecute")]
@@ -202,16 +202,16 @@ def test_every_taint_must_be_tolerated():
     assert eviction_timer([], [], EvictionTimer(0, 1), 5) is None
 
 
-def test_a_running_timer_is_not_moved_but_fires_when_a_toleration_goes():
+def test_running_timer_is_kept_but_fires_when_toleration_is_removed():
     running = eviction_timer([ONE], [tolerates(ONE, 100)], None, 0)
     assert eviction_timer([ONE], [tolerates(ONE, 1)], running, 5) == running
     assert eviction_timer([ONE], [tolerates(ONE, 900)], running, 5) == running
     assert eviction_timer([ONE], [], running, 5) == EvictionTimer(5, 5)
-    # Not even in the instant in which it was made: what comes second comes later, whatever the clock's grain.
+    # The timer is also kept at its creation time, because the second call is later whatever the clock's resolution.
     assert eviction_timer([ONE], [tolerates(ONE, 1)], running, 0) == running
 
 
-def test_what_admission_gives_every_pod():
+def test_default_tolerations_last_300_seconds_except_for_daemon_sets():
     assert [timed.toleration_seconds for timed in default_tolerations()] == [300, 300]
     dead = no_execute_taints("Unknown", [])
     assert eviction_timer(dead, default_tolerations(), None, 0) == EvictionTimer(0, 300 * S)
@@ -221,14 +221,14 @@ def test_what_admission_gives_every_pod():
 @pytest.mark.parametrize(
     ("seconds", "least"), [([], 0), ([None], None), ([5, None], 5), ([-1, 9], 0), ([0], 0), ([7, 3], 3)]
 )
-def test_the_least_toleration(seconds, least):
+def test_min_toleration_seconds(seconds, least):
     assert min_toleration_seconds(seconds) == least
 
 
 # -- the queue ---------------------------------------------------------------------
 
 
-def test_a_name_that_was_handed_out_comes_back_only_after_it_was_removed():
+def test_processed_node_can_be_queued_again_only_after_removal():
     queue = EvictionQueue(float("inf"))
     assert [queue.add(name, 0) for name in ("a", "b", "a")] == [True, True, False]
     assert queue.process_due(lambda name: True, 0) == ["a", "b"]
@@ -241,7 +241,7 @@ def test_a_name_that_was_handed_out_comes_back_only_after_it_was_removed():
     assert queue.add("b", 3)
 
 
-def test_a_name_that_was_refused_waits_and_lets_the_others_by():
+def test_failed_node_is_retried_without_blocking_others():
     queue = EvictionQueue(float("inf"))
     for name in "abc":
         queue.add(name, 0)
@@ -250,7 +250,7 @@ def test_a_name_that_was_refused_waits_and_lets_the_others_by():
     assert queue.process_due(lambda name: True, 6) == ["b"]
 
 
-def test_the_rate_holds_and_a_burst_is_one():
+def test_eviction_queue_respects_rate_with_burst_of_one():
     queue = EvictionQueue(0.1)
     for row in range(100):
         queue.add(f"n{row}", 0)
@@ -261,7 +261,7 @@ def test_the_rate_holds_and_a_burst_is_one():
     assert queue.rate_per_s == 0.0
 
 
-def test_a_swapped_rate_takes_the_empty_bucket_along():
+def test_swapping_rate_keeps_bucket_empty():
     queue = EvictionQueue(1.0)
     queue.add("a", 0)
     queue.add("b", 0)
@@ -281,7 +281,7 @@ def test_a_negative_rate_is_an_error():
 
 
 @given(st.lists(st.integers(0, 60), max_size=40), st.sampled_from([0.1, 0.5, 1.0, 3.0]))
-def test_no_more_than_the_rate_in_any_time(gaps, rate):
+def test_token_bucket_never_exceeds_rate(gaps, rate):
     bucket, now, taken = TokenBucket(rate), 0, 0
     for gap in gaps:
         now += gap * S
@@ -295,18 +295,18 @@ def test_no_more_than_the_rate_in_any_time(gaps, rate):
 @pytest.mark.parametrize(
     ("history", "tainted"),
     [
-        # All are silent, so it is we who are cut off, until a node comes that isn't.
+        # If all nodes are silent, the control plane assumes that it is partitioned, until a healthy node joins.
         (["a0 falls silent"], []),
         (["a0 falls silent", "a1 comes"], ["a0"]),
         (["a1 comes", "a0 falls silent", "a1 goes"], []),
-        # A zone that had no nodes for a while remembers nothing of the time when all were silent.
+        # A zone that was empty for a while does not keep its earlier full disruption.
         (
             ["b0 comes", "b0 falls silent", "a0 falls silent", "b0 goes", "a0 speaks", "b1 comes", "b1 falls silent"],
             ["b1"],
         ),
     ],
 )
-def test_nodes_that_come_and_go_change_how_silent_ones_are_seen(history, tainted):
+def test_added_and_removed_nodes_update_zone_disruption(history, tainted):
     clock = VirtualClock()
     state, sink = ClusterState(clock=clock), EventLog()
 
@@ -335,7 +335,7 @@ def test_nodes_that_come_and_go_change_how_silent_ones_are_seen(history, tainted
 
 
 @given(st.lists(st.integers(1, 10 * S - 1)))
-def test_asking_for_a_token_in_vain_does_not_put_it_off(instants):
+def test_failed_take_does_not_delay_next_token(instants):
     bucket = TokenBucket(0.1)
     assert bucket.take(0)
     assert not any(bucket.take(at_ns) for at_ns in sorted([5 * S, 8_755_528_194, *instants]))

@@ -1,4 +1,4 @@
-"""When probes change their mind: by division against the worker stepped period by period."""
+"""Closed-form probe outcomes against probe workers that are stepped period by period."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ HORIZON = 400
 
 
 def stepped(probes: Probes, life: ContainerHistory) -> ProbeOutcome:
-    """Second by second, all three workers as the kubelet steps them."""
+    """Step all three workers second by second, as the kubelet does."""
     probe_of = {kind: getattr(probes, kind.value) for kind in ProbeKind}
     workers = {kind: ProbeWorker() for kind, probe in probe_of.items() if probe is not None}
     seen: set[ProbeKind] = set()
@@ -77,22 +77,22 @@ def lives(draw):
 
 
 @given(st.builds(Probes, probe(ProbeKind.STARTUP), probe(ProbeKind.LIVENESS), probe(ProbeKind.READINESS)), lives())
-def test_divisions_find_what_stepping_finds(probes, life):
+def test_predicted_outcome_matches_stepped_workers(probes, life):
     assert predict_probe_outcome(probes, life) == stepped(probes, life)
 
 
-def test_by_hand():
+def test_predicted_outcome_matches_worked_example():
     probes = Probes(
         liveness=Probe(ProbeKind.LIVENESS, period_seconds=10, failure_threshold=3),
         readiness=Probe(ProbeKind.READINESS, period_seconds=5, failure_threshold=2),
     )
     s = SECOND_NS
-    # Up at 12 s: the tick at 15 s finds it. Ill at 61: readiness fails at 65 and 70, liveness at 70, 80, 90.
+    # Up at 12 s and ready at 15 s. Unhealthy from 61 s: readiness fails at 65 and 70, liveness at 70, 80 and 90.
     found = predict_probe_outcome(probes, ContainerHistory(0, 0, 12 * s, 61 * s))
     assert found == ProbeOutcome(((15 * s, True), (70 * s, False)), 90 * s, ProbeKind.LIVENESS)
 
 
-def test_liveness_kills_what_starts_slowly_without_a_startup_probe():
+def test_liveness_kills_slow_container_without_startup_probe():
     probes = Probes(liveness=Probe(ProbeKind.LIVENESS))
     assert predict_probe_outcome(probes, ContainerHistory(0, 0, 60 * SECOND_NS)).kills_ns == 20 * SECOND_NS
     patient = Probes(Probe(ProbeKind.STARTUP, failure_threshold=30), Probe(ProbeKind.LIVENESS))
@@ -108,6 +108,6 @@ def test_liveness_kills_what_starts_slowly_without_a_startup_probe():
         (lambda: Probes(latency_seconds=2), r"latency_seconds=2, timeout_seconds=1; .* every probe would fail"),
     ],
 )
-def test_probes_that_cant_work_are_refused(make, message):
+def test_invalid_probes_are_rejected(make, message):
     with pytest.raises(InputError, match=message):
         make()

@@ -1,4 +1,4 @@
-"""Crash-loop back-off, restart policy and probes, worked by hand, with properties."""
+"""Crash loop backoff, restart policies and probe workers."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ OK, FAIL, UNKNOWN = ProbeResult
 @pytest.mark.parametrize(
     ("policy", "after_0", "after_1"), [("Always", True, True), ("OnFailure", False, True), ("Never", False, False)]
 )
-def test_what_exited_goes_by_the_policy(policy, after_0, after_1):
+def test_restart_follows_policy_and_exit_code(policy, after_0, after_1):
     assert should_restart(policy, ContainerState.EXITED, 0) is after_0
     assert should_restart(policy, ContainerState.EXITED, 137) is after_1
     assert not should_restart(policy, ContainerState.RUNNING)
@@ -45,7 +45,7 @@ def test_what_exited_goes_by_the_policy(policy, after_0, after_1):
     assert should_restart(policy, ContainerState.UNKNOWN)
 
 
-def test_waits_double_to_five_minutes():
+def test_backoff_doubles_up_to_five_minutes():
     backoff, entry, waits = Backoff(), None, []
     for _ in range(7):
         entry = backoff.next(entry, 0)
@@ -53,7 +53,7 @@ def test_waits_double_to_five_minutes():
     assert waits == [10, 20, 40, 80, 160, 300, 300]
 
 
-def test_ten_minutes_of_quiet_start_anew_strictly():
+def test_backoff_resets_strictly_after_ten_minutes():
     backoff, entry = Backoff(), BackoffEntry(300 * S, 0)
     assert backoff.next(entry, 600 * S).wait_ns == 300 * S
     assert backoff.next(entry, 600 * S + 1).wait_ns == 10 * S
@@ -61,20 +61,20 @@ def test_ten_minutes_of_quiet_start_anew_strictly():
     assert backoff.can_discard(entry, 600 * S + 1)
 
 
-def test_quiet_counts_from_the_last_update():
+def test_backoff_reset_counts_from_last_update():
     backoff, entry = Backoff(), BackoffEntry(300 * S, 1000 * S)
     assert backoff.next(entry, 1600 * S).wait_ns == 300 * S
     assert backoff.next(entry, 1600 * S + 1).wait_ns == 10 * S
-    # What counts is when it failed, not when that is noticed.
+    # The time of the failure counts, not the time at which it is observed.
     assert backoff.next(entry, 9999 * S, event_ns=1600 * S) == BackoffEntry(300 * S, 9999 * S)
     assert not backoff.in_backoff(entry, 1601 * S, 1601 * S)
 
 
-def test_a_back_off_may_be_of_one_length():
+def test_backoff_can_be_constant():
     assert Backoff(5, 5).next(BackoffEntry(5, 0), 1).wait_ns == 5
 
 
-def test_what_waits():
+def test_in_backoff_until_delay_has_passed():
     backoff, entry = Backoff(), BackoffEntry(20 * S, 100 * S)
     assert backoff.in_backoff(entry, 105 * S, 124 * S)
     assert not backoff.in_backoff(entry, 105 * S, 125 * S)
@@ -84,7 +84,7 @@ def test_what_waits():
     assert not backoff.in_backoff_since_update(None, 0)
 
 
-def test_a_container_that_always_dies_at_once():
+def test_crash_loop_restarts_with_growing_delays():
     backoff, entry, now, starts = Backoff(), None, 0, []
     for _ in range(5):
         decision = restart_after_exit(backoff, entry, "Always", 0, now)
@@ -93,7 +93,7 @@ def test_a_container_that_always_dies_at_once():
     assert starts == [0, 10, 30, 70, 150]
 
 
-def test_a_container_that_ran_long_starts_at_once():
+def test_long_running_container_restarts_immediately():
     entry = BackoffEntry(300 * S, 0)
     long = restart_after_exit(Backoff(), entry, "OnFailure", 1, 601 * S)
     assert (long.at_ns, long.entry.wait_ns) == (601 * S, 10 * S)
@@ -103,7 +103,7 @@ def test_a_container_that_ran_long_starts_at_once():
 
 
 @given(st.lists(st.integers(0, 2000), max_size=20), st.integers(1, 50), st.integers(50, 400))
-def test_a_wait_is_between_its_bounds(gaps, initial, most):
+def test_backoff_delay_stays_within_bounds(gaps, initial, most):
     backoff, entry, now = Backoff(initial * S, most * S), None, 0
     for gap in gaps:
         now += gap * S
@@ -112,7 +112,7 @@ def test_a_wait_is_between_its_bounds(gaps, initial, most):
         assert entry.last_update_ns == now
 
 
-def test_bad_back_off_or_policy():
+def test_invalid_backoff_or_policy_is_rejected():
     for initial, most in [(10, 5), (0, 5)]:
         with pytest.raises(InputError, match="expected 0 < initial_ns <= max_ns"):
             Backoff(initial, most)
@@ -124,7 +124,7 @@ def test_bad_back_off_or_policy():
 
 
 def run(probe, *results, first=None, **more):
-    """The worker after each result; the first step sees a new container."""
+    """Return the worker after each result. The first step sees a new container."""
     worker, workers = first or ProbeWorker(), []
     for place, result in enumerate(results):
         worker = step(probe, worker, ProbeObservation(result, new_container=not place and first is None, **more))
@@ -136,12 +136,12 @@ def states(workers):
     return [worker.state for worker in workers]
 
 
-def test_a_result_counts_once_it_came_often_enough_in_a_row():
+def test_state_changes_after_threshold_consecutive_results():
     probe = Probe(READINESS, success_threshold=3, failure_threshold=2)
     assert states(run(probe, OK, OK, FAIL, OK, OK, OK, FAIL, FAIL)) == [FAIL] * 5 + [OK, OK, FAIL]
 
 
-def test_a_failed_liveness_probe_holds_until_there_is_another_container():
+def test_failed_liveness_probe_is_on_hold_until_new_container():
     probe = Probe(LIVENESS, failure_threshold=2)
     failed = run(probe, FAIL, FAIL, OK)
     assert states(failed) == [OK, FAIL, FAIL]
@@ -151,11 +151,11 @@ def test_a_failed_liveness_probe_holds_until_there_is_another_container():
     assert (anew.state, anew.on_hold, anew.run_length) == (OK, False, 1)
 
 
-def test_a_readiness_probe_never_holds():
+def test_readiness_probe_is_never_on_hold():
     assert not run(Probe(READINESS, failure_threshold=1), FAIL)[0].on_hold
 
 
-def test_others_wait_for_the_startup_probe_and_it_stops_when_it_succeeded():
+def test_startup_probe_gates_other_probes_and_stops_after_success():
     startup = Probe(STARTUP)
     assert states(run(startup, FAIL, FAIL, FAIL, started=False)) == [UNKNOWN, UNKNOWN, FAIL]
     done = run(startup, OK, FAIL, started=False)
@@ -164,22 +164,22 @@ def test_others_wait_for_the_startup_probe_and_it_stops_when_it_succeeded():
     assert states(run(Probe(LIVENESS, failure_threshold=1), FAIL, started=False)) == [OK]
 
 
-def test_during_the_initial_delay_nothing_is_probed():
+def test_no_probe_runs_during_initial_delay():
     probe = Probe(LIVENESS, initial_delay_seconds=10, failure_threshold=1)
     assert states(run(probe, FAIL, container_age_seconds=9)) == [OK]
     assert states(run(probe, FAIL, container_age_seconds=10)) == [FAIL]
 
 
-def test_a_probe_that_itself_broke_says_nothing():
+def test_probe_error_is_ignored():
     assert run(Probe(LIVENESS), FAIL, None)[1].run_length == 1
 
 
-def test_a_probe_that_cannot_tell_has_failed():
+def test_unknown_result_counts_as_failure():
     assert states(run(Probe(LIVENESS, failure_threshold=2), FAIL, UNKNOWN)) == [OK, FAIL]
     assert run(Probe(STARTUP, failure_threshold=2), UNKNOWN, started=False)[0].run_length == 1
 
 
-def test_no_status_no_state():
+def test_missing_status_leaves_worker_unchanged():
     for container in (ProbedContainer.NO_POD_STATUS, ProbedContainer.NO_STATUS):
         assert run(Probe(READINESS), OK, container=container) == [ProbeWorker()]
 
@@ -192,7 +192,7 @@ def test_the_worker_ends_with_its_pod():
     assert (serving.state, serving.ended) == (OK, False)
 
 
-def test_a_container_that_does_not_run_has_failed():
+def test_non_running_container_fails_probe():
     waiting = run(Probe(READINESS), OK, container=ProbedContainer.WAITING)[0]
     assert (waiting.state, waiting.ended) == (FAIL, False)
     dead = {"container": ProbedContainer.TERMINATED}
@@ -201,7 +201,7 @@ def test_a_container_that_does_not_run_has_failed():
 
 
 @given(st.lists(st.sampled_from([OK, FAIL]), max_size=30), st.integers(1, 4), st.integers(1, 4))
-def test_the_state_is_that_of_the_last_run_that_was_long_enough(results, up, down):
+def test_state_follows_last_streak_that_reached_threshold(results, up, down):
     workers = run(Probe(READINESS, success_threshold=up, failure_threshold=down), *results)
     expected, length, last = FAIL, 0, None
     for result, worker in zip(results, workers, strict=True):
@@ -220,6 +220,6 @@ def test_the_state_is_that_of_the_last_run_that_was_long_enough(results, up, dow
         ({"success_threshold": 2}, "liveness probe: success threshold is 2; Kubernetes requires 1"),
     ],
 )
-def test_bad_probes_are_named(change, message):
+def test_invalid_probe_is_rejected(change, message):
     with pytest.raises(InputError, match=message):
         replace(Probe(LIVENESS), **change)

@@ -1,4 +1,4 @@
-"""Karpenter's budgets, schedules and scores, worked by hand, with properties."""
+"""Karpenter disruption budgets, cron schedules and consolidation scores."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ NOON = datetime(2000, 6, 15, 12, 30, 30, tzinfo=UTC)  # a Thursday
         ("15,45 9-17/4 * JUN ?", datetime(2000, 6, 15, 13, 15, tzinfo=UTC)),
         ("5/25 * * * *", datetime(2000, 6, 15, 12, 55, tzinfo=UTC)),
         ("0 0 1 * sun", datetime(2000, 6, 18, tzinfo=UTC)),  # the first of a month, or a Sunday
-        ("0 0 */2 * sun", datetime(2000, 6, 17, tzinfo=UTC)),  # a step is no star: either day
+        ("0 0 */2 * sun", datetime(2000, 6, 17, tzinfo=UTC)),  # a step is not a wildcard, so either day field matches
         ("0 0 13 * */1", datetime(2000, 7, 13, tzinfo=UTC)),
         ("0 0 29 2 *", datetime(2004, 2, 29, tzinfo=UTC)),
         ("0 0 30 2 *", None),
@@ -40,7 +40,7 @@ NOON = datetime(2000, 6, 15, 12, 30, 30, tzinfo=UTC)  # a Thursday
         ("0 0 20 * *-3", datetime(2000, 6, 20, tzinfo=UTC)),
     ],
 )
-def test_the_next_hit(schedule, hit):
+def test_cron_finds_next_occurrence(schedule, hit):
     assert Cron.parse(schedule).next_after(NOON) == hit
 
 
@@ -58,7 +58,7 @@ def test_the_next_hit(schedule, hit):
         ("-5 * * * *", "minute: '' is not a number"),
     ],
 )
-def test_what_is_no_schedule(schedule, message):
+def test_invalid_schedule_is_rejected(schedule, message):
     with pytest.raises(InputError, match=message):
         Cron.parse(schedule)
 
@@ -67,7 +67,7 @@ def test_what_is_no_schedule(schedule, message):
     st.datetimes(datetime(1990, 1, 1), datetime(2040, 1, 1)),
     st.sampled_from(["* * * * *", "*/7 3 * * *", "0 0 1 * *", "30 6 * * mon", "0 12 15 * fri"]),
 )
-def test_a_hit_is_later_and_the_next_one_from_just_before_it(moment, schedule):
+def test_next_occurrence_is_strictly_later_and_stable(moment, schedule):
     cron = Cron.parse(schedule)
     hit = cron.next_after(moment)
     assert hit > moment
@@ -75,21 +75,21 @@ def test_a_hit_is_later_and_the_next_one_from_just_before_it(moment, schedule):
     assert cron.next_after(hit) > hit
 
 
-def test_a_budget_is_active_from_its_hit_for_its_duration():
+def test_budget_is_active_for_its_duration_after_each_occurrence():
     budget = NodeBudget(schedule="0 12 * * *", duration=timedelta(hours=1))
     for minute, active in [(-1, False), (0, True), (59, True), (60, False)]:
         assert budget.is_active(datetime(2000, 6, 15, 12, tzinfo=UTC) + timedelta(minutes=minute)) is active
     assert NodeBudget().is_active(NOON)
 
 
-def test_what_a_budget_allows():
+def test_budget_allows_count_or_percentage_of_nodes():
     assert [NodeBudget(nodes).allowed(15) for nodes in ("10", "10%", "0", "100%")] == [10, 2, 0, 15]
     assert ActiveBudget(NodeBudget("1"), active=False).allowed(15) == UNLIMITED
     with pytest.raises(InputError, match="'10a%' is neither"):
         NodeBudget("10a%").allowed(15)
 
 
-def test_the_least_of_the_budgets_that_hold_for_a_reason():
+def test_most_restrictive_budget_for_a_reason_applies():
     budgets = [
         ActiveBudget(NodeBudget("10")),
         ActiveBudget(NodeBudget("5", ("Drifted",))),
@@ -107,7 +107,7 @@ def test_a_schedule_needs_a_duration():
         NodeBudget(schedule="@daily")
 
 
-def test_costs():
+def test_eviction_cost_depends_on_priority_and_deletion_cost():
     assert eviction_cost() == 1.0
     assert eviction_cost(priority=10**9) == 10.0
     assert eviction_cost(deletion_cost=-(2**31) + 1) == pytest.approx(-10.0, abs=5)
@@ -123,13 +123,13 @@ def test_costs():
         (-1, 0, 0.0, False),
     ],
 )
-def test_a_moves_score(savings, cost, score, approved):
+def test_balanced_score_decides_approval(savings, cost, score, approved):
     move = ConsolidationMove(savings, cost, 50.0, 70.0)
     assert balanced_score(move) == pytest.approx(score)
     assert approves(move) is approved
 
 
-def test_savings_that_disturb_nobody_are_always_worth_it():
+def test_savings_without_disruption_are_always_approved():
     move = ConsolidationMove(0.01, 0.0, 50.0, 70.0)
     assert balanced_score(move) == math.inf
     assert approves(move)

@@ -1,4 +1,4 @@
-"""Karpenter's rules of batches and consolidation, by hand and against obvious twins."""
+"""Karpenter batching and consolidation rules, against worked examples and reference implementations."""
 
 from __future__ import annotations
 
@@ -30,8 +30,7 @@ from k8slab.kernels.node_autoscaling import node_claims
 
 
 @given(st.lists(st.integers(0, 40), min_size=1, max_size=30), st.integers(0, 5), st.integers(0, 8))
-def test_a_batch_closes_after_a_pause_or_in_all(times, idle, more):
-    """Second by second: open since the first trigger, closed when nothing came for `idle`, or after `most`."""
+def test_batch_closes_after_idle_or_maximum_duration(times, idle, more):
     most = idle + more
     window, opened, last, closed = BatchWindow(idle, most), None, None, []
     expected = []
@@ -48,14 +47,13 @@ def test_a_batch_closes_after_a_pause_or_in_all(times, idle, more):
     assert closed == expected
 
 
-def test_a_batch_cannot_pause_for_longer_than_it_lasts():
+def test_idle_duration_above_maximum_is_rejected():
     with pytest.raises(InputError, match="batch idle duration is 5 ns and maximum duration is 4 ns"):
         BatchWindow(5, 4)
 
 
 @given(st.lists(st.lists(st.tuples(st.integers(0, 5), st.sampled_from(["budget", "no room", "pdb"])), max_size=9)))
-def test_only_new_reasons_are_news(looks):
-    """Dictionaries: what was said last of each node, against what was told of it."""
+def test_only_changed_reasons_are_reported(looks):
     reasons, told = KeepReasons(), {}
     for look in looks:
         reasons.begin()
@@ -76,7 +74,7 @@ def test_only_new_reasons_are_news(looks):
     st.integers(1, 300),
     st.integers(0, 20_000),
 )
-def test_a_budget_stays_as_it_is_until_it_says(moment, schedule, minutes, later):
+def test_budget_state_is_constant_until_reported_time(moment, schedule, minutes, later):
     budget = NodeBudget(schedule=schedule, duration=timedelta(minutes=minutes))
     now = moment.replace(tzinfo=UTC)
     active, until = budget.active_until(now)
@@ -86,12 +84,12 @@ def test_a_budget_stays_as_it_is_until_it_says(moment, schedule, minutes, later)
         assert budget.is_active(other) is active
 
 
-def test_a_budget_without_a_schedule_is_active_for_ever():
+def test_budget_without_schedule_is_always_active():
     assert NodeBudget().active_until(datetime(2024, 1, 1, tzinfo=UTC)) == (True, None)
 
 
 @given(st.lists(st.integers(0, 4), max_size=20))
-def test_pools_take_turns(pools):
+def test_pools_are_interleaved_round_robin(pools):
     order = interleave_pools(np.array(pools, dtype=np.int64)).tolist()
     queues = {pool: [place for place, other in enumerate(pools) if other == pool] for pool in dict.fromkeys(pools)}
     turns = []
@@ -101,7 +99,7 @@ def test_pools_take_turns(pools):
 
 
 @given(st.lists(st.tuples(st.integers(1, 9), st.integers(1, 9)), max_size=12))
-def test_the_dearest_for_their_disruption_come_first(nodes):
+def test_candidates_are_ordered_by_price_per_disruption_cost(nodes):
     price, cost = (np.array([node[k] for node in nodes], dtype=np.float64) for k in (0, 1))
     assert candidate_order(price, cost).tolist() == sorted(range(len(nodes)), key=lambda n: -nodes[n][0] / nodes[n][1])
 
@@ -115,7 +113,7 @@ def test_no_pool_loses_more_than_its_budget(pools, allowed):
 
 
 @given(st.integers(0, 120), st.integers(0, 130))
-def test_the_largest_prefix_that_works_is_found_in_few_attempts(count, works):
+def test_largest_prefix_needs_logarithmic_attempts(count, works):
     asked = []
 
     def attempt(length):
@@ -127,8 +125,8 @@ def test_the_largest_prefix_that_works_is_found_in_few_attempts(count, works):
     assert all(2 <= length <= count for length in asked)
 
 
-def test_the_search_is_upstreams():
-    """Of 9 candidates: indices 1 to 8, half-way 4, so five nodes are tried first."""
+def test_binary_search_order_matches_upstream():
+    """With 9 candidates the indices are 1 to 8 and the midpoint is 4, so five nodes are tried first."""
     asked = []
     assert largest_prefix(9, lambda length: asked.append(length)) is None
     assert asked == [5, 3, 2]
@@ -138,7 +136,7 @@ def test_the_search_is_upstreams():
     st.lists(st.tuples(st.booleans(), st.integers(0, 9), st.integers(0, 2)), max_size=8),
     st.lists(st.tuples(st.integers(0, 9), st.integers(0, 2)), min_size=1, max_size=4),
 )
-def test_a_replacement_pays(options, gone):
+def test_replacement_options_are_cheaper_than_removed_nodes(options, gone):
     found = cheaper_options(
         np.array([one[0] for one in options], dtype=np.bool_),
         np.array([one[1] for one in options], dtype=np.float64),
@@ -155,8 +153,8 @@ def test_a_replacement_pays(options, gone):
     assert np.flatnonzero(found).tolist() == within
 
 
-def test_two_nodes_are_not_replaced_by_one_of_theirs():
-    """Two of type 0 at 2.0 by one of type 1 at 3.0; or by type 0, where keeping one of them would do."""
+def test_two_nodes_are_not_replaced_if_keeping_one_suffices():
+    """Two nodes of type 0 at 2.0 each may be replaced by type 1 at 3.0 only if type 0 is not an option."""
     price, kind = np.array([2.0, 3.0]), np.array([0, 1])
     gone = np.array([0, 0]), np.array([2.0, 2.0])
     assert cheaper_options(np.array([True, True]), price, kind, *gone).tolist() == [False, False]
@@ -164,7 +162,7 @@ def test_two_nodes_are_not_replaced_by_one_of_theirs():
 
 
 def spot_case(spot_types, nodes=1, gate=True, mixed=False):
-    """So many cheaper spot options, dearest first, and one on demand."""
+    """Evaluate `spot_types` spot options, most expensive first, and one on-demand option."""
     price = np.array([*range(spot_types, 0, -1), 0.5])
     spot = np.array([True] * spot_types + [False])
     gone = np.array([True] * nodes)
@@ -172,14 +170,14 @@ def spot_case(spot_types, nodes=1, gate=True, mixed=False):
     return spot_options(np.ones(len(price), dtype=np.bool_), price, spot, gone, spot_to_spot=gate)
 
 
-def test_spot_is_replaced_by_spot_through_the_gate_alone():
+def test_spot_to_spot_requires_feature_gate():
     assert not spot_case(20, gate=False)[0].any()
     assert "is off" in spot_case(20, gate=False)[1]
     assert spot_case(20, gate=False, mixed=True)[0].all()
     assert spot_case(0, gate=False)[0].tolist() == [True]
 
 
-def test_one_spot_node_needs_fifteen_cheaper_types_and_is_launched_from_those():
+def test_single_spot_node_needs_fifteen_cheaper_types():
     few, why = spot_case(MIN_SPOT_TYPES - 1)
     assert not few.any()
     assert why == "14 cheaper spot types; wanted 15 for a single spot node"
@@ -188,7 +186,7 @@ def test_one_spot_node_needs_fifteen_cheaper_types_and_is_launched_from_those():
     assert spot_case(3, nodes=2)[0].tolist() == [True] * 3 + [False]
 
 
-def test_the_order_in_which_preferences_are_given_up():
+def test_preferences_are_relaxed_in_upstream_order():
     def near(key):
         return PodTerm(key, ())
 
@@ -221,7 +219,7 @@ def test_the_order_in_which_preferences_are_given_up():
         assert relaxations(spec, RelaxationPolicy(preferences=wishes, taints=False))[-1].specs == (spec,)
 
 
-def test_the_loop_and_the_kernels_mean_the_same():
+def test_controller_and_kernel_constants_agree():
     for name in ("DELETE", "REPLACE", "NO_CAPACITY", "MULTIPLE_CLAIMS", "NEEDS_UPCOMING", "TOO_EXPENSIVE"):
         assert getattr(simulation, name) == getattr(node_claims, name), name
     for name in ("PENDING", "DRAINING", "MOVING", "UNSCHEDULABLE", "CLAIM_LIMIT", "UPCOMING"):

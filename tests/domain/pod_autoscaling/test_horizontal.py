@@ -1,4 +1,4 @@
-"""HorizontalPodAutoscaler v2, worked by hand, with properties."""
+"""HorizontalPodAutoscaler v2: worked examples and properties."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def cpu(matched, used, current, target, config=CONFIG):
     return utilization_proposal(matched, used, current, "cpu", target, config, 0)
 
 
-# -- which pods count --------------------------------------------------------------
+# -- pod grouping ------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -83,18 +83,18 @@ def cpu(matched, used, current, target, config=CONFIG):
         ({"ready": None}, MetricSample(1), "cpu", "unready"),
         ({"ready": None}, MetricSample(1), "memory", "ready"),
         ({"start_ns": None}, MetricSample(1), "cpu", "unready"),
-        # Young: not ready, or its sample begins before it was ready.
+        # During the initialization period: unready if not ready, or if the sample window starts before readiness.
         ({"start_ns": -60 * S, "ready": "False", "ready_since_ns": -5 * S}, MetricSample(1), "cpu", "unready"),
         ({"start_ns": -90 * S, "ready_since_ns": -60 * S}, MetricSample(1, 0, 60 * S), "cpu", "ready"),
         ({"start_ns": -90 * S, "ready_since_ns": -60 * S}, MetricSample(1, -1, 60 * S), "cpu", "unready"),
-        # Exactly as old as the period is young no more.
+        # The period excludes its end.
         ({"start_ns": -120 * S, "ready_since_ns": -60 * S}, MetricSample(1, -1, 60 * S), "cpu", "ready"),
-        # Old: unready only if it never was ready.
+        # After the period: unready only if the pod has never been ready.
         ({"ready": "False", "start_ns": -200 * S, "ready_since_ns": -191 * S}, MetricSample(1), "cpu", "unready"),
         ({"ready": "False", "start_ns": -200 * S, "ready_since_ns": -190 * S}, MetricSample(1), "cpu", "ready"),
     ],
 )  # fmt: skip
-def test_a_pod_is_in_one_group(change, sample, resource, group):
+def test_pod_belongs_to_exactly_one_group(change, sample, resource, group):
     groups = group_pods([pod("p", **change)], {"p": sample} if sample else {}, resource, READINESS, 0)
     assert groups.ready_count == (group == "ready")
     assert {"unready": groups.unready, "missing": groups.missing, "ignored": groups.ignored} == {
@@ -102,7 +102,7 @@ def test_a_pod_is_in_one_group(change, sample, resource, group):
     }
 
 
-def test_a_request_is_the_containers_and_sidecars_or_the_pods_own():
+def test_request_sums_containers_and_sidecars_unless_set_at_pod_level():
     side, init = ScaledContainer("side", {"cpu": 7}, restart_always=True), ScaledContainer("init", {"cpu": 900})
     two = ScaledPod(
         "p",
@@ -113,7 +113,7 @@ def test_a_request_is_the_containers_and_sidecars_or_the_pods_own():
     assert request_of(two, "cpu") == 800
     assert request_of(two, "cpu", pod_level_resources=False) == 157
     assert request_of(two, "cpu", "b") == 50
-    # A pod that states another resource for itself needn't have it stated by each container.
+    # With any pod-level request, not every container has to request the resource.
     half = ScaledPod(
         "p", pod_requests={"memory": 10}, containers=(ScaledContainer("a", {"cpu": 100}), ScaledContainer("b"))
     )
@@ -126,73 +126,73 @@ def test_a_request_is_the_containers_and_sidecars_or_the_pods_own():
     assert unstated.value.code == "missing_request"
 
 
-# -- what one metric wants -----------------------------------------------------------
+# -- proposals of one metric ---------------------------------------------------------
 
 
-def test_the_truncated_percentage_decides():
+def test_utilization_is_truncated_to_whole_percent():
     # 166 of 300 is 55.3 %, taken as 55 %: 1.1 times the target, which is within tolerance.
     assert cpu(pods(3, 100), samples(56, 55, 55), 3, 50).replicas == 3
     proposal = cpu(pods(3, 100), samples(57, 57, 57), 3, 50)  # 57 / 50 * 3 = 3.42
     assert (proposal.replicas, proposal.utilization, proposal.usage) == (4, 57, 57)
 
 
-def test_ready_pods_are_multiplied_not_the_replicas_there_are():
+def test_proposal_scales_ready_pod_count_not_current_replicas():
     assert cpu(pods(3), samples(2000, 2000, 2000), 7, 100).replicas == 6
 
 
-def test_missing_pods_use_nothing_on_the_way_up_and_all_they_request_on_the_way_down():
+def test_missing_pods_count_as_zero_for_scale_up_and_full_request_for_scale_down():
     up = cpu(pods(4), samples(3000, 3000, None, None), 4, 100)  # 6000 / 4000 * 4
     assert (up.replicas, up.utilization) == (6, 300)
     down = cpu(pods(4), samples(100, 100, None, None), 4, 100)  # (200 + 2000) / 4000 -> 55 % of 4
     assert (down.replicas, down.utilization) == (3, 10)
-    assert cpu(pods(2), samples(1000, None), 2, 100).replicas == 2  # on target: nothing is filled in
+    assert cpu(pods(2), samples(1000, None), 2, 100).replicas == 2  # on target, so no usage is assumed
 
 
-def test_missing_pods_use_the_target_where_it_is_above_their_request():
+def test_missing_pods_count_as_target_if_above_request():
     assert cpu(pods(2), samples(200, None), 2, 200).replicas == 2  # (200 + 2000) / 2000 = 110 %: 0.55 * 2 -> 2
     assert cpu(pods(4), samples(200, None, 200, 200), 4, 200).replicas == 2  # (600 + 2000) / 4000 = 65 %: 1.3 -> 2
 
 
-def test_unready_pods_use_nothing_on_the_way_up_only():
+def test_unready_pods_count_as_zero_only_for_scale_up():
     young = {"ready": "False"}
     mixed = [*pods(2), pod("p2", **young), pod("p3", **young)]
     assert cpu(mixed, samples(3000, 3000, 0, 0), 4, 100).replicas == 6
     assert cpu(mixed, samples(300, 300, 0, 0), 4, 100).replicas == 1  # 0.3 of the two ready ones
 
 
-def test_a_change_that_turns_with_what_is_filled_in_is_none():
-    # One of four at 1.5 times the target; with zeros for the others 0.375: the other way.
+def test_no_change_if_assumed_usage_reverses_direction():
+    # One of four pods is at 1.5 times the target. With zeros for the others, the ratio is 0.375.
     turned = average_proposal(pods(4), samples(15000), 4, 10000, CONFIG, 0)
     assert (turned.replicas, turned.usage) == (4, 15000)
 
 
-def test_what_is_filled_in_on_target_is_nothing_but_unready_pods_do_not_wait_there():
-    # Exactly on target with one pod missing and one unready: the average of what reports stays.
+def test_no_change_on_target_with_missing_and_unready_pods():
+    # Exactly on target, with one missing and one unready pod.
     mixed = [*pods(3), pod("p3", ready="False")]
     assert average_proposal(mixed, samples(1000, 1000, None, 9), 9, 1000, CONFIG, 0, resource="cpu").replicas == 9
-    # With the tolerance at nothing it is the pods that report, 2, which points the other way than 9 does.
+    # The replica count also stays at 9 with zero tolerance, although only 2 pods report.
     strict = replace(CONFIG, tolerance=Tolerance(0.0, 0.0))
     assert average_proposal(mixed, samples(1000, 1000, None, 9), 9, 1000, strict, 0, resource="cpu").replicas == 9
 
 
-def test_a_proposal_of_filled_in_pods_never_passes_what_there_is_the_other_way():
-    # Down by ratio, but more pods report or are filled in than there should be replicas: no step up.
+def test_proposal_with_assumed_usage_never_scales_against_ratio():
+    # The ratio is below 1, but there are more pods than replicas: no scale-up.
     down = average_proposal(pods(6), samples(100, 100, 100, 100, 100, None), 2, 1000, CONFIG, 0)
     assert down.replicas == 2  # (500 + 1000) / 6 -> 0.25 * 6 -> 2, not above
     assert average_proposal(pods(6), samples(700, 700, 700, 700, 700, None), 2, 1000, CONFIG, 0).replicas == 2
-    # Up by ratio, but fewer pods than replicas: no step down.
+    # The ratio is above 1, but there are fewer pods than replicas: no scale-down.
     assert average_proposal(pods(3), samples(4000, 4000, None), 9, 1000, CONFIG, 0).replicas == 9
     assert average_proposal(pods(3), samples(4000, 4000, None), 7, 1000, CONFIG, 0).replicas == 8
     assert average_proposal(pods(3), samples(4000, 4000, None), 8, 1000, CONFIG, 0).replicas == 8
 
 
-def test_filled_in_exactly_to_the_target_is_no_turn_but_no_change_either():
+def test_no_change_if_assumed_usage_meets_target_exactly():
     strict = replace(CONFIG, tolerance=Tolerance(0.0, 0.0))
-    # Two of four at twice the target are, with zeros for the others, exactly on it.
+    # Two of four pods are at twice the target. With zeros for the others, the ratio is exactly 1.
     assert average_proposal(pods(4), samples(2000, 2000, None, None), 6, 1000, strict, 0).replicas == 6
 
 
-def test_no_sample_of_a_pod_that_counts():
+def test_metric_is_unavailable_without_usable_samples():
     for matched, used in [(pods(2), {}), ([], samples(1)), ([pod("p0", phase="Pending")], samples(1))]:
         with pytest.raises(MetricUnavailable) as error:
             cpu(matched, used, 2, 50)
@@ -202,34 +202,34 @@ def test_no_sample_of_a_pod_that_counts():
     assert error.value.code == "no_metrics_match_pods"
 
 
-def test_pods_metrics_doubt_no_youth():
+def test_pods_metric_skips_cpu_readiness_check():
     fresh = [pod("p0", start_ns=0, ready="False")]
     assert average_proposal(fresh, samples(30000), 1, 10000, CONFIG, 0).replicas == 3
     with pytest.raises(MetricUnavailable):
         average_proposal(fresh, samples(30000), 1, 10000, CONFIG, 0, resource="cpu")
 
 
-def test_usage_averages_towards_zero():
+def test_average_usage_rounds_toward_zero():
     assert usage_ratio({"a": -3, "b": 0}, 2).usage == -1
     assert usage_ratio({"a": 50000, "b": 15000, "c": 30000}, 15000).usage == 31666
 
 
-def test_values():
+def test_value_target_scales_ready_pods_by_ratio():
     ready = pods(3)
     assert value_proposal(ready, [20666], 3, 20000, TOLERANCE).replicas == 3
     assert value_proposal(ready, [20666], 3, 20000, Tolerance(0.1, 0.01)).replicas == 4
     assert value_proposal([*ready, pod("q", ready="False")], [40000], 4, 20000, TOLERANCE).replicas == 6
-    assert value_proposal([], [1], 0, 20000, TOLERANCE).replicas == 1  # from nothing: the ratio itself
+    assert value_proposal([], [1], 0, 20000, TOLERANCE).replicas == 1  # from zero replicas, the ratio is used directly
     assert value_proposal([], [0], 0, 20000, TOLERANCE).replicas == 0
     assert value_proposal(ready, [MAX_INT64, 1], 3, 1, TOLERANCE).replicas == MAX_INT32
 
 
-def test_values_of_no_pod_or_no_series_fail():
-    # Upstream's replica calculator fails then, so that a workload whose pods aren't made yet isn't scaled to nothing.
+def test_value_metric_fails_without_pods_or_series():
+    # As upstream, so that a workload whose pods do not exist yet is not scaled to zero.
     with pytest.raises(MetricUnavailable) as caught:
         value_proposal([], [40000], 4, 20000, TOLERANCE)
     assert caught.value.code == "no_pods"
-    assert value_proposal([], [20000], 4, 20000, TOLERANCE).replicas == 4  # nothing to change, nothing to count
+    assert value_proposal([], [20000], 4, 20000, TOLERANCE).replicas == 4  # within tolerance, so pods are not counted
     assert value_proposal([pod("p", ready="False")], [40000], 4, 20000, TOLERANCE).replicas == 0
     with pytest.raises(MetricUnavailable, match="no series"):
         value_proposal(pods(3), [], 3, 1, TOLERANCE)
@@ -237,7 +237,7 @@ def test_values_of_no_pod_or_no_series_fail():
         per_pod_proposal([], 3, 1, TOLERANCE)
 
 
-def test_values_per_pod_go_by_the_replicas_there_are():
+def test_per_pod_value_uses_current_replicas():
     assert per_pod_proposal([200, 200], 2, 100, TOLERANCE).replicas == 4
     assert per_pod_proposal([8600], 3, 2200, TOLERANCE).replicas == 4  # 1.3 times the target of the three
     within = per_pod_proposal([8600], 4, 2200, TOLERANCE)
@@ -247,14 +247,14 @@ def test_values_per_pod_go_by_the_replicas_there_are():
     assert per_pod_proposal([10000], 0, 5000, TOLERANCE).replicas == 2
 
 
-def test_a_sum_that_reached_the_ceiling_stays_there():
+def test_metric_sum_saturates_at_int64_maximum():
     assert value_proposal(pods(3), [MAX_INT64, 1, -5000], 3, 1000, TOLERANCE).usage == MAX_INT64
     assert per_pod_proposal([MAX_INT64, 1], 4, 1000, TOLERANCE).usage == MAX_INT64
     assert per_pod_proposal([2**62], 4, 1000, TOLERANCE).usage == 2**60
 
 
 @given(st.lists(st.integers(0, 5000), min_size=1, max_size=8), st.integers(1, 200), st.integers(1, 20))
-def test_within_tolerance_nothing_changes_and_beyond_it_the_direction_is_right(used, target, current):
+def test_replicas_change_only_beyond_tolerance_and_in_direction_of_ratio(used, target, current):
     matched = pods(len(used))
     ratio = utilization_ratio(dict(enumerate(used)), dict.fromkeys(range(len(used)), 1000), target).ratio
     replicas = cpu(matched, samples(*used), current, target).replicas
@@ -271,27 +271,27 @@ def log(*entries):
     return tuple(Recommendation(replicas, at * S) for replicas, at in entries)
 
 
-def test_without_behavior_the_window_includes_its_edge():
+def test_window_without_behavior_includes_its_boundary():
     held = stabilize(log((9, -300)), 3, 300 * S, 0)
     assert (held.replicas, len(held.log)) == (9, 2)
     passed = stabilize(log((9, -301), (5, -400)), 3, 300 * S, 0)
     assert (passed.replicas, passed.log) == (3, (Recommendation(9, -301 * S), Recommendation(3, 0)))
 
 
-def test_with_behavior_the_edge_is_out_but_its_slot_is_kept():
+def test_window_with_behavior_excludes_boundary_but_keeps_its_entry():
     found = stabilize_with_behavior(log((9, -300)), 9, 3, 0, 300 * S, 0)
     assert (found.replicas, [past.replicas for past in found.log]) == (3, [9, 3])
     up = stabilize_with_behavior(log((4, -10)), 3, 8, 60 * S, 0, 0)
     assert (up.replicas, up.reason) == (4, "ScaleUpStabilized")
 
 
-def test_the_up_window_leaves_its_edge_out_too():
+def test_scale_up_window_excludes_its_boundary():
     assert stabilize_with_behavior(log((4, -60)), 3, 8, 60 * S, 0, 0).replicas == 8
     assert stabilize_with_behavior(log((4, -59)), 3, 8, 60 * S, 0, 0).replicas == 4
     assert stabilize_with_behavior(log(), 3, 3, 0, 0, 0).reason == "ScaleUpStabilized"
 
 
-def test_the_last_slot_older_than_both_windows_is_used_again():
+def test_last_expired_recommendation_slot_is_reused():
     entries = log((1, -900), (2, -301), (3, -300), (4, -10))
     found = stabilize_with_behavior(entries, 4, 9, 60 * S, 300 * S, 0)
     assert [past.replicas for past in found.log] == [1, 9, 3, 4]
@@ -302,22 +302,22 @@ def test_the_last_slot_older_than_both_windows_is_used_again():
     st.lists(st.tuples(st.integers(0, 50), st.integers(-600, 0)), max_size=6),
     st.integers(0, 50), st.integers(0, 50), st.integers(0, 600), st.integers(0, 600),
 )  # fmt: skip
-def test_a_stabilized_answer_lies_between_what_is_and_what_is_wanted(past, current, desired, up, down):
+def test_stabilized_replicas_lie_between_current_and_desired(past, current, desired, up, down):
     found = stabilize_with_behavior(log(*past), current, desired, up * S, down * S, 0)
     assert min(current, desired) <= found.replicas <= max(current, desired)
     assert Recommendation(desired, 0) in found.log
 
 
-def test_without_behavior_a_step_doubles_at_most():
+def test_scale_up_without_behavior_at_most_doubles():
     assert clamp(4, 50, 1, 20) == clamp(4, 9, 1, 20) == replace(clamp(4, 8, 1, 20), reason="ScaleUpLimit")
     assert clamp(1, 50, 1, 20).replicas == 4
     assert clamp(50, 90, 1, 60).reason == "TooManyReplicas"
 
 
-def test_exactly_at_a_limit_nothing_is_limited():
+def test_desired_replicas_exactly_at_limit_are_not_limited():
     within = "DesiredWithinRange"
     assert [clamp(4, desired, 2, 20).reason for desired in (2, 8)] == [within, within]
-    # Where the limit is the maximum, the maximum is named.
+    # If the rate limit equals the maximum, the reason names the maximum.
     assert clamp(4, 9, 2, 8).reason == "TooManyReplicas"
     slow = with_defaults(ScalingRules(policies=(policy("Pods", 2),)), ScalingRules(policies=(policy("Pods", 2),)))
 
@@ -329,7 +329,7 @@ def test_exactly_at_a_limit_nothing_is_limited():
     assert (limited(7).replicas, limited(7).reason) == (8, "ScaleDownLimit")
     assert limited(13, most=12).reason == "TooManyReplicas"
     assert limited(7, least=8).reason == "TooFewReplicas"
-    # A target that isn't moved is not held to bounds that it is outside of.
+    # Bounds do not apply if the replica count does not change.
     assert limited(10, least=11) == limited(10, most=9) == limited(10)
 
 
@@ -342,25 +342,25 @@ def policy(kind, value, period=60):
     return ScalingPolicy(kind, value, period)
 
 
-def test_policies_go_by_what_there_was_when_their_period_began():
+def test_policies_use_replica_count_at_start_of_period():
     events = (ScaleEvent(5, -30 * S), ScaleEvent(7, -60 * S))
     rules = ScalingRules(0, "Max", (policy("Pods", 4), policy("Percent", 50)))
-    # 15 before the 5 of the last minute; what is a minute old to the second no longer counts.
+    # There were 15 replicas before the 5 of the last minute. An event that is exactly 60 s old does not count.
     assert scale_up_limit(20, rules, events, (), 0) == 23  # max(19, ceil(22.5))
     assert scale_up_limit(20, replace(rules, select_policy="Min"), events, (), 0) == 19
     assert scale_up_limit(20, replace(rules, select_policy="Disabled"), events, (), 0) == 20
-    assert scale_down_limit(20, rules, (), events, 0) == 12  # 25 before: min(21, 12.5 cut off)
+    assert scale_down_limit(20, rules, (), events, 0) == 12  # 25 before: min(21, int(12.5))
     assert scale_down_limit(20, replace(rules, select_policy="Min"), (), events, 0) == 21
 
 
-def test_a_limit_never_turns_a_step_round():
+def test_rate_limit_never_reverses_direction():
     slow = with_defaults(ScalingRules(policies=(policy("Pods", 1),)), ScalingRules(policies=(policy("Pods", 1),)))
     spent = (ScaleEvent(9, -1),)
     assert limit_rate(20, 30, 1, 100, slow, spent, (), 0).replicas == 20
     assert limit_rate(20, 10, 1, 100, slow, (), spent, 0).replicas == 20
 
 
-def test_steps_are_kept_while_a_policy_may_ask_for_them():
+def test_scale_events_are_kept_for_longest_policy_period():
     rules = ScalingRules(0, "Max", (policy("Pods", 4, 60), policy("Pods", 4, 30)))
     events = (ScaleEvent(7, -61 * S), ScaleEvent(8, -60 * S), ScaleEvent(9, -62 * S))
     stored = store_event(events, 5, rules, 0)
@@ -368,7 +368,7 @@ def test_steps_are_kept_while_a_policy_may_ask_for_them():
     assert store_event(events, 5, None, 0) == events
 
 
-# -- one pass --------------------------------------------------------------------------
+# -- reconciliation --------------------------------------------------------------------
 
 
 HPA = HorizontalPodAutoscaler(10, 2, (MetricSpec("Resource", "Utilization", 50, "cpu"),))
@@ -385,7 +385,7 @@ def reasons(decision):
     return {kind: (found.status, found.reason) for kind, found in decision.conditions.items()}
 
 
-def test_a_pass_that_scales():
+def test_reconcile_scales_and_sets_conditions():
     decision = decided()
     assert (decision.desired_replicas, decision.rescale) == (6, True)
     done = record_write(HPA, decision, 3, 0, written=True)
@@ -395,13 +395,13 @@ def test_a_pass_that_scales():
         "ScalingLimited": ("False", "DesiredWithinRange"),
     }
     assert done.memory.recommendations == (Recommendation(6, 0),)
-    assert done.memory.up_events == ()  # without behavior no step is remembered
+    assert done.memory.up_events == ()  # scale events are stored only with behavior
     failed = record_write(HPA, decision, 3, 0, written=False)
     assert (failed.desired_replicas, failed.rescale) == (3, False)
     assert failed.conditions["AbleToScale"] == Condition("False", "FailedUpdateScale")
 
 
-def test_steps_are_remembered_with_behavior():
+def test_scale_events_are_stored_with_behavior():
     hpa = replace(HPA, behavior=with_defaults(None, None))
     done = record_write(hpa, decided(hpa), 3, 7, written=True)
     assert done.memory.up_events == (ScaleEvent(3, 7),)
@@ -409,19 +409,19 @@ def test_steps_are_remembered_with_behavior():
     assert record_write(hpa, idle, 3, 7, written=True).memory.down_events == (ScaleEvent(1, 7),)
 
 
-def test_outside_its_bounds_no_metric_is_read():
+def test_metrics_are_not_read_outside_replica_bounds():
     unread = [MetricUnavailable("x", "never looked at")]
     assert decided(spec=12, readings=unread).desired_replicas == 10
     assert decided(spec=1, readings=unread).desired_replicas == 2
     assert reasons(decided(spec=12, readings=unread)) == {"AbleToScale": ("True", "SucceededGetScale")}
 
 
-def test_at_its_bounds_metrics_are_read():
+def test_metrics_are_read_at_replica_bounds():
     for spec in (2, 10):
         assert decided(spec=spec).conditions["ScalingActive"].reason == "ValidMetricFound"
 
 
-def test_the_windows_of_behavior_are_seconds():
+def test_behavior_windows_are_in_seconds():
     hpa = replace(HPA, behavior=with_defaults(ScalingRules(60), ScalingRules(120)))
     idle, past = [samples(0, 0, 0)], {"up": log((3, -59)), "down": log((3, -119))}
     held_up = decided(hpa, memory=HpaMemory(past["up"]))
@@ -431,26 +431,26 @@ def test_the_windows_of_behavior_are_seconds():
     assert decided(hpa, readings=idle, memory=HpaMemory(log((3, -120)))).desired_replicas == 2
 
 
-def test_a_target_at_zero_is_switched_off():
+def test_zero_replicas_disable_scaling():
     decision = decided(spec=0)
     assert not decision.rescale
     assert decision.conditions["ScalingActive"] == Condition("False", "ScalingDisabled")
 
 
-def test_an_autoscaler_just_seen_remembers_what_there_is():
+def test_new_autoscaler_stabilizes_at_current_replicas():
     first = decided(spec=3, readings=[samples(0, 0, 0)], memory=HpaMemory())
     assert first.desired_replicas == 3
     assert first.conditions["AbleToScale"].reason == "ScaleDownStabilized"
 
 
-def test_a_broken_metric_blocks_the_way_down_and_never_up():
+def test_failed_metric_blocks_scale_down_but_not_scale_up():
     two = replace(HPA, metrics=(MetricSpec("External", "Value", 10), *HPA.metrics))
     broken = MetricUnavailable("api_error", "down")
     assert decided(two, readings=[broken, *BUSY]).desired_replicas == 6
     blocked = decided(two, readings=[broken, samples(0, 0, 0)])
     assert (blocked.rescale, blocked.desired_replicas) == (False, 3)
     assert blocked.conditions["ScalingActive"] == Condition("False", "FailedGetExternalMetric")
-    same = decided(two, readings=[broken, samples(500, 500, 500)])  # wants what there is
+    same = decided(two, readings=[broken, samples(500, 500, 500)])  # proposes the current count
     assert same.conditions["ScalingActive"].reason == "ValidMetricFound"
     none = replace(
         HPA, min_replicas=0, metrics=(MetricSpec("External", "Value", 10), MetricSpec("External", "Value", 9))
@@ -466,12 +466,12 @@ def test_the_largest_proposal_wins():
     assert [found.replicas for found in decided(two, readings=[*BUSY, (2500,)]).proposals] == [6, 8]
 
 
-def test_a_scale_or_selector_that_cannot_be_read():
+def test_unreadable_scale_or_selector_sets_condition():
     assert reasons(decide(HPA, None, [], SEEN, CONFIG, 0)) == {"AbleToScale": ("False", "FailedGetScale")}
     assert decided(selector_fault="AmbiguousSelector").conditions["ScalingActive"].reason == "AmbiguousSelector"
 
 
-def test_a_sides_own_tolerance_goes_before_the_clusters():
+def test_directional_tolerance_overrides_cluster_tolerance():
     near = [samples(540, 540, 540)]
     assert decided(readings=near).desired_replicas == 3
     strict = replace(HPA, behavior=with_defaults(ScalingRules(tolerance=0.05), None))
@@ -479,7 +479,7 @@ def test_a_sides_own_tolerance_goes_before_the_clusters():
 
 
 @given(st.integers(0, 15), st.lists(st.integers(0, 4000), min_size=3, max_size=3), st.booleans())
-def test_what_is_written_is_within_the_bounds(spec, used, with_behavior):
+def test_rescale_stays_within_bounds(spec, used, with_behavior):
     hpa = replace(HPA, behavior=with_defaults(None, None) if with_behavior else None)
     decision = decided(hpa, spec=spec, readings=[samples(*used)])
     if decision.rescale:
@@ -500,7 +500,7 @@ def test_what_is_written_is_within_the_bounds(spec, used, with_behavior):
         (lambda: ScalingRules(select_policy="Most"), UnknownName, "unknown select policy 'Most'"),
     ],
 )
-def test_bad_input_is_named(make, error, message):
+def test_invalid_spec_is_rejected(make, error, message):
     with pytest.raises(error, match=message):
         make()
 
@@ -514,13 +514,13 @@ def test_bad_input_is_named(make, error, message):
         (MetricSpec("External", "Utilization", 50), (9000,), "FailedGetExternalMetric"),
     ],
 )
-def test_a_metric_whose_type_has_no_such_target_fails(metric, reading, reason):
+def test_unsupported_target_type_fails_the_metric(metric, reading, reason):
     decision = decided(replace(HPA, metrics=(metric,)), readings=[reading])
     assert decision.conditions["ScalingActive"] == Condition("False", reason)
     assert not decision.rescale
 
 
-def test_a_pods_metric_is_an_average_whatever_its_target_is_called():
+def test_pods_metric_is_an_average_for_any_target_type():
     told = [
         decided(replace(HPA, metrics=(MetricSpec("Pods", kind, 300),)), readings=[samples(600, 600, 600)])
         for kind in ("AverageValue", "Utilization", "Value")
@@ -528,13 +528,13 @@ def test_a_pods_metric_is_an_average_whatever_its_target_is_called():
     assert {decision.desired_replicas for decision in told} == {6}
 
 
-def test_a_negative_value_is_rounded_up_as_any():
+def test_negative_value_is_rounded_up():
     assert value_proposal(pods(3), [-2500], 3, 1000, TOLERANCE).replicas == -7
     assert value_proposal([], [-2500], 0, 1000, TOLERANCE).replicas == -2
     assert per_pod_proposal([-2500], 2, 1000, TOLERANCE).replicas == -2
 
 
-def test_a_negative_value_wants_no_pod_and_the_bounds_hold():
+def test_negative_value_proposes_zero_and_is_clamped_to_minimum():
     hpa = replace(HPA, metrics=(MetricSpec("Object", "Value", 1000),))
     decision = decided(hpa, readings=[(-5000,)], memory=HpaMemory(()))
     assert decision.conditions["ScalingActive"] == Condition("True", "ValidMetricFound")
@@ -542,5 +542,5 @@ def test_a_negative_value_wants_no_pod_and_the_bounds_hold():
     assert [found.replicas for found in decision.proposals] == [0]
 
 
-def test_an_autoscaler_without_metrics_goes_by_cpu():
+def test_default_metric_is_80_percent_cpu():
     assert HorizontalPodAutoscaler(9, metrics=()).metrics == (MetricSpec("Resource", "Utilization", 80, "cpu"),)

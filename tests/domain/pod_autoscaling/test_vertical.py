@@ -1,4 +1,4 @@
-"""The vertical recommender's histograms and estimates, worked by hand, with properties."""
+"""Histograms and estimates of the VPA recommender: worked examples and properties."""
 
 from __future__ import annotations
 
@@ -46,24 +46,24 @@ def histogram(*samples, half_life=None, buckets=TENTHS):
 def test_a_percentile_is_the_end_of_its_bucket():
     made = histogram((1, 1, 0), (2, 2, 0), (3, 3, 0))
     assert [made.percentile(share) for share in (-1, 0, 1 / 6, 0.17, 0.5, 0.51, 1, 2)] == [2, 2, 2, 3, 3, 4, 4, 4]
-    assert histogram((10, 1, 0)).percentile(0.5) == 10.0  # the last one has no end
+    assert histogram((10, 1, 0)).percentile(0.5) == 10.0  # the last bucket is unbounded
     assert histogram().percentile(0.5) == 0.0
 
 
-def test_old_samples_fade():
+def test_old_samples_decay():
     fading = histogram((1, 1, 0), (2, 1, HOUR), (3, 1, 2 * HOUR), half_life=HOUR)  # 1 : 2 : 4
     assert [fading.percentile(share) for share in (1 / 7, 0.15, 3 / 7, 0.43, 1)] == [2, 3, 3, 4, 4]
 
 
-def test_the_reference_time_moves_without_a_change():
+def test_shifting_reference_time_preserves_percentiles():
     whole = histogram((1, 1, 0), (2, 1, 100 * HOUR), (3, 1, 101 * HOUR), (3, 1, 205 * HOUR), half_life=HOUR)
     assert whole.percentile(0.01) == 4.0  # the others weigh less than epsilon now
     near = histogram((1, 1, 150 * HOUR), (2, 1, 151 * HOUR), half_life=HOUR)
     assert [near.percentile(share) for share in (1 / 3, 0.34)] == [2, 3]
 
 
-def test_crumbs_beyond_the_outermost_buckets_do_not_fade_when_the_reference_time_moves():
-    """As upstream's. A share of just a half, as of two pods' peaks, depends on the last digit of such weights."""
+def test_weights_outside_bucket_range_do_not_decay_on_reference_shift():
+    """This matches upstream. A percentile at an exact tie, such as two pods' peaks, depends on these weights."""
     halves = LinearBuckets(10.0, 1.0, 0.5)
     made = histogram((1, 0.4, 0), (5, 1, 0), (5, 1, 101 * HOUR), half_life=HOUR, buckets=halves)
     assert made.percentile(0) == 6.0
@@ -71,14 +71,14 @@ def test_crumbs_beyond_the_outermost_buckets_do_not_fade_when_the_reference_time
     assert made.percentile(0) == 2.0
 
 
-def test_more_is_taken_from_all_than_was_in_the_bucket():
+def test_subtracting_more_than_bucket_weight_reduces_total_in_full():
     made = histogram((1, 0.1, 0), (5, 1, 0), (7, 1, 0))
     made.subtract(1, 0.2, 0)
     assert made.percentile(0) == 6.0
     assert made.percentile(0.525) == 6.0  # of 1.9, not of 2
 
 
-def test_a_peak_gives_way_to_a_higher_one():
+def test_subtract_removes_samples():
     made = histogram((1, 1, 0), (5, 1, 0), half_life=HOUR)
     made.subtract(1, 1, 0)
     assert made.percentile(0) == 6.0
@@ -88,14 +88,14 @@ def test_a_peak_gives_way_to_a_higher_one():
     assert made.percentile(1) == 0.0
 
 
-def test_exponential_buckets_grow_by_a_twentieth():
+def test_exponential_buckets_grow_by_five_percent():
     assert CPU_CORES.find(0.0099) == 0
     assert CPU_CORES.find(0.01) == 1
     assert [CPU_CORES.start(bucket) for bucket in (0, 1, 2)] == pytest.approx([0.0, 0.01, 0.0205])
     assert CPU_CORES.find(1e9) == CPU_CORES.count - 1
     assert CPU_CORES.start(CPU_CORES.count - 1) >= 1000.0
     assert MEMORY_BYTES.start(1) == pytest.approx(1e7)
-    # C's power is a byte above.
+    # C's pow() gives one byte more.
     assert amount_of(MEMORY_BYTES.start(4)) == 43_101_249
 
 
@@ -108,13 +108,13 @@ def test_a_value_lies_in_its_bucket(value, buckets):
 
 
 @given(st.lists(st.tuples(st.floats(0, 10), st.floats(0.01, 5), st.integers(0, 10**15)), min_size=1, max_size=20))
-def test_percentiles_grow_with_their_share(samples):
+def test_percentiles_are_monotonic(samples):
     made = histogram(*sorted(samples, key=lambda sample: sample[2]), half_life=HOUR)
     found = [made.percentile(share / 10) for share in range(11)]
     assert found == sorted(found)
 
 
-def test_bad_histograms():
+def test_invalid_histogram_is_rejected():
     for make in (
         lambda: LinearBuckets(0, 1),
         lambda: ExponentialBuckets(1, 1, 1.0),
@@ -135,7 +135,7 @@ def test_confidence_is_the_lesser_of_time_and_samples():
     assert confidence(SampleHistory(5, 5, 0)) == 0.0
 
 
-def test_confidence_widens_what_little_is_known():
+def test_low_confidence_widens_bounds():
     base = Amounts(3140, 1000)
     assert with_confidence(base, 0.1, 2.0, 0.5) == Amounts(4521, 1440)  # times 1.2 squared
     assert with_confidence(base, 0.1, 2.0, 0.0) == Amounts(MAX_AMOUNT, MAX_AMOUNT)
@@ -144,13 +144,13 @@ def test_confidence_widens_what_little_is_known():
     assert with_confidence(Amounts(0, 0), 1.0, 1.0, 0.0) == Amounts(0, 0)
 
 
-def test_margin_minimum_and_cutting():
+def test_margin_minimum_and_truncation():
     assert with_margin(Amounts(3140, 999), 0.1) == Amounts(3454, 1098)
     assert at_least(Amounts(3140, 100), Amounts(200, 400)) == Amounts(3140, 400)
     assert [amount_of(value) for value in (0.999, -5, math.nan, 1e20)] == [0, 0, 0, MAX_AMOUNT]
 
 
-def test_an_oom_kill_counts_for_more_than_was_used():
+def test_oom_kill_raises_memory_estimate():
     assert oom_memory_bytes(0, 10) == 10 + 100 * 2**20
     assert oom_memory_bytes(2**30, 1) == int(2**30 * 1.2)
 
@@ -159,7 +159,7 @@ def usage(value, buckets, count=1440):
     return histogram(*((value, 0.1, number) for number in range(count)), buckets=buckets)
 
 
-def test_a_recommendation_from_a_day():
+def test_recommendation_from_one_day_of_samples():
     history = SampleHistory(0, DAY, 1440)
     found = recommend(usage(1.0, CPU_CORES), usage(1e9, MEMORY_BYTES), history)
     # 1 core lies in bucket 36, which ends at 0.01 * (1.05^37 - 1) / 0.05 = 1.016 cores; 15 % more.
@@ -169,7 +169,7 @@ def test_a_recommendation_from_a_day():
     assert found.lower_bound.cpu_milli == int(found.target.cpu_milli / 1.001**2)
 
 
-def test_no_history_is_the_minimum_and_no_upper_bound_but_the_users():
+def test_empty_history_gives_minimum_and_only_policy_upper_bound():
     none = DecayingHistogram(CPU_CORES), DecayingHistogram(MEMORY_BYTES), SampleHistory(0, 0, 0)
     found = recommend_all({"a": none, "b": none}, {"b": ResourcePolicy(Amounts(500, 1), Amounts(400 + 200, 2))})
     assert found["a"].target == Amounts(12, 125 * 2**20)
@@ -179,7 +179,7 @@ def test_no_history_is_the_minimum_and_no_upper_bound_but_the_users():
     assert recommend(*little).lower_bound == Amounts(25, 250 * 2**20)
 
 
-def test_bad_estimates():
+def test_invalid_policy_or_container_count_is_rejected():
     with pytest.raises(InputError, match="is above maxAllowed"):
         ResourcePolicy(Amounts(2, 2), Amounts(1, 2))
     with pytest.raises(InputError, match="containers=0; expected 1 or more"):

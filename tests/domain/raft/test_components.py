@@ -1,4 +1,4 @@
-"""The pure parts of Raft, each against its slow twin or by its properties: quorum, membership, progress, log."""
+"""Raft quorum, membership, progress and log, against reference implementations and properties."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ voter_sets = st.sets(st.sampled_from("abcdefg"))
 
 
 def majorities(voters):
-    """Every set of voters that decides."""
+    """Return every majority of `voters`."""
     return [set(some) for size in range(len(voters) // 2 + 1, len(voters) + 1) for some in combinations(voters, size)]
 
 
 def naive_committed(voters, acked):
-    """The highest index such that some majority has it."""
+    """Return the highest index that some majority has acknowledged."""
     if not voters:
         return UNBOUNDED
     return max(min(acked.get(voter, 0) for voter in some) for some in majorities(voters))
@@ -51,12 +51,12 @@ def naive_vote(voters, votes):
 
 
 @given(voters=voter_sets, acked=st.dictionaries(st.sampled_from("abcdefg"), st.integers(0, 9)))
-def test_committed_is_what_some_majority_has(voters, acked):
+def test_committed_index_matches_reference(voters, acked):
     assert committed_index(voters, acked) == naive_committed(voters, acked)
 
 
 @given(voters=voter_sets, votes=st.dictionaries(st.sampled_from("abcdefg"), st.booleans()))
-def test_a_vote_is_decided_when_no_more_votes_could_change_it(voters, votes):
+def test_vote_result_matches_reference(voters, votes):
     assert vote_result(voters, votes) == naive_vote(voters, votes)
 
 
@@ -66,7 +66,7 @@ def test_a_vote_is_decided_when_no_more_votes_could_change_it(voters, votes):
     votes=st.dictionaries(st.sampled_from("abcdefg"), st.booleans()),
     acked=st.dictionaries(st.sampled_from("abcdefg"), st.integers(0, 9)),
 )
-def test_a_joint_decision_is_one_of_both_halves(voters, outgoing, votes, acked):
+def test_joint_quorum_needs_both_majorities(voters, outgoing, votes, acked):
     assert joint_committed_index(voters, outgoing, acked) == joint_committed_index(outgoing, voters, acked)
     assert joint_committed_index(voters, (), acked) == committed_index(voters, acked)
     assert joint_vote_result(voters, voters, votes) == vote_result(voters, votes)
@@ -89,7 +89,7 @@ change_requests = st.builds(
 
 
 @given(st.lists(change_requests, max_size=8))
-def test_whatever_is_asked_a_membership_fits_together_and_old_and_new_majorities_meet(requests):
+def test_membership_changes_stay_valid_and_majorities_overlap(requests):
     membership = Membership.of("abc")
     for request in requests:
         try:
@@ -127,13 +127,13 @@ def test_a_joint_change_swaps_members_and_makes_an_outgoing_voter_a_learner():
         (Membership.of("a"), MembershipChange((Change("remove", "a"),)), "no_voters"),
     ],
 )
-def test_a_change_that_cannot_be_made_says_why(membership, change, reason):
+def test_invalid_membership_change_reports_reason(membership, change, reason):
     with pytest.raises(MembershipError) as told:
         membership.after(change)
     assert told.value.reason == reason
 
 
-def test_a_simple_change_moves_one_voter():
+def test_simple_change_allows_only_one_voter_change():
     with pytest.raises(MembershipError, match="one voter"):
         Membership.of("abc").simple([Change("voter", "d"), Change("voter", "e")])
 
@@ -148,7 +148,7 @@ def test_a_simple_change_moves_one_voter():
         ({"voters": "ab", "auto_leave": True}, "auto_leave requires a joint configuration"),
     ],
 )
-def test_a_membership_that_does_not_fit_together_is_refused(wrong, words):
+def test_inconsistent_membership_is_rejected(wrong, words):
     with pytest.raises(MembershipError, match=words):
         Membership.of(**wrong)
 
@@ -161,7 +161,7 @@ def test_a_membership_that_does_not_fit_together_is_refused(wrong, words):
     max_bytes=st.integers(0, 300),
     steps=st.lists(st.one_of(st.integers(1, 200), st.just("free")), max_size=40),
 )
-def test_appends_in_flight_are_counted_as_a_list_would(size, max_bytes, steps):
+def test_inflights_match_list_reference(size, max_bytes, steps):
     inflights, naive, index = Inflights(size, max_bytes), [], 0
     for step in steps:
         if step == "free":
@@ -176,14 +176,14 @@ def test_appends_in_flight_are_counted_as_a_list_would(size, max_bytes, steps):
         assert inflights.full == full
 
 
-def test_a_full_window_takes_no_more():
+def test_full_inflight_window_rejects_append():
     inflights = Inflights(1)
     inflights.add(1, 0)
     with pytest.raises(InputError, match="window full"):
         inflights.add(2, 0)
 
 
-def test_a_probe_waits_for_its_answer_and_replication_does_not():
+def test_probe_pauses_after_one_append_and_replicate_when_window_is_full():
     progress = Progress(next_index=5, inflights=Inflights(2))
     progress.record_append(3, 0)
     assert (progress.paused, progress.next) == (True, 5)
@@ -195,7 +195,7 @@ def test_a_probe_waits_for_its_answer_and_replication_does_not():
     assert (progress.paused, progress.next) == (True, 10)  # the window is full
 
 
-def test_an_old_refusal_changes_nothing():
+def test_stale_rejection_is_ignored():
     progress = Progress(match=5, next_index=9, inflights=Inflights(2))
     assert not progress.maybe_decrease(3, 2)  # not the last probe
     progress.become_replicate()
@@ -215,8 +215,8 @@ def log_of(terms_, base=0):
 
 
 @given(mine=terms, theirs=terms, index=st.integers(0, 12), count=st.integers(0, 12), commit=st.integers(0, 20))
-def test_taking_a_leaders_entries_makes_the_logs_alike_up_to_them(mine, theirs, index, count, commit):
-    """And touches nothing if they don't meet; entries that follow are kept unless contradicted."""
+def test_maybe_append_matches_leader_log_up_to_last_new_entry(mine, theirs, index, count, commit):
+    """A mismatch changes nothing, and later entries are kept unless they conflict."""
     if index > len(theirs):
         return
     log = log_of(mine)
@@ -235,7 +235,7 @@ def test_taking_a_leaders_entries_makes_the_logs_alike_up_to_them(mine, theirs, 
 
 
 @given(terms_=terms, index=st.integers(0, 14), term=st.integers(0, 5))
-def test_where_logs_may_meet_is_the_last_entry_that_is_not_newer(terms_, index, term):
+def test_find_conflict_by_term_returns_last_entry_with_term_at_most(terms_, index, term):
     log = log_of(terms_)
     found, found_term = log.find_conflict_by_term(index, term)
     if index > len(terms_):
@@ -246,7 +246,7 @@ def test_where_logs_may_meet_is_the_last_entry_that_is_not_newer(terms_, index, 
         assert found_term == (terms_[found - 1] if found else 0)
 
 
-def test_what_is_committed_is_never_replaced():
+def test_committed_entries_are_never_replaced():
     log = log_of([1, 1, 1])
     log.commit_to(2)
     with pytest.raises(LogConflict, match="up to 2 are committed"):
@@ -257,7 +257,7 @@ def test_what_is_committed_is_never_replaced():
         log.append([Entry(9, 2)])
 
 
-def test_a_log_is_compacted_only_where_a_snapshot_stands_for_it():
+def test_compaction_requires_covering_snapshot():
     log = log_of([1, 1, 2, 2])
     log.commit_to(4)
     log.applied_to(3, 0)
@@ -272,7 +272,7 @@ def test_a_log_is_compacted_only_where_a_snapshot_stands_for_it():
         log.compact(2)
 
 
-def test_stored_entries_that_were_replaced_meanwhile_do_not_count():
+def test_storage_ack_for_replaced_entries_is_ignored():
     log = log_of([1, 1])
     log.start_storing()
     log.append([Entry(2, 2)])
@@ -282,8 +282,8 @@ def test_stored_entries_that_were_replaced_meanwhile_do_not_count():
     assert log.stable == 2
 
 
-def test_an_answer_of_the_store_from_an_earlier_term_does_not_count():
-    """Entries can be replaced and come back: only an answer of this term says what is on the disk now."""
+def test_storage_ack_from_earlier_term_is_ignored():
+    """Entries can be replaced and restored, so only an acknowledgment of the current term reflects the disk."""
     member = Raft("a", "abc", config=RaftConfig(async_storage=True))
     log = member.log
     log.append([Entry(1, 1)])
@@ -295,7 +295,7 @@ def test_an_answer_of_the_store_from_an_earlier_term_does_not_count():
 
 
 @pytest.mark.parametrize("lead", [False, True])
-def test_only_a_follower_lets_a_snapshot_stand_for_its_log(lead):
+def test_only_follower_restores_snapshot(lead):
     member = Raft("a", "abc")
     member.become_candidate()
     if lead:
@@ -307,7 +307,7 @@ def test_only_a_follower_lets_a_snapshot_stand_for_its_log(lead):
     assert member.log.last_index == 9
 
 
-def test_entries_handed_out_to_be_applied_are_bounded_by_bytes():
+def test_entries_to_apply_are_limited_by_bytes():
     log = Log(max_applying_bytes=20)
     log.append([Entry(index, 1, "x" * 10) for index in range(1, 6)])
     log.commit_to(5)
@@ -320,7 +320,7 @@ def test_entries_handed_out_to_be_applied_are_bounded_by_bytes():
 
 
 @given(sizes=st.lists(st.integers(0, 50), max_size=8), limit=st.integers(0, 100))
-def test_a_message_holds_as_many_entries_as_fit_and_one_at_least(sizes, limit):
+def test_limit_size_returns_longest_fitting_prefix_and_at_least_one_entry(sizes, limit):
     entries = [Entry(index, 1, "x" * size) for index, size in enumerate(sizes, 1)]
     taken = list(limit_size(entries, limit, entry_size))
     assert taken == entries[: len(taken)]
@@ -339,14 +339,14 @@ def test_a_message_holds_as_many_entries_as_fit_and_one_at_least(sizes, limit):
         (Entry(2, 1, MembershipChange((Change("voter", "b"),))), 16),
     ],
 )
-def test_an_entry_on_the_wire_says_its_kind_only_where_it_changes_the_membership(entry, size):
+def test_entry_size_includes_type_only_for_membership_changes(entry, size):
     assert entry_size(entry) == size
 
 
 # -- store, timeouts, configuration ----------------------------------------------
 
 
-def test_a_member_starts_from_what_its_store_kept():
+def test_member_restarts_from_stored_state():
     store = MemoryLogStore()
     member = Raft("a", "a")
     member.campaign()
@@ -370,7 +370,7 @@ def test_a_store_that_lost_committed_entries_stops_the_member():
         Raft("a", "abc", log=log, hard_state=hard_state)
 
 
-def test_patience_differs_between_members_and_draws_and_covers_its_range():
+def test_election_timeouts_are_seeded_per_member_and_cover_range():
     draws = {name: ElectionTimeouts(7, name) for name in "ab"}
     seen = {name: [timeouts.draw(10) for _ in range(500)] for name, timeouts in draws.items()}
     assert seen["a"] != seen["b"]
@@ -388,12 +388,12 @@ def test_patience_differs_between_members_and_draws_and_covers_its_range():
         ({"max_inflight_bytes": 10, "max_message_bytes": 20}, "less than one message"),
     ],
 )
-def test_a_configuration_that_cannot_work_is_refused(wrong, words):
+def test_invalid_config_is_rejected(wrong, words):
     with pytest.raises(InputError, match=words):
         RaftConfig(**wrong)
 
 
-def test_an_entry_that_is_too_large_is_an_error_and_not_proposed():
+def test_oversized_entry_is_rejected_and_not_appended():
     member = Raft("a", "a", config=RaftConfig(max_entry_bytes=3))
     with pytest.raises(EntryTooLarge, match="4 bytes: max_entry_bytes is 3"):
         member.propose("abcd")

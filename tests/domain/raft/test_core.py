@@ -1,4 +1,4 @@
-"""Raft's core: a transcript of what members say and become, and the rules that a run must never break."""
+"""The Raft core: a transcript of messages and role changes, and the safety properties."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from k8slab.errors import StateConflict
 
 
 class Network:
-    """Members by name, and the messages between them; says in words what happens."""
+    """Members and the messages between them, with a transcript of all events."""
 
     def __init__(self, names: str, **switches) -> None:
         config = RaftConfig(**switches)
@@ -79,16 +79,16 @@ def in_words(m: Message) -> str:
     return f"{head} no, at {m.index}; perhaps {m.hint}/t{m.log_term}" if m.reject else f"{head} yes {m.index}"
 
 
-def test_transcript_of_an_election_a_proposal_and_a_split():
+def test_election_proposal_and_partition_match_transcript():
     net = Network("abc")
     net.do("a", "campaign")
     net.deliver()
     net.do("a", "propose", "x")
     net.deliver(lost=lambda m: "c" in (m.source, m.target))  # c is cut off
     net.do("c", "campaign")
-    net.deliver()  # c's log is short: it deposes a and is not elected
+    net.deliver()  # c's log is behind: it deposes a but is not elected
     net.do("b", "campaign")
-    net.deliver()  # b's log is whole: it is, and gives c what it missed
+    net.deliver()  # b's log is complete: it is elected and catches c up
     net.do("b", "propose", "y")
     net.deliver()
     assert "\n".join(net.told) == TRANSCRIPT
@@ -164,7 +164,7 @@ c -> b: append_resp t3 yes 4"""
 
 
 def elected(name: str, members: str, **switches) -> Raft:
-    """A leader of term 1, its first entry appended and nothing answered yet."""
+    """Return a leader of term 1 whose first entry is appended but not yet acknowledged."""
     member = Raft(name, members, config=RaftConfig(**switches))
     member.campaign()
     member.advance(member.ready())
@@ -177,7 +177,7 @@ def elected(name: str, members: str, **switches) -> Raft:
 
 
 def drained(member: Raft) -> list[Message]:
-    """What a member says until it falls silent; all it keeps is durable at once."""
+    """Process every Ready with immediate storage, and return the messages sent."""
     said: list[Message] = []
     while member.has_ready:
         ready = member.ready()
@@ -186,11 +186,11 @@ def drained(member: Raft) -> list[Message]:
     return said
 
 
-def test_a_member_alone_is_its_own_majority():
+def test_single_member_elects_itself_and_commits():
     alone = Raft("a", ["a"])
     for _ in range(9):
         alone.tick()
-    assert alone.role == "follower"  # it waits for its timeout as any other
+    assert alone.role == "follower"  # it waits for its election timeout
     for _ in range(10):
         alone.tick()
     assert alone.role == "candidate"  # its own vote counts once it is stored
@@ -209,7 +209,7 @@ def test_a_member_alone_is_its_own_majority():
     assert not alone.has_ready
 
 
-def test_without_most_of_the_others_nobody_leads():
+def test_candidate_needs_majority_of_distinct_current_votes():
     member = Raft("a", "abcde")
     for _ in range(1000):
         member.tick()
@@ -224,24 +224,24 @@ def test_without_most_of_the_others_nobody_leads():
     member.step(Message("vote_resp", "c", "a", member.term - 1))
     assert member.role == "candidate"  # of an earlier term
     assert not member.step(Message("vote_resp", "x", "a", member.term))
-    assert member.role == "candidate"  # of a stranger
+    assert member.role == "candidate"  # from a non-member
     member.step(Message("vote_resp", "c", "a", member.term))
     assert member.role == "leader"
 
 
-def test_one_vote_a_term():
+def test_member_votes_once_per_term():
     member = Raft("a", "abc")
     member.step(Message("vote", "b", "a", 1))
     member.step(Message("vote", "c", "a", 1))
     member.step(Message("vote", "b", "a", 1))
     ready = member.ready()
     assert [message.reject for message in ready.replies] == [False, True, False]
-    # A vote may leave only after it is stored, or a restarted member could vote twice.
+    # A vote is sent only after it is stored, or a restarted member could vote twice.
     assert (ready.messages, ready.hard_state, ready.must_sync) == ((), HardState(1, "b", 0), True)
 
 
 def test_entries_of_earlier_terms_are_not_committed_by_counting():
-    """Figure 8 of the Raft paper: copies alone don't make an old entry safe."""
+    """Figure 8 of the Raft paper: replication to a majority does not make an entry of an earlier term safe."""
     log = Log()
     log.append([Entry(1, 1, "old")])
     leader = Raft("a", "abc", log=log, hard_state=HardState(1, "a", 0))
@@ -255,7 +255,7 @@ def test_entries_of_earlier_terms_are_not_committed_by_counting():
     assert leader.log.committed == 2
 
 
-def test_a_leaders_own_copy_counts_only_once_it_is_stored():
+def test_leader_counts_own_entry_only_after_storing_it():
     leader = elected("a", "abc")
     leader.propose("x")
     ready = leader.ready()
@@ -265,7 +265,7 @@ def test_a_leaders_own_copy_counts_only_once_it_is_stored():
     assert leader.log.committed == 2
 
 
-def test_a_contradicted_tail_is_cut_and_an_old_message_cuts_nothing():
+def test_conflict_truncates_log_but_stale_append_does_not():
     follower = Raft("a", "ab")
     follower.step(Message("append", "b", "a", 1, entries=(Entry(1, 1, "x"), Entry(2, 1, "y"))))
     follower.step(Message("append", "b", "a", 2, 1, 1, entries=(Entry(2, 2, "z"),)))
@@ -274,7 +274,7 @@ def test_a_contradicted_tail_is_cut_and_an_old_message_cuts_nothing():
     assert [entry.data for entry in follower.log.entries] == ["x", "z"]
 
 
-def test_ready_is_asked_once_before_advance():
+def test_second_ready_before_advance_is_rejected():
     member = elected("a", "abc")
     ready = member.ready()
     with pytest.raises(StateConflict, match=r"call advance\(\) before the next ready\(\)"):
@@ -285,7 +285,7 @@ def test_ready_is_asked_once_before_advance():
 
 @pytest.mark.parametrize("members", ["a", "abc", "abcde"])
 @given(seed=st.integers(0, 2**32), loss=st.sampled_from([0.0, 0.1, 0.4]), switches=st.booleans())
-def test_the_rules_hold_on_a_network_that_loses_delays_and_repeats(members, seed, loss, switches):
+def test_safety_holds_under_loss_reordering_and_duplication(members, seed, loss, switches):
     """Election safety, log matching, leader completeness, state machine safety (§5, figure 3)."""
     dice = np.random.default_rng(seed)
     net = Network(members, seed=seed, pre_vote=switches, check_quorum=switches)
@@ -323,7 +323,7 @@ def check_logs(net: Network) -> None:
 
 
 @given(seed=st.integers(0, 1000), size=st.sampled_from([3, 5]))
-def test_on_a_network_that_works_someone_leads_and_all_apply_the_same(seed, size):
+def test_reliable_network_elects_leader_and_applies_same_entries(seed, size):
     net = Network("abcde"[:size], seed=seed)
     for _ in range(200):
         for name in net.members:
@@ -336,13 +336,13 @@ def test_on_a_network_that_works_someone_leads_and_all_apply_the_same(seed, size
     assert decided == [["x"]] * size
 
 
-def test_a_transfer_that_a_follower_passes_on_is_of_its_term():
+def test_forwarded_leadership_transfer_carries_its_term():
     follower = Raft("b", ["a", "b", "c"])
     follower.step(Message("heartbeat", "a", "b", 3))
     assert follower.transfer_leadership("b")
     passed_on = follower.ready().messages[-1]
     assert (passed_on.kind, passed_on.source, passed_on.target, passed_on.term) == ("transfer_leader", "b", "a", 3)
-    # By the time it arrives another may lead in a term of its own, whom nobody asked.
+    # When the request arrives, the target may lead a later term, to which the request does not apply.
     other = Raft("a", ["a", "b", "c"], hard_state=HardState(4))
     other.become_candidate()
     other.become_leader()
@@ -350,7 +350,7 @@ def test_a_transfer_that_a_follower_passes_on_is_of_its_term():
     assert other.transferee == ""
 
 
-def test_a_voter_joint_with_itself_answers_a_read_when_its_learner_has_heard_it():
+def test_sole_voter_in_joint_config_answers_read_after_learner_heartbeat():
     leader = elected("a", "a")
     leader.apply_change(MembershipChange((Change("learner", "b"),), "explicit"))
     leader.read("x")
@@ -359,7 +359,7 @@ def test_a_voter_joint_with_itself_answers_a_read_when_its_learner_has_heard_it(
     assert [read.context for read in leader.read_states] == ["x"]
 
 
-def test_what_a_removed_leader_stored_counts_for_nothing_and_is_not_refused():
+def test_removed_leader_accepts_own_ack_but_does_not_count_it():
     leader = elected("a", "abc")
     leader.apply_change(MembershipChange((Change("remove", "a"),)))
     assert leader.role == "leader"
@@ -368,7 +368,7 @@ def test_what_a_removed_leader_stored_counts_for_nothing_and_is_not_refused():
     assert leader.log.committed == 0
 
 
-def test_whoever_confirms_a_read_confirms_those_before_it():
+def test_read_acknowledgment_also_confirms_earlier_reads():
     leader = elected("a", "abcde")
     leader.step(Message("append_resp", "b", "a", 1, 1))
     leader.step(Message("append_resp", "c", "a", 1, 1))
@@ -380,7 +380,7 @@ def test_whoever_confirms_a_read_confirms_those_before_it():
     assert [read.context for read in leader.read_states] == ["x"]
 
 
-def test_a_leader_passes_on_the_snapshot_that_it_is_still_storing():
+def test_leader_sends_snapshot_that_it_is_still_storing():
     member = Raft("a", "a")
     member.step(Message("snapshot", "b", "a", 1, snapshot=Snapshot(5, 1, Membership.of("ab"))))
     member.become_candidate()
@@ -389,7 +389,7 @@ def test_a_leader_passes_on_the_snapshot_that_it_is_still_storing():
     assert [(message.kind, message.snapshot.index) for message in member.messages] == [("snapshot", 5)]
 
 
-def test_a_heartbeat_asked_for_does_not_put_off_the_next():
+def test_manual_heartbeat_does_not_delay_the_next():
     leader = elected("a", "abc", heartbeat_ticks=2)
     leader.tick()
     leader.heartbeat()

@@ -1,4 +1,4 @@
-"""A member between store, transport and state machine: what it does, and what it stops for."""
+"""RaftNode with its store, transport and state machine: normal operation and fatal errors."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from k8slab.errors import InputError
 
 
 class Machine:
-    """Keeps what it is told."""
+    """A state machine that records applied entries and reads."""
 
     def __init__(self):
         self.done, self.reads = [], []
@@ -42,7 +42,7 @@ class Machine:
 
 
 class Network:
-    """Delivers in order until there is nothing left; also a transport for each member."""
+    """A transport for all members that delivers messages in order."""
 
     def __init__(self, members, *, cluster="blue", stores=None, **config):
         self.mail, self.refused = deque(), []
@@ -76,7 +76,7 @@ def test_three_members_replicate_read_and_change():
     network = Network("abc")
     leader = network.elected("a")
     assert leader.propose("x", "y")
-    assert network.nodes["b"].propose("z")  # passed on
+    assert network.nodes["b"].propose("z")  # forwarded to the leader
     network.settle()
     leader.read("now")
     leader.raft.propose_change((Change("remove", "c"),))
@@ -85,13 +85,13 @@ def test_three_members_replicate_read_and_change():
     assert [node._machine.done for node in network.nodes.values()] == [[None, "x", "y", "z"]] * 3
     assert leader._machine.reads == ["now"]
     assert leader.raft.tracker.membership.voters == {"a", "b"}
-    # Its last words came when it was no member any more.
+    # The last responses of c arrived after its removal.
     assert network.refused
     assert all(text.endswith("_resp from 'c': the sender is not a member (members: a, b)") for text in network.refused)
 
 
 @given(writes=st.lists(st.text(max_size=3), min_size=1, max_size=8))
-def test_a_member_starts_again_from_what_it_stored(writes):
+def test_member_restarts_from_stored_log(writes):
     store = MemoryLogStore()
     one = Network("a", stores={"a": store}).elected("a")
     for write in writes:
@@ -108,7 +108,7 @@ def test_a_member_starts_from_a_stored_snapshot():
     assert again._machine.done == ["old", None]
 
 
-# -- messages that are not for this member -------------------------------------------
+# -- foreign messages ----------------------------------------------------------------
 
 
 def heard(**parts):
@@ -125,7 +125,7 @@ def heard(**parts):
         (heard(kind="read_index", source="z"), "read_index from 'z': the sender is not a member"),
     ],
 )
-def test_a_foreign_message_is_refused_and_changes_nothing(envelope, words):
+def test_foreign_message_is_rejected_and_changes_nothing(envelope, words):
     network = Network("abc")
     node = network.elected("a")
     before = (node.raft.hard_state, node.raft.role, node.raft.log.last_index)
@@ -136,14 +136,14 @@ def test_a_foreign_message_is_refused_and_changes_nothing(envelope, words):
     assert node.propose("goes on")
 
 
-def test_a_leader_that_this_member_has_yet_to_hear_of_is_followed():
-    """Its log is behind, so its membership is: thesis §4.1."""
+def test_member_follows_leader_outside_its_known_membership():
+    """The member's log is behind, and so is its membership (thesis §4.1)."""
     node = Network("abc").nodes["a"]
     assert node.receive(heard(kind="heartbeat", source="z", term=7))
     assert node.raft.leader == "z"
 
 
-# -- stores that fail or lie -----------------------------------------------------------
+# -- failing and inconsistent stores ---------------------------------------------------
 
 
 class Failing(MemoryLogStore):
@@ -152,7 +152,7 @@ class Failing(MemoryLogStore):
 
 
 class Forgetful(MemoryLogStore):
-    """Says that it kept what it was given, and doesn't: entries, or the vote."""
+    """Acknowledges a save, but drops the entries or the vote."""
 
     def __init__(self, what):
         super().__init__()
@@ -163,7 +163,7 @@ class Forgetful(MemoryLogStore):
 
 
 class Old(MemoryLogStore):
-    """Can't be read back."""
+    """A store that cannot be read back."""
 
     def tail(self):
         raise ValueError("checksum of block 3 is wrong")
@@ -179,7 +179,7 @@ class Old(MemoryLogStore):
     ],
     ids=["full", "unreadable", "forgets the vote", "forgets entries"],
 )
-def test_a_store_that_fails_or_lies_stops_the_member(store, words):
+def test_failing_or_inconsistent_store_stops_the_member(store, words):
     node = Network("a", stores={"a": store}).nodes["a"]
     with pytest.raises(MemberStopped, match=words):
         node.campaign()
@@ -189,8 +189,7 @@ def test_a_store_that_fails_or_lies_stops_the_member(store, words):
     assert node._machine.done == []
 
 
-def test_a_member_whose_store_failed_promises_nothing():
-    """It must not have voted: no answer leaves."""
+def test_member_with_failed_store_sends_no_vote():
     network = Network("abc", stores={"b": Failing()})
     network.nodes["a"].campaign()
     asked = next(envelope for envelope in network.mail if envelope.message.target == "b")
@@ -217,17 +216,17 @@ def test_a_member_that_lost_committed_entries_stops_when_it_learns_of_them():
         (HardState(3, "", 2), [Entry(1, 3)], "commit index 2, but the last index is 1: entries were lost"),
     ],
 )
-def test_a_store_that_holds_what_cannot_be_is_not_started_from(state, entries, words):
+def test_member_does_not_start_from_corrupted_store(state, entries, words):
     store = MemoryLogStore()
     store.hard_state, store.entries = state, entries
     with pytest.raises(StoreCorrupted, match=f"member 'a' cannot start: its store has .*{words}"):
         Network("a", stores={"a": store})
 
 
-# -- what is asked in vain ---------------------------------------------------------------
+# -- invalid requests --------------------------------------------------------------------
 
 
-def test_a_member_listed_twice_and_nobody_at_all():
+def test_invalid_membership_or_cluster_name_is_rejected():
     with pytest.raises(MembershipError, match=r"voters lists \['a'\] more than once"):
         Network("aba")
     alone = Network("a").nodes["a"]
@@ -245,7 +244,7 @@ def test_a_member_of_an_empty_membership_never_leads():
     assert not node.propose("x")
 
 
-def test_an_entry_that_is_too_large_is_an_error_and_the_member_goes_on():
+def test_oversized_entry_is_rejected_and_member_continues():
     leader = Network("a", max_entry_bytes=3).elected("a")
     with pytest.raises(EntryTooLarge, match="4 bytes: max_entry_bytes is 3"):
         leader.propose("four")
@@ -253,7 +252,7 @@ def test_an_entry_that_is_too_large_is_an_error_and_the_member_goes_on():
 
 
 @pytest.mark.parametrize("forward", [True, False])
-def test_a_proposal_to_a_follower_is_passed_on_or_refused_by_a_switch(forward):
+def test_follower_forwards_proposal_only_if_enabled(forward):
     network = Network("abc", forward_proposals=forward)
     network.elected("a")
     assert network.nodes["b"].propose("x") is forward
@@ -261,10 +260,10 @@ def test_a_proposal_to_a_follower_is_passed_on_or_refused_by_a_switch(forward):
     assert ("x" in network.nodes["c"]._machine.done) is forward
 
 
-# -- snapshots and office -----------------------------------------------------------------
+# -- snapshots and leadership -------------------------------------------------------------
 
 
-def test_a_member_compacts_and_brings_others_up_with_the_snapshot():
+def test_lagging_member_catches_up_by_snapshot():
     network = Network("abc")
     leader = network.elected("a")
     absent = network.nodes.pop("c")
@@ -286,7 +285,7 @@ def test_a_member_compacts_and_brings_others_up_with_the_snapshot():
     assert network.nodes["c"].raft.log.applied == 4
 
 
-def test_a_leader_hands_over():
+def test_leadership_transfer_succeeds_only_to_a_member():
     network = Network("abc")
     leader = network.elected("a")
     assert leader.transfer_leadership("b")
@@ -306,7 +305,7 @@ def test_a_store_that_fails_to_compact_stops_the_member():
     assert leader.raft.role == "follower"
 
 
-def test_a_read_waits_until_its_index_is_applied_here():
+def test_read_waits_until_its_index_is_applied_locally():
     network = Network("abc")
     leader, late = network.elected("a"), network.nodes["c"]
 
@@ -327,7 +326,7 @@ def test_a_read_waits_until_its_index_is_applied_here():
     assert ("x" in late._machine.done, late._machine.reads) == (True, ["r"])
 
 
-def test_a_change_that_cannot_be_made_is_committed_as_an_empty_entry():
+def test_invalid_membership_change_is_committed_as_empty_entry():
     alone = Network("a").elected("a")
     alone.propose_change([Change("remove", "a")])
     alone.propose("x")
@@ -336,7 +335,7 @@ def test_a_change_that_cannot_be_made_is_committed_as_an_empty_entry():
     assert list(alone.raft.tracker.progress) == ["a"]
 
 
-def test_a_store_may_lose_the_commit_index():
+def test_member_restarts_with_stale_commit_index():
     store = MemoryLogStore()
     first = Network("a", stores={"a": store}).elected("a")
     first.propose("x", "y")

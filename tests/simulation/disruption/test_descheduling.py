@@ -1,4 +1,4 @@
-"""The descheduler: its rules by hand and by property, and its fights with the scheduler."""
+"""The descheduler: its strategies, and their interaction with the scheduler."""
 
 from __future__ import annotations
 
@@ -28,17 +28,18 @@ from k8slab.simulation.health.specs import DisruptionBudget, Health
 
 
 def node(number, *pods, has=10, schedulable=True):
-    """Pods are (pod, request) of one resource."""
+    """Return a node with one resource. Each pod is a (pod, request) pair."""
     movable = [EvictablePod(pod, (request,)) for pod, request in pods]
     return NodeUsage(number, (sum(r for _, r in pods),), (has,), movable, schedulable)
 
 
-def test_overused_nodes_give_until_they_are_at_their_target():
+def test_overutilized_nodes_evict_down_to_target():
     full = node(0, (1, 3), (2, 3), (3, 3))
     assert low_node_utilization([full, node(1)], [20], [50]) == [(1, 0), (2, 0)]
-    assert low_node_utilization([full, node(1, has=4)], [20], [50]) == [(1, 0)]  # room for 2 alone
-    assert low_node_utilization([full, node(1)], [20], [90]) == []  # at its target is not over it
-    assert low_node_utilization([full, node(1, (9, 3))], [20], [50]) == []  # nobody is underused
+    # the destination has capacity for only 2
+    assert low_node_utilization([full, node(1, has=4)], [20], [50]) == [(1, 0)]
+    assert low_node_utilization([full, node(1)], [20], [90]) == []  # exactly at the target is not overutilized
+    assert low_node_utilization([full, node(1, (9, 3))], [20], [50]) == []  # no node is underutilized
     assert low_node_utilization([full, node(1, schedulable=False)], [20], [50]) == []
     assert low_node_utilization([full, node(1)], [20], [50], number_of_nodes=1) == []
     assert low_node_utilization([node(0), node(1)], [20], [50]) == []
@@ -46,7 +47,7 @@ def test_overused_nodes_give_until_they_are_at_their_target():
         low_node_utilization([full], [60], [50])
 
 
-def test_the_fullest_gives_first_and_the_least_important_goes_first():
+def test_eviction_starts_with_fullest_node_and_least_important_pod():
     pods = [
         EvictablePod(1, (2,), priority=5),
         EvictablePod(2, (2,), qos=2),
@@ -58,7 +59,7 @@ def test_the_fullest_gives_first_and_the_least_important_goes_first():
     assert low_node_utilization(nodes, [20], [50])[0] == (2, 1)
 
 
-def test_who_does_not_go_leaves_its_place_to_the_next():
+def test_failed_eviction_moves_on_to_next_pod():
     nodes = [node(0, (1, 3), (2, 3), (3, 3)), node(1)]
     assert low_node_utilization(nodes, [20], [50], evict=lambda pod, _: pod != 1) == [(2, 0), (3, 0)]
     assert high_node_utilization([node(0, (1, 1), (2, 1)), node(1, (3, 5))], [30], evict=lambda pod, _: pod != 1) == [
@@ -66,7 +67,7 @@ def test_who_does_not_go_leaves_its_place_to_the_next():
     ]
 
 
-def test_who_tolerates_no_node_with_room_stays():
+def test_pod_stays_if_it_tolerates_no_destination():
     taints = (Taint("gpu", "", "NoSchedule"),)
     pods = [EvictablePod(1, (4,)), EvictablePod(2, (4,), tolerations=(Toleration("gpu", "Exists"),))]
     full, tainted = NodeUsage(0, (8,), (10,), pods), NodeUsage(1, (0,), (10,), taints=taints)
@@ -74,30 +75,30 @@ def test_who_tolerates_no_node_with_room_stays():
     assert low_node_utilization([full, tainted, node(2)], [20], [50]) == [(1, 0)]
 
 
-def test_targets_are_whole_amounts():
-    """Of 15 pods 33 % are 4, not 4.95: a node with 4 takes no more."""
+def test_targets_are_rounded_down_to_integers():
+    """33% of 15 pods is 4, not 4.95, so a node with 4 pods accepts no more."""
     full = node(0, (1, 3), (2, 3), (3, 3))
     assert low_node_utilization([full, node(1, (9, 4), has=15)], [28], [33]) == []
     assert low_node_utilization([full, node(1, (9, 3), has=15)], [28], [33]) == [(1, 0)]
 
 
-def test_a_share_is_rounded_as_upstream_rounds_it():
+def test_utilization_is_rounded_as_upstream():
     """7 / 25 * 100 is a little more than 28 in floats."""
     nodes = [node(0, (1, 7), has=25), node(1, (2, 5))]
     assert high_node_utilization(nodes, [28]) == []
     assert high_node_utilization(nodes, [29]) == [(1, 0)]
 
 
-def test_thresholds_by_deviation():
+def test_deviation_thresholds_are_relative_to_mean():
     nodes = [node(0, (1, 2)), node(1, (2, 6))]
     assert deviation_thresholds(nodes, [10], [10]) == ([30.0], [50.0])
-    # Who has none of a resource isn't counted in its mean.
+    # A node without the resource is excluded from its mean.
     assert deviation_thresholds([*nodes, node(2, has=0)], [10], [10]) == ([30.0], [50.0])
     assert deviation_thresholds([node(0, has=0)], [10], [10]) == ([0.0], [10.0])
     assert deviation_thresholds(nodes, [90], [90]) == ([0.0], [100.0])
 
 
-def test_underused_nodes_are_emptied_where_others_have_room():
+def test_underutilized_nodes_are_emptied_if_others_have_capacity():
     nodes = [node(0, (1, 1)), node(1, (2, 2)), node(2, (3, 5), (4, 3))]
     assert high_node_utilization(nodes, [30]) == [(1, 0), (2, 1)]
     assert high_node_utilization([*nodes[:2], node(2, (3, 9))], [30]) == [(1, 0)]
@@ -105,14 +106,14 @@ def test_underused_nodes_are_emptied_where_others_have_room():
     assert high_node_utilization(nodes, [30], number_of_nodes=2) == []
 
 
-def test_duplicates_beyond_an_even_share_go():
+def test_duplicates_above_even_share_are_evicted():
     groups = {"web": {0: [1, 2, 3], 1: [4]}, "db": {0: [5]}}
     assert remove_duplicates(groups, 2) == [(3, 0)]
     assert remove_duplicates(groups, 4) == [(2, 0), (3, 0)]
     assert remove_duplicates(groups, 1) == []
 
 
-def test_spreading_by_hand():
+def test_spread_evictions_match_worked_examples():
     assert spread_evictions([[1, 2, 3, 4], []], 1) == [3, 4]
     assert spread_evictions([[1, 2], [3]], 1) == []
     assert spread_evictions([], 1) == []
@@ -121,7 +122,7 @@ def test_spreading_by_hand():
 
 
 @given(st.lists(st.integers(0, 12), max_size=6), st.integers(1, 4))
-def test_spreading_takes_from_those_above_the_mean_and_makes_nothing_worse(sizes, max_skew):
+def test_spread_evicts_from_domains_above_mean_and_never_increases_skew(sizes, max_skew):
     domains = [[(number, k) for k in range(size)] for number, size in enumerate(sizes)]
     gone = spread_evictions(domains, max_skew)
     assert len(set(gone)) == len(gone)
@@ -132,8 +133,8 @@ def test_spreading_takes_from_those_above_the_mean_and_makes_nothing_worse(sizes
     assert gone
     mean = sum(sizes) / len(sizes)
     assert all(less == size or less >= int(mean) for less, size in zip(left, sizes, strict=True))
-    # Those that went fill the smallest domains: then the skew is no larger, if not yet what it may be, as upstream
-    # compares each domain with the others once a round.
+    # Evicted pods fill the smallest domains. The skew may still exceed max_skew, because upstream compares each domain
+    # with the others only once per round.
     for _ in gone:
         left[int(np.argmin(left))] += 1
     assert max(left) - min(left) <= max(sizes) - min(sizes)
@@ -143,7 +144,7 @@ shelves = st.lists(st.lists(st.integers(1, 5), max_size=5), min_size=1, max_size
 
 
 @given(shelves, st.integers(0, 40), st.integers(40, 100))
-def test_low_utilization_takes_no_more_than_there_is_room_for(nodes, low, high):
+def test_low_utilization_evicts_no_more_than_destinations_can_hold(nodes, low, high):
     uses = [node(k, *[((k, n), r) for n, r in enumerate(pods)], has=25) for k, pods in enumerate(nodes)]
     gone = low_node_utilization(uses, [low], [high])
     by_pod = {one.pod: one.request[0] for use in uses for one in use.pods}
@@ -165,11 +166,11 @@ def simulated(parts, cluster, until="1h", health=None, policy="kube-default", fa
     return run
 
 
-def test_duplicates_are_spread_and_a_packing_scheduler_puts_them_back():
+def test_bin_packing_scheduler_undoes_remove_duplicates():
     cluster = k8slab.Cluster.of(["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]])
     web = Deployment("web", {"cpu": "1", "memory": "1Gi"}, replicas=4)
     fights = simulated(web, cluster, policy="most-allocated", strategies=["RemoveDuplicates"])
-    assert fights.metrics["pods_descheduled"][0] >= 10  # every five minutes again
+    assert fights.metrics["pods_descheduled"][0] >= 10  # repeats every five minutes
     assert fights.metrics["pods_moved_back"][0] == pytest.approx(fights.metrics["pods_descheduled"][0], abs=2)
     back = fights.frames.descheduled
     assert (back["node"] == "a").all()
@@ -194,7 +195,7 @@ def test_low_utilization_moves_pods_to_empty_nodes_once():
     assert limited.metrics["pods_descheduled"][0] == 1
 
 
-def test_pods_beyond_their_skew_go_to_the_other_zone():
+def test_pods_violating_spread_move_to_other_zone():
     spread = SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),))
     specs = Codes.constant(PodSpec(spread=(spread,)), 4)
     labels = {"app": Codes.constant("web", 4)}
@@ -213,7 +214,7 @@ def test_pods_beyond_their_skew_go_to_the_other_zone():
     assert run.metrics["pods_moved_back"][0] == 0
 
 
-def test_a_pod_beyond_its_skew_stays_where_only_its_own_zone_has_room():
+def test_pod_violating_spread_stays_if_only_own_zone_has_capacity():
     spread = PodSpec(spread=(SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),)),))
     bound = k8slab.Workload.of(
         ["p0", "p1", "p2", "full"], [[1000, 2**30, 1]] * 3 + [[8000, 1, 1]],
@@ -229,7 +230,7 @@ def test_a_pod_beyond_its_skew_stays_where_only_its_own_zone_has_room():
 
 
 def of_three_zones(pods, spec, **columns):
-    """So many pods on the nodes x, y and z, each a zone; how many of them go."""
+    """Place these pod counts on nodes x, y and z, one per zone, and return the number of evictions."""
     web = PodSpec(spread=(SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),)),), **spec)
     count = sum(pods)
     bound = k8slab.Workload.of(
@@ -247,13 +248,13 @@ def of_three_zones(pods, spec, **columns):
     return len(run.frames.descheduling)
 
 
-def test_zones_that_pods_may_not_use_are_none_to_spread_over():
-    """Else z, where nobody may go, were the only one below the mean."""
+def test_spread_ignores_zones_excluded_by_node_selector():
+    """Otherwise z, which no pod may use, would be the only zone below the mean."""
     assert of_three_zones([5, 3, 0], {"node_selector": (("pool", "web"),)}) == 1
 
 
-def test_a_cordoned_zone_is_one_to_the_scheduler_and_so_here():
-    """It would let nobody on y, which has 3 more than z; whom one evicted would wait."""
+def test_spread_counts_cordoned_zone_as_scheduler_does():
+    """The scheduler would reject y, which has 3 more pods than z, so an evicted pod would stay pending."""
     cordoned = np.array([0, 0, NODE_STATES.index(NodeState.CORDONED)], dtype=np.int8)
     assert of_three_zones([5, 3, 0], {}, states=cordoned) == 0
 
@@ -266,8 +267,8 @@ def test_a_cordoned_zone_is_one_to_the_scheduler_and_so_here():
         ({"anti_affinity": (PodTerm("rack", ()),)}, "second"),
     ],
 )
-def test_who_wants_some_nodes_stays_rather_than_who_does_not(spec, goes):
-    """A wish for other pods, or for none, counts for nothing here."""
+def test_spread_prefers_evicting_pods_without_node_affinity(spec, goes):
+    """Inter-pod affinity and anti-affinity do not affect the order."""
     spread = (SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),)),)
     bound = k8slab.Workload.of(
         ["first", "second"], [[1000, 2**30, 1]] * 2, specs=Codes.of([PodSpec(spread=spread, **given)
@@ -283,7 +284,7 @@ def test_who_wants_some_nodes_stays_rather_than_who_does_not(spec, goes):
     assert run.frames.descheduling["pod"].tolist() == [goes]
 
 
-def test_duplicates_stay_on_the_only_node_that_takes_them():
+def test_duplicates_stay_on_their_only_feasible_node():
     cluster = k8slab.Cluster.of(
         ["a", "b", "c"], [[8000] * 3, [2**34] * 3, [20] * 3], labels={"pool": Codes.of(["gpu", "web", "web"])}
     )
@@ -291,7 +292,7 @@ def test_duplicates_stay_on_the_only_node_that_takes_them():
     assert "pods_descheduled" not in simulated(web, cluster, strategies=["RemoveDuplicates"]).metrics
 
 
-def test_who_requests_nothing_goes_first():
+def test_best_effort_pod_is_evicted_first():
     bound = k8slab.Workload.of(
         ["asks", "asks-too", "nothing"], [[4000, 2**30, 1], [4000, 2**30, 1], [0, 0, 1]]
     )
@@ -317,37 +318,37 @@ def prefers(pool):
     return {"affinity": {"nodeAffinity": rule}}
 
 
-def test_a_node_whose_taints_nobody_tolerates_is_no_reason_to_evict():
+def test_untolerated_node_is_not_a_destination():
     cluster = alike(3, taints=["", "", "dedicated=gpu:NoSchedule"])
     run = simulated(Deployment("web", {"cpu": 1}, replicas=14), cluster, **CPU_ALONE)
     assert "pods_descheduled" not in run.metrics
 
 
-def test_a_node_without_memory_left_has_no_room():
+def test_node_without_free_memory_is_not_a_destination():
     cluster = alike(2, **{"label:pool": ["x", "y"]})
     big = Deployment("big", {"cpu": "500m", "memory": "10Gi"}, spec={"nodeSelector": {"pool": "y"}})
     web = Deployment("web", {"cpu": 1, "memory": "1Gi"}, replicas=9)
     assert "pods_descheduled" not in simulated([big, web], cluster, **CPU_ALONE).metrics
 
 
-def test_the_next_pod_is_tried_for_one_that_a_budget_keeps():
+def test_next_pod_is_tried_if_budget_blocks_eviction():
     cluster = alike(2, **{"label:pool": ["x", "y"]})
     db = Deployment("db", {"cpu": 1}, replicas=4, spec={"nodeSelector": {"pool": "x"}})
     web = Deployment("web", {"cpu": 1}, replicas=4, spec=prefers("x"))
     held = Health(budgets=[DisruptionBudget(name="db", workload="db", min_available="100%")])
     run = simulated([db, web], cluster, "6m", held, **CPU_ALONE)
-    # One of web's is on y from the start, as a deployment's pods are spread.
+    # One web pod starts on y, because a Deployment's pods are spread.
     assert run.frames.descheduling["pod"].tolist() == ["web-0", "web-1"]
 
 
-def test_nobody_is_evicted_from_a_dead_node():
+def test_no_pod_is_evicted_from_failed_node():
     cluster = alike(4, **{"label:pool": ["x", "y", "y", "y"]})
     web = Deployment("web", {"cpu": 1}, replicas=8, spec=prefers("x"))
     dies = [ListedFailures(events=[{"node": "n0", "at": "200s", "duration": "2h"}])]
     assert "pods_descheduled" not in simulated(web, cluster, "6m", faults=dies, **CPU_ALONE).metrics
 
 
-def test_pods_on_their_way_out_are_not_spread():
+def test_spread_ignores_terminating_pods():
     cluster = alike(4, **{f"label:{ZONE}": ["x", "x", "y", "y"]})
     rule = {
         "maxSkew": 1, "topologyKey": ZONE, "whenUnsatisfiable": "DoNotSchedule",
@@ -356,12 +357,12 @@ def test_pods_on_their_way_out_are_not_spread():
     web = Deployment("web", {"cpu": 2}, replicas=6, labels={"app": "web"}, spec={"topologySpreadConstraints": [rule]})
     dies = [ListedFailures(events=[{"node": "n0", "at": "1m", "duration": "2h"}])]
     by_zone = ["RemovePodsViolatingTopologySpreadConstraint"]
-    # The first round comes when the dead node's pods have been replaced.
+    # The first round runs after the failed node's pods have been replaced.
     run = simulated(web, cluster, faults=dies, strategies=by_zone, period="10m")
     assert "pods_descheduled" not in run.metrics
 
 
-def test_burstable_pods_go_before_guaranteed_ones():
+def test_burstable_pods_are_evicted_before_guaranteed():
     size = {"cpu": "10", "memory": "10Gi", "pods": "10"}
     ready = {"allocatable": size, "conditions": [{"type": "Ready", "status": "True"}]}
     nodes = [{"kind": "Node", "metadata": {"name": name}, "status": ready} for name in "ab"]
@@ -378,7 +379,7 @@ def test_burstable_pods_go_before_guaranteed_ones():
     assert run.frames.descheduling["pod"].tolist() == ["default/burstable"]
 
 
-def test_budgets_are_heeded():
+def test_descheduler_respects_disruption_budgets():
     cluster = k8slab.Cluster.of(["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]])
     web = Deployment("web", {"cpu": "1", "memory": "1Gi"}, replicas=4)
     held = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=0)])
@@ -405,6 +406,6 @@ def test_budgets_are_heeded():
         ({"max_total": -1}, InputError, "max_total=-1; expected an integer"),
     ],
 )
-def test_what_cannot_be(given, error, message):
+def test_invalid_descheduler_options_are_rejected(given, error, message):
     with pytest.raises(error, match=message):
         Descheduler(**given)

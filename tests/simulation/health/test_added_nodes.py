@@ -1,4 +1,4 @@
-"""Nodes that join a run live as the others do: they fail, fall silent and are slow, and are found out."""
+"""Nodes that join during a run are subject to the same faults and detection as the initial nodes."""
 
 from __future__ import annotations
 
@@ -51,13 +51,13 @@ ALL = [
 
 
 @pytest.mark.long
-def test_newcomers_break_as_often_as_the_others_and_are_found_out():
+def test_added_nodes_fail_at_same_rate_and_are_detected():
     run = simulation(ALL, seed=3).run("12h")
     run._world.state.check()
     faults, lived = run.frames.faults, run.frames.node_intervals.set_index("node")
     by_node = faults[faults["fault"] == "node"].groupby("node").size()
     assert (by_node.drop("web-0", errors="ignore") > 0).sum() >= 4
-    # Five nodes or so for 12 h, each down once in 140 minutes.
+    # About five nodes for 12 h, each down once per 140 minutes.
     hours = (lived["ended_s"] - lived["joined_s"]).sum() / 3600
     assert 0.5 < by_node.sum() / (hours / (2 + 1 / 3)) < 1.6
     for row in faults.itertuples():
@@ -66,9 +66,9 @@ def test_newcomers_break_as_often_as_the_others_and_are_found_out():
     found = run.frames.detections
     long = found[found["up_s"] - found["down_s"] > 61]
     assert set(long["node"]) - {"web-0"}
-    # At once where it flapped before.
+    # The delay is 0 if the node was already suspected because of flapping.
     assert long["delay_s"].between(0, 60).all(), long
-    # What the run did about it is what the detector says of it afterwards.
+    # The conditions set during the run match the suspicions computed afterward.
     health = run.frames.health
     told = health[health["condition"] == "Unknown"].groupby("node").size()
     said = run._world.parts["lives"].heartbeats.suspicions(Health().detector)
@@ -85,7 +85,7 @@ def test_the_same_seed_gives_the_same_bytes(tmp_path):
 
 
 @pytest.mark.long
-def test_what_befalls_the_first_nodes_is_the_same_whoever_joins():
+def test_faults_of_initial_nodes_do_not_depend_on_added_nodes():
     def of_the_first(replicas):
         faults = simulation(ALL[:-1], replicas, seed=5, scale_down=False).run("6h").frames.faults
         return faults[faults["node"] == "web-0"].reset_index(drop=True)
@@ -95,11 +95,11 @@ def test_what_befalls_the_first_nodes_is_the_same_whoever_joins():
     assert few.equals(many)
 
 
-def test_a_node_shares_the_fate_of_its_group_from_the_instant_it_joins():
+def test_added_node_joins_ongoing_group_outage():
     outage = {"at": "60s", "duration": "10m", "label": "node-group", "value": "web"}
     run = simulation([ListedFailures(events=[outage])], replicas=5).run("1h")
     faults = run.frames.faults
-    # web-1 was asked for at 10 s and boots for 90 s: into the outage.
+    # web-1 is requested at 10 s and boots for 90 s, so it joins during the outage.
     assert faults[["node", "start_ns", "end_ns"]].values.tolist() == [
         ["web-0", 60 * S, 660 * S],
         ["web-1", 100 * S, 660 * S],
@@ -109,7 +109,7 @@ def test_a_node_shares_the_fate_of_its_group_from_the_instant_it_joins():
     assert run.frames.detections["found_s"].notna().all()
 
 
-def test_slow_newcomers_fail_probes():
+def test_slow_added_nodes_fail_probes():
     slow = {"at": "10m", "duration": "30m", "label": "node-group", "value": "web", "effect": "slow", "amount": 30.0}
     probes = Probes(liveness=Probe(ProbeKind.LIVENESS))
     run = simulation([ListedFailures(events=[slow])], health=Health(probes={"app": probes})).run("1h")
@@ -118,7 +118,7 @@ def test_slow_newcomers_fail_probes():
     assert len(set(restarts["node"])) > 1
 
 
-def test_a_node_that_went_has_no_faults_any_more():
+def test_removed_node_has_no_further_faults():
     jobs = k8slab.simulation.Job(
         "crunch", {"cpu": "1", "memory": "1Gi"}, completions=20, parallelism=20, durations="30m"
     )
@@ -154,7 +154,7 @@ def lists(times):
 
 
 @pytest.mark.parametrize("fault", [*ALL[:5], CorrelatedFailures(mtbf="5d")], ids=lambda fault: fault.kind)
-def test_draws_depend_on_seed_and_name_alone(fault):
+def test_draws_depend_only_on_seed_and_node_name(fault):
     begun = beginning(fault)
     one = make_fault_sampler(fault, begun)(newcomer("x", 3))
     assert len(one.start_ns)
@@ -168,14 +168,14 @@ def test_draws_depend_on_seed_and_name_alone(fault):
     assert lists(other_name(newcomer("z", 3)))[0] != lists(one)[0] != lists(other_seed(newcomer("x", 3)))[0]
 
 
-def test_faults_of_named_nodes_and_of_pods_leave_newcomers_alone():
+def test_named_node_faults_and_pod_faults_skip_added_nodes():
     named = NodeFailures(mtbf="1h", nodes=["n-0"])
     crash = k8slab.simulation.PodCrashes(mtbf="1h")
     for fault in (named, crash):
         assert not len(make_fault_sampler(fault, beginning(fault))(newcomer("x", 3)).start_ns)
 
 
-def test_a_rack_that_was_not_there_has_outages_that_all_its_nodes_share():
+def test_nodes_of_new_rack_share_its_outages():
     fault = RackFailures(mtbf="5d", repair="1h")
     draw = make_fault_sampler(fault, beginning(fault))
     known = draw(newcomer("x", 3, rack="a"))
@@ -190,7 +190,7 @@ def test_a_rack_that_was_not_there_has_outages_that_all_its_nodes_share():
     assert not len(make_fault_sampler(only, beginning(only))(newcomer("x", 3)).start_ns)
 
 
-def test_correlated_failures_go_both_ways():
+def test_correlated_failures_spread_to_and_from_added_nodes():
     fault = CorrelatedFailures(mtbf="5d", probability=1.0, lag="30s")
     begun = beginning(fault)
     draw = make_fault_sampler(fault, begun)
@@ -201,7 +201,7 @@ def test_correlated_failures_go_both_ways():
     strikes = [s for s in own.start_ns.tolist() if not _soon_after(s, followed)]
     assert len(own.start_ns) == len(strikes) + len(followed)
     assert np.bincount(taken.node_row).tolist() == [len(strikes)] * 2
-    # Who joins later follows the strikes of all three.
+    # A node that joins later follows the failures of all three nodes.
     later = draw(newcomer("y", 4, at=50 * DAY))
     before = [s for s in [*strikes, *followed.tolist()] if s >= 50 * DAY]
     assert sum(_soon_after(s, np.array(before)) for s in later.start_ns.tolist()) == len(before)

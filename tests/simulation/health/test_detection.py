@@ -1,4 +1,4 @@
-"""How good a detector was: counted by division against counted second by second, and a run by hand."""
+"""Detector scores, against second-by-second counting and a worked example."""
 
 from __future__ import annotations
 
@@ -53,26 +53,26 @@ def test_scores_equal_those_counted_second_by_second(down_spans, suspected_spans
         assert scores["recall"] == sum(map(bool, seen)) / len(seen)
 
 
-def test_without_outages_or_suspicions_shares_are_missing():
+def test_precision_and_recall_are_nan_without_events():
     scores = match_suspicions(*apart([]), Suspicions(*apart([]))).scores()
     assert np.isnan(scores["precision"])
     assert np.isnan(scores["recall"])
     assert scores["wrong_s"] == 0
 
 
-def test_what_a_run_says_of_its_detectors():
+def test_run_reports_detector_scores():
     run = small_run()
     scores = run.frames.detectors.set_index("detector")
     assert list(scores.index) == ["LeaseMonitor", "quick", "slow"]
     assert scores["acted"].tolist() == [True, False, False]
     assert scores["outages"].tolist() == [2, 2, 2]
-    # The outage of 10 s ends before anybody doubts; ten minutes of patience find the first one only.
+    # No detector finds the 10 s outage, so each finds only the first one.
     assert scores["found"].tolist() == [1, 1, 1]
     assert scores["wrong"].tolist() == [1, 1, 0]
     assert scores["recall"].tolist() == [0.5] * 3
     assert 45 <= scores.loc["LeaseMonitor", "delay_max_s"] <= 60
     assert 5 <= scores.loc["quick", "delay_max_s"] <= 15
-    # Two pods of the dead node, and two of the one that was only silent; on others in their 20 s each.
+    # Two pods move from the failed node and two from the silent one. Each needs 20 s to start elsewhere.
     costs = scores.loc["LeaseMonitor"]
     assert (costs["moved"], costs["moved_for_nothing"]) == (4, 2)
     assert (costs["lost_pod_s"], costs["lost_pod_s_for_nothing"]) == (80, 40)
@@ -82,7 +82,7 @@ def test_what_a_run_says_of_its_detectors():
     assert one["delay_s"].isna().tolist() == [False, True]
 
 
-def test_frames_are_as_the_dictionary_says():
+def test_health_frames_match_their_schemas():
     with_faults, without = small_run(), small_run(faults=(), health=None)
     for name in ("healing", "health", "faults", "availability", "detectors", "detections"):
         check_frame(f"run_{name}", with_faults.frames[name])
@@ -91,7 +91,7 @@ def test_frames_are_as_the_dictionary_says():
         assert name == "availability" or not len(without.frames[name])
 
 
-def test_plots_of_failures_and_detectors():
+def test_failure_and_detector_plots_show_outages():
     run = small_run()
     ax = run.plot.failures()
     assert ax.get_ylabel() == "Nodes"
@@ -102,7 +102,7 @@ def test_plots_of_failures_and_detectors():
     assert [patch.get_data().values.max() for patch in ax.patches] == [50.0] * 3
 
 
-def test_a_run_in_which_nothing_broke_has_nothing_to_draw():
+def test_failure_plots_raise_without_failures():
     run = small_run(faults=(), health=None)
     with pytest.raises(InputError, match=r"no node was down or marked unreachable\. Pass faults to the Simulation"):
         run.plot.failures()
@@ -110,7 +110,7 @@ def test_a_run_in_which_nothing_broke_has_nothing_to_draw():
         run.plot.detectors()
 
 
-def test_bare_pods_are_counted_by_when_they_run_again():
+def test_lost_time_of_bare_pod_lasts_until_it_runs_again():
     zone = Codes.of(["a", "b"])
     room = np.tile(np.array([[4000], [2**34], [50]], dtype=np.int64), 2)
     cluster = Cluster.of(["n1", "n2"], room, labels={ZONE: zone})
@@ -118,7 +118,7 @@ def test_bare_pods_are_counted_by_when_they_run_again():
     faults = [ListedFailures(events=[{"node": "n1", "at": "1m", "duration": "30m", "effect": "silent"}])]
     run = Simulation(cluster, pods, faults=faults, policy="least-allocated").run("1h", progress=False)
     (row,) = run.frames.detectors.to_dict("records")
-    # No room elsewhere: the pod waits until its node is back, and has lost its taint at the next pass.
+    # No other node has capacity, so the pod is pending until its node returns and the taint is removed.
     evicted = run.frames.healing.query("action == 'evict'")["time_ns"].iloc[0] / SECOND_NS
     back = run.frames.events.query("event == 'TaintRemoved'")["time_ns"].iloc[0] / SECOND_NS
     assert row["moved_for_nothing"] == 1

@@ -1,4 +1,4 @@
-"""Faults as data, and the heartbeats that they leave: columns against loops, near nodes against all."""
+"""Fault sampling and the resulting heartbeats, against reference implementations."""
 
 from __future__ import annotations
 
@@ -59,17 +59,17 @@ def rng(seed: int = 1) -> np.random.Generator:
     return np.random.default_rng(seed)
 
 
-# -- what is drawn ------------------------------------------------------------------
+# -- sampling -----------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("shape", [0.6, 1.0, 3.0, 0])
-def test_lengths_of_time_have_the_mean_that_was_asked_for(shape):
+def test_weibull_durations_have_requested_mean(shape):
     drawn = Weibull(5 * HOUR, shape).draw(40_000, rng())
     assert drawn.mean() == pytest.approx(5 * HOUR, rel=0.03)
     assert drawn.min() >= 1
 
 
-def test_exponential_lengths_have_no_memory_and_weibull_below_one_comes_in_bursts():
+def test_weibull_shape_controls_variability():
     def spread(shape: float) -> float:
         drawn = Weibull(HOUR, shape).draw(40_000, rng())
         return float(drawn.std() / drawn.mean())
@@ -79,18 +79,18 @@ def test_exponential_lengths_have_no_memory_and_weibull_below_one_comes_in_burst
     assert spread(4.0) < 0.3
 
 
-def test_a_node_fails_again_only_when_it_is_back():
+def test_node_fails_again_only_after_repair():
     which, start, duration = draw_renewals(20, Weibull(HOUR), Weibull(HOUR), WEEK, rng())
     for node in range(20):
         mine = np.argsort(start[which == node])
         begins, ends = start[which == node][mine], (start + duration)[which == node][mine]
         assert (begins[1:] > ends[:-1]).all()
-    # Up an hour, down an hour: half the week's hours are failures' starts, on each node.
+    # One hour up and one hour down gives each node 84 failures per week.
     assert len(start) / 20 == pytest.approx(84, rel=0.1)
     assert start.max() < WEEK
 
 
-def test_a_zone_goes_down_at_once_and_whole():
+def test_zone_failure_hits_all_its_nodes_at_once():
     found = ZoneFailures(mtbf="1d", repair="30m", repair_shape=0).draw(targets(), WEEK, rng())
     found = combine_faults([found])
     assert len(found.start_ns)
@@ -101,13 +101,13 @@ def test_a_zone_goes_down_at_once_and_whole():
     assert (found.duration_ns == 30 * 60 * SECOND_NS).all()
 
 
-def test_racks_and_named_groups():
+def test_rack_failures_can_be_limited_to_named_racks():
     found = RackFailures(mtbf="12h", values=["rack-2"]).draw(targets(), WEEK, rng())
     assert len(found.node_row)
     assert (found.node_row % 6 == 2).all()
 
 
-def test_a_correlated_failure_takes_neighbours_along_and_nobody_else():
+def test_correlated_failure_spreads_only_within_rack():
     fault = CorrelatedFailures(mtbf="100d", probability=0.5, lag="20s")
     found = combine_faults([fault.draw(targets(600, racks=20), WEEK, rng())])
     firsts = found.start_ns[np.append(True, np.diff(found.start_ns) > 600 * SECOND_NS)]
@@ -118,11 +118,11 @@ def test_a_correlated_failure_takes_neighbours_along_and_nobody_else():
         racks = found.node_row[spells == spell] % 20
         sizes.append(len(racks))
         assert (racks == racks[0]).all()
-    # One, and half of the other 29 of its rack.
+    # The first node, and half of the other 29 in its rack.
     assert np.mean(sizes) == pytest.approx(1 + 29 / 2, rel=0.1)
 
 
-def test_nobody_follows_at_probability_zero_and_all_do_at_one():
+def test_correlated_failure_spreads_to_none_at_probability_zero_and_all_at_one():
     def struck(probability: float) -> int:
         found = CorrelatedFailures(mtbf="1000d", probability=probability).draw(targets(600), 100 * DAY, rng())
         return len(found.start_ns)
@@ -132,7 +132,7 @@ def test_nobody_follows_at_probability_zero_and_all_do_at_one():
     assert struck(1.0) == 100 * alone
 
 
-def test_listed_failures_are_those_of_the_list():
+def test_listed_failures_match_their_events():
     fault = ListedFailures(
         events=[
             {"at": "2h", "duration": "10m", "label": ZONE, "value": "zone-1"},
@@ -165,11 +165,11 @@ def test_a_late_heartbeat_arrives_within_its_delay():
     assert (offset[late].max() <= 4 * SECOND_NS)
 
 
-def test_a_spell_of_flapping_loses_heartbeats_and_lets_some_through():
+def test_flapping_loses_the_expected_share_of_heartbeats():
     fault = FlappingHeartbeats(mtbf="6h", duration="20m", lost="60s", heard="30s")
     found = combine_faults([fault.draw(targets(50), WEEK, rng())])
     assert (found.effect == SILENT).all()
-    # Two thirds of spells that take 20 of 380 minutes.
+    # Two thirds of the flapping intervals, which cover 20 of every 380 minutes.
     lost = found.duration_ns.sum() / (50 * WEEK)
     assert lost == pytest.approx(2 / 3 * 20 / 380, rel=0.15)
 
@@ -182,7 +182,7 @@ def test_slow_nodes_are_slow_by_a_factor_in_the_range():
     assert (found.value <= 5).all()
 
 
-def test_one_fault_more_or_less_leaves_the_draws_of_the_others():
+def test_node_failure_draws_are_reproducible_and_grow_with_duration():
     fault = NodeFailures(mtbf="2d")
     again = replace(fault, nodes=[])
     one, other = fault.draw(targets(), WEEK, rng(3)), again.draw(targets(), WEEK, rng(3))
@@ -191,7 +191,7 @@ def test_one_fault_more_or_less_leaves_the_draws_of_the_others():
     assert len(longer.start_ns) > len(one.start_ns)
 
 
-def test_a_million_faults_are_a_few_arrays():
+def test_large_fault_draw_is_stored_as_arrays():
     found = NodeFailures(mtbf="1h", repair="1m").draw(targets(10_000), 4 * DAY, rng())
     assert len(found.start_ns) > 900_000
     assert all(isinstance(column, np.ndarray) for column in found)
@@ -217,7 +217,7 @@ def test_merged_intervals_cover_what_the_single_ones_cover(given_intervals):
 
 @st.composite
 def schedules(draw):
-    """A few faults of a few nodes, in seconds that collide with heartbeats now and then."""
+    """Draw a few faults on three nodes, at whole seconds so that some coincide with heartbeats."""
     count = draw(st.integers(0, 6))
     at = [draw(st.integers(0, 900)) for _ in range(count)]
     length = [draw(st.integers(1, 400)) for _ in range(count)]
@@ -230,7 +230,7 @@ def schedules(draw):
         for s, e, n, d, v in zip(at, effect, node, length, value, strict=True)
     ]
     phase = np.array([draw(st.integers(0, 9)) for _ in range(3)], dtype=np.int64) * SECOND_NS
-    # Some nodes join later, among faults that were theirs before.
+    # Some nodes join later, possibly during one of their faults.
     joined = [draw(st.integers(-1, 900)) * draw(st.booleans()) for _ in range(3)]
     joined_ns = np.array([s * SECOND_NS if s > 0 else -1 for s in joined], dtype=np.int64)
     return Heartbeats(phase, combine_faults(rows), 2000 * SECOND_NS, joined_ns=draw(st.sampled_from([joined_ns, None])))
@@ -240,24 +240,24 @@ DETECTORS = [
     FixedTimeout(25 * SECOND_NS),
     LeaseMonitor(40 * SECOND_NS),
     PhiAccrual(threshold=5, window=7),
-    FixedTimeout(9 * SECOND_NS),  # doubts every node between two heartbeats
+    FixedTimeout(9 * SECOND_NS),  # suspects every node between two heartbeats
 ]
 
 
 @given(schedules(), st.sampled_from(DETECTORS))
-def test_looking_near_faults_finds_what_looking_everywhere_finds(beats, detector):
+def test_search_near_faults_matches_exhaustive_search(beats, detector):
     near, everywhere = beats.suspicions(detector), beats.suspicions(detector, exhaustive=True)
     assert [column.tolist() for column in near] == [column.tolist() for column in everywhere]
 
 
 @given(schedules())
-def test_arrivals_equal_a_node_that_beats_in_a_loop(beats):
+def test_heartbeat_arrivals_match_loop_reference(beats):
     for row in range(3):
         assert beats.arrivals(row).tolist() == _looped(beats, row)
 
 
 def _looped(beats: Heartbeats, row: int) -> list[int]:
-    """A kubelet in steps of one second of progress at full speed; times are whole eighths of seconds."""
+    """Return the heartbeat arrivals of one node by simulating its kubelet in a loop."""
     faults = [f for f in zip(*(c.tolist() for c in beats.faults), strict=True) if f[2] == row]
 
     def holds(effect: int, at: float) -> list[float]:
@@ -288,7 +288,7 @@ def _looped(beats: Heartbeats, row: int) -> list[int]:
     return sorted(t for t in found if t < beats.until_ns)
 
 
-def test_a_healthy_node_is_not_looked_at():
+def test_heartbeats_of_healthy_nodes_are_not_evaluated():
     asked = []
 
     class Counting:
@@ -313,8 +313,8 @@ def test_a_dead_node_is_unknown_35_to_50_seconds_after_its_death():
     fault = fault_times(at, DOWN, np.arange(1000), np.full(1000, HOUR))
     beats = Heartbeats.with_random_phases(1000, combine_faults([fault]), 2 * DAY, rng())
     delay = (beats.suspicions(LeaseMonitor(40 * SECOND_NS)).start_ns - at) / SECOND_NS
-    # Seen at a look, so 45 s after that look is the first that is later than it by more than 40 s; the
-    # last heartbeat came up to 10 s before the end, and up to 5 s before the look.
+    # The first monitor pass beyond the 40 s grace period is 45 s after the pass that saw the last heartbeat. That
+    # heartbeat came up to 10 s before the failure, and up to 5 s before that pass.
     assert 35 < delay.min() < 36
     assert 49 < delay.max() <= 50
 
@@ -354,7 +354,7 @@ def test_a_dead_node_is_unknown_35_to_50_seconds_after_its_death():
         ),
     ],
 )
-def test_a_table_that_cant_be_used_names_key_and_value(table, message):
+def test_invalid_fault_names_key_and_value(table, message):
     with pytest.raises(InputError, match=message):
         KINDS[table["kind"]](**{key: value for key, value in table.items() if key != "kind"})
 
@@ -368,12 +368,12 @@ def test_a_table_that_cant_be_used_names_key_and_value(table, message):
         (ListedFailures(events=[{"at": 1, "duration": 1, "node": "nde-5"}]), r"did you mean 'node-5'\?"),
     ],
 )
-def test_a_fault_on_what_isnt_there_says_what_is(fault, message):
+def test_unknown_fault_target_suggests_close_match(fault, message):
     with pytest.raises(UnknownName, match=message):
         fault.draw(targets(), DAY, rng())
 
 
-def test_a_heartbeat_is_lost_with_windows_of_its_interval():
-    # The chance that no window of a Poisson process of this rate holds a given heartbeat.
+def test_poisson_window_rate_gives_loss_probability():
+    # The probability that a window of a Poisson process with this rate covers a given heartbeat.
     assert 1 - np.exp(np.log1p(-0.3)) == pytest.approx(0.3)
     assert -log(1 - 0.3) == pytest.approx(0.3567, abs=1e-4)

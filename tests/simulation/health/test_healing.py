@@ -1,4 +1,4 @@
-"""The loops that watch and heal, on simulated clusters: timelines by hand, and rules that no history may break."""
+"""Health and healing controllers in simulated clusters: worked timelines and invariants."""
 
 from __future__ import annotations
 
@@ -78,22 +78,22 @@ BRIEFLY = Codes.of([(Toleration("maint", "Exists", "", "NoExecute", 60),)])
 AGENT = DaemonSet("agent", {"cpu": "100m", "memory": "64Mi"})
 
 
-# -- a node dies -----------------------------------------------------------------------
+# -- node failure ----------------------------------------------------------------------
 
 
-def test_the_timeline_of_a_node_that_dies():
+def test_failed_node_is_marked_tainted_and_evicted_on_schedule():
     world = lived([WEB, AGENT], [down("node-2", "10m", "20m")])
     (unknown,), (ready,) = (seconds(rows(world, "health", "time_ns", condition=c)) for c in ("Unknown", "Ready"))
     assert 600 + 45 <= unknown <= 600 + 60
     assert unknown % 5 == 0
     assert ready == 1800
     assert rows(world, "health", "truth", "node_row") == [("down", 2), ("up", 2)]
-    # NoExecute at once, as few nodes are affected; 300 s later its two web pods go, the daemon stays.
+    # Few nodes are affected, so the taint is immediate. The two web pods are evicted 300 s later, and the daemon stays.
     (tainted,) = seconds(rows(world, "events", "time_ns", event="TaintAdded"))
     assert tainted == unknown
     evicted = rows(world, "healing", "time_ns", "reason", "node_row", action="evict")
     assert evicted == [((unknown + 300) * SECOND_NS, f"taint {UNREACHABLE}", 2)] * 2
-    # Replacements come in that instant, the old ones go when the kubelet is back.
+    # Replacements are created immediately. The old pods are removed when the kubelet returns.
     journal = world.state.journal.to_frame()
     made = journal[(journal.verb == "POD_ADDED") & (journal.time_ns > 0)]
     assert (made.time_ns == evicted[0][0]).all()
@@ -104,7 +104,7 @@ def test_the_timeline_of_a_node_that_dies():
     assert not world.state.node_columns().taints[2]
 
 
-def test_a_dead_node_that_is_cordoned_is_not_said_to_have_lost_its_taint():
+def test_cordoning_failed_node_emits_no_taint_removed_event():
     faults = [down("node-2", "10m", "20m"), replace(down("node-3", "15m", "5m"), name="other")]
     world = lived([WEB], faults, Health(drains=[Drain(node="node-2", at="13m")]))
     assert seconds(rows(world, "events", "time_ns", event="TaintRemoved", node_row=2)) == [1800]
@@ -121,24 +121,24 @@ def test_pods_of_a_lost_node_are_not_ready_until_it_returns():
     times = sorted(seen)
     unknown = next(t for t in times if t > 600 and seen[t] == (0, 2))
     assert 645 <= unknown <= 660
-    # Back after 3 minutes, before anybody evicted: the containers start again, and need their 20 s.
+    # The node returns after 3 minutes, before any eviction. Its containers restart and need 20 s.
     assert seen[780] == (0, 2)
     assert min(t for t in times if t > 780 and seen[t][1]) >= 780
 
 
-def test_a_false_alarm_gives_back_what_it_took_and_moves_nobody():
+def test_false_alarm_restores_readiness_and_evicts_nothing():
     world = lived([WEB], [down("node-2", "10m", "2m", effect="silent")])
     assert [condition for _, condition in rows(world, "health", "time_ns", "condition")] == ["Unknown", "Ready"]
     assert [truth for (truth,) in rows(world, "health", "truth")] == ["up", "up"]
     assert rows(world, "healing", "action") == []
     pods = world.state.pods_on(2)
-    # Ready again from the instant it was heard of again, and never restarted.
+    # The pods are ready as soon as heartbeats resume, without a restart.
     (back,) = seconds(rows(world, "health", "time_ns", condition="Ready"))
     assert (world.state.pod_ready_ns[pods] == back * SECOND_NS).all()
     assert (world.state.pod_restarts[pods] == 0).all()
 
 
-def test_a_short_outage_is_never_noticed_but_its_containers_start_again():
+def test_short_outage_is_undetected_but_restarts_containers():
     world = lived([WEB], [down("node-2", "10m", "20s")])
     assert rows(world, "health", "condition") == []
     pods = world.state.pods_on(2)
@@ -146,27 +146,27 @@ def test_a_short_outage_is_never_noticed_but_its_containers_start_again():
     assert (world.state.pod_runs_ns[pods] == 620 * SECOND_NS).all()
 
 
-def test_nothing_ends_on_a_dead_node():
+def test_no_pod_finishes_on_failed_node():
     job = Job("batch", SMALL, completions=6, parallelism=6, durations="15m")
     world = lived([job], [down("node-1", "10m", "30m")], Health(detector=FixedTimeout(10 * HOUR)))
     ends = [t // SECOND_NS for t in world.state.journal.to_frame().query("verb == 'FINISHED'").time_ns]
     assert ends[:5] == [900] * 5
-    # Started again at 40 minutes, for 15.
+    # The pod restarts at 40 minutes and runs for 15.
     assert ends[5:] == [2400 + 900]
 
 
-def test_nothing_becomes_ready_on_a_dead_node():
+def test_no_pod_becomes_ready_on_failed_node():
     db, job = StatefulSet("db", SMALL, replicas=4, startup="8s"), Job("batch", SMALL, at="20s", durations="2h")
     faults = [down("node-0", "10s", "30s")]
     state = lived([db, job], faults, nodes=cluster(1), hours=0.01).state
-    # Each of the set waits for the one before, and the job's comes while nobody knows that the node is down.
+    # Each StatefulSet pod waits for its predecessor. The Job's pod is bound before the failure is detected.
     assert [state.pod_name(row) for row in state.pods_on(0)] == ["db-0", "db-1", "batch-0"]
     assert state.pod_ready_ns.tolist() == [8 * SECOND_NS, NEVER, NEVER]
     again = lived([db, job], faults, nodes=cluster(1)).state
     assert again.pod_ready_ns.tolist() == [at * SECOND_NS for at in (48, 48, 40, 56, 64)]
 
 
-def test_no_probe_is_heard_on_a_dead_node():
+def test_no_probe_runs_on_failed_node():
     one = Deployment("one", SMALL, replicas=1)
     health = Health(probes={"one": Probes(liveness=LIVE, readiness=SERVES)})
     world = lived([one], [PodHangs(mtbf="61s", shape=0), down("node-0", "65s", "1h")], health, 0.1, cluster(1))
@@ -174,7 +174,7 @@ def test_no_probe_is_heard_on_a_dead_node():
     assert rows(world, "health", "condition", detector="readiness") == []
 
 
-def test_toleration_seconds_say_how_long_pods_stay():
+def test_toleration_seconds_delay_eviction():
     patient = Deployment("patient", SMALL, replicas=6, tolerations=(f"{UNREACHABLE}:NoExecute@30",))
     for_ever = Deployment("forever", SMALL, replicas=6, tolerations=("*:NoExecute",))
     world = lived([patient, for_ever], [down("node-0", "10m", "1h")])
@@ -184,23 +184,23 @@ def test_toleration_seconds_say_how_long_pods_stay():
     assert all(world.state.pod_name(row).startswith("patient") for _, row in evicted)
 
 
-# -- many nodes die -----------------------------------------------------------------------
+# -- zone failure -------------------------------------------------------------------------
 
 
 def zone_event(zone: str, **more):
     return {"label": ZONE, "value": zone, "at": "10m", "duration": "2h", **more}
 
 
-def test_a_zone_taints_its_nodes_at_its_rate():
+def test_nodes_are_tainted_at_zone_eviction_rate():
     events = [{"node": f"node-{row}", "at": "10m", "duration": "2h"} for row in (0, 3, 6)]
     world = lived([WEB], [ListedFailures(events=events)], nodes=cluster(60, cores=4))
     added = seconds(rows(world, "events", "time_ns", event="TaintAdded"))
-    # Three of twenty: a normal zone, a node every 10 s.
+    # Three of twenty nodes failed, so the zone is normal and taints one node every 10 s.
     assert np.diff(added).tolist() == [10, 10]
 
 
 @pytest.mark.parametrize(("nodes", "share", "gap"), [(30, 6, None), (300, 60, 100)])
-def test_a_zone_that_is_partly_disrupted_slows_down_or_stops(nodes, share, gap):
+def test_partial_disruption_slows_or_stops_tainting(nodes, share, gap):
     events = [{"node": f"node-{row}", "at": "10m", "duration": "3h"} for row in range(0, 3 * share, 3)]
     world = lived([WEB], [ListedFailures(events=events)], nodes=cluster(nodes, cores=4))
     added = seconds(rows(world, "events", "time_ns", event="TaintAdded"))
@@ -213,14 +213,14 @@ def test_a_zone_that_is_partly_disrupted_slows_down_or_stops(nodes, share, gap):
         assert set(np.round(np.diff(first[1:])).tolist()) == {gap}
 
 
-def test_a_dead_zone_is_emptied_at_the_normal_rate():
+def test_fully_disrupted_zone_is_tainted_at_normal_rate():
     world = lived([WEB], [ListedFailures(events=[zone_event("zone-1")])])
     added = seconds(rows(world, "events", "time_ns", event="TaintAdded"))
     assert np.diff(added).tolist() == [10]
     assert rows(world, "events", "detail", event="ZoneState")[0] == (":zone-1: FullDisruption, 0.1 nodes/s",)
 
 
-def test_when_all_zones_fall_silent_nobody_is_evicted():
+def test_no_pod_is_evicted_if_all_zones_are_silent():
     all_zones = ListedFailures(events=[zone_event(f"zone-{z}", effect="silent", duration="30m") for z in range(3)])
     world = lived([WEB], [all_zones], hours=2)
     assert rows(world, "healing", "action") == []
@@ -230,7 +230,7 @@ def test_when_all_zones_fall_silent_nobody_is_evicted():
     assert any(detail.endswith(", 0 nodes/s") for (detail,) in rows(world, "events", "detail", event="ZoneState"))
 
 
-def test_another_detector_acts_in_its_place():
+def test_custom_detector_replaces_lease_monitor():
     world = lived([WEB], [down("node-2", "10m", "20m")], Health(detector=FixedTimeout(12 * SECOND_NS)))
     (unknown,) = seconds(rows(world, "health", "time_ns", condition="Unknown"))
     assert 602 <= unknown <= 612
@@ -240,15 +240,15 @@ def test_another_detector_acts_in_its_place():
 # -- drains and budgets ------------------------------------------------------------------------
 
 
-def test_a_drain_asks_again_until_its_budget_allows():
+def test_drain_retries_until_budget_allows_eviction():
     budget = DisruptionBudget(name="web", workload="web", max_unavailable=1)
     health = Health(budgets=[budget], drains=[Drain(node="node-2", at="10m", uncordon="20m")], pod_grace="30s")
     world = lived([WEB, AGENT], (), health)
     evicted = seconds(rows(world, "healing", "time_ns", action="evict"))
-    # The second waits until the first's replacement is ready, 20 s later, found at the next try 5 s apart.
+    # The second eviction waits 20 s for the first replacement to become ready. Retries are 5 s apart.
     assert evicted == [600, 620]
     refused = rows(world, "healing", "time_ns", "detail", "success", action="refuse")
-    # It asks every 5 s, and tells of the answer once.
+    # Repeated rejections are recorded once.
     assert [t // SECOND_NS for t, _, _ in refused] == [600]
     assert refused[0][1:] == ("429: budget web wants 11 healthy and has 11", False)
     assert seconds(rows(world, "healing", "time_ns", action="drained")) == [620]
@@ -257,7 +257,7 @@ def test_a_drain_asks_again_until_its_budget_allows():
     assert NODE_STATES[world.state.node_state[2]].value == "ready"
 
 
-def test_without_a_budget_a_drain_takes_all_at_once_and_grace_ends_them():
+def test_drain_without_budget_evicts_all_pods_with_grace_period():
     world = lived([WEB], (), Health(drains=[Drain(node="node-2", at="10m")], pod_grace="45s"))
     assert seconds(rows(world, "healing", "time_ns", action="evict")) == [600, 600]
     removed = world.state.journal.to_frame().query("verb == 'POD_REMOVED'").time_ns // SECOND_NS
@@ -265,7 +265,7 @@ def test_without_a_budget_a_drain_takes_all_at_once_and_grace_ends_them():
     assert len(world.state.pods_on(2)) == 0
 
 
-def test_a_budget_of_labels_counts_its_pods_only():
+def test_label_budget_protects_only_matching_pods():
     own = Deployment("db", SMALL, replicas=6, labels={"app": "db"})
     budget = DisruptionBudget(name="db", labels={"app": "db"}, min_available="100%")
     world = lived([own, WEB], (), Health(budgets=[budget], drains=[Drain(node="node-2", at="10m")]))
@@ -275,16 +275,16 @@ def test_a_budget_of_labels_counts_its_pods_only():
     assert kept == {"db"}
 
 
-def test_two_budgets_for_one_pod_are_an_error_that_is_told():
+def test_overlapping_budgets_reject_eviction_with_error():
     budgets = [DisruptionBudget(name=n, workload="web", max_unavailable=5) for n in ("one", "two")]
     world = lived([WEB], (), Health(budgets=budgets, drains=[Drain(node="node-2", at="10m")]), hours=0.2)
     assert rows(world, "healing", "detail", action="refuse")[0] == ("500: budgets one, two all protect it; wanted one",)
 
 
-# -- containers end -----------------------------------------------------------------------
+# -- container failures -------------------------------------------------------------------
 
 
-def test_crashes_wait_longer_each_time_and_start_anew_after_ten_minutes():
+def test_crash_backoff_doubles_and_resets_after_ten_minutes():
     one = Deployment("one", SMALL, replicas=1)
     world = lived([one], [PodCrashes(mtbf="2s", shape=0)], hours=0.4)
     details = [detail for (detail,) in rows(world, "healing", "detail", action="restart")]
@@ -293,11 +293,11 @@ def test_crashes_wait_longer_each_time_and_start_anew_after_ten_minutes():
     assert {detail for (detail,) in rows(calm, "healing", "detail", action="restart")} == {""}
 
 
-def test_a_job_fails_and_is_made_anew_up_to_its_limit():
+def test_job_replaces_failed_pods_up_to_backoff_limit():
     job = Job("batch", SMALL, completions=3, parallelism=1, durations="1h", backoff_limit=2)
     world = lived([job], [PodCrashes(mtbf="1m", shape=0)])
     ends = rows(world, "healing", "time_ns", "detail", action="end")
-    # The next comes 10 s after the first failure, and 20 s after the second.
+    # The next pod starts 10 s after the first failure, and 20 s after the second.
     assert [t // SECOND_NS for t, _ in ends] == [60, 130, 210]
     assert {detail for _, detail in ends} == {"exit code 1"}
 
@@ -306,17 +306,17 @@ def bound_s(world: World) -> list[int]:
     return (world.state.journal.to_frame().query("verb == 'BOUND'")["time_ns"] // SECOND_NS).tolist()
 
 
-def test_a_job_pauses_longer_with_each_failure_until_a_pod_succeeds():
+def test_job_backoff_grows_until_a_pod_succeeds():
     world = lived([Job("batch", SMALL, durations="1h", backoff_limit=8)], [PodCrashes(mtbf="1s", shape=0)])
     assert np.diff(bound_s(world)).tolist() == [1 + pause for pause in (10, 20, 40, 80, 160, 320, 600, 600)]
-    # The first and the third are told to go; the second succeeds between them.
+    # The first and third pods are evicted, and the second succeeds between them.
     drains = [Drain(node="node-0", at=at, uncordon="5s") for at in ("20s", "100s")]
     job = Job("batch", SMALL, completions=2, durations="50s")
     assert bound_s(lived([job], health=Health(drains=drains), nodes=cluster(1))) == [0, 30, 80, 110]
 
 
-def test_a_job_has_failed_when_too_many_of_its_pods_were_told_to_go():
-    """Whatever they still do: this one succeeds within its grace, and doesn't count as that."""
+def test_evicted_pods_count_against_job_backoff_limit():
+    """An evicted pod counts as failed even if it succeeds within its grace period."""
     health = Health(drains=[Drain(node="node-0", at="1m", uncordon="5s")])
     for limit, bound in ((0, [0]), (1, [0, 70])):
         job = Job("batch", SMALL, durations="80s", backoff_limit=limit)
@@ -325,14 +325,14 @@ def test_a_job_has_failed_when_too_many_of_its_pods_were_told_to_go():
         assert (world.state.pod_phase == POD_PHASES.index(PodPhase.SUCCEEDED)).all()
 
 
-def test_a_jobs_pod_that_was_lost_with_its_node_is_made_anew_at_once():
-    """It failed when its node fell silent, and is told to go 5 min later."""
+def test_job_pod_lost_with_its_node_is_replaced_without_delay():
+    """The backoff counts from the node failure, which is 5 minutes before the eviction."""
     world = lived([Job("batch", SMALL, durations="1h")], [down("node-0", "1m", "1h")], nodes=cluster(2))
     (evicted,) = seconds(rows(world, "healing", "time_ns", action="evict"))
     assert bound_s(world) == [0, evicted]
 
 
-def test_who_else_is_there_changes_nobodys_crashes():
+def test_pod_crashes_do_not_depend_on_other_workloads():
     stream = PodStream("batch", Workload.synthetic(pods=5, seed=1), Poisson("5m"), "20m")
     idle = Workload.from_frame({"pod": ["idle"], "cpu": [0.1], "memory": ["1Gi"]})
     others = Deployment("others", SMALL, replicas=3)
@@ -356,7 +356,7 @@ def test_only_pods_that_use_more_than_their_limit_are_killed():
     assert {t / SECOND_NS for t, _ in killed[:3]} == {450}
 
 
-def test_a_pod_that_crashes_too_often_is_moved_if_that_is_asked_for():
+def test_move_after_evicts_repeatedly_crashing_pod():
     one = Deployment("one", SMALL, replicas=1)
     world = lived([one], [PodCrashes(mtbf="30s", shape=0)], Health(move_after=2), hours=0.1)
     actions = [action for (action,) in rows(world, "healing", "action")][:4]
@@ -367,16 +367,16 @@ LIVE = Probe(ProbeKind.LIVENESS, period_seconds=10, failure_threshold=3)
 SERVES = Probe(ProbeKind.READINESS, period_seconds=5, failure_threshold=2)
 
 
-def test_liveness_restarts_what_hangs_and_readiness_says_so_before():
+def test_hung_pod_fails_readiness_then_liveness():
     one = Deployment("one", SMALL, replicas=1, startup="12s")
     health = Health(probes={"one": Probes(liveness=LIVE, readiness=SERVES)})
     world = lived([one], [PodHangs(mtbf="61s", shape=0)], health, hours=0.03)
-    # Ready at the tick after 12 s; hangs at 61: readiness has it at 70, liveness at 90.
+    # The pod hangs at 61 s. Readiness fails at 70 s and liveness at 90 s.
     assert seconds(rows(world, "health", "time_ns", condition="NotReady")) == [70]
     assert rows(world, "healing", "time_ns", "reason") == [(90 * SECOND_NS, "liveness probe failed")]
 
 
-def test_what_probes_find_on_a_silent_node_is_heard_when_the_node_is():
+def test_probe_results_on_silent_node_apply_when_heartbeats_resume():
     one = Deployment("one", SMALL, replicas=1)
     health = Health(probes={"one": Probes(readiness=SERVES)})
     silent = down("node-0", "80s", "4m", effect="silent")
@@ -386,17 +386,17 @@ def test_what_probes_find_on_a_silent_node_is_heard_when_the_node_is():
         frame = availability_frame(world, None)
         return list(zip(frame["time_s"].round().tolist(), frame["ready"], strict=True))
 
-    # Given up at 130 s, heard of again at 325 s; what hangs for 10 min answers long after that.
+    # The node is Unknown from 130 s to 325 s. A 10-minute hang lasts beyond that.
     assert ready("10m") == [(0, 1), (130, 0), (750, 1)]
     assert ready("1m") == [(0, 1), (130, 0), (325, 1)]
 
 
-def test_who_starts_anew_on_a_silent_node_is_ready_once_the_node_is_heard_from():
+def test_pod_restarted_on_silent_node_is_ready_when_heartbeats_resume():
     one = Deployment("one", SMALL, replicas=1, startup="8s")
     silent = down("node-0", "80s", "4m", effect="silent")
     world = lived([one], [PodCrashes(mtbf="150s", shape=0), silent], hours=0.1, nodes=cluster(1))
     frame = availability_frame(world, None)
-    # Given up at 130 s; it crashes at 150 s and 300 s, starts again after 10 s then, and is heard of at 325 s.
+    # The node is Unknown from 130 s to 325 s. The pod crashes at 150 s and at 300 s, then with a 10 s backoff.
     assert list(zip(frame["time_s"].round().tolist(), frame["ready"], strict=True)) == [(8, 1), (130, 0), (325, 1)]
 
 
@@ -406,16 +406,16 @@ def test_a_slow_node_fails_probes_that_time_out():
     world = lived([WEB], [slow], health, hours=0.5)
     changes = rows(world, "health", "time_ns", "condition", "node_row", detector="readiness")
     assert [(t // SECOND_NS, c, n) for t, c, n in changes] == [(605, "NotReady", 2)] * 2 + [(1200, "Ready", 2)] * 2
-    # A node that is three times as slow answers in 1.2 s, one that is twice as slow in time.
+    # A node that is twice as slow responds in 0.8 s, within the timeout.
     fine = down("node-2", "10m", "10m", effect="slow", amount=2)
     assert rows(lived([WEB], [fine], health, hours=0.5), "health", "condition") == []
 
 
-# -- any history -----------------------------------------------------------------------------
+# -- random fault histories ------------------------------------------------------------------
 
 
 class Watch:
-    """What must hold after every instant."""
+    """Checks the invariants after every time step."""
 
     def __init__(self, budgets) -> None:
         self.budgets = budgets
@@ -431,7 +431,7 @@ class Watch:
         columns = world.sink.columns("healing")
         new = range(self.told, len(columns["action"]))
         self.told = len(columns["action"])
-        # Taints and failures don't ask a budget; only whose pods a drain evicted must be left as many as it says.
+        # Only drains respect budgets, so check only the workloads whose pods a drain evicted.
         drained = [k for k in new if columns["action"][k] == "evict" and columns["reason"][k] == "maintenance"]
         touched = {int(state.pod_owner[columns["pod_row"][k]]) for k in drained}
         for name, desired in self.budgets.items():
@@ -488,20 +488,20 @@ def live_through(case, hours: float) -> None:
 
 
 CASES = st.tuples(histories(), drains(), st.sampled_from(DETECTORS), st.integers(0, 2**31))
-# Not made smaller when it fails: the case that is printed gives the history again.
+# Skip shrinking: the printed case reproduces the history.
 PLAIN = (Phase.explicit, Phase.reuse, Phase.generate)
 
 
 @settings(max_examples=at_least(3), phases=PLAIN)
 @given(CASES)
-def test_no_history_breaks_a_rule(case):
+def test_invariants_hold_under_random_faults(case):
     live_through(case, hours=0.4)
 
 
 @pytest.mark.long
 @settings(max_examples=at_least(8), phases=PLAIN)
 @given(CASES)
-def test_no_long_history_breaks_a_rule(case):
+def test_invariants_hold_under_random_faults_in_long_runs(case):
     live_through(case, hours=3)
 
 
@@ -527,7 +527,7 @@ def test_the_same_seed_gives_the_same_history():
     assert told(one, "faults") != told(third, "faults")
 
 
-def test_a_fault_switched_off_leaves_the_draws_of_the_others():
+def test_disabling_a_fault_does_not_change_other_draws():
     def drawn(faults, kind):
         return rows(lived(PARTS, faults), "faults", "start_ns", "end_ns", "node_row", fault=kind)
 
@@ -538,14 +538,14 @@ def test_a_fault_switched_off_leaves_the_draws_of_the_others():
     assert drawn(off, "flapping") == []
 
 
-def test_a_detector_that_only_watches_changes_nothing():
+def test_comparison_detector_does_not_affect_run():
     alone = lived(PARTS, ALL)
     watched = lived(PARTS, ALL, Health(compare={"quick": FixedTimeout(15 * SECOND_NS)}))
     assert told(alone, "events", "healing", "health") == told(watched, "events", "healing", "health")
     assert NEVER not in alone.sink.columns("faults")["end_ns"]
 
 
-def test_availability_is_what_could_be_counted_after_every_instant():
+def test_availability_frame_matches_count_at_every_step():
     seen: dict[int, dict[str, tuple[int, int]]] = {}
 
     def count(world: World, at: int) -> None:
@@ -593,7 +593,7 @@ def test_availability_is_what_could_be_counted_after_every_instant():
         (lambda: Health(move_after=-1), "move_after=-1; expected a number of restarts, 0 or more"),
     ],
 )
-def test_settings_that_cant_be_meant_are_refused(make, message):
+def test_invalid_health_settings_are_rejected(make, message):
     with pytest.raises(InputError, match=message):
         make()
 
@@ -615,7 +615,7 @@ def test_settings_that_cant_be_meant_are_refused(make, message):
         ),
     ],
 )  # fmt: skip
-def test_what_isnt_there_is_named_before_the_run(faults, health, error, message):
+def test_invalid_references_are_rejected_before_the_run(faults, health, error, message):
     world = new_world(cluster(), [WEB, AGENT], as_policy("least-allocated"), 0, HOUR)
     with pytest.raises(error, match=message):
         build_health(world, faults, health)
@@ -625,7 +625,7 @@ def test_what_isnt_there_is_named_before_the_run(faults, health, error, message)
     [Deployment("web", SMALL, tolerations=["maint:NoExecute@60"])],
     [PodStream("batch", Workload.of(["a"], [[1000, 2**30, 1]], tolerations=BRIEFLY), Poisson("10m"), "1h")],
 ])  # fmt: skip
-def test_pods_stay_on_a_tainted_node_as_long_as_they_tolerate_that(parts):
+def test_pods_stay_on_tainted_node_for_toleration_seconds(parts):
     room = np.array([[40_000], [2**40], [500]], dtype=np.int64)
     nodes = Cluster.of(["node-0"], room, taints=Codes.of([(Taint("maint", "", "NoExecute"),)]))
     world = lived(parts, nodes=nodes)

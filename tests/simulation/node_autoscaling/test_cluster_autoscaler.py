@@ -1,4 +1,4 @@
-"""Nodes come and go in a simulated cluster: when, which, why, and what they cost."""
+"""Cluster Autoscaler in simulations: timing, choice and cost of added and removed nodes."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ from k8slab.simulation.node_autoscaling.cloud import Cloud
 FOUR = InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot="90s")
 EIGHT = InstanceType(name="eight", resources={"cpu": 8, "memory": "32Gi"}, price_per_hour=0.5, boot="120s")
 ONE_CORE = {"cpu": "1", "memory": "1Gi"}
-# These tests name the nodes that pods go to.
+# Deterministic ties let these tests name the node of each pod.
 LOWEST = k8slab.policy("kube-default").with_ties("lowest")
 
 
@@ -61,7 +61,7 @@ def simulated(groups, parts, until="1h", health=None, seed=0, **options):
 
 
 def check(run, groups):
-    """What holds of any run: sizes within bounds, money that adds up, no node in a wrong state."""
+    """Check that the state is valid, costs add up, and group sizes stay within bounds."""
     run._world.state.check()
     intervals = run.frames.node_intervals
     hours = (intervals["ended_s"] - intervals["launched_s"]) / 3600
@@ -85,7 +85,7 @@ def steps(run, *columns):
     return [tuple(row) for row in frame[list(columns)].itertuples(index=False)]
 
 
-def test_pods_that_wait_get_nodes_after_they_have_booted():
+def test_pending_pods_are_scheduled_after_new_nodes_boot():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=5)]
     run = simulated(groups, Deployment("app", ONE_CORE, replicas=10), until="10m")
     assert steps(run, "time_ns", "action", "nodes", "pods") == [
@@ -103,15 +103,15 @@ def test_pods_that_wait_get_nodes_after_they_have_booted():
     assert run.metrics["node_hours"][0] == pytest.approx((600 + 2 * 590) / 3600)
 
 
-def test_a_node_and_a_new_kind_of_pod_may_come_between_two_looks():
+def test_node_join_and_new_pod_class_between_scans_cause_no_extra_scale_up():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=5)]
     late = Job("late", {"cpu": "700m", "memory": "1Gi"}, durations="5m", at="95s")
     run = simulated(groups, [Deployment("app", ONE_CORE, replicas=10), late], until="3m")
-    # Two nodes join at 100 s, and hold it beside the six that wait.
+    # Two nodes join at 100 s, with capacity for this pod and the six pending ones.
     assert steps(run, "action") == [("scale-up",), ("joined",), ("joined",)]
 
 
-def test_nodes_that_nobody_needs_go_after_ten_minutes_and_never_below_the_minimum():
+def test_unneeded_nodes_are_removed_after_ten_minutes_down_to_minimum():
     groups = [NodeGroup(name="batch", instance_type=FOUR, min_size=1, initial=1, max_size=9)]
     jobs = Job("crunch", ONE_CORE, completions=12, parallelism=12, durations="5m")
     run = simulated(groups, jobs, until="1h")
@@ -119,15 +119,15 @@ def test_nodes_that_nobody_needs_go_after_ten_minutes_and_never_below_the_minimu
     gone = told[told["action"] == "removed"]
     assert len(told[told["action"] == "joined"]) == 2
     assert len(gone) == 2
-    # Unneeded since the first look after its jobs' end, for more than ten minutes; tainted, and gone 5 s later.
+    # A node is unneeded from the first scan after its jobs end. After ten minutes it is tainted, and removed 5 s later.
     assert (gone["time_ns"] // S).tolist() == [300 + 610 + 5, 400 + 610 + 5]
     assert gone["reason"].str.contains("utilization 0.00").all()
     assert run.frames.node_intervals["end"].value_counts().to_dict() == {"removed": 2, "still there": 1}
 
 
 @pytest.mark.parametrize("scoring", [False, True])
-def test_a_group_at_its_minimum_makes_room_for_others_that_may_shrink(scoring):
-    """Its node is as idle as the other, and stays: nobody asks where its own pods could go."""
+def test_group_at_minimum_receives_pods_from_removable_nodes(scoring):
+    """The node of the first group is equally underutilized, but is not a candidate for removal."""
     groups = [
         NodeGroup(name="base", instance_type=FOUR, min_size=1, initial=1, max_size=1),
         NodeGroup(name="more", instance_type=FOUR, initial=1),
@@ -136,7 +136,7 @@ def test_a_group_at_its_minimum_makes_room_for_others_that_may_shrink(scoring):
     assert steps(run, "time_ns", "action", "node")[0] == (620 * S, "scale-down", "more-0")
 
 
-def test_a_node_may_be_unneeded_as_soon_as_its_group_is_asked_for_more():
+def test_node_can_become_unneeded_when_its_group_grows_above_minimum():
     groups = [
         NodeGroup(name="home", instance_type=FOUR, min_size=1, initial=1, max_size=1),
         NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=1),
@@ -145,38 +145,38 @@ def test_a_node_may_be_unneeded_as_soon_as_its_group_is_asked_for_more():
         {"pod": ["base", "app", "late"], "cpu": [2.5, 1, 3.5], "memory": ["1Gi"] * 3, "arrival_ns": [0, 0, 995 * S]}
     )
     run = simulated(groups, pods, until="30m", evict_bare_pods=True, new_pod_delay="1m")
-    # There was room for "app" at home all the time.
+    # The home node had capacity for "app" throughout.
     assert steps(run, "time_ns", "action", "group")[:3] == [
         (1060 * S, "scale-up", "web"), (1150 * S, "joined", "web"), (1680 * S, "scale-down", "web"),
     ]  # fmt: skip
 
 
 @pytest.mark.parametrize("scoring", [False, True])
-def test_an_empty_node_goes_before_one_whose_pods_would_come_there(scoring):
+def test_empty_node_is_removed_before_node_whose_pods_would_move_there(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
     pods = k8slab.Workload.from_frame(
         {"pod": ["stays", "ends"], "cpu": [1, 2.5], "memory": ["1Gi"] * 2, "duration_ns": [NEVER, 100 * S]}
     )
     run = simulated(groups, pods, until="20m", evict_bare_pods=True, scoring=scoring)
-    # web-0 is unneeded from 10 s on, as its pod has room beside the other; web-1 from 100 s on.
+    # web-0 is unneeded from 10 s, because its pod fits on web-1. web-1 is unneeded from 100 s.
     assert steps(run, "time_ns", "action", "node") == [
         (710 * S, "scale-down-empty", "web-1"), (715 * S, "removed", "web-1"),
     ]  # fmt: skip
 
 
 @pytest.mark.parametrize("scoring", [False, True])
-def test_expendable_pods_hold_no_node(scoring):
+def test_expendable_pods_do_not_block_scale_down(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=4, max_size=5)]
     spare = Deployment("spare", {"cpu": 3}, replicas=3, priority=-20)
     app = Job("app", {"cpu": 3}, at="5m", durations="1h")
     run = simulated(groups, [spare, app], "25m", scoring=scoring)
     assert steps(run, "action", "node") == [("scale-down-empty", f"web-{n}") for n in range(3)] + [
         ("removed", f"web-{n}") for n in range(3)]  # fmt: skip
-    # They are made anew, and nobody buys nodes for them.
+    # The expendable pods are recreated, but trigger no scale-up.
     assert run.frames.pods["node"].isna().sum() == 3
 
 
-def test_expendable_pods_of_no_workload_wait_for_another_node():
+def test_bare_expendable_pods_are_rescheduled_after_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, max_size=5)]
     shape = k8slab.Workload.from_frame({"pod": ["a"], "cpu": [3], "memory": ["1Gi"], "priority": [-20]})
     run = simulated(groups, PodStream("spare", shape, Replay([S, 2 * S]), "15m"), "1h")
@@ -185,17 +185,17 @@ def test_expendable_pods_of_no_workload_wait_for_another_node():
     assert (pods["outcome"] == "succeeded").all()
 
 
-def test_pods_of_no_workload_that_are_leaving_wait_for_another_node_too():
+def test_terminating_bare_pods_are_rescheduled_after_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, max_size=5)]
     shape = k8slab.Workload.from_frame({"pod": ["a"], "cpu": [3], "memory": ["1Gi"], "priority": [-20]})
     patient = Health(drains=[Drain(node="web-0", at="605s")], pod_grace="3m")
     run = simulated(groups, PodStream("spare", shape, Replay([S]), "15m"), "1h", health=patient)
-    # The node is given up a minute after it was tainted, before the pod's grace is over.
+    # The node is deleted a minute after it was tainted, before the pod's grace period ends.
     assert run.frames.node_intervals["ended_s"][0] == 680
     assert run.frames.pods[["outcome", "node"]].to_numpy().tolist() == [["succeeded", "web-1"]]
 
 
-def test_expendable_pods_are_not_evicted_but_go_with_their_node():
+def test_expendable_pods_are_deleted_with_node_without_eviction():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, max_size=5)]
     parts = [Deployment("app", ONE_CORE, replicas=2), Deployment("spare", ONE_CORE, replicas=2, priority=-20)]
     run = simulated(groups, parts, "25m")
@@ -205,16 +205,16 @@ def test_expendable_pods_are_not_evicted_but_go_with_their_node():
     assert ended_s["spare-0"] == run.frames.node_intervals["ended_s"][0]
 
 
-def test_after_a_deletion_began_no_other_does_for_its_delay():
+def test_delay_after_delete_postpones_next_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=6, max_size=6)]
     job = Job("job", {"cpu": 3}, completions=4, parallelism=4, durations="25s")
     run = simulated(groups, [job, Deployment("app", {"cpu": "1600m"}, replicas=2)], "25m", delay_after_delete="10m")
     began = [at // S for at, action in steps(run, "time_ns", "action") if action.startswith("scale-down")]
-    # While the first is being emptied the four of the job have been unneeded for long enough.
+    # The Job's four nodes become removable while the first node is draining.
     assert began == [620, 1220, 1220, 1220, 1220]
 
 
-def test_a_pod_that_no_type_can_hold_is_told_of_once_and_asks_for_nothing():
+def test_oversized_pod_is_reported_once_and_triggers_no_scale_up():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=1, max_size=5)]
     huge = Deployment("huge", {"cpu": "64", "memory": "1Gi"}, replicas=1)
     run = simulated(groups, huge, until="2h")
@@ -226,17 +226,17 @@ def test_a_pod_that_no_type_can_hold_is_told_of_once_and_asks_for_nothing():
 
 
 @pytest.mark.parametrize("scoring", [False, True])
-def test_a_pod_for_whom_others_go_asks_for_no_node(scoring):
+def test_preemptor_triggers_no_scale_up(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2, max_size=5)]
     important = Job("important", {"cpu": 3}, at="5m", durations="1h", priority=1000)
     small = Job("small", {"cpu": 1}, at="6m", durations="1h")
     run = simulated(groups, [Deployment("app", {"cpu": 3}, replicas=2), important, small], "15m", scoring=scoring)
-    # One for the pod of the app that has to go; the last finds room beside the others.
+    # One node is added for the preempted pod. The small pod fits on an existing node.
     assert steps(run, "action", "nodes", "pods") == [("scale-up", 1, 1), ("joined", 1, 0)]
     assert run.frames.pods.set_index("pod").loc["important-0", "pending_s"] == 30
 
 
-def test_room_that_was_promised_is_no_room_for_others():
+def test_nominated_capacity_is_unavailable_to_other_pods():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=5)]
     important = Job("important", {"cpu": 4}, at="5m", durations="1h", priority=1000)
     small = Job("small", {"cpu": 1}, at="5m", durations="1h")
@@ -255,7 +255,7 @@ def test_room_that_was_promised_is_no_room_for_others():
         ("9s", {"cpu": 1, "nvidia.com/gpu": 1}, 0, 40),
     ],
 )
-def test_nobody_asks_for_nodes_while_all_who_could_are_new(at, resources, delay, asked):
+def test_scale_up_waits_while_all_pending_pods_are_new(at, resources, delay, asked):
     kind = replace(FOUR, resources={"cpu": 4, "memory": "16Gi", "nvidia.com/gpu": 1})
     groups = [NodeGroup(name="web", instance_type=kind, initial=1, max_size=5)]
     job = Job("job", resources, durations="1h", at=at)
@@ -264,14 +264,14 @@ def test_nobody_asks_for_nodes_while_all_who_could_are_new(at, resources, delay,
     assert steps(run, "time_ns", "action") == [(asked * S, "scale-up")]
 
 
-def test_no_node_goes_while_all_who_ask_are_new():
+def test_scale_down_waits_while_all_pending_pods_are_new():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2, max_size=2)]
     for at, gone in (("618s", 620), ("619s", 630)):
         run = simulated(groups, Job("large", {"cpu": 8}, at=at), "15m")
         assert steps(run, "time_ns", "action")[0] == (gone * S, "scale-down-empty")
 
 
-def test_a_group_at_its_maximum_says_so():
+def test_group_at_maximum_emits_event():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=2)]
     run = simulated(groups, Deployment("app", ONE_CORE, replicas=12), until="20m")
     events = run.frames.events
@@ -283,14 +283,14 @@ def test_a_group_at_its_maximum_says_so():
 @pytest.mark.parametrize(
     ("expander", "options", "chosen"),
     [
-        ("least-waste", {}, "small"),  # two cores of three idle in the large, none in the small
+        ("least-waste", {}, "small"),  # the large type would leave cores idle, the small type none
         ("least-nodes", {}, "large"),
         (["priority", "least-waste"], {"priorities": {"9": ["^large$"], "1": [".*"]}}, "large"),
         ("price", {}, "small"),
         (["most-pods", "least-nodes"], {}, "large"),
     ],
 )
-def test_expanders_choose(expander, options, chosen):
+def test_expander_selects_expected_group(expander, options, chosen):
     groups = [
         NodeGroup(name="small", instance_type=FOUR, initial=1, max_size=5),
         NodeGroup(name="large", instance_type=EIGHT, max_size=5),
@@ -301,7 +301,7 @@ def test_expanders_choose(expander, options, chosen):
     assert ups[0] == chosen
 
 
-def test_a_random_expander_is_a_function_of_the_seed():
+def test_random_expander_is_deterministic_for_a_seed():
     groups = [NodeGroup(name=name, instance_type=FOUR, initial=int(name == "a"), max_size=5) for name in "abcd"]
     parts = Deployment("app", ONE_CORE, replicas=9)
     chosen = [
@@ -312,7 +312,7 @@ def test_a_random_expander_is_a_function_of_the_seed():
     assert len(set(chosen)) > 1
 
 
-def test_a_cloud_that_refuses_makes_the_group_back_off():
+def test_launch_failure_backs_off_the_group():
     never = InstanceType(
         name="rare", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.1, launch_failure=1.0
     )
@@ -322,13 +322,13 @@ def test_a_cloud_that_refuses_makes_the_group_back_off():
     ]
     run = simulated(groups, Deployment("app", ONE_CORE, replicas=6), until="70m")
     failed = [at // S for at, action in steps(run, "time_ns", "action") if action == "scale-up-failed"]
-    # 5 minutes, 10, 20, 30: refused when asked, known at the next look.
+    # Backoffs of 5, 10, 20 and 30 minutes. Each failure is observed at the next scan.
     assert failed == [20, 340, 960, 2180, 4000]
     assert run.metrics["launches_failed"][0] == 5
     assert run.metrics["cost"][0] == pytest.approx(0.2 * 70 / 60)
 
 
-def test_nodes_that_came_make_the_next_refusal_the_first_again():
+def test_successful_launch_resets_backoff():
     moody = replace(FOUR, launch_failure=0.5, boot="2m")
     groups = [NodeGroup(name="web", instance_type=moody, initial=1, max_size=30)]
     queue = Metric(kind="External", name="jobs", average=1, source=lambda now_ns: 3 + now_ns / (600 * S))
@@ -349,7 +349,7 @@ def test_nodes_that_came_make_the_next_refusal_the_first_again():
     assert spans[-1][0] == 300
 
 
-def test_a_node_that_does_not_come_in_time_is_given_up():
+def test_launch_fails_after_max_provision_time():
     slow = InstanceType(name="slow", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.1, boot="1h")
     groups = [
         NodeGroup(name="home", instance_type=FOUR, initial=1, max_size=1),
@@ -365,7 +365,7 @@ def test_a_node_that_does_not_come_in_time_is_given_up():
     )  # fmt: skip
 
 
-def test_backoff_doubles_and_is_forgotten():
+def test_group_backoff_doubles_and_resets():
     backoff = GroupBackoff()
     assert backoff.record_failure("g", 0) == 300 * S
     assert [backoff.is_backed_off("g", at * S) for at in (0, 300, 301)] == [True, True, False]
@@ -379,7 +379,7 @@ def test_backoff_doubles_and_is_forgotten():
         GroupBackoff(0)
 
 
-def test_draining_heeds_budgets():
+def test_drain_respects_disruption_budget():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=4, max_size=4)]
     parts = Deployment("app", ONE_CORE, replicas=4, startup="60s")  # one a node, by kube-default's spreading
     free = simulated(groups, parts, until="1h")
@@ -395,11 +395,11 @@ def test_draining_heeds_budgets():
     assert ready.min() >= 3
 
 
-def test_a_node_stays_if_a_pod_may_not_be_evicted_for_two_minutes():
+def test_scale_down_fails_if_eviction_is_blocked_for_two_minutes():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
     one = Health(budgets=[DisruptionBudget(name="app", workload="app", max_unavailable=1)])
     run = simulated(groups, Deployment("app", ONE_CORE, replicas=4, startup="3m"), until="20m", health=one)
-    # Two pods a node: the second may go once the first one's successor is ready, after three minutes.
+    # Each node has two pods. The second can be evicted only when the first one's replacement is ready, after 3 minutes.
     assert steps(run, "time_ns", "action") == [(920 * S, "scale-down"), (1045 * S, "scale-down-failed")]
 
 
@@ -415,7 +415,7 @@ STATIC = k8slab.Workload.of(
         (STATIC, "ignore_mirror_pods_utilization"),
     ],
 )
-def test_pods_that_come_with_every_node_need_not_count_as_its_use(agents, key):
+def test_daemon_set_and_mirror_pod_utilization_can_be_ignored(agents, key):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
     parts = [agents, Deployment("app", ONE_CORE, replicas=2)]  # one a node, by kube-default's spreading
     assert steps(simulated(groups, parts), "action") == []  # 2.5 cores of 4 are more than a half
@@ -425,14 +425,14 @@ def test_pods_that_come_with_every_node_need_not_count_as_its_use(agents, key):
     assert gone == ("scale-down", "unneeded for 610 s, utilization 0.40")  # 1 of the 2.5 that are left
 
 
-def test_a_node_that_need_not_be_unneeded_for_any_time_goes_at_once():
+def test_zero_unneeded_time_removes_node_immediately():
     groups, app = [NodeGroup(name="web", instance_type=FOUR, initial=2)], Deployment("app", ONE_CORE, replicas=1)
     run = simulated(groups, app, until="2m", unneeded_time="0s")
     assert steps(run, "action", "reason")[0] == ("scale-down-empty", "unneeded for 0 s, utilization 0.00")
 
 
-def test_no_scan_is_left_out_where_agents_do_not_count(monkeypatch):
-    """A node is idle earlier then than what is requested of it tells."""
+def test_fast_forward_matches_stepped_run_when_daemon_sets_are_ignored(monkeypatch):
+    """A node can then be underutilized although its total requests exceed the threshold."""
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=4)]
     shapes = k8slab.Workload.from_frame({"pod": list("ab"), "cpu": ["500m", 1], "memory": ["1Gi", "1Gi"]})
     parts = [
@@ -446,7 +446,7 @@ def test_no_scan_is_left_out_where_agents_do_not_count(monkeypatch):
     assert len(found) > 10
 
 
-def test_an_unneeded_node_that_is_ready_again_goes_at_the_next_scan_while_pods_stream():
+def test_recovered_unneeded_node_is_removed_at_next_scan_during_pod_stream():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, unready_time="1h")]
     pods = k8slab.Workload.from_frame({"pod": ["big", "tiny"], "cpu": [3, "1m"], "memory": ["1Gi", "1Mi"]})
     parts = [pods.take(np.array([0])), PodStream("batch", pods.take(np.array([1])), Poisson("2s"), Exponential("5s"))]
@@ -456,7 +456,7 @@ def test_an_unneeded_node_that_is_ready_again_goes_at_the_next_scan_while_pods_s
     assert steps(run, "time_ns", "node")[0] == (910 * S, "web-1")
 
 
-def test_bare_pods_hold_their_node_unless_told_otherwise():
+def test_bare_pods_block_scale_down_unless_evictable():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3, max_size=3)]
     pods = k8slab.Workload.from_frame({"pod": ["a", "b", "c"], "cpu": [1, 1, 1], "memory": ["1Gi"] * 3})
     assert simulated(groups, pods).metrics["nodes_removed"][0] == 0
@@ -464,7 +464,7 @@ def test_bare_pods_hold_their_node_unless_told_otherwise():
 
 
 @pytest.mark.parametrize("scoring", [False, True])
-def test_a_node_that_a_budget_lets_go_leaves_less_of_it_to_others(scoring):
+def test_planned_removal_consumes_disruption_budget(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3)]
     one = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=1)])
     web = Deployment("web", ONE_CORE, replicas=3)
@@ -475,7 +475,7 @@ def test_a_node_that_a_budget_lets_go_leaves_less_of_it_to_others(scoring):
     ]  # fmt: skip
 
 
-def test_a_budget_lets_system_pods_go_that_come_later():
+def test_budget_allows_eviction_of_late_system_pods():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
     dns = k8slab.Workload.from_frame(
         {"pod": ["dns-0", "dns-1"], "cpu": ["500m"] * 2, "memory": ["1Gi"] * 2, "namespace": ["kube-system"] * 2,
@@ -493,7 +493,7 @@ SMALL_AND_LARGE = [
 
 
 def pods_of(*given):
-    """name, cores, when it comes and how long it runs, in seconds; the first fills the memory of a large node"""
+    """Build pods from (name, cores, arrival_s, duration_s). The first pod's memory fits only on a large node."""
     names, cores, arrive, last = zip(*given, strict=True)
     return k8slab.Workload.from_frame(
         {"pod": names, "cpu": cores, "memory": ["20Gi"] + ["1Gi"] * (len(given) - 1),
@@ -502,9 +502,9 @@ def pods_of(*given):
 
 
 @pytest.mark.parametrize("scoring", [False, True])
-def test_room_that_an_evicted_pod_will_need_is_promised_to_no_other(scoring):
-    # b's node goes at 620 s, and b comes back at 655 s. The late pod leaves room for one of a and b; at 640 s a's node
-    # has been unneeded for long enough.
+def test_capacity_for_evicted_pod_is_reserved(scoring):
+    # b's node is drained at 620 s, and b is pending again at 655 s. The late pod leaves capacity for only one of a and
+    # b. At 640 s, a's node has been unneeded for long enough.
     pods = pods_of(("base", 3, 0, 0), ("a", 1, 0, 0), ("b", 1, 0, 0), ("busy", 1.5, 0, 25), ("late", 3.5, 622, 0))
     options = {"evict_bare_pods": True, "max_drain_parallelism": 2, "scoring": scoring}
     run = simulated(SMALL_AND_LARGE, pods, "15m", **options)
@@ -514,7 +514,7 @@ def test_room_that_an_evicted_pod_will_need_is_promised_to_no_other(scoring):
 
 
 @pytest.mark.parametrize("scoring", [False, True])
-def test_an_evicted_pod_whose_room_was_taken_gets_a_node_before_it_waits(scoring):
+def test_evicted_pod_that_lost_its_capacity_triggers_early_scale_up(scoring):
     groups = [NodeGroup(name="small", instance_type=FOUR, initial=1), SMALL_AND_LARGE[1]]
     pods = pods_of(("base", 3, 0, 0), ("a", 1, 0, 0), ("late", 4.5, 622, 0))
     run = simulated(groups, pods, "15m", evict_bare_pods=True, scoring=scoring)
@@ -524,18 +524,18 @@ def test_an_evicted_pod_whose_room_was_taken_gets_a_node_before_it_waits(scoring
     assert run.metrics["nodes_launched"][0] == 1
 
 
-def test_a_pod_that_its_workload_made_anew_gets_one_node():
+def test_recreated_pod_triggers_only_one_scale_up():
     groups = [NodeGroup(name="small", instance_type=FOUR, initial=1), SMALL_AND_LARGE[1]]
     parts = [pods_of(("base", 3, 0, 0), ("late", 4.5, 605, 0)), Deployment("app", {"cpu": 3, "memory": "1Gi"})]
     run = simulated(groups, parts, "15m", scan_interval="2s", utilization_threshold=0.8)
-    # It is evicted at 609 s: up to then it is that pod that will need a node, from then on the one made for it.
+    # The pod is evicted at 609 s. Before that the evicted pod needs a node, and afterward its replacement.
     assert steps(run, "time_ns", "action", "nodes")[:2] == [(604 * S, "scale-down", 1), (606 * S, "scale-up", 1)]
     assert run.metrics["nodes_launched"][0] == 1
 
 
-def test_a_node_stays_to_which_a_bare_pod_comes_in_the_last_moment():
+def test_late_bare_pod_aborts_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
-    # Tainted at 620 s, and it would go at 625 s.
+    # The node is tainted at 620 s and would be removed at 625 s.
     late = k8slab.Workload.from_frame(
         {"pod": ["late"], "cpu": [3], "memory": ["1Gi"], "tolerations": ["*"], "arrival_ns": [622 * S]}
     )
@@ -544,7 +544,7 @@ def test_a_node_stays_to_which_a_bare_pod_comes_in_the_last_moment():
     assert run.frames.pods["outcome"].tolist() == ["running", "running"]
 
 
-def test_a_group_goes_wholly_or_not_at_all():
+def test_all_or_nothing_group_scales_as_a_whole():
     groups = [
         NodeGroup(name="home", instance_type=FOUR, min_size=1, initial=1, max_size=1),
         NodeGroup(name="slice", instance_type=EIGHT, max_size=4, all_or_nothing=True),
@@ -558,7 +558,7 @@ def test_a_group_goes_wholly_or_not_at_all():
     assert len(set(gone)) == 1
 
 
-def test_taints_labels_and_daemon_sets_are_seen_before_a_node_is_there():
+def test_node_template_includes_taints_labels_and_daemon_sets():
     gpu = InstanceType(
         name="gpu", resources={"cpu": 8, "memory": "32Gi", "nvidia.com/gpu": 1}, price_per_hour=2.0, taints="gpu"
     )
@@ -582,7 +582,7 @@ def test_taints_labels_and_daemon_sets_are_seen_before_a_node_is_there():
 
 
 @pytest.mark.parametrize(("tolerations", "nodes"), [((), ["home-0"]), (("dedicated",), ["home-0", "ml-0"])])
-def test_a_daemon_set_keeps_off_nodes_whose_taints_it_does_not_tolerate(tolerations, nodes):
+def test_daemon_set_skips_nodes_with_untolerated_taints(tolerations, nodes):
     groups = [
         NodeGroup(name="home", instance_type=FOUR, initial=1, max_size=1),
         NodeGroup(name="ml", instance_type=FOUR, initial=1, max_size=3, taints="dedicated=ml:NoSchedule"),
@@ -591,11 +591,11 @@ def test_a_daemon_set_keeps_off_nodes_whose_taints_it_does_not_tolerate(tolerati
     learns = Deployment("learns", {"cpu": 4, "memory": "1Gi"}, replicas=2, tolerations=("dedicated",))
     pods = simulated(groups, [agent, learns], until="10m").frames.pods
     assert pods.loc[pods["workload"] == "agent", "node"].tolist()[:2] == nodes
-    # An empty node of the second group has room for a whole pod only where no agent comes.
+    # A 4-core pod fits on a node of the second group only if no agent runs there.
     assert pods.loc[pods["workload"] == "learns", "node"].notna().sum() == (0 if tolerations else 2)
 
 
-def test_a_groups_node_may_be_tainted_from_the_start():
+def test_initial_node_taint_does_not_affect_group_template():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2, max_size=5)]
     frame = cluster_of(groups).to_frame()
     frame["taints"] = ["", "dedicated=db:NoSchedule"]
@@ -604,7 +604,7 @@ def test_a_groups_node_may_be_tainted_from_the_start():
     assert run.frames.pods["node"].tolist() == ["web-0", "web-2"]
 
 
-def test_pods_apart_by_host_ask_for_a_node_each_at_once():
+def test_hostname_anti_affinity_adds_one_node_per_pod_in_one_scale_up():
     web = (Requirement("app", "In", ("web",)),)
     apart = PodSpec(anti_affinity=(PodTerm(HOSTNAME, web, ("default",)),))
     pods = k8slab.Workload.of(
@@ -616,14 +616,14 @@ def test_pods_apart_by_host_ask_for_a_node_each_at_once():
     assert run.frames.pods["node"].nunique() == 4
 
 
-def test_scoring_finds_as_many_nodes():
+def test_scoring_gives_same_cost_as_first_fit():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=9)]
     parts = Deployment("app", ONE_CORE, replicas=10)
     first_fit, scored = (simulated(groups, parts, until="10m", scoring=scoring) for scoring in (False, True))
     assert first_fit.metrics["cost"] == scored.metrics["cost"]
 
 
-def test_no_node_boots_sooner_than_the_cloud_foretold():
+def test_min_boot_times_match_earliest_joins():
     kind = InstanceType(name="x", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1, boot=Uniform(10, 100))
     groups = [NodeGroup(name=name, instance_type=kind, initial=1, max_size=200) for name in "ab"]
     scalers = [ClusterAutoscaler(groups=groups)]
@@ -637,7 +637,7 @@ def test_no_node_boots_sooner_than_the_cloud_foretold():
     assert foretold == [min(one.joined_ns for each in leases for one in each[: k + 1]) for k in range(100)]
 
 
-def test_a_stream_makes_the_cluster_breathe_and_is_the_same_again():
+def test_pod_stream_scales_up_and_down_deterministically():
     groups = [
         NodeGroup(name="web", instance_type=InstanceType(
             name="x", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot=Uniform("30s", "5m"),
@@ -658,10 +658,11 @@ def test_a_stream_makes_the_cluster_breathe_and_is_the_same_again():
     ("every", "least", "later", "joins", "scans"),
     [("8s", 0, True, 20, 1.0), ("50s", 0, True, 1, 0.5), ("50s", 0, False, 1, 0.95), ("50s", 4, True, 0, 0.3)],
 )
-def test_nodes_join_in_stretches_as_they_would_have_one_by_one(monkeypatch, every, least, later, joins, scans):
-    """And where nobody waits and no node may go, scans are left out: scans is the share that is left, at the most.
+def test_fast_forwarded_joins_and_scans_match_stepped_run(monkeypatch, every, least, later, joins, scans):
+    """Scans are skipped while no pod is pending and no node can be removed.
 
-    later : whether the autoscaler may find out afterwards which nodes nobody needed; else none may be idle
+    scans : the maximum fraction of scans that still run
+    later : whether the search for unneeded nodes may be deferred; otherwise, skipping requires that no node is idle
     """
     if not later:
         monkeypatch.setattr(ScaleDownPlanner, "can_defer", False)
@@ -730,12 +731,12 @@ def test_nodes_join_in_stretches_as_they_would_have_one_by_one(monkeypatch, ever
          "group 'a': .*min_size=3 is above max_size=2"),
     ],
 )  # fmt: skip
-def test_what_an_autoscaler_cannot_be(given, error, message):
+def test_invalid_autoscaler_options_are_rejected(given, error, message):
     with pytest.raises(error, match=message):
         ClusterAutoscaler(**{"groups": [NodeGroup(name="web", instance_type=FOUR)], **given})
 
 
-def test_what_does_not_suit_the_cluster():
+def test_mismatched_cluster_or_second_autoscaler_is_rejected():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=2)]
     autoscaler = ClusterAutoscaler(groups=groups)
     app = Deployment("app", ONE_CORE)
@@ -746,7 +747,7 @@ def test_what_does_not_suit_the_cluster():
         k8slab.Simulation(cluster_of(groups), app, autoscalers=two).run("1m")
 
 
-def test_nodes_that_fail_and_nodes_that_come_live_together():
+def test_autoscaling_works_with_node_failures():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=2, initial=4, max_size=12)]
     parts = [Deployment("app", ONE_CORE, replicas=14), DaemonSet("agent", {"cpu": "100m", "memory": "1Mi"})]
     autoscaler = ClusterAutoscaler(groups=groups)
@@ -760,7 +761,7 @@ def test_nodes_that_fail_and_nodes_that_come_live_together():
     assert run.frames.node_groups["nodes"].max() <= 12
 
 
-def test_it_halts_at_the_next_scan_also_while_pods_come_and_go():
+def test_unhealthy_cluster_halts_autoscaler_at_next_scan_during_pod_stream():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=8, min_size=8)]
     dark = ListedFailures(events=[{"node": f"web-{k}", "at": "5m", "duration": "15m"} for k in range(4, 8)])
     shapes = k8slab.Workload.from_frame({"pod": ["a"], "cpu": ["10m"], "memory": ["1Mi"]})
@@ -772,7 +773,7 @@ def test_it_halts_at_the_next_scan_also_while_pods_come_and_go():
     assert steps(run, "action", "time_ns") == [("halt", 360 * S)]
 
 
-def test_after_a_halt_nodes_must_be_unneeded_anew():
+def test_halt_resets_unneeded_time():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=8)]
     dark = ListedFailures(events=[{"node": f"web-{k}", "at": "5m", "duration": "15m"} for k in range(5)])
     app = Deployment("app", ONE_CORE, replicas=9)
@@ -784,7 +785,7 @@ def test_after_a_halt_nodes_must_be_unneeded_anew():
     assert gone_ns - back_ns > 600 * S
 
 
-def test_how_long_a_node_must_be_unneeded_depends_on_whether_it_is_ready_in_the_end():
+def test_required_unneeded_time_depends_on_current_readiness():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=4)]
     faults = [ListedFailures(events=[{"node": f"web-{k}", "at": "5m", "duration": f"{4 + 6 * k}m"} for k in (0, 1)])]
     run = k8slab.Simulation(
@@ -792,28 +793,29 @@ def test_how_long_a_node_must_be_unneeded_depends_on_whether_it_is_ready_in_the_
         faults=faults,
     ).run("1h")  # fmt: skip
     began = run.frames.node_scaling.query("action == 'scale-down-empty'").set_index("node")["time_ns"] // S
-    # Nobody needs them from 10 s on. web-0 is back in time; web-1 is back after a quarter of an hour, and goes at once.
+    # All nodes are unneeded from 10 s. web-0 recovers in time. web-1 recovers at 15 minutes and is removed immediately.
     assert began.to_dict() == {"web-0": 620, "web-1": 900, "web-2": 620, "web-3": 620}
 
 
 def test_a_group_whose_nodes_are_down_does_not_grow():
     groups = [NodeGroup(name=name, instance_type=FOUR, initial=count) for name, count in (("dark", 4), ("light", 6))]
     dark = ListedFailures(events=[{"node": f"dark-{k}", "at": "5m", "duration": "1h"} for k in range(4)])
-    # Both would be as good, and this one is preferred.
+    # Both groups fit the pods, and the failed one has priority.
     autoscaler = ClusterAutoscaler(groups=groups, expander="priority", priorities={1: ["light"], 2: ["dark"]})
     app = Deployment("app", {"cpu": 3, "memory": "1Gi"}, replicas=10)
     run = k8slab.Simulation(cluster_of(groups), app, autoscalers=[autoscaler], faults=[dark]).run("30m")
     assert [group for action, group in steps(run, "action", "group") if action == "scale-up"] == ["light"] * 4
 
 
-def test_a_node_taken_away_while_it_was_down_is_held_lost_no_longer():
+def test_removed_failed_node_is_no_longer_shown_as_unreachable():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3)]
     faults = [ListedFailures(events=[{"node": "web-0", "at": "10m", "duration": "6h"}])]
     autoscaler = ClusterAutoscaler(groups=groups)
     app = Deployment("app", ONE_CORE, replicas=6)
     run = k8slab.Simulation(cluster_of(groups), app, autoscalers=[autoscaler], faults=faults).run("2h")
     assert run.frames.health["condition"].tolist() == ["Unknown"]
-    # Its drain fails, as nobody is there to end its pods; found with none but those, it goes after twenty minutes.
+    # The drain fails because no kubelet terminates the pods. The node then counts as empty and is removed after 20
+    # minutes.
     assert steps(run, "action", "node") == [
         ("scale-down", "web-0"), ("scale-down-failed", "web-0"), ("scale-down-empty", "web-0"), ("removed", "web-0"),
     ]  # fmt: skip
@@ -834,24 +836,24 @@ def test_nodes_that_are_not_ready_stay_if_scaling_them_down_is_disabled():
     assert steps(run, "action", "node") == []
 
 
-def test_a_picture_of_many_groups_keeps_the_largest_apart():
+def test_node_group_plot_merges_smallest_groups():
     groups = [NodeGroup(name=f"g{n}", instance_type=FOUR, initial=n, max_size=12) for n in range(11)]
     run = simulated(groups, Deployment("app", ONE_CORE), until="1m")
     ax = run.plot.node_groups()
     names = [text.get_text() for text in ax.get_legend().get_texts()]
-    # One never had a node.
+    # g0 never has a node.
     assert names == ["g4", "g5", "g6", "g7", "g8", "g9", "g10", "other groups (3)"]
     assert max(patch.get_data().values.max() for patch in ax.patches) == 55
     assert [patch.get_facecolor() for patch in ax.patches].count(ax.patches[0].get_facecolor()) == 1
     plt.close("all")
 
 
-def test_counts_over_bins():
+def test_mean_count_averages_over_bins():
     start, end = np.array([0, 5]), np.array([NEVER, 15])
     np.testing.assert_allclose(_mean_count(start, end, np.array([0, 10, 20])), [1.5, 1.5])
 
 
-def test_a_scenario_file_may_have_one():
+def test_scenario_configures_cluster_autoscaler():
     groups = [{"name": "web", "instance_type": "general-4", "initial": 1}]
     flags = {
         "scale_down_unready_enabled": False, "ignore_daemonsets_utilization": True,

@@ -1,4 +1,4 @@
-"""Instance types, node groups and catalogues: what they hold, and how they refuse."""
+"""Instance types, node groups and instance catalogs: contents, files and validation."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_the_example_has_four_families_and_a_frame():
         catalogue.family("gpus")
 
 
-def test_csv_and_toml_say_the_same(tmp_path):
+def test_csv_and_toml_load_the_same_type(tmp_path):
     (tmp_path / "a.csv").write_text(ROW + "big,8,32Gi,0.4,90s,0.5,3,disk=ssd,gpu:NoSchedule\n")
     (tmp_path / "a.toml").write_text(
         '[[instance_type]]\nname = "big"\nprice_per_hour = 0.4\nlimit = 3\ntaints = ["gpu:NoSchedule"]\n'
@@ -50,7 +50,7 @@ def test_csv_and_toml_say_the_same(tmp_path):
     assert as_distribution(SMALL.boot) == Fixed("60s")
 
 
-def test_what_is_saved_is_there_to_be_edited(tmp_path):
+def test_saved_catalog_round_trips(tmp_path):
     odd = InstanceType(
         name="odd", resources={"cpu": 4, "memory": 2**33}, price_per_hour=0.5, labels={"disk": "ssd", "spot": ""},
         taints=["gpu:NoSchedule", "a=b:NoExecute"], boot=90, launch_failure=0.25, limit=3,
@@ -94,7 +94,7 @@ def test_what_is_saved_is_there_to_be_edited(tmp_path):
         ("", r"no instance types; expected at least one"),
     ],
 )
-def test_a_bad_row_is_told_with_its_line(tmp_path, text, message):
+def test_invalid_csv_row_is_reported_with_line_number(tmp_path, text, message):
     file = tmp_path / "bad.csv"
     file.write_text(ROW + text + "\n")
     with pytest.raises(InputError, match=message):
@@ -114,19 +114,19 @@ def test_a_bad_row_is_told_with_its_line(tmp_path, text, message):
         ),
     ],
 )
-def test_a_bad_table_is_told_with_its_name(tmp_path, text, message):
+def test_invalid_toml_table_is_reported_with_name(tmp_path, text, message):
     file = tmp_path / "bad.toml"
     file.write_text(text)
     with pytest.raises(InputError, match=message):
         InstanceCatalogue.load(file)
 
 
-def test_a_spreadsheets_byte_order_mark_is_no_part_of_the_first_column(tmp_path):
+def test_byte_order_mark_is_ignored(tmp_path):
     (tmp_path / "a.csv").write_text(ROW + "a,4,16Gi,1,,,,,\n", encoding="utf-8-sig")
     assert list(InstanceCatalogue.load(tmp_path / "a.csv")) == ["a"]
 
 
-def test_columns_and_files_that_are_none(tmp_path):
+def test_invalid_columns_and_files_are_rejected(tmp_path):
     file = tmp_path / "bad.csv"
     file.write_text("instance_type,cpu,memory,prise_per_hour\n")
     with pytest.raises(InputError, match="unknown column 'prise_per_hour'; did you mean 'price_per_hour'"):
@@ -158,7 +158,7 @@ def test_columns_and_files_that_are_none(tmp_path):
         ({"unneeded_time": ""}, "node group 'g': unneeded_time: '' is not a duration"),
     ],
 )
-def test_a_group_that_cannot_be(given, message):
+def test_invalid_node_group_is_rejected(given, message):
     with pytest.raises(InputError, match=message):
         NodeGroup(**{"name": "g", "instance_type": SMALL, **given})
 
@@ -176,12 +176,12 @@ def test_a_group_that_cannot_be(given, message):
          "cannot write the catalogue to '/no/such/folder/types.csv': No such file or directory"),
     ],
 )  # fmt: skip
-def test_types_and_catalogues_that_cannot_be(make, error, message):
+def test_invalid_instance_type_or_catalog_is_rejected(make, error, message):
     with pytest.raises(error, match=message):
         make()
 
 
-def test_the_cluster_of_groups():
+def test_cluster_of_builds_initial_nodes_of_groups():
     gpu = InstanceType(
         name="gpu", resources={"cpu": 8, "memory": "32Gi", "nvidia.com/gpu": 1}, price_per_hour=1, taints="gpu", limit=2
     )

@@ -1,4 +1,4 @@
-"""Karpenter in a simulated cluster: which nodes come and go, when, and why; and what holds of any run."""
+"""Karpenter in simulations: provisioning, disruption and invariants."""
 
 from __future__ import annotations
 
@@ -65,9 +65,10 @@ def simulated(pools, parts, until="30m", health=None, seed=0, faults=(), policy=
 
 
 def check(run, autoscaler):
-    """What holds of any run: money adds up, pools stay within limits, and no budget is exceeded at any time.
+    """Check that costs add up, pools stay within limits, and no budget is ever exceeded.
 
-    Nodes on their way out count against no limit, as upstream has it. Those that stay after all may be too many.
+    As upstream, nodes that are being deleted do not count against limits. A pool can therefore exceed its limits
+    if a deletion is canceled.
     """
     run._world.state.check()
     nodes = run.frames.node_intervals
@@ -97,7 +98,7 @@ def peak(start, end, weight):
 
 
 def within_budget(run, pool, nodes, budgets):
-    """At each command: what goes already and what it takes is no more than each budget lets of the nodes there."""
+    """Check that, at each command, ongoing and new disruptions together stay within every budget."""
     told = run.frames.disruptions
     told = told[told["decision"].isin(["delete", "replace"]) & (told["reason"] != "Expired")]
     told = told[told["node"].isin(nodes["node"])]
@@ -130,7 +131,7 @@ def decided(run, *columns):
 
 def test_a_batch_gets_the_cheapest_type_that_holds_all_its_pods():
     run = simulated({"consolidate_after": "Never"}, Deployment("app", ONE_CORE, replicas=8), until="5m")
-    # Two run; the other six were told of at once, and looked at a second later.
+    # Two pods run. The other six are pending immediately, and their batch closes a second later.
     assert steps(run, "time_ns", "action", "group", "pods") == [
         (1 * S, "scale-up", "default.eight", 6),
         (31 * S, "joined", "default.eight", 0),
@@ -139,18 +140,18 @@ def test_a_batch_gets_the_cheapest_type_that_holds_all_its_pods():
     assert run.metrics["cost"][0] == pytest.approx((0.1 * 300 + 0.39 * 299) / 3600)
 
 
-def test_the_batch_stays_open_while_pods_come_and_ten_seconds_at_most():
+def test_batch_stays_open_while_pods_arrive_up_to_ten_seconds():
     pods = k8slab.Workload.from_frame(
         {"pod": [f"p{n}" for n in range(60)], "cpu": ["500m"] * 60, "memory": ["1Gi"] * 60,
          "arrival_ns": [n * S // 2 for n in range(60)]}
     )  # fmt: skip
     run = simulated({"budgets": ()}, pods, until="90s")
     ups = sorted({at for at, in steps(run, "time_ns", actions=["scale-up"])})
-    # The first that finds no room comes at 2 s, and from then on one every half second until 29.5 s.
+    # The first unschedulable pod arrives at 2 s, followed by one every 0.5 s until 29.5 s.
     assert ups == [12 * S, 22 * S, 30_500_000_000]
 
 
-def test_a_pod_that_no_type_can_hold_is_told_of_once_and_asks_for_nothing():
+def test_oversized_pod_is_reported_once_and_launches_nothing():
     huge = Deployment("huge", {"cpu": "64", "memory": "1Gi"}, replicas=2)
     run = simulated({"initial": {"two": 1}, "consolidation_policy": "WhenEmpty", "budgets": [{"nodes": "0"}]}, huge)
     assert steps(run, "action") == []
@@ -159,7 +160,7 @@ def test_a_pod_that_no_type_can_hold_is_told_of_once_and_asks_for_nothing():
     assert run.metrics["pods_never_placed"][0] == 2
 
 
-def test_a_pool_at_its_limits_says_so():
+def test_pool_at_limits_emits_event():
     run = simulated({"limits": {"cpu": 10}}, Deployment("app", ONE_CORE, replicas=14), until="10m")
     assert run.metrics["nodes_launched"][0] == 1
     told = run.frames.events.query("event == 'FailedScheduling' and controller == 'karpenter'")
@@ -167,7 +168,7 @@ def test_a_pool_at_its_limits_says_so():
     assert len(told) == 4
 
 
-def test_pools_are_asked_by_weight_and_what_they_accept():
+def test_pools_are_selected_by_weight_and_taints():
     pools = [
         {"name": "plain", "weight": 1},
         {"name": "first", "weight": 50, "taints": "team=a:NoSchedule", "initial": {}},
@@ -180,7 +181,7 @@ def test_pools_are_asked_by_weight_and_what_they_accept():
     assert sorted(steps(run, "group", "pods", actions=["scale-up"])) == [("first.four", 1), ("plain.two", 1)]
 
 
-def test_the_cloud_that_refuses_is_asked_for_the_next_cheapest_at_once():
+def test_launch_failure_falls_back_to_next_cheapest_type():
     rare = kind(4, 0.15, "rare", launch_failure=1.0)
     pool = {"instance_types": [TWO, rare, EIGHT], "budgets": ()}
     run = simulated(pool, Deployment("app", {"cpu": "3", "memory": "1Gi"}, replicas=1), until="3m")
@@ -189,12 +190,12 @@ def test_the_cloud_that_refuses_is_asked_for_the_next_cheapest_at_once():
     ]  # fmt: skip
     alone = simulated({**pool, "instance_types": [TWO, rare]}, Deployment("app", {"cpu": "3", "memory": "1Gi"}), "11m")
     failed = [at // S for at, in steps(alone, "time_ns", actions=["scale-up-failed"])]
-    # Not asked for again before three minutes have passed, however often the pod is looked at.
+    # The type is not retried for three minutes, however often the pod is considered.
     assert failed == [1, 181, 361, 541] or all(b - a >= 180 for a, b in pairwise(failed))
     assert 2 <= len(failed) <= 4
 
 
-def test_types_at_their_limit_are_left_out():
+def test_types_at_their_limit_are_skipped():
     few = kind(4, 0.2, limit=1)
     pool = {"instance_types": [TWO, few, EIGHT], "budgets": ()}
     run = simulated(pool, Deployment("app", {"cpu": "3", "memory": "1Gi"}, replicas=3), until="5m")
@@ -202,7 +203,7 @@ def test_types_at_their_limit_are_left_out():
     assert sorted(launched) in (["default.eight", "default.eight"], ["default.eight", "default.four"])
 
 
-def test_daemon_sets_are_counted_in_and_a_type_too_small_for_one_is_an_error():
+def test_daemon_sets_count_as_overhead_and_must_fit():
     agent = DaemonSet("agent", {"cpu": "500m", "memory": "100Mi"})
     run = simulated({"initial": {"four": 1}}, [agent, Deployment("app", {"cpu": "4", "memory": "1Gi"})], until="5m")
     assert [group for group, in steps(run, "group", actions=["scale-up"])] == ["default.eight"]
@@ -212,12 +213,12 @@ def test_daemon_sets_are_counted_in_and_a_type_too_small_for_one_is_an_error():
 
 
 @pytest.mark.parametrize("after", ["Never", "4m"])
-def test_a_pod_that_others_make_room_for_gets_no_node_and_keeps_its_own(after):
+def test_preemptor_gets_no_new_node_and_keeps_nominated_node(after):
     web = Deployment("web", {"cpu": 3}, replicas=2)
     high = Job("high", {"cpu": 3}, at="5m", durations="3h", priority=1000)
     pool = {"instance_types": [FOUR], "initial": {"four": 2}, "consolidate_after": after}
     run = simulated(pool, [web, high], until="9m")
-    # One node comes for the pod that has to go. Its old one is empty until the other comes, and left alone for so long.
+    # One node is launched for the victim. The nominated node is not disrupted while it is empty.
     assert run.metrics["nodes_launched"][0] == 1
     pods = run.frames.pods.set_index("pod")
     assert pods.loc["high-0", "pending_s"] == 30.0
@@ -227,11 +228,11 @@ def test_a_pod_that_others_make_room_for_gets_no_node_and_keeps_its_own(after):
 # -- disruption ---------------------------------------------------------------------------------------------------
 
 
-def test_an_empty_node_goes_after_it_was_looked_at_twice():
+def test_empty_node_is_deleted_after_validation():
     job = Job("crunch", ONE_CORE, completions=6, parallelism=6, durations="5m")
     stays = Deployment("stays", ONE_CORE, replicas=2)
     run = simulated({"consolidation_policy": "WhenEmpty"}, [stays, job], until="20m")
-    # It ran from 31 s until 331 s; the next look is at 340 s, and 15 s later it is still empty.
+    # Its pods run from 31 s to 331 s. The next poll is at 340 s, and validation follows 15 s later.
     assert decided(run, "time_ns", "method", "reason", "decision", "node") == [
         (355 * S, "emptiness", "Empty", "delete", "default.eight-0"),
     ]  # fmt: skip
@@ -249,13 +250,13 @@ def test_consolidate_after_counts_from_the_last_pod():
 
 
 def shrinking(**pool):
-    """Two large nodes, of which one and a small one would do after five minutes."""
+    """Return a pool of two large nodes, and workloads that need less capacity after five minutes."""
     jobs = Job("crunch", {"cpu": "5", "memory": "1Gi"}, completions=2, parallelism=2, durations="5m")
     web = Deployment("web", ONE_CORE, replicas=4)
     return {"initial": {"eight": 2}, "budgets": FREE, **pool}, [jobs, web]
 
 
-def test_consolidation_replaces_or_removes_nodes_that_cost_more_than_they_should():
+def test_consolidation_replaces_or_removes_underutilized_nodes():
     run = simulated(*shrinking(), until="1h")
     methods = {method for method, in decided(run, "method")}
     assert methods & {"multi-node consolidation", "single-node consolidation"}
@@ -264,14 +265,14 @@ def test_consolidation_replaces_or_removes_nodes_that_cost_more_than_they_should
     assert run.frames.pods.query("workload == 'web'")["node"].notna().sum() >= 4
     replaced = run.frames.disruptions.query("decision == 'replace'")
     assert (replaced["savings_per_hour"] > 0).all()
-    # A replaced node goes after its replacement is there.
+    # A node is removed only after its replacement has joined.
     joined = run.frames.node_intervals.query("end == 'still there'")["joined_s"].iloc[0]
     assert (run.frames.node_intervals.query("end == 'removed'")["ended_s"].max()) > joined
 
 
 @pytest.mark.parametrize("limits", [{}, {"cpu": 8}, {"cpu": 7}])
 @pytest.mark.parametrize("apart", [False, True])
-def test_a_pool_at_its_limits_has_its_nodes_replaced_but_not_one_beyond(limits, apart):
+def test_replacement_is_allowed_at_pool_limits_but_not_above(limits, apart):
     pool = {"initial": {"eight": 1}, "instance_types": [TWO, EIGHT], "limits": limits, "budgets": ()}
     rules = {"anti_affinity": (PodTerm(HOSTNAME, WEB, ("default",)),)} if apart else {}
     autoscaler = Karpenter(node_pools=[NodePool(**pool)])
@@ -285,18 +286,18 @@ def test_a_pool_at_its_limits_has_its_nodes_replaced_but_not_one_beyond(limits, 
         assert run.frames.pods["node"].tolist() == ["default.two-0"]
 
 
-def test_pods_of_expired_nodes_get_others_at_once_though_the_pool_is_at_its_limits():
+def test_expired_node_is_replaced_immediately_at_pool_limits():
     pool = {"expire_after": "10m", "initial": {"four": 1}, "instance_types": [FOUR], "limits": {"cpu": 4}}
     run = simulated(pool, Deployment("web", ONE_CORE, replicas=3), until="12m")
     assert run.frames.node_intervals["launched_s"].tolist() == [0.0, 601.0]
 
 
-def test_when_empty_leaves_nodes_with_pods_alone_and_balanced_those_not_worth_it():
+def test_when_empty_and_balanced_policies_restrict_consolidation():
     pool, parts = shrinking(consolidation_policy="WhenEmpty")
     assert decided(simulated(pool, parts, until="1h"), "method") == []
     pool, parts = shrinking(consolidation_policy="Balanced")
     assert len(decided(simulated(pool, parts, until="1h"), "method"))
-    # Four pods on a node of eight cores at 0.39: a smaller node saves too little of it for the trouble.
+    # Four pods run on an 8-core node at 0.39. The smaller type saves too little to justify the disruption.
     pool = {"initial": {"eight": 1}, "budgets": FREE, "consolidation_policy": "Balanced", "balanced_k": 0.5,
             "instance_types": [kind(8, 0.39), kind(4, 0.36)]}  # fmt: skip
     kept = simulated(pool, Deployment("web", ONE_CORE, replicas=4), until="20m")
@@ -304,12 +305,12 @@ def test_when_empty_leaves_nodes_with_pods_alone_and_balanced_those_not_worth_it
     assert kept.frames.disruptions["detail"].str.contains("Balanced: score").any()
 
 
-def test_budgets_hold_consolidation_back_and_schedules_open_it():
+def test_node_budgets_block_consolidation_by_schedule_and_reason():
     pool, parts = shrinking(budgets=[{"nodes": "0"}])
     none = simulated(pool, parts, until="30m")
     assert decided(none, "method") == []
     assert "the pool's disruption budget allows none now" in set(none.frames.disruptions["detail"])
-    # Nothing in the first half of each hour.
+    # No disruption in the first half of each hour.
     shut = NodeBudget(nodes="0", schedule="0 * * * *", duration="30m")
     pool, parts = shrinking(budgets=[shut, *FREE])
     later = simulated(pool, parts, until="50m")
@@ -319,8 +320,8 @@ def test_budgets_hold_consolidation_back_and_schedules_open_it():
     assert decided(simulated(pool, parts, until="30m"), "method") == []
 
 
-def test_a_cordoned_node_uses_up_nothing_of_the_budget():
-    # Its pod may not be evicted, so that it stays as it is.
+def test_cordoned_node_does_not_consume_budget():
+    # The pod cannot be evicted, so the node stays cordoned.
     held = Health(
         budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=0)],
         drains=[Drain(node="default.eight-0", at="1s")],
@@ -330,28 +331,28 @@ def test_a_cordoned_node_uses_up_nothing_of_the_budget():
     assert run.frames.node_intervals["end"].tolist() == ["still there", "removed", "removed"]
 
 
-def test_nodes_that_take_no_pods_go_as_others_do():
+def test_cordoned_and_failed_nodes_are_removed():
     pool = {"instance_types": [TWO], "initial": {"two": 3}, "budgets": FREE}
     web = Deployment("web", ONE_CORE, replicas=4)
     drained = simulated(pool, web, until="5m", health=Health(drains=[Drain(node="default.two-0", at="1s")]))
     assert drained.frames.node_intervals.set_index("node")["ended_s"]["default.two-0"] == 35.0
     broken = [ListedFailures(events=[{"node": "default.two-0", "at": "10m", "duration": "2h"}])]
     run = simulated({**pool, "consolidate_after": "2m"}, Deployment("web", ONE_CORE, replicas=5), "30m", faults=broken)
-    # Its pods are told to go five minutes after it was found not ready; others are there in their place by then.
+    # The pods are evicted five minutes after the node becomes unready, and then replaced.
     assert run.frames.node_intervals["end"].tolist() == ["removed", "still there", "still there", "still there"]
 
 
 @pytest.mark.parametrize("kind", [Deployment, StatefulSet, None])
-def test_pods_that_come_back_once_they_are_gone_keep_their_room(kind):
+def test_capacity_is_reserved_for_pods_recreated_after_termination(kind):
     four = {"pod": list("abcd"), "cpu": [1] * 4, "memory": ["1Gi"] * 4}
     pods = k8slab.Workload.from_frame(four) if kind is None else kind("db", ONE_CORE, replicas=4)
     run = simulated({"instance_types": [TWO, FOUR], "initial": {"four": 4}, "budgets": ()}, pods, until="5m")
-    # Three nodes go; the one that is left isn't given up for a smaller one while their pods are on their way to it.
+    # Three nodes are removed. The last one is not replaced by a smaller one while their pods are moving to it.
     assert [method for method, in decided(run, "method")] == ["multi-node consolidation"] * 3
     assert run.metrics["nodes_launched"][0] == 0
 
 
-def test_evictions_honour_disruption_budgets():
+def test_evictions_respect_disruption_budgets():
     pool, parts = shrinking()
     held = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=0)])
     kept = simulated(pool, parts, until="30m", health=held)
@@ -364,7 +365,7 @@ def test_evictions_honour_disruption_budgets():
     assert ready.min() >= 3
 
 
-def test_who_has_two_budgets_cannot_be_evicted_whatever_they_allow():
+def test_pod_with_two_budgets_is_never_evicted():
     pool, parts = shrinking()
     budgets = [DisruptionBudget(name=name, workload="web", max_unavailable=2) for name in ("one", "other")]
     run = simulated(pool, parts, until="30m", health=Health(budgets=budgets))
@@ -372,7 +373,7 @@ def test_who_has_two_budgets_cannot_be_evicted_whatever_they_allow():
     assert run.frames.disruptions["detail"].tolist() == told
 
 
-def test_who_is_not_ready_may_always_be_evicted_where_a_budget_says_so():
+def test_always_allow_policy_permits_evicting_unready_pods():
     def gone(policy):
         budget = DisruptionBudget(name="web", workload="web", max_unavailable=0, unhealthy_pod_eviction_policy=policy)
         web = Deployment("web", ONE_CORE, replicas=2, startup="2h")
@@ -383,15 +384,15 @@ def test_who_is_not_ready_may_always_be_evicted_where_a_budget_says_so():
     assert (gone("AlwaysAllow"), gone(None)) == (2, 0)
 
 
-def test_nodes_are_looked_at_again_once_a_budgets_pods_are_ready():
+def test_nodes_are_reconsidered_when_budgeted_pods_become_ready():
     one = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=1)])
     web = Deployment("web", ONE_CORE, replicas=2, startup="6m")
     run = simulated({"initial": {"eight": 2}, "budgets": FREE}, web, until="10m", health=one)
-    # Nothing else happens: they are at 360 s, and what is decided then is looked at again.
+    # The only event is that the pods become ready at 360 s. Validation takes another 15 s.
     assert min(at for at, in decided(run, "time_ns")) == 375 * S
 
 
-def test_pods_and_nodes_that_must_not_be_disturbed():
+def test_do_not_disrupt_protects_pods_and_nodes():
     pods = k8slab.Workload.from_frame(
         {"pod": ["a", "b"], "cpu": [1, 1], "memory": ["1Gi"] * 2, f"label:{DO_NOT_DISRUPT}": ["true", None]}
     )
@@ -407,23 +408,23 @@ def test_pods_and_nodes_that_must_not_be_disturbed():
     assert bare.metrics["pods_evicted"][0] == 0
     agent = DaemonSet("agent", {"cpu": "100m", "memory": "1Mi"}, labels={DO_NOT_DISRUPT: "true"})
     assert decided(simulated(pool, [agent], until="5m"), "node") == []
-    # But nodes that are too old go, and don't wait for it.
+    # Expiration ignores the label.
     expired = simulated({**pool, "expire_after": "2m"}, [agent], until="5m")
     assert expired.frames.node_intervals["end"].tolist() == ["removed"] * 2
 
 
-def test_nodes_expire_whatever_budgets_say_and_their_pods_move_on():
+def test_expiration_ignores_node_budgets_and_reschedules_pods():
     pool = {"expire_after": "10m", "budgets": [{"nodes": "0"}], "initial": {"four": 1}}
     run = simulated(pool, Deployment("web", ONE_CORE, replicas=3), until="16m")
     expired = decided(run, "time_ns", "method", "reason")
     assert expired[0] == (600 * S, "expiration", "Expired")
     assert run.frames.node_intervals["end"].value_counts().to_dict() == {"removed": 1, "still there": 1}
-    # The new node is asked for as soon as the old one is to go.
+    # The new node is requested as soon as the old one expires.
     assert run.frames.node_intervals["launched_s"].tolist()[1] == 601.0
     assert run.frames.pods.query("node == 'default.four-1'")["pod"].size == 3
 
 
-def test_a_node_that_will_not_empty_goes_after_its_grace():
+def test_blocked_node_is_removed_after_termination_grace_period():
     held = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=0)])
     pool = {"expire_after": "10m", "initial": {"four": 1}, "budgets": [{"nodes": "0"}]}
     web = Deployment("web", ONE_CORE, replicas=2)
@@ -437,13 +438,13 @@ def test_a_node_that_will_not_empty_goes_after_its_grace():
 
 @pytest.mark.parametrize(
     ("budgets", "launched"),
-    # Pods that may never go ask for no room, nor do those with two budgets. Others get it once, and it is kept.
+    # Pods that can never be evicted, or have two budgets, get no new capacity. Others get it once, and it is kept.
     [
         ([{"max_unavailable": 0}], 0), ([{"min_available": "100%"}], 0), ([{"min_available": 1}] * 2, 0),
         ([{"min_available": 4}], 2),
     ],
 )  # fmt: skip
-def test_a_drain_that_is_held_up_launches_no_node_twice(budgets, launched):
+def test_blocked_drain_launches_no_duplicate_nodes(budgets, launched):
     held = Health(budgets=[DisruptionBudget(name=f"{n}", workload="web", **one) for n, one in enumerate(budgets)])
     pool = {"instance_types": [TWO], "expire_after": "10m", "initial": {"two": 2}, "budgets": ()}
     run = simulated(pool, Deployment("web", ONE_CORE, replicas=4), until="20m", health=held)
@@ -451,15 +452,15 @@ def test_a_drain_that_is_held_up_launches_no_node_twice(budgets, launched):
     assert run.frames.node_intervals["end"].tolist() == ["still there"] * (2 + launched)
 
 
-def test_an_expired_node_goes_though_its_kubelet_is_dead():
+def test_expired_node_is_removed_despite_failed_kubelet():
     pool = {"expire_after": "10m", "initial": {"four": 1}}
     dead = ListedFailures(events=[{"node": "default.four-0", "at": "9m50s", "duration": "6h"}])
     run = simulated(pool, Deployment("web", ONE_CORE, replicas=3), until="15m", faults=[dead])
-    # Its pods are told to go at 600 s, and are given up a minute after their grace of 30 s.
+    # The pods are evicted at 600 s, and abandoned a minute after their 30 s grace period.
     assert run.frames.node_intervals["ended_s"].iloc[0] == 700.0
 
 
-def test_a_replacement_that_never_comes_lets_its_node_stay():
+def test_node_is_kept_if_replacement_never_registers():
     pool, parts = shrinking(instance_types=[kind(4, 0.2, boot="1h"), EIGHT])
     run = simulated(pool, parts, until="40m", registration="5m")
     assert ("failed", "its replacement hasn't come in time") in decided(run, "decision", "detail")
@@ -469,7 +470,7 @@ def test_a_replacement_that_never_comes_lets_its_node_stay():
     )
 
 
-def test_a_node_that_is_given_up_is_asked_for_again():
+def test_launch_is_retried_after_registration_timeout():
     slow = kind(2, 0.1, boot="1h")
     run = simulated({"instance_types": [slow]}, Deployment("web", ONE_CORE, replicas=3), "12m", registration="5m")
     ups = steps(run, "time_ns", "action", actions=["scale-up", "scale-up-failed"])
@@ -478,11 +479,11 @@ def test_a_node_that_is_given_up_is_asked_for_again():
     ]  # fmt: skip
 
 
-# -- pods that look at other pods --------------------------------------------------------------------------------
+# -- inter-pod constraints ---------------------------------------------------------------------------------------
 
 
 def owned(count, cpu, **rules):
-    """Pods of app web with these rules about other pods."""
+    """Return pods of app web with these inter-pod constraints."""
     app = {"app": Codes.constant("web", count)}
     amounts = [[cpu, 2**30, 1]] * count
     specs = Codes.constant(PodSpec(**rules), count)
@@ -492,7 +493,7 @@ def owned(count, cpu, **rules):
 WEB = (Requirement("app", "In", ("web",)),)
 
 
-def test_pods_apart_get_a_node_each_and_keep_it():
+def test_hostname_anti_affinity_gets_and_keeps_one_node_per_pod():
     apart = owned(4, 500, anti_affinity=(PodTerm(HOSTNAME, WEB, ("default",)),))
     run = simulated({"budgets": FREE}, apart, until="10m")
     placed = run.frames.pods["node"]
@@ -502,7 +503,7 @@ def test_pods_apart_get_a_node_each_and_keep_it():
     assert decided(run, "decision") == []
 
 
-def test_pods_spread_over_zones_have_nodes_launched_where_they_are_wanted():
+def test_nodes_are_launched_in_zones_required_by_spread_and_affinity():
     even = owned(7, 1500, spread=(SpreadConstraint(ZONE, 1, True, WEB),))
     run = simulated({"zones": ["a", "b", "c"], "consolidate_after": "Never"}, even, until="5m")
     zone = run.frames.pods["node"].str.split(".").str[2].str[0]
@@ -528,7 +529,7 @@ def test_preferences_launch_nodes_and_keep_them():
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_plug_in_by_plug_in_plans_what_the_kernels_plan(monkeypatch, seed):
+def test_plugin_simulation_matches_kernel_simulation(monkeypatch, seed):
     quick = breathing(seed, until="20m", budgets=FREE, limits={"cpu": 40})
     monkeypatch.setattr(FeasibilityCache, "any_relational", lambda self, classes: True)
     slow = breathing(seed, until="20m", budgets=FREE, limits={"cpu": 40})
@@ -537,7 +538,7 @@ def test_plug_in_by_plug_in_plans_what_the_kernels_plan(monkeypatch, seed):
     assert quick.frames.disruptions.equals(slow.frames.disruptions)
 
 
-# -- together ------------------------------------------------------------------------------------------------------
+# -- pod streams ---------------------------------------------------------------------------------------------------
 
 
 def breathing(seed, until="1h", every="30s", extra=(), karpenter=None, **pool):
@@ -548,7 +549,7 @@ def breathing(seed, until="1h", every="30s", extra=(), karpenter=None, **pool):
     return simulated(pool, stream, until=until, seed=seed, **(karpenter or {}))
 
 
-def test_a_stream_makes_the_cluster_breathe_and_is_the_same_again():
+def test_pod_stream_scales_up_and_down_deterministically():
     first, again = breathing(3), breathing(3)
     assert first.frames.node_intervals.equals(again.frames.node_intervals)
     assert first.frames.disruptions.equals(again.frames.disruptions)
@@ -564,7 +565,7 @@ def test_a_stream_makes_the_cluster_breathe_and_is_the_same_again():
     st.sampled_from(["10s", "7s"]),
     st.sampled_from(["30s", "20m"]),
 )
-def test_living_through_waits_at_once_is_as_waking_it_for_each_pod(seed, batch, poll, boot):
+def test_fast_forward_matches_stepped_run(seed, batch, poll, boot):
     slow_to_come = kind(2, 0.09, "slow", boot=boot, launch_failure=0.3)
     frames = []
     for leaps in (True, False):
@@ -581,7 +582,7 @@ def test_living_through_waits_at_once_is_as_waking_it_for_each_pod(seed, batch, 
 
 
 def counted(patch, *, leaps):
-    """The instants that a calendar goes through step by step, all of them where it may not leap."""
+    """Return a list that grows with each single calendar step, and optionally disable fast-forwarding."""
     steps, step = [], Calendar.step
     patch.setattr(Calendar, "step", lambda self: steps.append(1) or step(self))
     if not leaps:
@@ -589,7 +590,7 @@ def counted(patch, *, leaps):
     return steps
 
 
-# A run takes half a second: none is made smaller.
+# Skip shrinking, because each run takes half a second.
 @settings(max_examples=examples(6), deadline=None, phases=[Phase.generate])
 @given(
     st.integers(0, 99),
@@ -597,12 +598,12 @@ def counted(patch, *, leaps):
     st.sampled_from(["WhenEmpty", "WhenEmptyOrUnderutilized", "Balanced"]),
     st.sampled_from([12, 40, 1000]),
 )
-def test_limits_budgets_and_money_in_any_history(seed, nodes, policy, cores):
-    """`simulated` checks each."""
+def test_limits_budgets_and_costs_hold_in_random_runs(seed, nodes, policy, cores):
+    """The assertions are in `check`, which runs after every simulation."""
     breathing(seed, budgets=[NodeBudget(nodes=nodes)], consolidation_policy=policy, limits={"cpu": cores})
 
 
-def test_nodes_that_fail_and_nodes_that_come_live_together():
+def test_karpenter_works_with_node_failures():
     parts = [Deployment("app", ONE_CORE, replicas=14), DaemonSet("agent", {"cpu": "100m", "memory": "1Mi"})]
     faults = [NodeFailures(name="crash", mtbf="2h", repair="20m")]
     run = simulated({}, parts, until="6h", faults=faults, seed=2)
@@ -647,7 +648,7 @@ def test_nodes_that_fail_and_nodes_that_come_live_together():
         ({"limits": ["cpu"]}, InputError, r"limits: \['cpu'\]; expected a mapping"),
     ],
 )  # fmt: skip
-def test_what_a_node_pool_cannot_be(given, error, message):
+def test_invalid_node_pool_is_rejected(given, error, message):
     with pytest.raises(error, match=message):
         NodePool(**given)
 
@@ -672,17 +673,17 @@ def test_what_a_node_pool_cannot_be(given, error, message):
         ({"starts": "monday"}, InputError, "starts='monday'; expected a date such as"),
     ],
 )  # fmt: skip
-def test_what_karpenter_cannot_be(given, error, message):
+def test_invalid_karpenter_options_are_rejected(given, error, message):
     with pytest.raises(error, match=message):
         Karpenter(**given)
 
 
-def test_a_limit_on_what_no_node_has():
+def test_limit_on_unknown_resource_is_rejected():
     with pytest.raises(UnknownName, match=r"unknown resource 'nvidia.com/gpu'.*node pool 'default', limits"):
         simulated({"limits": {"nvidia.com/gpu": 4}}, Deployment("app", ONE_CORE), until="1m")
 
 
-def test_a_scenario_file_may_have_one():
+def test_scenario_configures_karpenter():
     pools = [{"name": "general", "instance_types": ["general-4", "general-8"], "initial": {"general-4": 1},
               "budgets": [{"nodes": "20%", "schedule": "@daily", "duration": "8h"}]}]  # fmt: skip
     table = {
@@ -700,7 +701,7 @@ def test_a_scenario_file_may_have_one():
     assert run.metrics["pods_never_placed"][0] == 0
 
 
-def test_karpenter_and_cluster_autoscaler_do_not_share_a_cluster():
+def test_second_node_autoscaler_is_rejected():
     two = [Karpenter(node_pools=[{"initial": {"general-4": 1}}]), Karpenter(name="other")]
     with pytest.raises(InputError, match="2 node autoscalers; expected one"):
         k8slab.Simulation(cluster_of(two[0].groups), Deployment("app", ONE_CORE), autoscalers=two).run("1m")

@@ -1,4 +1,4 @@
-"""Autoscalers of a simulated run: what they are given, what comes out, and that they disturb nobody."""
+"""Horizontal pod autoscalers in simulations: scaling, determinism and validation."""
 
 from __future__ import annotations
 
@@ -45,15 +45,15 @@ def steps(done, name="web"):
     return list(zip((frame["time_ns"] // S).tolist(), frame["desired"].tolist(), strict=True))
 
 
-# -- what comes out ------------------------------------------------------------------------
+# -- scaling -------------------------------------------------------------------------------
 
 
-def test_replicas_follow_the_load_of_the_day():
+def test_replicas_follow_daily_load():
     done = run([HorizontalAutoscaler("web", 2, 20, [Metric(utilization=60)])], until="15h")
     seen = done.frames.autoscaling
     check_frame("run_autoscaling", seen)
     check_frame("run_scaling", done.frames.scaling)
-    # 3 cores at 60 % of half a core each are 10 pods; at the peak, 5.7 cores, 19; a tolerance of a tenth beside.
+    # 3 cores at 60% of 0.5 cores need 10 pods, and the peak of 5.7 cores needs 19. The tolerance is 10%.
     wanted = np.ceil(Load("3", swing=0.9).at(seen["time_ns"].to_numpy()) / 300)
     settled = seen["time_ns"] > 3600 * S
     assert (np.abs(seen["replicas"] - np.maximum(wanted, 2))[settled] <= 0.15 * wanted[settled] + 1).all()
@@ -61,14 +61,14 @@ def test_replicas_follow_the_load_of_the_day():
     assert (seen["value"] / seen["target"]).dropna().between(0, 3.5).all()
 
 
-def test_a_constant_load_is_met_as_soon_as_samples_count_and_nothing_flaps():
+def test_constant_load_converges_without_flapping():
     done = run([HorizontalAutoscaler("web", 1, 20, [Metric(utilization=50)])], [deployment(load=Load("2"))], "1h")
     # 2 cores over 3 pods of half a core: 133 %, so 8. Pods are ready after 20 s, and sampled for a whole 15 s at 45 s.
     assert steps(done) == [(45, 6), (60, 8)]
     assert done.frames.scaling["limited"].iloc[-1] == "DesiredWithinRange"
 
 
-def test_metrics_of_all_kinds():
+def test_each_metric_kind_scales_to_its_target():
     custom = {"name": "hits", "source": Series(900)}
     for metric, wanted in (
         (Metric(kind="External", value="300", **custom), None),
@@ -82,13 +82,13 @@ def test_metrics_of_all_kinds():
         done = run([HorizontalAutoscaler("web", 1, 12, [metric])], parts, "1h")
         last = done.frames.autoscaling.iloc[-1]
         if wanted is None:
-            assert last["replicas"] == 12, metric  # three times the target whatever it does: the most there may be
+            assert last["replicas"] == 12, metric  # the metric stays above its target, so the maximum is reached
             assert done.frames.scaling["limited"].iloc[-1] == "TooManyReplicas"
         else:
             assert last["replicas"] == wanted, metric
 
 
-def test_a_container_that_is_not_there_is_a_condition():
+def test_unknown_container_warns_and_sets_condition():
     metric = Metric(kind="ContainerResource", container="sidecar", utilization=50)
     with pytest.warns(InputWarning, match="container 'sidecar' will report no metrics"):
         done = run([HorizontalAutoscaler("web", metrics=[metric])], until="10m")
@@ -96,7 +96,7 @@ def test_a_container_that_is_not_there_is_a_condition():
     assert steps(done) == []
 
 
-def test_a_source_may_be_silent_for_a_while():
+def test_scaling_resumes_when_metric_source_reports():
     source = lambda now_ns: None if now_ns < 600 * S else 900.0  # noqa: E731
     metric = Metric(kind="External", name="queue", average="100", source=source)
     done = run([HorizontalAutoscaler("web", 1, 20, [metric])], until="1h")
@@ -112,7 +112,7 @@ def test_the_threshold_rule_takes_one_step_at_a_time():
     check_frame("run_autoscaling", done.frames.autoscaling)
 
 
-def test_pictures_can_be_drawn():
+def test_autoscaling_plot_has_one_panel_per_metric():
     both = [
         HorizontalAutoscaler("web", 2, 20, [Metric(utilization=60), Metric(resource="memory", utilization=90)]),
         ThresholdAutoscaler("api"),
@@ -129,7 +129,7 @@ def test_pictures_can_be_drawn():
     plt.close("all")
 
 
-# -- the same bytes, and nobody disturbed --------------------------------------------------
+# -- determinism and independence ----------------------------------------------------------
 
 
 def busy():
@@ -137,14 +137,14 @@ def busy():
     return [PodStream("jobs", shapes, Poisson("5m"), "30m"), deployment(), deployment("api", load=None)]
 
 
-def test_two_runs_are_the_same():
+def test_same_seed_gives_same_frames():
     autoscalers = [HorizontalAutoscaler("web", 1, 9), ThresholdAutoscaler("api")]
     one, two = (run(autoscalers, busy(), "2h", seed=3) for _ in range(2))
     for name in one.frames:
         assert one.frames[name].equals(two.frames[name]), name
 
 
-def test_one_autoscaler_more_leaves_the_other_streams_as_they_were():
+def test_adding_autoscaler_does_not_change_pod_streams():
     without, with_one = run((), busy(), "2h"), run([HorizontalAutoscaler("web", 1, 9)], busy(), "2h")
 
     def stream(done):
@@ -155,7 +155,7 @@ def test_one_autoscaler_more_leaves_the_other_streams_as_they_were():
     assert stream(without).reset_index(drop=True).equals(stream(with_one).reset_index(drop=True))
 
 
-def test_those_with_the_same_flags_are_one_loop():
+def test_autoscalers_with_equal_flags_share_a_controller():
     from k8slab.simulation.pod_autoscaling.horizontal import build_autoscalers
     from k8slab.simulation.runtime.engine import new_world
 
@@ -218,12 +218,12 @@ def test_those_with_the_same_flags_are_one_loop():
         (lambda: run(HorizontalAutoscaler("web")), "autoscalers: a single HorizontalAutoscaler; expected a list"),
     ],
 )  # fmt: skip
-def test_bad_input_is_named(make, message):
+def test_invalid_autoscaler_options_are_rejected(make, message):
     with pytest.raises(InputError, match=message):
         make()
 
 
-def test_a_source_that_gives_no_number_is_named():
+def test_nan_from_metric_source_raises_plugin_error():
     broken = Metric(kind="External", name="jobs", average=1, source=lambda now_ns: float("nan"))
     with pytest.raises(PluginError, match="the source of metric 'web/jobs' returned nan; expected a number"):
         run([HorizontalAutoscaler("web", metrics=[broken])])
@@ -236,7 +236,7 @@ SCENARIO = {
 }
 
 
-def test_a_scenario_has_autoscalers():
+def test_scenario_configures_horizontal_autoscaler():
     table = {
         **SCENARIO,
         "autoscaler": [

@@ -1,4 +1,4 @@
-"""Elections by the ten thousand against the published figures, the thesis' formulas, and themselves."""
+"""The compiled election model against published figures, the formulas of the Raft thesis, and the Raft core."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ MEASURED = {
 }
 
 
-def test_the_dice_are_splitmix64():
+def test_random_generator_is_splitmix64():
     dice = np.array([12345], dtype=np.uint64)
     state = 12345
     for _ in range(100):
@@ -48,7 +48,7 @@ def test_the_dice_are_splitmix64():
 
 
 @pytest.mark.parametrize("timeout", MEASURED)
-def test_time_without_a_leader_is_as_measured(timeout):
+def test_time_without_leader_matches_published_measurements(timeout):
     median, slowest, mean = MEASURED[timeout]
     elections = after_crash(timeout, trials=10_000, seed=1)
     assert elections.quantile(0.5) == pytest.approx(median, rel=0.1)
@@ -56,11 +56,11 @@ def test_time_without_a_leader_is_as_measured(timeout):
     assert elections.quantile(0.99) == pytest.approx(slowest, rel=0.35)
 
 
-def test_timers_that_differ_by_five_milliseconds():
+def test_five_millisecond_timeout_range_matches_published_median():
     assert after_crash((150, 155), trials=10_000, seed=1).quantile(0.5) == pytest.approx(287.3, rel=0.25)
 
 
-def test_the_narrower_the_range_the_longer_it_takes():
+def test_narrow_timeout_range_slows_elections():
     ranges = ((150, 151), (150, 155), (150, 300), (150, 200), (150, 175))
     medians = [after_crash(timeout, seed=2).quantile(0.5) for timeout in ranges]
     assert medians == sorted(medians, reverse=True)
@@ -80,7 +80,7 @@ def test_the_narrower_the_range_the_longer_it_takes():
         (2, False, 598.5, 714.5, 0.1),
     ],
 )
-def test_a_wide_area_network_is_as_the_thesis_simulated(dead, same_logs, median, mean, within):
+def test_wide_area_elections_match_thesis_simulation(dead, same_logs, median, mean, within):
     elections = wide_area(dead, same_logs=same_logs, seed=3)
     assert elections.quantile(0.5) == pytest.approx(median, rel=within)
     assert elections.mean == pytest.approx(mean, rel=within)
@@ -107,7 +107,7 @@ SPLIT_VOTES = {
     "size", [size if size in ((3, 1), (5, 1)) else pytest.param(size, marks=pytest.mark.long) for size in SPLIT_VOTES],
     ids=str,
 )  # fmt: skip
-def test_split_votes_are_as_rare_as_the_formula_says(size):
+def test_split_vote_rate_matches_formula(size):
     for delay, percent in zip(DELAYS, SPLIT_VOTES[size], strict=True):
         assert 100 * split_probability(*size, delay) == pytest.approx(percent, abs=0.006)
         elections = split_votes(*size, (delay, delay), seed=4)
@@ -124,19 +124,19 @@ MEAN_ELECTIONS = {
 
 
 @pytest.mark.parametrize("size", MEAN_ELECTIONS, ids=str)
-def test_the_mean_election_is_as_the_formula_says_where_votes_seldom_split(size):
+def test_mean_election_time_matches_formula(size):
     for spread, published in zip(SPREADS, MEAN_ELECTIONS[size], strict=True):
         assert spread * mean_election(*size, 1 / spread) == pytest.approx(published, abs=0.06 if spread > 2 else 0.25)
         if spread >= 10:
             elections = split_votes(*size, (1 / spread, 1 / spread), trials=5_000, seed=4)
-            # Fresh timers all around: nobody waits for a heartbeat that came a quarter earlier.
+            # All timers start fresh here, so remove the formula's offset of a quarter for the last heartbeat.
             assert spread * (elections.mean - 0.25) == pytest.approx(published, rel=0.07)
             terms = 1 / (1 - split_probability(*size, 1 / spread))
             assert elections.term.mean() == pytest.approx(terms, rel=0.06)
 
 
-def test_a_spread_of_ten_to_twenty_delays_is_the_rule():
-    """At most some 40 % of split votes with a bare majority up to nine servers, and a mean near 20 delays."""
+def test_spread_of_ten_to_twenty_delays_bounds_splits_and_mean():
+    """With a bare majority of up to nine servers, at most about 40% of votes split, and the mean is near 20 delays."""
     for members in (3, 5, 7, 9):
         dead = members - (members // 2 + 1)
         assert split_probability(members, dead, 1 / 10) < 0.41
@@ -145,11 +145,11 @@ def test_a_spread_of_ten_to_twenty_delays_is_the_rule():
 
 
 @pytest.mark.parametrize(("dead", "published"), [(1, 0.16), (2, 0.395)])
-def test_split_votes_with_delays_that_vary(dead, published):
+def test_split_vote_rate_with_variable_delays_matches_thesis(dead, published):
     assert split_share(split_votes(5, dead, (0.1, 0.2), seed=5)) == pytest.approx(published, abs=0.02)
 
 
-def test_the_earliest_of_several_timers():
+def test_earliest_timer_distribution_matches_formula():
     """P(earliest of s uniform timers <= t) = 1 - (1 - t)^s; mean 1 / (s + 1)."""
     elections = run_elections(
         ElectionSetup(members=5, dead=1, timeout=(1.0, 2.0), delay=(0.0, 0.0)), trials=20_000, seed=6
@@ -161,7 +161,7 @@ def test_the_earliest_of_several_timers():
 
 
 @given(seed=st.integers(0, 2**63), members=st.integers(1, 7), loss=st.sampled_from([0.0, 0.2]))
-def test_a_trial_is_a_function_of_its_seed(seed, members, loss):
+def test_trials_are_deterministic_for_a_seed(seed, members, loss):
     setup = ElectionSetup(members=members, loss=loss)
     one, other = (run_elections(setup, trials=5, seed=seed) for _ in range(2))
     assert one.time.tolist() == other.time.tolist()
@@ -170,15 +170,15 @@ def test_a_trial_is_a_function_of_its_seed(seed, members, loss):
     assert (one.term >= 1).all()
 
 
-def test_without_a_majority_nobody_leads():
+def test_no_leader_is_elected_without_majority():
     elections = run_elections(ElectionSetup(members=4, dead=2), trials=10, horizon=10_000)
     assert np.isinf(elections.time).all()
     assert elections.leaders.sum() == 0
     assert elections.candidacies.min() > 10
 
 
-def test_a_member_whom_nobody_reaches_deposes_leaders_unless_it_asks_first():
-    """Its messages arrive, none arrive at it. With check_quorum and pre-vote it must ask, and nobody agrees."""
+def test_pre_vote_stops_unreachable_member_from_deposing_leaders():
+    """The member can send but not receive. With check_quorum and pre-vote, the others reject its pre-votes."""
     loss = np.zeros((5, 5))
     loss[:, 4] = 1.0
     share = {}
@@ -190,7 +190,7 @@ def test_a_member_whom_nobody_reaches_deposes_leaders_unless_it_asks_first():
     assert share[False] < 0.9 < 0.95 < share[True]
 
 
-def test_frames_have_a_row_a_trial():
+def test_frame_has_one_row_per_trial():
     frame = after_crash((150, 300), trials=7).to_frame()
     assert list(frame) == ["trial", "time", "term", "served_share", "candidacies", "leaders"]
     assert len(frame) == 7
@@ -207,12 +207,12 @@ def test_frames_have_a_row_a_trial():
         ({"loss": 1.5}, "from 0 to 1"),
     ],
 )
-def test_a_setup_that_cannot_be_is_refused(wrong, words):
+def test_invalid_setup_is_rejected(wrong, words):
     with pytest.raises(InputError, match=words):
         ElectionSetup(**wrong)
 
 
-def test_unknown_ends_are_refused():
+def test_invalid_run_options_are_rejected():
     with pytest.raises(InputError, match="expected one of elected, heard, horizon"):
         run_elections(ElectionSetup(), until="doomsday")
     with pytest.raises(InputError, match="at least one trial"):
@@ -222,7 +222,7 @@ def test_unknown_ends_are_refused():
 
 
 def object_elections(seeds, members, delay_ms, loss):
-    """When the object core's first leader was elected, in ms, under the laboratory's clock with ticks of 5 ms."""
+    """Yield the time of the Raft core's first election in ms, simulated with ticks of 5 ms."""
     names = tuple(f"n{number}" for number in range(members))
     network = NetworkModel((delay_ms[0] * MS, delay_ms[1] * MS), loss)
     for seed in seeds:
@@ -236,11 +236,11 @@ def object_elections(seeds, members, delay_ms, loss):
 @pytest.mark.parametrize(
     ("members", "delay_ms", "loss"), [(3, (1, 5), 0.0), (5, (10, 30), 0.0), (5, (10, 30), 0.2)], ids=str
 )
-def test_the_compiled_model_is_distributed_as_the_object_core(members, delay_ms, loss):
+def test_compiled_model_matches_core_distribution(members, delay_ms, loss):
     """Two-sample Kolmogorov-Smirnov; 30 to 59 ticks of 5 ms, the first of them cut short, are 145 to 295 ms."""
     slow = list(object_elections(range(300), members, delay_ms, loss))
     setup = ElectionSetup(members=members, timeout=(145, 295), delay=delay_ms, loss=loss, patient_on_new_term=True)
     fast = run_elections(setup, trials=10_000, seed=9).time
     assert chance_of(slow, fast) > 0.01
-    # And the test can tell: a tenth more patience would not pass.
+    # The test is sensitive enough to reject a 10% difference.
     assert chance_of(slow, fast * 1.1) < 0.01

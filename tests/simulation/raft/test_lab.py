@@ -1,4 +1,4 @@
-"""The laboratory: schedules without a violation, faults one by one, shrinking, frames."""
+"""RaftLab: random schedules, individual faults, shrinking and result frames."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ def violations(seeds):
     return [(run.schedule.seed, run.violation) for run in RaftLab().search(seeds) if run.violation is not None]
 
 
-def test_random_schedules_break_no_rule():
+def test_random_schedules_have_no_violation():
     assert violations(range(40)) == []
 
 
 @pytest.mark.long
-def test_five_hundred_random_schedules_break_no_rule():
+def test_five_hundred_random_schedules_have_no_violation():
     assert violations(range(10_000, 10_500)) == []
 
 
-def test_a_run_is_a_function_of_its_schedule():
+def test_same_schedule_gives_same_run():
     one, other = (RaftLab().play(random_schedule(11)) for _ in range(2))
     assert one.record == other.record
     assert one.history == other.history
@@ -59,7 +59,7 @@ def writes(count):
 
 
 def last_values(run):
-    """What the key holds after the last answered write of a calm run."""
+    """Return the value of the key after the last acknowledged write."""
     return max((op.answer for op in run.history if op.key == "x" and op.answer is not None), key=len)
 
 
@@ -77,7 +77,7 @@ def last_values(run):
     ],
     ids=lambda faults: type(faults[0]).__name__,
 )
-def test_every_write_is_done_exactly_once_whatever_fails(faults):
+def test_every_write_is_applied_exactly_once_under_faults(faults):
     lab = RaftLab(members=3, seed=5, network=NetworkModel(loss=0.1, duplicate=0.1), disk=DiskModel((0, 5 * MS)))
     run = lab.run(*faults, *writes(20))
     assert run.violation is None
@@ -85,8 +85,8 @@ def test_every_write_is_done_exactly_once_whatever_fails(faults):
     assert sorted(last_values(run)) == list(range(20))
 
 
-def test_the_leader_is_meant_in_every_action():
-    """Where nobody leads yet, nobody is meant."""
+def test_every_action_accepts_leader_placeholder():
+    """The action has no effect while there is no leader."""
     actions = [
         lambda at: Restart(at, LEADER),
         lambda at: SlowDisk(at, LEADER, 20),
@@ -103,7 +103,7 @@ def test_the_leader_is_meant_in_every_action():
     assert run.elections()["leader"].iloc[-1] != first
 
 
-def test_a_voter_alone_answers_reads_while_its_membership_is_joint_with_itself():
+def test_sole_voter_answers_reads_in_joint_configuration():
     actions = (
         ChangeMembers(420 * MS, (Change("voter", "n1"),), "explicit"),
         Request(600 * MS, client=1, kind="get", key="y"),
@@ -111,7 +111,7 @@ def test_a_voter_alone_answers_reads_while_its_membership_is_joint_with_itself()
     assert RaftLab(1).run(*actions, until_ns=SECOND).violation is None
 
 
-def test_queues_on_the_way_hold_messages_up_and_break_nothing():
+def test_network_tail_latency_delays_messages_without_violation():
     """Uniform on 1 to 5 ms, and an exponential of mean 20 ms on top: a mean of 23."""
     run = RaftLab(3, seed=5, network=NetworkModel(tail_ns=20 * MS)).run(*writes(20), until_ns=2 * SECOND)
     assert run.violation is None
@@ -122,17 +122,17 @@ def test_queues_on_the_way_hold_messages_up_and_break_nothing():
     assert ways.max() > 80
 
 
-# A proposal that a follower passes on can arrive twice.
+# A proposal that a follower forwards can arrive twice.
 TWICE = NetworkModel(duplicate=0.5)
 
 
-def test_without_sessions_a_repeated_write_is_done_twice_and_the_checker_sees_it():
+def test_duplicate_write_without_sessions_violates_linearizability():
     verdicts = [RaftLab(3, seed, network=TWICE, sessions=False).run(*writes(20)).violation for seed in range(5)]
     assert "linearizability" in {violation.rule for violation in verdicts if violation is not None}
     assert [RaftLab(3, seed, network=TWICE).run(*writes(20)).violation for seed in range(5)] == [None] * 5
 
 
-def test_members_come_and_go_while_clients_write():
+def test_membership_changes_lose_no_concurrent_write():
     schedule = Schedule(
         ("n1", "n2", "n3"),
         seed=3,
@@ -151,11 +151,11 @@ def test_members_come_and_go_while_clients_write():
     assert final["n4"] == final["n5"] == final.max()
 
 
-def test_leases_answer_stale_reads_when_clocks_drift_and_asking_does_not():
-    """Thesis §6.4.1: a lease is as good as the clocks; one with a slow clock that is cut off reads what was."""
+def test_lease_reads_are_stale_under_clock_drift_but_read_index_is_not():
+    """Thesis §6.4.1: an isolated leader with a slow clock serves stale reads under its lease."""
     config = RaftConfig(pre_vote=True, check_quorum=True, lease_reads=True, step_down_on_removal=True)
     clocks = ClockModel(drift=0.6)
-    # Readers stay with the leader they know; each write is a new client's, which asks whoever leads now.
+    # Readers stay with the leader that they know. Each write uses a new client, which finds the current leader.
     reads = [Request(700 * MS + n * 5 * MS, client=n % 5, kind="get", key="x") for n in range(150)]
     puts = [Request(800 * MS + n * 50 * MS, client=10 + n, kind="put", key="x", value=n) for n in range(12)]
     faults = [Isolate(800 * MS, LEADER), Heal(3 * SECOND)]
@@ -165,13 +165,13 @@ def test_leases_answer_stale_reads_when_clocks_drift_and_asking_does_not():
     assert RaftLab(5, seed=15, config=asking, clocks=clocks).run(*faults, *reads, *puts).violation is None
 
 
-def test_a_run_that_broke_a_rule_is_cut_down_to_what_it_takes():
+def test_shrink_reduces_violation_to_minimal_schedule():
     labs = [RaftLab(3, seed, network=TWICE, sessions=False) for seed in range(5)]
     lab, run = next((lab, run) for lab in labs if (run := lab.run(*writes(20))).violation is not None)
     short = lab.shrink(run)
     assert short.violation.rule == run.violation.rule
     assert len(short.schedule.actions) < len(run.schedule.actions)
-    # Nothing of what is left could go.
+    # No remaining action can be removed.
     for position in range(len(short.schedule.actions)):
         actions = short.schedule.actions[:position] + short.schedule.actions[position + 1 :]
         again = play(replace(short.schedule, actions=actions), short.config, sessions=False)
@@ -184,7 +184,7 @@ def crashed():
     return RaftLab(3, seed=2).run(*writes(5), Crash(900 * MS, LEADER, down_ns=400 * MS))
 
 
-def test_frames_tell_what_happened(crashed):
+def test_frames_record_roles_messages_and_events(crashed):
     roles = crashed.roles()
     assert (roles["role"] == "leader").sum() >= 2
     assert (roles["role"] == "down").sum() == 1
@@ -198,7 +198,7 @@ def test_frames_tell_what_happened(crashed):
     assert events.loc[events["event"] == "action", "detail"].tolist() == ["Crash"]
 
 
-def test_elections_say_how_long_there_was_no_leader(crashed):
+def test_elections_report_time_without_leader(crashed):
     elections = crashed.elections()
     assert elections["term"].is_monotonic_increasing
     assert (elections["stood_ns"] <= elections["elected_ns"]).all()
@@ -219,7 +219,7 @@ def test_leadership_covers_the_time_and_adds_up_to_availability(crashed):
     assert 0.5 < crashed.availability() < 1.0
 
 
-def test_a_run_and_a_lab_can_be_looked_at(crashed):
+def test_run_and_lab_have_readable_reprs(crashed):
     assert ">violation</td><td style='text-align:left'>none</td>" in crashed._repr_html_()
     assert "<LabRun seed 2: 3 members, no violation>" in repr(crashed)
     assert "n1, n2, n3" in RaftLab(3)._repr_html_()
@@ -227,7 +227,7 @@ def test_a_run_and_a_lab_can_be_looked_at(crashed):
     assert len({log.terms[: log.committed - log.base_index] for log in crashed.logs}) == 1
 
 
-def test_frames_of_nothing_have_their_columns_all_the_same():
+def test_empty_frames_keep_their_columns():
     run = RaftLab(2, seed=1).play(Schedule(("a", "b"), faults_until_ns=1))
     empty = replace(run, history=(), record=type(run.record)([], [], []))
     for name in ("events", "roles", "elections", "messages", "commits", "operations", "commit_latency"):
@@ -253,6 +253,6 @@ def test_frames_of_nothing_have_their_columns_all_the_same():
         (lambda: Request(MS, client=1, kind="cas", key="x"), "kind='cas': expected put, append or get"),
     ],
 )
-def test_what_no_cluster_can_be_like_is_refused(wrong, words):
+def test_invalid_schedule_or_model_is_rejected(wrong, words):
     with pytest.raises(InputError, match=words):
         wrong()

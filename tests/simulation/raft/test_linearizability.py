@@ -1,4 +1,4 @@
-"""The checker of histories against a brute-force twin, and on histories known to be good or bad."""
+"""The linearizability checker against brute force, and on histories with known verdicts."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ operations = st.builds(
 
 
 @given(st.lists(operations, max_size=5))
-def test_the_checker_agrees_with_trying_every_order(history):
+def test_checker_matches_brute_force(history):
     assert bool(check_linearizable(history)) == naive_linearizable(history)
 
 
-# Few values, so that writes often find what they write, and swaps what they put there.
+# Few values, so that writes and swaps often leave the register unchanged.
 values = st.integers(1, 2)
 register_operations = st.builds(
     lambda asked, start, length: Operation(1, asked[0], "r", *asked[1:], start, start + length),
@@ -68,12 +68,12 @@ register_operations = st.builds(
 
 
 @given(st.lists(register_operations, min_size=3, max_size=5))
-def test_the_checker_agrees_with_trying_every_order_of_a_register(history):
+def test_checker_matches_brute_force_for_register(history):
     assert bool(check_linearizable(history, register_model)) == naive_linearizable(history, register_model)
 
 
 def good_history(seed, operations_=30):
-    """Operations that were done one at a time, at a moment within each; some were not answered."""
+    """Return operations that each took effect at one point within their interval. Some never returned."""
     dice = RandomStream(seed, "history")
     states, history, now = {"x": (), "y": ()}, [], 0
     for number in range(operations_):
@@ -92,7 +92,7 @@ def good_history(seed, operations_=30):
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_histories_that_happened_one_at_a_time_are_linearizable(seed):
+def test_atomic_histories_are_linearizable(seed):
     history = good_history(seed)
     verdict = check_linearizable(history)
     assert verdict
@@ -103,7 +103,7 @@ def test_histories_that_happened_one_at_a_time_are_linearizable(seed):
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_a_late_read_of_a_value_that_was_overwritten_is_not(seed):
+def test_stale_read_is_not_linearizable(seed):
     history = good_history(seed)
     after = max(op.returned or op.invoked for op in history) + 100
     history += [
@@ -116,7 +116,7 @@ def test_a_late_read_of_a_value_that_was_overwritten_is_not(seed):
     assert verdict.key == "x"
 
 
-def test_a_read_may_see_a_write_that_never_returned_and_then_everybody_must():
+def test_unreturned_write_must_stay_visible_once_read():
     lost = Operation(1, "put", "x", 5, None, 0, None)
     seen = Operation(2, "get", "x", None, (5,), 10, 11)
     forgotten = Operation(2, "get", "x", None, (), 12, 13)
@@ -125,7 +125,7 @@ def test_a_read_may_see_a_write_that_never_returned_and_then_everybody_must():
     assert not check_linearizable([lost, seen, forgotten])
 
 
-def test_an_append_done_twice_is_told():
+def test_duplicated_append_is_not_linearizable():
     once = Operation(1, "append", "x", 5, (5,), 0, 10)
     assert not check_linearizable([once, Operation(2, "get", "x", None, (5, 5), 11, 12)])
 
@@ -140,7 +140,7 @@ def register_history(*rows):
     [
         # Herlihy and Wing 1990, figure 1, for a register: a read beside a write may see it or not ...
         (True, [(1, "write", 1, None, 0, 10), (2, "read", None, (), 2, 3), (2, "read", None, 1, 5, 6)]),
-        # ... but once somebody saw it, nobody reads what was before.
+        # ... but once a read has seen it, no later read returns the old value.
         (False, [(1, "write", 1, None, 0, 10), (2, "read", None, 1, 2, 3), (3, "read", None, (), 5, 6)]),
         (True, [(1, "write", 1, None, 0, 1), (2, "cas", (1, 2), True, 2, 3), (3, "read", None, 2, 4, 5)]),
         (False, [(1, "write", 1, None, 0, 1), (2, "cas", (1, 2), True, 2, 9), (3, "cas", (1, 3), True, 2, 9)]),
@@ -148,22 +148,22 @@ def register_history(*rows):
         # The second write of 5 changes nothing at first, but explains the read if it is done after the 6.
         (True, [(1, "write", 5, None, 0, 1), (1, "write", 5, None, 2, 10), (2, "write", 6, None, 3, 9),
                 (3, "read", None, 5, 11, 12)]),
-        # Never answered, it may have been done late, or not at all.
+        # A write that never returned may take effect late, or not at all.
         (True, [(1, "write", 1, None, 0, None), (2, "read", None, (), 5, 6), (2, "read", None, 1, 7, 8)]),
         (False, [(1, "write", 1, None, 5, None), (2, "read", None, 1, 1, 2)]),
     ],
 )
-def test_registers_known_to_be_good_and_bad(good, history):
+def test_register_histories_have_known_verdicts(good, history):
     assert bool(check_linearizable(register_history(*history), register_model)) is good
 
 
-def test_a_register_has_no_other_operations():
+def test_register_rejects_unknown_operation():
     with pytest.raises(InputError, match="unknown operation 'append': expected write, read or cas"):
         check_linearizable(register_history((1, "append", 1, None, 0, 1)), register_model)
 
 
-def test_hundreds_of_concurrent_operations_are_judged():
-    """Fifty clients at once on one key: a search without memory would not end."""
+def test_checker_handles_hundreds_of_concurrent_operations():
+    """With fifty concurrent clients on one key, a search without memoization would not finish."""
     history = [Operation(n, "put", "x", n % 3, (n % 3,), n // 50 * 100, n // 50 * 100 + 90) for n in range(400)]
     assert check_linearizable(history)
 
@@ -175,6 +175,6 @@ def test_hundreds_of_concurrent_operations_are_judged():
         (Operation(1, "swap", "x", None, (), 0, 9), "unknown operation 'swap'"),
     ],
 )
-def test_what_is_no_history_is_refused(operation, words):
+def test_invalid_history_is_rejected(operation, words):
     with pytest.raises(InputError, match=words):
         check_linearizable([operation])

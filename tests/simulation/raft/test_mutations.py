@@ -1,4 +1,4 @@
-"""Each of the seeded mistakes is caught by the laboratory; without one, the same schedules find nothing."""
+"""RaftLab catches every mutant of the Raft core, and finds no violation in the unmodified core."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ SCHEDULES = 500
 
 
 def first_violation(lab, family="random", schedules=SCHEDULES):
-    """The first schedule of a family that breaks a rule, by its seed, and what it breaks."""
+    """Return the seed and violation of the first failing schedule of a family, or None."""
     for run in runs(lab, family, range(schedules)):
         if run.violation is not None:
             return run.schedule.seed, run.violation
@@ -20,17 +20,17 @@ def first_violation(lab, family="random", schedules=SCHEDULES):
 
 @pytest.mark.long
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name.replace(" ", "-"))
-def test_the_laboratory_catches(mutant):
+def test_lab_catches_mutant(mutant):
     with mutated(mutant) as lab:
         caught = first_violation(lab, mutant.family)
-    assert caught is not None, f"{SCHEDULES} schedules did not notice that {mutant.name}"
+    assert caught is not None, f"{SCHEDULES} schedules did not catch the mutant: {mutant.name}"
 
 
-def test_the_shipped_core_is_back_afterwards():
+def test_mutant_is_loaded_into_separate_modules():
     with mutated(MUTANTS[0]) as lab:
         assert lab is not raft_lab
 
 
 @pytest.mark.parametrize("family", ["random", "figure 8", "swap"])
-def test_the_shipped_core_breaks_no_rule_where_mutants_do(family):
+def test_unmodified_core_has_no_violation(family):
     assert first_violation(raft_lab, family, 20) is None

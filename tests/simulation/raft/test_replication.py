@@ -1,4 +1,4 @@
-"""Replication by the million commits against the object core, the published throughput, and arithmetic."""
+"""The compiled replication model against worked examples, the Raft core and published throughput."""
 
 from __future__ import annotations
 
@@ -20,46 +20,46 @@ def run(writes=100, **setup):
     return run_replication(ReplicationSetup(**setup), writes=writes)
 
 
-# -- by hand ---------------------------------------------------------------------
+# -- worked examples -------------------------------------------------------------
 
 
-def test_a_commit_takes_a_way_there_and_back():
-    """The first one finds the leader probing: it waits until the followers have met its own entry."""
+def test_commit_takes_one_round_trip():
+    """The first write also waits for the leader's probe, until the followers acknowledge its initial entry."""
     done = run(delay=(1.0, 1.0))
     assert done.latency.tolist() == [4.0] + [2.0] * 99
     assert done.answered_at.tolist() == [4.0 + 2.0 * n for n in range(100)]
     assert done.throughput == pytest.approx(500.0)
 
 
-def test_the_disk_counts_once_when_leader_and_followers_write_at_the_same_time():
+def test_parallel_write_counts_disk_latency_once():
     at_once = run(delay=(1.0, 1.0), disk=(3.0, 3.0))
     one_after_the_other = run(delay=(1.0, 1.0), disk=(3.0, 3.0), parallel_write=False)
     assert at_once.quantile(0.5) == pytest.approx(5.0)
     assert one_after_the_other.quantile(0.5) == pytest.approx(8.0)
 
 
-def test_a_single_member_waits_for_its_disk_alone():
+def test_single_member_latency_is_disk_latency():
     assert run(members=1, disk=(3.0, 3.0)).latency[1:].tolist() == [3.0] * 99
 
 
-def test_writes_that_come_while_the_disk_writes_go_together():
-    """The first of ten finds the disk idle, the other nine wait and go together: ten in two writes, and so on."""
+def test_writes_are_batched_while_disk_is_busy():
+    """The first of ten writes finds the disk idle and the other nine form a batch, so ten writes take two syncs."""
     alone, together = (run(members=1, clients=clients, disk=(1.0, 1.0), writes=1000) for clients in (1, 10))
     assert together.throughput == pytest.approx(5 * alone.throughput, rel=0.02)
 
 
-def test_time_to_the_client_and_the_leaders_own_time_are_added():
+def test_latency_includes_client_delay_and_cpu_time():
     done = run(delay=(1.0, 1.0), client_delay=0.5, request_cpu=0.25, message_cpu=0.125)
-    # The client's way and the request; the first of two messages, there, the follower's answer, and back; and the
-    # followers are told of the commit before the client is.
+    # The client's round trip, the request, the first append, the round trip to a follower, its response, and the two
+    # commit notifications that precede the reply.
     assert done.quantile(0.5) == pytest.approx(1.0 + 0.25 + 0.125 + 2.0 + 0.125 + 2 * 0.125)
 
 
-# -- against the object core -----------------------------------------------------
+# -- against the Raft core -------------------------------------------------------
 
 
 class _Steady(SimulatedCluster):
-    """The laboratory with clients that know who leads, as the model's do."""
+    """A simulated cluster whose clients always know the leader, as in the compiled model."""
 
     def _send_request(self, client, serial):
         client.server = self.leader
@@ -67,7 +67,7 @@ class _Steady(SimulatedCluster):
 
 
 def object_latencies(seeds, setup, each=60):
-    """Latencies in ms under the laboratory's clock, of the writes that come when the cluster is in its stride."""
+    """Yield the steady-state write latencies of the Raft core, in ms."""
     names = tuple(f"n{number}" for number in range(setup.members))
     network = NetworkModel(tuple(round(ms * MS) for ms in setup.delay), setup.loss)
     disk = DiskModel(tuple(round(ms * MS) for ms in setup.disk))
@@ -99,13 +99,13 @@ SETUPS = {
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.long] * (name != "loss")) for name in SETUPS]
 )
-def test_the_compiled_model_is_distributed_as_the_object_core(name):
+def test_compiled_model_matches_core_distribution(name):
     """Two-sample Kolmogorov-Smirnov over writes far enough apart to be independent."""
     setup = SETUPS[name]
     slow = list(object_latencies(range(60 // setup.clients + 5), setup))
     fast = np.concatenate([run_replication(setup, writes=2000, seed=seed).latency[100::7] for seed in range(20)])
     assert chance_of(slow, fast) > 0.01
-    # And the test can tell: a tenth more would not pass.
+    # The test is sensitive enough to reject a 10% difference.
     assert chance_of(slow, fast * 1.1) < 0.01
 
 
@@ -116,29 +116,30 @@ MEASURED = {1: (1.5, 1.05, 1.07, 1.03, 1.02), 100: (29.5, 21.0, 19.6, 16.7, 14.6
 
 
 @pytest.mark.parametrize("clients", MEASURED)
-def test_throughput_is_as_the_thesis_measured(clients):
+def test_throughput_matches_thesis_measurements(clients):
     for members, published in enumerate(MEASURED[clients], 1):
         assert log_cabin(members, clients).throughput / 1000 == pytest.approx(published, rel=0.1)
 
 
-def test_ten_threads_write_less_than_the_model_has_them():
-    """Known, and not for want of agreement with the core ("ten" above): costs that are constant don't explain them.
+def test_model_overestimates_throughput_of_ten_threads():
+    """A known gap: the model agrees with the core (setup "ten"), but constant costs do not explain the measurement.
 
-    Measured, a write of ten threads takes twice what one thread's takes (2.1 and 1.0 ms), of one server 1.7 times.
-    Waiting for the write and the round before explains half of that. One append at a time to a follower leaves it as it
-    is; 0.02 ms of disk a KiB brings one server to what was measured, and takes a fifth from a hundred threads.
+    A measured write takes twice as long with ten threads as with one (2.1 and 1.0 ms), and 1.7 times as long on one
+    server. Waiting for the previous disk write and round explains half of that. Allowing one append in flight per
+    follower changes nothing. A disk cost of 0.02 ms per KiB matches one server, but lowers the throughput of 100
+    threads by 20%.
     """
     for members, published in enumerate((8.3, 4.8, 5.2, 4.8, 4.8), 1):
         assert 1.1 < log_cabin(members, 10).throughput / 1000 / published < 1.45
 
 
-def test_latency_is_as_the_thesis_measured():
+def test_latency_matches_thesis_measurements():
     assert log_cabin(1, 1).mean == pytest.approx(0.7, abs=0.05)
     for members in (2, 3, 4, 5):
         assert log_cabin(members, 1).mean == pytest.approx(1.0, abs=0.05)
 
 
-def test_the_shapes_of_the_thesis_figure():
+def test_scaling_trends_match_thesis_figure():
     one = [log_cabin(members, 1).throughput for members in (2, 3, 4, 5)]
     assert max(one) < 1.05 * min(one)
     assert 1 - log_cabin(5, 100).throughput / log_cabin(3, 100).throughput == pytest.approx(0.25, abs=0.07)
@@ -155,13 +156,13 @@ def test_the_shapes_of_the_thesis_figure():
     max_inflight=st.sampled_from([1, 2, 256]), parallel_write=st.booleans(),
 )  # fmt: skip
 @settings(max_examples=examples(40))
-def test_every_run_is_a_function_of_its_seed_and_answers_in_order(seed, clients, **parts):
+def test_runs_are_deterministic_and_answer_in_order(seed, clients, **parts):
     setup = ReplicationSetup(clients=clients, **parts)
     one, other = (run_replication(setup, writes=200, seed=seed) for _ in range(2))
     assert one.latency.tolist() == other.latency.tolist()
     assert len(one.latency) == 200
     assert (np.diff(one.answered_at) >= 0).all()
-    # An entry needs the slower of its own write and a follower's way, and no client waits for nothing.
+    # A write takes at least one disk write, plus a round trip if there are followers.
     least = setup.disk[0] if setup.members == 1 else 2 * setup.delay[0] + setup.disk[0]
     assert (one.latency >= least - 1e-9).all()
     # Closed loop: no more in flight than there are clients.
@@ -169,13 +170,13 @@ def test_every_run_is_a_function_of_its_seed_and_answers_in_order(seed, clients,
     assert all((begun <= at).sum() - (one.answered_at <= at).sum() <= clients for at in one.answered_at[::20] - 1e-9)
 
 
-def test_time_that_is_up_ends_it():
+def test_run_stops_at_horizon():
     done = run_replication(ReplicationSetup(), writes=1000, horizon=100.0)
     assert 5 < len(done.latency) < 60
     assert done.answered_at[-1] <= 100.0
 
 
-def test_frames_have_a_row_a_write():
+def test_frame_has_one_row_per_write():
     frame = run(writes=7).to_frame()
     assert list(frame) == ["write", "latency_ms", "answered_ms"]
     assert frame["write"].tolist() == list(range(7))
@@ -194,11 +195,11 @@ def test_frames_have_a_row_a_write():
         ({"members": 1}, "writes would take no time"),
     ],
 )
-def test_a_setup_that_cannot_be_is_refused(wrong, words):
+def test_invalid_setup_is_rejected(wrong, words):
     with pytest.raises(InputError, match=words):
         ReplicationSetup(**wrong)
 
 
-def test_no_writes_are_refused():
+def test_fewer_than_two_writes_are_rejected():
     with pytest.raises(InputError, match="expected at least 2"):
         run(writes=1, disk=(1.0, 1.0))

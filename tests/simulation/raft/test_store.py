@@ -1,4 +1,4 @@
-"""The simulated cluster's store: what commits take, who leads, and what waits for both."""
+"""The control plane's store in simulations: commit latency, leader loss, and their effect on controllers."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def a_run_of(store, until_ns=3600 * SECOND, seed=0):
 
 
 def naive_latency(store, up, rng):
-    """One write, told step by step: who has it when, and when a majority has."""
+    """Return the time at which a majority has stored one write."""
     has = []
     disks = rng.uniform(*store.ns_range("fsync"), (1, up))[0]
     there = rng.uniform(*store.ns_range("network"), (1, up - 1))[0]
@@ -44,7 +44,7 @@ def naive_latency(store, up, rng):
 
 @given(st.sampled_from([1, 3, 5, 7]), st.data(), st.integers(0, 2**32))
 @settings(max_examples=examples(40), deadline=None)
-def test_a_commit_takes_until_a_majority_has_it(members, data, seed):
+def test_commit_latency_is_time_until_majority_has_stored(members, data, seed):
     store = Store(members=members, fsync=("1ms", "7ms"), network=("1ms", "3ms"))
     up = data.draw(st.integers(store.majority, members))
     fast = commit_latencies(store, up, 1, np.random.default_rng(seed))
@@ -53,8 +53,8 @@ def test_a_commit_takes_until_a_majority_has_it(members, data, seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("members", [3, 5])
-def test_latencies_are_those_of_the_object_core(members):
-    """The lab's leader sends an entry while it syncs; a commit is known when a majority has answered."""
+def test_latencies_match_raft_core(members):
+    """The lab's leader sends an entry while it syncs, and commits when a majority has responded."""
     network, disk = raft.NetworkModel((1 * MS, 3 * MS)), raft.DiskModel(sync_ns=(2 * MS, 6 * MS))
     writes = [
         raft.Request(at_ns=(2000 + 50 * number) * MS, client=1, kind="put", key="x", value=number)
@@ -74,7 +74,7 @@ def test_latencies_are_those_of_the_object_core(members):
 # -- leaders -------------------------------------------------------------------------
 
 
-def test_a_lost_leader_costs_an_election_and_a_lost_majority_all_of_its_time():
+def test_leader_loss_lasts_one_election_and_quorum_loss_until_recovery():
     store = Store(losses=[{"at": "10m", "duration": "5m"}, {"at": "30m", "duration": "5m", "members": 2}])
     run = a_run_of(store)
     first, second = run.leaderless
@@ -85,7 +85,7 @@ def test_a_lost_leader_costs_an_election_and_a_lost_majority_all_of_its_time():
     assert [up for _, up in run.up] == [3, 2, 3, 2, 1, 2, 3]
 
 
-def test_one_that_is_never_back_leaves_the_cluster_without_a_leader_for_good():
+def test_permanent_loss_of_only_member_blocks_all_commits():
     run = a_run_of(Store(members=1, losses=[{"at": "10m", "duration": "9999d"}]), until_ns=600 * SECOND + 1)
     assert [(one.start_ns, one.end_ns > 10**17) for one in run.leaderless] == [(600 * SECOND, True)]
     assert run.commit_ns(599 * SECOND)[0] < 600 * SECOND
@@ -94,7 +94,7 @@ def test_one_that_is_never_back_leaves_the_cluster_without_a_leader_for_good():
 
 @given(st.sampled_from([1, 3, 5]), st.floats(20, 2000), st.floats(5, 500), st.integers(0, 2**32))
 @settings(max_examples=at_least(30), deadline=None)
-def test_nobody_leads_exactly_while_there_is_no_majority_and_a_moment_longer(members, mtbf, repair, seed):
+def test_leaderless_intervals_cover_quorum_loss_and_block_commits(members, mtbf, repair, seed):
     store = Store(members=members, mtbf=f"{mtbf}s", repair=f"{repair}s")
     run = a_run_of(store, seed=seed)
     for one, following in pairwise(run.leaderless):
@@ -103,31 +103,31 @@ def test_nobody_leads_exactly_while_there_is_no_majority_and_a_moment_longer(mem
         assert 0 <= up <= members
         if up < store.majority and until_ns < NEVER:
             covers = [one for one in run.leaderless if one.start_ns <= at_ns and one.end_ns >= until_ns]
-            assert covers, f"somebody led with {up} of {members} members"
+            assert covers, f"there was a leader with {up} of {members} members"
     for at_ns in np.random.default_rng(seed).integers(0, 3600 * SECOND, 50).tolist():
         done_ns, again = run.commit_ns(at_ns)
         assert done_ns > at_ns
         begun_in = [one for one in run.leaderless if one.start_ns <= done_ns < one.end_ns]
-        assert done_ns >= NEVER or not begun_in, "committed while nobody led"
+        assert done_ns >= NEVER or not begun_in, "committed without a leader"
         assert again <= len(run.leaderless)
 
 
-def test_chance_takes_members_as_often_as_it_should():
+def test_random_leader_losses_match_mtbf():
     store = Store(members=3, mtbf="1h", repair="1m")
     run = a_run_of(store, until_ns=2000 * 3600 * SECOND, seed=7)
-    # Each fails once in 61 minutes, and a third of those led.
+    # Each member fails once per 61 minutes, and a third of the failures hit the leader.
     losses = len(run.leaderless)
     assert losses == pytest.approx(2000 * 60 / 61, rel=0.08)
 
 
-# -- the cluster over it --------------------------------------------------------------
+# -- effect on the cluster ------------------------------------------------------------
 
 
-def test_pods_are_bound_when_that_is_committed():
+def test_pods_are_bound_when_binding_is_committed():
     run = simulation(Store(fsync="4ms", network="1ms")).run("10m")
     pods = run.frames.pods
     assert (pods["pending_s"] > 0).all()
-    # A turn takes up what comes until it is committed, so none waits for longer than one commit and its like before.
+    # A controller batches the work that arrives during a commit, so a pod waits for at most two commits.
     assert pods["pending_s"].max() <= 0.012 + 1e-9
     commits = run.frames.commits
     assert set(commits["controller"]) == {"scheduler", "workloads"}
@@ -135,7 +135,7 @@ def test_pods_are_bound_when_that_is_committed():
     assert run.metrics["leaderless"] == (0.0, "s")
 
 
-def test_while_nobody_leads_nothing_is_bound_and_then_everything():
+def test_bindings_wait_until_leader_is_elected():
     run = stored_run()
     (gap,) = run.frames.leaderless.itertuples()
     assert (gap.start_ns, gap.cause) == (120 * SECOND, "quorum lost")
@@ -164,12 +164,12 @@ def test_healing_waits_for_a_leader():
         healing = run.frames.healing
         return healing[healing["action"].isin(["evict", "delete"])]["time_ns"].min() / SECOND
 
-    # Five minutes from the taint, which is written 40 s after the node's last heartbeat, or when somebody leads again.
+    # Eviction follows five minutes after the taint, which is written once the node is Unknown and there is a leader.
     assert 430 < first_eviction(plain) < 460
     assert 1020 < first_eviction(held_up) < 1030
 
 
-def test_without_a_store_nothing_is_different():
+def test_run_without_store_has_no_store_frames_or_metrics():
     plain, twice = simulation(None), simulation(None)
     assert "store" not in plain.manifest()
     run, again = plain.run("10m"), twice.run("10m")
@@ -184,7 +184,7 @@ def test_without_a_store_nothing_is_different():
         run.plot.store()
 
 
-def test_a_store_that_takes_no_time_changes_no_placement():
+def test_instant_store_changes_no_placement():
     quick = Store(members=1, fsync="1ns", network="1ns")
     plain, stored = simulation(None).run("10m"), simulation(quick).run("10m")
     names = ["pod", "node", "outcome"]
@@ -193,7 +193,7 @@ def test_a_store_that_takes_no_time_changes_no_placement():
     assert counterfactual.frame.set_index("metric").loc["pods_placed", "difference"] == 0
 
 
-def test_a_scenario_may_have_a_store():
+def test_scenario_configures_store():
     table = {
         "cluster": {"nodes": 3},
         "deployment": [{"name": "web", "replicas": 2, "requests": {"cpu": "1", "memory": "1Gi"}}],
@@ -226,19 +226,19 @@ def test_a_scenario_may_have_a_store():
         ({"losses": [{"at": "1h", "durations": "1m"}]}, "unknown key 'durations'; did you mean 'duration'"),
     ],
 )
-def test_a_store_that_cannot_be_is_refused(given, message):
+def test_invalid_store_is_rejected(given, message):
     with pytest.raises(InputError, match=message):
         Store(**given)
 
 
-def test_the_picture_shows_commits_and_when_nobody_led():
+def test_store_plot_shows_commits_and_leaderless_intervals():
     axes = stored_run().plot.store()
     assert axes.get_yscale() == "log"
     assert [text.get_text() for text in axes.get_legend().get_texts()] == ["scheduler", "workloads", "no leader"]
     assert len(axes.patches) == 1
 
 
-def test_a_listed_loss_leaves_the_chance_of_others_as_it_was():
+def test_listed_losses_do_not_increase_random_failure_rate():
     def failures(losses):
         streams = map(np.random.default_rng, (0, 1))
         up = StoreRun(Store(members=5, mtbf="100h", losses=losses), 20_000 * 3600 * SECOND, *streams).up
@@ -248,7 +248,7 @@ def test_a_listed_loss_leaves_the_chance_of_others_as_it_was():
     assert failures(often) < 1.2 * failures([]) + len(often)
 
 
-def test_a_network_slower_than_the_timeout_is_refused():
+def test_network_slower_than_election_timeout_is_rejected():
     slow = Store(network="2s", losses=[{"at": "1h", "duration": "10m"}])
     with pytest.raises(InputError, match=r"network='2s' .* no leader is ever elected; increase election_timeout"):
         StoreRun(slow, 10**14, *map(np.random.default_rng, (0, 1)))

@@ -1,4 +1,4 @@
-"""A run with everything on is a function of its seed, to the byte; who looks on or joins in changes nothing else."""
+"""A run with all features is byte-identical for a seed, and observers or extra controllers do not change it."""
 
 from __future__ import annotations
 
@@ -56,13 +56,13 @@ SIMULATION = Simulation(CLUSTER, PARTS, autoscalers=SCALERS, faults=FAULTS, heal
 def saved(folder: Path, *, suffix: str = ".csv", look: bool = False) -> dict[str, bytes]:
     run = SIMULATION.run("2h", progress=(lambda at_ns: None) if look else None)
     if look:
-        # Everybody who looks: plots, frames, events, the report's words.
+        # Use every kind of output: plots, events and the summaries.
         run.plot.timeline(), run.plot.failures(), run.plot.detectors(), run.plot.autoscaling()
         run.healing_events(), run.summary(), run._repr_html_()
     return {name: path.read_bytes() for name, path in run.save(folder, suffix=suffix).items()}
 
 
-def test_the_same_bytes_under_faults_whoever_looks_on(tmp_path):
+def test_saved_run_is_byte_identical_with_and_without_observers(tmp_path):
     one, two = saved(tmp_path / "one"), saved(tmp_path / "two", look=True)
     assert one == two
     for name in ("healing", "health", "faults", "scaling", "detections"):
@@ -70,14 +70,14 @@ def test_the_same_bytes_under_faults_whoever_looks_on(tmp_path):
 
 
 @pytest.mark.long
-def test_the_same_parquet_under_faults(tmp_path):
+def test_saved_parquet_is_byte_identical(tmp_path):
     pytest.importorskip("pyarrow")
     one, two = saved(tmp_path / "one", suffix=".parquet"), saved(tmp_path / "two", suffix=".parquet")
     assert one == two
 
 
-def test_one_controller_or_fault_more_leaves_the_other_streams_as_they_were():
-    """Another fault, a detector beside, an autoscaler, a controller that only counts: node faults and arrivals stay."""
+def test_extra_controller_or_fault_does_not_change_other_random_streams():
+    """Node faults and pod arrivals do not depend on other faults, comparison detectors or idle controllers."""
 
     class Counts:
         name, rank, watches_pods, seen = "counts", 75, False, 0

@@ -1,4 +1,4 @@
-"""What a dump says of pods that end, wait for a promised node or began long ago holds in a simulation, too."""
+"""Simulations honor the terminating pods, nominated nodes and start times in a cluster dump."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def read(*objects: Json) -> tuple[Cluster, Workload]:
 
 
 @pytest.mark.parametrize("ignoring", [{"ignored": (FOO,)}, {"ignored_groups": ("example.com",)}])
-def test_a_pod_is_bound_though_its_node_lacks_what_is_ignored(ignoring):
+def test_pod_is_bound_if_missing_resource_is_ignored(ignoring):
     lenient = policy("kube-default").without("NodeResourcesFit").with_filter(NodeResourcesFit(**ignoring))
     asking = pod("p", "1")
     asking["spec"]["containers"][0]["resources"]["requests"][FOO] = "1"
@@ -62,31 +62,31 @@ def test_a_pod_is_bound_though_its_node_lacks_what_is_ignored(ignoring):
     assert [attempt.outcome for attempt in scheduler.attempts] == ["bound"]
 
 
-# -- pods that are being deleted -------------------------------------------------------
+# -- terminating pods ------------------------------------------------------------------
 
 
 def lives(run) -> Json:
-    """pod -> (its node, outcome, when it got the node and when it ended, in s)"""
+    """Map each pod to (node, outcome, bound_s, ended_s)."""
     pods = run.frames.pods.set_index("pod")[["node", "outcome", "bound_s", "ended_s"]].astype(object)
     return {name.removeprefix("default/"): tuple(row) for name, row in pods.where(pods.notna(), None).T.items()}
 
 
 @pytest.mark.parametrize("how", [{}, {"policy": "least-allocated"}, {"health": Health(pod_grace="10s")}])
-def test_pods_that_are_being_deleted_end_and_make_room(how):
+def test_terminating_pod_frees_capacity_after_grace_period(how):
     cluster, pods = read(node("a"), pod("v", "4", "a", leaving=True), pod("r", "4"))
     found = lives(Simulation(cluster, pods, **how).run("1h"))
     grace = 10 if "health" in how else 30
     assert found == {"v": ("a", "removed", 0, grace), "r": ("a", "running", grace, None)}
 
 
-def test_one_on_a_lost_node_ends_when_the_node_is_back():
+def test_terminating_pod_on_failed_node_ends_when_node_recovers():
     cluster, pods = read(node("a"), pod("v", "4", "a", leaving=True), pod("r", "4"))
     lost = ListedFailures(events=[{"node": "a", "at": "10s", "duration": "2m"}])
     found = lives(Simulation(cluster, pods, faults=[lost]).run("1h"))
     assert found["v"] == ("a", "removed", 0, 130)
 
 
-def test_nobody_else_goes_for_a_pod_whose_promised_node_is_being_emptied():
+def test_nominated_pod_does_not_preempt_again_while_victim_terminates():
     preempted = [{"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}]
     leaving = pod("v", "4", "a", leaving=True, conditions=preempted)
     waiting = pod("q", "4", priority=9, nominatedNodeName="a")
@@ -96,27 +96,27 @@ def test_nobody_else_goes_for_a_pod_whose_promised_node_is_being_emptied():
     assert not len(run.frames.healing)
 
 
-# -- pods that were promised a node ----------------------------------------------------
+# -- nominated pods --------------------------------------------------------------------
 
 
-def test_a_pod_that_was_promised_a_node_is_the_workloads_own():
+def test_nominated_pod_in_dump_and_workload_is_added_once():
     cluster, pods = read(node("a"), pod("p", "1"), pod("q", "1", nominatedNodeName="a"), pod("r", "1"))
     run = Simulation(cluster, pods.with_times([0, 0, 0], [60 * 10**9] * 3)).run("1h")
     assert lives(run) == dict.fromkeys("pqr", ("a", "succeeded", 0, 60))
     assert run.metrics["pods_arrived"] == (3, "count")
 
 
-def test_no_two_pods_are_one_all_the_same():
+def test_nominated_pod_in_two_workloads_is_rejected():
     cluster, pods = read(node("a"), pod("q", "1", nominatedNodeName="a"))
     with pytest.raises(StateConflict, match="cannot add pod 'default/q'"):
         Simulation(cluster, [pods, pods]).run("1m")
 
 
-# -- pods that began at different times ------------------------------------------------
+# -- start times -----------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)])
-def test_who_began_last_goes_first_as_in_schedule(order):
+def test_youngest_pod_is_preempted_first_as_in_schedule(order):
     days = {"old": "2026-01-01", "young": "2026-01-02"}
     there = [pod(name, "2", "a", startTime=f"{day}T00:00:00Z") for name, day in days.items()]
     cluster, pods = read(node("a"), *(there[k] for k in order), pod("p", "2", priority=9))
@@ -125,8 +125,8 @@ def test_who_began_last_goes_first_as_in_schedule(order):
     assert run.frames.healing["pod"].tolist() == ["default/young"]
 
 
-def test_a_clock_that_knows_the_time_of_day_keeps_when_pods_began():
-    # The kubelet hasn't seen w yet.
+def test_start_times_are_kept_if_clock_is_later():
+    # w has no start time yet.
     there = pod("v", "1", "a", startTime="2026-01-01T00:00:00Z"), pod("w", "1", "a")
     cluster, _ = read(node("a"), *there, pod("p", "1"))
     began_ns = int(cluster.bound.started_ns[0])

@@ -1,4 +1,4 @@
-"""Stretches lived through at once leave the same journal and columns as instants lived through one by one."""
+"""Fast-forwarding leaves the same journal and state as running step by step."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def lived(parts: list[Part], until_ns: int, placer: Any, cluster: Cluster = NODE
 
 @settings(max_examples=examples(150), deadline=None)
 @given(st.lists(PODS, min_size=1, max_size=25), st.booleans(), st.sampled_from([1, SECOND_NS // 2, 40 * SECOND_NS]))
-def test_a_stretch_is_the_same_as_step_by_step(rows, with_job, scale):
+def test_fast_forward_matches_stepped_run(rows, with_job, scale):
     parts: list[Part] = [trace([(at * scale, lasting * scale, *others) for at, lasting, *others in rows])]
     if with_job:
         parts.append(Job("job", {"cpu": "200m"}, completions=4, parallelism=2, durations=7e-9 * scale))
@@ -67,7 +67,7 @@ def test_a_stretch_is_the_same_as_step_by_step(rows, with_job, scale):
     assert told[0] == told[1]
 
 
-def test_long_quiet_times_are_lived_through_at_once():
+def test_uneventful_interval_takes_few_steps():
     rng = np.random.default_rng(0)
     at, lasting = rng.integers(0, 10**6, 500), rng.integers(1, 9000, 500)
     rows = [(a, b, 100, 0) for a, b in zip(at.tolist(), lasting.tolist(), strict=True)]
@@ -79,7 +79,7 @@ def test_long_quiet_times_are_lived_through_at_once():
     assert (world.state.pod_phase == 2).sum() > 450
 
 
-def test_a_controller_that_heeds_pods_is_woken_at_each_instant():
+def test_controller_that_watches_pods_runs_at_every_step():
     class Counts:
         name, rank = "counts", 45
 
@@ -143,7 +143,7 @@ def test_calendar_reads_watches_under_standard_and_released_names(pods, pending,
 
 
 @pytest.mark.parametrize("seed", range(examples(4)))
-def test_faults_break_into_stretches_at_the_same_instants(seed):
+def test_fast_forward_matches_stepped_run_under_faults(seed):
     parts = [
         PodStream("batch", Workload.of(["s"], [[100, 100, 1]]), Poisson("30s"), Exponential("3m"),
                   usage=Usage(memory=1, spread=0.5)),
@@ -173,7 +173,7 @@ def test_faults_break_into_stretches_at_the_same_instants(seed):
 
 
 @pytest.mark.parametrize("seed", range(examples(3)))
-def test_only_pods_that_take_devices_go_step_by_step(seed):
+def test_only_gpu_pods_need_single_steps(seed):
     gpus = ResourceSchema.of(["gpu"])
     nodes = Cluster.of(["a", "b"], [[1000, 1000], [1000, 1000], [9, 9], [2000, 1000]], gpus)
     parts = [
@@ -195,7 +195,7 @@ def test_only_pods_that_take_devices_go_step_by_step(seed):
     assert quick < len(steps) / 2
 
 
-def test_only_pods_that_come_to_a_node_which_evicts_go_step_by_step():
+def test_only_pods_bound_to_no_execute_node_need_single_steps():
     nodes = replace(NODES, taints=Codes.of([(Taint("mine", "", "NoExecute"),), (), ()]))
     shape = Workload.of(["s"], [[100, 100, 1]])
     guest = replace(shape, tolerations=Codes.of([(Toleration("mine", "Exists", "", "NoExecute", 60),)]))
@@ -221,7 +221,7 @@ SWING = Load("1", swing=0.9, period="20m", peak="7m")
 
 @pytest.mark.parametrize("seed", range(examples(3)))
 @pytest.mark.parametrize("load", [SWING, Load("500m")])
-def test_autoscalers_that_look_ahead_live_as_they_would_have(seed, load):
+def test_hpa_lookahead_matches_stepped_run(seed, load):
     crowded = PodStream("batch", Workload.of(["s"], [[100, 100, 1]]), Poisson("20s"), Exponential("3m"))
     web = Deployment("web", {"cpu": "200m", "memory": "50"}, replicas=2, startup="10s", load=load)
     scaler = HorizontalAutoscaler("web", 1, 5, [Metric(utilization=60)], scale_down=ScalingBehavior(window="2m"))
@@ -245,7 +245,7 @@ def test_autoscalers_that_look_ahead_live_as_they_would_have(seed, load):
 
 
 @pytest.mark.parametrize("seed", range(examples(3)))
-def test_counting_the_pods_to_which_something_happened_is_as_counting_all(seed, monkeypatch):
+def test_incremental_hpa_metrics_match_full_recount(seed, monkeypatch):
     web = [
         Deployment(name, {"cpu": "200m", "memory": "50"}, replicas=2, startup="10s", load=load)
         for name, load in (("web", SWING), ("api", Load("600m", swing=0.3, period="1h")), ("own", None))
@@ -271,7 +271,7 @@ def test_counting_the_pods_to_which_something_happened_is_as_counting_all(seed, 
     assert len(world.sink.columns("scaling")["time_ns"]) > 10
 
 
-# -- the state's verb ------------------------------------------------------------------
+# -- ClusterState.play -----------------------------------------------------------------
 
 
 def waiting_state() -> ClusterState:
@@ -287,7 +287,7 @@ def play(state: ClusterState, *told: tuple[int, str, int, int], force: bool = Fa
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.integers(-1, 2)), max_size=6), st.booleans())
-def test_neighbours_of_one_instant_and_kind_are_one_batch(told, in_order):
+def test_find_runs_groups_adjacent_events_of_equal_time_and_type(told, in_order):
     told = sorted(told, key=lambda one: one[0]) if in_order else told
     at, kinds = np.array(told, dtype=np.int64).reshape(-1, 2).T.copy()
     firsts = np.empty_like(at)
@@ -298,7 +298,7 @@ def test_neighbours_of_one_instant_and_kind_are_one_batch(told, in_order):
         assert firsts[:count].tolist() == [k for k, one in enumerate(told) if [one] != told[k - 1 : k]]
 
 
-def test_playing_is_as_calling_the_verbs():
+def test_play_matches_individual_mutations():
     played, called = waiting_state(), waiting_state()
     play(played, (3, "BOUND", 0, 0), (5, "BOUND", 2, 0), (5, "FINISHED", 0, 0), (6, "BOUND", 1, 0))
     for step in (lambda: called.bind(0, 0), lambda: called.bind(2, 0), lambda: called.finish(0),
@@ -325,7 +325,7 @@ def test_playing_is_as_calling_the_verbs():
         ((9, "BOUND", 1, 77), "on node row 77"),
     ],
 )
-def test_what_is_not_legal_changes_nothing(wrong, message):
+def test_invalid_event_is_rejected_and_changes_nothing(wrong, message):
     state = waiting_state()
     before = columns(state)
     with pytest.raises(StateConflict, match=message):
@@ -334,12 +334,12 @@ def test_what_is_not_legal_changes_nothing(wrong, message):
     state.check()
 
 
-def test_force_fills_a_node_beyond_what_it_has():
+def test_forced_play_can_overcommit_node():
     state = waiting_state()
     play(state, (1, "BOUND", 0, 0), (1, "BOUND", 1, 0), force=True)
     assert state.requested[0, 0] == 1200
 
 
-def test_time_in_seconds_is_exact():
+def test_journal_times_are_exact_after_fast_forward():
     world = lived([trace([(SECOND_NS, 2 * SECOND_NS, 100, 0)])], 10 * SECOND_NS, MostFreePlayer)
     assert world.state.journal.columns()["time_ns"].tolist()[-3:] == [SECOND_NS, SECOND_NS, 3 * SECOND_NS]

@@ -1,4 +1,4 @@
-"""All loops at once, in mixtures that nobody chose: every shortcut of a run against the same run without any."""
+"""Random combinations of all controllers give the same result with and without fast paths."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def of_nodes(random: Random) -> sim.ClusterAutoscaler | sim.Karpenter:
         sim.NodeGroup(name=zone, instance_type=kind, zone=zone, initial=3, max_size=random.choice([6, 20]))
         for zone, kind in zip("ab", KINDS, strict=True)
     ]
-    # A zone that isn't there at first.
+    # A zone without initial nodes.
     quick, whole = replace(KINDS[0], name="quick", boot=sim.Exponential("40s")), random.random() < 0.2
     late = sim.NodeGroup(name="c", instance_type=quick, zone="c", initial=0, max_size=4, all_or_nothing=whole)
     groups += some(random, [late])
@@ -94,7 +94,7 @@ def mixture(seed: int) -> Simulation:
 
 
 def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
-    """Instant by instant; budgets, nodes' pods, zones and heartbeats are looked at anew whenever they might be."""
+    """Disable fast-forwarding and the caches of budgets, node costs, zones and heartbeats."""
     burden = DisruptionClassifier.node_costs
     patch.setattr(
         DisruptionClassifier, "node_costs", lambda pods: setattr(pods, "_costs_version", None) or burden(pods)
@@ -107,12 +107,12 @@ def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
 
 
 def told(simulation: Simulation) -> dict[str, list[str]]:
-    """The journal row by row, and the rows of all tables."""
+    """Run the simulation, and return the rows of the journal and of all tables."""
     run = simulation.run("1h", progress=False)
     world = run._world
     world.state.check()
     tables = {"journal": world.state.journal.columns(), **{name: world.sink.columns(name) for name in TABLES}}
-    # Those of nodes are written down when they are drawn, sooner or later among those of pods.
+    # Node faults are recorded when drawn, so their order relative to pod faults can differ.
     order = (tables["faults"]["pod_row"] >= 0).argsort(kind="stable")
     tables["faults"] = {name: column[order] for name, column in tables["faults"].items()}
     tables["autoscaling"] = dict(run.frames.autoscaling.items())
@@ -123,7 +123,7 @@ def told(simulation: Simulation) -> dict[str, list[str]]:
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 16))])
-def test_a_run_is_the_same_without_its_shortcuts(seed, monkeypatch):
+def test_run_is_identical_without_fast_paths(seed, monkeypatch):
     quick = told(mixture(seed))
     without_shortcuts(monkeypatch)
     assert quick == told(mixture(seed))

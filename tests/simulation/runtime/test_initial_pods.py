@@ -1,4 +1,4 @@
-"""What runs in a cluster before a simulation begins is treated as Kubernetes would treat it."""
+"""Pods that already run when a simulation starts are treated as in Kubernetes."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def running(**budget: object) -> Cluster:
 
 
 def nodes_of(run, name):
-    """The nodes of these pods at the end."""
+    """Return the final nodes of the pods with this prefix."""
     pods = run.frames.pods
     return pods["node"][pods["pod"].str.startswith(f"default/{name}-")].tolist()
 
@@ -72,15 +72,15 @@ def test_daemon_sets_and_static_pods_stay_with_their_nodes():
         assert nodes_of(run, "agent") == nodes_of(run, "proxy") == ["n0", "n1", "n2"]
 
 
-def test_a_budget_counts_the_controllers_that_a_dumps_pods_name():
+def test_budget_uses_scale_of_owners_named_in_dump():
     one = DisruptionBudget(name="web", labels={"app": "web"}, max_unavailable="25%")
     run = Simulation(running(), NEW, health=Health(drains=DRAIN, budgets=[one])).run("10m")
-    # Two are to go, of four of which three must be there: one after the other.
+    # Two of four pods must be evicted and three must stay healthy, so the evictions are sequential.
     assert refusals(run) == ["429: budget web wants 3 healthy and has 3"]
     assert "n0" not in nodes_of(run, "web")
 
 
-def test_a_dumps_own_budgets_hold_its_pods():
+def test_budgets_in_dump_protect_its_pods():
     run = Simulation(running(minAvailable=4), NEW, health=Health(drains=DRAIN)).run("10m")
     assert refusals(run) == ["429: budget default/web wants 4 healthy and has 4"] * 2
     assert nodes_of(run, "web") == ["n0", "n1", "n0", "n1"]
@@ -89,17 +89,17 @@ def test_a_dumps_own_budgets_hold_its_pods():
     assert "n0" not in nodes_of(half, "web")
 
 
-def test_a_budget_given_replaces_the_dumps_of_its_name():
+def test_explicit_budget_replaces_dump_budget_of_same_name():
     less = DisruptionBudget(name="web", labels={"app": "web"}, min_available=1)
     run = Simulation(running(minAvailable=4), NEW, health=Health(drains=DRAIN, budgets=[less])).run("10m")
     assert not refusals(run)
     assert "n0" not in nodes_of(run, "web")
 
 
-def test_quotas_charge_what_is_there_already():
+def test_quota_counts_initial_pods():
     quota = [Namespace(quotas=[Quota(hard={"pods": 12})])]
     run = Simulation(running(), NEW, namespaces=quota).run("10m")
-    # Ten are there.
+    # There are ten initial pods.
     assert len(run.frames.pods) == 12
     assert "exceeded quota" in run.frames.events["detail"].iloc[0]
 
@@ -108,23 +108,23 @@ THREE = InstanceType(name="three", resources={"cpu": 3, "memory": "12Gi"}, price
 GROUP = NodeGroup(name="three", instance_type=THREE, min_size=1, max_size=9)
 
 
-def test_a_backtest_takes_what_runs_to_the_new_nodes():
+def test_backtest_moves_initial_pods_to_new_nodes():
     run = Simulation(running(), NEW).run("1h", progress=False)
     found = backtest(run, [ClusterAutoscaler(groups=[GROUP])], seeds=[0], workers=1, progress=False).frame.iloc[0]
-    # An agent and two of eight others a node: four nodes, of which three are launched.
+    # Each node fits the agent and two of the eight other pods: four nodes, of which three are launched.
     assert found["nodes_launched"] == 3
     assert found["pods_never_placed"] == 0
     assert found["cost"] == pytest.approx(4, abs=0.1)
 
 
-def test_a_backtest_says_who_leaves_pods_without_a_node():
+def test_backtest_reports_pods_that_were_never_scheduled():
     few = replace(GROUP, max_size=2)
     found = backtest(Simulation(running(), NEW), [ClusterAutoscaler(groups=[few])], seeds=[0], until="1h", workers=1,
                      progress=False)  # fmt: skip
     assert found.answer().endswith("With cluster-autoscaler, 4.0 pods were never scheduled.")
 
 
-def test_what_ran_elsewhere_is_what_it_was():
+def test_relocation_preserves_pods_owners_and_objects():
     dumped = running(minAvailable=4)
     promised = dumped.bound.take([0], Names(["default/late"]))
     cluster = replace(dumped, nominated=promised, nominated_node=[0])
@@ -135,13 +135,13 @@ def test_what_ran_elsewhere_is_what_it_was():
     assert list(web.names) == [f"default/web-{k}" for k in range(4)]
     assert web.specs[0].owner.kind == "ReplicaSet"
     assert list(late.names) == ["default/late"]
-    # A daemon set of a few nodes is no matter of the others.
+    # A DaemonSet that runs on only some nodes is not extended to the others.
     few = replace(cluster, bound=cluster.bound.take([0, 4]), bound_node=[0, 0], nominated=None, nominated_node=[])
     assert [len(part) for part in relocate_workloads(few, cluster_of([GROUP]))[1]] == [1]
     assert relocate_workloads(cluster_of([GROUP]), there)[1] == ()
 
 
-def test_usage_that_no_pod_explains_cannot_move():
+def test_backtest_rejects_unattributed_usage():
     cluster = replace(running(), foreign=np.ones_like(running().foreign))
     with pytest.raises(InputError, match=r"cannot start on the run's cluster .* usage that is not attributed to a pod"):
         backtest(Simulation(cluster, NEW), [ClusterAutoscaler(groups=[GROUP])], until="1h", progress=False)

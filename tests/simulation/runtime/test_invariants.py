@@ -1,4 +1,4 @@
-"""Invariants that hold at every step of a living cluster, whatever happens to it."""
+"""Invariants that hold at every step of a simulation under random operations."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PARTS = [
 
 
 class LivingCluster(RuleBasedStateMachine):
-    """Time passes, pods are evicted and crash, nodes go away and come back, deployments are scaled."""
+    """Advances time, evicts and crashes pods, fails and restores nodes, and scales a Deployment."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -44,16 +44,16 @@ class LivingCluster(RuleBasedStateMachine):
         self.world.calendar.run_until(self.now_ns + seconds * SECOND_NS)
 
     @rule(node=st.integers(0, 2), code=st.integers(0, len(NODE_STATES) - 1))
-    def a_node_changes(self, node, code):
+    def set_node_state(self, node, code):
         self.state.set_node_state(node, code)
 
     @rule(node=st.integers(0, 2), up=st.booleans())
-    def a_node_fails_or_returns(self, node, up):
+    def fail_or_restore_node(self, node, up):
         rows = np.array([node])
         (self.world.kubelets.resume if up else self.world.kubelets.halt)(rows, self.now_ns)
 
     @rule(number=st.integers(0, 50), how=st.sampled_from(["evict", "remove", "crash", "fail"]))
-    def a_pod_suffers(self, number, how):
+    def disrupt_pod(self, number, how):
         bound = np.flatnonzero(self.state.pod_node >= 0)
         if not len(bound):
             return
@@ -66,11 +66,11 @@ class LivingCluster(RuleBasedStateMachine):
              "fail": lambda row: self.state.finish(row, 3)}[how](pod)  # fmt: skip
 
     @rule(replicas=st.integers(0, 6))
-    def a_deployment_is_scaled(self, replicas):
+    def scale_deployment(self, replicas):
         self.world.workloads.scale(self.world.workloads.owner("web"), replicas)
 
     @invariant()
-    def no_node_is_over_what_it_has_and_each_pod_is_in_one_place(self):
+    def node_requests_match_bound_pods_and_fit(self):
         state = self.state
         assert (state.requested <= state.allocatable).all()
         held = np.zeros_like(state.requested)
@@ -81,14 +81,14 @@ class LivingCluster(RuleBasedStateMachine):
         state.check()
 
     @invariant()
-    def who_runs_holds_a_node_and_who_waits_does_not(self):
+    def only_bound_pods_run_or_are_ready(self):
         state = self.state
         runs = state.pod_runs_ns < NEVER
         assert (state.pod_node[runs] >= 0).all()
         assert (state.pod_ready_ns[state.pod_node < 0] == NEVER).all()
 
     @invariant()
-    def the_journal_alone_gives_where_everybody_is(self):
+    def journal_replay_gives_current_placement(self):
         state = self.state
         where = np.full(state.pod_count, -1)
         there = np.zeros(state.pod_count, dtype=bool)
@@ -102,7 +102,7 @@ class LivingCluster(RuleBasedStateMachine):
                 assert where[pod] == -1, "bound twice"
                 where[pod] = node
             elif name in ("UNBOUND", "FINISHED", "POD_REMOVED"):
-                assert where[pod] == node, "released where it wasn't"
+                assert where[pod] == node, "released from the wrong node"
                 where[pod] = -1
                 there[pod] &= name != "POD_REMOVED"
         assert where.tolist() == state.pod_node.tolist()
@@ -113,7 +113,7 @@ LivingCluster.TestCase.settings = settings(max_examples=at_least(15), stateful_s
 TestLivingCluster = LivingCluster.TestCase
 
 
-def test_a_node_that_comes_back_twice_in_an_instant_ends_its_pods_once():
+def test_resuming_node_twice_finishes_its_pods_once():
     world = new_world(NODES, PARTS, policy("kube-default"), 7, 3600 * SECOND_NS)
     world.calendar.run_until(125 * SECOND_NS)
     for _ in range(2):
