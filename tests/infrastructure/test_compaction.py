@@ -158,7 +158,8 @@ def test_rows_stay_stable_for_user_code_unless_it_opts_in(compact, rows):
     state, options = ClusterState(), {"clock": VirtualClock(), "compact": compact}
     shared = KubernetesOrchestrator(pods=InMemoryPodRepository(state), nodes=InMemoryNodeRepository(state), **options)
     extended = KubernetesOrchestrator(**options)
-    extended.add_controller(SimpleNamespace(name="idle", rank=1, next_ns=lambda now_ns: None))
+    idle = SimpleNamespace(name="idle", rank=1, next_ns=lambda now_ns: None, run_once=lambda now_ns: None)
+    extended.add_controller(idle)
     for orchestrator in (shared, extended):
         for number in range(10):
             churn_bare_pods(orchestrator, number)
