@@ -56,6 +56,8 @@ if TYPE_CHECKING:
     from k8slab.policies import filter_plugin as filter_plugin
     from k8slab.policies import kernel as kernel
     from k8slab.policies import label as label
+    from k8slab.policies import node_filter as node_filter
+    from k8slab.policies import node_score as node_score
     from k8slab.policies import policy as policy
     from k8slab.policies import policy_names as policy_names
     from k8slab.policies import score_plugin as score_plugin
@@ -96,6 +98,8 @@ _EXPORTS = {
         "filter_plugin",
         "kernel",
         "label",
+        "node_filter",
+        "node_score",
         "policy",
         "policy_names",
         "score_plugin",

@@ -7,9 +7,9 @@ from rich.table import Table
 
 
 def complete_policy(incomplete: str) -> list[tuple[str, str]]:
-    from k8slab.policies import gpu_policy_names, policy, policy_names
+    from k8slab.policies import gpu_policy_names, plugin_policy_names, policy, policy_names
 
-    names = (*policy_names(), *gpu_policy_names())
+    names = (*policy_names(), *gpu_policy_names(), *plugin_policy_names())
     return [(name, policy(name).summary) for name in names if name.startswith(incomplete)]
 
 
@@ -17,13 +17,14 @@ def policies_command() -> None:
     """List the built-in scheduling policies.
 
     --policy also accepts a KubeSchedulerConfiguration file. To write a policy
-    in Python, see k8slab.score_plugin.
+    in Python, see k8slab.node_score.
     """
-    from k8slab.policies import gpu_policy_names, policy, policy_names
+    from k8slab.policies import gpu_policy_names, plugin_policy_names, policy, policy_names
 
     groups = {
         "General policies (compared by default)": policy_names(),
         "\nGPU policies (fgd is compared by default if pods share GPUs)": gpu_policy_names(),
+        "\nPolicies written with k8slab.node_score (compared only if named)": plugin_policy_names(),
     }
     console = Console()
     width = max(len(name) for names in groups.values() for name in names)

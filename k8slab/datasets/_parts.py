@@ -13,6 +13,7 @@ import numpy.typing as npt
 from k8slab.domain.columns import Codes, Names
 from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.domain.resources import PODS, ResourceSchema
+from k8slab.errors import InputError
 from k8slab.units import format_amount
 
 T = TypeVar("T", bound=Hashable)
@@ -151,3 +152,21 @@ def html_table(title: str, rows: Iterable[tuple[str, str]], note: str) -> str:
         f'<div style="font-family:sans-serif"><div style="font-size:1.1em;font-weight:600">{html.escape(title)}</div>'
         f'<table style="border-collapse:collapse;margin:4px 0">{cells}</table>{below}</div>'
     )
+
+
+def user_arrays(arrays: Mapping[str, npt.ArrayLike], count: int, noun: str) -> dict[str, npt.NDArray[Any]]:
+    """Validate the custom arrays of `count` nodes or pods, and return them as read-only bool, int64 or float64."""
+    return {name: _user_array(name, values, count, noun) for name, values in arrays.items()}
+
+
+def _user_array(name: str, values: npt.ArrayLike, count: int, noun: str) -> npt.NDArray[Any]:
+    array = np.asarray(values)
+    if array.shape != (count,):
+        raise InputError(f"array {name!r} has shape {array.shape}; expected one value for each of {count:,} {noun}")
+    if array.dtype == np.bool_:
+        return read_only(array, np.bool_)
+    if array.dtype.kind in "iu":
+        return read_only(array, np.int64)
+    if array.dtype.kind == "f":
+        return read_only(array, np.float64)
+    raise InputError(f"array {name!r} has dtype {array.dtype}; expected numbers or bools. Use labels for strings")

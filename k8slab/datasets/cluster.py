@@ -119,7 +119,7 @@ class Cluster:
         set_field(self, "bound_node", _parts.read_only(self.bound_node, np.int64))
         set_field(self, "nominated_node", _parts.read_only(self.nominated_node, np.int64))
         set_field(self, "images", _parts.read_only_codes(self.images))
-        set_field(self, "arrays", {name: _user_array(name, self.arrays[name], len(self)) for name in self.arrays})
+        set_field(self, "arrays", _parts.user_arrays(self.arrays, len(self), "nodes"))
         shape = (len(self.schema), len(self.names))
         assert self.allocatable.shape == shape, f"{self.allocatable.shape} allocatable for {shape}"
         assert self.foreign.shape == shape, f"{self.foreign.shape} foreign for {shape}"
@@ -536,6 +536,7 @@ class Cluster:
             images=cluster.images,
         )
         state.set_objects(cluster.objects)
+        state.set_node_arrays(cluster.arrays)
         if cluster.bound is not None and len(cluster.bound):
             running = cluster.bound if clock is None else _shift_start_times(cluster.bound, clock.now())
             bound, nodes = running.add_to(state), node_rows[cluster.bound_node]
@@ -647,17 +648,3 @@ def _shift_start_times(pods: Workload, now_ns: int) -> Workload:
     return (
         pods if shift_ns <= 0 else replace(pods, started_ns=np.where(started, pods.started_ns - shift_ns, NOT_STARTED))
     )
-
-
-def _user_array(name: str, values: npt.ArrayLike, nodes: int) -> npt.NDArray[Any]:
-    """Validate a custom array, and return it as read-only bool, int64 or float64."""
-    array = np.asarray(values)
-    if array.shape != (nodes,):
-        raise InputError(f"array {name!r} has shape {array.shape}; expected one value for each of {nodes:,} nodes")
-    if array.dtype == np.bool_:
-        return _parts.read_only(array, np.bool_)
-    if array.dtype.kind in "iu":
-        return _parts.read_only(array, np.int64)
-    if array.dtype.kind == "f":
-        return _parts.read_only(array, np.float64)
-    raise InputError(f"array {name!r} has dtype {array.dtype}; expected numbers or bools. Use labels for strings")

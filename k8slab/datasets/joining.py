@@ -13,7 +13,7 @@ from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, Codes, Names
+from k8slab.domain.columns import NEVER, Codes, Names, join_arrays, join_times
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
 
@@ -25,7 +25,8 @@ def join_workloads(parts: Sequence[Workload]) -> Workload:
     if len(parts) == 1:
         return parts[0]
     schema = reduce(ResourceSchema.union, (part.schema for part in parts))
-    return Workload.of(
+    arrays = join_arrays([(part.arrays, len(part)) for part in parts])
+    joined = Workload.of(
         _join_names(parts, "pod"),
         np.concatenate([part.with_schema(schema).requests for part in parts]),
         schema,
@@ -37,10 +38,11 @@ def join_workloads(parts: Sequence[Workload]) -> Workload:
         leaving=np.concatenate([part.leaving for part in parts]),
         started_ns=np.concatenate([part.started_ns for part in parts]),
         source="; ".join(part.source for part in parts),
-        arrival_ns=_join_times([(part.arrival_ns, len(part)) for part in parts], 0),
-        duration_ns=_join_times([(part.duration_ns, len(part)) for part in parts], NEVER),
+        arrival_ns=join_times([(part.arrival_ns, len(part)) for part in parts], 0),
+        duration_ns=join_times([(part.duration_ns, len(part)) for part in parts], NEVER),
         notices=chain.from_iterable(part.notices for part in parts),
     )
+    return joined.with_arrays(**arrays) if arrays else joined
 
 
 def join_clusters(parts: Sequence[Cluster]) -> Cluster:
@@ -106,9 +108,3 @@ def _join_codes(columns: Iterable[Codes[V]]) -> Codes[V]:
 def _join_labels(parts: Sequence[Cluster | Workload]) -> dict[str, Codes[str]]:
     keys = {key for part in parts for key in part.labels}
     return {key: _join_codes(part.labels.get(key) or Codes.none(len(part)) for part in parts) for key in keys}
-
-
-def _join_times(columns: list[tuple[Ints | None, int]], default: int) -> Ints | None:
-    if all(times is None for times, _ in columns):
-        return None
-    return np.concatenate([np.full(count, default) if times is None else times for times, count in columns])

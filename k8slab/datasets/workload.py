@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sized
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -75,6 +75,8 @@ class Workload:
         The parts of the input that were skipped or are not modeled. Not included in the content hash.
     current_nodes : Codes[str], optional
         For running pods that are placed again, the current node of each. Not included in the content hash.
+    arrays : mapping of str to ndarray
+        Custom per-pod values from `with_arrays`.
 
     Examples
     --------
@@ -98,8 +100,12 @@ class Workload:
     duration_ns: Ints | None = None
     notices: tuple[Notice, ...] = ()
     current_nodes: Codes[str] | None = None
+    arrays: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
 
     terminating = alias_of("leaving")
+
+    def __setstate__(self, fields: dict[str, Any]) -> None:
+        vars(self).update({"arrays": {}, **fields})  # older pickles have no arrays
 
     def __post_init__(self) -> None:
         set_field = object.__setattr__
@@ -112,6 +118,7 @@ class Workload:
         set_field(self, "started_ns", _parts.read_only(self.started_ns, np.int64))
         set_field(self, "labels", {key: _parts.read_only_codes(self.labels[key]) for key in sorted(self.labels)})
         pods = len(self.names)
+        set_field(self, "arrays", _parts.user_arrays(self.arrays, pods, "pods"))
         assert self.requests.shape == (pods, len(self.schema)), f"{self.requests.shape} for {pods} pods"
         for pod, resource in np.argwhere(self.requests < 0)[:1].tolist():
             raise InputError(
@@ -283,6 +290,7 @@ class Workload:
             - `gpu_milli`, or `gpu` with quantities such as 2 or "500m".
             - `ephemeral_storage_bytes`, and extended resources such as "nvidia.com/gpu".
             - `namespace`, `priority` and `label:KEY`.
+            - `array:NAME`: numbers or booleans for plugins; see `with_arrays`.
             - `tolerations`, such as "key=value:Effect,other:Effect".
             - `spec`, `terminating`, `started_ns`, `arrival_ns` and `duration_ns`, as written by `to_frame`.
         source : str, default "a frame"
@@ -451,6 +459,7 @@ class Workload:
             arrival_ns=None if self.arrival_ns is None else self.arrival_ns[index],
             duration_ns=None if self.duration_ns is None else self.duration_ns[index],
             current_nodes=None if self.current_nodes is None else self.current_nodes.take(index),
+            arrays={name: array[index] for name, array in self.arrays.items()},
         )
 
     def _checked_rows(self, rows: npt.NDArray[Any]) -> Ints:
@@ -494,6 +503,31 @@ class Workload:
         """
         durations = np.full(len(self), NEVER) if duration_ns is None else np.asarray(duration_ns)
         return replace(self, arrival_ns=np.asarray(arrival_ns), duration_ns=durations)
+
+    def with_arrays(self, **arrays: npt.ArrayLike) -> Workload:
+        """Attach custom per-pod values, which `node_score` and `node_filter` plugins read as attributes of `pod`.
+
+        Parameters
+        ----------
+        **arrays : array-like of shape (P,)
+            Numbers or booleans, one per pod.
+
+        Returns
+        -------
+        Workload
+            A copy with the arrays added.
+
+        Raises
+        ------
+        InputError
+            If an array has the wrong shape or dtype.
+
+        Examples
+        --------
+        >>> sorted(Workload.synthetic(3).with_arrays(iops=[100, 0, 2500]).arrays)
+        ['iops']
+        """
+        return replace(self, arrays={**self.arrays, **{name: np.asarray(array) for name, array in arrays.items()}})
 
     def with_schema(self, schema: ResourceSchema) -> Workload:
         """Extend the workload to more resources.
@@ -546,6 +580,8 @@ class Workload:
             specs=workload.specs,
             leaving=workload.leaving,
             started_ns=workload.started_ns,
+            arrays=workload.arrays,
+            duration_ns=workload.duration_ns,
         )
 
     def add_to(self, state: ClusterState) -> Ints:
@@ -566,7 +602,7 @@ class Workload:
         StateConflict
             If the state already has a pod with one of the names.
         """
-        return state.add_pods(
+        rows = state.add_pods(
             self.names,
             self.with_schema(state.schema).requests,
             namespaces=self.namespaces,
@@ -577,6 +613,8 @@ class Workload:
             leaving=self.leaving,
             started_ns=self.started_ns,
         )
+        state.set_pod_arrays(rows, self.arrays)
+        return rows
 
     def classes(self) -> pd.DataFrame:
         """Count the pods with each distinct request.
@@ -606,9 +644,9 @@ class Workload:
         -------
         DataFrame
             One row per pod in arrival order, with the columns pod, cpu_milli, memory_bytes, other resources, namespace,
-            priority and tolerations, and, if present, spec (as JSON), leaving, started_ns, arrival_ns, duration_ns and
-            label:KEY. Amounts are int64 and priority is int32. Namespace, tolerations and labels are categorical, with
-            missing values where a pod has none.
+            priority and tolerations, and, if present, spec (as JSON), leaving, started_ns, arrival_ns, duration_ns,
+            label:KEY and array:NAME. Amounts are int64 and priority is int32. Namespace, tolerations and labels are
+            categorical, with missing values where a pod has none.
         """
         return workload_frame(self)
 
@@ -663,7 +701,7 @@ class Workload:
         for name, times in ("arrival_ns", self.arrival_ns), ("duration_ns", self.duration_ns):
             if times is not None:
                 parts[name] = _parts.array_bytes(times)
-        return parts
+        return parts | {f"array:{name}": _parts.array_bytes(self.arrays[name]) for name in sorted(self.arrays)}
 
     @cached_property
     def _classes(self) -> tuple[Ints, Ints]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
@@ -48,6 +48,23 @@ def with_room(column: npt.NDArray[S], rows: int, fill: int = 0) -> npt.NDArray[S
         return column
     extra = max(rows, 2 * len(column)) - len(column)
     return np.concatenate([column, np.full((extra, *column.shape[1:]), fill, dtype=column.dtype)])
+
+
+def join_arrays(
+    parts: Sequence[tuple[Mapping[str, npt.NDArray[Any]], int]],
+) -> dict[str, npt.NDArray[Any]]:
+    """Concatenate custom arrays by name, with NaN where a part lacks one. parts : (arrays, number of rows)"""
+    return {
+        name: np.concatenate([arrays.get(name, np.full(count, np.nan)) for arrays, count in parts])
+        for name in sorted({name for arrays, _ in parts for name in arrays})
+    }
+
+
+def join_times(parts: Sequence[tuple[Ints | None, int]], default: int) -> Ints | None:
+    """Concatenate optional time columns, or return None if all are absent. parts : (times, number of rows)"""
+    if all(times is None for times, _ in parts):
+        return None
+    return np.concatenate([np.full(count, default) if times is None else times for times, count in parts])
 
 
 @dataclass(frozen=True, eq=False)
@@ -253,6 +270,8 @@ class PodColumns:
     specs       : Codes[PodSpec]  the other scheduling constraints; code -1 for none
     leaving     : int8[P]      index into `LEAVING`: whether the pod is terminating, and why
     started_ns  : int64[P]     the start time since the Unix epoch; NOT_STARTED if the pod has not started
+    arrays      : name -> [P]  custom per-pod arrays
+    duration_ns : int64[P]     the expected run time, NEVER for an indefinite one; None if unknown
     """
 
     schema: ResourceSchema
@@ -266,6 +285,11 @@ class PodColumns:
     specs: Codes[PodSpec]
     leaving: npt.NDArray[np.int8]
     started_ns: Ints
+    arrays: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
+    duration_ns: Ints | None = None
+
+    def __setstate__(self, fields: dict[str, Any]) -> None:
+        vars(self).update({"arrays": {}, **fields})  # older pickles have no arrays
 
     def __len__(self) -> int:
         return int(self.requests.shape[0])
@@ -286,6 +310,24 @@ class PodColumns:
             specs=Codes.none(0),
             leaving=np.zeros(0, dtype=np.int8),
             started_ns=rows,
+        )
+
+    def take(self, rows: Ints) -> PodColumns:
+        """Select pods in the given order. A row may be repeated."""
+        return replace(
+            self,
+            names=self.names.take(rows),
+            requests=self.requests[rows],
+            rows=self.rows[rows],
+            namespaces=self.namespaces.take(rows),
+            tolerations=self.tolerations.take(rows),
+            priority=self.priority[rows],
+            labels={key: column.take(rows) for key, column in self.labels.items()},
+            specs=self.specs.take(rows),
+            leaving=self.leaving[rows],
+            started_ns=self.started_ns[rows],
+            arrays={name: array[rows] for name, array in self.arrays.items()},
+            duration_ns=None if self.duration_ns is None else self.duration_ns[rows],
         )
 
     def spec(self, pod: int) -> PodSpec:
@@ -333,6 +375,8 @@ class NodeColumns:
     nominated   : the pending pods that have a nominated node, or None
     objects     : namespaces, services, controllers and disruption budgets
     devices     : the capacity, usage and slots of the nodes' devices; None if unknown
+    time_s      : the time since the start of a simulation; 0 outside one
+    usage_offset : returns measured usage minus `requested`, int64[R, N]; None if usage is not measured
     """
 
     schema: ResourceSchema
@@ -350,6 +394,8 @@ class NodeColumns:
     nominated: PlacedPods | None = None
     objects: ApiObjects = NOTHING
     devices: Devices | None = None
+    time_s: float = 0.0
+    usage_offset: Callable[[], Ints] | None = None
 
     def __len__(self) -> int:
         return int(self.allocatable.shape[1])
@@ -363,8 +409,10 @@ class NodeColumns:
         return replace(self._select(node_rows, node_rows), bound=None, bound_specs=(), nominated=None)
 
     def _select(self, index: slice | Ints, node_rows: Ints) -> NodeColumns:
+        offset = self.usage_offset
         return replace(
             self,
+            usage_offset=None if offset is None else lambda: offset()[:, index],
             names=self.names.take(node_rows),
             allocatable=self.allocatable[:, index],
             requested=self.requested[:, index],

@@ -135,7 +135,7 @@ def _rebuild_policy(entry: Mapping[str, Any]) -> Policy:
         ]
         return replace(RoutedPolicy.of(profiles), summary=entry.get("summary", ""))
     builtin = _builtin_plugins()
-    custom = [name for name in _plugin_names(entry) if name not in builtin]
+    custom = [item["name"] for item in _plugins(entry) if item["name"] not in builtin and not _shipped_score(item)]
     if custom:
         raise InputError(
             f"the policy {entry['name']!r} in the manifest uses the custom plugin {custom[0]!r}: "
@@ -163,14 +163,20 @@ def _builtin_plugins() -> dict[str, Any]:
     return {plugin.name: plugin for plugin in (*filters, *scores, DefaultPreemption)}
 
 
-def _plugin_names(entry: Mapping[str, Any]) -> list[str]:
-    return [plugin["name"] for plugin in _plugins(entry)]
+def _shipped_score(plugin: Mapping[str, Any]) -> Any:
+    """Return the shipped per-node score that has this entry's name and code, or None."""
+    from k8slab.policies.node_plugins.shipped import SCORES
+
+    score = SCORES.get(plugin["name"])
+    return score if score is not None and score.arguments()["code_sha256"] == plugin.get("code_sha256") else None
 
 
 def _build_plugin(plugin: Mapping[str, Any], builtin: Mapping[str, Any]) -> Any:
     """Build a built-in plugin from its manifest entry."""
     arguments = {key: value for key, value in plugin.items() if key not in ("name", "weight")}
     try:
+        if (score := _shipped_score(plugin)) is not None:
+            return score.with_parameters(**arguments["parameters"])
         if "strategy" not in arguments:
             return _from_arguments(builtin[plugin["name"]], arguments)
         # NodeResourcesFit stores its strategy by name, with the strategy's arguments in the same entry.

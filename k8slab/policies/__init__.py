@@ -13,6 +13,8 @@ from typing import Any, Final
 from k8slab._lazy import lazy_getattr
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import plugins
+from k8slab.policies.node_plugins import shipped
+from k8slab.policies.node_plugins.plugin import NodeScore, node_filter, node_score
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.results import Decisions, Evaluation, Path
@@ -31,6 +33,9 @@ __all__ = [
     "gpu_policy_names",
     "kernel",
     "label",
+    "node_filter",
+    "node_score",
+    "plugin_policy_names",
     "policy",
     "policy_names",
     "score_plugin",
@@ -162,13 +167,35 @@ _BUILT_IN_GPU: Final[dict[str, Callable[..., Policy]]] = {
 }
 
 
+def _plugin_factory(name: str, summary: str, score: NodeScore) -> Callable[..., Policy]:
+    return lambda: _with_default_filters(name, summary, ((score, 1),))
+
+
+def _trimaran(target: float = 0.4) -> Policy:
+    score = shipped.target_load_packing.with_parameters(target=target)
+    if not 0 < target < 1:
+        raise InputError(f"policy 'trimaran': target={target!r}; expected a share of CPU between 0 and 1, such as 0.4")
+    summary = "Packs nodes up to a target of measured CPU usage, then spreads."
+    return _with_default_filters("trimaran", summary, ((score, 1),))
+
+
+# Written with `node_score`. Each is compiled on first use in a process, so `policy_names` omits them.
+_BUILT_IN_PLUGIN: Final[dict[str, Callable[..., Policy]]] = {
+    "tetris": _plugin_factory("tetris", "Largest dot product of the request and the free resources.", shipped.tetris),
+    "l2-norm": _plugin_factory("l2-norm", "Packs: smallest L2 norm of the remaining resources.", shipped.l2_norm),
+    "cosine": _plugin_factory("cosine", "Smallest angle between the request and the free resources.", shipped.cosine),
+    "trimaran": _trimaran,
+}
+_FACTORIES: Final = {**_BUILT_IN, **_BUILT_IN_GPU, **_BUILT_IN_PLUGIN}
+
+
 def policy_names() -> tuple[str, ...]:
     """Return the names of the built-in policies that apply to any cluster.
 
     Returns
     -------
     tuple of str
-        Names for `policy`. `gpu_policy_names` lists the policies for GPU clusters.
+        Names for `policy`. `gpu_policy_names` and `plugin_policy_names` list the other built-in policies.
     """
     return tuple(_BUILT_IN)
 
@@ -184,18 +211,30 @@ def gpu_policy_names() -> tuple[str, ...]:
     return tuple(_BUILT_IN_GPU)
 
 
+def plugin_policy_names() -> tuple[str, ...]:
+    """Return the names of the built-in policies that are written with `node_score`.
+
+    Returns
+    -------
+    tuple of str
+        Names for `policy`.
+    """
+    return tuple(_BUILT_IN_PLUGIN)
+
+
 def policy(name: str, **arguments: Any) -> Policy:
     """Return a built-in policy by name.
 
     Parameters
     ----------
     name : str
-        A name from `policy_names()` or `gpu_policy_names()`.
+        A name from `policy_names()`, `gpu_policy_names()` or `plugin_policy_names()`.
     **arguments
         Options of the policy:
 
         - ``resources``: the weight of each resource in the scores, such as ``{"cpu": 1, "nvidia.com/gpu": 5}``.
         - ``shape``: the (utilization, score) points of "requested-to-capacity", such as ``[(0, 0), (100, 10)]``.
+        - ``target``, for "trimaran": the share of a node's CPU up to which pods are packed; 0.4 by default.
         - ``typical``, for GPU policies: the target workload against which fragmentation is measured, as a Workload or
           as rows of (mCPU, milli per GPU, GPUs, models, pods). By default the pods to schedule.
         - ``largest_cpu_milli`` and ``largest_gpus``, for GPU policies: the node size by which scores are normalized. By
@@ -217,10 +256,9 @@ def policy(name: str, **arguments: Any) -> Policy:
     >>> policy("best-fit").scores
     ((BestFit(resources=None), 1),)
     """
-    factories = {**_BUILT_IN, **_BUILT_IN_GPU}
-    if name not in factories:
-        raise UnknownName("policy", name, factories)
-    make = factories[name]
+    if name not in _FACTORIES:
+        raise UnknownName("policy", name, _FACTORIES)
+    make = _FACTORIES[name]
     parameters = tuple(inspect.signature(make).parameters)
     for argument in arguments:
         if argument not in parameters:
@@ -242,7 +280,7 @@ def is_policy_file(text: str, folder: FilePath | None = None) -> bool:
     -------
     bool
     """
-    if text in _BUILT_IN or text in _BUILT_IN_GPU:
+    if text in _FACTORIES:
         return False
     suffixes = (".yaml", ".yml", ".json", ".gz")
     return "/" in text or text.lower().endswith(suffixes) or isfile(FilePath(folder or "", text))

@@ -14,11 +14,13 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.policies.filtering import FilterResult
+from k8slab.policies.node_plugins.plugin import NodePlugin, NodeScore
 from k8slab.policies.plugins import (
     SUCCESS,
     UNRESOLVABLE,
     Decision,
     Filter,
+    GpuDeviceFit,
     NodeResourcesFit,
     SchedulingGates,
     Score,
@@ -154,9 +156,9 @@ class Policy:
         Parameters
         ----------
         plugin : Score or str
-            A plugin from `score_plugin`, or the name of a built-in score such as "BestFit".
+            A plugin from `node_score` or `score_plugin`, or the name of a built-in score such as "BestFit".
         weight : float, optional
-            A non-negative weight. By default the weight passed to `score_plugin`, or 1 for other plugins.
+            A non-negative weight. By default the weight passed to the decorator, or 1 for other plugins.
 
         Returns
         -------
@@ -173,10 +175,10 @@ class Policy:
         """
         plugin = shipped_score(plugin) if isinstance(plugin, str) else plugin
         _check_plugin(plugin, "score", "raw")
-        weight = (plugin.weight if isinstance(plugin, UserScore) else 1) if weight is None else weight
+        weight = (plugin.weight if isinstance(plugin, UserScore | NodeScore) else 1) if weight is None else weight
         _check_weight(plugin.name, weight)
         others = tuple(pair for pair in self.scores if pair[0].name != plugin.name)
-        return self._variant(f"+{plugin.name}", scores=(*others, (plugin, weight)))
+        return self._with_plugin(plugin, self.filters, (*others, (plugin, weight)))
 
     def with_filter(self, plugin: UserFilter | Filter) -> Policy:
         """Return a copy with an additional filter plugin, which runs last.
@@ -184,7 +186,7 @@ class Policy:
         Parameters
         ----------
         plugin : Filter
-            A plugin from `filter_plugin`, or any object that implements `Filter`.
+            A plugin from `node_filter` or `filter_plugin`, or any object that implements `Filter`.
 
         Returns
         -------
@@ -196,7 +198,14 @@ class Policy:
             If `plugin` is not a filter plugin.
         """
         _check_plugin(plugin, "filter", "refuse")
-        return self._variant(f"+{plugin.name}", filters=(*self.filters, plugin))
+        return self._with_plugin(plugin, (*self.filters, plugin), self.scores)
+
+    def _with_plugin(self, plugin: Any, filters: tuple[Filter, ...], scores: tuple[tuple[Score, float], ...]) -> Policy:
+        if not isinstance(plugin, NodePlugin):
+            return self._variant(f"+{plugin.name}", filters=filters, scores=scores)
+        if plugin.reads_gpus and not any(isinstance(item, GpuDeviceFit) for item in filters):
+            filters = (*filters, GpuDeviceFit())  # it tracks the devices
+        return self._variant(f"+{plugin.title}", filters=filters, scores=scores)
 
     def with_weight(self, plugin: str, weight: float) -> Policy:
         """Return a copy with a different weight for one score.
@@ -497,7 +506,8 @@ class Policy:
         raw = np.zeros((len(self.scores), len(snapshot.nodes)))
         normalized, scored = np.zeros_like(raw), np.zeros(len(raw), dtype=np.bool_)
         total = np.zeros(len(snapshot.nodes))
-        for index, (score, weight) in enumerate(self.scores):
+        # Floating-point addition depends on the order. The kernels add per-node plugins last.
+        for index, (score, weight) in sorted(enumerate(self.scores), key=lambda item: type(item[1][0]) is NodeScore):
             if feasible.any() and not call_optional(score, "passes_over", decision):
                 scored[index] = True
                 raw[index] = score.raw(decision)
@@ -647,4 +657,6 @@ def _describe_plugin(plugin: Any) -> dict[str, Any]:
 
 def _check_plugin(plugin: object, kind: str, method: str) -> None:
     if not hasattr(plugin, "name") or not hasattr(plugin, method):
-        raise PluginError(f"{plugin!r} is not a {kind} plugin; create one with @k8slab.{kind}_plugin")
+        raise PluginError(
+            f"{plugin!r} is not a {kind} plugin; create one with @k8slab.{kind}_plugin or @k8slab.node_{kind}"
+        )

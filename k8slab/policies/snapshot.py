@@ -240,6 +240,7 @@ class SchedulingSnapshot:
         self._counters: dict[Hashable, DomainCounter] = {}
         self._counters_by_class: dict[int, list[DomainCounter]] = {}
         self._prepared: dict[Any, Any] = {}
+        self._cached: dict[Hashable, Any] = {}
         self.devices: Any = None
         self.allowed = {budget: budget.allowed for budget in nodes.objects.budgets}
         # The position in `search_order` at which a sampling policy starts; see sampling.Sampling.
@@ -309,6 +310,12 @@ class SchedulingSnapshot:
     def prepared(self, plugin: object) -> Any:
         """Return the result of a plugin's `prepare`, or None if the plugin is idle."""
         return self._prepared.get(plugin)
+
+    def cached(self, key: Hashable, compute: Callable[[], Any]) -> Any:
+        """Return the result of `compute`, which is called once per key. It must not depend on assumed pods."""
+        if key not in self._cached:
+            self._cached[key] = compute()
+        return self._cached[key]
 
     # -- counts by topology domain ----------------------------------------------
 

@@ -59,14 +59,14 @@ def _function_parts(function: types.FunctionType, seen: set[int]) -> Iterator[st
     seen.add(id(function))
     yield _normalized_source(function)
     yield from _value_parts((function.__defaults__, function.__kwdefaults__), function.__module__, seen)
-    for name, value in sorted(_referenced_values(function).items()):
+    for name, value in sorted(referenced_values(function).items()):
         yield name
         yield from _value_parts(value, function.__module__, seen)
 
 
-def _referenced_values(function: types.FunctionType) -> dict[str, Any]:
+def referenced_values(function: types.FunctionType) -> dict[str, Any]:
     """Return the globals and closure variables that a function and its nested functions read."""
-    names = {name for code in _code_objects(function.__code__) for name in code.co_names}
+    names = {name for code in code_objects(function.__code__) for name in code.co_names}
     referenced = {name: function.__globals__[name] for name in names if name in function.__globals__}
     cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
     return referenced | {name: cell.cell_contents for name, cell in cells if _is_filled(cell)}
@@ -80,11 +80,12 @@ def _is_filled(cell: types.CellType) -> bool:
     return True
 
 
-def _code_objects(code: types.CodeType) -> Iterator[types.CodeType]:
+def code_objects(code: types.CodeType) -> Iterator[types.CodeType]:
+    """Yield a code object and those of its nested functions."""
     yield code
     for constant in code.co_consts:
         if isinstance(constant, types.CodeType):
-            yield from _code_objects(constant)
+            yield from code_objects(constant)
 
 
 def _normalized_source(function: types.FunctionType) -> str:
@@ -92,7 +93,7 @@ def _normalized_source(function: types.FunctionType) -> str:
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(function)))
     except (OSError, TypeError, SyntaxError):
-        return "\n".join(map(_byte_code, _code_objects(function.__code__)))
+        return "\n".join(map(_byte_code, code_objects(function.__code__)))
     defined = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.Lambda)]
     definition = defined[0] if defined else tree
     if isinstance(definition, ast.FunctionDef):

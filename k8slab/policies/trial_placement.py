@@ -165,20 +165,4 @@ def without_pods(nodes: NodeColumns, removed: Callable[[PodColumns], Mask]) -> N
 def _remaining(placed: PlacedPods, rows: Ints) -> PlacedPods:
     """Return these running pods, on the nodes and GPU devices that they hold."""
     devices = None if placed.devices is None else DeviceAllocations(*(column[rows] for column in placed.devices))
-    return PlacedPods(_take_pods(placed.pods, rows), placed.node_rows[rows], devices)
-
-
-def _take_pods(pods: PodColumns, rows: Ints) -> PodColumns:
-    return replace(
-        pods,
-        names=pods.names.take(rows),
-        requests=pods.requests[rows],
-        rows=pods.rows[rows],
-        namespaces=pods.namespaces.take(rows),
-        tolerations=pods.tolerations.take(rows),
-        priority=pods.priority[rows],
-        labels={key: column.take(rows) for key, column in pods.labels.items()},
-        specs=pods.specs.take(rows),
-        leaving=pods.leaving[rows],
-        started_ns=pods.started_ns[rows],
-    )
+    return PlacedPods(placed.pods.take(rows), placed.node_rows[rows], devices)

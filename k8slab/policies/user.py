@@ -168,13 +168,15 @@ def taint(key: str) -> NodeInput:
     return NodeInput(f"taint({key!r})", read)
 
 
-def array(name: str) -> NodeInput:
+def array(name: str, missing: float | None = None) -> NodeInput:
     """Declare a custom per-node array as a plugin input.
 
     Parameters
     ----------
     name : str
         The name under which `Cluster.with_arrays` attached the array.
+    missing : float, optional
+        Replaces NaN, which is the value of the nodes that are added during a simulation.
 
     Returns
     -------
@@ -185,9 +187,10 @@ def array(name: str) -> NodeInput:
     def read(nodes: NodeColumns) -> npt.NDArray[Any]:
         if name not in nodes.arrays:
             raise UnknownName("node array", name, nodes.arrays, "Attach it with cluster.with_arrays(...).")
-        return nodes.arrays[name]
+        values = nodes.arrays[name]
+        return values if missing is None or values.dtype.kind != "f" else np.where(np.isnan(values), missing, values)
 
-    return NodeInput(f"array({name!r})", read)
+    return NodeInput(f"array({name!r})" if missing is None else f"array({name!r}, {missing!r})", read)
 
 
 class kernel:  # lowercase, like numba's decorators

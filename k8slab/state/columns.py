@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Mapping
 from typing import Any, Final, Protocol
 
 import numpy as np
@@ -18,6 +19,7 @@ from k8slab.domain.resources import ResourceSchema
 from k8slab.state.bound_rows import BoundRows
 from k8slab.state.devices import DeviceLedger
 from k8slab.state.journal import Journal
+from k8slab.state.plugin_inputs import Measurements, PodArrays
 from k8slab.state.tables import CodeColumn, Column, LabelTable, NameTable, Rows2D
 
 READY: Final = NODE_STATES.index(NodeState.READY)
@@ -34,6 +36,11 @@ class _Clock(Protocol):
 
 class StateColumns:
     """The node and pod columns and the journal. Subclasses add the queries and mutations."""
+
+    # Inputs of user plugins. Most states have none.
+    _node_arrays: Mapping[str, npt.NDArray[Any]] = {}
+    _pod_arrays: PodArrays | None = None
+    _measurements: Measurements | None = None
 
     def __init__(self, schema: ResourceSchema | None = None, *, clock: _Clock | None = None) -> None:
         self.schema = schema if schema is not None else ResourceSchema()
@@ -88,8 +95,43 @@ class StateColumns:
         self._bound.sync(self.journal, self.pod_node)
         return self._bound.all()
 
+    def set_node_arrays(self, arrays: Mapping[str, npt.NDArray[Any]]) -> None:
+        """Set the custom per-node arrays that plugins read, before any pod is placed. The journal does not record it.
+
+        Parameters
+        ----------
+        arrays : mapping of str to ndarray
+            One value per node row. Nodes that are added later have NaN.
+        """
+        self._node_arrays = dict(arrays)
+
+    def set_pod_arrays(self, pod_rows: Ints, arrays: Mapping[str, npt.NDArray[Any]]) -> None:
+        """Set the custom values that plugins read for new pods. The journal does not record it.
+
+        Parameters
+        ----------
+        pod_rows : int64[n]
+            The pods.
+        arrays : mapping of str to ndarray
+            One value per pod. Other pods have NaN.
+        """
+        if arrays:
+            with self.lock:
+                self._pod_arrays = self._pod_arrays or PodArrays()
+                self._pod_arrays.set(pod_rows, arrays)
+
+    def set_measurements(self, measurements: Measurements) -> None:
+        """Let plugins read the time, and a simulation's measurements. They are not pickled with the state.
+
+        Parameters
+        ----------
+        measurements : Measurements
+            The source of pod durations and node usage.
+        """
+        self._measurements = measurements
+
     def __getstate__(self) -> dict[str, Any]:
-        return {name: value for name, value in self.__dict__.items() if name != "lock"}
+        return {name: value for name, value in self.__dict__.items() if name not in ("lock", "_measurements")}
 
     def __setstate__(self, columns: dict[str, Any]) -> None:
         self.__dict__.update(columns)

@@ -15,6 +15,7 @@ from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import Change, Record
 from k8slab.errors import StateConflict
 from k8slab.state.columns import PENDING, PodRows, StateColumns
+from k8slab.state.plugin_inputs import padded
 
 # Up to this many rows are processed in Python, because one NumPy call costs as much as several iterations.
 SMALL_BATCH: Final = 8
@@ -213,6 +214,9 @@ class StateQueries(StateColumns):
             All node rows, with their bound and nominated pods.
         """
         with self.lock:
+            measured = self._measurements
+            if self._node_arrays:
+                self._node_arrays = padded(self._node_arrays, self.node_count)
             return NodeColumns(
                 schema=self.schema,
                 names=self.node_names,
@@ -222,13 +226,15 @@ class StateQueries(StateColumns):
                 state=self.node_state,
                 taints=self._node_taints.get(),
                 labels=self._node_labels.get(),
-                arrays={},
+                arrays=self._node_arrays,
                 images=self._node_images.get(),
                 bound=self._bound_pods,
                 bound_specs=self._pod_specs.get().values,
                 nominated=self._placed_pods(self.pod_nominated) if self._has_nominations() else None,
                 objects=self._objects,
                 devices=self._devices.nodes,
+                time_s=0.0 if measured is None else self._now() / 1e9,
+                usage_offset=None if measured is None else measured.usage_offset,
             )
 
     def _bound_pods(self) -> PlacedPods:
@@ -277,6 +283,8 @@ class StateQueries(StateColumns):
                 specs=Codes(specs.codes[take], specs.values),
                 leaving=self._pod_leaving.view[take],
                 started_ns=self._pod_started.view[take],
+                arrays={} if self._pod_arrays is None else self._pod_arrays.get(rows),
+                duration_ns=None if self._measurements is None else self._measurements.duration_ns(rows),
             )
 
     def pod_specs(self, pod_rows: Ints) -> Codes[PodSpec]:

@@ -17,18 +17,18 @@ V = TypeVar("V", bound=Hashable)
 class Column:
     """An array whose last axis grows by doubling. `view` is the part in use."""
 
-    def __init__(self, dtype: npt.DTypeLike, fill: int = 0, leading: tuple[int, ...] = ()) -> None:
+    def __init__(self, dtype: npt.DTypeLike, fill: float = 0, leading: tuple[int, ...] = ()) -> None:
         self._data: npt.NDArray[Any] = np.full((*leading, 0), fill, dtype=dtype)
         self._fill = fill
         self._length = 0
         # Rebuilt on growth instead of on access, because a simulated week reads it five million times.
         self.view: npt.NDArray[Any] = self._data[..., :0]
 
-    def __getstate__(self) -> tuple[npt.NDArray[Any], int, int]:
+    def __getstate__(self) -> tuple[npt.NDArray[Any], float, int]:
         # A view would be unpickled as an independent array.
         return self._data, self._fill, self._length
 
-    def __setstate__(self, state: tuple[npt.NDArray[Any], int, int]) -> None:
+    def __setstate__(self, state: tuple[npt.NDArray[Any], float, int]) -> None:
         self._data, self._fill, self._length = state
         self.view = self._data[..., : self._length]
 

@@ -66,7 +66,8 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
         leaving = np.array(column.values, dtype=np.int8)[column.codes]
     if "started_ns" in reader:
         started = reader.timestamps("started_ns")
-    return workload_type.of(
+    arrays = _read_arrays(reader)
+    workload = workload_type.of(
         names,
         _parts.freeze(requests),
         schema,
@@ -82,6 +83,11 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
         duration_ns=duration,
         notices=reader.finish(),
     )
+    return workload.with_arrays(**arrays) if arrays else workload
+
+
+def _read_arrays(reader: FrameReader) -> dict[str, Any]:
+    return {column.removeprefix(ARRAY): reader.values(column) for column in reader.columns if column.startswith(ARRAY)}
 
 
 def _read_times(reader: FrameReader) -> tuple[Ints | None, Ints | None]:
@@ -109,7 +115,7 @@ def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
     if "taints" in reader:
         taints = reader.parsed("taints", parse_taints, TAINTS_EXPECTED)
     images = reader.json_values("images", Images, IMAGES_EXPECTED, ()) if "images" in reader else None
-    arrays = {column: reader.values(column) for column in reader.columns if column.startswith(ARRAY)}
+    arrays = _read_arrays(reader)
     cluster = cluster_type.of(
         names,
         _parts.freeze(np.stack([amounts.get(resource, zeros) for resource in schema.names])),
@@ -122,7 +128,7 @@ def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
         source=reader.origin,
         notices=reader.finish(),
     )
-    return cluster.with_arrays(**{column.removeprefix(ARRAY): values for column, values in arrays.items()})
+    return cluster.with_arrays(**arrays)
 
 
 def _foreign_resource(column: str, reader: FrameReader) -> str:
@@ -164,6 +170,7 @@ def workload_frame(workload: Workload) -> pd.DataFrame:
     if workload.duration_ns is not None:
         columns["duration_ns"] = workload.duration_ns
     columns |= {LABEL + key: _category(column) for key, column in workload.labels.items()}
+    columns |= {ARRAY + name: array for name, array in workload.arrays.items()}
     return pd.DataFrame(columns)
 
 

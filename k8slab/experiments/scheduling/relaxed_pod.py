@@ -10,7 +10,17 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods, PodColumns, Toleration
+from k8slab.domain.columns import (
+    NEVER,
+    Codes,
+    Names,
+    NodeColumns,
+    PlacedPods,
+    PodColumns,
+    Toleration,
+    join_arrays,
+    join_times,
+)
 from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SPEC_LABEL, DeviceAllocations, milli_units
 from k8slab.domain.pod_spec import PodSpec, PodTerm, SpreadConstraint
 from k8slab.domain.resources import PODS
@@ -38,7 +48,7 @@ class RelaxedPod:
 
     def __init__(self, policy: Policy, nodes: NodeColumns, pods: PodColumns, pod: int) -> None:
         self.nodes = nodes
-        self.pods = take_pods(pods, np.array([pod]))
+        self.pods = pods.take(np.array([pod]))
         self.name = self.pods.names[0]
         self.constraints = PodConstraints(policy, nodes, self.pods)
         self.evaluations = 0
@@ -189,7 +199,7 @@ class RelaxedPod:
         return [FilterResult.compute(filters, Decision.on(snapshot, row)).feasible for row in range(len(relaxations))]
 
     def _copies(self, count: int) -> PodColumns:
-        return take_pods(self.pods, np.zeros(count, dtype=np.int64))
+        return self.pods.take(np.zeros(count, dtype=np.int64))
 
     def _request(self, relaxation: Relaxation) -> Ints:
         """Return the requests with the relaxed ones set to zero, which fits wherever a reduced request fits."""
@@ -298,23 +308,6 @@ def _pods_without_terms(placed: PlacedPods, terms: set[PodTerm]) -> PlacedPods:
 # -- columns ---------------------------------------------------------------------------
 
 
-def take_pods(pods: PodColumns, rows: Ints) -> PodColumns:
-    """Select pod rows in the given order. A row may be repeated."""
-    return replace(
-        pods,
-        names=Names([pods.names[row] for row in rows.tolist()]),
-        requests=pods.requests[rows],
-        rows=pods.rows[rows],
-        namespaces=pods.namespaces.take(rows),
-        tolerations=pods.tolerations.take(rows),
-        priority=pods.priority[rows],
-        labels={key: column.take(rows) for key, column in pods.labels.items()},
-        specs=pods.specs.take(rows),
-        leaving=pods.leaving[rows],
-        started_ns=pods.started_ns[rows],
-    )
-
-
 def concat_pods(first: PodColumns, second: PodColumns) -> PodColumns:
     """Concatenate two sets of pod columns."""
 
@@ -335,6 +328,8 @@ def concat_pods(first: PodColumns, second: PodColumns) -> PodColumns:
         specs=first.specs.joined(second.specs),
         leaving=np.concatenate([first.leaving, second.leaving]),
         started_ns=np.concatenate([first.started_ns, second.started_ns]),
+        arrays=join_arrays([(pods.arrays, len(pods)) for pods in (first, second)]),
+        duration_ns=join_times([(pods.duration_ns, len(pods)) for pods in (first, second)], NEVER),
     )
 
 
@@ -351,7 +346,7 @@ def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
         # Subtract each pod's adjustments to its request, because the new snapshot adds them again.
         for row, extra in enumerate(pod_set.extras(rows)[0].T):
             np.subtract.at(requested[row], node_rows, extra)
-        parts.append(PlacedPods(take_pods(pod_set.pods, rows), node_rows, table and table.held_by(pod_set, rows)))
+        parts.append(PlacedPods(pod_set.pods.take(rows), node_rows, table and table.held_by(pod_set, rows)))
     placed = PlacedPods(
         concat_pods(parts[0].pods, parts[1].pods),
         np.concatenate([part.node_rows for part in parts]),
@@ -367,5 +362,5 @@ def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
         requested=requested,
         bound=lambda: placed,
         bound_specs=placed.pods.specs.values,
-        nominated=PlacedPods(take_pods(snapshot.nominated.pods, rows), node_rows),
+        nominated=PlacedPods(snapshot.nominated.pods.take(rows), node_rows),
     )

@@ -35,10 +35,11 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     UpcomingNodes,
 )
 from k8slab.kernels.runtime.timers import pop, sift_up
+from k8slab.kernels.scheduling.node_plugins import FAILED, set_time
 from k8slab.kernels.scheduling.score_index import (
     ScoreIndex,
-    best_node,
     charge,
+    choose_node,
     draw_for,
     encoded_score,
     rescore_one,
@@ -364,15 +365,16 @@ def _build_batch(now_ns, interval, rows, buffers, events, queue):
 def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch, buffers, events):
     """Place the batch and return the number of failures. If an outcome has further effects, roll back and return -1."""
     pods, down, failures = interval.pods, interval.rules.down, 0
+    set_time(index.plugins, now_ns)
     for i in range(buffers.counts[BATCH]):
         pod_index, node = buffers.batch[i], -1
         pod_class = pods.pod_class[pod_index]
         if pods.failures[pod_index] == 0 or _may_fit(pod_class, buffers.freed, buffers.counts[FREED], index):
-            node = best_node(index, pod_class, draw_for(pods.row[pod_index], tie_break))
+            node = choose_node(index, index.plugins, pod_class, pod_index, draw_for(pods.row[pod_index], tie_break))
         if node < 0:
             buffers.failed[failures] = pod_index
             failures += 1
-            no_side_effects = pods.may_wait[pod_index]
+            no_side_effects = pods.may_wait[pod_index] and node != FAILED
         else:
             charge(index, node, pod_class, 1.0)
             rescore_one(index, node, scratch)

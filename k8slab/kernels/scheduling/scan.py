@@ -14,7 +14,7 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
-from k8slab.kernels.choice import select_lowest, select_random
+from k8slab.kernels.choice import draw01, select_lowest, select_random
 from k8slab.kernels.scheduling.gpu_fit import Gpus, charge_gpus, gpus_fit
 from k8slab.kernels.scheduling.inter_pod import (
     USED_PORTS,
@@ -25,6 +25,7 @@ from k8slab.kernels.scheduling.inter_pod import (
     score_affinity,
     score_spread,
 )
+from k8slab.kernels.scheduling.node_plugins import FAILED, filter_scanned, select_scanned
 from k8slab.kernels.scheduling.scores import ScoreInputs, resource_fit, score_pairs
 
 # Indices into Scoring.normalized.
@@ -103,7 +104,7 @@ def add_normalized(raw, feasible, weight, total):
 @kernel
 def place_by_scan(
     pods, departed, pod_class, allocatable, usage, classes, static, inter_pod, scoring, departures, tie_break, stops,
-    chosen
+    chosen, plugins
 ):
     """Place pods in order by scanning every node, and return the index of the next pod. Updates `usage`.
 
@@ -115,7 +116,8 @@ def place_by_scan(
                   empty if no pod departs
     tie_break   : (random: bool, seed: uint64, pod_row: int64[P])
     stops       : bool[P]   return to the caller if this pod is unschedulable
-    chosen      : int64[P]  output: node rows, -1 for unschedulable pods
+    chosen      : int64[P]  output: node rows, -1 for unschedulable pods, FAILED if a plugin stopped the loop
+    plugins     : the per-node plugins, with one column per pod; or None
     """
     resources, nodes = allocatable.shape
     random_ties, seed, pod_row = tie_break
@@ -143,6 +145,9 @@ def place_by_scan(
         filter_ports(ports, inter_pod, port, feasible)
         filter_spread(counts, inter_pod, selector_class, feasible)
         filter_affinity(counts, totals, inter_pod, selector_class, feasible)
+        if plugins is not None and not filter_scanned(plugins, pod, requested, gpus, feasible):
+            chosen[pod] = FAILED
+            return pod
         fits = False
         for i in range(nodes):
             fits |= feasible[i]
@@ -162,8 +167,13 @@ def place_by_scan(
         add_normalized(static.preferences[classes.key[PREFERENCES_ROW, c]], feasible, weights[PREFERENCES], total)
         score_spread(counts, inter_pod, selector_class, feasible, weights[SPREAD], part, seen, total)
         score_affinity(counts, totals, inter_pod, selector_class, feasible, weights[POD_AFFINITY], part, total)
-        row = select_random(total, feasible, seed, pod_row[pod]) if random_ties else select_lowest(total, feasible)
+        if plugins is not None:
+            row = select_scanned(plugins, pod, total, feasible, draw01(seed, pod_row[pod]) if random_ties else -1.0)
+        else:
+            row = select_random(total, feasible, seed, pod_row[pod]) if random_ties else select_lowest(total, feasible)
         chosen[pod] = row
+        if row == FAILED:
+            return pod
         charge(usage, classes, inter_pod, c, row, 1)
         charge_gpus(gpus, pod, c, row, 1)
     return pods[1]

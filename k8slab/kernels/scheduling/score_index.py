@@ -5,6 +5,9 @@ inner row holds the maxima of its eight children. After changing a node, call `r
 which costs O(C log N). Choosing a node costs O(log N). The index applies only if a node's score does not depend on
 other nodes.
 
+With per-node plugins, an encoded score is the `node_plugins.sort_key` of the float64 total. If their results change
+with time or from pod to pod, the tree holds only the built-in scores, and choosing a node costs O(N).
+
 N nodes, R resources, C pod classes in S strips of 64.
 """
 
@@ -21,6 +24,16 @@ from k8slab.kernels.choice import draw01
 from k8slab.kernels.scheduling.fused_score import FusedScorer, score_fused
 from k8slab.kernels.scheduling.gpu_fit import Gpus, allocate, charge_gpus, gpus_fit, request_limit
 from k8slab.kernels.scheduling.lanes import FANOUT, LANES, recompute_parent
+from k8slab.kernels.scheduling.node_plugins import (
+    FAILED,
+    FAILED_KEY,
+    NodePlugins,
+    add_scores,
+    apply_filters,
+    read_gpus,
+    select_total,
+    sort_key,
+)
 from k8slab.kernels.scheduling.scan import HELD, NONZERO, REQUEST, SCORED
 from k8slab.kernels.scheduling.scores import ScoreInputs, Scoring, score_pairs
 
@@ -39,13 +52,14 @@ class ScoreIndex(NamedTuple):
     class_bonus : int32[N, C]      a static score that also depends on the class, at least -bonus; int32[0, C] for none
     max_request : float64[R]       the largest request of any class
     largest     : float64[R]       the largest allocatable amount of any node
-    scoring     : the general scorer; None if `fused` applies, so that it is not compiled
+    scoring     : the general scorer; None if `fused` applies or only `plugins` score, so that it is not compiled
     fused       : the faster two-resource scorer; None if it does not apply
     weights     : float64[2, 4]    fused scorer weights for the allocation score alone and the balance score alone
     gpus        : GPU devices, None if they are not tracked. The state records allocations: `held` is two scratch rows
+    plugins     : the per-node plugins, or None. With them, `encoded` is uint64
     """
 
-    encoded: npt.NDArray[np.int32]
+    encoded: npt.NDArray[np.int32 | np.uint64]
     ties: npt.NDArray[np.int32]
     levels: npt.NDArray[np.int64]
     allocatable: Floats
@@ -61,6 +75,7 @@ class ScoreIndex(NamedTuple):
     fused: FusedScorer | None
     weights: Floats
     gpus: Gpus | None = None
+    plugins: NodePlugins | None = None
 
 
 class NominatedPods(NamedTuple):
@@ -70,7 +85,7 @@ class NominatedPods(NamedTuple):
     held           : float64[K, R]  the resources that each pod will hold
     batch_priority : int64[n]       the priority of each pod in the batch
     reserved       : float64[N, R]  scratch; 0 between pods
-    masked         : int32[K]       scratch: the encoded scores of the nodes that are masked for the current pod
+    masked         : [K]            scratch: the encoded scores of the nodes that are masked for the current pod
     gpu_request    : int64[K]       the GPU device units that each pod requests
     """
 
@@ -80,7 +95,7 @@ class NominatedPods(NamedTuple):
     held: Floats
     batch_priority: npt.NDArray[np.int64]
     reserved: Floats
-    masked: npt.NDArray[np.int32]
+    masked: npt.NDArray[np.int32 | np.uint64]
     gpu_request: npt.NDArray[np.int64]
 
 
@@ -149,6 +164,10 @@ def _score(index, node, scoring, fused, scratch):
         _score_general(index, node, scoring, scratch)
     if fused is not None:
         _score_fused(index, node, fused, scratch)
+    if scoring is None and fused is None:
+        encoded, bonus = scratch[3][0], np.int32(index.bonus[node] + 1.0)
+        for c in range(encoded.shape[0]):
+            encoded[c] = bonus
 
 
 @no_refcount_kernel
@@ -168,11 +187,37 @@ def rescore_one(index, node, scratch):
             for c in range(feasible.shape[0]):
                 shortfall = request[r, c] - free if request[r, c] > 0.0 else 0.0
                 feasible[c] = feasible[c] if shortfall <= 0.0 else 0.0
+    _write_leaf(index, index.plugins, node, encoded, feasible)
+    for strip in range(index.encoded.shape[0]):
+        _propagate(index, node, strip)
+
+
+@inlined_kernel
+def _write_leaf(
+    index: ScoreIndex, plugins: NodePlugins | None, node: int, encoded: npt.NDArray[np.int32], feasible: Floats
+) -> None:
+    """Write a node's leaf from its built-in results, int32[C] and float64[C], and from the per-node plugins."""
+    classes = encoded.shape[0]
+    if plugins is not None:
+        resources, total, offset = plugins.units.shape[0], plugins.total, plugins.offset - 1.0
+        for r in range(resources):
+            plugins.nodes[r, node] = index.allocatable[node, r] * plugins.units[r]
+            plugins.nodes[resources + r, node] = index.requested[node, r] * plugins.units[r]
+        read_gpus(plugins, index.gpus, node)
+        if not plugins.scanned:
+            for c in range(classes):
+                total[c] = encoded[c] + offset if feasible[c] > 0.0 else -np.inf
+            apply_filters(plugins, node, -1, classes)
+            add_scores(plugins, node, -1, classes)
+            for strip in range(index.encoded.shape[0]):
+                row, totals = index.encoded[strip, node], total[strip * LANES :]
+                for c in range(min(LANES, classes - strip * LANES)):
+                    row[c] = sort_key(totals[c])
+            return
     for strip in range(index.encoded.shape[0]):
         first, row = strip * LANES, index.encoded[strip, node]
-        for c in range(min(LANES, encoded.shape[0] - first)):
+        for c in range(min(LANES, classes - first)):
             row[c] = encoded[first + c] if feasible[first + c] > 0.0 else 0
-        _propagate(index, node, strip)
 
 
 @inlined_kernel
@@ -229,7 +274,7 @@ def best_node(index, c, draw):
     draw : in [0, 1) to pick among tied nodes, or negative for the lowest row
     """
     rows, ties, levels, lane = index.encoded[c // LANES], index.ties[c // LANES], index.levels, c % LANES
-    top, best, rank = levels.shape[0] - 2, np.int32(0), np.int64(0)
+    top, best, rank = levels.shape[0] - 2, rows.dtype.type(0), np.int64(0)
     for row in range(levels[top], levels[top + 1]):
         best = max(best, rows[row, lane])
     if best == 0:
@@ -251,6 +296,31 @@ def best_node(index, c, draw):
         if level > 0:
             row = levels[level - 1] + (row - levels[level]) * FANOUT
     return row
+
+
+@inlined_kernel
+def choose_node(index: ScoreIndex, plugins: NodePlugins | None, c: int, pod: int, draw: float) -> int:
+    """Like `best_node`, with the index's plugins. Returns FAILED if one fails on a feasible node.
+
+    pod : the pod's column in `plugins.pods`, if the plugins are scanned
+    """
+    if plugins is not None and plugins.scanned:
+        return _scan_nodes(index, plugins, c, pod, draw)
+    node = best_node(index, c, draw)
+    if plugins is not None and node >= 0 and encoded_score(index, node, c) == FAILED_KEY:
+        return FAILED
+    return node
+
+
+@no_refcount_kernel
+def _scan_nodes(index: ScoreIndex, plugins: NodePlugins, c: int, pod: int, draw: float) -> int:
+    total, nodes, offset = plugins.total, index.allocatable.shape[0], plugins.offset - 1.0
+    for node in range(nodes):
+        encoded = np.int64(encoded_score(index, node, c))
+        total[node] = encoded + offset if encoded > 0 else -np.inf
+    apply_filters(plugins, -1, pod, nodes)
+    add_scores(plugins, -1, pod, nodes)
+    return select_total(total, nodes, draw)
 
 
 @inlined_kernel
@@ -299,8 +369,9 @@ def mask_nominated(pod, priority, c, index, nominations):
             free = index.allocatable[node, r] - index.requested[node, r] - reserved[node, r]
             short |= index.amount[REQUEST, r, c] > max(free, 0.0)
         short |= _lacks_devices(index.gpus, node, pod, priority, c, nominations)
-        nominations.masked[k] = encoded_score(index, node, c) if short else 0
-        if nominations.masked[k] > 0:
+        nominations.masked[k] = 0
+        if short and encoded_score(index, node, c) > 0:
+            nominations.masked[k] = encoded_score(index, node, c)
             _set_encoded(index, node, c, 0)
     for k in range(nominations.pod.shape[0]):
         reserved[nominations.node[k], :] = 0.0
@@ -339,14 +410,15 @@ def place_each(pod_class, pod_row, index, tie_break, nominations, chosen):
     pod_class, pod_row : int64[n]
     tie_break   : see `draw_for`
     nominations : None if no pod has a nominated node
-    chosen      : int64[n]  output: index nodes, -1 for unschedulable pods
+    chosen      : int64[n]  output: index nodes, -1 for unschedulable pods, FAILED where a plugin failed
     """
     scratch = scratch_for(index)
     for i in range(pod_class.shape[0]):
         c, nominated_node = pod_class[i], np.int64(-1)
         if nominations is not None:
             nominated_node = mask_nominated(pod_row[i], nominations.batch_priority[i], c, index, nominations)
-        chosen[i] = nominated_node if nominated_node >= 0 else best_node(index, c, draw_for(pod_row[i], tie_break))
+        draw = draw_for(pod_row[i], tie_break)
+        chosen[i] = nominated_node if nominated_node >= 0 else choose_node(index, index.plugins, c, i, draw)
         if chosen[i] >= 0:
             charge(index, chosen[i], c, 1.0)
             charge_gpus(index.gpus, 0, c, chosen[i], 1.0)

@@ -104,6 +104,7 @@ class EncodedProblem:
     bonus       : float64[N]  the weighted user-defined scores
     max_score   : an upper bound on the weighted sum of scores
     gpu_request : int64[C]    requested GPU device units; None if devices are not tracked
+    bonus_offset : what to add to `bonus` to get the actual scores
     """
 
     allocatable: Floats
@@ -121,6 +122,7 @@ class EncodedProblem:
     scoring: Scoring
     max_score: float
     gpu_request: Ints | None = None
+    bonus_offset: float = 0.0
 
     @classmethod
     def from_snapshot(cls, policy: Policy, snapshot: SchedulingSnapshot) -> EncodedProblem | None:
@@ -129,6 +131,9 @@ class EncodedProblem:
         bonus = static_user_scores(policy, snapshot)
         if bonus is None:
             return None
+        # The trees reserve -1 for infeasible nodes. Shifting all scores up keeps the ranking.
+        bonus_offset = float(bonus.min(initial=0.0))
+        bonus = bonus - bonus_offset
         pod_class, first = _pod_classes(snapshot)
         request, (held, nonzero_request, scored) = pods.requests[first], snapshot.incoming.amounts(first)
         node_amounts = (nodes.allocatable, nodes.requested, snapshot.nonzero)
@@ -158,6 +163,7 @@ class EncodedProblem:
             scoring=_scoring(scores, nodes.schema, allocatable),
             max_score=max_score + float(bonus.max(initial=0.0)),
             gpu_request=None if snapshot.devices is None else snapshot.devices.incoming.request[first],
+            bonus_offset=bonus_offset,
         )
 
     @property
@@ -279,11 +285,7 @@ def in_units(amounts: Ints, units: Ints) -> Floats:
 
 
 def static_user_scores(policy: Policy, snapshot: SchedulingSnapshot) -> Floats | None:
-    """Return the weighted sum of the static user-defined scores, float64[N], or None if one is not an int32.
-
-    Negative scores are shifted up uniformly, which keeps the ranking, because the trees reserve -1 for infeasible
-    nodes.
-    """
+    """Return the weighted sum of the static user-defined scores, float64[N], or None if one is not an int32."""
     total = np.zeros(len(snapshot.nodes))
     for score, weight in policy.scores:
         if isinstance(score, UserScore) and len(snapshot.pods):
@@ -291,7 +293,7 @@ def static_user_scores(policy: Policy, snapshot: SchedulingSnapshot) -> Floats |
             if (part != np.floor(part)).any() or np.abs(part).max(initial=0.0) >= 2**31:
                 return None
             total += part
-    return np.asarray(total - total.min(initial=0.0))
+    return total
 
 
 def _scoring(scores: list[tuple[Score, float]], schema: ResourceSchema, allocatable: Floats) -> Scoring:

@@ -31,8 +31,11 @@ from k8slab.policies.engine.compiled import (
 )
 from k8slab.policies.engine.gpu import place_by_devices
 from k8slab.policies.engine.groups import GroupedScan
+from k8slab.policies.engine.index import IndexedBatch
+from k8slab.policies.engine.node_plugins import PluginEncoder, without_node_plugins
 from k8slab.policies.engine.preemption import max_dry_runs, may_preempt
 from k8slab.policies.engine.routed_scan import RoutedScan
+from k8slab.policies.engine.scan import Scan
 from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.engine.tree import place_by_tree, tree_is_faster
 from k8slab.policies.results import Decisions, Path
@@ -53,6 +56,7 @@ SMALL_TOTAL: Final = 4_096
 INDEXED: Final = "The policy evaluates each node independently, so the score index applies."
 MANY_CLASSES: Final = "The pods have too many distinct requests and constraints for the score index to be faster."
 _SMALL: Final = "The input is so small that NumPy finishes before the compiled kernels would have loaded."
+_INEXACT: Final = "its scores or amounts are not exact in float64"
 _SAMPLED: Final = "it samples nodes"
 _SCANNED: Final = (*NORMALIZED, plugins.ImageLocality)
 
@@ -89,6 +93,8 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
     policy, departures = run.policy, run.departures
     if len(policy.profiles) > 1:
         return _place_routed(run, path, report)
+    if (built_in := without_node_plugins(policy)) is not policy:
+        return _place_with_node_plugins(run, built_in, path, report)
     all_nodes = policy.sampling is None
     try_devices = path in (None, "scan") and all_nodes and departures is None
     by_devices = place_by_devices(run, report) if try_devices else None
@@ -97,7 +103,7 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
     reason = _cannot_scan(policy, run.snapshot) or _cannot_apply_departures(run)
     problem = None if reason else EncodedProblem.from_snapshot(policy, run.snapshot)
     if problem is None:
-        reason = no_tree = reason or "its scores or amounts are not exact in float64"
+        reason = no_tree = reason or _INEXACT
     else:
         no_tree = _cannot_use_tree(problem, run) if all_nodes else _SAMPLED
     if (path == "tree" and no_tree) or (path in ("scan", "groups") and reason):
@@ -122,6 +128,28 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
     if path == "groups" or (path is None and not no_groups and groups.pays_off()):
         return groups.place_by_groups(report), why
     return groups.place_all(report), why
+
+
+def _place_with_node_plugins(
+    run: PlacementRun, built_in: Policy, path: Path | None, report: Callable[[int], None]
+) -> tuple[Decisions, str]:
+    """Place pods by the score index or the scan. built_in : the run's policy without its per-node plugins"""
+    reason = _SAMPLED if built_in.sampling is not None else _cannot_scan(built_in, run.snapshot)
+    reason = reason or _cannot_apply_departures(run)
+    problem = None if reason else EncodedProblem.from_snapshot(built_in, run.snapshot)
+    reason = reason or (_INEXACT if problem is None else "")
+    no_tree = reason if problem is None else _cannot_use_tree(problem, run)
+    if path and (refusal := {"tree": no_tree, "scan": reason}.get(path, "it has per-node plugins")):
+        raise InputError(f"policy {run.policy.name!r} cannot use path {path!r}: {refusal}. Leave path unset.")
+    if problem is None:
+        return place_stepwise(run, report), f"No compiled path supports per-node plugins here, because {reason}."
+    encoder = PluginEncoder(run.policy, run.snapshot)
+    if not no_tree and path != "scan":
+        batch = IndexedBatch(problem, run, encoder)
+        if path == "tree" or batch.pays_off():
+            return batch.place_all(report), INDEXED
+    why = f"The policy cannot use the score index, because {no_tree}." if no_tree else MANY_CLASSES
+    return Scan(problem, run, encoder.encode(problem)).place_all(report), why
 
 
 def _place_routed(run: PlacementRun, path: Path | None, report: Callable[[int], None]) -> tuple[Decisions, str]:

@@ -37,6 +37,7 @@ from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.inter_pod import InterPodTables
+    from k8slab.kernels.scheduling.node_plugins import NodePlugins
     from k8slab.kernels.scheduling.sampling import Sample
     from k8slab.kernels.scheduling.scan import NodeUsage, PodClasses, StaticTables
     from k8slab.policies.policy import Policy
@@ -50,7 +51,8 @@ Row = tuple[int, ...]
 class Scan:
     """The arrays of the scan kernel for one run."""
 
-    def __init__(self, problem: EncodedProblem, run: PlacementRun) -> None:
+    def __init__(self, problem: EncodedProblem, run: PlacementRun, node_plugins: NodePlugins | None = None) -> None:
+        self._node_plugins = node_plugins
         self._problem = problem
         self._run = run
         self._snapshot = run.snapshot
@@ -106,6 +108,7 @@ class Scan:
         while start < stop:
             start = self._advance(start, stop)
             if start < stop:
+                self._run.check_plugins(start)
                 self._preempt(start)
                 start += 1
 
@@ -130,7 +133,7 @@ class Scan:
             self._stops,
         )
         if self._sample is None:
-            return int(kernels.place_by_scan(*args, run.chosen))
+            return int(kernels.place_by_scan(*args, run.chosen, self._node_plugins))
         reached = int(sampling.place_by_sample(*args, self._sample, run.chosen))
         run.snapshot.search_start = int(self._sample.next[0])
         return reached

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from k8slab.domain.arrays import Ints
+from k8slab.errors import PluginError
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import INTER_POD_FILTERS, STATIC_FILTERS
 from k8slab.policies.preemption import charge_budgets
@@ -135,6 +136,17 @@ class PlacementRun:
                 self.chosen[eviction.row] = -1
         self.evictions += evictions
         self.chosen[pod] = node_row
+
+    def check_plugins(self, pod: int) -> None:
+        """Raise PluginError if a kernel stopped at this pod because a per-node plugin failed."""
+        if self.chosen[pod] < -1:
+            self.chosen[pod] = -1
+            self.catch_up(pod)
+            self.apply_departures(pod)
+            # The stepwise evaluation identifies the plugin and the node.
+            self.policy.judge(self.snapshot, pod)
+            name = self.snapshot.pods.names[pod]
+            raise PluginError(f"a per-node plugin failed for pod {name!r}, or the sum of the scores is not finite")
 
     def catch_up(self, pod: int) -> None:
         """Apply to the snapshot, in order, all decisions made before `pod` that it does not reflect yet."""

@@ -30,8 +30,10 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     IntervalPods,
     NodeJoins,
 )
-from k8slab.policies.engine.compiled import EncodedProblem, constraint_classes, fused_scorer, group_equal_rows
+from k8slab.policies.engine.compiled import EncodedProblem, constraint_classes, group_equal_rows
 from k8slab.policies.engine.dispatch import INDEXED, cannot_index, is_node_local
+from k8slab.policies.engine.index import allocate_index
+from k8slab.policies.engine.node_plugins import without_node_plugins
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.incremental.match_counts import MatchCounts
 from k8slab.policies.incremental.node_classes import (
@@ -42,6 +44,7 @@ from k8slab.policies.incremental.node_classes import (
     static_results,
 )
 from k8slab.policies.incremental.placer import Placer
+from k8slab.policies.incremental.plugin_inputs import PluginInputs
 from k8slab.policies.incremental.spreading import SoftSpread, build_soft_spread
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
@@ -56,8 +59,6 @@ if TYPE_CHECKING:
 _NODE_EVENTS: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
 # The minimum number of nodes that can be added before the index is rebuilt.
 _RESERVE: Final = 64
-# The maximum number of rows in the top level of the index, which every lookup scans.
-_TOP_ROWS: Final = 16
 ClassKey = tuple[int, ...]
 
 
@@ -155,13 +156,15 @@ class IndexedPlacer:
     It makes the same decisions as `Placer`, and falls back to one in two cases. If the policy cannot evaluate nodes
     independently, the fallback places every pod and `fast_forward` returns None. If only some pods depend on other
     pods, the fallback places each batch that contains one. Fast-forwarding is also unavailable while any pod has a
-    nominated node.
+    nominated node, and for a policy whose per-node plugins read measured usage.
 
     seed : the seed for random tie-breaking, if the policy uses it
     """
 
     def __init__(self, policy: Policy, state: ClusterStatePort, *, seed: int = 0) -> None:
-        self._policy = replace(policy, post_filter=None)
+        built_in = without_node_plugins(policy)
+        self._policy = replace(built_in, post_filter=None)
+        self._plugins = None if built_in is policy else PluginInputs(policy, state)
         self._state = state
         self._fallback = Placer(policy, state, seed=seed)
         self._tie_break = policy.ties == "random", np.uint64(seed)
@@ -188,6 +191,8 @@ class IndexedPlacer:
     @property
     def path_reason(self) -> str:
         """One sentence on why `path` is used, and not a faster one."""
+        if self._supported and self._plugins is not None and self._plugins.scan_reason:
+            return f"A per-node plugin reads {self._plugins.scan_reason}, so the nodes are scanned for each pod."
         if self._supported:
             return INDEXED
         return f"The policy cannot use the score index, because {self._unsupported_reason}."
@@ -219,8 +224,13 @@ class IndexedPlacer:
         self._fallback.forget(pod_rows)
 
     def _place(self, rows: Ints, classes: Ints) -> Ints | None:
-        """Place pods with the index. Return None if a node needs spread rules that the kernel does not implement."""
+        """Place pods with the index. Return None if the fallback must decide, or must report a plugin's failure."""
         table, nominations = self._built, self._nominations(rows)
+        index, plugins = table.index, self._plugins
+        if plugins is not None:
+            if nominations is not None and plugins.has_filters:
+                return None  # a filter must also pass with the nominated pods added
+            index = plugins.for_pods(index, table.rows, rows)
         chosen = np.full(len(classes), -1, dtype=np.int64)
         if table.soft is not None and np.count_nonzero(table.soft.classes[classes]):
             from k8slab.kernels.scheduling.spreading import place_spread
@@ -233,9 +243,10 @@ class IndexedPlacer:
                 classes, table.column, rows, table.index, table.rows, spreads, self._tie_break, nominations, chosen
             )
         else:
-            kernels.score_index.place_each(
-                table.column[classes], rows, table.index, self._tie_break, nominations, chosen
-            )
+            kernels.score_index.place_each(table.column[classes], rows, index, self._tie_break, nominations, chosen)
+        if plugins is not None and chosen.min(initial=0) < -1:
+            self._table = None
+            return None
         placed = chosen >= 0
         chosen[placed] = table.rows[chosen[placed]]
         # The caller may not bind these pods, so their nodes must be read from the state again.
@@ -252,7 +263,7 @@ class IndexedPlacer:
         pods, position = pods[position >= 0], position[position >= 0]
         held, _, _ = PodSet(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
         priorities = state.pod_priority.astype(np.int64)
-        reserved, masked = np.zeros_like(table.index.requested), np.zeros(len(pods), dtype=np.int32)
+        reserved, masked = np.zeros_like(table.index.requested), np.zeros(len(pods), dtype=table.index.encoded.dtype)
         gpu_requests = device_requests(state.schema.names, state.pod_request[pods])
         return kernels.score_index.NominatedPods(
             pods, position, priorities[pods], held / table.units.T, priorities[rows], reserved, masked, gpu_requests
@@ -266,6 +277,9 @@ class IndexedPlacer:
         self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()
     ) -> FastForwardResult | None:
         """Fast-forward through an interval, or return None if that is not possible."""
+        plugins = self._plugins
+        if plugins is not None and (plugins.reads_usage or (templates and plugins.reads_attributes)):
+            return None
         classes = self._prepare(np.concatenate([interval.pods.row, interval.completions.row]))
         if classes is None or self._any_nominated():
             return None
@@ -284,8 +298,9 @@ class IndexedPlacer:
         failed_ns, failed = _empty_ints(arrivals), _empty_ints(arrivals)
         queue = np.concatenate([interval.queue, failed])
         input_tuples = self._to_index_input(interval, classes, joins).as_tuples()
+        index = table.index if plugins is None else plugins.for_pods(table.index, table.rows, interval.pods.row)
         before_ns, rows, pending, sequence, attempts, failures, joined = kernels.fast_forward.fast_forward(
-            input_tuples, table.index[:], table.rows, self._tie_break, events[:], queue, failed_ns, failed
+            input_tuples, index[:], table.rows, self._tie_break, events[:], queue, failed_ns, failed
         )
         if joined < len(templates):
             table.truncate(node_count + joined)
@@ -304,6 +319,9 @@ class IndexedPlacer:
             # The index cannot decide for the other classes, so an attempt on such a pod must end the interval.
             index_only = table.index_only[classes[:pod_count]]
             may_wait, may_bind = may_wait & index_only, may_bind & index_only
+        if self._plugins is not None and self._plugins.has_filters:
+            # The loop retries a pod only on nodes that freed resources, but a filter may accept any other node later.
+            may_wait = np.zeros_like(may_wait)
         pods = IntervalPods(row, columns[:pod_count], lifetime_ns, priority, may_wait, may_bind, *queue_state)
         completions = Completions(
             completions.at_ns, completions.row, columns[pod_count:], table.position[completions.node]
@@ -403,6 +421,8 @@ class IndexedPlacer:
         if len(added) and not self._add(added, self._state.allocatable.T[added]):
             return False
         changed = _as_rows(_changed_nodes(change for change in changes if change.verb in _NODE_EVENTS))
+        if self._plugins is not None:
+            self._plugins.read_nodes(self._built.index, self._built.position[changed], changed)
         return self._sync_static(changed) and self._sync_allocatable(changed)
 
     def _add(self, rows: Ints, allocatable: Ints) -> bool:
@@ -508,6 +528,8 @@ class IndexedPlacer:
     def _classify(self, rows: Ints) -> None:
         pods = self._state.pod_columns(rows)
         codes = [pods.tolerations.codes, pods.specs.codes, model_codes(pods)]
+        if self._plugins is not None and self._plugins.reads_priority:
+            codes.append(pods.priority)
         if self._labels is not None:
             codes += [pods.namespaces.codes, *(pods.labels[key].codes for key in self._labels if key in pods.labels)]
         keys = np.column_stack([pods.requests, *codes])
@@ -539,19 +561,28 @@ class IndexedPlacer:
         class_constraints = constraint_class[problem.pod_class]
         soft = build_soft_spread(self._policy, snapshot, self._match_counts)
         needs_fallback = depends_on_other_pods(self._policy, snapshot) | cross_node[class_constraints]
+        if self._plugins is not None and soft is not None:
+            # The spread kernel adds to integer scores.
+            needs_fallback, soft = needs_fallback | soft.classes, None
+        priority = snapshot.pods.priority * (self._plugins is not None and self._plugins.reads_priority)
         # Classes that differ only in labels share a column.
         amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.nonzero_request])[
             :, problem.pod_class
         ]
         column, first = group_equal_rows(
-            np.column_stack([*amounts, class_constraints, needs_fallback]).astype(np.int64)
+            np.column_stack([*amounts, class_constraints, needs_fallback, priority]).astype(np.int64)
         )
         fallback_columns, class_constraints = needs_fallback[first], class_constraints[first]
         score_offset = -int(class_bonus.min(initial=0))
         capacity, column_classes = len(live_nodes) + max(_RESERVE, len(live_nodes) // 2), problem.pod_class[first]
-        store = _allocate_index(
-            problem, column_classes, capacity, self._tie_break[0], has_class_bonus=bool(class_bonus.any())
-        )
+        plugins = None
+        if self._plugins is not None:
+            plugins = self._plugins.encode(snapshot, problem, first, live_nodes, capacity)
+            plugins = plugins._replace(offset=plugins.offset - score_offset)
+        store = allocate_index(
+            problem, column_classes, capacity, self._tie_break[0], has_class_bonus=bool(class_bonus.any()),
+            plugins=plugins,
+        )  # fmt: skip
         store.bonus[:] = score_offset
         if problem.gpu_request is not None:
             store = store._replace(
@@ -578,48 +609,6 @@ class IndexedPlacer:
 
     def __repr__(self) -> str:
         return f"<IndexedPlacer {self._policy.name}: path {self.path}, {len(self._sample):,} classes>"
-
-
-def _allocate_index(
-    problem: EncodedProblem,
-    column_classes: npt.NDArray[np.int32],
-    nodes: int,
-    random_ties: bool,
-    *,
-    has_class_bonus: bool,
-) -> ScoreIndex:
-    """Allocate an empty index for `nodes` nodes. column_classes : int32[C], the problem's class for each column"""
-    from k8slab.kernels.scheduling.lanes import FANOUT, LANES
-    from k8slab.kernels.scheduling.scan import REQUEST
-    from k8slab.kernels.scheduling.score_index import ScoreIndex
-
-    classes, resources, fused = len(column_classes), len(problem.units), fused_scorer(problem)
-    levels, rows, strips = [0], nodes, -(-classes // LANES)
-    while len(levels) < 3 or rows > _TOP_ROWS:
-        levels.append(levels[-1] + rows + -rows % FANOUT)
-        rows = -(-rows // FANOUT)
-    levels.append(levels[-1] + rows + -rows % FANOUT)
-    amount = np.ascontiguousarray(
-        np.array([problem.request, problem.held, problem.scored, problem.nonzero_request])[:, :, column_classes]
-    )
-    allocation_weight, *resource_weights, balance_weight = np.zeros(4) if fused is None else fused.weight
-    return ScoreIndex(
-        encoded=np.zeros((strips, levels[-1], LANES), dtype=np.int32),
-        ties=np.zeros((strips, levels[-1] - levels[1] if random_ties else 0, LANES), dtype=np.int32),
-        levels=np.array(levels),
-        allocatable=np.zeros((nodes, resources)),
-        requested=np.zeros((nodes, resources)),
-        nonzero=np.zeros((nodes if problem.adjusted else 0, resources)),
-        amount=amount,
-        allowed=np.zeros((nodes, classes), dtype=np.bool_),
-        bonus=np.zeros(nodes),
-        class_bonus=np.zeros((nodes if has_class_bonus else 0, classes), dtype=np.int32),
-        max_request=amount[REQUEST].max(axis=1, initial=0.0),
-        largest=problem.scoring.largest,
-        scoring=problem.scoring if fused is None else None,
-        fused=fused,
-        weights=np.array([[allocation_weight, *resource_weights, 0.0], [0.0, *resource_weights, balance_weight]]),
-    )
 
 
 def _index_devices(nodes: NodeColumns, rows: Ints, capacity: int, gpu_request: Ints) -> Gpus:

@@ -43,7 +43,8 @@ def node_key(nodes: NodeColumns, row: int, ignore_labels: bool) -> Any:
     if ignore_labels:
         return attributes
     labels = tuple(int(column.codes[row]) for column in nodes.labels.values())
-    return attributes, labels, nodes.allocatable[:, row].tobytes()
+    arrays = tuple(array[row].tobytes() for array in nodes.arrays.values())
+    return attributes, labels, nodes.allocatable[:, row].tobytes(), arrays
 
 
 def static_results(policy: Policy, snapshot: SchedulingSnapshot, pods: Ints) -> tuple[Mask, Ints, Mask]:

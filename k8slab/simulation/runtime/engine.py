@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 import numpy as np
@@ -25,7 +25,9 @@ from k8slab.errors import InputError
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.limits import PODS as POD_LIMIT
 from k8slab.policies import Policy
+from k8slab.policies.engine.node_plugins import node_plugins_of
 from k8slab.policies.feasibility import gpu_feasible, gpu_filters
+from k8slab.policies.node_plugins.plugin import NodeFilter
 from k8slab.policies.plugins import PodTopologySpread
 from k8slab.simulation.distributions import as_distribution
 from k8slab.simulation.runtime.fast_forward import FastForwarder, FastForwardPlacerPort
@@ -69,6 +71,8 @@ def new_world(
     if gpu_filters(policy):
         workloads.daemon_filter = partial(_has_gpus_for, policy, state)
     initializer.usage = usage = PodUsage(state, workloads)
+    if node_plugins_of(policy):
+        state.set_measurements(_Measurements(clock, kubelets, usage))
     bare = _BarePods(state, streams, until_ns)
     for part in parts:
         if isinstance(part, Workload | PodStream):
@@ -109,8 +113,8 @@ def _has_gpus_for(policy: Policy, state: ClusterState, spec: WorkloadSpec) -> Ma
 def _is_capacity_based(policy: Policy, objects: ApiObjects) -> bool:
     """Return whether a pod without constraints is rejected only for node-local reasons.
 
-    Other pods' anti-affinity also counts as such a reason. Overcommitting policies and default hard spread constraints
-    do not qualify.
+    Other pods' anti-affinity also counts as such a reason. Overcommitting policies, default hard spread constraints and
+    per-node filters, which may accept a node once it has more pods or at a later time, do not qualify.
     """
     defaults = [
         constraint
@@ -119,7 +123,7 @@ def _is_capacity_based(policy: Policy, objects: ApiObjects) -> bool:
         for constraint in item.defaults or ()
     ]
     spreads = any(constraint.hard for constraint in defaults) and bool(objects.services or objects.controllers)
-    return not (policy.may_overfill or spreads)
+    return not (policy.may_overfill or spreads or any(isinstance(item, NodeFilter) for item in policy.filters))
 
 
 def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
@@ -132,6 +136,21 @@ def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
         else:
             schema = schema.union(ResourceSchema.of(part.requests))
     return schema
+
+
+@dataclass(frozen=True)
+class _Measurements:
+    """The durations and usage that per-node plugins read. Implements `state.plugin_inputs.Measurements`."""
+
+    clock: VirtualClock
+    kubelets: Kubelets
+    usage: PodUsage
+
+    def duration_ns(self, pod_rows: Ints) -> Ints:
+        return self.kubelets.lifetime(pod_rows)
+
+    def usage_offset(self) -> Ints:
+        return self.usage.node_offset(self.clock.now())
 
 
 class _BarePods:
@@ -162,6 +181,7 @@ class _BarePods:
             rows[:] = [self._pending.pop(pod, -1) for pod in pods.names]
         new = rows < 0
         rows[new] = self._new_rows(pods if new.all() else pods.take(new), startup)
+        self._state.set_pod_arrays(rows, pods.arrays)
         kubelets.set_lifetime(rows, lifetime_ns)
         usage.set_share(rows, pod_usage, self._streams.generator(f"usage/{name}"))
         self._at.append(at[new])

@@ -192,6 +192,16 @@ class PodUsage:
         """Return int64[n, R]: the pods' current usage, or 0 if their containers are not running."""
         return self.by_resource(pod_rows, range(len(self._state.schema)), now_ns).T
 
+    def node_offset(self, now_ns: int) -> Ints:
+        """Return int64[R, N]: usage minus requests, summed by node over the pods that ran before `now_ns`."""
+        state = self._state
+        rows = np.flatnonzero((state.pod_node >= 0) & (state.pod_runs_ns < now_ns))
+        differences = self.by_resource(rows, range(len(state.schema)), now_ns) - state.pod_request[rows].T
+        offset, nodes = np.zeros_like(state.requested), state.pod_node[rows]
+        for total, difference in zip(offset, differences, strict=True):
+            np.add.at(total, nodes, difference)
+        return offset
+
     def by_resource(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> Ints:
         """Return int64[C, n]: the pods' current usage of the given resources."""
         from k8slab.kernels.pod_autoscaling.pod_usage import pod_usage

@@ -1,0 +1,166 @@
+"""Evaluation of per-node plugins, which users write and `policies.node_plugins` compiles to callbacks.
+
+A callback evaluates one node for many pods (the index), or many nodes for one pod (the scans). Results accumulate in a
+float64 total, which is -inf for an infeasible pair, and NaN if a plugin failed or returned a non-finite score.
+
+K plugins, N nodes, R resources, D GPUs per node, M pods or pod classes.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from k8slab.kernels._numba.callbacks import call_plugin
+from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
+from k8slab.kernels.arrays import Floats, Ints, Mask
+from k8slab.kernels.scheduling.gpu_fit import Gpus
+
+# Returned instead of a node if a plugin failed on a feasible node.
+FAILED = -2
+# The key of NaN. It is the highest, so a lookup finds a failure on any feasible node.
+FAILED_KEY = np.uint64(2**64 - 1)
+_SIGN = np.int64(-(2**63))
+
+
+class NodePlugins(NamedTuple):
+    """The callbacks of a policy, and their inputs. Amounts are in milli-CPU, bytes or counts.
+
+    functions  : int64[K]       the address of each callback, filters first
+    filters    : the number of filters
+    weights    : float64[K]
+    rows       : int64[K, .]    the rows of `nodes` and `pods` that each callback reads
+    parameters : float64[K, .]  the time in seconds, followed by each plugin's parameters
+    nodes      : float64[., N]  R rows of allocatable, R rows of requested, and then inputs that no kernel changes
+    gpus       : float64[N, D]  the free share of each GPU; D is 0 if no plugin reads it
+    pods       : float64[., M]
+    units      : float64[R]     the unit of the caller's amounts
+    offset     : the constant that the caller's built-in scores omit. It affects how the total is rounded
+    scanned    : whether a score index leaves the plugins out of its tree, and evaluates them for each pod
+    part, total : float64[max(N, M)]  scratch
+    """
+
+    functions: Ints
+    filters: int
+    weights: Floats
+    rows: Ints
+    parameters: Floats
+    nodes: Floats
+    gpus: Floats
+    pods: Floats
+    units: Floats
+    offset: float
+    scanned: bool
+    part: Floats
+    total: Floats
+
+
+@no_refcount_kernel
+def apply_filters(plugins: NodePlugins, node: int, pod: int, count: int) -> None:
+    """Set `total` to -inf for the pairs that a filter rejects. Either `node` or `pod` is -1, for the first `count`."""
+    part, total = plugins.part, plugins.total
+    for k in range(plugins.filters):
+        _call(plugins, k, node, pod, count)
+        for i in range(count):
+            rejected = -np.inf if part[i] == 0.0 else np.nan
+            total[i] = rejected if (part[i] != 1.0) & (total[i] > -np.inf) else total[i]
+
+
+@no_refcount_kernel
+def add_scores(plugins: NodePlugins, node: int, pod: int, count: int) -> None:
+    """Add the weighted scores to `total`. See `apply_filters`."""
+    part, total = plugins.part, plugins.total
+    for k in range(plugins.filters, plugins.functions.shape[0]):
+        _call(plugins, k, node, pod, count)
+        weight = plugins.weights[k]
+        for i in range(count):
+            added = total[i] + weight * part[i]
+            # x - x is 0, or NaN if x is infinite.
+            total[i] = added + (added - added) if total[i] > -np.inf else total[i]
+
+
+@inlined_kernel
+def _call(plugins: NodePlugins, k: int, node: int, pod: int, count: int) -> None:
+    call_plugin(
+        plugins.functions[k], plugins.nodes, plugins.gpus, plugins.pods, plugins.rows[k], plugins.parameters[k],
+        plugins.part, node, pod, count,
+    )  # fmt: skip
+
+
+@inlined_kernel
+def sort_key(total: float) -> np.uint64:
+    """Map a total to an unsigned integer with the same order: 0 for -inf and FAILED_KEY for NaN."""
+    bits = np.float64(total).view(np.int64)
+    key = np.uint64(bits ^ ((bits >> 63) | _SIGN))
+    return key if total > -np.inf else np.uint64(0) if total == -np.inf else FAILED_KEY
+
+
+@inlined_kernel
+def read_gpus(plugins: NodePlugins, gpus: Gpus | None, node: int) -> None:
+    """Update the free shares of a node's GPUs."""
+    if gpus is not None:
+        for device in range(plugins.gpus.shape[1]):
+            plugins.gpus[node, device] = gpus.free[node, device] / gpus.size[node]
+
+
+@inlined_kernel
+def set_time(plugins: NodePlugins | None, now_ns: int) -> None:
+    """Set the time that the plugins read."""
+    if plugins is not None:
+        for k in range(plugins.parameters.shape[0]):
+            plugins.parameters[k, 0] = now_ns / 1e9
+
+
+@no_refcount_kernel
+def select_total(total: Floats, count: int, draw: float) -> int:
+    """Return the node with the highest total, -1 if none is feasible, or FAILED. draw : see `score_index.best_node`"""
+    best = np.uint64(0)
+    for i in range(count):
+        best = max(best, sort_key(total[i]))
+    if best == FAILED_KEY or best == 0:
+        return FAILED if best == FAILED_KEY else -1
+    ties = 0
+    for i in range(count if draw >= 0.0 else 0):
+        ties += sort_key(total[i]) == best
+    skip = int(draw * ties)
+    for i in range(count):
+        if sort_key(total[i]) == best:
+            if skip == 0:
+                return i
+            skip -= 1
+    return -1
+
+
+@no_refcount_kernel
+def filter_scanned(plugins: NodePlugins, pod: int, requested: Floats, gpus: Gpus | None, feasible: Mask) -> bool:
+    """Read the nodes' usage, and apply the filters to `feasible`, bool[N]. Return False if a filter failed.
+
+    requested : float64[R, N]
+    """
+    resources, nodes = requested.shape
+    total, failed = plugins.total, False
+    for r in range(resources):
+        row, unit = plugins.nodes[resources + r], plugins.units[r]
+        for i in range(nodes):
+            row[i] = requested[r, i] * unit
+    for i in range(nodes if plugins.gpus.shape[1] else 0):
+        read_gpus(plugins, gpus, i)
+    if plugins.filters:
+        for i in range(nodes):
+            total[i] = 0.0 if feasible[i] else -np.inf
+        apply_filters(plugins, -1, pod, nodes)
+        for i in range(nodes):
+            feasible[i] = total[i] == 0.0
+            failed |= total[i] != total[i]
+    return not failed
+
+
+@no_refcount_kernel
+def select_scanned(plugins: NodePlugins, pod: int, built_in: Floats, feasible: Mask, draw: float) -> int:
+    """Add the scores to the built-in ones, float64[N], and return the result of `select_total`."""
+    total, nodes = plugins.total, feasible.shape[0]
+    for i in range(nodes):
+        total[i] = built_in[i] + plugins.offset if feasible[i] else -np.inf
+    add_scores(plugins, -1, pod, nodes)
+    return select_total(total, nodes, draw)

@@ -1,0 +1,158 @@
+"""Allocation of a score index, and batch placement with one for policies that have per-node plugins.
+
+Their scores are arbitrary float64 values, which the narrow integers of `engine.tree` cannot hold.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.domain.arrays import Ints
+from k8slab.policies.engine.compiled import (
+    EncodedProblem,
+    fused_scorer,
+    group_equal_rows,
+    in_batches,
+    tie_break_args,
+)
+from k8slab.policies.engine.node_plugins import PluginEncoder
+from k8slab.policies.engine.preemption import BatchPreemptor, may_preempt
+from k8slab.policies.engine.stepwise import PlacementRun
+from k8slab.policies.engine.tree import TREE_BYTES, static_filter_results
+from k8slab.policies.node_plugins.inputs import pod_input
+from k8slab.policies.results import Decisions
+
+if TYPE_CHECKING:
+    from k8slab.kernels.scheduling.node_plugins import NodePlugins
+    from k8slab.kernels.scheduling.score_index import ScoreIndex
+
+# The maximum number of rows in the top level of the index, which every lookup scans.
+_TOP_ROWS: Final = 16
+# Per node and column: a leaf, its share of the inner rows and tie counts, and the static filter result.
+_ENTRY_BYTES: Final = 11
+# The memory limit of an index with per-node plugins.
+INDEX_BYTES: Final = TREE_BYTES // 3
+
+
+def allocate_index(
+    problem: EncodedProblem,
+    column_classes: npt.NDArray[np.int32],
+    nodes: int,
+    random_ties: bool,
+    *,
+    has_class_bonus: bool,
+    plugins: NodePlugins | None = None,
+) -> ScoreIndex:
+    """Allocate an empty index for `nodes` nodes. column_classes : int32[C], the problem's class for each column"""
+    from k8slab.kernels.scheduling.lanes import FANOUT, LANES
+    from k8slab.kernels.scheduling.scan import REQUEST
+    from k8slab.kernels.scheduling.score_index import ScoreIndex
+
+    classes, resources, fused = len(column_classes), len(problem.units), fused_scorer(problem)
+    levels, rows, strips = [0], nodes, -(-classes // LANES)
+    while len(levels) < 3 or rows > _TOP_ROWS:
+        levels.append(levels[-1] + rows + -rows % FANOUT)
+        rows = -(-rows // FANOUT)
+    levels.append(levels[-1] + rows + -rows % FANOUT)
+    amount = np.ascontiguousarray(
+        np.array([problem.request, problem.held, problem.scored, problem.nonzero_request])[:, :, column_classes]
+    )
+    allocation_weight, *resource_weights, balance_weight = np.zeros(4) if fused is None else fused.weight
+    return ScoreIndex(
+        encoded=np.zeros((strips, levels[-1], LANES), dtype=np.int32 if plugins is None else np.uint64),
+        ties=np.zeros((strips, levels[-1] - levels[1] if random_ties else 0, LANES), dtype=np.int32),
+        levels=np.array(levels),
+        allocatable=np.zeros((nodes, resources)),
+        requested=np.zeros((nodes, resources)),
+        nonzero=np.zeros((nodes if problem.adjusted else 0, resources)),
+        amount=amount,
+        allowed=np.zeros((nodes, classes), dtype=np.bool_),
+        bonus=np.zeros(nodes),
+        class_bonus=np.zeros((nodes if has_class_bonus else 0, classes), dtype=np.int32),
+        max_request=amount[REQUEST].max(axis=1, initial=0.0),
+        largest=problem.scoring.largest,
+        scoring=problem.scoring if fused is None and (plugins is None or problem.scoring.plugin_weight.any()) else None,
+        fused=fused,
+        weights=np.array([[allocation_weight, *resource_weights, 0.0], [0.0, *resource_weights, balance_weight]]),
+        plugins=plugins,
+    )
+
+
+def index_fits(nodes: int, columns: int) -> bool:
+    """Return whether an index with per-node plugins stays within the memory limit."""
+    return nodes * columns * _ENTRY_BYTES <= INDEX_BYTES
+
+
+class IndexedBatch:
+    """Places a batch with a score index. Pods share a column if no plugin, built-in or not, can tell them apart."""
+
+    def __init__(self, problem: EncodedProblem, run: PlacementRun, encoder: PluginEncoder) -> None:
+        self._problem = problem
+        self._run = run
+        self._encoder = encoder
+        self._column: npt.NDArray[np.int32] = problem.pod_class
+        self._first: Ints = problem.first
+        if attributes := [pod_input(run.snapshot.pods, name).view(np.int64) for name in encoder.layout.pod_attributes]:
+            self._column, self._first = group_equal_rows(np.column_stack([problem.pod_class, *attributes]))
+        self._tie_break = tie_break_args(run.snapshot.pods, run.seed, run.ties)
+        self._stops = may_preempt(run)
+        self._departed = np.zeros(1, dtype=np.int64)
+        self._preemptions: BatchPreemptor | None = None
+
+    def pays_off(self) -> bool:
+        """Estimate whether the index beats the scan, and fits in memory. Filling a column costs as much as a scan."""
+        nodes, columns = self._problem.nodes, len(self._first)
+        return columns <= 2 * nodes and 2 * columns <= len(self._column) and index_fits(nodes, columns)
+
+    def place_all(self, report: Callable[[int], None]) -> Decisions:
+        """Place all pods, preempting where the policy allows it."""
+        if self._problem.nodes and len(self._column):
+            self._index = self._filled_index()
+            in_batches(0, len(self._column), self._place, report)
+        return self._run.decisions("tree")
+
+    def _filled_index(self) -> ScoreIndex:
+        from k8slab.kernels.scheduling.score_index import rescore
+
+        problem, run = self._problem, self._run
+        classes, plugins = problem.pod_class[self._first], self._encoder.encode(problem, self._first)
+        index = allocate_index(
+            problem, classes, problem.nodes, run.ties == "random", has_class_bonus=False, plugins=plugins
+        )
+        if problem.gpu_request is not None:
+            run.gpus = run.snapshot.devices.compiled(problem.gpu_request[classes])
+            index = index._replace(gpus=run.gpus)
+        constraint_class, _, passes = static_filter_results(problem, run)
+        index.allocatable[:], index.requested[:] = problem.allocatable.T, problem.requested.T
+        index.allowed[:], index.bonus[:] = passes[:, constraint_class[classes]], problem.bonus
+        rescore(np.arange(problem.nodes), index)
+        return index
+
+    def _place(self, span: tuple[int, int]) -> None:
+        from k8slab.kernels.scheduling.indexed_batch import place_by_index
+
+        (start, stop), run = span, self._run
+        while start < stop:
+            start = place_by_index(
+                (start, stop), self._departed, self._column, self._index, run.departure_schedule, self._tie_break,
+                self._stops, run.chosen,
+            )  # fmt: skip
+            if start < stop:
+                run.check_plugins(start)
+                self._preempt(start)
+                start += 1
+
+    def _preempt(self, pod: int) -> None:
+        """Attempt preemption for a pod, and rescore the affected node."""
+        from k8slab.kernels.scheduling.score_index import rescore
+
+        if self._preemptions is None:
+            self._preemptions = BatchPreemptor(self._run, self._problem)
+        if (change := self._preemptions.place(pod)) is not None:
+            node = change.node_row
+            self._index.requested[node] = self._preemptions.requested[node] // self._problem.units[:, 0]
+            rescore(np.array([node]), self._index)

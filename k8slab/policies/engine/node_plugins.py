@@ -1,0 +1,85 @@
+"""The per-node plugins of a policy, as the arrays that `kernels.scheduling.node_plugins` takes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.policies import plugins
+from k8slab.policies.engine.compiled import EncodedProblem
+from k8slab.policies.node_plugins.compiler import input_rows
+from k8slab.policies.node_plugins.inputs import Layout
+from k8slab.policies.node_plugins.plugin import NodeFilter, NodePlugin, NodeScore, check_devices
+from k8slab.policies.snapshot import SchedulingSnapshot
+
+if TYPE_CHECKING:
+    from k8slab.kernels.scheduling.node_plugins import NodePlugins
+    from k8slab.policies.policy import Policy
+
+
+def node_plugins_of(policy: Policy) -> list[NodePlugin]:
+    """Return the per-node plugins of all profiles of a policy, filters first."""
+    items = [item for profile in policy.profiles for item in profile.filters]
+    return [
+        item
+        for item in (*items, *(score for profile in policy.profiles for score, _ in profile.scores))
+        if isinstance(item, NodePlugin)
+    ]
+
+
+def without_node_plugins(policy: Policy) -> Policy:
+    """Return the part of a single-profile policy that the kernels implement themselves."""
+    filters = tuple(item for item in policy.filters if not isinstance(item, NodeFilter))
+    scores = tuple(pair for pair in policy.scores if not isinstance(pair[0], NodeScore))
+    unchanged = len(filters) + len(scores) == len(policy.filters) + len(policy.scores)
+    return policy if unchanged else replace(policy, filters=filters, scores=scores)
+
+
+class PluginEncoder:
+    """Compiles the per-node plugins of a single-profile policy, and builds their arrays for a snapshot."""
+
+    def __init__(self, policy: Policy, snapshot: SchedulingSnapshot) -> None:
+        self._policy = policy
+        self._snapshot = snapshot
+        self._plugins = node_plugins_of(policy)
+        self.layout = Layout([item.source for item in self._plugins], snapshot.pods)
+        check_devices(self.layout, snapshot)
+
+    def encode(self, problem: EncodedProblem, pods: Ints | slice = slice(None)) -> NodePlugins:
+        """Return the kernel's arrays for all nodes and some pods."""
+        from k8slab.kernels.scheduling.node_plugins import NodePlugins
+
+        layout, nodes, devices = self.layout, self._snapshot.nodes, self._snapshot.devices
+        fields = list(zip(layout.node_fields, layout.pod_fields, strict=True))
+        callbacks = [item.callback(*used) for item, used in zip(self._plugins, fields, strict=True)]
+        weights = [float(weight) for score, weight in self._policy.scores if isinstance(score, NodeScore)]
+        filters, pod_values = len(self._plugins) - len(weights), layout.pod_values(self._snapshot.pods, pods)
+        # The kernels count only the penalty for taints, not the score of a node without any.
+        untainted = sum(
+            weight * score.highest for score, weight in self._policy.scores if type(score) is plugins.TaintToleration
+        )
+        part, total = np.empty((2, max(len(nodes), pod_values.shape[1])))
+        return NodePlugins(
+            functions=np.array([callback.address for callback in callbacks]),
+            filters=filters,
+            weights=np.array([0.0] * filters + weights),
+            rows=_padded([input_rows(*used) for used in fields]).astype(np.int64),
+            parameters=_padded([[nodes.time_s, *item.parameters.values()] for item in self._plugins]),
+            nodes=layout.node_values(nodes),
+            gpus=np.zeros((len(nodes), devices.free.shape[1] if layout.reads_gpus and devices is not None else 0)),
+            pods=pod_values,
+            units=problem.units[:, 0].astype(np.float64),
+            offset=float(untainted + problem.bonus_offset),
+            scanned=False,
+            part=part,
+            total=total,
+        )
+
+
+def _padded(rows: list[list[int]] | list[list[float]]) -> np.ndarray:
+    """Stack lists as float64 rows, padded with zeros."""
+    width = max(map(len, rows))
+    return np.array([[*row, *[0] * (width - len(row))] for row in rows], dtype=np.float64)

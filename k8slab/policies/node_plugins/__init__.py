@@ -1,0 +1,8 @@
+"""Per-node plugins: user functions of one node and one pod, which are compiled and run inside the placement kernels.
+
+    plugin    the decorators, and the plugin objects that the stepwise path calls
+    function  what a function reads, found from its bytecode
+    inputs    the attributes of `node` and `pod`, and the arrays that hold them
+    compiler  the callback that is generated around a function
+    shipped   Tetris, L2 norm, cosine and target load packing
+"""

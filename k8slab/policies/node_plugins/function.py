@@ -1,0 +1,125 @@
+"""A user's function of one node and one pod, with the attributes that it reads."""
+
+from __future__ import annotations
+
+import dis
+import inspect
+import linecache
+import pickle
+import types
+from collections.abc import Callable, Iterator, Mapping
+from itertools import pairwise
+from numbers import Real
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from k8slab.errors import PluginError
+from k8slab.policies.source_code import code_objects, referenced_values
+from k8slab.policies.user import NodeInput
+
+
+class Reads(NamedTuple):
+    """The attributes that a function reads from one of its arguments.
+
+    lines    : the line of each attribute that the function itself reads
+    possible : if the argument is also passed on or renamed, every attribute name in the function and its helpers
+    """
+
+    lines: Mapping[str, int]
+    possible: frozenset[str]
+
+    @property
+    def names(self) -> frozenset[str]:
+        """All attributes that may be read."""
+        return self.possible.union(self.lines)
+
+
+class NodeFunction:
+    """A function ``f(node, pod, **parameters)`` and its declared node inputs.
+
+    defaults  : the default of each parameter
+    node, pod : the attributes that it reads
+    """
+
+    def __init__(self, function: Callable[..., Any], name: str | None, declared: Mapping[str, NodeInput]) -> None:
+        function = getattr(function, "py_func", function)
+        if not isinstance(function, types.FunctionType):
+            raise PluginError(f"{function!r} is not a Python function; expected a function of (node, pod)")
+        self.function = function
+        self.name = name or function.__name__
+        self.declared = dict(declared)
+        arguments = list(inspect.signature(function).parameters.values())
+        if len(arguments) < 2 or any(item.kind > item.POSITIONAL_OR_KEYWORD for item in arguments[:2]):
+            raise PluginError(f"plugin {self.name!r} must take a node and a pod, as in def {self.name}(node, pod)")
+        self.defaults = {item.name: self._default(item) for item in arguments[2:]}
+        self.node, self.pod = (_reads(function, item.name) for item in arguments[:2])
+        for key, value in self.declared.items():
+            if not isinstance(value, NodeInput):
+                raise PluginError(
+                    f"plugin {self.name!r}: {key}={value!r} is not an input; use k8slab.label(...), taint(...) or "
+                    f"array(...). For a parameter, write def {function.__name__}(node, pod, {key}=...)"
+                )
+            if key not in self.node.names:
+                raise PluginError(f"plugin {self.name!r} declares {key!r} but never reads {arguments[0].name}.{key}")
+
+    def _default(self, parameter: inspect.Parameter) -> float:
+        if parameter.default is parameter.empty:
+            raise PluginError(
+                f"plugin {self.name!r}: parameter {parameter.name!r} needs a default, as in {parameter.name}=1.0"
+            )
+        return self.check_parameter(parameter.name, parameter.default)
+
+    def check_parameter(self, name: str, value: Any) -> float:
+        """Return a parameter's value as a float. Raises PluginError if it is not a finite number."""
+        if not isinstance(value, Real | np.bool_) or not np.isfinite(float(value)):
+            raise PluginError(f"plugin {self.name!r}: parameter {name}={value!r} is not a finite number")
+        return float(value)
+
+    def location(self, line: int | None = None, file: str | None = None) -> str:
+        """Format a line of the function's file as a traceback does. By default its first line."""
+        code = self.function.__code__
+        file, line = file or code.co_filename, line or code.co_firstlineno
+        source = linecache.getline(file, line).strip()
+        return f'  File "{file}", line {line}' + (f"\n    {source}" if source else "")
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # pickle stores a function by name, but that name refers to the plugin, or exists only in a notebook.
+        from k8slab.kernels._numba.callbacks import pickle_by_value
+
+        return _restore, (pickle_by_value((self.function, self.name, self.declared)),)
+
+
+def _restore(data: bytes) -> NodeFunction:
+    return NodeFunction(*pickle.loads(data))
+
+
+def _reads(function: types.FunctionType, argument: str) -> Reads:
+    lines: dict[str, int] = {}
+    escapes = False
+    for code in code_objects(function.__code__):
+        instructions = [item for item in dis.get_instructions(code) if item.opname != "EXTENDED_ARG"]
+        for load, following in pairwise(instructions):
+            if "LOAD_FAST" not in load.opname and load.opname != "LOAD_DEREF":
+                continue
+            # From Python 3.13, one instruction can name two variables.
+            *others, last = load.argval if isinstance(load.argval, tuple) else (load.argval,)
+            if last == argument and following.opname in ("LOAD_ATTR", "LOAD_METHOD"):
+                lines.setdefault(following.argval, getattr(following.positions, "lineno", None) or code.co_firstlineno)
+            elif last == argument:
+                escapes = True
+            escapes |= argument in others
+    return Reads(lines, frozenset(_attribute_names(function, set()) if escapes else ()))
+
+
+def _attribute_names(function: types.FunctionType, seen: set[types.FunctionType]) -> Iterator[str]:
+    """Yield the attribute names in a function and in the compiled functions that it calls."""
+    seen.add(function)
+    names = [name for code in code_objects(function.__code__) for name in code.co_names]
+    yield from names
+    values = list(referenced_values(function).values())
+    modules = [vars(value) for value in values if isinstance(value, types.ModuleType)]
+    for value in (*values, *(module[name] for module in modules for name in names if name in module)):
+        helper = getattr(value, "py_func", None)
+        if isinstance(helper, types.FunctionType) and helper not in seen:
+            yield from _attribute_names(helper, seen)
