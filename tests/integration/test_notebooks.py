@@ -1,7 +1,8 @@
-"""The notebooks: each is committed as it ran, runs again from its first cell, and prints the same."""
+"""Each notebook is committed with its outputs, and prints the same text when it is executed again."""
 
 from __future__ import annotations
 
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -11,9 +12,10 @@ import pytest
 from tests.support.paths import ROOT
 
 NOTEBOOKS = sorted((ROOT / "notebooks").glob("*.ipynb"))
+LOCAL_PATH = re.compile(rf"(?:{re.escape(str(ROOT))}|/home|/Users|/root|/tmp|/site-packages)/\S*")
 each_notebook = pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda path: path.stem)
-# The shortest is run every day, the others with the long tests.
-one_every_day = pytest.mark.parametrize(
+# Only the fastest notebook is executed without the long tests.
+each_notebook_mostly_long = pytest.mark.parametrize(
     "path",
     [pytest.param(path, marks=[] if path.stem.startswith("03-") else [pytest.mark.long]) for path in NOTEBOOKS],
     ids=lambda path: path.stem,
@@ -21,8 +23,8 @@ one_every_day = pytest.mark.parametrize(
 
 
 def _read(path: Path) -> Any:
-    # It takes a second to load, and every run of all tests would wait for it. Four more if it finds a grammar of
-    # international addresses, which no notebook has.
+    # nbformat is imported here because it takes a second, which would slow down test collection. Its optional IRI
+    # validator takes four more, and no notebook needs it.
     sys.modules.setdefault("rfc3987_syntax", None)
     import nbformat
 
@@ -40,25 +42,33 @@ def _outputs(cells: list[Any]) -> list[Any]:
 def _printed(cells: list[Any], *streams: str) -> str:
     streams = streams or ("stdout", "stderr")
     text = "".join(output.text for output in _outputs(cells) if output.get("name") in streams)
-    # Whether kernels must be compiled depends on what ran before on this machine.
+    # The compilation notice depends on the state of the kernel cache.
     return "".join(line for line in text.splitlines(keepends=True) if not line.startswith("compiling kernels"))
 
 
-def test_they_are_numbered_in_order() -> None:
+def test_notebooks_are_numbered_consecutively() -> None:
     assert [path.name[:3] for path in NOTEBOOKS] == [f"{number:02}-" for number in range(1, len(NOTEBOOKS) + 1)]
 
 
 @each_notebook
-def test_it_is_committed_as_it_ran(path: Path) -> None:
+def test_notebook_is_committed_executed(path: Path) -> None:
     cells = _code_cells(path)
-    assert [cell.execution_count for cell in cells] == list(range(1, len(cells) + 1)), "run it from top to bottom"
+    assert [cell.execution_count for cell in cells] == list(range(1, len(cells) + 1)), "restart and run all cells"
     outputs = _outputs(cells)
     assert not [o for o in outputs if o.output_type == "error" or o.get("name") == "stderr"]
-    assert any("image/png" in output.get("data", {}) for output in outputs), "it shows no picture"
+    assert any("image/png" in output.get("data", {}) for output in outputs), "the notebook has no plot"
 
 
 @each_notebook
-def test_it_asks_a_question_seeds_and_asserts_its_claim(path: Path) -> None:
+def test_notebook_outputs_contain_no_local_paths(path: Path) -> None:
+    for output in _outputs(_code_cells(path)):
+        data = output.get("data", {})
+        for text in (output.get("text", ""), data.get("text/plain", ""), data.get("text/html", "")):
+            assert not LOCAL_PATH.findall(text)
+
+
+@each_notebook
+def test_notebook_has_question_seed_and_assertion(path: Path) -> None:
     notebook = _read(path)
     title = notebook.cells[0].source.splitlines()[0]
     assert title.startswith("# ")
@@ -68,13 +78,13 @@ def test_it_asks_a_question_seeds_and_asserts_its_claim(path: Path) -> None:
     assert any(line.startswith("assert ") for source in sources for line in source.splitlines())
 
 
-@one_every_day
-def test_it_runs_and_prints_what_is_committed(path: Path, tmp_path: Path) -> None:
+@each_notebook_mostly_long
+def test_notebook_reproduces_committed_output(path: Path, tmp_path: Path) -> None:
     import nbclient
 
     notebook = _read(path)
     before = _printed(_code_cells(path))
-    # In a folder of its own, so that what it writes isn't left beside the notebooks.
+    # Use a temporary working directory, because some notebooks write files.
     nbclient.NotebookClient(notebook, timeout=300, resources={"metadata": {"path": str(tmp_path)}}).execute()
     after = [cell for cell in notebook.cells if cell.cell_type == "code"]
     assert _printed(after) == before
