@@ -73,7 +73,7 @@ def test_gated_pod_is_not_attempted() -> None:
     assert told.frame["refused_by"].tolist() == ["SchedulingGates"] * 2
     assert told.frame["reason"].tolist() == [found.gate] * 2
     assert told.text == f"p0 was not attempted by kube-default: {found.gate}."
-    assert told.plot().get_title(loc="left") == "Why p0 is unschedulable"
+    assert told.plot().get_title(loc="left") == "p0 is unschedulable"
     assert k8slab.schedule(cluster, workload, path="scan").node_rows.tolist() == [-1, 0]
 
 

@@ -34,6 +34,8 @@ NEW = "new"
 # Enough to reach each rule's edge cases in seconds. The long tests run thousands.
 few = settings(max_examples=at_least(10))
 some = settings(max_examples=at_least(20))
+# The generated controllers have selectors but no pod templates.
+pytestmark = pytest.mark.filterwarnings(r"ignore:Created no pods for .*no pod template")
 
 
 # -- agreement with the reference ------------------------------------------------
