@@ -57,7 +57,8 @@ def conform_command(
     kube-scheduler v1.34: each node's filter result with plugin and reasons,
     each plugin's raw, normalized and weighted score, the best nodes, the event
     message and the preemption victims. A scenario passes only if all of these
-    match exactly.
+    match exactly. Every compiled placement path that supports a scenario must
+    also choose a recorded best node; their number is printed to standard error.
 
     The raft suite runs etcd's Raft tests on k8slab's Raft core: quorums,
     membership changes, logs, single messages and whole clusters. Stochastic
@@ -136,6 +137,9 @@ def _show_conformance(result: Conformance, show: int) -> None:
         print(f"... and {len(differences) - show:,} more differences")
     print(plain("\n".join(result.lines())))
     sys.stdout.flush()  # keeps the order of stdout and stderr
+    if choices := result.compiled_choices:
+        by_path = ", ".join(f"{path} {count:,}" for path, count in choices.items())
+        print_message(f"checked {sum(choices.values()):,} choices of the compiled paths: {by_path}")
     if not result.results:
         print_message("no cases were found, which counts as a failure")
     elif differences and not show:

@@ -15,7 +15,8 @@ from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScale
 from k8slab.application.raft.replicated_workloads import ReplicatedWorkloads
 from k8slab.application.runtime.control_loop import ControlLoop
 from k8slab.application.scheduling.live_preemption import LivePreemption
-from k8slab.application.scheduling.preemptor import WORKLOAD, Preemptor
+from k8slab.application.scheduling.pod_scheduler import with_gpu_filters
+from k8slab.application.scheduling.preemptor import Preemptor
 from k8slab.application.workloads.controller import WorkloadController, WorkloadSpec
 from k8slab.domain.arrays import Ints
 from k8slab.domain.entity_columns import request_of, spec_of, tolerations_of
@@ -86,7 +87,7 @@ class LiveCluster:
         """Enable preemption under a policy. Victims get their grace period, and budgets are respected."""
         workloads = self.workloads
         preemptor = Preemptor(
-            self._state, policy, self.evictor, self.budgets, self.rows, seed=seed,
+            self._state, with_gpu_filters(policy, self._state), self.evictor, self.budgets, self.rows, seed=seed,
             namespace_of=lambda name: workloads.spec(workloads.owner(name)).namespace,
         )  # fmt: skip
         self._preemption = LivePreemption(self._state, preemptor, self._clock)
@@ -129,11 +130,9 @@ class LiveCluster:
         REPLICAS.check(replicas, f"deployment {name!r}")
         with self._state.lock:
             request = self._state.schema.vector({PODS: 1, **request_of(template)})
-            # A preempting policy matches budgets to pods by label.
-            budget_labels = {} if self._preemption is None else {WORKLOAD: name}
             self.workloads.add(
                 WorkloadSpec(
-                    name, "Deployment", request, replicas, template.namespace, {**template.labels, **budget_labels},
+                    name, "Deployment", request, replicas, template.namespace, dict(template.labels),
                     tolerations_of(template), template.priority, spec_of(template), start_ns=0,
                 )
             )  # fmt: skip

@@ -30,7 +30,7 @@ _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 
 class PlacerPort(Protocol):
-    """Chooses nodes for pods. The implementation is in k8slab.policies.incremental.placer."""
+    """Chooses nodes for pods. The implementation is in k8slab.policies.incremental.service."""
 
     def place(self, pod_rows: Ints) -> Ints:
         """Place pods in order, and return the node row of each, int64[n]; -1 if no node fits."""
@@ -158,6 +158,11 @@ class SchedulingController:
         self._attempts = 0
         self._preempted = False
         self._seen_version = 0 if len(self._initial_rows) else state.version
+
+    @property
+    def placer(self) -> PlacerPort:
+        """The placer that chooses the nodes."""
+        return self._placer
 
     @property
     def attempts(self) -> int:

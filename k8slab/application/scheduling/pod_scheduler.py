@@ -10,17 +10,26 @@ import numpy as np
 
 from k8slab.application.runtime.ledger import Ledger, state_of
 from k8slab.domain.arrays import Floats
+from k8slab.domain.columns import Codes, NodeColumns, PodColumns
+from k8slab.domain.devices import has_device_resources
 from k8slab.domain.entity_columns import node_columns_of, pod_columns_of, request_of
 from k8slab.domain.models import Node, Pod, PodPhase
-from k8slab.domain.ports import NodeRepositoryPort, PodRepositoryPort
+from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.ports import ClusterStatePort, NodeRepositoryPort, PodRepositoryPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.policies import Policy, as_policy
+from k8slab.policies.feasibility import GpuConstraints
+from k8slab.policies.incremental.service import PathUse, PlacementService
 from k8slab.policies.plugins import Decision, NodeResourcesFit, NodeUnschedulable, TaintToleration
-from k8slab.policies.results import Evaluation
+from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import SchedulingSnapshot
+from k8slab.validation import check_integer
 
 if TYPE_CHECKING:
     from k8slab.application.scheduling.live_preemption import LivePreemption
+
+# Loading the compiled kernels takes about as long as this many decisions in NumPy.
+NUMPY_DECISIONS: Final = 4_096
 
 
 @dataclass(frozen=True)
@@ -73,6 +82,9 @@ class PodScheduler:
         ended.
     seed : int, default 0
         The seed for the policy's random choices.
+    numpy_decisions : int, default 4096
+        The number of initial decisions that use NumPy. Later ones use a compiled scan if the policy supports it. The
+        first of those loads the kernels, and compiles them if they are not cached yet.
 
     Attributes
     ----------
@@ -88,9 +100,17 @@ class PodScheduler:
         *,
         policy: str | Policy = LEAST_USED,
         seed: int = 0,
+        numpy_decisions: int = NUMPY_DECISIONS,
     ) -> None:
         self._ledger = Ledger(pod_repo, node_repo)
         self._policy = as_policy(policy)
+        self._state = state_of(node_repo)
+        self._effective_policy = with_gpu_filters(self._policy, self._state)
+        self._service = PlacementService(
+            self._effective_policy, self._state, seed=seed,
+            numpy_decisions=check_integer(numpy_decisions, "numpy_decisions", 0),
+        )  # fmt: skip
+        self._host_names: Codes[str] = Codes.none(0)
         self._seed = seed
         self._placed = 0
         self._search_start = 0
@@ -100,6 +120,12 @@ class PodScheduler:
     def policy(self) -> Policy:
         """The scheduling policy."""
         return self._policy
+
+    @property
+    def placement_paths(self) -> tuple[PathUse, ...]:
+        """The placement paths that have run, most used first, each with its `path`, `reason` and `attempts`."""
+        with self._ledger.lock:
+            return self._service.paths
 
     def schedule_pod(self, pod: Pod) -> bool:
         """Place a pod on its best node, store it as running, and charge the node.
@@ -131,7 +157,7 @@ class PodScheduler:
             if self._place(pod, stored):
                 return True
             if self.preemption is not None and (stored is None or not stored.node_id):
-                columns = self._snapshot(pod, stored).pods
+                columns = self._pod_columns(pod, self._node_columns())
                 self.preemption.admit(columns, lambda: self._ledger.release(pod))
             return False
 
@@ -166,7 +192,9 @@ class PodScheduler:
             For example "0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu."
         """
         with self._ledger.lock:
-            return self._evaluate(self._snapshot(pod, self._ledger.pods.get_pod(pod.pod_id))).message()
+            snapshot = self._snapshot(pod, self._ledger.pods.get_pod(pod.pod_id))
+            snapshot.search_start = self._search_start
+            return self._effective_policy.judge(snapshot, 0, seed=self._seed).message()
 
     def schedule_pending(self) -> int:
         """Try to place every stored pending pod, highest priority first.
@@ -194,44 +222,77 @@ class PodScheduler:
             return placed
 
     def _place(self, pod: Pod, stored: Pod | None) -> bool:
-        chosen, self._search_start = self._choose_node(pod, stored)
+        chosen, decisions = self._choose_node(pod, stored)
+        self._search_start = decisions.next_start
         if chosen is None:
             return False
+        if self._state is not None and decisions.devices is not None and decisions.devices.any():
+            # Saving the entity would choose the devices by the default rule instead of the policy's.
+            row = self._stored_row(pod)
+            if row in self._state.pending_rows():
+                self._state.bind(row, decisions.node_rows, devices=decisions.devices, force=True)
         self._ledger.assign(pod, chosen)
         self._placed += 1
         return True
 
-    def _choose_node(self, pod: Pod, stored: Pod | None) -> tuple[str | None, int]:
-        """Return the name of the chosen node, or None, and the start of a sampling policy's next search."""
-        snapshot = self._snapshot(pod, stored)
-        evaluation = self._evaluate(snapshot)
-        return None if evaluation.chosen < 0 else snapshot.nodes.names[evaluation.chosen], evaluation.next_start
+    def _choose_node(self, pod: Pod, stored: Pod | None) -> tuple[str | None, Decisions]:
+        """Return the name of the chosen node, or None, and the complete decision."""
+        nodes = self._node_columns()
+        if stored is not None and self._is_charged(stored):
+            decisions = self._service.choose_on(self._snapshot(pod, stored), self._search_start)
+        else:
+            decisions = self._service.choose(nodes, self._pod_columns(pod, nodes), self._search_start)
+        row = decisions.node_rows.item()
+        return None if row < 0 else nodes.names[row], decisions
 
-    def _evaluate(self, snapshot: SchedulingSnapshot) -> Evaluation:
-        snapshot.search_start = self._search_start
-        return self._policy.judge(snapshot, 0, seed=self._seed)
+    def _node_columns(self) -> NodeColumns:
+        if self._state is None:
+            return node_columns_of(self._ledger.nodes.list_nodes())
+        nodes = self._state.node_columns()
+        if HOSTNAME in nodes.labels or not (nodes.objects.services or nodes.bound_specs):
+            return nodes
+        # The kubelet sets this label, which topology spreading uses. Simulations add it too.
+        if len(self._host_names) != len(nodes):
+            self._host_names = Codes(np.arange(len(nodes), dtype=np.int32), tuple(nodes.names))
+        return replace(nodes, labels={**nodes.labels, HOSTNAME: self._host_names})
+
+    def _pod_columns(self, pod: Pod, nodes: NodeColumns) -> PodColumns:
+        """Return a pod's columns. Its row in the state adds what the entity has no field for, such as GPU requests."""
+        pods, row = pod_columns_of([pod], nodes.schema, first_row=self._placed), self._stored_row(pod)
+        if self._state is None or row < 0:
+            return pods
+        stored = self._state.pod_columns(np.array([row]))
+        from_entity = [name in (CPU, MEMORY) for name in nodes.schema.names]
+        return replace(pods, requests=np.where(from_entity, pods.requests, stored.requests), specs=stored.specs)
+
+    def _stored_row(self, pod: Pod) -> int:
+        return -1 if self._state is None else self._state.pod_row(pod.pod_id)
 
     def _snapshot(self, pod: Pod, stored: Pod | None) -> SchedulingSnapshot:
         """Return a snapshot of the nodes without the pod that is being placed."""
-        nodes = self._ledger.nodes
-        state = state_of(nodes)
-        columns = node_columns_of(nodes.list_nodes()) if state is None else state.node_columns()
-        pods = pod_columns_of([pod], columns.schema, first_row=self._placed)
+        policy, columns = self._effective_policy, self._node_columns()
+        pods = self._pod_columns(pod, columns)
         if stored is None or not self._is_charged(stored):
-            return self._policy.snapshot(columns, pods)
+            return policy.snapshot(columns, pods)
         bound_row = -1 if columns.bound is None else columns.bound().pods.names.row(stored.pod_id)
         if bound_row >= 0:
             # The pod must count neither in its node's usage nor for other pods' affinity and anti-affinity.
-            snapshot = self._policy.snapshot(columns, pods)
+            snapshot = policy.snapshot(columns, pods)
             snapshot.evict(bound_row)
             return snapshot
         requested = columns.requested.copy()
         requested[:, columns.names.row(stored.node_id)] -= columns.schema.vector(request_of(stored))
-        return self._policy.snapshot(replace(columns, requested=np.maximum(requested, 0)), pods)
+        return policy.snapshot(replace(columns, requested=np.maximum(requested, 0)), pods)
 
     def _is_charged(self, stored: Pod) -> bool:
         node = self._ledger.nodes.get_node(stored.node_id) if stored.node_id else None
         return node is not None and stored.pod_id in node.pods
+
+
+def with_gpu_filters(policy: Policy, state: ClusterStatePort | None) -> Policy:
+    """Return the policy with the GPU device and model filters if the state has GPUs, since any pod may need them."""
+    has_gpus = state is not None and has_device_resources(state.schema.names)
+    return GpuConstraints(sharing=True, models=True).applied_to(policy) if has_gpus else policy
 
 
 def pending_by_priority(pods: Iterable[Pod]) -> list[Pod]:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.workloads.controller import WORKLOAD as WORKLOAD
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, Codes32, PodColumns, Taints
@@ -22,9 +23,6 @@ from k8slab.policies.engine.preemption import kernel_supports
 from k8slab.policies.incremental.victims import VictimFinder, VictimSet, without_pods
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.snapshot import SchedulingSnapshot, filter_classes, number_distinct_rows
-
-# The label by which a workload's disruption budget selects its pods.
-WORKLOAD: Final = "k8slab.io/workload"
 
 
 class _Nomination(NamedTuple):

@@ -14,17 +14,20 @@ import numpy.typing as npt
 from k8slab.application.admission.controller import AdmissionController, AdmissionResult
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.stateful_sets import Member, next_step
+from k8slab.domain.api_objects import Service
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes, Codes32, Names, Taints, Toleration, Tolerations
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
-from k8slab.domain.pod_spec import PLAIN, PodSpec
+from k8slab.domain.pod_spec import PLAIN, PodSpec, Requirement
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import REPLICAS
 
 Kind = Literal["Deployment", "StatefulSet", "Job", "DaemonSet"]
+# The label by which default topology spreading and disruption budgets select a workload's pods.
+WORKLOAD: Final = "k8slab.io/workload"
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
@@ -144,6 +147,8 @@ class WorkloadController:
         """Add a workload and return its index. Raises InputError if its name is taken."""
         if spec.name in self._numbers:
             raise InputError(f"two workloads are named {spec.name!r}; expected unique names")
+        if spec.kind in ("Deployment", "StatefulSet"):
+            spec = self._with_default_spread(spec)
         owner = len(self._specs)
         self._numbers[spec.name] = owner
         self._specs.append(spec)
@@ -158,6 +163,16 @@ class WorkloadController:
         if spec.kind == "StatefulSet":
             self._numbered[owner] = {}
         return owner
+
+    def _with_default_spread(self, spec: WorkloadSpec) -> WorkloadSpec:
+        """Register a selector for a workload's pods, and return the spec with the label that it selects.
+
+        kube-scheduler applies its default topology spread constraints to the pods that such a selector matches.
+        """
+        objects = self._state.objects
+        service = Service(spec.namespace, spec.name, (Requirement(WORKLOAD, "In", (spec.name,)),))
+        self._state.set_objects(replace(objects, services=(*objects.services, service)))
+        return replace(spec, labels={**spec.labels, WORKLOAD: spec.name})
 
     def owner(self, name: str) -> int:
         """Return the index of a workload. Raises UnknownName if there is none with this name."""

@@ -3,7 +3,7 @@
 This module contains no scheduling logic. It combines a scenario's objects into one dump, as kubectl would print
 it, and loads that with `Cluster.from_kubernetes` and `Workload.from_kubernetes`. The plugin arguments become a
 KubeSchedulerConfiguration, whose policy evaluates the pod. The result is converted to the recorded format and
-compared.
+compared. The compiled placement paths report only a node and victims, which `compiled_choices` checks separately.
 """
 
 from __future__ import annotations
@@ -17,7 +17,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.domain.api_parsing import UNVALIDATED
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.conformance.runner import Case, Difference, Outcome, exception_difference, records
+from k8slab.experiments.conformance.compiled_choices import CompiledChoices
+from k8slab.experiments.conformance.runner import (
+    COMPILED_CHOICES,
+    Case,
+    Difference,
+    Outcome,
+    exception_difference,
+    records,
+)
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
@@ -58,7 +66,8 @@ class KubeScheduler:
     rule = (
         "A scenario passes only if every recorded value matches exactly: each node's filter verdict with plugin, code "
         "and reasons; each plugin's raw, normalized and weighted score; the totals and best nodes; the event text; "
-        "and, for preemption, every candidate, its victims and the chosen node."
+        "and, for preemption, every candidate, its victims and the chosen node. Every compiled placement path that "
+        "supports the scenario must also choose a recorded best node, and evict the recorded victims."
     )
     counting = (
         "A node's verdict is attributed to the first plugin that rejected the node, or to none if it was feasible. "
@@ -70,6 +79,7 @@ class KubeScheduler:
         "scores": (*_SCORE_PARTS.values(), "totals"),
         "preemptions": ("preemptions",),
         "pods in sequences": ("steps",),
+        COMPILED_CHOICES: (COMPILED_CHOICES,),
     }
 
     def cases(self, paths: Iterable[Path]) -> Iterator[Case]:
@@ -84,33 +94,39 @@ class KubeScheduler:
         """Compute a scenario's `expect` and compare."""
         expected, error = case.given["expect"], ""
         computed: Json = {}
+        choices = CompiledChoices()
         try:
-            computed = run_scenario(case.given)
-            differences = tuple(_differences(expected, computed))
+            computed = run_scenario(case.given, choices)
+            differences = (*_differences(expected, computed), *choices.differences)
         except KeyboardInterrupt:
             raise
         except Exception as caught:
             differences = (exception_difference(caught),)
             error = differences[0].got
         compared, equal = _agreement(expected, computed)
+        compared.update(choices.compared)
+        equal.update(choices.equal)
         return Outcome(not differences, computed, differences, compared, equal, error)
 
 
 # -- Computing the result ------------------------------------------------------
 
 
-def run_scenario(scenario: Mapping[str, Any]) -> Json:
-    """Run a scenario and return the result in the format of its `expect`."""
+def run_scenario(scenario: Mapping[str, Any], choices: CompiledChoices | None = None) -> Json:
+    """Run a scenario and return the result in the format of its `expect`.
+
+    If the result matches the recording, the compiled paths are checked too, and reported in `choices`.
+    """
     token = UNVALIDATED.set("unvalidated" in (scenario.get("tags") or ()))
     try:
         # Recorded cases contain finished pods and pods on missing nodes on purpose.
         with warnings.catch_warnings(action="ignore", category=InputWarning):
-            return _run_scenario(scenario)
+            return _run_scenario(scenario, choices)
     finally:
         UNVALIDATED.reset(token)
 
 
-def _run_scenario(scenario: Mapping[str, Any]) -> Json:
+def _run_scenario(scenario: Mapping[str, Any], choices: CompiledChoices | None) -> Json:
     from k8slab.datasets import Cluster
     from k8slab.policies.profile import policy_from_configuration
 
@@ -120,8 +136,16 @@ def _run_scenario(scenario: Mapping[str, Any]) -> Json:
         {"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration", "profiles": [profile]}
     )
     if "pending" in scenario:
-        return _steps(cluster, _workload(scenario["pending"]["items"]), policy)
-    return _one_pod(cluster, _workload([scenario["pod"]]), policy, scenario)
+        workload = _workload(scenario["pending"]["items"])
+        result = _steps(cluster, workload, policy)
+        if choices is not None and _same(result["steps"], scenario["expect"].get("steps")):
+            choices.check_sequence(cluster, workload, policy, result["steps"])
+        return result
+    workload = _workload([scenario["pod"]])
+    result = _one_pod(cluster, workload, policy, scenario)
+    if choices is not None and not any(_differences(scenario["expect"], result)):
+        choices.check_pod(cluster, workload, policy, scenario["expect"])
+    return result
 
 
 def _dump(scenario: Mapping[str, Any]) -> Json:

@@ -34,6 +34,8 @@ _SUITES: Final = {
     "raft": "k8slab.experiments.conformance.raft.suite:RaftSuite",
 }
 _SUFFIXES: Final = (".jsonl.gz", ".jsonl", ".json.gz", ".json")
+# The kind of comparison under which a suite counts the choices of compiled placement paths.
+COMPILED_CHOICES: Final = "compiled choices"
 _MAX_VALUE_LENGTH: Final = 200  # maximum characters of a value in a message
 
 
@@ -166,6 +168,11 @@ class Conformance:
     def ok(self) -> bool:
         """Whether there was at least one case and all cases passed."""
         return bool(self.results) and not self.failed
+
+    @property
+    def compiled_choices(self) -> dict[str, int]:
+        """Number of choices of the compiled placement paths that were checked, by path."""
+        return {name: count for (name, kind), count in sorted(self.compared.items()) if kind == COMPILED_CHOICES}
 
     def categories(self) -> dict[str, tuple[int, int]]:
         """Return category -> (passed, total), in order of first appearance."""

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from k8slab.domain.models import SelfHealingEvent
     from k8slab.experiments.runtime.counterfactual import Counterfactual
     from k8slab.experiments.runtime.simulation import Simulation
+    from k8slab.policies.incremental.service import PathUse
     from k8slab.simulation.runtime.history import History
     from k8slab.simulation.runtime.world import World
 
@@ -181,6 +182,14 @@ class Run:
     def journal_entries(self) -> int:
         """The number of pod and node mutations in the journal."""
         return len(self._world.state.journal)
+
+    @property
+    def placement_paths(self) -> tuple[PathUse, ...]:
+        """The placement paths that ran, most used first, each with its `path`, `reason` and `attempts`.
+
+        The paths do not affect the results. A retry that the queue can rule out without placing is not counted.
+        """
+        return getattr(self._world.scheduler.placer, "paths", ())
 
     # -- Metrics -----------------------------------------------------------------------
 

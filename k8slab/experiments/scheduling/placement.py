@@ -181,7 +181,7 @@ def place_columns(
     node_rows.setflags(write=False)
     return Placement(
         cluster, workload, policy, seed, ties, arrival, node_rows, decisions.path, seconds, evictions, devices,
-        decisions.starts, departs_at, decisions.given_up, gpu_model,
+        decisions.starts, departs_at, decisions.given_up, gpu_model, decisions.path_reason,
     )  # fmt: skip
 
 
@@ -307,6 +307,8 @@ class Placement:
         The arrival indices of the pods that lost their nomination because they were unschedulable.
     gpu_model : {"devices", "pooled"}, default "pooled"
         How GPU requests were checked; see `schedule`.
+    path_reason : str, default ""
+        One sentence on why `path` ran, and not a faster one.
 
     Examples
     --------
@@ -332,6 +334,7 @@ class Placement:
     given_up: tuple[int, ...] = ()
     # Placements that were pickled without this field used the pooled model.
     gpu_model: GpuModel = "pooled"
+    path_reason: str = ""
 
     lost_nominations = alias_of("given_up")
     initial_node_rows = alias_of("first_rows")

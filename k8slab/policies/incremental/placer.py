@@ -10,18 +10,20 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NodeColumns
-from k8slab.domain.ports import Change, ClusterStatePort
+from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.errors import StateConflict
 from k8slab.policies.engine.dispatch import place
 from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
+from k8slab.policies.incremental.scan_cache import ScanCache
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Decisions, Path
 from k8slab.policies.ties import Ties, check_ties
 from k8slab.validation import check_seed
 
 # After these events, a pod is no longer assumed on its chosen node.
-_ENDS_ASSUMPTION: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")
+_ENDS_ASSUMPTION: Final = np.array([name in ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED") for name in EVENT_TYPES])
+_ASSUMED: Final = "Pods of an earlier batch are not bound yet, which the compiled scan does not support."
 
 
 class Placer:
@@ -30,6 +32,9 @@ class Placer:
     Each decision equals that of `Policy.place` on the current columns of the state. A placed pod is assumed to be on
     its node until the state binds or removes it, or until `forget` is called. A policy that samples nodes starts each
     search where the previous one ended.
+
+    The first batch, large batches and short runs are placed on a new snapshot. Other batches use a compiled scan whose
+    tables follow the state, if the policy supports one.
 
     Parameters
     ----------
@@ -44,6 +49,13 @@ class Placer:
     arrays : mapping of str to ndarray, optional
         The per-node arrays that user-defined plugins read, with one value per node row.
 
+    Attributes
+    ----------
+    batches : int
+        The number of batches that have been placed.
+    path_reason : str
+        Why the last batch did not use the compiled scan that follows the state, or "" if it did.
+
     Examples
     --------
     >>> from k8slab.policies import policy
@@ -57,6 +69,10 @@ class Placer:
     [0, 1]
     >>> state.bind(pods, rows)
     """
+
+    batches = 0
+    path_reason = ""
+    _scans: ScanCache | None = None
 
     def __init__(
         self,
@@ -78,8 +94,7 @@ class Placer:
         self._search_start = 0
         # With node sampling: the pods of the last batch, and the start position of each search.
         self._searches: tuple[Ints, Ints] = np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64)
-        with state.lock:
-            self._synced_version = len(state.changes(0))
+        self._synced_version = state.version
 
     @property
     def path(self) -> Path:
@@ -89,10 +104,11 @@ class Placer:
     def sync(self) -> None:
         """Apply the changes to the state since the last call. `place` calls this first."""
         with self._state.lock:
-            changes = self._state.changes(self._synced_version)
-            self._synced_version += len(changes)
-            for change in changes:
-                self._apply_change(change)
+            if self._assumed:
+                record = self._state.record(self._synced_version)
+                for pod in record.pod[_ENDS_ASSUMPTION[record.verb]].tolist():
+                    self._assumed.pop(pod, None)
+            self._synced_version = self._state.version
 
     def place(self, pod_rows: npt.ArrayLike) -> Ints:
         """Return a node row for each pod, decided in order; -1 where no node fits.
@@ -124,19 +140,13 @@ class Placer:
         if np.isin(withdrawn, rows).any():
             self._search_start = int(starts[np.isin(rows, withdrawn)][0])
 
-    # -- State changes and validation ------------------------------------------------
-
-    def _apply_change(self, change: Change) -> None:
-        """Stop assuming the pods that the state has bound or removed."""
-        if change.verb in _ENDS_ASSUMPTION and self._assumed:
-            for pod in change.pod_rows.tolist():
-                self._assumed.pop(pod, None)
+    # -- Validation ------------------------------------------------------------------
 
     def _check_placeable(self, rows: Ints) -> None:
-        state, distinct = self._state, np.unique(rows)
-        assert len(distinct) == len(rows), "duplicate pod rows in one call"
-        assert not len(rows) or 0 <= distinct[0] <= distinct[-1] < len(state.pod_node), f"pod rows out of range: {rows}"
-        for pod in rows.tolist():
+        state, pods = self._state, rows.tolist()
+        assert len(set(pods)) == len(pods), "duplicate pod rows in one call"
+        assert not pods or 0 <= min(pods) <= max(pods) < len(state.pod_node), f"pod rows out of range: {rows}"
+        for pod in pods:
             node = self._assumed.get(pod, int(state.pod_node[pod]))
             if node >= 0:
                 name = state.node_names[node]
@@ -147,7 +157,12 @@ class Placer:
     # -- Placement -------------------------------------------------------------------
 
     def _decide(self, rows: Ints) -> Ints:
-        decisions = self._place_on_snapshot(self._nodes(), rows)
+        nodes = self._nodes()
+        if self._assumed:
+            decisions = self._place_after_assumed(nodes, rows)
+        else:
+            decisions = self._place_on_state(nodes, self._state.pod_columns(rows))
+        self.batches, self.path_reason = self.batches + 1, decisions.path_reason
         self._path, self._search_start = decisions.path, decisions.next_start
         if (devices := decisions.devices) is not None:
             self._devices = dict(zip(rows.tolist(), devices[len(devices) - len(rows) :], strict=True))
@@ -155,19 +170,28 @@ class Placer:
             self._searches = rows, decisions.starts[len(decisions.starts) - len(rows) :]
         return decisions.node_rows[-len(rows) :] if len(rows) else np.zeros(0, dtype=np.int64)
 
-    def _place_on_snapshot(self, nodes: NodeColumns, rows: Ints) -> Decisions:
+    def _place_on_state(self, nodes: NodeColumns, pods: PodColumns) -> Decisions:
+        if self._scans is None:
+            self._scans = ScanCache(self._policy, self._state, self._seed, self._ties, numpy_decisions=1)
+        decisions = self._scans.place(nodes, pods, self._search_start)
+        if decisions is not None:
+            return decisions
+        decisions = place(self._policy, nodes, pods, self._seed, self._ties, None, None, None, self._search_start)
+        declined = self._scans.reason if decisions.path == "stepwise" else ""
+        return replace(decisions, path_reason=declined or decisions.path_reason)
+
+    def _place_after_assumed(self, nodes: NodeColumns, rows: Ints) -> Decisions:
         """Place the pods on a new snapshot that includes the assumed pods."""
         assumed = np.array(list(self._assumed), dtype=np.int64)
         pods = self._state.pod_columns(np.concatenate([assumed, rows]))
-        if not len(assumed):
-            return place(self._policy, nodes, pods, self._seed, self._ties, None, None, None, self._search_start)
         run = PlacementRun(self._policy, self._policy.snapshot(nodes, pods), self._seed, self._ties)
         run.snapshot.search_start = self._search_start
         run.snapshot.assume_all(np.arange(len(assumed)), np.array(list(self._assumed.values()), dtype=np.int64))
-        return place_stepwise(run, lambda done: None, len(assumed))
+        return replace(place_stepwise(run, lambda done: None, len(assumed)), path_reason=_ASSUMED)
 
     def _nodes(self) -> NodeColumns:
-        return replace(self._state.node_columns(), arrays=self._arrays)
+        nodes = self._state.node_columns()
+        return replace(nodes, arrays=self._arrays) if self._arrays else nodes
 
     def __repr__(self) -> str:
         return f"<Placer {self._policy.name}: path {self.path}, ties {self._ties}>"

@@ -63,7 +63,7 @@ MAX_ARRIVALS: Final = 4096
 
 @runtime_checkable
 class FastForwardPlacerPort(Protocol):
-    """A placer that can fast-forward. Implemented by `IndexedPlacer`."""
+    """A placer that can fast-forward. Implemented by `PlacementService`."""
 
     def fast_forward(
         self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()
@@ -78,7 +78,7 @@ class FastForwardPlacerPort(Protocol):
         binding has other effects, or binds a pod to a node that the input marks as down. The placer fills in the
         input's pod classes and node indices.
 
-        The caller must replay all resulting events into the state and then call `settle`.
+        The caller must replay all resulting events into the state and then call `mark_synced`.
         """
 
     def mark_synced(self) -> None:

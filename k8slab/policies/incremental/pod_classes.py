@@ -1,0 +1,48 @@
+"""Classes of pods that no compiled plugin can tell apart."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import PodColumns
+from k8slab.policies.engine.compiled import group_equal_rows
+
+# Up to this many pods are looked up one by one, which is faster than grouping them first.
+_FEW_PODS: Final = 8
+
+
+class PodClassTable:
+    """Maps pods to the sample pod that has the same requests, constraints and selected labels.
+
+    Classes are keyed by values, not by codes, so the pods need not come from the same columns as the samples.
+    """
+
+    def __init__(self, samples: PodColumns, label_keys: Sequence[str]) -> None:
+        self._label_keys = label_keys
+        self._samples = {self._key(samples, pod): pod for pod in range(len(samples))}
+
+    def find(self, pods: PodColumns) -> Ints | None:
+        """Return the sample of each pod, int64[P], or None if some pod has none."""
+        group, first = (None, range(len(pods))) if len(pods) <= _FEW_PODS else group_pods(pods, self._label_keys)
+        found = [self._samples.get(self._key(pods, pod), -1) for pod in first]
+        if -1 in found:
+            return None
+        samples = np.array(found, dtype=np.int64)
+        return samples if group is None else samples[group]
+
+    def _key(self, pods: PodColumns, pod: int) -> Hashable:
+        labels = [None if (column := pods.labels.get(key)) is None else column[pod] for key in self._label_keys]
+        constraints = pods.tolerations[pod] or (), pods.spec(pod), pods.namespaces[pod], bool(pods.leaving[pod])
+        return pods.requests[pod].tobytes(), *constraints, *labels
+
+
+def group_pods(pods: PodColumns, label_keys: Sequence[str]) -> tuple[Ints, list[int]]:
+    """Return the class of each pod, int64[P], and the first pod of each class."""
+    columns = [pods.tolerations, pods.specs, pods.namespaces, *(pods.labels[k] for k in label_keys if k in pods.labels)]
+    keys = np.column_stack([pods.requests, pods.leaving > 0, *(column.codes for column in columns)])
+    group, first = group_equal_rows(keys)
+    return group.astype(np.int64), first.tolist()

@@ -1,0 +1,76 @@
+"""The device table of the FGD policies, kept between placements."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import lru_cache
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.devices import MILLI_PER_GPU, default_allocation
+from k8slab.kernels.scheduling import gpu
+from k8slab.kernels.scheduling.gpu_rescoring import add_scores
+from k8slab.policies.devices import _DEVICE_SALT, DeviceTable
+from k8slab.policies.gpu_shapes import build_typical, count_pods_by_shape, most_frequent
+from k8slab.policies.plugins.gpu import GpuDevices, GpuScore
+from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
+from k8slab.policies.ties import draw01
+
+
+class ResidentDevices(DeviceTable):
+    """Scores nodes and chooses devices for a `ResidentScan`, whose snapshot has one pod of each class."""
+
+    def __init__(
+        self, snapshot: SchedulingSnapshot, plugin: GpuDevices, scores: Sequence[tuple[GpuScore, float]]
+    ) -> None:
+        super().__init__(snapshot, plugin)
+        self._scores = [(getattr(gpu, score.kernel), float(weight)) for score, weight in scores]
+        uses_target = self._rule == gpu.FGD or any(kernel == gpu.FGD for kernel, _ in self._scores)
+        self._targets_batch = uses_target and not plugin.typical
+        self._model_names = (*self._models().values, "")
+        self._target_of = lru_cache(maxsize=1024)(self._build_target)
+
+    def start_batch(self, pods: Ints) -> None:
+        """Make these pods of the snapshot the target workload, unless the policy has its own."""
+        if self._targets_batch:
+            self.typical = self._target_of(tuple(sorted(self.incoming_shapes[pods].tolist())))
+
+    def _build_target(self, shapes: tuple[int, ...]) -> gpu.TypicalPods:
+        counts = count_pods_by_shape(self.shape_names, np.array(shapes))
+        return build_typical(most_frequent(counts), len(shapes), self._model_names)
+
+    def add_scores(self, pod: int, total: Floats) -> None:
+        """Add the weighted GPU scores of a pod of the snapshot to `total`, float64[N]."""
+        shape = self.incoming_shapes.item(pod)
+        for kernel, weight in self._scores:
+            add_scores(kernel, weight, self.nodes, self.shapes, shape, self.typical, self.largest, self._scratch, total)
+
+    def allocation(self, pod: int, node: int, seed: int, pod_row: int) -> Ints:
+        """Return the units, int64[D], that a pod of the snapshot gets. `seed` and `pod_row` key a random choice."""
+        free, request = self.nodes.milli[node], self.incoming.request.item(pod)
+        if self._rule == gpu.BEST_FIT or not 0 < request < MILLI_PER_GPU:
+            return default_allocation(free, request)
+        if self._rule == gpu.RANDOM:
+            enough = np.flatnonzero(free >= request)
+            device = enough[int(draw01(seed ^ _DEVICE_SALT, pod_row) * len(enough))]
+        else:
+            before, shape = gpu.fragment_exactly(self.nodes, node, self.typical), self.incoming_shapes.item(pod)
+            _, device = gpu.fgd(self.nodes, node, before, self.shapes, shape, self.typical, self._scratch)
+        units = np.zeros_like(free)
+        units[device] = request
+        return units
+
+    def set_free(self, node_rows: Ints, milli: Ints, cpu_milli: Ints) -> None:
+        """Set the free milli-GPU per device, int64[n, D], and the free millicores, int64[n], of some nodes."""
+        nodes = self.nodes
+        nodes.milli[node_rows], nodes.cpu[node_rows] = milli, cpu_milli
+        nodes.idle[node_rows], nodes.whole[node_rows] = milli.sum(axis=1), (milli == MILLI_PER_GPU).sum(axis=1)
+
+    def count_request(self, pod_set: PodSet, pod: int, node: int, sign: int) -> None:
+        """Add a pod to its node's counts by kind of GPU request (sign 1), or remove it (sign -1)."""
+        nodes, shape = self.nodes, self._shape_of[pod_set].item(pod)
+        if devices := self.shapes.devices.item(shape):
+            tag = devices if self.shapes.milli[shape] == MILLI_PER_GPU else 0
+            nodes.tags[node, min(tag, nodes.tags.shape[1] - 1)] += sign
+            nodes.distinct_tags[node] = np.count_nonzero(nodes.tags[node])

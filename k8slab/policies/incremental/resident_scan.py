@@ -1,0 +1,256 @@
+"""The compiled scan, with tables that follow a cluster state instead of being built for every batch.
+
+The tables are built from a snapshot whose pods to schedule are one sample of each pod class. Before each decision,
+the pods that the journal mentions are counted on their current nodes, and the usage of those nodes is read again. A
+decision then costs O(N), whatever the number of running pods. The tables expire when a node or an API object changes,
+or when a pod of an unknown class is bound.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SLICING_LABEL, milli_units, request_limits
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
+from k8slab.domain.resources import CPU
+from k8slab.policies import plugins
+from k8slab.policies.engine.compiled import EncodedProblem, tie_break_args
+from k8slab.policies.engine.dispatch import _cannot_scan
+from k8slab.policies.engine.scan import Scan
+from k8slab.policies.engine.stepwise import PlacementRun
+from k8slab.policies.gpu_allocation import free_devices
+from k8slab.policies.incremental.pod_classes import PodClassTable
+from k8slab.policies.policy import Policy
+from k8slab.policies.results import Decisions
+from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
+from k8slab.policies.ties import Ties
+
+if TYPE_CHECKING:
+    from k8slab.kernels.scheduling.gpu_fit import Gpus
+    from k8slab.policies.incremental.resident_devices import ResidentDevices
+
+DeviceScores = Sequence[tuple[plugins.GpuScore, float]]
+_IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
+_CHANGES_CLASS: Final = np.array([name in ("POD_UPDATED", "LEAVING") for name in EVENT_TYPES])
+
+
+class ResidentScan(Scan):
+    """Places pods of known classes on the current state. Create one with `build`."""
+
+    def __init__(
+        self,
+        problem: EncodedProblem,
+        run: PlacementRun,
+        state: ClusterStatePort,
+        label_keys: Sequence[str],
+        devices: ResidentDevices | None,
+    ) -> None:
+        super().__init__(problem, run)
+        snapshot = run.snapshot
+        self._state = state
+        self._devices = devices
+        self._table = PodClassTable(snapshot.pods, label_keys)
+        self._class_of_sample = problem.pod_class
+        self._objects = state.objects
+        self.version = state.version
+        # The amounts, int64[2, R, N], by which Requested and NonZeroRequested exceed the sum of the pods' requests.
+        self._extra = np.array([snapshot.nodes.requested, snapshot.nonzero]) - state.requested
+        # By pod row: the node on which the pod is counted, and the sample that it is counted as. A pod that was
+        # bound at the start has the complement of its index among the snapshot's bound pods instead.
+        placed = snapshot.placed
+        counted = zip(placed.node_rows.tolist(), range(-1, -1 - len(placed.pods), -1), strict=True)
+        self._counted = dict(zip(placed.pods.rows.tolist(), counted, strict=True))
+
+    @classmethod
+    def build(
+        cls, policy: Policy, state: ClusterStatePort, nodes: NodeColumns, samples: PodColumns,
+        label_keys: Sequence[str], seed: int, ties: Ties,
+    ) -> ResidentScan | str:  # fmt: skip
+        """Return the scan for pods like `samples`, or why there is none. Call `cannot_keep_scan` first."""
+        policy, device_filter, device_scores = _split_device_plugins(policy.for_nodes(nodes), nodes)
+        snapshot = policy.snapshot(nodes, samples)
+        devices = None
+        if device_filter is not None:
+            from k8slab.policies.incremental.resident_devices import ResidentDevices
+
+            snapshot.devices = devices = ResidentDevices(snapshot, device_filter, device_scores)
+        problem = EncodedProblem.from_snapshot(policy, snapshot)
+        if problem is None:
+            return "its scores or amounts are not exact in float64"
+        scan = cls(problem, PlacementRun(policy, snapshot, seed, ties), state, label_keys, devices)
+        if len(scan.segments()) > 1:
+            return "the tables for the pods' node constraints exceed the memory limit"
+        scan.load_segment(0, len(samples))
+        return scan
+
+    # -- Synchronization with the state ------------------------------------------------
+
+    def sync(self, nodes: NodeColumns) -> bool:
+        """Apply the changes to the state, whose columns are `nodes`. Return False if the tables have expired."""
+        state = self._state
+        if state.objects is not self._objects:
+            return False
+        if state.version == self.version:
+            return True
+        record = state.record(self.version)
+        if np.count_nonzero(_IS_NODE_EVENT[record.verb]):
+            return False
+        touched = self._recount(record.pod, set(record.pod[_CHANGES_CLASS[record.verb]].tolist()))
+        if touched is None:
+            return False
+        # A pod that returned to its node may hold other devices there.
+        touched.update(record.node.tolist())
+        touched.discard(-1)
+        if touched and not self._read_nodes(nodes, np.array([*touched])):
+            return False
+        self.version = state.version
+        return True
+
+    def _recount(self, pod_rows: Ints, changed: set[int]) -> set[int] | None:
+        """Count these pods on their current nodes. Return the affected nodes, or None if a class is unknown."""
+        touched, added = set(), []
+        for row, node in dict(zip(pod_rows.tolist(), self._state.pod_node[pod_rows].tolist(), strict=True)).items():
+            previous_node, sample = self._counted.get(row, (-1, 0))
+            if node == previous_node and row not in changed:
+                continue
+            if previous_node >= 0:
+                del self._counted[row]
+                pod_set = self._snapshot.incoming if sample >= 0 else self._snapshot.bound
+                self._count(pod_set, sample if sample >= 0 else ~sample, previous_node, -1)
+                touched.add(previous_node)
+            if node >= 0:
+                added.append((row, node))
+        if added:
+            samples = self._table.find(self._state.pod_columns(np.array([row for row, _ in added])))
+            if samples is None:
+                return None
+            for (row, node), sample in zip(added, samples.tolist(), strict=True):
+                self._counted[row] = node, sample
+                self._count(self._snapshot.incoming, sample, node, 1)
+                touched.add(node)
+        return touched
+
+    def _count(self, pod_set: PodSet, pod: int, node: int, sign: int) -> None:
+        if len(self._usage.totals) and self._encoder.increments(pod_set.selector_class.item(pod)):
+            self._count_pod(pod_set, pod, node, sign)
+        if pod_set.adjusted:
+            self._extra[:, :, node] += sign * np.array(pod_set.extras(np.array([pod])))[:, 0]
+        if self._devices is not None:
+            self._devices.count_request(pod_set, pod, node, sign)
+
+    def _read_nodes(self, nodes: NodeColumns, rows: Ints) -> bool:
+        """Read the amounts, host ports and devices of some nodes. Return False if the units do not divide them."""
+        usage, amounts = self._usage, nodes.requested[:, rows] + self._extra[:, :, rows]
+        (usage.requested[:, rows], usage.nonzero[:, rows]), remainder = np.divmod(amounts, self._problem.units)
+        for node in rows.tolist() if len(usage.ports) else ():
+            # Pods that were bound without a check can share a port, so one pod's departure need not free it.
+            usage.ports[:, node] = False
+            specs = self._state.pod_columns(self._state.pods_on(node)).specs
+            for code in set(specs.codes.tolist()) - {-1}:
+                usage.ports[self._snapshot.port_rows(specs.values[code]), node] = True
+        if usage.gpus is not None:
+            free = free_devices(nodes, rows)[0]
+            width = usage.gpus.free.shape[1]
+            if free.shape[1] < width or np.count_nonzero(free[:, width:]):
+                return False
+            self._set_devices(usage.gpus, rows, free[:, :width])
+        return not np.count_nonzero(remainder)
+
+    def _set_devices(self, gpus: Gpus, rows: Ints, free: Ints) -> None:
+        """Set the free units, int64[n, D], of nodes whose requested amounts are current."""
+        if self._devices is not None:
+            free, cpu = np.maximum(free, 0), self._state.schema.index(CPU)
+            free_cpu = self._problem.allocatable[cpu, rows] - self._usage.requested[cpu, rows]
+            self._devices.set_free(rows, free, free_cpu.astype(np.int64) * self._problem.units[cpu, 0])
+        gpus.free[rows], gpus.limit[rows] = free, request_limits(free, gpus.size[rows])
+
+    # -- Placement ---------------------------------------------------------------------
+
+    def decide(self, pods: PodColumns, search_start: int) -> Decisions | None:
+        """Place pods in order, and leave the tables unchanged. Return None if a pod's class is unknown."""
+        samples = self._table.find(pods)
+        if samples is None:
+            return None
+        run, count, usage = self._run, len(pods), self._usage
+        self._problem = replace(self._problem, pod_class=self._class_of_sample[samples])
+        self._tie_break = tie_break_args(pods, run.seed, run.ties)
+        self._stops, run.chosen = np.zeros(count, dtype=np.bool_), np.full(count, -1, dtype=np.int64)
+        run.snapshot.search_start, starts = search_start, None
+        if self._sample is not None:
+            starts = np.zeros(count, dtype=np.int64)
+            self._sample = self._sample._replace(next=np.array([search_start], dtype=np.int64), starts=starts)
+        gpus = usage.gpus
+        if gpus is not None:
+            held = np.zeros((count, gpus.free.shape[1]), dtype=np.int64)
+            gpus = gpus._replace(free=gpus.free.copy(), limit=gpus.limit.copy(), held=held)
+        # The kernel charges each pod to its node, but the caller may not bind it.
+        self._usage = usage._make((*(array.copy() for array in usage[:-1]), gpus))
+        try:
+            if self._devices is None or gpus is None:
+                self._advance(0, count)
+            else:
+                self._place_with_device_scores(self._devices, gpus, samples, pods.rows)
+        finally:
+            self._usage = usage
+        devices = None if gpus is None else gpus.held
+        return Decisions(run.chosen, "scan", (), devices, starts, run.snapshot.search_start)
+
+    def _place_with_device_scores(self, devices: ResidentDevices, gpus: Gpus, samples: Ints, pod_rows: Ints) -> None:
+        """Run the kernel pod by pod, with the GPU scores added to the static scores."""
+        static, nodes, chosen = self._static, devices.nodes, self._run.chosen
+        devices.start_batch(samples)
+        if len(samples) > 1:
+            devices.nodes = nodes._make(array.copy() for array in nodes)
+        try:
+            for pod, sample in enumerate(samples.tolist()):
+                bonus = np.zeros(self._problem.nodes)
+                devices.add_scores(sample, bonus)
+                self._static = static._replace(bonus=static.bonus + bonus)
+                self._advance(pod, pod + 1)
+                node = chosen.item(pod)
+                if node >= 0:
+                    gpus.held[pod] = devices.allocation(sample, node, self._run.seed, pod_rows.item(pod))
+                if node >= 0 and pod + 1 < len(samples):
+                    self._set_devices(gpus, chosen[pod : pod + 1], (devices.nodes.milli[node] - gpus.held[pod])[None])
+                    devices.count_request(self._snapshot.incoming, sample, node, 1)
+        finally:
+            self._static, devices.nodes = static, nodes
+
+
+def cannot_keep_scan(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> str:
+    """Return the reason why a policy does not support a `ResidentScan` for these pods, or "". Loads no kernel."""
+    policy, device_filter, device_scores = _split_device_plugins(policy.for_nodes(nodes), nodes)
+    reason = "" if device_filter is None else _cannot_score_devices(nodes, device_scores)
+    return reason or _cannot_scan(policy, SchedulingSnapshot(nodes, pods))
+
+
+def _cannot_score_devices(nodes: NodeColumns, scores: DeviceScores) -> str:
+    """Return the reason why `ResidentDevices` does not support these nodes and scores, or ""."""
+    if SLICING_LABEL in nodes.labels or GPU_MEMORY in nodes.schema.names:
+        return "it scores GPU devices that are sliced or shared by memory"
+    size, milli = free_devices(nodes)[1], milli_units(nodes.schema.names) @ nodes.allocatable
+    if not np.isin(size, (0, MILLI_PER_GPU)).all() or (milli % MILLI_PER_GPU).any():
+        return "it scores GPU devices, and a node has a partial one"
+    for score, weight in scores:
+        if type(score) not in plugins.GPU_SCORES or weight != int(weight):
+            return f"score {score.name!r} has no kernel for weight {weight}"
+    return ""
+
+
+def _split_device_plugins(policy: Policy, nodes: NodeColumns) -> tuple[Policy, plugins.GpuDevices | None, DeviceScores]:
+    """Separate GpuDevices and the GPU scores from a policy, which gets the plain GPU filters instead."""
+    tracking = [item for item in policy.filters if isinstance(item, plugins.GpuDeviceFit)]
+    device_filter = tracking[0] if len(tracking) == 1 else None
+    if type(device_filter) is not plugins.GpuDevices or not milli_units(nodes.schema.names).any():
+        return policy, None, ()
+    others = [item for item in policy.filters if item is not device_filter]
+    device_scores = [(item, weight) for item, weight in policy.scores if isinstance(item, plugins.GpuScore)]
+    scores = tuple(pair for pair in policy.scores if not isinstance(pair[0], plugins.GpuScore))
+    filters = (*others, plugins.GpuModelFit(), plugins.GpuDeviceFit())
+    return replace(policy, filters=filters, scores=scores), device_filter, device_scores

@@ -1,0 +1,122 @@
+"""When to build a `ResidentScan`, and for which pod classes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.devices import SPEC_LABEL
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.policies.engine.dispatch import SMALL_PODS
+from k8slab.policies.incremental.node_classes import selector_label_keys
+from k8slab.policies.incremental.pod_classes import group_pods
+from k8slab.policies.incremental.resident_scan import ResidentScan, cannot_keep_scan
+from k8slab.policies.policy import Policy
+from k8slab.policies.results import Decisions
+from k8slab.policies.ties import Ties
+
+# A run stays in NumPy until its pods and decisions together exceed this number.
+SHORT_RUN: Final = 256
+# Building the tables costs about as much as this many decisions in NumPy.
+_BREAK_EVEN: Final = 4
+# The maximum number of decisions between two attempts to build the tables.
+_MAX_PAUSE: Final = 256
+_NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
+
+SHORT: Final = "The run is so short that NumPy finishes before the compiled kernels would have loaded."
+_UNSTABLE: Final = "Nodes or pod classes change so often that building the compiled tables would take longer."
+_NOMINATED: Final = "A pending pod has a nominated node, which the compiled scan does not support."
+
+
+class ScanCache:
+    """Keeps a `ResidentScan` for one profile, and rebuilds it when it expires.
+
+    numpy_decisions : the number of initial calls that are declined, so that they load no kernel
+    reason          : why the last call was declined, or "" if the batch is better placed on its own snapshot
+    """
+
+    def __init__(self, policy: Policy, state: ClusterStatePort, seed: int, ties: Ties, numpy_decisions: int) -> None:
+        self._policy = policy
+        self._state = state
+        self._seed = seed
+        self._ties = ties
+        self._calls = 0
+        self._paused_until = numpy_decisions
+        self._pause = 0
+        self._pause_reason = self.reason = SHORT
+        self._built_at = 0
+        self._reset()
+
+    def _reset(self) -> None:
+        """Discard everything that refers to pod rows or journal entries."""
+        self._journal = getattr(self._state, "journal", None)
+        self._scan: ResidentScan | None = None
+        self._samples = _NO_ROWS
+        self._label_keys: tuple[str, ...] = ()
+        self._known_pods = 0
+
+    def place(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
+        """Place pods on the state, whose columns are `nodes`. Return None, and set `reason`, to decline."""
+        self._calls += 1
+        if self._journal is not getattr(self._state, "journal", None):
+            self._reset()  # Compacting or restoring the state replaces its journal and renumbers its pods.
+        if not 0 < len(pods) <= SMALL_PODS or len(self._policy.profiles) > 1:
+            self.reason = ""
+        elif nodes.nominated is not None:
+            self.reason = _NOMINATED
+        elif not (len(nodes) and (known := len(self._state.pod_node)) and self._calls + known > SHORT_RUN):
+            self.reason = SHORT
+        else:
+            decisions = self._decide(nodes, pods, search_start)
+            if decisions is None and self._calls > self._paused_until:
+                self._build(nodes)
+                decisions = self._decide(nodes, pods, search_start)
+            self.reason = self._pause_reason
+            return decisions
+        return None
+
+    def _decide(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
+        """Place pods with the current tables. If these have expired, discard them and return None."""
+        scan = self._scan
+        if scan is None:
+            return None
+        decisions = scan.decide(pods, search_start) if scan.sync(nodes) else None
+        if decisions is None:
+            touched = self._state.record(scan.version).pod
+            self._scan, self._samples = None, np.concatenate([self._samples, touched[touched >= 0]])
+            if self._calls - self._built_at < _BREAK_EVEN:
+                self._back_off(_UNSTABLE)
+            else:
+                self._pause = 0
+        return decisions
+
+    def _back_off(self, reason: str) -> None:
+        self._pause = min(2 * self._pause + 1, _MAX_PAUSE)
+        self._paused_until, self._pause_reason = self._calls + self._pause, reason
+
+    def _build(self, nodes: NodeColumns) -> None:
+        # Columns without rows still list every distinct spec of the state.
+        specs = self._state.pod_columns(_NO_ROWS)
+        scan = cannot_keep_scan(self._policy, nodes, specs) or self._build_for_samples(nodes, specs)
+        if isinstance(scan, str):
+            self._back_off(f"No compiled path supports the policy, because {scan}.")
+        else:
+            self._scan, self._built_at = scan, self._calls
+
+    def _build_for_samples(self, nodes: NodeColumns, specs: PodColumns) -> ResidentScan | str:
+        state = self._state
+        selected = selector_label_keys(self._policy, nodes, specs) or ()
+        if (label_keys := (*selected, SPEC_LABEL)) != self._label_keys:
+            self._label_keys, self._known_pods = label_keys, 0
+        # Future arrivals are included, so that they cause no rebuild. Bound pods are rarely placed again, but the most
+        # recent ones predict the pods that are placed before they are stored.
+        new = np.arange(self._known_pods, len(state.pod_node))
+        recent = new[-_BREAK_EVEN:]
+        rows = np.concatenate([self._samples, state.pending_rows(), new[state.pod_node[new] < 0], recent])
+        self._samples = rows[group_pods(state.pod_columns(rows), label_keys)[1]]
+        self._known_pods = len(state.pod_node)
+        samples = state.pod_columns(self._samples)
+        return ResidentScan.build(self._policy, state, nodes, samples, label_keys, self._seed, self._ties)

@@ -1,0 +1,263 @@
+"""The placement service, through which simulations and the orchestrator place pods on a changing cluster state.
+
+For each batch it uses the fastest path that applies: the score index (`IndexedPlacer`), the compiled scan
+(`ResidentScan`), or NumPy on a snapshot. All paths make the same decisions as `Policy.place`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
+from k8slab.policies.incremental.indexed_placer import IndexedPlacer
+from k8slab.policies.incremental.placer import Placer
+from k8slab.policies.incremental.scan_cache import ScanCache
+
+if TYPE_CHECKING:
+    from k8slab.domain.arrays import Ints
+    from k8slab.domain.columns import NodeColumns, PodColumns
+    from k8slab.domain.node_autoscaling.node_template import NodeTemplate
+    from k8slab.domain.ports import ClusterStatePort
+    from k8slab.kernels.runtime.fast_forward_columns import FastForwardInput, FastForwardResult
+    from k8slab.policies.policy import Policy
+    from k8slab.policies.results import Decisions
+    from k8slab.policies.snapshot import SchedulingSnapshot
+
+_FAST_FORWARD: Final = "Only pod arrivals and completions occurred, so the compiled event loop ran on the score index."
+_CROSS_NODE: Final = "The pods depend on other pods, or have scores that are normalized across nodes."
+_NOT_STORED: Final = "The pods are placed before they are stored, and the score index needs stored pods."
+_NO_STATE: Final = "The repositories do not keep their nodes in a ClusterState, which the compiled paths follow."
+_MIXED: Final = "The pods use several profiles, which cannot share a score index."
+_SAMPLED: Final = "The profiles sample nodes from a shared position, which rules out the score index."
+_MOVED: Final = "The pod is already on a node, and is evaluated on a snapshot without it."
+
+
+class PathUse(NamedTuple):
+    """How often a placement path ran for one reason.
+
+    Attributes
+    ----------
+    path : {"fast-forward", "tree", "groups", "scan", "stepwise"}
+        The implementation. It does not affect the decisions.
+    reason : str
+        One sentence on why this path ran, and not a faster one.
+    attempts : int
+        The number of scheduling attempts that it decided.
+    """
+
+    path: str
+    reason: str
+    attempts: int
+
+
+class _ProfilePlacer(IndexedPlacer):
+    """The placer of one profile, which tells whether the index or its fallback decided."""
+
+    def place_and_report(self, pod_rows: Ints) -> tuple[Ints, str, str]:
+        """Return the result of `place`, the path that ran, and the reason."""
+        fallback, batches = self._fallback, self._fallback.batches
+        chosen = self.place(pod_rows)
+        if fallback.batches == batches:
+            return chosen, "tree" if self.path == "churn" else self.path, self.path_reason
+        return chosen, fallback.path, fallback.path_reason or (_CROSS_NODE if self._supported else self.path_reason)
+
+
+class PlacementService:
+    """Chooses nodes for the pods of a changing cluster, and records which paths ran.
+
+    Parameters
+    ----------
+    policy : Policy
+        The policy. Its `post_filter` is ignored, because the caller handles preemption.
+    state : ClusterStatePort or None
+        The state, which the service reads and never writes. Without one, only `choose` is available.
+    seed : int, default 0
+        The seed for random choices.
+    numpy_decisions : int, default 1
+        The number of initial calls of `choose` that use NumPy, and so load no compiled kernel.
+
+    Examples
+    --------
+    >>> from k8slab.policies import policy
+    >>> from k8slab.state import ClusterState
+    >>> state = ClusterState()
+    >>> nodes = state.add_nodes(["n0", "n1"], [[1000, 4000], [4000, 4000], [5, 5]])
+    >>> pods = state.add_pods(["p0", "p1"], [[600, 1000, 1], [600, 1000, 1]])
+    >>> service = PlacementService(policy("most-allocated"), state)
+    >>> service.place(pods).tolist(), service.paths[0].path
+    ([0, 1], 'tree')
+    """
+
+    def __init__(
+        self, policy: Policy, state: ClusterStatePort | None, *, seed: int = 0, numpy_decisions: int = 1
+    ) -> None:
+        self._policy = policy.map_profiles(lambda profile: replace(profile, post_filter=None))
+        self._state = state
+        self._seed = seed
+        self._numpy_decisions = numpy_decisions
+        self._placers: dict[Policy, _ProfilePlacer] = {}
+        self._scans: dict[Policy, ScanCache] = {}
+        self._mixed: Placer | None = None
+        self._last: IndexedPlacer | Placer | None = None
+        self._attempts: Counter[tuple[str, str]] = Counter()
+
+    @property
+    def paths(self) -> tuple[PathUse, ...]:
+        """The paths that have run, most used first."""
+        return tuple(PathUse(*key, attempts) for key, attempts in self._attempts.most_common() if attempts)
+
+    # -- Stored pods -------------------------------------------------------------------
+
+    def place(self, pod_rows: Ints) -> Ints:
+        """Place pending pods in order. The caller binds or forgets them before the next batch.
+
+        Parameters
+        ----------
+        pod_rows : int64[n]
+            The pods' rows in the state.
+
+        Returns
+        -------
+        int64[n]
+            The node row of each pod; -1 where no node fits.
+        """
+        policy, state = self._policy, self._required_state
+        # Profiles that sample nodes share a search position, which a single Placer must keep.
+        if len(policy.profiles) > 1 and policy.sampling is None:
+            policy = policy.for_pods(state.pod_columns(pod_rows))
+        if len(policy.profiles) == 1:
+            self._last = placer = self._placer_for(policy)
+            chosen, path, reason = placer.place_and_report(pod_rows)
+        else:
+            self._last = self._mixed = self._mixed or Placer(self._policy, state, seed=self._seed)
+            chosen, path = self._mixed.place(pod_rows), self._mixed.path
+            reason = self._mixed.path_reason or (_MIXED if policy.sampling is None else _SAMPLED)
+        self._attempts[path, reason] += len(chosen)
+        return chosen
+
+    def devices(self, pod_rows: Ints) -> Ints | None:
+        """Return the GPU devices that were chosen for pods of the last batch.
+
+        Parameters
+        ----------
+        pod_rows : int64[n]
+            Placed pods of the last batch.
+
+        Returns
+        -------
+        int64[n, D] or None
+            The units of each device, or None for the state's default rule.
+        """
+        return None if self._last is None else self._last.devices(pod_rows)
+
+    def forget(self, pod_rows: Ints) -> None:
+        """Withdraw decisions of the last batch.
+
+        Parameters
+        ----------
+        pod_rows : int64[n]
+            The pods that will not be bound.
+        """
+        if self._last is not None:
+            self._last.forget(pod_rows)
+
+    def fast_forward(
+        self, interval: FastForwardInput, templates: Sequence[NodeTemplate] = ()
+    ) -> FastForwardResult | None:
+        """Simulate an interval in which pods only arrive, are placed and finish.
+
+        Parameters
+        ----------
+        interval : FastForwardInput
+            The events of the interval.
+        templates : sequence of NodeTemplate, default ()
+            The nodes that join during it.
+
+        Returns
+        -------
+        FastForwardResult or None
+            The events, which the caller applies to the state before it calls `mark_synced`. None if the policy does
+            not support fast-forwarding.
+        """
+        if len(self._policy.profiles) > 1:
+            return None
+        result = self._placer_for(self._policy).fast_forward(interval, templates)
+        if result is not None:
+            self._attempts["fast-forward", _FAST_FORWARD] += result.attempts
+        return result
+
+    def mark_synced(self) -> None:
+        """Acknowledge that the events from `fast_forward` have been applied to the state."""
+        self._placer_for(self._policy).mark_synced()
+
+    def _placer_for(self, profile: Policy) -> _ProfilePlacer:
+        if profile not in self._placers:
+            with_ties = profile if profile is self._policy else profile.with_ties(self._policy.ties)
+            self._placers[profile] = _ProfilePlacer(with_ties, self._required_state, seed=self._seed)
+        return self._placers[profile]
+
+    @property
+    def _required_state(self) -> ClusterStatePort:
+        assert self._state is not None, "placing pods by row requires a state"
+        return self._state
+
+    # -- Pods that need not be stored --------------------------------------------------
+
+    def choose(self, nodes: NodeColumns, pods: PodColumns, search_start: int = 0) -> Decisions:
+        """Decide where pods would go, without reserving anything.
+
+        Parameters
+        ----------
+        nodes : NodeColumns
+            The current nodes: those of the state, if there is one.
+        pods : PodColumns
+            The pods, none of which is on a node. Their `rows` key the random choices.
+        search_start : int, default 0
+            Where the search of a sampling policy begins.
+
+        Returns
+        -------
+        Decisions
+            The nodes, with the path that ran and the reason.
+        """
+        profile, reason = self._policy.for_pods(pods), _NO_STATE
+        if self._state is not None:
+            if profile not in self._scans:
+                ties = self._policy.ties
+                self._scans[profile] = ScanCache(profile, self._state, self._seed, ties, self._numpy_decisions)
+            decisions = self._scans[profile].place(nodes, pods, search_start)
+            if decisions is not None:
+                return self._record(decisions, _NOT_STORED)
+            reason = self._scans[profile].reason or _MIXED
+        return self.choose_on(self._policy.snapshot(nodes, pods), search_start, reason)
+
+    def choose_on(self, snapshot: SchedulingSnapshot, search_start: int = 0, reason: str = _MOVED) -> Decisions:
+        """Like `choose`, but in NumPy on a snapshot that can differ from the state.
+
+        Parameters
+        ----------
+        snapshot : SchedulingSnapshot
+            The nodes and the pods. The placed pods are added to it.
+        search_start : int, default 0
+            Where the search of a sampling policy begins.
+        reason : str, optional
+            Why the compiled paths do not apply. By default, that the pod is being moved.
+
+        Returns
+        -------
+        Decisions
+        """
+        snapshot.search_start = search_start
+        run = PlacementRun(self._policy, snapshot, self._seed, self._policy.ties)
+        return self._record(place_stepwise(run, lambda done: None), reason)
+
+    def _record(self, decisions: Decisions, reason: str) -> Decisions:
+        self._attempts[decisions.path, reason] += len(decisions.node_rows)
+        return replace(decisions, path_reason=reason)
+
+    def __repr__(self) -> str:
+        paths = ", ".join(f"{use.path} {use.attempts:,}" for use in self.paths)
+        return f"<PlacementService {self._policy.name}: {paths or 'no attempts'}>"

@@ -1,0 +1,187 @@
+"""The placement service decides like NumPy on a new snapshot, whichever path it takes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab.domain.api_objects import ApiObjects, Service
+from k8slab.domain.columns import Codes, Taint
+from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL
+from k8slab.domain.pod_spec import HOSTNAME, ZONE, Adjustment, HostPort, PodSpec, PodTerm, Requirement, SpreadConstraint
+from k8slab.domain.resources import GPU, ResourceSchema
+from k8slab.policies import Policy, gpu_policy_names, plugins, policy
+from k8slab.policies.feasibility import GpuConstraints
+from k8slab.policies.incremental import scan_cache
+from k8slab.policies.incremental.service import PlacementService
+from k8slab.state import ClusterState
+
+WEB = (Requirement("app", "In", ("web",)),)
+SPECS = [
+    None,
+    PodSpec(anti_affinity=(PodTerm(HOSTNAME, WEB, ("default",)),)),
+    PodSpec(affinity=(PodTerm(ZONE, WEB, ("default",)),)),
+    PodSpec(near_preferred=((7, PodTerm(HOSTNAME, WEB, ("default",))),)),
+    PodSpec(spread=(SpreadConstraint(ZONE, 1, True, WEB),)),
+    PodSpec(ports=(HostPort(80),)),
+    PodSpec(node_selector=((ZONE, "a"),), adjustments=(Adjustment("cpu", 0, 100, 100),)),
+]
+SCHEMA = ResourceSchema.of([GPU])
+TARGET = [(500, 300, 1, "", 5), (1000, 1000, 2, "", 2), (250, 700, 1, "T4", 3)]
+
+
+def with_gpu_filters(rule: Policy) -> Policy:
+    return GpuConstraints(sharing=True, models=True).applied_to(replace(rule, post_filter=None))
+
+
+POLICIES = {
+    "kube-default": with_gpu_filters(policy("kube-default")),
+    "sampled": with_gpu_filters(policy("kube-default").sampled(1, at_least=3)),
+    **{name: policy(name) for name in gpu_policy_names()},
+    "fgd with a target": policy("fgd", typical=TARGET),
+    "fgd and kube-default": replace(policy("kube-default"), post_filter=None)
+    .with_filter(plugins.GpuDevices("fragmented"))
+    .with_score(plugins.FragmentationGradient(), 3),
+}
+
+
+class RandomCluster:
+    """A state that changes at random."""
+
+    def __init__(self, seed: int) -> None:
+        self.rng = np.random.default_rng(seed)
+        self.state = ClusterState(SCHEMA)
+        self.state.set_objects(ApiObjects(services=(Service("default", "db", (Requirement("app", "In", ("db",)),)),)))
+        for _ in range(10):
+            self.add_node()
+        self.kinds = [
+            (self.pick([250, 500, 1000]), self.pick([0, 300, 700, 1000, 2000]), spec, self.pick(["web", "db"]))
+            for spec in SPECS * 2
+        ]
+        self.future = [self.add_pod(kind) for kind in [*self.kinds, *(self.pick(self.kinds) for _ in range(300))]]
+
+    def pick(self, options):
+        return options[self.rng.integers(len(options))]
+
+    def add_node(self) -> None:
+        name = f"n{self.state.node_count}"
+        size = {"cpu": self.pick([4000, 16000]), "memory": 2**34, "pods": 6, GPU: self.pick([0, 2000, 4000])}
+        labels = {ZONE: self.pick("abc"), HOSTNAME: name, MODEL_LABELS[0]: self.pick(["T4", "V100"])}
+        self.state.add_nodes(
+            [name], SCHEMA.vector(size)[:, None], labels={key: Codes.of([value]) for key, value in labels.items()},
+            taints=Codes.of([self.pick([(), (), (Taint("spot", "", "PreferNoSchedule"),)])]),
+        )  # fmt: skip
+
+    def add_pod(self, kind) -> int:
+        cpu, gpu, spec, app = kind
+        return self.state.add_pods(
+            [f"p{self.state.pod_count}"], SCHEMA.vector({"cpu": cpu, "memory": 2**28, "pods": 1, GPU: gpu})[None],
+            labels={"app": Codes.of([app]), SPEC_LABEL: Codes.of(["T4" if gpu == 700 else None])},
+            specs=Codes.of([spec]), arrived=False,
+        ).item()  # fmt: skip
+
+    def arrive(self) -> np.ndarray:
+        rows = np.array([self.future.pop() for _ in range(self.pick([1, 1, 2, 4]))])
+        self.state.arrive(rows)
+        return rows
+
+    def change(self) -> None:
+        state, draw = self.state, self.rng.random()
+        bound = np.flatnonzero(state.pod_node >= 0)
+        if len(bound) < 8:
+            return
+        pod = int(self.pick(bound))
+        if draw < 0.03:
+            self.add_node()
+        elif draw < 0.06:
+            state.set_terminating(pod, 1)
+        elif draw < 0.09:
+            state.update_pod(pod, labels={"app": "other"})
+        elif draw < 0.12:
+            self.future.append(self.add_pod((333, 0, None, "web")))
+        elif draw < 0.2:
+            state.unbind(pod)
+            state.bind(pod, self.pick(range(state.node_count)), force=True)
+        else:
+            state.finish(self.rng.choice(bound, 2, replace=False))
+
+
+def attempts(service: PlacementService, *paths: str) -> int:
+    return sum(use.attempts for use in service.paths if use.path in paths)
+
+
+@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("name", POLICIES)
+def test_compiled_paths_equal_numpy_on_a_changing_state(name, seed):
+    rule, cluster = POLICIES[name], RandomCluster(seed)
+    state, start = cluster.state, 0
+    service = PlacementService(rule, state, seed=seed)
+    for _ in range(60):
+        rows = cluster.arrive()
+        expected = rule.place(
+            state.node_columns(), state.pod_columns(rows), seed=seed, path="stepwise", search_start=start
+        )
+        chosen, start = service.place(rows), expected.next_start
+        assert chosen.tolist() == expected.node_rows.tolist()
+        placed = chosen >= 0
+        if placed.any():
+            devices = service.devices(rows[placed])
+            assert devices is None or devices.tolist() == expected.devices[placed].tolist()
+            state.bind(rows[placed], chosen[placed], devices=devices)
+        cluster.change()
+    assert attempts(service, "scan") > 3 * attempts(service, "stepwise") > 0
+
+
+def test_choose_reserves_nothing_and_survives_compaction():
+    rule, cluster = POLICIES["kube-default"], RandomCluster(3)
+    state = cluster.state
+    state.arrive(np.array(cluster.future))
+    service = PlacementService(rule, state, numpy_decisions=0)
+    for step in range(30):
+        if step == 15:
+            state.remove_pods(np.flatnonzero(state.pod_node >= 0)[:5])
+            state.compact()
+        row = state.pending_rows()[:1] + step
+        nodes, pods = state.node_columns(), state.pod_columns(row)
+        first, second = service.choose(nodes, pods), service.choose(nodes, pods)
+        assert first.node_rows.item() == second.node_rows.item() == rule.evaluate(nodes, pods, 0).chosen
+        assert first.path == "scan"
+        if first.node_rows.item() >= 0:
+            state.bind(row, first.node_rows, force=True)
+
+
+def test_nominated_pods_are_reported_as_the_reason_for_numpy():
+    cluster = RandomCluster(0)
+    service = PlacementService(POLICIES["fgd"], cluster.state)
+    cluster.state.nominate(cluster.arrive(), 0)
+    service.place(cluster.arrive())
+    ((path, reason, _),) = service.paths
+    assert path == "stepwise"
+    assert "nominated node" in reason
+
+
+def test_whole_array_plugin_is_reported_as_the_reason_for_numpy():
+    @k8slab.score_plugin
+    def emptiest(free, score):
+        score[:] = free[0]
+
+    cluster = RandomCluster(0)
+    service = PlacementService(policy("first-fit").with_score(emptiest), cluster.state)
+    for _ in range(10):
+        rows = cluster.arrive()
+        service.place(rows)
+        service.forget(rows)
+    assert service.paths[0].path == "stepwise"
+    assert "'emptiest'" in service.paths[0].reason
+
+
+def test_short_run_stays_in_numpy():
+    state = k8slab.Cluster.synthetic(5).new_state()
+    rows = k8slab.Workload.synthetic(10).add_to(state)
+    service = PlacementService(policy("kube-default"), state)
+    for row in rows:
+        service.choose(state.node_columns(), state.pod_columns(row[None]))
+    assert service.paths == (("stepwise", scan_cache.SHORT, 10),)
