@@ -10,7 +10,7 @@ import numpy as np
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
-from k8slab.application.workloads.controller import WORKLOAD as WORKLOAD
+from k8slab.application.runtime.labels import WORKLOAD as WORKLOAD
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, Codes32, PodColumns, Taints

@@ -13,6 +13,7 @@ import numpy.typing as npt
 
 from k8slab.application.admission.controller import AdmissionController, AdmissionResult
 from k8slab.application.runtime.calendar import Rank
+from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.application.workloads.stateful_sets import Member, next_step
 from k8slab.domain.api_objects import Service
 from k8slab.domain.arrays import Ints
@@ -26,8 +27,6 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.limits import REPLICAS
 
 Kind = Literal["Deployment", "StatefulSet", "Job", "DaemonSet"]
-# The label by which default topology spreading and disruption budgets select a workload's pods.
-WORKLOAD: Final = "k8slab.io/workload"
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)

@@ -101,12 +101,12 @@ def _batch_decisions(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> It
 
 def _service_choices(policy: Policy, state: ClusterState, rows: Ints) -> Iterator[dict[str, int]]:
     """Yield each pod's node by compiled path, on the state as it is when the next item is requested."""
-    from k8slab.policies.incremental.node_classes import selector_label_keys
+    from k8slab.policies.incremental.pod_classes import class_label_keys
     from k8slab.policies.incremental.resident_scan import ResidentScan, cannot_keep_scan
     from k8slab.policies.incremental.service import PlacementService
 
     service, nodes, pods = PlacementService(policy, state), state.node_columns(), state.pod_columns(rows)
-    label_keys = selector_label_keys(policy, nodes, pods) or ()
+    label_keys = class_label_keys(policy, nodes, pods)
     unsupported = cannot_keep_scan(policy, nodes, pods)
     scan = unsupported or ResidentScan.build(policy, state, nodes, pods, label_keys, 0, "lowest")
     for row in rows[:, np.newaxis]:

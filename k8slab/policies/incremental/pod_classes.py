@@ -8,8 +8,11 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import PodColumns
+from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.devices import SPEC_LABEL
 from k8slab.policies.engine.compiled import group_equal_rows
+from k8slab.policies.policy import Policy
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 # Up to this many pods are looked up one by one, which is faster than grouping them first.
 _FEW_PODS: Final = 8
@@ -38,6 +41,13 @@ class PodClassTable:
         labels = [None if (column := pods.labels.get(key)) is None else column[pod] for key in self._label_keys]
         constraints = pods.tolerations[pod] or (), pods.spec(pod), pods.namespaces[pod], bool(pods.leaving[pod])
         return pods.requests[pod].tobytes(), *constraints, *labels
+
+
+def class_label_keys(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> tuple[str, ...]:
+    """Return the pod labels that the policy's built-in plugins read, given the specs that `pods` lists."""
+    snapshot, items = SchedulingSnapshot(nodes, pods), (*policy.filters, *(score for score, _ in policy.scores))
+    selected = {key for item in items if hasattr(item, "label_keys") for key in item.label_keys(snapshot)}
+    return tuple(sorted({SPEC_LABEL, *selected}))
 
 
 def group_pods(pods: PodColumns, label_keys: Sequence[str]) -> tuple[Ints, list[int]]:

@@ -8,11 +8,9 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import SPEC_LABEL
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.engine.dispatch import SMALL_PODS
-from k8slab.policies.incremental.node_classes import selector_label_keys
-from k8slab.policies.incremental.pod_classes import group_pods
+from k8slab.policies.incremental.pod_classes import class_label_keys, group_pods
 from k8slab.policies.incremental.resident_scan import ResidentScan, cannot_keep_scan
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Decisions
@@ -108,8 +106,7 @@ class ScanCache:
 
     def _build_for_samples(self, nodes: NodeColumns, specs: PodColumns) -> ResidentScan | str:
         state = self._state
-        selected = selector_label_keys(self._policy, nodes, specs) or ()
-        if (label_keys := (*selected, SPEC_LABEL)) != self._label_keys:
+        if (label_keys := class_label_keys(self._policy, nodes, specs)) != self._label_keys:
             self._label_keys, self._known_pods = label_keys, 0
         # Future arrivals are included, so that they cause no rebuild. Bound pods are rarely placed again, but the most
         # recent ones predict the pods that are placed before they are stored.

@@ -32,6 +32,7 @@ _NOT_STORED: Final = "The pods are placed before they are stored, and the score 
 _NO_STATE: Final = "The repositories do not keep their nodes in a ClusterState, which the compiled paths follow."
 _MIXED: Final = "The pods use several profiles, which cannot share a score index."
 _SAMPLED: Final = "The profiles sample nodes from a shared position, which rules out the score index."
+_UNHASHABLE: Final = "A plugin has settings that are not hashable, which the score index requires."
 _MOVED: Final = "The pod is already on a node, and is evaluated on a snapshot without it."
 
 
@@ -100,7 +101,7 @@ class PlacementService:
         self._numpy_decisions = numpy_decisions
         self._placers: dict[Policy, _ProfilePlacer] = {}
         self._scans: dict[Policy, ScanCache] = {}
-        self._mixed: Placer | None = None
+        self._general: Placer | None = None
         self._last: IndexedPlacer | Placer | None = None
         self._attempts: Counter[tuple[str, str]] = Counter()
 
@@ -128,13 +129,13 @@ class PlacementService:
         # Profiles that sample nodes share a search position, which a single Placer must keep.
         if len(policy.profiles) > 1 and policy.sampling is None:
             policy = policy.for_pods(state.pod_columns(pod_rows))
-        if len(policy.profiles) == 1:
+        if not (obstacle := self._cannot_index(policy)):
             self._last = placer = self._placer_for(policy)
             chosen, path, reason = placer.place_and_report(pod_rows)
         else:
-            self._last = self._mixed = self._mixed or Placer(self._policy, state, seed=self._seed)
-            chosen, path = self._mixed.place(pod_rows), self._mixed.path
-            reason = self._mixed.path_reason or (_MIXED if policy.sampling is None else _SAMPLED)
+            self._last = self._general = self._general or Placer(self._policy, state, seed=self._seed)
+            chosen, path = self._general.place(pod_rows), self._general.path
+            reason = self._general.path_reason or obstacle
         self._attempts[path, reason] += len(chosen)
         return chosen
 
@@ -182,7 +183,7 @@ class PlacementService:
             The events, which the caller applies to the state before it calls `mark_synced`. None if the policy does
             not support fast-forwarding.
         """
-        if len(self._policy.profiles) > 1:
+        if self._cannot_index(self._policy):
             return None
         result = self._placer_for(self._policy).fast_forward(interval, templates)
         if result is not None:
@@ -192,6 +193,18 @@ class PlacementService:
     def mark_synced(self) -> None:
         """Acknowledge that the events from `fast_forward` have been applied to the state."""
         self._placer_for(self._policy).mark_synced()
+
+    def _cannot_index(self, policy: Policy) -> str:
+        """Return the reason why a policy cannot have an `IndexedPlacer`, or ""."""
+        if policy in self._placers:
+            return ""
+        if len(policy.profiles) > 1:
+            return _MIXED if policy.sampling is None else _SAMPLED
+        try:
+            hash((policy.filters, policy.scores))
+        except TypeError:
+            return _UNHASHABLE
+        return ""
 
     def _placer_for(self, profile: Policy) -> _ProfilePlacer:
         if profile not in self._placers:

@@ -59,6 +59,10 @@ _EVENT_TYPES: Final = ("POD_ADDED", "BOUND", "FINISHED", "NODE_ADDED")
 _EVENT_CODES: Final = np.array([EVENT_TYPES.index(verb) for verb in _EVENT_TYPES], dtype=np.int8)
 # Maximum arrivals per interval, so that progress callbacks run regularly.
 MAX_ARRIVALS: Final = 4096
+# A failed attempt costs almost as much as a time step. After a series of failures, one attempt is skipped for every
+# _FAILURES_PER_SKIP of them, up to _MAX_SKIPS in a row.
+_FAILURES_PER_SKIP: Final = 8
+_MAX_SKIPS: Final = 32
 
 
 @runtime_checkable
@@ -109,6 +113,7 @@ class FastForwarder:
         self._placer = placer
         self._force = force
         self._cloud: Cloud | None = None
+        self._failures = self._skips = 0
         self._has_devices = has_device_resources(state.schema.names)
         self.covers: tuple[ControllerPort, ...] = (arrivals, kubelets, workloads, scheduler)
 
@@ -128,7 +133,24 @@ class FastForwarder:
         watched_nodes: Collection[int] = (),
         scans: ScanSchedule | None = None,
     ) -> bool:
-        """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none can be simulated."""
+        """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none is simulated."""
+        if self._skips:
+            self._skips -= 1
+            return False
+        advanced = self._attempt(before_ns, lookahead, allow_pending, may_join, watched_nodes, scans)
+        self._failures = 0 if advanced else self._failures + 1
+        self._skips = min(self._failures // _FAILURES_PER_SKIP, _MAX_SKIPS)
+        return advanced
+
+    def _attempt(
+        self,
+        before_ns: int,
+        lookahead: Collection[LookaheadController],
+        allow_pending: bool,
+        may_join: Callable[[NodeTemplate], bool],
+        watched_nodes: Collection[int],
+        scans: ScanSchedule | None,
+    ) -> bool:
         now_ns = self._clock.now()
         if not self._is_idle(now_ns) or (self._scheduler.waiting and not allow_pending):
             return False

@@ -146,7 +146,7 @@ def test_results_report_their_paths():
     cluster, workload = Cluster.synthetic(10), Workload.synthetic(20)
     placement = k8slab.schedule(cluster, workload)
     assert (placement.path, "small" in placement.path_reason) == ("stepwise", True)
-    assert "path" not in str(placement.manifest()).replace("'path': 'stepwise'", "")
+    assert placement.path_reason not in str(placement.manifest())
     stream = sim.PodStream("batch", workload, sim.Poisson("10s"), sim.Exponential("1m"))
     run = k8slab.Simulation(cluster, stream).run("10m", progress=False)
     assert run.placement_paths[0].path == "fast-forward"

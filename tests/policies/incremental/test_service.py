@@ -39,6 +39,7 @@ def with_gpu_filters(rule: Policy) -> Policy:
 
 POLICIES = {
     "kube-default": with_gpu_filters(policy("kube-default")),
+    "resource weights": with_gpu_filters(policy("first-fit").with_score(plugins.MostAllocated({"cpu": 2, GPU: 1}))),
     "sampled": with_gpu_filters(policy("kube-default").sampled(1, at_least=3)),
     **{name: policy(name) for name in gpu_policy_names()},
     "fgd with a target": policy("fgd", typical=TARGET),

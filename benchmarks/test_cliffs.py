@@ -1,0 +1,158 @@
+"""Workloads that leave a fast path, each against a comparable one that stays on it, in CPU time.
+
+A case fails if its answer changes, and is an expected failure while its ratio is above the target. The `dump-` and
+`openb-` cases need the environment variable K8SLAB_DATA: a folder with the subfolders `kubernetes` and `openb`.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+import warnings
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+import pytest
+
+import k8slab
+from benchmarks.measuring import cpu_seconds, digest
+from k8slab import Cluster, Workload
+from k8slab import simulation as sim
+from k8slab.errors import InputWarning
+
+Job = Callable[[], Any]
+SELECTOR: Final = {"labelSelector": {"matchLabels": {"app": "web"}}}
+PER_HOST: Final = [{**SELECTOR, "topologyKey": "kubernetes.io/hostname"}]
+ANTI_AFFINITY: Final = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": PER_HOST}}}
+ZONE_SPREAD: Final = {
+    "topologySpreadConstraints": [
+        {**SELECTOR, "topologyKey": "topology.kubernetes.io/zone", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+    ]
+}
+
+
+@k8slab.score_plugin
+def tetris_numpy(free, allocatable, request, score):
+    score[:] = (request[:2] / allocatable[:2].max(axis=1).astype(float) ** 2 * free[:2].T).sum(axis=1)
+
+
+@k8slab.score_plugin
+@k8slab.kernel
+def tetris_kernel(free, allocatable, request, score):
+    cpu, memory = request[0] / float(allocatable[0].max()) ** 2, request[1] / float(allocatable[1].max()) ** 2
+    for node in range(len(score)):
+        score[node] = cpu * free[0, node] + memory * free[1, node]
+
+
+def data_path(*parts: str) -> Path:
+    path = Path(os.environ.get("K8SLAB_DATA", ""), *parts)
+    if "K8SLAB_DATA" not in os.environ or not path.exists():
+        pytest.skip(f"set K8SLAB_DATA to a folder that contains {Path(*parts)}")
+    return path
+
+
+def scheduling(cluster: Cluster, pods: Workload, policy: Any = "kube-default") -> Job:
+    return partial(k8slab.schedule, cluster, pods, policy, progress=False)
+
+
+def simulating(cluster: Cluster, parts: Any, until: str, **options: Any) -> Job:
+    return partial(k8slab.Simulation(cluster, parts, **options).run, until, progress=False)
+
+
+def stream(nodes: int = 500, pods: int = 2000, gpu_milli: int = 0) -> Job:
+    """Return an hour of Poisson arrivals that run for ten minutes on average."""
+    cluster, shapes = Cluster.synthetic(nodes), Workload.synthetic(200)
+    if gpu_milli:
+        cluster = Cluster.from_frame(cluster.to_frame().assign(gpu_milli=8000))
+        shapes = Workload.from_frame(shapes.to_frame().assign(gpu_milli=gpu_milli))
+    return simulating(cluster, sim.PodStream("batch", shapes, sim.Poisson(3600 / pods), sim.Exponential("10m")), "1h")
+
+
+def job(spec: dict[str, Any]) -> Job:
+    """Return a Job of 1,000 pods with this spec, 100 at a time."""
+    part = sim.Job(
+        "web", {"cpu": "1"}, labels={"app": "web"}, spec=spec, completions=1000, parallelism=100,
+        durations=sim.Exponential("5m"),
+    )  # fmt: skip
+    return simulating(Cluster.synthetic(500), part, "2h")
+
+
+def openb(policy: str, count: int) -> tuple[Job, Job]:
+    """Return the replay of a trace with its timestamps, and `schedule` of the same pods."""
+    cluster, pods = k8slab.datasets.openb(data_path("openb"))
+    pods = pods.take(np.arange(count))
+    return simulating(cluster, pods, "150d", policy=policy), scheduling(cluster, pods, policy)
+
+
+def dump() -> tuple[Job, Job]:
+    """Return the placement of all pods of a cluster dump, and of as many synthetic pods."""
+    path = data_path("kubernetes", "large-kubectl-nodes-pods.json.gz")
+    with warnings.catch_warnings(action="ignore", category=InputWarning):
+        cluster, pods = Cluster.from_kubernetes(path).without_pods(), Workload.from_kubernetes(path, "all")
+    return scheduling(cluster, pods), scheduling(Cluster.synthetic(len(cluster)), Workload.synthetic(len(pods)))
+
+
+def plugin(score: Any) -> tuple[Job, Job]:
+    inputs = Cluster.synthetic(1000), Workload.synthetic(3000)
+    return scheduling(*inputs, k8slab.policy("first-fit").with_score(score)), scheduling(*inputs, "dot-product")
+
+
+def node_autoscalers() -> tuple[Job, Job]:
+    """Return the same stream of pods under Karpenter and under cluster-autoscaler."""
+    kind = sim.InstanceCatalogue.example()["general-16"]
+    shapes = Workload.from_frame({"pod": list("abc"), "cpu": [1, 2, 6], "memory": ["2Gi", "12Gi", "20Gi"]})
+    pods = sim.PodStream("batch", shapes, sim.Poisson("5s"), sim.Exponential("30m"))
+    karpenter = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[kind], initial={"general-16": 4})])
+    autoscaler = sim.ClusterAutoscaler(groups=[sim.NodeGroup(name="g", instance_type=kind, initial=4, max_size=2000)])
+    runs = [simulating(sim.cluster_of(one.groups), pods, "4h", autoscalers=[one]) for one in (karpenter, autoscaler)]
+    return runs[0], runs[1]
+
+
+class Cliff(NamedTuple):
+    """build : returns the case and its base; answer : the number of placed pods, and a digest of their nodes"""
+
+    build: Callable[[], tuple[Job, Job]]
+    target: float
+    answer: tuple[int, str]
+
+
+CLIFFS: Final = {
+    "sim-gpu": Cliff(lambda: (stream(gpu_milli=500), stream()), 10, (2083, "15b69f68bee3")),
+    "sim-plain-job": Cliff(lambda: (job({}), stream(pods=1000)), 10, (1000, "4c06c20b35ec")),
+    "sim-anti-job": Cliff(lambda: (job(ANTI_AFFINITY), job({})), 1.5, (1000, "4c06c20b35ec")),
+    "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({})), 1.5, (1000, "12022eb2243a")),
+    "openb-replay": Cliff(partial(openb, "kube-default", 2000), 25, (2000, "0ed6f6ac99e1")),
+    "openb-fgd": Cliff(partial(openb, "fgd", 300), 25, (300, "79d7f58421fd")),
+    "dump-schedule": Cliff(dump, 25, (2848, "30991f7169bf")),
+    "plugin-kernel-1k": Cliff(partial(plugin, tetris_kernel), 10, (3000, "5dd600393010")),
+    "plugin-numpy-1k": Cliff(partial(plugin, tetris_numpy), 25, (3000, "5dd600393010")),
+    # Ten times the nodes and pods, so a ratio of 10 is linear.
+    "growth-overload": Cliff(lambda: (stream(100, 20_000), stream(10, 2000)), 15, (10923, "c72aaa8b5b62")),
+    "karpenter": Cliff(node_autoscalers, 10, (2980, "65e0c3807124")),
+}
+
+
+def answer_of(result: Any) -> tuple[int, str]:
+    if isinstance(result, k8slab.Placement):
+        return result.placed, digest(result.node_rows)
+    nodes = result.frames.pods["node"].astype(object)
+    numbers = {name: number for number, name in enumerate(sorted(set(nodes.dropna())))}
+    return result.metrics["pods_placed"][0], digest(np.array([numbers.get(name, -1) for name in nodes]))
+
+
+@pytest.mark.benchmark(timer=time.process_time)
+@pytest.mark.parametrize("name", CLIFFS)
+def test_cliff(benchmark, name):
+    cliff = CLIFFS[name]
+    case, base = cliff.build()
+    result = benchmark.pedantic(case, rounds=3, warmup_rounds=1)
+    assert answer_of(result) == cliff.answer
+    base()
+    seconds, base_seconds = benchmark.stats.stats.median, cpu_seconds(base, rounds=5)[1]
+    ratio = benchmark.extra_info["ratio"] = round(seconds / base_seconds, 1)
+    print(f"\n{name}: {seconds:.3f} s against {base_seconds:.4f} s, ratio {ratio}, target {cliff.target}")
+    if ratio > cliff.target:
+        pytest.xfail(f"ratio {ratio} is above the target of {cliff.target}")

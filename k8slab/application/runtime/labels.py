@@ -1,0 +1,8 @@
+"""The labels that controllers put on pods."""
+
+from __future__ import annotations
+
+from typing import Final
+
+# The label by which default topology spreading and disruption budgets select a workload's pods.
+WORKLOAD: Final = "k8slab.io/workload"
