@@ -52,7 +52,8 @@ def class_label_keys(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> tu
 
 def group_pods(pods: PodColumns, label_keys: Sequence[str]) -> tuple[Ints, list[int]]:
     """Return the class of each pod, int64[P], and the first pod of each class."""
-    columns = [pods.tolerations, pods.specs, pods.namespaces, *(pods.labels[k] for k in label_keys if k in pods.labels)]
-    keys = np.column_stack([pods.requests, pods.leaving > 0, *(column.codes for column in columns)])
+    labels = [pods.labels[key].codes for key in label_keys if key in pods.labels]
+    codes = [pods.tolerations.codes, pods.specs.codes, pods.namespaces.codes, *labels]
+    keys = np.column_stack([pods.requests, pods.leaving > 0, *codes]).astype(np.int64, copy=False)
     group, first = group_equal_rows(keys)
     return group.astype(np.int64), first.tolist()

@@ -57,7 +57,7 @@ class ResidentDevices(DeviceTable):
         else:
             before, shape = gpu.fragment_exactly(self.nodes, node, self.typical), self.incoming_shapes.item(pod)
             _, device = gpu.fgd(self.nodes, node, before, self.shapes, shape, self.typical, self._scratch)
-        units = np.zeros_like(free)
+        units: Ints = np.zeros_like(free)
         units[device] = request
         return units
 

@@ -190,7 +190,10 @@ class ResidentScan(Scan):
             held = np.zeros((count, gpus.free.shape[1]), dtype=np.int64)
             gpus = gpus._replace(free=gpus.free.copy(), limit=gpus.limit.copy(), held=held)
         # The kernel charges each pod to its node, but the caller may not bind it.
-        self._usage = usage._make((*(array.copy() for array in usage[:-1]), gpus))
+        self._usage = usage._replace(
+            requested=usage.requested.copy(), nonzero=usage.nonzero.copy(), ports=usage.ports.copy(),
+            counts=usage.counts.copy(), totals=usage.totals.copy(), gpus=gpus,
+        )  # fmt: skip
         try:
             if self._devices is None or gpus is None:
                 self._advance(0, count)
@@ -206,7 +209,7 @@ class ResidentScan(Scan):
         static, nodes, chosen = self._static, devices.nodes, self._run.chosen
         devices.start_batch(samples)
         if len(samples) > 1:
-            devices.nodes = nodes._make(array.copy() for array in nodes)
+            devices.nodes = type(nodes)(*(array.copy() for array in nodes))
         try:
             for pod, sample in enumerate(samples.tolist()):
                 bonus = np.zeros(self._problem.nodes)
