@@ -215,19 +215,22 @@ class kernel:  # lowercase, like numba's decorators
 
     def __call__(self, *arrays: Any) -> None:
         """Run the compiled function."""
-        from numba import njit
-        from numba.core.errors import NumbaError
-
-        if any(np.asarray(array).dtype.kind == "O" for array in arrays):
-            raise PluginError(
-                f"plugin {self._function.__name__!r} takes a string label, which numba does not support; declare a "
-                'boolean or numeric input, such as k8slab.label("zone") == "a" or k8slab.label("rack").number()'
-            )
         if self._compiled is None:
+            from numba import njit
+
+            if any(np.asarray(array).dtype.kind == "O" for array in arrays):
+                raise PluginError(
+                    f"plugin {self._function.__name__!r} takes a string label, which numba does not support; declare a "
+                    'boolean or numeric input, such as k8slab.label("zone") == "a" or k8slab.label("rack").number()'
+                )
             self._compiled = njit(error_model="numpy", nogil=True)(self._function)
         try:
             self._compiled(*arrays)
-        except NumbaError as error:
+        except Exception as error:
+            from numba.core.errors import NumbaError
+
+            if not isinstance(error, NumbaError):
+                raise
             lines = [line.strip() for line in str(error).splitlines() if line.strip()]
             raise PluginError(
                 f"numba cannot compile plugin {self._function.__name__!r}: {' '.join(lines[:6])} "
@@ -254,7 +257,10 @@ class UserPlugin:
 
     def run(self, decision: Decision, out: npt.NDArray[Any]) -> None:
         """Call the function with this decision's arrays. It fills `out`."""
-        arrays = [self._input(name, decision) for name in self.parameters[:-1]]
+        self.call([self.input(name, decision) for name in self.parameters[:-1]], out)
+
+    def call(self, arrays: Sequence[npt.NDArray[Any]], out: npt.NDArray[Any]) -> None:
+        """Call the function with one array per input."""
         try:
             returned = self.function(*arrays, out)
         except PluginError:
@@ -267,7 +273,8 @@ class UserPlugin:
                 f"in place, as in {self.parameters[-1]}[:] = ..."
             )
 
-    def _input(self, name: str, decision: Decision) -> npt.NDArray[Any]:
+    def input(self, name: str, decision: Decision) -> npt.NDArray[Any]:
+        """Return a read-only view of the input for one parameter."""
         if name in self.declared:
             values = np.asarray(self.declared[name].read(decision.nodes))
             if values.shape[:1] != (len(decision.nodes),):
@@ -283,7 +290,7 @@ class UserPlugin:
         columns = decision.schema.columns
         if column not in columns:
             raise UnknownName(f"column of plugin {self.name!r}", column, columns)
-        return np.asarray(all_resources[columns.index(column)])
+        return all_resources[columns.index(column), ...]
 
     def arguments(self) -> dict[str, Any]:
         """Return the declared inputs and a hash of the code, for manifests."""

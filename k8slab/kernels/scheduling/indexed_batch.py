@@ -1,4 +1,4 @@
-"""Batch placement on a score index, for policies with per-node plugins. See `score_index`."""
+"""Batch placement on a score index, for policies with user plugins. See `score_index`."""
 
 from __future__ import annotations
 
@@ -8,10 +8,19 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import kernel
-from k8slab.kernels.arrays import Ints, Mask
+from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.scheduling.gpu_fit import charge_gpus
-from k8slab.kernels.scheduling.node_plugins import FAILED
-from k8slab.kernels.scheduling.score_index import ScoreIndex, charge, choose_node, draw_for, rescore_one, scratch_for
+from k8slab.kernels.scheduling.node_plugins import FAILED, select_total
+from k8slab.kernels.scheduling.score_index import (
+    ScoreIndex,
+    best_node,
+    charge,
+    choose_node,
+    draw_for,
+    encoded_score,
+    rescore_one,
+    scratch_for,
+)
 
 
 @kernel
@@ -44,3 +53,44 @@ def place_by_index(
         elif node == FAILED or stops[pod]:
             return pod
     return pods[1]
+
+
+@kernel
+def place_scored(
+    pod: int, column: npt.NDArray[np.int32], index_tuple: tuple[Any, ...], scoring: tuple[float, Floats, Floats],
+    nodes: tuple[Ints, Ints, Ints, Floats], tie_break: tuple[bool, Any, Ints], chosen: Ints,
+) -> int:  # fmt: skip
+    """Place a pod whose K whole-array scores the caller has computed, and return the next pod that fits some node.
+
+    Returns `pod` itself, without placing it, if a score is not finite. Start with pod -1.
+
+    index_tuple : a score index as a plain tuple, which is faster to pass from Python
+    scoring     : (the constant that the index omits, weights: float64[K], scores: float64[K, N]). Resets scores to NaN
+    nodes       : (requested: int64[R, N], free: int64[R, N], units: int64[R, 1], scratch: float64[N]); kept current
+    """
+    index, (offset, weights, scores), (requested, free, units, total) = ScoreIndex(*index_tuple), scoring, nodes
+    if pod >= 0:
+        c, finite = np.int64(column[pod]), True
+        for i in range(total.shape[0]):
+            encoded = encoded_score(index, i, c)
+            total[i] = encoded + (offset - 1.0) if encoded > 0 else -np.inf
+        for k in range(scores.shape[0]):
+            score, weight = scores[k], weights[k]
+            for i in range(total.shape[0]):
+                finite &= score[i] - score[i] == 0.0
+                total[i] += weight * score[i]
+                score[i] = np.nan
+        node = select_total(total, total.shape[0], draw_for(tie_break[2][pod], tie_break[:2]))
+        if node < 0 or not finite:
+            return pod
+        chosen[pod] = node
+        charge(index, node, c, 1.0)
+        charge_gpus(index.gpus, pod, c, node, 1.0)
+        rescore_one(index, node, scratch_for(index))
+        for r in range(units.shape[0]):
+            requested[r, node] = np.int64(index.requested[node, r]) * units[r, 0]
+            free[r, node] = max(np.int64(index.allocatable[node, r]) * units[r, 0] - requested[r, node], 0)
+    pod += 1
+    while pod < column.shape[0] and best_node(index, np.int64(column[pod]), -1.0) < 0:
+        pod += 1
+    return pod

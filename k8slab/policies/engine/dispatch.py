@@ -19,6 +19,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
 from k8slab.policies import plugins
+from k8slab.policies.engine.array_scores import place_with_array_scores, without_array_scores
 from k8slab.policies.engine.compiled import (
     INTER_POD_FILTERS,
     KERNEL_INDEX,
@@ -31,7 +32,7 @@ from k8slab.policies.engine.compiled import (
 )
 from k8slab.policies.engine.gpu import place_by_devices
 from k8slab.policies.engine.groups import GroupedScan
-from k8slab.policies.engine.index import IndexedBatch
+from k8slab.policies.engine.index import IndexedBatch, index_fits
 from k8slab.policies.engine.node_plugins import PluginEncoder, without_node_plugins
 from k8slab.policies.engine.preemption import max_dry_runs, may_preempt
 from k8slab.policies.engine.routed_scan import RoutedScan
@@ -52,6 +53,8 @@ SMALL_PAIRS: Final = 250_000
 SMALL_DRY_RUNS: Final = 1_000
 # The limit on all pods of a multi-batch run, because the batches share the cost of loading Numba.
 SMALL_TOTAL: Final = 4_096
+# With more pod classes, rescoring a node costs about as much as the stepwise path saves.
+_MAX_ARRAY_SCORE_CLASSES: Final = 4_096
 
 INDEXED: Final = "The policy evaluates each node independently, so the score index applies."
 MANY_CLASSES: Final = "The pods have too many distinct requests and constraints for the score index to be faster."
@@ -110,7 +113,7 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
         others = "path='stepwise'" if reason else "path='groups', path='scan' or path='stepwise'"
         raise InputError(f"policy {policy.name!r} cannot use path {path!r}: {no_tree}. Use {others}.")
     if problem is None:
-        return place_stepwise(run, report), f"No compiled path supports the policy, because {reason}."
+        return _place_from_python(run, report), f"No compiled path supports the policy, because {reason}."
     if path == "tree" or (path is None and not no_tree and tree_is_faster(problem, run.ties)):
         return place_by_tree(problem, run, report), INDEXED
     groups = GroupedScan(problem, run)
@@ -130,6 +133,24 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
     return groups.place_all(report), why
 
 
+def _place_from_python(run: PlacementRun, report: Callable[[int], None]) -> Decisions:
+    """Place pods one at a time, with compiled filters and built-in scores if only whole-array scores lack a kernel."""
+    built_in, snapshot = without_array_scores(run.policy), run.snapshot
+    if built_in is None or run.departures is not None or may_preempt(run).any() or cannot_index(built_in, snapshot):
+        return place_stepwise(run, report)
+    problem = EncodedProblem.from_snapshot(built_in, snapshot)
+    if (
+        problem is None
+        or not problem.nodes * problem.classes
+        or _cannot_use_tree(problem, run)
+        or not index_fits(problem.nodes, problem.classes)
+        or problem.classes > _MAX_ARRAY_SCORE_CLASSES
+        or problem.max_score >= 2**31 - 1
+    ):
+        return place_stepwise(run, report)
+    return place_with_array_scores(problem, run, built_in, report)
+
+
 def _place_with_node_plugins(
     run: PlacementRun, built_in: Policy, path: Path | None, report: Callable[[int], None]
 ) -> tuple[Decisions, str]:
@@ -139,6 +160,8 @@ def _place_with_node_plugins(
     problem = None if reason else EncodedProblem.from_snapshot(built_in, run.snapshot)
     reason = reason or (_INEXACT if problem is None else "")
     no_tree = reason if problem is None else _cannot_use_tree(problem, run)
+    if problem is not None and problem.max_score >= 2**31 - 1:
+        no_tree = no_tree or "its built-in scores exceed 32 bits"
     if path and (refusal := {"tree": no_tree, "scan": reason}.get(path, "it has per-node plugins")):
         raise InputError(f"policy {run.policy.name!r} cannot use path {path!r}: {refusal}. Leave path unset.")
     if problem is None:

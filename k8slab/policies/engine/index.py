@@ -82,8 +82,26 @@ def allocate_index(
     )
 
 
+def filled_index(
+    problem: EncodedProblem, run: PlacementRun, classes: npt.NDArray[np.int32], plugins: NodePlugins | None = None
+) -> ScoreIndex:
+    """Return the index of a batch at its start. classes : int32[C], the problem's class for each column"""
+    from k8slab.kernels.scheduling.score_index import rescore
+
+    random_ties = run.ties == "random"
+    index = allocate_index(problem, classes, problem.nodes, random_ties, has_class_bonus=False, plugins=plugins)
+    if problem.gpu_request is not None:
+        run.gpus = run.snapshot.devices.compiled(problem.gpu_request[classes])
+        index = index._replace(gpus=run.gpus)
+    constraint_class, _, passes = static_filter_results(problem, run)
+    index.allocatable[:], index.requested[:] = problem.allocatable.T, problem.requested.T
+    index.allowed[:], index.bonus[:] = passes[:, constraint_class[classes]], problem.bonus
+    rescore(np.arange(problem.nodes), index)
+    return index
+
+
 def index_fits(nodes: int, columns: int) -> bool:
-    """Return whether an index with per-node plugins stays within the memory limit."""
+    """Return whether an index for user plugins stays within the memory limit."""
     return nodes * columns * _ENTRY_BYTES <= INDEX_BYTES
 
 
@@ -111,26 +129,10 @@ class IndexedBatch:
     def place_all(self, report: Callable[[int], None]) -> Decisions:
         """Place all pods, preempting where the policy allows it."""
         if self._problem.nodes and len(self._column):
-            self._index = self._filled_index()
+            plugins = self._encoder.encode(self._problem, self._first)
+            self._index = filled_index(self._problem, self._run, self._problem.pod_class[self._first], plugins)
             in_batches(0, len(self._column), self._place, report)
         return self._run.decisions("tree")
-
-    def _filled_index(self) -> ScoreIndex:
-        from k8slab.kernels.scheduling.score_index import rescore
-
-        problem, run = self._problem, self._run
-        classes, plugins = problem.pod_class[self._first], self._encoder.encode(problem, self._first)
-        index = allocate_index(
-            problem, classes, problem.nodes, run.ties == "random", has_class_bonus=False, plugins=plugins
-        )
-        if problem.gpu_request is not None:
-            run.gpus = run.snapshot.devices.compiled(problem.gpu_request[classes])
-            index = index._replace(gpus=run.gpus)
-        constraint_class, _, passes = static_filter_results(problem, run)
-        index.allocatable[:], index.requested[:] = problem.allocatable.T, problem.requested.T
-        index.allowed[:], index.bonus[:] = passes[:, constraint_class[classes]], problem.bonus
-        rescore(np.arange(problem.nodes), index)
-        return index
 
     def _place(self, span: tuple[int, int]) -> None:
         from k8slab.kernels.scheduling.indexed_batch import place_by_index

@@ -38,6 +38,13 @@ def without_node_plugins(policy: Policy) -> Policy:
     return policy if unchanged else replace(policy, filters=filters, scores=scores)
 
 
+def omitted_score(policy: Policy, problem: EncodedProblem) -> float:
+    """Return the constant by which the kernels' sum of scores is lower than that of the stepwise path."""
+    # The kernels count only the penalty for taints, not the score of a node without any.
+    untainted = [weight * score.highest for score, weight in policy.scores if type(score) is plugins.TaintToleration]
+    return float(sum(untainted) + problem.bonus_offset)
+
+
 class PluginEncoder:
     """Compiles the per-node plugins of a single-profile policy, and builds their arrays for a snapshot."""
 
@@ -57,10 +64,6 @@ class PluginEncoder:
         callbacks = [item.callback(*used) for item, used in zip(self._plugins, fields, strict=True)]
         weights = [float(weight) for score, weight in self._policy.scores if isinstance(score, NodeScore)]
         filters, pod_values = len(self._plugins) - len(weights), layout.pod_values(self._snapshot.pods, pods)
-        # The kernels count only the penalty for taints, not the score of a node without any.
-        untainted = sum(
-            weight * score.highest for score, weight in self._policy.scores if type(score) is plugins.TaintToleration
-        )
         part, total = np.empty((2, max(len(nodes), pod_values.shape[1])))
         return NodePlugins(
             functions=np.array([callback.address for callback in callbacks]),
@@ -72,7 +75,7 @@ class PluginEncoder:
             gpus=np.zeros((len(nodes), devices.free.shape[1] if layout.reads_gpus and devices is not None else 0)),
             pods=pod_values,
             units=problem.units[:, 0].astype(np.float64),
-            offset=float(untainted + problem.bonus_offset),
+            offset=omitted_score(self._policy, problem),
             scanned=False,
             part=part,
             total=total,

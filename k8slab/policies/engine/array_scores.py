@@ -1,0 +1,91 @@
+"""Batch placement for policies whose only part without a kernel is whole-array scores, from `score_plugin`.
+
+Each score is still called from Python for each pod, but on arrays that a kernel keeps current. That kernel reads the
+filter results and the built-in scores from a score index.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats
+from k8slab.policies.engine.compiled import EncodedProblem, tie_break_args
+from k8slab.policies.engine.index import filled_index
+from k8slab.policies.engine.node_plugins import omitted_score
+from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
+from k8slab.policies.plugins import Decision
+from k8slab.policies.results import Decisions
+from k8slab.policies.user import UserPlugin, UserScore
+
+if TYPE_CHECKING:
+    from k8slab.policies.policy import Policy
+
+
+def without_array_scores(policy: Policy) -> Policy | None:
+    """Return the policy without its trailing unnormalized whole-array scores, or None if it has none."""
+    scores = list(policy.scores)
+    while scores and isinstance(last := scores[-1][0], UserScore) and last.normalizing is None:
+        scores.pop()
+    return replace(policy, scores=tuple(scores)) if len(scores) < len(policy.scores) else None
+
+
+def place_with_array_scores(
+    problem: EncodedProblem, run: PlacementRun, built_in: Policy, report: Callable[[int], None]
+) -> Decisions:
+    """Place pods that neither preempt nor depart. problem : the encoding of `built_in`, from `without_array_scores`"""
+    from k8slab.kernels.scheduling.indexed_batch import place_scored
+
+    pods = run.snapshot.pods
+    trailing: Any = run.policy.scores[len(built_in.scores) :]
+    # A separate snapshot, because the kernel writes to its arrays.
+    decision = Decision.of(run.snapshot.nodes, pods, 0)
+    scores = np.full((len(trailing), problem.nodes), np.nan)
+    calls = [_bound_call(score.plugin, decision, out) for (score, _), out in zip(trailing, scores, strict=True)]
+    arguments = (
+        problem.pod_class,
+        filled_index(problem, run, np.arange(problem.classes, dtype=np.int32))[:],
+        (omitted_score(built_in, problem), np.array([float(weight) for _, weight in trailing]), scores),
+        (decision.nodes.requested, decision.free, problem.units, np.empty(problem.nodes)),
+        tie_break_args(pods, run.seed, run.ties),
+        run.chosen,
+    )
+    pod = place_scored(-1, *arguments)
+    while pod < len(pods):
+        for call in calls:
+            call(pod)
+        placed, pod = pod, place_scored(pod, *arguments)
+        if pod == placed:
+            # A score is not finite. The stepwise path reports which.
+            run.catch_up(pod)
+            return place_stepwise(run, report, pod)
+        if pod // 100 > placed // 100:
+            report(pod)
+    report(len(pods))
+    return run.decisions("stepwise")
+
+
+def _bound_call(plugin: UserPlugin, decision: Decision, out: Floats) -> Callable[[int], None]:
+    """Return a function that runs a plugin for a pod, on the decision's node arrays."""
+    names, requests = plugin.parameters[:-1], decision.pods.requests.view()
+    requests.flags.writeable = False
+    arrays = [plugin.input(name, decision) for name in names]
+    sources = [("", "") if name in plugin.declared else name.partition("_")[::2] for name in names]
+    per_pod = [
+        (position, requests[:, decision.schema.columns.index(column)] if column else requests)
+        for position, (source, column) in enumerate(sources)
+        if source == "request"
+    ]
+    reads_used = any(source == "used" for source, _ in sources)
+
+    def call(pod: int) -> None:
+        for position, values in per_pod:
+            arrays[position] = values[pod, ...]
+        if reads_used:
+            np.add(decision.nodes.requested, requests[pod, :, None], out=decision.used)
+        plugin.call(arrays, out)
+
+    return call
