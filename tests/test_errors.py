@@ -1,4 +1,4 @@
-"""The tree of errors that `k8slab.errors` draws is the tree that the code has."""
+"""The exception tree in the docstring of `k8slab.errors` matches the code."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ERROR = re.compile(r"^    ([│├└─ ]*)(\w+)(?: \((\w+)\))?(?: +\S|$)")
 
 
 def drawn() -> dict[str, set[str]]:
-    """Each error of the drawing with its parents: the one it hangs from, and Python's own in brackets."""
+    """Map each documented exception to its bases: its parent in the tree, and the built-in in parentheses."""
     path: list[str] = []
     tree: dict[str, set[str]] = {}
     for line in (errors.__doc__ or "").splitlines():
@@ -32,7 +32,7 @@ def descendants(kind: type[Exception]) -> set[type[Exception]]:
     return {kind}.union(*(descendants(below) for below in kind.__subclasses__()))
 
 
-def test_the_drawing_is_the_tree() -> None:
+def test_documented_tree_matches_the_class_hierarchy() -> None:
     for module in pkgutil.walk_packages(k8slab.__path__, "k8slab."):
         if not module.name.endswith("__main__"):
             importlib.import_module(module.name)

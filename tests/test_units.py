@@ -1,4 +1,4 @@
-"""Quantities: Kubernetes' grammar and rounding, against a twin that reads a text letter by letter."""
+"""Quantities: the Kubernetes grammar and rounding, checked against a character-by-character reference parser."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ EXACT = Context(prec=400)
 
 
 def naive_quantity(text: str) -> Decimal | None:
-    """The value by the grammar of Kubernetes' resource.Quantity, None if it is none; rounded up to 1e-9."""
+    """Parse a Kubernetes resource.Quantity, rounding up to 1e-9. Return None if the text is invalid."""
     rest = text[1:] if text[:1] in ("+", "-") else text
     number = ""
     while rest and (rest[0] in "0123456789" or (rest[0] == "." and "." not in number)):
@@ -93,7 +93,7 @@ def test_parse_quantity_equals_naive(text):
         ("0Ei", 0, 0),
     ],
 )
-def test_worked_by_hand(text, milli, count):
+def test_known_quantities_give_the_expected_amounts(text, milli, count):
     assert (units.cpu_milli(text), units.memory_bytes(text)) == (milli, count)
 
 
@@ -102,7 +102,7 @@ def test_worked_by_hand(text, milli, count):
     ["", " ", "Gi", ".", "-", "1.5Gib", "1 Gi", " 1", "1\n", "1,5", "1K", "0.1mi", "1.1.1", "1e", "1e1.5", "--1", "1+1",
      "0x10", "٣", "1e1000", None, True, float("nan"), float("inf"), [], "9Ei9", "8Ei", "1e19"],
 )  # fmt: skip
-def test_a_bad_quantity_is_named(bad):
+def test_invalid_quantity_error_quotes_the_value(bad):
     with pytest.raises(QuantityError) as caught:
         units.parse_quantity(bad, where="pod 'web', cpu")
     assert str(caught.value).startswith(f"pod 'web', cpu: {bad!r} is ")
@@ -115,7 +115,7 @@ def test_sums_are_rounded_once():
     assert 3 * units.cpu_milli("0.4m") == 3
 
 
-def test_numbers_stand_for_what_they_print():
+def test_numbers_are_read_as_their_decimal_text():
     assert units.parse_quantity(0.1) == Fraction(1, 10)
     assert units.parse_quantity(np.float64(0.1)) == Fraction(1, 10)
     assert units.parse_quantity(np.int64(3)) == 3
@@ -129,16 +129,16 @@ def test_amount_agrees_with_the_schema_on_units(resource):
 
 
 @given(st.integers(0, 10**9))
-def test_cores_and_back(milli):
+def test_cores_round_trip(milli):
     assert units.cores_to_milli(units.milli_to_cores(milli)) == milli
 
 
 @given(st.integers(0, 2**53))
-def test_mib_and_back(count):
+def test_mib_round_trip(count):
     assert units.mib_to_bytes(units.bytes_to_mib(count)) == count
 
 
-def test_dust_of_float_sums_is_no_request():
+def test_float_rounding_error_does_not_increase_a_request():
     assert units.cores_to_milli(0.1 + 0.2) == units.cpu_milli(0.1 + 0.2) == units.cpu_milli(np.float32(0.3)) == 300
     assert units.cores_to_milli(0.0001) == 1
     assert units.mib_to_bytes(0.1) == 104_858
@@ -147,7 +147,7 @@ def test_dust_of_float_sums_is_no_request():
 
 @pytest.mark.parametrize("convert", [units.cores_to_milli, units.mib_to_bytes])
 @pytest.mark.parametrize("bad", [-0.5, float("nan"), float("inf")])
-def test_no_negative_or_endless_amounts(convert, bad):
+def test_negative_and_non_finite_amounts_are_rejected(convert, bad):
     with pytest.raises(QuantityError, match="expected a finite number, 0 or more"):
         convert(bad)
 

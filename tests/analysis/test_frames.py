@@ -1,4 +1,4 @@
-"""The dictionary of frames: what it accepts, what it refuses, and the frames of analysis themselves."""
+"""The frame dictionary: `check_frame`, `describe`, and the schema of every public frame."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ DIFFERENCES = {
 }
 
 
-def test_every_column_says_what_it_is() -> None:
+def test_every_column_has_a_type_description_and_unit() -> None:
     for kind, columns in FRAMES.items():
         assert len({column.name for column in columns}) == len(columns), kind
         for column in columns:
@@ -54,14 +54,14 @@ def test_every_column_says_what_it_is() -> None:
             assert column.unit or column.dtype not in ("float64",) or "p_value" in column.name, (kind, column)
 
 
-def test_units_stand_in_the_names() -> None:
+def test_column_names_end_with_their_unit() -> None:
     for columns in FRAMES.values():
         for column in columns:
             if column.unit in ("percent", "ns"):
                 assert column.name.endswith(f"_{column.unit}"), column.name
 
 
-def test_a_frame_as_written_passes() -> None:
+def test_valid_frame_passes() -> None:
     check_frame("comparison.differences", pd.DataFrame(DIFFERENCES))
 
 
@@ -74,18 +74,18 @@ def test_a_frame_as_written_passes() -> None:
         ({"metric": [7]}, "metric is int64, not string"),
     ],
 )
-def test_a_frame_that_is_not_as_written_fails(change: dict[str, list[object] | None], complaint: str) -> None:
+def test_invalid_frame_fails(change: dict[str, list[object] | None], complaint: str) -> None:
     columns = {name: values for name, values in {**DIFFERENCES, **change}.items() if values is not None}
     with pytest.raises(AssertionError, match=complaint):
         check_frame("comparison.differences", pd.DataFrame(columns))
 
 
-def test_order_of_columns_is_part_of_the_promise() -> None:
+def test_wrong_column_order_fails() -> None:
     with pytest.raises(AssertionError, match=r"has columns .*, expected \['policy'"):
         check_frame("comparison.differences", pd.DataFrame(DIFFERENCES)[list(reversed(DIFFERENCES))])
 
 
-def test_resource_columns_are_told_from_others() -> None:
+def test_resource_columns_are_recognized_by_name() -> None:
     cluster = {
         "node": ["a"],
         "zone": ["z"],
@@ -101,7 +101,7 @@ def test_resource_columns_are_told_from_others() -> None:
         check_frame("cluster", pd.DataFrame({**cluster, "cpu": [1]}))
 
 
-def test_describe_is_a_table_and_names_the_nearest_kind() -> None:
+def test_describe_lists_columns_and_suggests_the_closest_kind() -> None:
     assert list(describe("placement")["column"])[:2] == ["pod", "node"]
     with pytest.raises(UnknownName, match=r"did you mean 'placement'"):
         describe("placment")
@@ -109,7 +109,7 @@ def test_describe_is_a_table_and_names_the_nearest_kind() -> None:
 
 @functools.cache
 def public_frames() -> Mapping[str, Any]:
-    """Every public frame, from a run in which a pod finds no node."""
+    """Return an example of every public frame, by kind."""
     small = small_placement()
     placement = k8slab.schedule(small.cluster, small.workload)
     other = k8slab.schedule(small.cluster, small.workload, "best-fit")
@@ -171,7 +171,7 @@ def public_frames() -> Mapping[str, Any]:
 
 
 def gpu_frames() -> dict[str, Any]:
-    """A node with one GPU, and two pods that want it."""
+    """Place two pods that compete for one GPU."""
     cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu_milli": [9], "memory_bytes": [9], "gpu_milli": [1000]})
     pods = {"pod": ["a", "b"], "cpu_milli": [1, 1], "memory_bytes": [1, 1], "gpu_milli": [600, 600]}
     placement = k8slab.schedule(cluster, k8slab.Workload.from_frame(pods), "fgd")
@@ -179,7 +179,7 @@ def gpu_frames() -> dict[str, Any]:
 
 
 def scaling_frames() -> dict[str, Any]:
-    """An hour in which a deployment has too few pods for its load."""
+    """Simulate a deployment with too few pods for its load."""
     from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
     from k8slab.simulation.workloads.specs import Deployment
     from k8slab.simulation.workloads.usage import Load
@@ -192,7 +192,7 @@ def scaling_frames() -> dict[str, Any]:
 
 
 def elastic_frames() -> dict[str, Any]:
-    """An hour in which a deployment asks for more nodes than there are."""
+    """Simulate a deployment that needs more nodes than there are."""
     from k8slab.simulation import ClusterAutoscaler, Deployment, NodeGroup, VerticalAutoscaler, cluster_of
 
     kind = InstanceCatalogue.example()["general-4"]
@@ -213,7 +213,7 @@ def elastic_frames() -> dict[str, Any]:
 
 
 def disruptions_frame() -> Any:
-    """A node that goes as another holds its pods, and one that stays."""
+    """Simulate Karpenter consolidating two nodes into one."""
     from k8slab.simulation import Deployment, Karpenter, NodePool, cluster_of
 
     autoscaler = Karpenter(node_pools=[NodePool(instance_types=["general-8"], initial={"general-8": 2})])
@@ -222,7 +222,7 @@ def disruptions_frame() -> Any:
 
 
 def moving_frames() -> dict[str, Any]:
-    """What a recommender says that knows nothing, which of two nodes could go, and pods that move and come back."""
+    """Return the frames of the descheduler, an untrained recommender and `removable_nodes`."""
     from k8slab.simulation import Deployment, Descheduler
 
     pair = k8slab.Cluster.of(["a", "b"], [[9000, 9000], [9, 9], [9, 9]])
@@ -240,7 +240,7 @@ def moving_frames() -> dict[str, Any]:
 
 
 def living_frames() -> dict[str, Any]:
-    """An hour of a deployment that asks too much, and the same under another policy."""
+    """Simulate an oversized deployment under two policies."""
     from k8slab.simulation.workloads.specs import Deployment
 
     web = Deployment("web", {"cpu": "20", "memory": "1Gi"}, replicas=9)
@@ -253,7 +253,7 @@ def living_frames() -> dict[str, Any]:
 
 
 def raft_frames() -> dict[str, Any]:
-    """A leader that crashes while a client writes; elections, writes and an ablation of a few trials each."""
+    """Simulate a leader crash during a write, and a few election, replication and ablation trials."""
     write = raft.Request(500 * raft.MS, client=1, kind="put", key="x", value=7)
     run = raft.RaftLab(3, seed=2).run(write, raft.Crash(700 * raft.MS, raft.LEADER, down_ns=400 * raft.MS))
     kinds = (
@@ -268,7 +268,7 @@ def raft_frames() -> dict[str, Any]:
 
 
 def reproduced_frames() -> dict[str, Any]:
-    """Two runs of the FGD study on the embedded shapes, held against themselves."""
+    """Run the FGD study twice on the embedded data, and use the results as the published values."""
     with tempfile.TemporaryDirectory() as folder:
         result = reproduce_fgd(None, Path(folder), policies=["fgd"], seeds=[0, 1], progress=False)
     result = replace(result, published=result.curves, sources={"default": "a folder"})
@@ -277,7 +277,7 @@ def reproduced_frames() -> dict[str, Any]:
 
 
 def healed_frames() -> dict[str, Any]:
-    """Two hours of a cluster in which a node dies and another falls silent."""
+    """Simulate a cluster in which one node fails and another stops sending heartbeats."""
     run = small_run()
     kinds = ("healing", "health", "faults", "availability", "detectors", "detections")
     stored = stored_run()
@@ -288,13 +288,13 @@ def healed_frames() -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("kind", FRAMES)
-def test_every_public_frame_is_as_written(kind: str) -> None:
+def test_every_public_frame_matches_its_schema(kind: str) -> None:
     frame = public_frames()[kind]
     check_frame(kind, frame)
     assert len(frame) or kind == "diff"
 
 
-def test_usage_of_the_whole_over_time_has_no_group() -> None:
+def test_ungrouped_utilization_over_time_matches_its_schema() -> None:
     pods = np.array([[1000, 2**30, 1]]), np.array([0]), np.array([5])
     frame = utilization_over_time(*pods, [0, 10, 20])
     check_frame("utilization.over_time", frame)

@@ -27,7 +27,7 @@ def inputs():
     return cluster, workload, k8slab.policy("best-fit").renamed(NAME)
 
 
-def test_placement_plots_and_html(inputs):
+def test_placement_plots_and_html_show_names_literally(inputs):
     placement = k8slab.schedule(*inputs)
     placed, pending = placement.explain(NAME), placement.explain(f"{NAME}2")
     variants = k8slab.what_if(*inputs[:2], {NAME: {"policy": "best-fit"}})
@@ -38,7 +38,7 @@ def test_placement_plots_and_html(inputs):
 
 
 @pytest.mark.long
-def test_comparison_plots_and_report(inputs, tmp_path):
+def test_comparison_plots_and_report_show_names_literally(inputs, tmp_path):
     cluster, workload, policy = inputs
     result = k8slab.compare(cluster, workload, [policy, "first-fit"], range(2), progress=False)
     for draw in (result.plot.allocation, result.plot.policies, result.plot.stranding):
@@ -47,7 +47,7 @@ def test_comparison_plots_and_report(inputs, tmp_path):
 
 
 @pytest.mark.long
-def test_simulation_plots_and_report(inputs, tmp_path):
+def test_simulation_plots_and_report_show_names_literally(inputs, tmp_path):
     scenario = f"""
         until = "10m"
         deployment = [{{name = "{NAME}", replicas = 2, requests = {{cpu = "1"}}, load = {{cpu = "3"}}}}]
@@ -64,7 +64,7 @@ def test_simulation_plots_and_report(inputs, tmp_path):
     assert "<u>" not in run.to_html(tmp_path / "report.html").read_text(encoding="utf-8") + run._repr_html_()
 
 
-def test_control_character_in_a_name_leaves_a_valid_picture(inputs):
+def test_control_character_in_a_name_gives_valid_svg(inputs):
     variants = k8slab.what_if(*inputs[:2], {"a\x1bb": {"policy": "best-fit"}})
     assert "a?b" in drawn_text(variants.plot)
 

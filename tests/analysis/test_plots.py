@@ -1,4 +1,4 @@
-"""Plots show the data they are given, name it with its units, and keep their hands off everything else."""
+"""Plots show their data, label it with units, and leave the global Matplotlib settings unchanged."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def _close_figures() -> Iterator[None]:
 
 
 def decision(**changes: Any) -> Any:
-    """An explanation of three nodes and two plug-ins; the third node refused."""
+    """Return an explanation with two plugins and three nodes, the third of which is rejected."""
     frame = pd.DataFrame(
         {
             "node": ["a", "b", "c"],
@@ -87,7 +87,7 @@ def legend_texts(ax: Any) -> list[str]:
 
 
 @pytest.mark.parametrize("name", DRAWINGS)
-def test_every_plot_is_titled_labelled_and_leaves_settings_alone(name: str) -> None:
+def test_plot_has_title_and_labels_and_keeps_rcparams(name: str) -> None:
     before = dict(mpl.rcParams)
     ax = DRAWINGS[name](None)
     ax.figure.canvas.draw()
@@ -98,7 +98,7 @@ def test_every_plot_is_titled_labelled_and_leaves_settings_alone(name: str) -> N
 
 
 @pytest.mark.parametrize("name", DRAWINGS)
-def test_every_plot_draws_on_the_axes_it_is_given(name: str) -> None:
+def test_plot_draws_on_the_given_axes(name: str) -> None:
     figure, (left, right) = plt.subplots(1, 2)
     assert DRAWINGS[name](right) is right
     assert not left.has_data()
@@ -107,7 +107,7 @@ def test_every_plot_draws_on_the_axes_it_is_given(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", DRAWINGS)
-def test_legends_stand_beside_the_data_and_inside_the_picture(name: str) -> None:
+def test_legend_is_beside_the_data_and_inside_the_figure(name: str) -> None:
     ax = DRAWINGS[name](None)
     ax.figure.canvas.draw()
     if ax.get_legend() is not None:
@@ -117,7 +117,7 @@ def test_legends_stand_beside_the_data_and_inside_the_picture(name: str) -> None
 
 
 @pytest.mark.parametrize("name", DRAWINGS)
-def test_no_text_lies_on_another(name: str) -> None:
+def test_labels_do_not_overlap(name: str) -> None:
     ax = DRAWINGS[name](None)
     ax.figure.canvas.draw()
     shown = [*ax.texts, ax.title, ax._left_title, ax.xaxis.label, ax.yaxis.label, *ax.get_xticklabels()]
@@ -131,7 +131,7 @@ def test_no_text_lies_on_another(name: str) -> None:
     assert not overlaps
 
 
-def test_packing_stacks_what_the_pods_request() -> None:
+def test_packing_stacks_pod_requests() -> None:
     placement = small_placement()
     ax = plots.packing(placement)
     (blocks,) = [drawn for drawn in ax.collections if isinstance(drawn, PolyCollection)]
@@ -148,7 +148,7 @@ def test_packing_stacks_what_the_pods_request() -> None:
     assert ax.get_xlabel() == "4 nodes, fullest first"
 
 
-def test_packing_hatches_what_is_stranded_and_greys_what_no_pod_explains() -> None:
+def test_packing_marks_stranded_and_unattributed_capacity() -> None:
     placement = small_placement()
     ax = plots.packing(placement, resource="memory")
     _, lost, foreign, outline = ax.containers
@@ -164,7 +164,7 @@ def test_packing_hatches_what_is_stranded_and_greys_what_no_pod_explains() -> No
     assert "unattributed" in legend_texts(ax)
 
 
-def test_packing_shows_few_of_many_nodes_and_refuses_what_isnt_there() -> None:
+def test_packing_limits_nodes_and_rejects_invalid_arguments() -> None:
     cluster = k8slab.Cluster.synthetic(100)
     placement = k8slab.schedule(cluster, k8slab.Workload.synthetic(300, cluster=cluster), "first-fit")
     ax = placement.plot.packing(nodes=10)
@@ -176,7 +176,7 @@ def test_packing_shows_few_of_many_nodes_and_refuses_what_isnt_there() -> None:
         placement.plot.packing(nodes=0)
 
 
-def test_heatmap_cells_are_the_nodes_utilization() -> None:
+def test_heatmap_cells_show_node_utilization() -> None:
     placement = small_placement()
     ax = plots.heatmap(placement)
     (mesh,) = [drawn for drawn in ax.collections if isinstance(drawn, QuadMesh)]
@@ -189,7 +189,7 @@ def test_heatmap_cells_are_the_nodes_utilization() -> None:
     assert "% of allocatable" in [other.get_ylabel() for other in ax.figure.axes]
 
 
-def test_heatmap_of_many_nodes_means_several() -> None:
+def test_heatmap_of_a_large_cluster_averages_nodes() -> None:
     cluster = k8slab.Cluster.synthetic(1000)
     ax = k8slab.schedule(cluster, k8slab.Workload.synthetic(500, cluster=cluster), "first-fit").plot.heatmap()
     (mesh,) = [drawn for drawn in ax.collections if isinstance(drawn, QuadMesh)]
@@ -205,7 +205,7 @@ def test_distribution_steps_at_each_nodes_value() -> None:
     assert y.tolist() == [0.0, 25.0, 50.0, 75.0, 100.0, 100.0]
 
 
-def test_distributions_of_several_placements_are_named() -> None:
+def test_distributions_of_several_placements_are_labeled() -> None:
     several = {"mine": small_placement(), "yours": small_placement()}
     assert legend_texts(plots.stranding_distribution(several, "cpu")) == ["mine", "yours"]
     first, second = small_placement(), small_placement()
@@ -233,14 +233,14 @@ def test_allocation_curve_draws_means_and_bands() -> None:
     assert ax.get_ylabel() == "GPU allocated (% of allocatable)"
 
 
-def test_allocation_curve_starts_where_policies_part() -> None:
+def test_allocation_curve_starts_where_policies_diverge() -> None:
     assert plots.allocation_curve(CURVES).lines[0].get_xdata()[0] == 85.0
     assert plots.allocation_curve(CURVES, "cpu").lines[0].get_xdata()[0] == 0.0
     with pytest.raises(UnknownName, match="resource 'gpus'; did you mean 'gpu'"):
         plots.allocation_curve(CURVES, "gpus")
 
 
-def test_policies_stand_best_first_with_intervals() -> None:
+def test_policies_are_plotted_best_first_with_intervals() -> None:
     ax = plots.policy_comparison(SUMMARY)
     assert ax.get_xlabel() == "GPU allocated (% of allocatable)"
     assert [tick.get_text() for tick in ax.get_yticklabels()] == ["pack", "spread"]
@@ -272,7 +272,7 @@ def test_waterfall_adds_up_to_the_totals() -> None:
 
 
 def kube_decision(node: str = "") -> Any:
-    """All that kube-default scores, on two nodes; two plug-ins had nothing to say, one gave neither node a point."""
+    """Return a kube-default decision between two nodes. Two plugins are skipped, and one scores both nodes 0."""
     weighted = {
         "TaintToleration": (300.0, 300.0),
         "NodeAffinity": (200.0, 0.0),
@@ -288,7 +288,7 @@ def kube_decision(node: str = "") -> Any:
     return decision(frame=frame, chosen=nodes[0], runner_up=nodes[1])
 
 
-def test_waterfall_leaves_out_what_gave_neither_node_a_point() -> None:
+def test_waterfall_omits_plugins_that_score_nothing() -> None:
     ax = plots.waterfall(kube_decision())
     assert [tick.get_text() for tick in ax.get_yticklabels()] == [
         "TaintToleration", "NodeAffinity", "NodeResourcesFit", "NodeResourcesBalancedAllocation", "total",
@@ -300,7 +300,7 @@ def test_waterfall_leaves_out_what_gave_neither_node_a_point() -> None:
 
 
 @pytest.mark.parametrize("node", ["", "-10-0-1-12.eu-west-1.compute.internal"])
-def test_waterfall_leaves_its_bars_room_beside_long_names(node: str) -> None:
+def test_waterfall_bars_stay_wide_with_long_node_names(node: str) -> None:
     ax = plots.waterfall(kube_decision(node))
     ax.figure.canvas.draw()
     inches = ax.get_window_extent().width / ax.figure.dpi
@@ -309,19 +309,19 @@ def test_waterfall_leaves_its_bars_room_beside_long_names(node: str) -> None:
     assert all(label.x0 >= 0 and label.x1 < ax.get_window_extent().x0 for label in labels)
 
 
-def test_waterfall_of_one_point() -> None:
+def test_waterfall_uses_the_singular_for_one_point() -> None:
     frame = decision().frame.assign(total=[150.0, 149.0, np.nan])
     assert "The chosen node leads the runner-up by 1 point." in texts(plots.waterfall(decision(frame=frame)))
 
 
-def test_a_node_that_others_had_to_leave_shows_what_was_in_the_way() -> None:
+def test_waterfall_of_a_preempting_pod_shows_rejection_reasons() -> None:
     frame = decision().frame.assign(total=np.nan, reason=["Insufficient cpu"] * 3)
     ax = plots.waterfall(decision(frame=frame, runner_up=None))
     assert ax.get_title(loc="left") == "web needs preemption on a"
     assert [bar.get_width() for bar in ax.containers[0]] == [3]
 
 
-def test_waterfall_without_a_runner_up_or_a_node() -> None:
+def test_waterfall_handles_a_missing_runner_up_or_node() -> None:
     alone = plots.waterfall(decision(runner_up=None))
     assert legend_texts(alone) == ["a (chosen)"]
     refused = plots.waterfall(decision(chosen=None, runner_up=None))
@@ -330,7 +330,7 @@ def test_waterfall_without_a_runner_up_or_a_node() -> None:
     assert refused.get_xlabel() == "Rejected nodes (of 3)"
 
 
-def test_results_carry_their_plots() -> None:
+def test_results_have_plot_accessors() -> None:
     cluster = k8slab.Cluster.synthetic(9)
     workload = k8slab.Workload.synthetic(40, cluster=cluster)
     placement = k8slab.schedule(cluster, workload)
@@ -347,14 +347,14 @@ def test_results_carry_their_plots() -> None:
     assert ".policies()" in repr(comparison.plot)
 
 
-def test_lines_differ_without_colour() -> None:
+def test_line_styles_differ_without_color() -> None:
     looks = [(str(style.line(i)), str(style.marks(i, 100)["marker"])) for i in range(28)]
     assert len(set(looks)) == 28
     for one, other in zip(range(27), range(1, 28), strict=True):
         assert style.line(one)["linestyle"] != style.line(other)["linestyle"]
 
 
-def test_metrics_in_words() -> None:
+def test_metric_names_are_readable() -> None:
     assert plots.metric_name("memory_allocated_percent") == "memory allocated (% of allocatable)"
     assert plots.metric_name("stranded_gpu_percent", unit=False) == "GPU stranded"
     assert plots.metric_name("placed") == "pods placed"

@@ -1,4 +1,4 @@
-"""Utilization: kernels against their naive twins, frames against sums done by hand."""
+"""Utilization: kernels against their reference implementations, and frames against worked examples."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def ints(shape: Any, elements: Any = AMOUNT, dtype: Any = np.int64) -> Any:
 
 @st.composite
 def pods_on_nodes(draw: Any) -> dict[str, Any]:
-    """Pods, nodes, zones and namespaces, none of each included; some pods unplaced, some rows without a code."""
+    """Draw pods, nodes, zones and namespaces, possibly none. Some pods are unplaced, and some rows have no code."""
     counts = {name: draw(st.integers(0, 6)) for name in ("pods", "nodes", "zones", "namespaces")}
     resources = draw(st.integers(3, 5))
     codes = {
@@ -94,7 +94,7 @@ def pods_in_time(draw: Any, amount: Any, instant: Any) -> dict[str, Any]:
 
 
 def means_of(case: dict[str, Any]) -> tuple[Any, list[Fraction]]:
-    """What the kernel gives, flat, and the exact means."""
+    """Return the kernel's means, flattened, and the exact means."""
     edges, resources = case["edges_ns"].tolist(), case["requests"].shape[1]
     means = np.full((case["groups"], len(edges) - 1, resources), -7.0)
     columns = [case[name] for name in ("requests", "code", "start_ns", "end_ns")]
@@ -110,19 +110,19 @@ def means_of(case: dict[str, Any]) -> tuple[Any, list[Fraction]]:
 
 
 @given(pods_in_time(st.integers(0, 1000), st.integers(-50, 50)))
-def test_window_means_equal_naive_to_the_last_bit_of_one_division(case: dict[str, Any]) -> None:
+def test_window_means_are_within_two_roundings_of_naive(case: dict[str, Any]) -> None:
     found, exact = means_of(case)
-    # The whole windows are added to the quotient, so at most two roundings away.
+    # Whole windows are added to the quotient, so there are at most two roundings.
     assert all(abs(Fraction(f) - e) <= abs(e) * Fraction(2, 2**53) for f, e in zip(found, exact, strict=True))
 
 
 @given(pods_in_time(st.integers(0, 2**44), st.integers(0, 2**60)))
-def test_window_means_of_bytes_over_years_are_close(case: dict[str, Any]) -> None:
+def test_window_means_stay_accurate_for_large_values(case: dict[str, Any]) -> None:
     found, exact = means_of(case)
     np.testing.assert_allclose(found, [float(mean) for mean in exact], rtol=1e-12)
 
 
-def test_window_means_by_hand() -> None:
+def test_window_means_weight_partial_windows() -> None:
     """1,000 milli from 5 to 25 in windows of 10: half the first, all the second, half the third."""
     means = np.empty((1, 3, 1))
     column = np.array([[1000]]), np.array([0], dtype=np.int32), np.array([5]), np.array([25])
@@ -132,7 +132,7 @@ def test_window_means_by_hand() -> None:
 
 @st.composite
 def usages(draw: Any) -> tuple[Any, Any]:
-    """requested, allocatable: nodes without a resource, empty, overfull, and no nodes at all."""
+    """Draw (requested, allocatable), including missing resources, empty or overcommitted nodes, and no nodes."""
     shape = (draw(st.integers(1, 4)), draw(st.integers(0, 5)))
     return draw(ints(shape)), draw(ints(shape))
 
@@ -170,13 +170,13 @@ def test_stranded_equals_naive(case: tuple[Any, Any], data: Any) -> None:
     free = np.maximum(allocatable - requested, 0)
     assert (amount >= 0).all()
     assert (amount <= free).all()
-    # Some resource is always used up: a node never strands a part of every resource that is asked for.
+    # At least one resource is exhausted, so a node never strands part of every requested resource.
     asked = demand > 0
     assert not asked.any() or ((amount == 0) & asked[:, None]).any(axis=0).all()
 
 
-def test_stranded_by_hand() -> None:
-    """Pods ask 1 cpu with 4 GiB. 10 cpus and 8 GiB are free: 2 pods' worth, so 8 cpus are stranded."""
+def test_stranded_matches_a_worked_example() -> None:
+    """Pods request 1 core and 4 GiB. The free 10 cores and 8 GiB fit two pods, so 8 cores are stranded."""
     allocatable = np.array([[16], [64], [110]])
     requested = np.array([[6], [56], [3]])
     amount = np.empty((3, 1), dtype=np.int64)
@@ -194,7 +194,7 @@ def test_multiply_divide_equals_python(a: int, b: int, c: int) -> None:
 # --- frames
 
 
-def test_utilization_by_node_by_hand() -> None:
+def test_utilization_by_node_matches_a_worked_example() -> None:
     frame = utilization_frame(small_placement())
     assert frame["node"].tolist() == ["n0", "n1", "n2", "n3"]
     assert frame["zone"].tolist()[:3] == ["west", "east", "west"]
@@ -207,7 +207,7 @@ def test_utilization_by_node_by_hand() -> None:
     assert frame["spread_percent"].tolist() == [6.25, 0.0, 0.0, 12.5]
 
 
-def test_utilization_by_zone_and_label_by_hand() -> None:
+def test_utilization_by_zone_and_label_matches_a_worked_example() -> None:
     zones = utilization_frame(small_placement(), "zone")
     assert zones["zone"].tolist()[:2] == ["east", "west"]
     assert zones["nodes"].tolist() == [1, 2, 1]
@@ -217,7 +217,7 @@ def test_utilization_by_zone_and_label_by_hand() -> None:
     assert dict(zip(disks["label:disk"], disks["cpu_requested_milli"], strict=True)) == {"hdd": 100, "ssd": 3750}
 
 
-def test_utilization_by_namespace_by_hand() -> None:
+def test_utilization_by_namespace_matches_a_worked_example() -> None:
     frame = utilization_frame(small_placement(), "namespace")
     assert frame["namespace"].tolist()[:3] == ["huge", "ops", "web"]
     assert frame["cpu_requested_milli"].tolist() == [0, 750, 3000, 100]
@@ -236,12 +236,12 @@ def test_rows_add_up_to_the_cluster(by: str) -> None:
     assert frame[columns].sum().tolist() == wanted.tolist()
 
 
-def test_an_unknown_label_names_the_nearest() -> None:
+def test_unknown_label_suggests_the_closest_name() -> None:
     with pytest.raises(UnknownName, match=r"'dsik'; did you mean 'disk'"):
         utilization_frame(small_placement(), "dsik")
 
 
-def test_quantiles_of_nodes_by_hand() -> None:
+def test_node_quantiles_match_a_worked_example() -> None:
     frame = utilization_quantiles(small_placement(), (0, 50, 100))
     assert frame["cpu_utilization_percent"].tolist() == [0.0, 1.25, 50.0]
     assert frame["gpu_utilization_percent"].tolist() == [0.0, 0.0, 0.0]
@@ -249,8 +249,8 @@ def test_quantiles_of_nodes_by_hand() -> None:
         utilization_quantiles(small_placement(), (0.5, 101))
 
 
-def test_stranded_frame_by_hand() -> None:
-    """Further pods would ask 1 cpu with 4 GiB: n0 has 2.25 cpus and 4 GiB free, so takes one and strands 1.25 cpus."""
+def test_stranded_frame_matches_a_worked_example() -> None:
+    """Pods request 1 core and 4 GiB. n0 has 2.25 cores and 4 GiB free, so it fits one and strands 1.25 cores."""
     frame = stranded_frame(small_placement(), {"cpu": 1000, "memory": 4 * GIB})
     assert frame["cpu_free_milli"].tolist() == [2250, 2000, 8000, 7900]
     assert frame["cpu_stranded_milli"].tolist() == [1250, 1000, 6000, 6150]
@@ -260,12 +260,12 @@ def test_stranded_frame_by_hand() -> None:
         stranded_frame(small_placement(), {"cpus": 1})
 
 
-def test_imbalance_by_hand() -> None:
+def test_imbalance_matches_a_worked_example() -> None:
     """Dominant utilizations 50, 50, 0 and 12.5: mean 28.125, deviations 21.875 (twice), 28.125, 15.625."""
     assert imbalance_percent(small_placement()) == pytest.approx(((2 * 21.875**2 + 28.125**2 + 15.625**2) / 4) ** 0.5)
 
 
-def test_utilization_over_time_by_hand() -> None:
+def test_utilization_over_time_matches_a_worked_example() -> None:
     requests = np.array([[1000, GIB, 1], [500, GIB, 1]])
     frame = utilization_over_time(
         requests, np.array([0, 5]), np.array([10, 15]), [0, 10, 20],

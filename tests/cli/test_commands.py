@@ -1,4 +1,4 @@
-"""The k8slab command: what it prints, writes, and says when something is wrong."""
+"""The k8slab command: output, files and error handling."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ FILES = ("curves.csv", "differences.csv", "manifest.json", "report.html", "runs.
 
 @pytest.fixture(scope="module")
 def inputs(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    """--cluster and --workload of a small case where policies part."""
+    """Return --cluster and --workload for a small case in which the policies differ."""
     folder = tmp_path_factory.mktemp("inputs")
     k8slab.Cluster.synthetic(12, seed=3).save(folder / "nodes.csv")
     k8slab.Workload.synthetic(240, classes=20, seed=3).save(folder / "pods.csv")
@@ -39,7 +39,7 @@ def run(*arguments: str) -> Result:
 
 
 def fails(*arguments: str, message: str) -> str:
-    """Exit status 2 and one error on stderr, no traceback; the message."""
+    """Assert exit status 2 and an error without a traceback. Return stderr."""
     result = run(*arguments)
     assert result.exit_code == 2, result.output
     assert result.stdout == ""
@@ -49,8 +49,8 @@ def fails(*arguments: str, message: str) -> str:
 
 
 def process(*arguments: str, cwd: Path | None = None) -> subprocess.Popen[str]:
-    """The command in a process of its own, as its entry point runs it."""
-    # Started in the background of a shell, the tests, and so this process, would ignore Ctrl-C.
+    """Start the command's entry point in a new process."""
+    # Background jobs of a shell inherit SIG_IGN, so restore the SIGINT handler.
     heed = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler); "
     code = heed + "import sys; sys.argv[0] = 'k8slab'; from k8slab.cli import main; main()"
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(Path(k8slab.__file__).parents[1])])}
@@ -64,7 +64,7 @@ def process(*arguments: str, cwd: Path | None = None) -> subprocess.Popen[str]:
 
 
 @pytest.mark.usefixtures("undrawn")
-def test_compare_writes_the_report_and_says_what_came_out(inputs: list[str], tmp_path: Path) -> None:
+def test_compare_writes_the_report_and_prints_the_result(inputs: list[str], tmp_path: Path) -> None:
     out = tmp_path / "mine"
     result = run("compare", *inputs, "-p", "best-fit", "-p", "random", "--seeds", "6", "--out", str(out))
     assert result.exit_code == 0, result.output
@@ -79,7 +79,7 @@ def test_compare_writes_the_report_and_says_what_came_out(inputs: list[str], tmp
 
 
 @pytest.mark.usefixtures("undrawn")
-def test_json_is_all_there_is_on_stdout_and_can_be_run_again(inputs: list[str], tmp_path: Path) -> None:
+def test_compare_json_is_the_only_output_and_can_be_rerun(inputs: list[str], tmp_path: Path) -> None:
     result = run("compare", *inputs, "-p", "best-fit", "-p", "random", "--seeds", "2", "--out", str(tmp_path), "--json")
     found = json.loads(result.stdout)
     assert set(found) == {"answer", "summary", "differences", "node_order_sensitivity", "files", "manifest"}
@@ -92,21 +92,21 @@ def test_json_is_all_there_is_on_stdout_and_can_be_run_again(inputs: list[str], 
 
 
 @pytest.mark.usefixtures("undrawn")
-def test_one_seed_has_no_interval_and_json_no_nan(inputs: list[str], tmp_path: Path) -> None:
+def test_compare_json_has_null_intervals_for_one_seed(inputs: list[str], tmp_path: Path) -> None:
     result = run("compare", *inputs, "-p", "best-fit", "--seeds", "1", "--out", str(tmp_path), "--json")
     found = json.loads(result.stdout, parse_constant=pytest.fail)
     assert found["summary"][0]["low"] is None
 
 
 @pytest.mark.usefixtures("undrawn")
-def test_order_and_baseline(inputs: list[str], tmp_path: Path) -> None:
+def test_order_and_baseline_options_reach_the_manifest(inputs: list[str], tmp_path: Path) -> None:
     arguments = ["-p", "best-fit", "-p", "first-fit", "--seeds", "2", "--order", "given", "--baseline", "first-fit"]
     found = json.loads(run("compare", *inputs, *arguments, "--out", str(tmp_path), "--json").stdout)
     assert (found["manifest"]["order"], found["manifest"]["baseline"]) == ("given", "first-fit")
 
 
 @pytest.mark.usefixtures("undrawn")
-def test_a_dump_of_kubectl_stands_for_both(tmp_path: Path) -> None:
+def test_one_dump_provides_cluster_and_workload(tmp_path: Path) -> None:
     def pod(name: str, node: str | None) -> dict[str, object]:
         request = {"requests": {"cpu": "500m", "memory": "1Gi"}}
         spec = {"containers": [{"name": "c", "resources": request}], **({"nodeName": node} if node else {})}
@@ -127,7 +127,7 @@ def test_a_dump_of_kubectl_stands_for_both(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_the_main_job(tmp_path: Path) -> None:
+def test_default_compare_runs_all_policies_on_openb(tmp_path: Path) -> None:
     command = process("compare", "--json", cwd=tmp_path)
     out, err = command.communicate(timeout=600)
     assert command.returncode == 0, err
@@ -136,7 +136,7 @@ def test_the_main_job(tmp_path: Path) -> None:
     assert found["manifest"]["workload"]["pods"] == 8152
 
 
-# --- when something is wrong
+# --- errors
 
 
 @pytest.mark.parametrize(
@@ -154,19 +154,19 @@ def test_the_main_job(tmp_path: Path) -> None:
         (["--cluster", "none.json"], "none.json"),
     ],
 )
-def test_bad_options(arguments: Sequence[str], message: str, tmp_path: Path) -> None:
+def test_invalid_options_exit_with_status_2(arguments: Sequence[str], message: str, tmp_path: Path) -> None:
     fails("compare", *arguments, "--out", str(tmp_path / "out"), message=message)
 
 
-def test_nodes_alone_are_not_enough(inputs: list[str], tmp_path: Path) -> None:
+def test_node_table_requires_a_workload(inputs: list[str], tmp_path: Path) -> None:
     fails("compare", *inputs[:2], "--out", str(tmp_path / "out"), message="has no pods; give --workload too")
 
 
-def test_an_unknown_command_has_the_nearest() -> None:
+def test_unknown_command_suggests_the_closest_name() -> None:
     assert "compare" in fails("comapre", message="No such command 'comapre'")
 
 
-def test_a_bad_table_is_one_line(inputs: list[str], tmp_path: Path) -> None:
+def test_invalid_table_gives_a_one_line_error(inputs: list[str], tmp_path: Path) -> None:
     frame = pd.read_csv(inputs[1])
     frame.loc[2, "cpu_milli"] = -5
     frame.to_csv(tmp_path / "bad.csv", index=False)
@@ -178,7 +178,9 @@ def test_a_bad_table_is_one_line(inputs: list[str], tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("undrawn")
 @pytest.mark.parametrize("command", [["compare", "-p", "best-fit", "--seeds", "2"], ["schedule", "-p", "best-fit"]])
-def test_pods_that_fit_nowhere_are_a_result_and_an_error(command: list[str], inputs: list[str], tmp_path: Path) -> None:
+def test_no_scheduled_pod_writes_the_result_and_exits_with_status_2(
+    command: list[str], inputs: list[str], tmp_path: Path
+) -> None:
     vast = tmp_path / "vast.csv"
     vast.write_text("pod,cpu_milli,memory_bytes\nvast-0,100000000,1\nvast-1,100000000,1\n")
     out = tmp_path / "out"
@@ -190,7 +192,7 @@ def test_pods_that_fit_nowhere_are_a_result_and_an_error(command: list[str], inp
     assert ": 0/12 nodes are available: 12 Insufficient cpu." in told
 
 
-def test_an_unwritable_folder_is_found_before_the_work(inputs, tmp_path, monkeypatch):
+def test_unwritable_folder_is_reported_before_the_run(inputs, tmp_path, monkeypatch):
     (tmp_path / "file").write_text("mine")
     monkeypatch.setattr(
         import_module("k8slab.experiments.scheduling.compare"), "compare", lambda *_, **__: pytest.fail("ran")
@@ -201,7 +203,7 @@ def test_an_unwritable_folder_is_found_before_the_work(inputs, tmp_path, monkeyp
 
 
 @pytest.mark.usefixtures("undrawn")
-def test_an_earlier_report_does_not_stand_beside_other_runs(inputs: list[str], tmp_path: Path) -> None:
+def test_earlier_report_is_replaced_only_by_a_new_result(inputs: list[str], tmp_path: Path) -> None:
     (tmp_path / "report.html").write_text("of an earlier comparison")
     fails("compare", *inputs, "--policy", "none", "--out", str(tmp_path), message="unknown policy")
     assert (tmp_path / "report.html").exists()  # nothing has been run yet
@@ -209,18 +211,18 @@ def test_an_earlier_report_does_not_stand_beside_other_runs(inputs: list[str], t
     assert "best-fit" in (tmp_path / "report.html").read_text(encoding="utf-8")
 
 
-def test_ctrl_c_saves_what_had_finished(inputs: list[str], tmp_path: Path) -> None:
+def test_ctrl_c_saves_finished_runs(inputs: list[str], tmp_path: Path) -> None:
     policies = ["-p", "first-fit", "-p", "best-fit"]
     command = process("compare", *inputs, *policies, "--seeds", "2000", "--out", str(tmp_path))
     runs = tmp_path / "runs.csv"
     deadline = time.monotonic() + 240  # a first run compiles
-    # What is there now is there after a kill as well.
+    # Wait until some runs are on disk.
     while not (runs.exists() and runs.read_text().count("\n") > 6):
         assert command.poll() is None, command.communicate()
         assert time.monotonic() < deadline
         time.sleep(0.05)
     command.send_signal(signal.SIGINT)
-    _, err = command.communicate(timeout=240)  # it still draws the plots of what had finished
+    _, err = command.communicate(timeout=240)  # saving the finished runs takes time
     assert command.returncode == 2
     assert "Traceback" not in err
     assert "error: interrupted after" in err
@@ -234,7 +236,7 @@ def test_ctrl_c_saves_what_had_finished(inputs: list[str], tmp_path: Path) -> No
 # --- the other commands
 
 
-def test_schedule_writes_where_every_pod_went(inputs: list[str], tmp_path: Path) -> None:
+def test_schedule_writes_the_placement_as_csv(inputs: list[str], tmp_path: Path) -> None:
     placement = k8slab.schedule(k8slab.Cluster.load(inputs[1]), k8slab.Workload.load(inputs[3]), "best-fit")
     printed = run("schedule", *inputs, "-p", "best-fit")
     assert printed.stdout == placement.to_frame().to_csv(index=False, lineterminator="\n")
@@ -244,7 +246,7 @@ def test_schedule_writes_where_every_pod_went(inputs: list[str], tmp_path: Path)
     assert (tmp_path / "placement.csv").read_text() == printed.stdout
 
 
-def test_schedule_shuffles_as_compare_does(inputs: list[str]) -> None:
+def test_schedule_shuffles_like_compare(inputs: list[str]) -> None:
     printed = run("schedule", *inputs, "-p", "best-fit", "--order", "shuffled", "--seed", "3")
     frame = pd.read_csv(io.StringIO(printed.stdout))
     cluster, workload = k8slab.Cluster.load(inputs[1]), k8slab.Workload.load(inputs[3])
@@ -252,14 +254,14 @@ def test_schedule_shuffles_as_compare_does(inputs: list[str]) -> None:
     assert np.array_equal(frame["node_row"], result.placement("best-fit", 3).node_rows)
 
 
-def test_policies_lists_them_all() -> None:
+def test_policies_lists_every_policy() -> None:
     result = run("policies")
     for name in (*k8slab.policy_names(), *k8slab.policies.gpu_policy_names()):
         assert name in result.stdout
 
 
 @pytest.mark.parametrize("arguments", [["--help"], ["compare", "--help"], ["schedule", "-h"], ["policies", "--help"]])
-def test_help_is_a_manual_page(arguments: list[str]) -> None:
+def test_help_fits_80_columns(arguments: list[str]) -> None:
     result = run(*arguments)
     assert result.exit_code == 0
     assert "Usage:" in result.stdout
@@ -270,11 +272,11 @@ def test_no_command_shows_the_help() -> None:
     assert "compare" in run().output
 
 
-def test_version() -> None:
+def test_version_names_package_and_python() -> None:
     assert run("--version").stdout.startswith(f"k8slab {k8slab.__version__} python 3.")
 
 
-def test_help_loads_nothing_heavy() -> None:
+def test_help_imports_no_heavy_dependencies() -> None:
     code = (
         "import sys; sys.argv = ['k8slab', '--help']\n"
         "from k8slab.cli import main\n"
@@ -285,7 +287,7 @@ def test_help_loads_nothing_heavy() -> None:
     subprocess.run([sys.executable, "-c", code], check=True, stdout=subprocess.DEVNULL, timeout=240)
 
 
-def test_a_reader_that_leaves_early_is_no_error_and_a_warning_one_line_without_source(
+def test_closed_stdout_is_not_an_error_and_warnings_omit_the_source(
     inputs: list[str], tmp_path: Path
 ) -> None:
     pods = tmp_path / "pods.csv"
@@ -305,7 +307,7 @@ def test_a_reader_that_leaves_early_is_no_error_and_a_warning_one_line_without_s
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs a device that is always full")
 @pytest.mark.parametrize("command", ["schedule", "policies"])
-def test_stdout_that_cannot_be_written_is_one_error(inputs: list[str], command: str) -> None:
+def test_unwritable_stdout_gives_one_error(inputs: list[str], command: str) -> None:
     arguments = [command, *(inputs if command == "schedule" else [])]
     code = "import sys; sys.argv[0] = 'k8slab'; from k8slab.cli import main; main()"
     with Path("/dev/full").open("w") as full:
@@ -316,11 +318,11 @@ def test_stdout_that_cannot_be_written_is_one_error(inputs: list[str], command: 
     assert "Exception ignored" not in done.stderr
 
 
-def test_an_empty_folder_is_refused(inputs: list[str], tmp_path: Path) -> None:
+def test_empty_workload_folder_is_rejected(inputs: list[str], tmp_path: Path) -> None:
     fails("schedule", *inputs[:2], "--workload", str(tmp_path), message="no pods to place in it")
 
 
-def test_ctrl_c_while_the_report_is_drawn_says_what_is_saved(
+def test_ctrl_c_during_rendering_reports_the_saved_runs(
     inputs: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupted(*_: object, **__: object) -> None:
@@ -333,7 +335,7 @@ def test_ctrl_c_while_the_report_is_drawn_says_what_is_saved(
     assert sorted(path.name for path in tmp_path.iterdir()) == [name for name in FILES if name != "report.html"]
 
 
-def test_ctrl_c_while_the_command_loads_is_one_error() -> None:
+def test_ctrl_c_during_import_gives_one_error() -> None:
     code = (
         "import sys\n"
         "class Interrupting:\n"
@@ -347,7 +349,7 @@ def test_ctrl_c_while_the_command_loads_is_one_error() -> None:
     assert (done.returncode, done.stdout, done.stderr) == (2, "", "error: interrupted\n")
 
 
-def test_the_command_runs_as_a_module() -> None:
+def test_command_runs_as_a_module() -> None:
     done = subprocess.run([sys.executable, "-m", "k8slab", "policies"], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     assert "best-fit" in done.stdout

@@ -89,7 +89,7 @@ CALLS = (
     f"k8slab.compare(*k8slab.datasets.openb(), seeds=range({BILLION}))",
 )
 
-# One process runs all cases, because importing the package takes longer than refusing the input.
+# One process runs all cases, because importing the package takes longer than rejecting the input.
 PROGRAM = """
 import json, resource, sys
 resource.setrlimit(resource.RLIMIT_DATA, (2**30, 2**30))
@@ -118,7 +118,7 @@ print(json.dumps(results))
 
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="the memory cap needs Linux")
-def test_oversized_input_is_refused_in_one_line(tmp_path):
+def test_oversized_input_is_rejected_in_one_line(tmp_path):
     for name, content in FILES.items():
         (tmp_path / name).write_bytes(content.encode() if isinstance(content, str) else content)
     done = subprocess.run(

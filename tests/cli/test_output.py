@@ -141,7 +141,7 @@ def test_missing_pyarrow_is_reported_before_the_run():
 
 
 @pytest.mark.parametrize("command", [COMPARE, SIMULATE, REPRODUCE])
-def test_locked_folder_is_refused(command):
+def test_locked_folder_is_rejected(command):
     with OutputFolder("out"):
         assert "another k8slab run is writing there" in error_of(*command, "-o", "out")
 

@@ -1,4 +1,4 @@
-"""Cluster and Workload: drawn, from frames and files, and what they say to bad input."""
+"""Cluster and Workload: synthetic data, frames, files and input errors."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ GIB = 2**30
 
 
 def naive_place(cluster, workload, key):
-    """How many pods fit, each put on the fitting node of the smallest key(free, allocatable)[node]."""
+    """Count the pods that fit if each goes to the feasible node with the smallest key(free, allocatable)."""
     allocatable = cluster.allocatable.astype(float)
     free, placed = allocatable.copy(), 0
     for request in workload.requests.astype(float):
@@ -54,7 +54,7 @@ def test_synthetic_pods_all_fit_and_fill_most_of_the_cluster(policy, nodes, clas
 
 
 @pytest.mark.parametrize(("pods", "classes"), [(1, 100), (30, 100), (1000, 100), (20_000, 5000), (20_000, 1)])
-def test_synthetic_classes_are_distinct_and_all_there(pods, classes):
+def test_synthetic_workload_has_the_requested_classes(pods, classes):
     table = Workload.synthetic(pods, classes=classes).classes()
     assert len(table) == min(pods, classes)
     assert table["count"].sum() == pods
@@ -73,7 +73,7 @@ def test_synthetic_classes_follow_zipf():
     assert np.abs(counts / expected - 1).max() < 0.15
 
 
-def test_synthetic_requests_are_amounts_that_people_write():
+def test_synthetic_requests_are_round_amounts():
     table = Workload.synthetic(10_000).classes()
     assert (table["cpu_milli"] % 50 == 0).all()
     assert (table["memory_bytes"] % 2**26 == 0).all()
@@ -84,7 +84,7 @@ def test_synthetic_pods_are_interleaved():
     assert len(first) > 60
 
 
-def test_synthetic_cluster_has_three_shapes_and_its_zones():
+def test_synthetic_cluster_has_three_shapes_and_even_zones():
     cluster = Cluster.synthetic(90, zones=3)
     assert np.unique(cluster.allocatable.T, axis=0, return_counts=True)[1].tolist() == [30, 30, 30]
     assert np.bincount(cluster.labels[ZONE].codes).tolist() == [30, 30, 30]
@@ -92,7 +92,7 @@ def test_synthetic_cluster_has_three_shapes_and_its_zones():
     assert Cluster.synthetic(2, zones=3).zones == ("zone-1", "zone-2")
 
 
-def test_a_seed_draws_the_same_again_and_another_draws_other():
+def test_synthetic_data_is_determined_by_the_seed():
     assert Cluster.synthetic(50, seed=1).content_hash() == Cluster.synthetic(50, seed=1).content_hash()
     assert Cluster.synthetic(50, seed=1).content_hash() != Cluster.synthetic(50, seed=2).content_hash()
     assert Workload.synthetic(50, seed=1).content_hash() == Workload.synthetic(50, seed=1).content_hash()
@@ -105,7 +105,7 @@ def test_few_pods_on_many_nodes_stay_small_enough_to_fit():
     assert (workload.requests[:, :2].max(axis=0) <= cluster.allocatable[:2].max(axis=1) / 6 * 1.01).all()
 
 
-def test_a_workload_is_sized_for_what_is_free_and_open_to_it():
+def test_synthetic_workload_is_sized_for_free_untainted_capacity():
     pods = Workload.of(["old"], [[8000, 0, 1]])
     taints = Codes.of([(Taint("gpu"),), (), ()])
     cluster = dataclasses.replace(
@@ -135,13 +135,13 @@ def test_synthetic_pods_all_fit_nodes_of_very_different_shapes(policy):
         (Cluster.of(["n"], [[4000], [0], [110]]), "70% of its memory is already in use"),
     ],
 )
-def test_a_workload_that_can_not_be_sized_says_why(cluster, message):
+def test_sizing_error_gives_the_cause(cluster, message):
     with pytest.raises(InputError, match=message):
         Workload.synthetic(10, cluster=cluster)
 
 
 @pytest.mark.parametrize("bad", [0, -1, 1.5, "3", True])
-def test_counts_are_whole_numbers(bad):
+def test_counts_must_be_positive_integers(bad):
     for make in (Cluster.synthetic, Workload.synthetic, lambda n: Workload.synthetic(5, classes=n)):
         with pytest.raises(InputError, match="expected an integer, 1 or more"):
             make(bad)
@@ -150,7 +150,7 @@ def test_counts_are_whole_numbers(bad):
 # -- frames ----------------------------------------------------------------
 
 
-def test_a_minimal_frame_makes_a_cluster():
+def test_minimal_frame_gives_a_cluster_with_defaults():
     cluster = Cluster.from_frame(pd.DataFrame({"node": ["a", "b"], "cpu_milli": [1000, 2000], "memory_bytes": [1, 2]}))
     assert list(cluster.names) == ["a", "b"]
     assert cluster.allocatable.tolist() == [[1000, 2000], [1, 2], [110, 110]]
@@ -160,7 +160,7 @@ def test_a_minimal_frame_makes_a_cluster():
     assert cluster.zones == ()
 
 
-def test_a_full_frame_makes_a_cluster():
+def test_all_cluster_columns_are_read():
     cluster = Cluster.from_frame(
         {
             "node": ["a", "b"],
@@ -202,12 +202,12 @@ def test_a_full_frame_makes_a_cluster():
         (lambda: Workload.synthetic(5).take([True]), r"rows are bool of shape \(1,\); .* a mask of length 5"),
     ],
 )
-def test_what_makes_no_pods_is_told(make, message):
+def test_invalid_synthetic_and_take_arguments_are_rejected(make, message):
     with pytest.raises(InputError, match=message):
         make()
 
 
-def test_a_full_frame_makes_a_workload():
+def test_all_workload_columns_are_read():
     workload = Workload.from_frame(
         {
             "pod": [17, "b"],
@@ -229,7 +229,7 @@ def test_a_full_frame_makes_a_workload():
     assert workload.labels["app"].to_array().tolist() == ["x", ""]
 
 
-def test_gpus_may_be_quantities_as_cpu_and_memory_may():
+def test_gpu_column_accepts_quantities():
     cluster = Cluster.from_frame({"node": ["a"], "cpu": [8], "memory": ["8Gi"], "gpu": [4]})
     assert (cluster.schema.names[3:], cluster.allocatable[3].tolist()) == (("gpu",), [4000])
     pods = {"pod": ["p", "q"], "cpu": [1, 1], "memory": ["1Gi", "1Gi"], "gpu": ["500m", 2]}
@@ -264,20 +264,20 @@ NODES = {"node": ["a", "b", "c"], "cpu_milli": [1000, 2000, 3000], "memory_bytes
         ({"array:tag": ["x", "y", "z"]}, "array 'tag' has dtype object; expected numbers"),
     ],
 )
-def test_a_bad_frame_says_where_and_what(change, message):
+def test_invalid_cluster_frame_error_gives_location_and_cause(change, message):
     with pytest.raises(InputError) as caught:
         Cluster.from_frame({**NODES, **change})
     assert message in str(caught.value)
 
 
 @pytest.mark.parametrize("dtype", ["float32", "Float32", "float64", "object"])
-def test_floats_ask_what_they_print(dtype):
+def test_floats_are_read_as_their_decimal_text(dtype):
     cpu = pd.Series([np.float32(0.1), np.float32(2.0)], dtype=dtype) if dtype != "float64" else [0.1 * 3, 2]
     pods = Workload.from_frame({"pod": ["a", "b"], "cpu": cpu, "memory": ["1Gi", "1Gi"]})
     assert pods.requests[:, 0].tolist() == [300 if dtype == "float64" else 100, 2000]
 
 
-def test_a_bad_quantity_in_a_frame_says_where():
+def test_invalid_quantity_error_gives_the_location():
     frame = {"pod": ["a", "b"], "cpu": ["1", "1x"], "memory": ["1Gi", "2Gi"]}
     with pytest.raises(
         QuantityError, match=r"a frame, row 1, column cpu: '1x' is not a quantity; expected a Kubernetes"
@@ -297,13 +297,13 @@ def test_a_bad_quantity_in_a_frame_says_where():
         ({"tolerations": [":NoSchedule", ""]}, "row 0 (pod 'a'): tolerations is ':NoSchedule'; expected key=value:"),
     ],
 )
-def test_a_bad_workload_frame_says_where_and_what(change, message):
+def test_invalid_workload_frame_error_gives_location_and_cause(change, message):
     with pytest.raises(InputError) as caught:
         Workload.from_frame({"pod": ["a", "b"], "cpu_milli": [1, 2], "memory_bytes": [1, 2], **change})
     assert message in str(caught.value)
 
 
-def test_a_missing_column_is_named_with_what_was_found_and_the_nearest():
+def test_missing_column_error_lists_columns_and_suggests_one():
     with pytest.raises(InputError) as caught:
         Cluster.from_frame({"node": ["a"], "cpu_milli": [1], "memory_max": [1]})
     assert str(caught.value) == (
@@ -314,7 +314,7 @@ def test_a_missing_column_is_named_with_what_was_found_and_the_nearest():
         Workload.from_frame({"cpu": [1]})
 
 
-def test_an_empty_frame_is_refused():
+def test_empty_frame_is_rejected():
     for read in (Cluster.from_frame, Workload.from_frame):
         with pytest.raises(InputError, match="no columns at all"):
             read(pd.DataFrame())
@@ -324,29 +324,29 @@ def test_an_empty_frame_is_refused():
         Cluster.from_frame({"node": ["a"], "cpu_milli": [1, 2]})
 
 
-def test_a_column_that_stands_twice_is_refused():
+def test_duplicate_column_is_rejected():
     frame = pd.DataFrame([["a", 1, 2, 3]], columns=["node", "cpu_milli", "memory_bytes", "memory_bytes"])
     with pytest.raises(InputError, match="column 'memory_bytes' appears twice"):
         Cluster.from_frame(frame)
 
 
-def test_columns_that_mean_nothing_are_passed_over_aloud():
+def test_unknown_columns_are_skipped_with_a_warning():
     with pytest.warns(UserWarning, match=r"skipped 2 columns: rack, owner.*label:KEY"):
         cluster = Cluster.from_frame({**NODES, "rack": [1, 2, 3], "owner": ["x", "y", "z"]})
     assert list(cluster.labels) == []
 
 
-def test_numbers_as_texts_beside_missing_ones():
+def test_numeric_zones_with_missing_values_become_integer_strings():
     cluster = Cluster.from_frame({**NODES, "zone": [1.0, None, 3.0]})
     assert cluster.zones == ("1", "3")
 
 
-def test_true_and_false_are_written_as_in_manifests():
+def test_boolean_labels_become_lowercase_strings():
     cluster = Cluster.from_frame({**NODES, "label:spot": [True, False, None]})
     assert [cluster.labels["spot"][row] for row in range(3)] == ["true", "false", None]
 
 
-# -- there and back --------------------------------------------------------
+# -- Round trips -----------------------------------------------------------
 
 words = st.text("abcxyz019-./", min_size=1, max_size=6) | st.sampled_from(["NA", "null", "nan", "1", "1.0", "True"])
 counts = st.integers(0, 2**53 - 1)
@@ -409,7 +409,7 @@ def clusters(draw):
 
 @given(workloads(), st.sampled_from([".csv", ".csv.gz", ".parquet"]))
 @settings(max_examples=examples(60))
-def test_a_workload_comes_back_from_its_file(tmp_path_factory, workload, suffix):
+def test_workload_survives_save_and_load(tmp_path_factory, workload, suffix):
     path = tmp_path_factory.mktemp("there") / f"pods{suffix}"
     workload.save(path)
     back = Workload.load(path)
@@ -422,7 +422,7 @@ def test_a_workload_comes_back_from_its_file(tmp_path_factory, workload, suffix)
 
 @given(clusters(), st.sampled_from([".csv", ".csv.gz", ".parquet"]))
 @settings(max_examples=examples(60))
-def test_a_cluster_comes_back_from_its_file(tmp_path_factory, cluster, suffix):
+def test_cluster_survives_save_and_load(tmp_path_factory, cluster, suffix):
     path = tmp_path_factory.mktemp("there") / f"nodes{suffix}"
     cluster.save(path)
     back = Cluster.load(path)
@@ -433,7 +433,7 @@ def test_a_cluster_comes_back_from_its_file(tmp_path_factory, cluster, suffix):
     assert Cluster.from_frame(bare.to_frame()).content_hash() == bare.content_hash()
 
 
-def test_a_cluster_saved_without_pods_does_not_find_an_earlier_ones(tmp_path):
+def test_save_without_pods_discards_earlier_bound_pods(tmp_path):
     path = tmp_path / "nodes.csv"
     nodes = Cluster.of(["a"], [[1000], [GIB], [110]])
     full = dataclasses.replace(nodes, bound=Workload.of(["p"], [[1, 1, 1]]), bound_node=np.array([0]))
@@ -443,7 +443,7 @@ def test_a_cluster_saved_without_pods_does_not_find_an_earlier_ones(tmp_path):
     assert Cluster.load(path).bound is None
 
 
-def test_the_hash_knows_every_part():
+def test_content_hash_covers_every_column():
     cluster = Cluster.from_frame({**NODES, "zone": ["x", "y", None], "label:a": ["1", None, None]})
     others = [
         Cluster.from_frame({**NODES, "zone": ["x", "y", None], "label:a": ["1", None, None], **change})
@@ -466,7 +466,7 @@ def test_the_hash_knows_every_part():
     assert len({cluster.content_hash(), *(other.content_hash() for other in others)}) == 1 + len(others)
 
 
-def test_the_hash_does_not_know_how_codes_are_numbered():
+def test_content_hash_ignores_code_numbering():
     one = Cluster.of(["a", "b"], [[1, 1], [1, 1], [1, 1]], labels={"k": Codes(np.array([1, -1], np.int32), ("y", "x"))})
     labels = {"k": Codes.of(["x", None]), "none": Codes.of([None] * 2)}
     two = Cluster.of(["a", "b"], [[1, 1], [1, 1], [1, 1]], labels=labels)
@@ -486,7 +486,7 @@ def test_frames_have_the_documented_columns():
 # -- files -----------------------------------------------------------------
 
 
-def test_a_bad_line_of_a_csv_is_named_by_file_and_line(tmp_path):
+def test_invalid_csv_row_error_names_file_and_line(tmp_path):
     path = tmp_path / "pods.csv"
     path.write_text("pod,cpu_milli,memory_bytes\na,1,1\n\nb,2,-2\n")
     with pytest.raises(InputError, match=r"pods\.csv, line 4 \(pod 'b'\): memory_bytes is -2"):
@@ -508,7 +508,7 @@ def test_a_bad_line_of_a_csv_is_named_by_file_and_line(tmp_path):
         (b"\xff\xfe\x00", "not UTF-16 text"),
     ],
 )
-def test_a_file_that_is_no_table_is_refused(tmp_path, content, message):
+def test_file_without_a_table_is_rejected(tmp_path, content, message):
     path = tmp_path / "pods.csv"
     path.write_bytes(content)
     with pytest.raises(InputError, match=message) as caught:
@@ -516,13 +516,13 @@ def test_a_file_that_is_no_table_is_refused(tmp_path, content, message):
     assert "pods.csv" in str(caught.value)
 
 
-def test_a_byte_order_mark_and_trailing_blank_lines_do_no_harm(tmp_path):
+def test_byte_order_mark_and_trailing_blank_lines_are_accepted(tmp_path):
     path = tmp_path / "pods.csv"
     path.write_bytes(b"\xef\xbb\xbfpod,cpu,memory\r\nNA,500m,1Gi\r\n\r\n")
     assert list(Workload.load(path).names) == ["NA"]
 
 
-def test_what_is_not_there_or_not_writable_is_said(tmp_path):
+def test_unusable_paths_are_reported(tmp_path):
     workload = Workload.synthetic(2)
     with pytest.raises(InputError, match="there is no such file"):
         Workload.load(tmp_path / "none.csv")
@@ -543,7 +543,7 @@ def test_parquet_without_pyarrow_names_the_extra(tmp_path, monkeypatch):
         Workload.synthetic(2).save(tmp_path / "pods.parquet")
 
 
-def test_bound_pods_on_an_unknown_node_are_refused(tmp_path):
+def test_bound_pods_on_an_unknown_node_are_rejected(tmp_path):
     path = tmp_path / "nodes.csv"
     Cluster.of(["a"], [[1000], [GIB], [110]]).save(path)
     (tmp_path / "nodes.bound.csv").write_text("pod,node,cpu_milli,memory_bytes\np,b,1,1\n")
@@ -551,10 +551,10 @@ def test_bound_pods_on_an_unknown_node_are_refused(tmp_path):
         Cluster.load(path)
 
 
-# -- the objects -----------------------------------------------------------
+# -- Methods ---------------------------------------------------------------
 
 
-def test_nobody_can_write_into_them():
+def test_clusters_and_workloads_are_immutable():
     amounts = np.array([[1000], [GIB], [110]])
     cluster = Cluster.of(["a"], amounts)
     amounts[0, 0] = 5
@@ -583,7 +583,7 @@ def test_take_keeps_rows_together():
 
 
 @given(st.lists(st.sampled_from(["a", "b", "a/2", "a/2/2"]), unique=True, min_size=1), st.data())
-def test_a_pod_taken_again_is_a_pod_of_its_own(names, data):
+def test_take_gives_repeated_pods_unique_names(names, data):
     workload = Workload.of(names, [[i + 1, 2**20, 1] for i in range(len(names))])
     rows = data.draw(st.lists(st.integers(0, len(names) - 1), max_size=12))
     taken = workload.take(rows)
@@ -595,13 +595,13 @@ def test_a_pod_taken_again_is_a_pod_of_its_own(names, data):
     assert taken.take(np.arange(len(rows))).content_hash() == taken.content_hash()
 
 
-def test_a_sample_with_replacement_runs():
+def test_sample_with_replacement_can_be_added_to_a_state():
     workload = Workload.synthetic(5).take([4, 0, 4, 4])
     state = Cluster.synthetic(3).new_state(workload.schema)
     assert [state.pod_name(row) for row in workload.add_to(state)] == ["pod-4", "pod-0", "pod-4/2", "pod-4/3"]
 
 
-def test_a_wider_schema_adds_nothing():
+def test_wider_schema_is_filled_with_zeros():
     wider = ResourceSchema.of(["nvidia.com/gpu"])
     cluster, workload = Cluster.synthetic(3).with_schema(wider), Workload.synthetic(3).with_schema(wider)
     assert cluster.allocatable[3].tolist() == [0, 0, 0]
@@ -609,7 +609,7 @@ def test_a_wider_schema_adds_nothing():
     assert cluster.schema == workload.schema == wider
 
 
-def test_arrays_are_checked():
+def test_with_arrays_checks_shape_and_returns_a_copy():
     cluster = Cluster.synthetic(3)
     with pytest.raises(InputError, match=r"array 'x' has shape \(2,\); expected one value for each of 3 nodes"):
         cluster.with_arrays(x=[1, 2])
@@ -629,7 +629,8 @@ def test_new_state_holds_nodes_usage_and_bound_pods():
     assert state.schema.names == ("cpu", "memory", "pods", "gpu")
     assert np.array_equal(state.requested[:3], cluster.requested())
     assert state.requested[0].tolist() == [900, 7, 10]
-    assert state.requested[1, 0] == 5  # more than the node's 1 byte: seen in a real cluster, so not refused
+    # Exceeds the node's 1 byte. Real clusters can be overcommitted, so this is accepted.
+    assert state.requested[1, 0] == 5
     columns = state.node_columns()
     assert list(columns.names) == ["a", "b", "c"]
     assert columns.state.tolist() == [0, 3, 1]
@@ -640,7 +641,7 @@ def test_new_state_holds_nodes_usage_and_bound_pods():
     assert cluster.new_state() is not cluster.new_state()
 
 
-def test_they_look_well_in_a_notebook():
+def test_reprs_summarize_and_escape_names():
     cluster = Cluster.from_frame({"node": ["<b>"], "cpu": [4], "memory": ["8Gi"], "zone": ["<i>"]})
     text = cluster._repr_html_()
     assert "&lt;i&gt;" in text

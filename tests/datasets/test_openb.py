@@ -1,4 +1,4 @@
-"""openb: the embedded tables, and the published CSVs where they are at hand."""
+"""The openb data set: the embedded tables, and the published CSVs if they are available."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def folder(tmp_path):
     return tmp_path
 
 
-def test_the_embedded_tables_have_the_published_totals():
+def test_embedded_tables_have_the_published_totals():
     cluster, workload = openb()
     gpu = cluster.schema.index("gpu")
     assert (len(cluster), len(workload)) == (1213, 8152)
@@ -40,7 +40,7 @@ def test_the_embedded_tables_have_the_published_totals():
     assert len(np.unique(cluster.allocatable.T, axis=0)) == 15
 
 
-def test_the_embedded_cluster_knows_its_gpu_models():
+def test_embedded_cluster_has_the_published_gpu_models():
     cluster, _ = openb()
     models = cluster.labels["gpu-model"].to_array()
     gpus = cluster.allocatable[cluster.schema.index("gpu")] // 1000
@@ -50,7 +50,7 @@ def test_the_embedded_cluster_knows_its_gpu_models():
         "V100M16": (55, 195), "A10": (2, 2)}  # fmt: skip
 
 
-def test_the_embedded_order_is_always_the_same_and_mixed():
+def test_embedded_order_is_deterministic_and_shuffled():
     (cluster, workload), (again, pods_again) = openb(), openb()
     assert cluster.content_hash() == again.content_hash()
     assert workload.content_hash() == pods_again.content_hash()
@@ -59,12 +59,12 @@ def test_the_embedded_order_is_always_the_same_and_mixed():
     assert 0.9 < early < 1.1
 
 
-def test_no_pod_limit_binds():
+def test_pod_limit_exceeds_the_core_count():
     cluster, _ = openb()
     assert (cluster.allocatable[2] * 1000 > cluster.allocatable[0]).all()
 
 
-def test_source_and_terms_come_along():
+def test_source_includes_citation_and_terms():
     for one in openb():
         assert OPENB_CARD in one.source
         assert OPENB_CARD.splitlines()[2] not in one._repr_html_()
@@ -73,7 +73,7 @@ def test_source_and_terms_come_along():
 
 
 @published
-def test_the_tables_are_the_published_lists_counted():
+def test_embedded_shapes_match_the_published_lists():
     for embedded, read in zip(openb(), openb(PUBLISHED), strict=True):
         amounts = [one.allocatable.T if hasattr(one, "allocatable") else one.requests for one in (embedded, read)]
         shapes = [np.unique(rows[:, [0, 1, 3]], axis=0, return_counts=True) for rows in amounts]
@@ -87,7 +87,7 @@ def test_the_tables_are_the_published_lists_counted():
 
 
 @published
-def test_other_published_lists():
+def test_other_published_lists_are_read():
     cluster, workload = openb(PUBLISHED, pods="gpuspec33", nodes="all")
     assert len(cluster) == 1523
     assert cluster.labels["gpu-model"][0] is None
@@ -95,7 +95,7 @@ def test_other_published_lists():
     assert len(openb(PUBLISHED, pods="multigpu50")[1]) == 9061
 
 
-def test_the_csvs_are_read_row_by_row(folder):
+def test_csv_rows_are_read_in_order(folder):
     cluster, workload = openb(folder)
     assert list(cluster.names) == ["n-0", "n-1"]
     assert cluster.allocatable[[0, 1, 3]].T.tolist() == [[8000, 2**35, 1000], [32_000, 2**37, 0]]
@@ -106,7 +106,7 @@ def test_the_csvs_are_read_row_by_row(folder):
     assert workload.labels["qos"].to_array().tolist() == ["LS", "BE"]
 
 
-def test_files_can_be_named(folder, monkeypatch):
+def test_custom_file_names_are_accepted(folder, monkeypatch):
     (folder / "mine.csv").write_text(PODS)
     assert len(openb(folder, pods="mine.csv")[1]) == 2
     monkeypatch.chdir(folder)
@@ -125,13 +125,13 @@ def test_files_can_be_named(folder, monkeypatch):
         ("12288", "12288x", r"line 2, column memory_mib: '12288x' is not a quantity"),
     ],
 )
-def test_a_bad_cell_is_named_by_file_line_and_column(folder, old, new, message):
+def test_invalid_cell_error_names_file_line_and_column(folder, old, new, message):
     (folder / "openb_pod_list_default.csv").write_text(PODS.replace(old, new))
     with pytest.raises(InputError, match=message):
         openb(folder)
 
 
-def test_what_is_not_there_is_said_with_what_is(folder):
+def test_unknown_list_folder_or_file_is_reported(folder):
     with pytest.raises(UnknownName, match=r"unknown pod list 'defalt'; did you mean 'default'\?"):
         openb(folder, pods="defalt")
     with pytest.raises(InputError, match="there is no such folder"):
@@ -142,5 +142,5 @@ def test_what_is_not_there_is_said_with_what_is(folder):
         openb(folder, pods="none.csv")
 
 
-def test_the_module_of_datasets_is_small():
+def test_datasets_exports_only_its_public_names():
     assert set(datasets.__all__) == {"OPENB_CARD", "ZONE", "Cluster", "Workload", "openb", "swf", "webshop"}

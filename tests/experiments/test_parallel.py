@@ -1,4 +1,4 @@
-"""Work side by side: the same comes of it wherever it is done, and nobody goes on when nobody listens."""
+"""`run_in_processes`: results, errors, cancellation and cleanup of worker processes."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ def squared_by(number):
 
 
 @pytest.mark.parametrize("workers", [1, 2])
-def test_each_task_is_done_once(workers):
+def test_each_task_runs_once(workers):
     found = dict(run_in_processes(squared_by, range(5), workers))
     assert {number: square for number, (square, _) in found.items()} == {number: number**2 for number in range(5)}
     assert (os.getpid() in {process for _, process in found.values()}) == (workers == 1)
 
 
-def test_long_work_is_shared_once_it_has_lasted(monkeypatch):
+def test_pool_starts_after_the_delay(monkeypatch):
     monkeypatch.setattr(module, "POOL_START_DELAY_S", 0.2)
     monkeypatch.setattr("loky.cpu_count", lambda: 2)
     here = os.getpid()
@@ -45,12 +45,12 @@ def test_long_work_is_shared_once_it_has_lasted(monkeypatch):
     assert here not in {found[number] for number in (1, 2, 3)}
 
 
-def test_what_cannot_leave_this_process_is_done_here():
+def test_unpicklable_tasks_run_in_the_calling_process():
     locks = [threading.Lock(), threading.Lock()]
     assert dict(run_in_processes(lambda lock: lock.locked(), locks, 2)) == {0: False, 1: False}
 
 
-def test_what_a_task_raises_comes_through():
+def test_task_and_worker_errors_propagate():
     def fails(number):
         raise UnknownName("policy", "best-fitt", ["best-fit"])
 
@@ -88,13 +88,13 @@ print(sorted(run_in_processes(Mine(), range(3), 2)))
 """
 
 
-def test_a_plain_script_may_use_it(tmp_path):
+def test_script_needs_no_main_guard(tmp_path):
     (tmp_path / "mine.py").write_text(SCRIPT)
     run = subprocess.run([sys.executable, tmp_path / "mine.py"], capture_output=True, text=True, check=True)
     assert run.stdout == "[(0, 0), (1, 10), (2, 20)]\n"
 
 
-def test_every_error_goes_from_one_process_to_another():
+def test_errors_survive_pickling():
     unknown = UnknownName("node", "nod-1", ["node-1"], "In this cluster.")
     for error in (unknown, Interrupted("stopped", partial=3), errors.OutputError("no room"), InputError("x", 1)):
         again = pickle.loads(pickle.dumps(error))
@@ -114,7 +114,7 @@ except KeyboardInterrupt:
 
 
 @pytest.mark.parametrize("after_s", [0.3, 1.5])
-def test_ctrl_c_ends_them_without_a_word(after_s, tmp_path):
+def test_ctrl_c_stops_workers_silently(after_s, tmp_path):
     (tmp_path / "mine.py").write_text(INTERRUPTED)
     run = subprocess.Popen(
         [sys.executable, tmp_path / "mine.py"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
@@ -122,7 +122,7 @@ def test_ctrl_c_ends_them_without_a_word(after_s, tmp_path):
     )  # fmt: skip
     assert run.stdout.readline() == "begins\n"
     time.sleep(after_s)
-    # As a terminal does: all processes of the session hear it.
+    # Like a terminal, signal the whole process group.
     os.killpg(run.pid, signal.SIGINT)
     assert run.communicate(timeout=30) == ("stopped\n", "")
 

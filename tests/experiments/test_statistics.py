@@ -1,4 +1,4 @@
-"""Intervals and tests over seeds: against slow twins, and against distributions whose truth is known."""
+"""Confidence intervals and significance tests, against reference implementations and known distributions."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ samples = st.lists(st.floats(-1e6, 1e6), min_size=2, max_size=12)
 
 
 def naive_interval(values: list[float], resamples: int) -> tuple[float, float]:
-    """The expanded percentile interval with Python's own dice and the formula as it stands in the paper."""
+    """Compute the expanded percentile interval with the `random` module and the published formula."""
     n = len(values)
     dice = random.Random(1)
     means = sorted(sum(dice.choices(values, k=n)) / n for _ in range(resamples))
@@ -43,27 +43,27 @@ def naive_sign_flip_p(values: list[float]) -> float:
     return sum(outcome >= outcomes[0] - slack for outcome in outcomes) / len(outcomes)
 
 
-def test_interval_is_near_its_twin() -> None:
+def test_interval_is_close_to_the_reference() -> None:
     values = np.random.default_rng(7).gamma(2.0, size=10).tolist()
     found = bootstrap_mean(values)
     low, high = naive_interval(values, 20_000)
-    # Two bootstraps of one sample differ by their dice: a tail quantile of 10,000 means is good to a few percent.
+    # Two bootstraps differ by sampling noise: a tail quantile of 10,000 means is accurate to a few percent.
     assert found.low == pytest.approx(low, abs=0.05 * (high - low))
     assert found.high == pytest.approx(high, abs=0.05 * (high - low))
 
 
-def test_of_few_values_the_interval_is_students() -> None:
+def test_small_sample_uses_the_student_interval() -> None:
     found = bootstrap_mean([1.0, 2.0, 6.0])
     assert (found.low, found.mean, found.high) == pytest.approx((3 - 6.5724, 3.0, 3 + 6.5724), abs=1e-4)
 
 
-def test_the_last_bit_is_no_difference() -> None:
+def test_rounding_error_is_not_a_difference() -> None:
     (found,) = paired_differences(np.full((1, 8), 0.1 + 0.2), np.full(8, 0.3))
     assert found.verdict == "equal"
 
 
 @given(samples.filter(lambda values: len(values) >= 5))
-def test_interval_holds_the_mean_and_stays_within_the_sample(values: list[float]) -> None:
+def test_interval_contains_the_mean_and_stays_within_the_sample(values: list[float]) -> None:
     found = bootstrap_mean(values)
     slack = 1e-9 * max(map(abs, values))
     assert min(values) - slack <= found.low <= found.mean + slack
@@ -96,7 +96,7 @@ def test_one_value_has_no_interval() -> None:
     ("draw", "truth", "least"),
     [("normal", 5.0, 0.92), ("exponential", 1.0, 0.87), ("two values", 0.5, 0.90)],
 )
-def test_95_percent_intervals_hold_the_truth_about_that_often(
+def test_intervals_have_about_95_percent_coverage(
     draw: str, truth: float, least: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Ten seeds, as compare() draws by default. A skewed distribution costs a few percent, as is known."""
@@ -112,26 +112,25 @@ def test_95_percent_intervals_hold_the_truth_about_that_often(
 
 
 @given(st.lists(st.integers(-5, 5).map(float), min_size=1, max_size=8))
-def test_sign_flip_equals_its_twin(values: list[float]) -> None:
+def test_sign_flip_matches_the_reference(values: list[float]) -> None:
     assert sign_flip_p(values) == naive_sign_flip_p(values)
 
 
-def test_sign_flip_by_hand() -> None:
+def test_sign_flip_matches_a_worked_example() -> None:
     # Of the 8 sign patterns of (1, 2, 3), the sums of +++ and --- alone reach 6.
     assert sign_flip_p([1.0, 2.0, 3.0]) == 2 / 8
 
 
-def test_sign_flip_draws_where_it_cannot_try_all() -> None:
+def test_sampled_sign_flip_approximates_the_t_test() -> None:
     dice = np.random.default_rng(3)
     values = dice.normal(0.4, 1.0, 40)
-    # As Student's test has it.
     t = values.mean() / (values.std(ddof=1) / math.sqrt(40))
     assert sign_flip_p(values) == pytest.approx(2 * special.stdtr(39, -abs(t)), abs=0.01)
     assert 0.0 < sign_flip_p(dice.normal(9.0, 1.0, 40)) < 1e-4
 
 
 @given(st.lists(st.floats(0, 1), min_size=1, max_size=8))
-def test_holm_equals_its_twin(p_values: list[float]) -> None:
+def test_holm_matches_the_reference(p_values: list[float]) -> None:
     found = holm(p_values)
     m = len(p_values)
     for rank, i in enumerate(sorted(range(m), key=lambda i: p_values[i])):
@@ -139,7 +138,7 @@ def test_holm_equals_its_twin(p_values: list[float]) -> None:
         assert found[i] == min(1.0, max((m - k) * p for k, p in enumerate(before)))
 
 
-def test_what_is_said_of_differences() -> None:
+def test_paired_differences_have_the_expected_verdicts() -> None:
     dice = np.random.default_rng(5)
     baseline = dice.normal(50.0, 5.0, 10)
     # The order moves every policy by 5; paired, a shift of 1 shows through noise of 0.1.
@@ -153,21 +152,21 @@ def test_what_is_said_of_differences() -> None:
     assert found[1].interval.holds(0.0)
 
 
-def test_a_few_seeds_say_nothing_however_large_the_difference() -> None:
+def test_too_few_seeds_are_never_significant() -> None:
     baseline = np.array([1.0, 2.0, 3.0])
     assert paired_differences(baseline[None] + 100.0, baseline)[0].verdict == "too few seeds"
     assert paired_differences(baseline[None, :1] + 100.0, baseline[:1])[0].verdict == "too few seeds"
 
 
 @pytest.mark.parametrize("comparisons", [1, 5, 9, 20])
-def test_seeds_needed_are_just_enough(comparisons: int) -> None:
+def test_seeds_needed_is_minimal(comparisons: int) -> None:
     n = seeds_needed(comparisons)
     assert holm([sign_flip_p(np.ones(n))] * comparisons).max() <= 0.05
     assert holm([sign_flip_p(np.ones(n - 1))] * comparisons).max() > 0.05
 
 
-def test_policies_that_are_alike_are_seldom_called_different(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nine policies that differ from the baseline by luck alone: a false alarm in at most about 5 % of comparisons."""
+def test_false_positive_rate_is_controlled(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nine policies differ from the baseline only by chance, so about 5 % of comparisons may report a difference."""
     monkeypatch.setattr(statistics, "RESAMPLES", 500)
     dice = np.random.default_rng(13)
     alarms = [
@@ -178,7 +177,7 @@ def test_policies_that_are_alike_are_seldom_called_different(monkeypatch: pytest
 
 
 def naive_range_p(values: list[list[int]], gap: float) -> float:
-    """By all ways to deal each seed's values among the policies. values : by seed"""
+    """Enumerate all assignments of each seed's values to the policies. `values` has one row per seed."""
     far, count = 0, 0
     for dealt in itertools.product(*(itertools.permutations(seed) for seed in values)):
         sums = [sum(column) for column in zip(*dealt, strict=True)]
@@ -187,7 +186,7 @@ def naive_range_p(values: list[list[int]], gap: float) -> float:
     return far / count
 
 
-def test_range_p_is_near_its_twin() -> None:
+def test_range_p_is_close_to_the_reference() -> None:
     dice = random.Random(3)
     for _ in range(5):
         values = [[dice.randrange(9) for _ in range(3)] for _ in range(4)]
@@ -196,12 +195,12 @@ def test_range_p_is_near_its_twin() -> None:
 
 
 @pytest.mark.long
-def test_the_luckiest_of_many_that_are_alike_is_seldom_called_the_best() -> None:
+def test_behind_best_has_few_false_positives_and_high_power() -> None:
     dice, wrong, found = np.random.default_rng(5), 0, 0
     for _ in range(60):
         alike = dice.normal(size=(8, 10)) + dice.normal(scale=3, size=10)
         wrong += behind_best(alike, int(alike.mean(axis=1).argmax())).any()
-        # Three of them really worse.
+        # Make three policies truly worse.
         alike[:3] -= 3.0
         behind = behind_best(alike, int(alike.mean(axis=1).argmax()))
         found += behind[:3].sum()

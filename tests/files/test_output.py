@@ -112,7 +112,7 @@ def test_log_keeps_only_whole_lines(tmp_path):
     assert contents(tmp_path) == {"runs.csv": b"head\nrow\n"}
 
 
-def test_locked_folder_refuses_a_second_result_but_not_a_single_file(folder):
+def test_locked_folder_rejects_a_second_result_but_not_a_single_file(folder):
     with OutputFolder(folder) as output:
         output.write_text("a.csv", "new")
         with pytest.raises(OutputError, match="another k8slab run"), OutputFolder(folder / "figures" / ".."):

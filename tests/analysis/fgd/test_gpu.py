@@ -1,4 +1,4 @@
-"""What is said of the GPUs of any placement: equal to the study's own numbers, and right by hand."""
+"""GPU metrics of a placement, checked against the FGD study's code and against worked examples."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.gpu_inputs import cluster_of, workload_of
 
 @pytest.mark.long
 @pytest.mark.parametrize(("label", "name"), [("06-FGD", "fgd"), ("04-GpuPacking", "fgd-gpu-packing")])
-def test_they_are_the_studys_numbers(label, name):
+def test_metrics_match_the_fgd_study_run(label, name):
     trace = read_trace(None, "default")
     arrivals = trace.arrivals(42)
     cluster, workload = k8slab.datasets.openb()
@@ -39,8 +39,8 @@ def test_they_are_the_studys_numbers(label, name):
     assert classes["gpus"].sum() == pytest.approx((milli - run.used[count - 1]) / 1000)
 
 
-def test_by_hand():
-    """Typical is the pod of 600: after the first, 400 are left that it can't use, and the second changes nothing."""
+def test_metrics_match_a_worked_example():
+    """The typical pod requests 600. The first pod leaves an unusable 400, and the second is unschedulable."""
     cluster = cluster_of([(64_000, 9, 1, 0)])
     placement = k8slab.schedule(cluster, workload_of([(0, 600, 1, "")], [(0, 0)] * 2), "fgd")
     curve = gpu_curves(placement).drop(columns="pod")
@@ -50,21 +50,21 @@ def test_by_hand():
     assert lacking["q2_lack_gpu"] == pytest.approx(0.4)
 
 
-def test_a_policy_that_does_not_tell_devices_apart_is_measured_too():
+def test_pooled_placement_has_gpu_curves():
     cluster = cluster_of([(64_000, 9, 2, 0)])
     workload = workload_of([(0, 600, 1, ""), (0, 500, 1, "")], [(0, 0), (0, 0), (1, 0)])
     curve = gpu_curves(k8slab.schedule(cluster, workload, "best-fit", gpu_model="pooled"))
     assert curve["allocated_percent"].tolist() == [30.0, 60.0, 85.0]
 
 
-def test_who_leaves_gives_its_gpu_back():
+def test_departed_pod_frees_its_gpu():
     work = workload_of([(0, 1000, 1, ""), (0, 500, 1, ""), (0, 200, 1, "")], [(0, 0), (1, 0), (2, 0)])
     placement = k8slab.schedule(cluster_of([(64_000, 9, 1, 0)]), work, "fgd", departures=[1, 2, -1])
     assert gpu_curves(placement)["allocated_percent"].tolist() == [100.0, 50.0, 20.0]
     assert gpu_classes(placement)["gpus"].sum() == pytest.approx(0.8)
 
 
-def test_who_had_to_go_gives_its_gpu_back_and_had_found_a_node():
+def test_preempted_pod_frees_its_gpu_and_is_not_a_failure():
     shapes, pods = [(0, 1000, 1, ""), (0, 500, 1, "")], [(0, 0), (1, 0), (0, 0)]
     ranked = k8slab.Workload.from_frame(workload_of(shapes, pods).to_frame().assign(priority=[0, 9, 0]))
     preempting = k8slab.policy("fgd").with_post_filter(k8slab.policy("kube-default").post_filter)
@@ -80,18 +80,18 @@ def placements():
 
 
 @pytest.mark.parametrize("column", ["allocated_percent", "fragmented_percent", "fragmented_of_idle_percent"])
-def test_the_plot_shows_the_curves(column):
+def test_curve_plot_shows_the_frame_values(column):
     ax = gpu_curve(placements(), column)
     for line, placement in zip(ax.get_lines(), placements().values(), strict=True):
         assert line.get_ydata().tolist() == gpu_curves(placement)[column].tolist()
 
 
-def test_a_curve_that_is_none():
+def test_unknown_curve_suggests_the_closest_name():
     with pytest.raises(UnknownName, match="unknown curve 'fragmented'; did you mean 'fragmented_percent'"):
         gpu_curve(placements(), "fragmented")
 
 
-def test_the_bars_show_the_classes_and_the_failures():
+def test_bar_plots_show_classes_and_failures():
     found = placements()
     ax = class_bars(found)
     for y, placement in enumerate(found.values()):
@@ -105,7 +105,7 @@ def test_the_bars_show_the_classes_and_the_failures():
     assert not failure_bars(nothing).patches
 
 
-def test_a_cluster_without_gpus_is_refused():
+def test_cluster_without_gpus_is_rejected():
     placement = k8slab.schedule(k8slab.Cluster.synthetic(3), k8slab.Workload.synthetic(5), "best-fit")
     with pytest.raises(InputError, match="the cluster has no GPUs"):
         gpu_curves(placement)

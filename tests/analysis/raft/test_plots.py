@@ -1,4 +1,4 @@
-"""Pictures of Raft show the data that they are given; the animation is a picture that any browser moves."""
+"""Raft plots show the data of their run, and the animation is a self-contained SVG."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ def run():
 
 
 def bars(ax, color):
-    """(begin, end) of the bars of a colour, by lane."""
+    """Return the sorted (start, end) of the bars with this color."""
     found = [patch for patch in ax.patches if isinstance(patch, Rectangle) and to_hex(patch.get_facecolor()) == color]
     return sorted((p.get_x(), p.get_x() + p.get_width()) for p in found)
 
 
-def test_the_timeline_shows_who_led_when(run):
+def test_timeline_shows_leader_and_down_intervals(run):
     ax = run.plot.timeline()
     led = run.leadership()
     spans = led[led["leaders"] > 0][["from_ns", "until_ns"]] / MS
@@ -51,7 +51,7 @@ def test_the_timeline_shows_who_led_when(run):
     assert ax.get_xlabel() == "Simulated time (ms)"
 
 
-def test_the_timeline_shows_each_message_and_where_it_was_lost(run):
+def test_timeline_shows_sent_and_lost_messages(run):
     ax = run.plot.timeline(100, 400, messages=True)
     sent = run.messages()
     shown = sent[sent["sent_ns"].between(100 * MS, 400 * MS)]
@@ -61,18 +61,18 @@ def test_the_timeline_shows_each_message_and_where_it_was_lost(run):
     assert not run.plot.timeline(100, 400, messages=False).collections
 
 
-def test_the_log_picture_has_a_cell_an_entry(run):
+def test_log_plot_has_one_cell_per_entry(run):
     ax = run.plot.log()
     entries = sum(log.base_index + len(log.terms) for log in run.logs)
     assert len(ax.patches) == entries
-    assert len(ax.lines) == 5  # how far each has committed
+    assert len(ax.lines) == 5  # one commit index per member
     few = log_picture(run, entries=3)
     assert len(few.patches) == 15
     with pytest.raises(InputError, match="no logs"):
         log_picture(replace(run, logs=()))
 
 
-def test_distributions_rise_to_all_and_carry_published_marks():
+def test_distribution_reaches_100_percent_and_shows_published_values():
     elections = raft.after_crash((150, 300), trials=500)
     ax = distribution_plot({"150-300": elections}, {"150-300": raft.published_curve("16", "150-300")})
     line, marks = ax.lines
@@ -80,23 +80,23 @@ def test_distributions_rise_to_all_and_carry_published_marks():
     assert line.get_xdata()[-1] == elections.time.max()
     assert marks.get_xdata()[7] == 171.3
     assert ax.get_xlabel() == "time without a leader (ms)"
-    # What never was over is not drawn, but counts.
+    # Unfinished trials are not drawn, but count in the total.
     assert distribution_plot({"a": [1.0, 2.0, np.inf, np.inf]}).lines[0].get_ydata().max() == 50.0
 
 
-def test_writes_have_a_distribution_too(run):
+def test_latency_plot_shows_commit_latencies(run):
     assert run.plot.latency().lines[0].get_xdata().max() == pytest.approx(run.commit_latency_ns().max() / MS)
     with pytest.raises(InputError, match="no write"):
         replace(run, history=()).plot.latency()
 
 
 @pytest.mark.parametrize("times", [{}, {"a": []}, {"a": [np.inf]}], ids=str)
-def test_a_distribution_of_nothing_is_refused(times):
+def test_empty_distribution_is_rejected(times):
     with pytest.raises(InputError):
         distribution_plot(times)
 
 
-def test_an_ablation_is_a_line_a_set_of_switches():
+def test_ablation_plot_has_one_line_per_configuration():
     ablation = raft.ablate_elections("loss", [0.0, 0.3], trials=5, minutes=0.1, progress=False)
     ax = ablation.plot("leaders_per_minute")
     assert [line.get_label() for line in ax.lines] == ["neither", "pre-vote", "check-quorum", "both"]
@@ -107,7 +107,7 @@ def test_an_ablation_is_a_line_a_set_of_switches():
         ablation.plot("leader_per_minute")
 
 
-def test_the_animation_moves_every_message_between_its_members(run):
+def test_animation_shows_every_message(run):
     film = run.plot.animation(100, 400, seconds=10)
     root = ElementTree.fromstring(film.svg)
     sent = run.messages()
@@ -123,18 +123,18 @@ def test_the_animation_moves_every_message_between_its_members(run):
     assert film._repr_html_().startswith("<svg")
 
 
-def test_an_animation_is_a_page_of_its_own(run, tmp_path):
+def test_animation_is_saved_as_an_html_page(run, tmp_path):
     page = run.plot.animation(100, 200).save(tmp_path / "run.html")
     assert page.read_text(encoding="utf-8").startswith("<!doctype html>")
 
 
 @pytest.mark.parametrize("draw", ["timeline", "animation"])
-def test_a_time_that_is_none_is_refused(run, draw):
+def test_empty_time_range_is_rejected(run, draw):
     with pytest.raises(InputError, match="until_ms=300"):
         getattr(run.plot, draw)(300, 300)
 
 
-def test_published_curves_are_those_of_the_thesis():
+def test_published_curves_match_the_thesis():
     curve = raft.published_curve("9.10", "f=2")
     assert isinstance(curve, pd.DataFrame)
     assert curve.loc[curve["share"] == 0.5, "time_ms"].item() == pytest.approx(598.5, abs=0.2)

@@ -1,4 +1,4 @@
-"""What a placement says of an instant is what its run saw then, whoever has left since."""
+"""Replaying a placement restores the state at each arrival, even if pods have left since."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.strategies import examples
 
 @st.composite
 def churns(draw: st.DrawFn) -> Placement:
-    """Pods that come, leave, preempt others and were promised nodes."""
+    """Draw a placement with departures, preemption and nominated pods."""
     scenario = draw(sequences())
     names = [node["metadata"]["name"] for node in scenario["nodes"]["items"]]
     pending: list[Object] = scenario["pending"]["items"]
@@ -39,14 +39,14 @@ def churns(draw: st.DrawFn) -> Placement:
 
 @settings(max_examples=examples(20))
 @given(churns())
-def test_every_decision_is_found_again(placement: Placement) -> None:
+def test_replay_reproduces_every_decision(placement: Placement) -> None:
     for row in range(len(placement)):
-        placement.explain(row)  # which checks that it comes to the node that the pod got
+        placement.explain(row)  # raises if the replay chooses another node
 
 
 @settings(max_examples=examples(20))
 @given(churns())
-def test_all_at_once_is_the_same_as_one_by_one(placement: Placement) -> None:
+def test_direct_snapshot_matches_incremental_replay(placement: Placement) -> None:
     retrace = PlacementReplay(placement, placement._initial_snapshot(placement.policy))
     for number in range(len(placement) + 1):
         there, at_once = retrace.before(number), placement.snapshot(number)
@@ -57,7 +57,7 @@ def test_all_at_once_is_the_same_as_one_by_one(placement: Placement) -> None:
 @pytest.mark.parametrize("name", gpu_policy_names())
 @settings(max_examples=examples(10))
 @given(case=CASES.filter(lambda case: len(case[1][1])), preempts=st.booleans(), data=st.data())
-def test_gpus_are_those_that_the_run_dealt_out(name: str, case, preempts: bool, data: st.DataObject) -> None:
+def test_replayed_gpu_assignments_match_the_run(name: str, case, preempts: bool, data: st.DataObject) -> None:
     rows, (shapes, pods, _) = case
     work = gpu_workload_of(shapes, pods)
     ranks = data.draw(st.lists(st.sampled_from([0, 0, 5]), min_size=len(pods), max_size=len(pods)))
@@ -74,11 +74,11 @@ def test_gpus_are_those_that_the_run_dealt_out(name: str, case, preempts: bool, 
         placement.explain(row)
 
 
-# -- by hand -------------------------------------------------------------------------
+# -- Worked examples -----------------------------------------------------------------
 
 
-def test_who_left_gave_its_gpu_back_and_the_others_keep_theirs() -> None:
-    """w and x have a GPU each, y shares w's. Once w has left neither is free altogether, so z finds none."""
+def test_departure_frees_only_its_own_gpu_share() -> None:
+    """p-0 and p-2 share a GPU, and p-1 has the other. After p-0 leaves, neither is entirely free for p-3."""
     cluster = gpu_cluster_of([(64_000, 9, 2, 0)])
     work = gpu_workload_of([(0, 600, 1, ""), (0, 300, 1, ""), (0, 1000, 1, "")], [(0, 0), (0, 0), (1, 0), (2, 0)])
     placement = k8slab.schedule(cluster, work, "fgd-best-fit", departures=[3, -1, -1, -1])
@@ -88,7 +88,7 @@ def test_who_left_gave_its_gpu_back_and_the_others_keep_theirs() -> None:
     assert placement.explain("p-3").message == full
 
 
-def test_who_came_to_a_promised_node_and_left_keeps_no_room_there() -> None:
+def test_departed_nominated_pod_reserves_no_capacity() -> None:
     def pod(name: str, **status: str) -> Object:
         container = {"name": "c", "resources": {"requests": {"cpu": "1"}}}
         return {"kind": "Pod", "metadata": {"name": name}, "spec": {"containers": [container]}, "status": status}

@@ -1,4 +1,4 @@
-"""The report: one file, complete, the same each time, and its code runs."""
+"""The comparison report is self-contained, complete and deterministic, and its sample code runs."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def html(comparison: Comparison) -> str:
 
 
 class _Page(HTMLParser):
-    """Every tag with its attributes, the text, and whether tags close in the order they open."""
+    """Collects the tags and text of a page, and checks that the tags nest."""
 
     def __init__(self, html: str) -> None:
         super().__init__()
@@ -53,7 +53,7 @@ class _Page(HTMLParser):
         self.text += data
 
 
-def test_it_needs_no_other_file(html: str) -> None:
+def test_report_is_self_contained(html: str) -> None:
     page = _Page(html)
     for tag, attributes in page.tags:
         assert tag not in ("script", "link", "iframe", "object")
@@ -64,7 +64,7 @@ def test_it_needs_no_other_file(html: str) -> None:
     assert "@import" not in style
 
 
-def test_pictures_are_inside_and_say_what_they_show(html: str) -> None:
+def test_images_are_embedded_and_have_alt_text(html: str) -> None:
     images = [attributes for tag, attributes in _Page(html).tags if tag == "img"]
     assert len(images) == 8
     for attributes in images:
@@ -77,10 +77,10 @@ def test_pictures_are_inside_and_say_what_they_show(html: str) -> None:
         assert "http" not in re.sub(names, "", svg, flags=re.DOTALL)
 
 
-def test_it_says_what_was_asked_and_what_came_out(comparison: Comparison, html: str) -> None:
+def test_report_shows_inputs_and_results(comparison: Comparison, html: str) -> None:
     text = " ".join(_Page(html).text.split())
     assert comparison.answer() in text
-    assert "3 scheduling policies on" not in text  # few policies are called by their names
+    assert "3 scheduling policies on" not in text  # up to three policies are listed by name
     assert "kube-default, best-fit and first-fit on 12 nodes and 240 pods" in text
     manifest = comparison.manifest()
     for piece in (manifest["cluster"]["sha256"], manifest["workload"]["sha256"], manifest["result"]["sha256"]):
@@ -91,14 +91,16 @@ def test_it_says_what_was_asked_and_what_came_out(comparison: Comparison, html: 
         assert heading in text
 
 
-def test_the_same_comparison_gives_the_same_bytes_and_leaves_no_figure_open(comparison: Comparison, html: str) -> None:
+def test_rendering_is_deterministic_and_closes_its_figures(comparison: Comparison, html: str) -> None:
     before = plt.get_fignums()
     assert render(comparison) == html
     assert plt.get_fignums() == before
 
 
 @pytest.mark.long
-def test_its_code_runs(comparison: Comparison, html: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sample_code_reproduces_the_comparison(
+    comparison: Comparison, html: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     code = _code(html)
     assert "k8slab.Cluster.synthetic(12, zones=3, seed=3)" in code
     monkeypatch.chdir(tmp_path)
@@ -108,7 +110,7 @@ def test_its_code_runs(comparison: Comparison, html: str, tmp_path: Path, monkey
     again = namespace["comparison"]
     assert isinstance(again, Comparison)
     assert again.content_hash() == comparison.content_hash()
-    assert (tmp_path / "mine.html").stat().st_size > 100_000
+    assert (tmp_path / "custom.html").stat().st_size > 100_000
 
 
 def _code(html: str) -> str:
@@ -130,7 +132,7 @@ def _code(html: str) -> str:
 
 
 @pytest.mark.usefixtures("undrawn")
-def test_whatever_stands_in_names_and_sources_is_text(comparison: Comparison) -> None:
+def test_names_and_sources_are_escaped(comparison: Comparison) -> None:
     hostile = "<script>alert('x')</script>&amp;"
     cluster = replace(comparison.cluster, source=hostile)
     policy = k8slab.policy("best-fit").renamed(hostile)
@@ -148,12 +150,14 @@ def test_whatever_stands_in_names_and_sources_is_text(comparison: Comparison) ->
         pytest.param(["best-fit", "random"], 1, marks=pytest.mark.long),
     ],
 )
-def test_few_policies_and_few_seeds(comparison: Comparison, policies: list[str], seeds: int) -> None:
+def test_report_with_few_policies_or_seeds_shows_no_nan(
+    comparison: Comparison, policies: list[str], seeds: int
+) -> None:
     result = k8slab.compare(comparison.cluster, comparison.workload, policies, range(seeds), progress=False)
     assert "nan" not in _Page(render(result)).text.split()
 
 
-def test_pods_that_fit_nowhere(tmp_path: Path) -> None:
+def test_report_states_that_no_pod_was_placed(tmp_path: Path) -> None:
     giants = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": [1000, 1000], "memory": ["1Gi", "1Gi"]})
     result = k8slab.compare(k8slab.Cluster.synthetic(3), giants, ["best-fit", "random"], range(3), progress=False)
     path = result.to_html(tmp_path / "new" / "report.html")
@@ -161,14 +165,14 @@ def test_pods_that_fit_nowhere(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("undrawn")
-def test_an_unwritable_path(comparison: Comparison, tmp_path: Path) -> None:
+def test_unwritable_path_raises_output_error(comparison: Comparison, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(OutputError, match="cannot write"):
         comparison.to_html(tmp_path / "file" / "report.html")
 
 
 @pytest.mark.usefixtures("undrawn")
-def test_openb_is_loaded_by_its_name() -> None:
+def test_openb_report_shows_the_loader_and_citation() -> None:
     cluster, workload = k8slab.datasets.openb()
     few = workload.take(range(300))
     assert few.source == workload.source
@@ -179,7 +183,7 @@ def test_openb_is_loaded_by_its_name() -> None:
     assert "GPU model: devices" in _Page(html).text
 
 
-def test_many_policies_get_a_panel_each_the_fullest_first(comparison: Comparison) -> None:
+def test_allocation_panels_are_sorted_by_final_allocation(comparison: Comparison) -> None:
     from matplotlib.figure import Figure
 
     from k8slab.analysis.scheduling.comparison_plots import allocation_panels
@@ -195,7 +199,7 @@ def test_many_policies_get_a_panel_each_the_fullest_first(comparison: Comparison
         assert drawn.get_ydata()[-1] == pytest.approx(last[ax.get_title(loc="left")])
 
 
-def test_two_placements_of_one_workload_are_shaded_alike(comparison: Comparison) -> None:
+def test_placements_of_one_workload_have_the_same_legend(comparison: Comparison) -> None:
     from matplotlib.figure import Figure
 
     legends = []

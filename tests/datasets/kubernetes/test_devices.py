@@ -1,4 +1,4 @@
-"""GPUs in dumps: what device plug-ins count, and what gpu-share schedulers write into annotations."""
+"""GPUs in dumps: device plugin resources, and the annotations of GPU-sharing schedulers."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def annotated(name, on=None, **annotations):
     return made
 
 
-def test_gpu_share_annotations_are_gpus():
+def test_gpu_share_annotations_become_gpu_requests():
     source = dump(
         shared_node("a"),
         shared_node("b", "4", "P100"),
@@ -50,12 +50,12 @@ def test_gpu_share_annotations_are_gpus():
     state.check()
     assert state.node_devices.used.tolist() == [[1000, 1000, 0, 0], [0, 0, 460, 0]]
     placement = k8slab.schedule(cluster, workload, "fgd-best-fit")
-    # The model is known by open-gpu-share's own label; of node b GPU 2 has 540 left, so the share goes to another.
+    # The model comes from open-gpu-share's label. GPU 2 of node b has 540 left, so the share uses another GPU.
     assert placement.to_frame()["gpu_index"].tolist()[:2] == ["0", "1-3"]
     assert np.array(cluster.names)[placement.node_rows].tolist()[:2] == ["b", "b"]
 
 
-def test_device_plugins_and_slices_are_counted_as_kube_scheduler_does():
+def test_device_plugin_resources_and_mig_slices_are_counted():
     asked = [container(cpu="1", memory="1Gi")]
     asked[0]["resources"]["requests"] |= {"nvidia.com/mig-1g.5gb": "2"}
     has = {"nvidia.com/gpu": "4", "nvidia.com/mig-1g.5gb": "7"}
@@ -66,7 +66,7 @@ def test_device_plugins_and_slices_are_counted_as_kube_scheduler_does():
     assert cluster.new_state().node_devices.capacity.tolist() == [[1000] * 4]
 
 
-def test_memory_of_gpus_and_the_gpu_that_a_pod_got():
+def test_gpu_memory_is_charged_to_the_assigned_device():
     asked = [container(cpu="1", memory="1Gi")]
     asked[0]["resources"]["requests"] |= {"aliyun.com/gpu-mem": "6"}
     there = pod("p", "a", containers=asked)
@@ -77,7 +77,7 @@ def test_memory_of_gpus_and_the_gpu_that_a_pod_got():
     assert state.pod_devices.amounts.tolist() == [[0, 6]]
 
 
-def test_bound_devices_survive_a_file(tmp_path):
+def test_bound_devices_survive_save_and_load(tmp_path):
     source = dump(shared_node("a"), annotated("p", "a", gpu_milli="460", gpu_count="1", gpu_index="1"))
     cluster = Cluster.from_kubernetes(source)
     cluster.save(tmp_path / "nodes.csv")
@@ -104,19 +104,19 @@ def test_bound_devices_survive_a_file(tmp_path):
          r"Pod default/p: its annotations assign GPU 2, but Node n has 2, from 0 to 1"),
     ],
 )  # fmt: skip
-def test_what_no_pod_can_ask_is_named_by_object_and_field(annotations, message):
+def test_invalid_gpu_annotation_error_names_object_and_field(annotations, message):
     with pytest.raises(InputError, match=message):
         Cluster.from_kubernetes(dump(shared_node(), annotated("p", "n", **annotations)))
 
 
-def test_a_node_of_too_many_gpus():
+def test_node_with_too_many_gpus_is_rejected():
     with pytest.raises(
         InputError, match=r"Node n: status\.allocatable\.alibabacloud\.com/gpu-count is 64; expected at most 63"
     ):
         Cluster.from_kubernetes(dump(shared_node(count="64")))
 
 
-def test_a_label_that_names_no_device():
+def test_out_of_range_gpu_index_label_is_rejected():
     cluster = Cluster.from_kubernetes(
         dump(shared_node("a"), annotated("p", "a", gpu_milli="460", gpu_count="1", gpu_index="1"))
     )

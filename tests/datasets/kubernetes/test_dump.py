@@ -1,4 +1,4 @@
-"""Clusters and workloads from `kubectl get -o json`: dumps made by hand, and real ones where they are at hand."""
+"""Clusters and workloads from `kubectl get -o json`: constructed dumps, and real ones if they are available."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ def request(made, bound=False):
     return pod_request(ApiObject("Pod", made), bound=bound)
 
 
-# -- what a pod asks -------------------------------------------------------
+# -- Pod requests ----------------------------------------------------------
 
 
-def test_containers_add_up_after_each_quantity_is_rounded():
+def test_container_requests_are_rounded_before_summing():
     assert request(pod("p", containers=[container(cpu="0.4m")] * 3)) == {"cpu": 3, "pods": 1}
     both = [container(cpu="100m", memory="1Mi"), container(cpu=1, memory="0.5Mi")]
     assert request(pod("p", containers=both)) == {"cpu": 1100, "memory": 3 * 2**19, "pods": 1}
@@ -45,18 +45,18 @@ def test_init_containers_count_by_their_peak():
     assert asked == {"cpu": 300, "memory": 4 * 2**20, "pods": 1}
 
 
-def test_sidecars_stay_and_stand_beside_later_init_containers():
+def test_sidecar_requests_add_to_later_init_containers():
     init = [
         container(cpu="500m"),  # before the sidecar: alone
         container(cpu="100m", restartPolicy="Always"),
-        container(cpu="450m"),  # beside it: 550m
+        container(cpu="450m"),  # with the sidecar: 550m
     ]
     assert request(pod("p", containers=[container(cpu="200m")], initContainers=init))["cpu"] == 550
     assert request(pod("p", containers=[container(cpu="480m")], initContainers=init))["cpu"] == 580
     assert request(pod("p", containers=[container(cpu="200m")], initContainers=init[:2]))["cpu"] == 500
 
 
-def test_pod_level_requests_come_instead_and_overhead_on_top():
+def test_pod_level_requests_override_containers_and_overhead_is_added():
     made = pod(
         "p",
         containers=[container(cpu="100m", memory="1Mi")],
@@ -66,12 +66,12 @@ def test_pod_level_requests_come_instead_and_overhead_on_top():
     assert request(made) == {"cpu": 1050, "memory": 2**21, "pods": 1}
 
 
-def test_a_limit_stands_for_a_request_that_a_manifest_leaves_out():
+def test_missing_request_defaults_to_the_limit():
     limits = {"cpu": "2", "memory": "1Gi", "nvidia.com/gpu": "1"}
     main = {"name": "main", "resources": {"requests": {"cpu": "1"}, "limits": limits}}
     assert request(pod("p", containers=[main])) == {"cpu": 1000, "memory": 2**30, "nvidia.com/gpu": 1, "pods": 1}
     assert request(pod("p", containers=[container()], initContainers=[main]))["memory"] == 2**30
-    # The whole pod's limit counts where no container asks; of huge pages it does anyway.
+    # The pod-level limit applies if no container requests the resource, and always for huge pages.
     whole = {"limits": {"cpu": "3", "memory": "2Gi", "hugepages-2Mi": "4Mi"}}
     asking = container(cpu="1", memory=None)
     asking["resources"]["requests"]["hugepages-2Mi"] = "2Mi"
@@ -79,7 +79,7 @@ def test_a_limit_stands_for_a_request_that_a_manifest_leaves_out():
     assert asked == {"cpu": 1000, "memory": 2**31, "hugepages-2Mi": 2**22, "pods": 1}
 
 
-def test_a_resized_container_counts_by_the_largest_of_wish_and_state():
+def test_resized_container_counts_the_larger_of_spec_and_status():
     status = {
         "containerStatuses": [
             {"name": "main", "resources": {"requests": {"cpu": "700m"}}, "allocatedResources": {"memory": "9Mi"}}
@@ -93,7 +93,7 @@ def test_a_resized_container_counts_by_the_largest_of_wish_and_state():
     assert request(made, bound=True) == {"cpu": 700, "memory": 9 * 2**20, "pods": 1}
 
 
-def test_only_resources_that_the_scheduler_counts():
+def test_non_schedulable_resource_names_are_ignored():
     amounts = {"cpu": 1, "example.com/fpga": "2", "requests.example.com/x": 1, "odd": 1, "hugepages-2Mi": "4Mi"}
     made = pod("p", containers=[{"name": "main", "resources": {"requests": amounts}}])
     assert request(made) == {"cpu": 1000, "example.com/fpga": 2, "hugepages-2Mi": 2**22, "pods": 1}
@@ -102,7 +102,7 @@ def test_only_resources_that_the_scheduler_counts():
 # -- clusters --------------------------------------------------------------
 
 
-def test_a_dump_makes_a_cluster():
+def test_dump_is_read_into_a_cluster():
     cluster = Cluster.from_kubernetes(
         dump(
             node("a"),
@@ -148,13 +148,13 @@ UNREACHABLE, AWAY = "node.kubernetes.io/unreachable", "node.kubernetes.io/not-re
         ("Unknown", [UNREACHABLE], "unknown"),
         ("True", [], "ready"),
         (None, [], "ready"),
-        # kube-scheduler looks at taints alone, so a condition or a taint by itself makes no node unready.
+        # kube-scheduler checks only taints. A node is unready only if its condition and its taint agree.
         ("False", [], "ready"),
         ("Unknown", ["other"], "ready"),
         ("True", [AWAY, UNREACHABLE], "ready"),
     ],
 )
-def test_a_node_is_as_ready_as_its_taints_confirm(ready, taints, state):
+def test_node_is_unready_only_if_condition_and_taint_agree(ready, taints, state):
     conditions = [{"type": "DiskPressure", "status": "True"}, *([{"type": "Ready", "status": ready}] if ready else [])]
     made = node("a", status={"allocatable": {"cpu": 1}, "conditions": conditions})
     made["spec"] = {"taints": [{"key": key, "effect": "NoExecute"} for key in taints]}
@@ -163,19 +163,19 @@ def test_a_node_is_as_ready_as_its_taints_confirm(ready, taints, state):
     assert Cluster.from_kubernetes(dump(made)).to_frame()["state"].tolist() == ["cordoned"]
 
 
-def test_a_node_that_only_says_its_capacity_allows_all_of_it():
+def test_missing_allocatable_defaults_to_capacity():
     capacity = {"cpu": "2", "memory": "1k", "pods": "9"}
     made = [node("a", status={"capacity": capacity}), node("b", status={"capacity": capacity, "allocatable": {}})]
     assert Cluster.from_kubernetes(dump(*made)).allocatable.T.tolist() == [[2000, 1000, 9], [0, 0, 0]]
 
 
-def test_a_node_without_pods_entry_allows_none():
+def test_node_without_pod_capacity_allows_no_pods():
     cluster = Cluster.from_kubernetes(dump(node("a", status={"allocatable": {"cpu": "2", "memory": "1k"}})))
     assert cluster.allocatable[:, 0].tolist() == [2000, 1000, 0]
     assert cluster.bound is None
 
 
-def test_forms_in_which_a_dump_comes(tmp_path):
+def test_paths_streams_and_encodings_give_the_same_cluster(tmp_path):
     text = json.dumps(dump(node("a"), pod("p", "a")))
     plain, packed = tmp_path / "dump.json", tmp_path / "dump.json.gz"
     plain.write_text(text)
@@ -190,14 +190,14 @@ def test_forms_in_which_a_dump_comes(tmp_path):
         assert Cluster.from_kubernetes(lines).source.startswith("dump.json: 1 node, 1 bound pod")
 
 
-def test_lists_of_one_kind_and_single_objects():
+def test_typed_lists_and_single_objects_are_read():
     bare = {key: value for key, value in node("a").items() if key != "kind"}
     assert len(Cluster.from_kubernetes({"kind": "NodeList", "items": [bare]})) == 1
     assert len(Cluster.from_kubernetes(node("a"))) == 1
     assert len(Workload.from_kubernetes({"kind": "PodList", "items": [pod("p", phase="Pending")]})) == 1
 
 
-def test_lists_of_many_kinds_and_several_documents():
+def test_concatenated_lists_equal_one_list():
     objects = [node("a"), pod("p", "a"), {"kind": "Namespace", "metadata": {"name": "shop", "labels": {"team": "web"}}}]
     once = Cluster.from_kubernetes(dump(*objects))
     assert once.objects.namespaces == {"shop": {"team": "web"}}
@@ -208,14 +208,14 @@ def test_lists_of_many_kinds_and_several_documents():
         Cluster.from_kubernetes(io.StringIO(text + "and more"))
 
 
-def test_a_kind_of_another_api_group_is_another_kind():
+def test_kind_of_another_api_group_is_skipped():
     mesh = {"apiVersion": "serving.knative.dev/v1", "kind": "Service", "metadata": {"name": "s"}, "spec": "odd"}
     cluster = Cluster.from_kubernetes(dump(node("a"), mesh))
     assert cluster.objects.services == ()
     assert "skipped 1 object of other kinds (serving.knative.dev/v1 Service)" in cluster.source
 
 
-def test_yaml_of_several_documents(tmp_path):
+def test_multi_document_yaml_is_read(tmp_path):
     yaml = pytest.importorskip("yaml")
     path = tmp_path / "dump.yaml"
     path.write_text(yaml.safe_dump_all([dump(node("a")), pod("p", "a"), None]))
@@ -227,7 +227,7 @@ def test_yaml_of_several_documents(tmp_path):
         Cluster.from_kubernetes(path)
 
 
-def test_yaml_texts_that_mean_something_to_yaml_alone():
+def test_yaml_dates_and_special_scalars_stay_strings():
     pytest.importorskip("yaml")
     text = """
 kind: Node
@@ -249,7 +249,7 @@ status: {startTime: 1970-01-01T00:00:01Z}
     assert cluster.bound.started_ns.tolist() == [10**9]
 
 
-def test_labels_that_yaml_takes_for_something_else_are_texts():
+def test_non_string_yaml_labels_become_strings():
     pytest.importorskip("yaml")
     told = "kind: Node\nmetadata: {name: a, labels: {spot: true, rack: 7, empty: }}\nstatus: {allocatable: {cpu: 1}}\n"
     labels = Cluster.from_kubernetes(io.StringIO(told)).labels
@@ -259,7 +259,7 @@ def test_labels_that_yaml_takes_for_something_else_are_texts():
 # -- workloads -------------------------------------------------------------
 
 
-def test_a_class_says_the_priority_that_a_manifest_leaves_out():
+def test_missing_priority_comes_from_the_priority_class():
     def pending(name, **spec):
         return pod(name, phase="Pending", **spec)
 
@@ -286,7 +286,7 @@ def test_a_class_says_the_priority_that_a_manifest_leaves_out():
         Workload.from_kubernetes(dump(one("high", "much"), *pods))
 
 
-def test_pending_pods_and_all_pods():
+def test_which_selects_pending_all_or_given_pods():
     old = pod("old", phase="Pending")
     old["metadata"]["creationTimestamp"] = "2025-01-01T00:00:00Z"
     leaving = pod("leaving", phase="Pending")
@@ -314,7 +314,7 @@ def test_pending_pods_and_all_pods():
     assert everything.specs[there] is None or everything.specs[there].node_name == ""
 
 
-def test_kube_scheduler_leaves_other_schedulers_pods_alone():
+def test_pending_pods_of_other_schedulers_are_skipped():
     there = pod("there", "a", schedulerName="volcano")
     named = [("own", "default-scheduler"), ("batch", "volcano"), ("dense", "packer"), ("unsaid", "")]
     waiting = [pod(name, phase="Pending", schedulerName=scheduler) for name, scheduler in named]
@@ -331,7 +331,7 @@ def test_kube_scheduler_leaves_other_schedulers_pods_alone():
         Workload.from_kubernetes(dump(*waiting[1:3]))
 
 
-def test_namespaces_labels_and_tolerations_come_along():
+def test_namespaces_labels_and_tolerations_are_read():
     tolerations = [{"key": "gpu", "effect": "NoSchedule"}, {"key": "sla", "operator": "Gt", "value": "5"}]
     made = pod("p", phase="Pending", namespace="ml", tolerations=tolerations)
     made["metadata"]["labels"] = {"app": "train"}
@@ -341,7 +341,7 @@ def test_namespaces_labels_and_tolerations_come_along():
     assert workload.tolerations[0] == (Toleration("gpu", "Equal", "", "NoSchedule"),)
 
 
-# -- bad dumps -------------------------------------------------------------
+# -- Invalid dumps ---------------------------------------------------------
 
 
 CPU_OF_MAIN = ("spec", "containers", 0, "resources", "requests", "cpu")
@@ -381,7 +381,7 @@ CPU_OF_MAIN = ("spec", "containers", 0, "resources", "requests", "cpu")
         (3, "List.items[1] is int; expected an object"),
     ],
 )  # fmt: skip
-def test_a_bad_object_is_named_with_its_field(made, message):
+def test_invalid_object_error_names_the_field(made, message):
     with pytest.raises(InputError) as caught:
         Cluster.from_kubernetes(dump(node("a"), made))
     assert message in str(caught.value)
@@ -402,13 +402,13 @@ def test_a_bad_object_is_named_with_its_field(made, message):
          "NodeList is one page, 7 objects are on the next; expected the whole list"),
     ],
 )  # fmt: skip
-def test_what_is_no_dump_says_so(source, message):
+def test_invalid_dump_is_rejected_with_the_cause(source, message):
     with pytest.raises(InputError) as caught:
         Cluster.from_kubernetes(source)
     assert message in str(caught.value)
 
 
-def test_the_collector_runs_on_after_a_dump_good_or_bad():
+def test_garbage_collector_is_enabled_after_success_or_error():
     Cluster.from_kubernetes(dump(node("a")))
     assert gc.isenabled()
     with pytest.raises(InputError):
@@ -416,14 +416,14 @@ def test_the_collector_runs_on_after_a_dump_good_or_bad():
     assert gc.isenabled()
 
 
-def test_a_dump_without_such_pods_says_so():
+def test_dump_without_pending_pods_is_rejected():
     with pytest.raises(InputError, match=r"no pending pods in it \(1 Node, 1 Pod\)"):
         Workload.from_kubernetes(dump(node("a"), pod("p", "a")))
     with pytest.raises(InputError, match='expected "pending", "all" or "given"'):
         Workload.from_kubernetes(dump(node("a")), which="some")  # type: ignore[arg-type]
 
 
-# -- real ones -------------------------------------------------------------
+# -- Real dumps ------------------------------------------------------------
 
 
 @pytest.mark.skipif(not DUMPS.is_dir(), reason="the samples of a real API server are not part of the project")
@@ -436,7 +436,7 @@ def test_a_dump_without_such_pods_says_so():
         ("large-kubectl-nodes-pods.json.gz", 1000, 2846, 476),
     ],
 )
-def test_real_dumps(file, nodes, bound, gpus, tmp_path):
+def test_real_dumps_have_the_expected_totals(file, nodes, bound, gpus, tmp_path):
     cluster = Cluster.from_kubernetes(DUMPS / file)
     assert len(cluster) == nodes
     assert cluster.bound is not None
@@ -451,7 +451,7 @@ def test_real_dumps(file, nodes, bound, gpus, tmp_path):
 
 
 def fit_reasons(cluster, asked, row):
-    """What kube-scheduler's NodeResourcesFit says of a node, None if the pod fits."""
+    """Return NodeResourcesFit's rejection reasons for a node; empty if the pod fits."""
     names = cluster.schema.names
     free = dict(zip(names, (cluster.allocatable - cluster.requested())[:, row].tolist(), strict=True))
     short = {name for name, amount in asked.items() if amount > 0 and amount > free.get(name, 0)}
@@ -462,8 +462,8 @@ def fit_reasons(cluster, asked, row):
 
 @pytest.mark.skipif(not GOLDEN.is_dir(), reason="kube-scheduler's recorded answers are not part of the project")
 @pytest.mark.parametrize("category", ["resources", "edge", "mixed"])
-def test_amounts_are_those_of_kube_scheduler(category):
-    """Every node that NodeResourcesFit accepted or refused in recorded runs, with its reasons."""
+def test_requests_match_recorded_kube_scheduler_verdicts(category):
+    """Check every node that NodeResourcesFit accepted or rejected in the recorded runs."""
     checked = 0
     with gzip.open(GOLDEN / f"{category}.jsonl.gz", "rt") as lines:
         for scenario in map(json.loads, lines):

@@ -197,7 +197,7 @@ def test_pod_manifest_replaces_a_running_pod_only_if_it_differs():
         [controller("StatefulSet", replicas=10**7)],
     ],
 )
-def test_too_many_replicas_are_refused_before_expansion(manifests):
+def test_too_many_replicas_are_rejected_before_expansion(manifests):
     with pytest.raises(InputError, match="exceed the limit"):
         read_inputs(NODES, manifests)
 
@@ -342,7 +342,7 @@ def test_running_pods_can_be_placed_on_other_nodes():
     assert (list(cluster.names), len(workload), workload.current_nodes) == (["new"], 2, None)
 
 
-def test_workload_without_pods_is_refused_with_the_reason():
+def test_workload_without_pods_is_rejected_with_the_reason():
     with pytest.raises(InputError, match=r"no pods to place.*not modeled.*CronJob"):
         read_inputs([*NODES, *WEB_PODS], make("CronJob", "nightly"))
 
@@ -386,7 +386,7 @@ def test_cluster_info_dump_on_one_stream(serialize):
         ({"kustomization.yaml": "patches: [{path: p.yaml}]"}, "kubectl kustomize"),
     ],
 )
-def test_unrendered_folder_is_refused_with_the_command_to_render_it(tmp_path, files, remedy):
+def test_unrendered_folder_error_gives_the_render_command(tmp_path, files, remedy):
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)

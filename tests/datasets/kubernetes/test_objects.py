@@ -1,4 +1,4 @@
-"""What a dump's objects say beside amounts: into values, against the slow twin's reading, into files and back."""
+"""Pod specs and API objects in dumps: parsing, errors, round trips and agreement with the reference reader."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ MIB = 2**20
 
 
 def only_spec(made, which="given"):
-    """The spec of a dump's one pod."""
+    """Return the parsed spec of one pod."""
     specs = Workload.from_kubernetes(dump(made), which).specs
     return specs[0] or PLAIN
 
@@ -57,7 +57,7 @@ def only_spec(made, which="given"):
 # -- pods ----------------------------------------------------------------------
 
 
-def test_an_ordinary_pod_says_nothing():
+def test_plain_pod_has_no_spec():
     plain = [container(cpu="1", memory="1Gi")]
     workload = Workload.from_kubernetes(dump(pod("p", containers=plain), pod("q", containers=plain)), "all")
     assert workload.specs.codes.tolist() == [-1, -1]
@@ -66,7 +66,7 @@ def test_an_ordinary_pod_says_nothing():
     assert workload.started_ns.tolist() == [NOT_STARTED] * 2
 
 
-def test_pods_in_the_same_words_share_one_value():
+def test_replicas_share_one_spec():
     def replica(number):
         volumes = [{"name": f"token-{number}"}]
         main = container(cpu="1", memory="1Gi", image="app:1", volumeMounts=volumes)
@@ -77,7 +77,7 @@ def test_pods_in_the_same_words_share_one_value():
     assert workload.specs.codes.tolist() == [0, 0, 0]
 
 
-def test_pods_whose_words_mean_other_things_elsewhere_share_none():
+def test_pods_with_different_namespaces_or_owners_have_separate_specs():
     alike = [pod(name, namespace=name, **near(labelSelector={})) for name in ("x", "y")]
     specs = Workload.from_kubernetes(dump(*alike), "all").specs
     assert [specs.values[code].affinity[0].namespaces for code in specs.codes] == [("x",), ("y",)]
@@ -89,7 +89,7 @@ def test_pods_whose_words_mean_other_things_elsewhere_share_none():
     assert [specs.values[code].owner.name for code in specs.codes] == ["x", "y"]
 
 
-def test_node_selector_and_node_affinity():
+def test_node_selector_and_node_affinity_are_parsed():
     zone = {"key": "zone", "operator": "In", "values": ["b", "a"]}
     name = {"key": "metadata.name", "operator": "In", "values": ["n1"]}
     affinity = {
@@ -108,7 +108,7 @@ def test_node_selector_and_node_affinity():
     assert terms == (NodeTerm((Requirement("x", "Near", ("1",)), Requirement("y", "Gt"))),)
 
 
-def test_pod_affinity_knows_absent_from_empty():
+def test_pod_affinity_distinguishes_absent_from_empty_selectors():
     exists = {"key": "tier", "operator": "Exists"}
     selector = {"matchLabels": {"b": "2", "a": "1"}, "matchExpressions": [exists]}
     near = {
@@ -134,7 +134,7 @@ def test_pod_affinity_knows_absent_from_empty():
 SPREAD = {"topologyKey": "zone", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {}}
 
 
-def test_topology_spread_and_its_folded_label_keys():
+def test_topology_spread_merges_match_label_keys_into_the_selector():
     version = {"key": "v", "operator": "In", "values": ["1"]}
     constraints = [
         SPREAD,
@@ -158,7 +158,7 @@ def test_topology_spread_and_its_folded_label_keys():
     assert specs.codes.tolist() == [0, 1]
 
 
-def test_ports_images_gates_preemption_policy_and_owner():
+def test_ports_images_gates_preemption_policy_and_owner_are_parsed():
     def with_port(name, **port):
         return container(name, image=f"reg.io:5000/{name}", ports=[{"containerPort": 1}, port])
 
@@ -194,11 +194,11 @@ def going(conditions):
         ([("Ready", "False", ""), ("DisruptionTarget", "True", "PreemptionByScheduler")], "preempted"),
         ([("DisruptionTarget", "False", "PreemptionByScheduler")], "deleted"),
         ([("DisruptionTarget", "True", "EvictionByEvictionAPI")], "deleted"),
-        # Only the first of them counts.
+        # Only the first DisruptionTarget condition counts.
         ([("DisruptionTarget", "True", "Other"), ("DisruptionTarget", "True", "PreemptionByScheduler")], "deleted"),
     ],
 )
-def test_why_a_pod_leaves(conditions, word):
+def test_termination_reason_comes_from_disruption_target(conditions, word):
     listed = [dict(zip(("type", "status", "reason"), condition, strict=True)) for condition in conditions]
     bound = Cluster.from_kubernetes(dump(node("a"), going(listed))).bound
     assert bound is not None
@@ -216,19 +216,19 @@ def test_why_a_pod_leaves(conditions, word):
         (None, NOT_STARTED),
     ],
 )
-def test_when_a_pod_began(text, instant):
+def test_start_time_is_parsed_to_nanoseconds(text, instant):
     bound = Cluster.from_kubernetes(dump(node("a"), pod("p", "a", status={"startTime": text}))).bound
     assert bound is not None
     assert bound.started_ns.tolist() == [instant]
 
 
-def test_a_time_that_yaml_understood():
+def test_start_time_may_be_a_yaml_timestamp():
     yaml = pytest.importorskip("yaml")
     made = yaml.safe_load("{kind: Pod, metadata: {name: p}, status: {startTime: 1970-01-01T00:00:02Z}}")
     assert Workload.from_kubernetes(made, "all").started_ns.tolist() == [2 * 10**9]
 
 
-# -- where a pod counts for other amounts --------------------------------------
+# -- Request adjustments -------------------------------------------------------
 
 
 def adjustments(made, bound=False):
@@ -242,13 +242,13 @@ def adjustments(made, bound=False):
     return {r: amount for r, amount in amounts.items() if amount and r != "pods"}, spec.adjustments
 
 
-def test_what_a_container_does_not_name_is_assumed():
+def test_missing_request_gets_the_nonzero_default():
     asked, more = adjustments(pod("p", containers=[container(cpu="0"), container(cpu="1", memory="1Mi")]))
     assert asked == {"cpu": 1000, "memory": MIB}
     assert more == (Adjustment("memory", nonzero=200 * MIB, scored=200 * MIB),)
 
 
-def test_the_score_passes_over_the_pods_own_level():
+def test_scoring_ignores_pod_level_requests():
     made = pod("p", containers=[container(cpu="100m")], resources={"requests": {"cpu": "1", "hugepages-2Mi": "4Mi"}})
     asked, more = adjustments(made)
     assert asked == {"cpu": 1000, "hugepages-2Mi": 4 * MIB}
@@ -263,7 +263,7 @@ def test_the_score_passes_over_the_pods_own_level():
     assert more == (Adjustment("cpu", scored=-800), Adjustment("memory", scored=200 * MIB))
 
 
-def test_a_resized_pod_holds_more_than_it_asks():
+def test_resized_pod_holds_more_than_it_requests():
     reported = [{"name": "main", "resources": {"requests": {"cpu": "700m", "memory": "9Mi"}}}]
     made = pod("p", "a", containers=[container(cpu="500m", memory="9Mi")], status={"containerStatuses": reported})
     assert adjustments(made) == (
@@ -276,18 +276,18 @@ def test_a_resized_pod_holds_more_than_it_asks():
     )
 
 
-def test_reported_resources_count_for_sidecars_and_not_for_other_init_containers():
+def test_status_resources_count_for_sidecars_but_not_other_init_containers():
     init = [container("once", cpu="1", memory="1Mi"), container("side", cpu="1", memory="1Mi", restartPolicy="Always")]
     reported = [{"name": name, "resources": {"requests": {"cpu": cpu}}} for name, cpu in (("once", 9), ("side", 5))]
     made = pod("p", "a", initContainers=init, status={"initContainerStatuses": reported})
     assert adjustments(made, bound=True)[0] == {"cpu": 5100, "memory": 2 * MIB}
-    # Only the first word on a resize counts: here the spec's 100m stay below what is reported.
+    # Only the first resize condition counts. Unless it is Infeasible, the spec's 100m exceed the reported 50m.
     pending = [{"type": "PodResizePending", "reason": reason} for reason in ("Deferred", "Infeasible")]
     less = [{"name": "main", "resources": {"requests": {"cpu": "50m"}}}]
     for conditions, cpu in ((pending, 100), (pending[::-1], 50)):
         made = pod("p", "a", status={"containerStatuses": less, "conditions": conditions})
         assert adjustments(made, bound=True)[0]["cpu"] == cpu
-    # Resources that are reported empty still let what is allocated count.
+    # allocatedResources counts even if the reported resources are empty.
     empty = [{"name": "main", "resources": {}, "allocatedResources": {"cpu": "3"}}]
     assert adjustments(pod("p", "a", status={"containerStatuses": empty}), bound=True)[0]["cpu"] == 3000
 
@@ -296,7 +296,7 @@ def test_reported_resources_count_for_sidecars_and_not_for_other_init_containers
     ("memory", "16Ei", 2**63 - 1), ("memory", "8Ei", 2**63 - 1), ("memory", "7Ei", 7 * 2**60),
     ("memory", str(2**63 - 1), 2**63 - 1), ("example.com/x", "9E", 9 * 10**18),
 ])  # fmt: skip
-def test_amounts_up_to_the_largest(resource, quantity, amount):
+def test_huge_amounts_saturate_at_int64(resource, quantity, amount):
     made = node("a", status={"allocatable": {"pods": "1", resource: quantity}})
     cluster = Cluster.from_kubernetes(dump(made))
     assert cluster.allocatable[cluster.schema.index(resource)].tolist() == [amount]
@@ -305,7 +305,7 @@ def test_amounts_up_to_the_largest(resource, quantity, amount):
 # -- clusters ------------------------------------------------------------------
 
 
-def test_images_of_nodes():
+def test_node_images_are_parsed():
     app = {"names": ["app:1", "app@sha256:0"], "sizeBytes": 10 * MIB}
     bare = {"names": None}
     status = node("a")["status"]
@@ -320,7 +320,7 @@ def test_images_of_nodes():
     assert [images[row] for row in range(4)] == [(one, Image((), 0)), None, None, (one,)]
 
 
-def test_nominated_pods_wait_for_their_node():
+def test_nominated_pods_are_read_with_their_node():
     promised = {"nominatedNodeName": "b"}
     objects = [
         node("a"),
@@ -361,7 +361,7 @@ OBJECTS = (
 )  # fmt: skip
 
 
-def test_namespaces_services_controllers_and_budgets():
+def test_namespaces_services_controllers_and_budgets_are_parsed():
     assert Cluster.from_kubernetes(dump(node("a"))).objects == NOTHING
     assert Cluster.from_kubernetes(dump(node("a"), *OBJECTS)).objects == ApiObjects(
         namespaces={"shop": {"team": "web"}, "bare": {}},
@@ -382,7 +382,7 @@ def test_namespaces_services_controllers_and_budgets():
     )
 
 
-def test_what_a_budget_asks_is_read_kept_and_checked(tmp_path):
+def test_budget_spec_is_parsed_saved_and_validated(tmp_path):
     budgets = [api("PodDisruptionBudget", f"at least {least}", {"minAvailable": least}) for least in (2, "50%")]
     made = Cluster.from_kubernetes(dump(node("a"), *budgets))
     assert [budget.spec for budget in made.objects.budgets] == [BudgetSpec(2), BudgetSpec("50%")]
@@ -392,7 +392,7 @@ def test_what_a_budget_asks_is_read_kept_and_checked(tmp_path):
         Cluster.from_kubernetes(dump(node("a"), api("PodDisruptionBudget", "b", {"maxUnavailable": "half"})))
 
 
-# -- what an API server would refuse -------------------------------------------
+# -- Fields that an API server would reject ------------------------------------
 
 
 def affinity(kind, when, *terms):
@@ -482,7 +482,7 @@ TERM = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecutio
         ({"nodeName": 5}, "spec.nodeName is 5; expected a string"),
     ],
 )  # fmt: skip
-def test_a_bad_field_of_a_pod_is_named(spec, message):
+def test_invalid_pod_spec_error_names_the_field(spec, message):
     with pytest.raises(InputError) as caught:
         Workload.from_kubernetes(dump(pod("web", namespace="shop", **spec)), "given")
     assert str(caught.value).startswith("Pod shop/web: ")
@@ -508,7 +508,7 @@ TIME = "expected a time such as 2026-01-31T12:00:00Z, from 1678 to 2262"
          "Pod default/p: metadata.ownerReferences[0].apiVersion is None; expected a string"),
     ],
 )  # fmt: skip
-def test_a_bad_field_around_a_pods_spec_is_named(made, message):
+def test_invalid_pod_status_or_metadata_error_names_the_field(made, message):
     with pytest.raises(InputError) as caught:
         Workload.from_kubernetes(dump(made), "given")
     assert message in str(caught.value)
@@ -538,7 +538,7 @@ def test_a_bad_field_around_a_pods_spec_is_named(made, message):
         (api("Service", None), "Service number 1 of the dump: metadata.name is None; expected a name"),
     ],
 )  # fmt: skip
-def test_a_bad_field_of_another_object_is_named(made, message):
+def test_invalid_api_object_error_names_the_field(made, message):
     with pytest.raises(InputError) as caught:
         Cluster.from_kubernetes(dump(node("a"), made))
     assert message in str(caught.value)
@@ -553,7 +553,7 @@ def test_repeated_object_is_reported(made):
     assert Cluster.from_kubernetes(dump(node("a"), made, elsewhere)).objects != NOTHING
 
 
-# -- into files and back -------------------------------------------------------
+# -- Save and load -------------------------------------------------------------
 
 
 def full_cluster():
@@ -575,7 +575,7 @@ def full_cluster():
 
 
 @pytest.mark.parametrize("suffix", [".csv", ".csv.gz", ".parquet"])
-def test_all_of_it_comes_back_from_files(tmp_path, suffix):
+def test_full_cluster_survives_save_and_load(tmp_path, suffix):
     if suffix == ".parquet":
         pytest.importorskip("pyarrow")
     cluster, path = full_cluster(), tmp_path / f"nodes{suffix}"
@@ -600,7 +600,7 @@ def test_all_of_it_comes_back_from_files(tmp_path, suffix):
 
 
 @pytest.mark.parametrize("suffix", [".csv", ".parquet"])
-def test_an_empty_zone_comes_back_as_one(tmp_path, suffix):
+def test_empty_zone_label_survives_save_and_load(tmp_path, suffix):
     if suffix == ".parquet":
         pytest.importorskip("pyarrow")
     nodes = [node(name, metadata={"name": name, "labels": labels}) for name, labels in (("a", {ZONE: ""}), ("b", {}))]
@@ -611,7 +611,7 @@ def test_an_empty_zone_comes_back_as_one(tmp_path, suffix):
     assert back.content_hash() == cluster.content_hash()
 
 
-def test_frames_have_the_rare_columns_only_where_something_stands_in_them():
+def test_frames_omit_unused_optional_columns():
     cluster = full_cluster()
     assert cluster.bound is not None
     frame = cluster.bound.to_frame()
@@ -626,7 +626,7 @@ def test_frames_have_the_rare_columns_only_where_something_stands_in_them():
     assert "images" not in plain.to_frame().columns
 
 
-def test_a_cluster_saved_later_does_not_find_an_earlier_ones_files(tmp_path):
+def test_save_removes_stale_side_files(tmp_path):
     full_cluster().save(tmp_path / "nodes.csv")
     written = {"nodes.csv", "nodes.bound.csv", "nodes.nominated.csv", "nodes.csv.objects.json"}
     assert {file.name for file in tmp_path.iterdir()} == written
@@ -636,7 +636,7 @@ def test_a_cluster_saved_later_does_not_find_an_earlier_ones_files(tmp_path):
     assert (back.bound, back.nominated, back.objects) == (None, None, NOTHING)
 
 
-def test_clusters_whose_files_begin_alike_keep_their_own_objects(tmp_path):
+def test_files_with_a_common_prefix_keep_separate_objects(tmp_path):
     def named(name):
         cluster = Cluster.from_kubernetes(dump(node("a"), {"kind": "Namespace", "metadata": {"name": name}}))
         cluster.save(tmp_path / name)
@@ -649,7 +649,7 @@ def test_clusters_whose_files_begin_alike_keep_their_own_objects(tmp_path):
     assert Cluster.load(tmp_path / "prod.csv.gz").objects == NOTHING
 
 
-def test_objects_in_a_file_of_the_old_name_are_found_until_the_cluster_is_saved_anew(tmp_path):
+def test_legacy_objects_file_is_read_until_the_next_save(tmp_path):
     path, old = tmp_path / "nodes.csv", tmp_path / "nodes.objects.json"
     full_cluster().save(path)
     (tmp_path / "nodes.csv.objects.json").rename(old)
@@ -662,14 +662,14 @@ def test_objects_in_a_file_of_the_old_name_are_found_until_the_cluster_is_saved_
 @pytest.mark.parametrize(
     "text", ["{", "[]", '{"services":[{"name":"s"}]}', '{"more":1}', '{"budgets":[{"allowed":true}]}', "\xff"]
 )
-def test_a_file_of_objects_that_is_none_says_so(tmp_path, text):
+def test_corrupt_objects_file_is_rejected(tmp_path, text):
     full_cluster().save(tmp_path / "nodes.csv")
     (tmp_path / "nodes.csv.objects.json").write_text(text, encoding="latin-1")
     with pytest.raises(InputError, match=r"cannot read a cluster's objects from '.*nodes\.csv\.objects\.json'"):
         Cluster.load(tmp_path / "nodes.csv")
 
 
-def test_objects_that_can_not_be_written_say_so(tmp_path):
+def test_unwritable_objects_file_raises_output_error(tmp_path):
     (tmp_path / "nodes.csv.objects.json").mkdir()
     with pytest.raises(OutputError, match="cannot write the cluster to"):
         full_cluster().save(tmp_path / "nodes.csv")
@@ -685,14 +685,14 @@ def test_objects_that_can_not_be_written_say_so(tmp_path):
         ("started_ns", str(2**63), "started_ns is '9223372036854775808'; expected whole"),
     ],
 )  # fmt: skip
-def test_a_bad_cell_says_where(column, cell, message):
+def test_invalid_pod_cell_error_names_row_and_column(column, cell, message):
     frame = {"pod": ["a", "b"], "cpu_milli": [1, 2], "memory_bytes": [1, 2], column: [None, cell]}
     with pytest.raises(InputError) as caught:
         Workload.from_frame(frame)
     assert message in str(caught.value)
 
 
-def test_a_bad_cell_of_images_says_where():
+def test_invalid_images_cell_error_names_row_and_column():
     frame = {"node": ["a"], "cpu_milli": [1], "memory_bytes": [1], "images": ['[{"names":[1],"size_bytes":1}]']}
     with pytest.raises(InputError, match=r"row 0 \(node 'a'\): images is .*; expected a node's images as"):
         Cluster.from_frame(frame)
@@ -729,7 +729,7 @@ specs = st.builds(
 
 
 @given(specs)
-def test_a_spec_comes_back_from_its_text(spec):
+def test_pod_spec_survives_json_round_trip(spec):
     back = from_json(PodSpec, to_json(spec))
     assert back == spec
     assert repr(back) == repr(spec)  # what content_hash reads
@@ -738,7 +738,7 @@ def test_a_spec_comes_back_from_its_text(spec):
 
 @given(st.lists(st.none() | specs, min_size=1, max_size=4))
 @settings(max_examples=at_least(30), deadline=None)
-def test_a_workloads_specs_come_back_from_a_csv(tmp_path_factory, drawn):
+def test_pod_specs_survive_csv_round_trip(tmp_path_factory, drawn):
     path = tmp_path_factory.mktemp("specs") / "pods.csv"
     workload = Workload.of([f"p{row}" for row in range(len(drawn))], [[1, 1, 1]] * len(drawn), specs=Codes.of(drawn))
     workload.save(path)
@@ -747,7 +747,7 @@ def test_a_workloads_specs_come_back_from_a_csv(tmp_path_factory, drawn):
     assert back.content_hash() == workload.content_hash()
 
 
-# -- against the twin's reading ------------------------------------------------
+# -- Agreement with the reference reader ---------------------------------------
 
 CATEGORIES = sorted(path.name.partition(".")[0] for path in RECORDED.glob("*.jsonl.gz"))
 KINDS = {
@@ -763,7 +763,7 @@ def scenario_dump(scenario):
 
 
 def check_amounts(twin, pods, row, bound):
-    """All four request vectors, from the request and what is to be added to it."""
+    """Compare all four request vectors, computed from the request and its adjustments."""
     names = pods.schema.names
     base = dict(zip(names, pods.requests[row].tolist(), strict=True))
     assert base.pop("pods") == 1
@@ -786,7 +786,7 @@ def check_amounts(twin, pods, row, bound):
 
 
 def check_selectors(twin, spec, cluster, twins, labels):
-    """Every selector of a pod, by what it matches among all labels of a scenario."""
+    """Compare each selector of a pod by what it matches among the scenario's labels."""
 
     def same(ours, theirs, against=labels):
         assert (ours is None) == (theirs is None)
@@ -845,7 +845,7 @@ def check_pods(pods, twins, cluster, nodes, *, bound):
 @pytest.mark.long
 @pytest.mark.skipif(not CATEGORIES, reason="the recorded scenarios are not part of the project")
 @pytest.mark.parametrize("category", CATEGORIES)
-def test_recorded_objects_are_read_as_the_twin_reads_them(category):
+def test_recorded_objects_match_the_reference_reader(category):
     cases = 0
     with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as lines:
         for scenario in map(json.loads, lines):

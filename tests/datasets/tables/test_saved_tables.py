@@ -49,7 +49,7 @@ def test_files_saved_without_a_stamp_keep_every_name(tmp_path):
 
 @pytest.mark.parametrize("suffix", [".csv", ".csv.gz", ".parquet"])
 @pytest.mark.parametrize("pattern", ["{}.bound{}", "{}{}.objects.json"])
-def test_missing_truncated_or_mismatched_part_is_refused(tmp_path, suffix, pattern):
+def test_missing_truncated_or_mismatched_part_is_rejected(tmp_path, suffix, pattern):
     file, part = tmp_path / f"a{suffix}", tmp_path / pattern.format("a", suffix)
     cluster_with_pods(3).save(file)
     cluster_with_pods(2).save(tmp_path / f"b{suffix}")

@@ -94,7 +94,7 @@ def test_rows_that_only_resemble_totals_are_kept(file):
         ('a,1,1Gi\n"b,1,1Gi\nc,1,1Gi', "line 3: a quoted cell is not closed"),
     ],
 )
-def test_unreadable_rows_are_refused_with_file_line_and_cause(file, rows, message):
+def test_unreadable_row_error_gives_file_line_and_cause(file, rows, message):
     with pytest.raises(InputError, match=rf"t\.csv, {message}"):
         Workload.load(file(f"pod,cpu,memory\n{rows}\n"))
 
@@ -113,7 +113,7 @@ def test_other_cells_decide_the_decimal_mark(file):
     assert pods.requests.tolist() == [[1500, 1024 * 10**9, 1, 0], [500, 8 * 10**9, 1, 2000]]
 
 
-def test_point_that_may_group_thousands_is_refused(file):
+def test_ambiguous_thousands_separator_is_rejected(file):
     with pytest.raises(InputError, match=r"line 2, column priority: '1\.000' is ambiguous"):
         Workload.load(file("pod;cpu;memory;priority\na;1;1.5Gi;1.000\n"))
 
@@ -128,7 +128,7 @@ def test_counts_repeat_rows(file):
 
 @pytest.mark.parametrize(("count", "message"), [(10**9, "limit"), (10**7, "limit"), (-1, "whole"), (1.5, "whole")])
 @pytest.mark.parametrize("kind", [Cluster, Workload])
-def test_impossible_counts_are_refused(file, kind, count, message):
+def test_impossible_counts_are_rejected(file, kind, count, message):
     with pytest.raises(InputError, match=f"line 3.*count.*{message}"):
         kind.load(file(f"name,cpu,memory,count\na,1,1Gi,1\nb,1,1Gi,{count}\n"))
 
@@ -142,7 +142,7 @@ def test_load_recognizes_the_openb_layout(file):
         assert (cluster.labels["gpu-model"][0], workload.labels["gpu-spec"][0]) == ("T4", "T4|A10")
 
 
-def test_catalogues_follow_the_same_rules(file):
+def test_catalogs_are_parsed_like_other_tables(file):
     content = "Instance Type;vCPU;Memory (GiB);GPUs;Price/hour;Notes;Launch failure\nbox;4;7,5;1;1,250 €;new;5 %\n"
     with pytest.warns(InputWarning, match="1 column: Notes"):
         box = InstanceCatalogue.load(file(content.encode("cp1252")))["box"]
@@ -154,13 +154,13 @@ def test_catalogues_follow_the_same_rules(file):
         InstanceCatalogue.load(file(content.replace("/hour", "/month")))
 
 
-def test_workbook_is_refused_with_a_pointer_to_csv(file):
+def test_workbook_is_rejected_with_a_pointer_to_csv(file):
     with pytest.raises(InputError, match=r"t\.xlsx.*as CSV"):
         Cluster.load(file(b"PK\x03\x04", "t.xlsx"))
 
 
 @pytest.mark.parametrize("load", [Cluster.load, Workload.load, InstanceCatalogue.load, swf])
-def test_damaged_or_huge_gzip_is_refused(file, monkeypatch, load):
+def test_damaged_or_huge_gzip_is_rejected(file, monkeypatch, load):
     monkeypatch.setattr(text, "MIN_EXPANSION_BYTES", 1000)
     good = gzip.compress(NODES.encode())
     cases = {"truncated": good[:-12], "corrupt": good[:10] + b"\xff" * 30, "limit": gzip.compress(b"\n" * 10**6)}

@@ -1,4 +1,4 @@
-"""The suite of recorded controller cases: the cases themselves, and a judge that lets nothing pass by accident."""
+"""The controller conformance suite: the recorded cases, the comparison rules and the case adapters."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ SUITE = ControllersSuite()
 
 
 def judge(given):
-    """A case's outcome, by its content."""
+    """Return the outcome of a case given as a dict."""
     return SUITE.judge(Case("few_cases", given["id"], given))
 
 
 @pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded cases are not part of the project")
 @pytest.mark.parametrize("name", FILES)
-def test_the_rules_decide_as_recorded(name):
+def test_recorded_cases_pass(name):
     found = conform("controllers", [RECORDED / f"{name}.jsonl"], progress=False)
     assert found.ok, "\n".join(f"{case}: {difference}" for case, difference in found.differences(5))
     assert list(found.categories()) == [name]
 
 
-def test_a_wrong_answer_is_told_with_both_values():
+def test_difference_shows_expected_and_actual_values():
     outcome = judge({**RESTART, "expect": {"restart": True}})
     assert not outcome.passed
     assert outcome.actual == {"restart": False}
@@ -45,7 +45,7 @@ def test_a_wrong_answer_is_told_with_both_values():
     assert judge({**RESTART, "expect": {"restart": False}}).passed
 
 
-def test_what_is_not_built_or_raises_or_is_not_computed_fails(tmp_path):
+def test_unknown_kind_exception_or_missing_value_fails_the_case(tmp_path):
     path = tmp_path / "few_cases.jsonl"
     broken = {**RESTART, "input": {**RESTART["input"], "restart_policy": "Often"}, "expect": {}}
     given = [{"id": "x", "input": {"kind": "weather"}, "expect": {}}, broken, {**RESTART, "expect": {"colour": 1}}]
@@ -58,7 +58,7 @@ def test_what_is_not_built_or_raises_or_is_not_computed_fails(tmp_path):
     assert told[2] == "nothing"
 
 
-def test_an_error_that_was_not_expected_is_a_difference():
+def test_unexpected_error_is_a_difference():
     (told,) = differences({}, {"error": "missing_request"}, "x")
     assert str(told) == "error: expected none, got missing_request"
     assert list(differences({"error": "a"}, {"error": "a"}, "x")) == []
@@ -81,11 +81,11 @@ def test_an_error_that_was_not_expected_is_a_difference():
         ({"replicas": 3}, {"replicas": 3, "more": 1}, "x", True),
     ],
 )
-def test_what_counts_as_equal(expected, actual, kind, same):
+def test_comparison_applies_the_tolerance_of_each_kind(expected, actual, kind, same):
     assert (list(differences(expected, actual, kind)) == []) is same
 
 
-def test_a_pod_without_containers_in_the_metrics_is_missing():
+def test_pod_without_container_metrics_counts_as_missing():
     pods = [
         {"name": name, "phase": "Running", "ready": "True", "ready_since": None, "start": -900, "deleted": False,
          "containers": [{"name": "c", "requests": {"cpu": 1000}}], "init_containers": []}
@@ -105,7 +105,7 @@ def test_a_pod_without_containers_in_the_metrics_is_missing():
     }  # fmt: skip
 
 
-def test_a_try_tells_who_was_handed_out_and_who_is_to_retry_is_due_at_the_next():
+def test_queue_returns_tried_items_and_keeps_retries():
     added = [{"op": "add", "value": name} for name in ("a", "b", "c")]
     tries = [{"op": "try", "answers": {"b": "retry_later"}}, {"op": "order"}, {"op": "try", "answers": {}}]
     asked = {"kind": "queue", "operations": [*added, *tries, {"op": "order"}]}
@@ -127,13 +127,13 @@ def test_budget_condition_after_eviction_follows_remaining_disruptions(allowed, 
     assert KINDS["eviction"](asked)["condition_reason_after"] == reason
 
 
-def test_priorities_that_cannot_be_read_prefer_no_group():
+def test_invalid_expander_priorities_prefer_no_group():
     asked = {"kind": "expander", "expander": "priority", "options": [{"group": "a"}, {"group": "b"}]}
     for priorities in ({"10": ["a", "("]}, {"high": ["a"]}):
         assert KINDS["expander"]({**asked, "priorities": priorities}) == {"best": ["a", "b"]}
 
 
-def test_ranges_of_one_group_count_together():
+def test_deletion_budget_combines_ranges_of_one_group():
     case = {
         "kind": "deletion_budget", "max_scale_down_parallelism": 10, "max_drain_parallelism": 1,
         "atomic_target_sizes": {"slice": 4}, "empty": [["slice", 0, 2], ["web", 1, 3], ["slice", 3, 5], ["web", 3, 4]],
@@ -141,14 +141,14 @@ def test_ranges_of_one_group_count_together():
     assert KINDS[case["kind"]](fill_defaults(case))["empty"] == [["slice", 0, 2], ["slice", 3, 5], ["web", 1, 4]]
 
 
-def test_a_budget_that_nobody_can_reckon_allows_nothing():
+def test_uncomputable_budget_allows_no_disruptions():
     asked = {"kind": "status", "min_available": "50%", "pods": [{"name": "p", "owner": "gone", "ready": True}]}
     nothing = {"disruptions_allowed": 0, "current_healthy": 0, "desired_healthy": 0, "expected_pods": 0}
     for given in (asked, {**asked, "min_available": "half", "pods": []}):
         assert judge({"id": "x-1", "input": given, "expect": nothing}).passed
 
 
-def test_a_zone_of_excluded_nodes_alone_evicts_at_the_rate_it_began_with():
+def test_zone_with_only_excluded_nodes_keeps_its_initial_eviction_rate():
     nodes = [
         {"name": "a", "zone": "y", "ready": "True"}, {"name": "b", "zone": "z", "ready": "Unknown", "excluded": True},
     ]  # fmt: skip
@@ -161,7 +161,7 @@ def test_a_zone_of_excluded_nodes_alone_evicts_at_the_rate_it_began_with():
 
 
 @pytest.mark.parametrize(("heartbeat_after", "changed"), [(None, True), (3600, False)])
-def test_a_node_that_speaks_at_last_is_not_unknown(heartbeat_after, changed):
+def test_late_heartbeat_prevents_unknown_status(heartbeat_after, changed):
     asked = {
         "kind": "node_status", "grace_s": 40, "startup_grace_s": 60, "created": -3600, "then_advance_s": 3600,
         "heartbeat_after": heartbeat_after,
@@ -169,7 +169,7 @@ def test_a_node_that_speaks_at_last_is_not_unknown(heartbeat_after, changed):
     assert judge({"id": "x-1", "input": asked, "expect": {"changed": changed}}).passed
 
 
-def test_two_changes_of_one_instant_come_one_after_the_other():
+def test_simultaneous_events_are_applied_in_order():
     seen = {"t": 0, "event": "pod", "pod": "p", "node": "n"}
     events = [
         {"t": 0, "event": "node_taints", "node": "n", "no_execute": [1]},
@@ -200,11 +200,11 @@ def test_two_changes_of_one_instant_come_one_after_the_other():
          {"error": "no_metrics_returned"}),
     ],
 )  # fmt: skip
-def test_what_a_case_leaves_out_is_not_set(given, expect):
+def test_omitted_input_fields_are_unset(given, expect):
     assert judge({"id": "x-1", "input": given, "expect": expect}).passed
 
 
-def test_a_probes_warning_is_a_success():
+def test_probe_warning_counts_as_success():
     asked = {
         "kind": "probe", "probe": "readiness", "success_threshold": 1, "failure_threshold": 1,
         "steps": [{"probe_returns": "Warning"}, {"probe_returns": "Unknown"}, {"probe_returns": "Warning"}],
@@ -221,31 +221,31 @@ def reconciled(*metrics):
     }))  # fmt: skip
 
 
-def test_a_recorded_metric_without_a_target_fails():
+def test_metric_without_a_target_deactivates_scaling():
     for metric in ({"type": "Resource", "resource": "cpu"}, {"type": "External", "target_milli": None}):
         assert reconciled(metric)["conditions"]["ScalingActive"] == ["False", f"FailedGet{metric['type']}Metric"]
 
 
-def test_the_cpu_utilization_is_of_the_metric_that_has_one():
+def test_cpu_utilization_comes_from_the_utilization_metric():
     cpu = {"type": "Resource", "resource": "cpu"}
     average = {**cpu, "target_type": "AverageValue", "target_milli": 500}
     assert reconciled(average, {**cpu, "target": 50})["cpu_utilization_percent"] == 50
 
 
-def test_a_recorded_pod_is_as_the_limit_ranger_gets_it():
+def test_limit_admission_does_not_default_requests_from_limits():
     limits, pod = [{"type": "Container", "min": {"cpu": "1"}}], {"containers": [{"limits": {"cpu": "2"}}]}
     asked = {"kind": "limit_admission", "limits": limits, "pod": pod}
     assert judge({"id": "x-1", "input": asked, "expect": {"admitted": False}}).passed
 
 
-def test_null_is_not_set_either():
+def test_null_input_fields_are_unset():
     lists = dict.fromkeys(("pods", "controllers", "disrupted_pods"))
     asked = {"kind": "status", "min_available": 1, "selector": "empty", **lists}
     nothing = {"disruptions_allowed": 0, "current_healthy": 0, "desired_healthy": 1, "expected_pods": 0}
     assert judge({"id": "x-1", "input": asked, "expect": nothing}).passed
 
 
-def test_cases_are_read_with_their_files_stem(tmp_path):
+def test_case_category_is_the_file_stem(tmp_path):
     path = tmp_path / "few_cases.jsonl"
     case = {**RESTART, "expect": {"restart": False}}
     path.write_text(f"{json.dumps(case)}\n\n{json.dumps({**case, 'id': 'r-2'})}\n")
@@ -263,17 +263,17 @@ def test_cases_are_read_with_their_files_stem(tmp_path):
         ('{"id": "x", "input": {"kind": "restart"}}', r"bad\.jsonl, line 2: case 'x' has no"),
     ],
 )
-def test_a_line_that_is_no_case_is_an_error_with_its_place(tmp_path, line, message):
+def test_invalid_line_error_names_file_and_line(tmp_path, line, message):
     path = tmp_path / "bad.jsonl"
     path.write_text(f"{json.dumps({**RESTART, 'expect': {}})}\n{line}\n")
     with pytest.raises(InputError, match=message):
         list(SUITE.cases([path]))
 
 
-def test_a_file_that_is_not_there_is_an_error(tmp_path):
+def test_missing_file_is_reported(tmp_path):
     with pytest.raises(InputError, match=r"cannot read cases from .*none\.jsonl"):
         list(SUITE.cases([tmp_path / "none.jsonl"]))
 
 
-def test_every_kind_has_one_answer():
+def test_suite_has_70_case_kinds():
     assert len(KINDS) == 70

@@ -1,4 +1,4 @@
-"""Conformance: the runner on a suite of sums, and the kube-scheduler suite held against the twin and the recorded."""
+"""The conformance runner on a toy suite, and the kube-scheduler suite against the reference and the recordings."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ Json = dict[str, Any]
 
 @recorded_there
 @pytest.mark.parametrize("category", CATEGORIES)
-def test_the_library_decides_every_sixth_scenario_as_recorded(category: str, tmp_path: Path) -> None:
+def test_every_sixth_recorded_scenario_passes(category: str, tmp_path: Path) -> None:
     with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as file:
         sample = tmp_path / f"{category}.jsonl"
         sample.write_text("".join([*file][::6]), encoding="utf-8")
@@ -51,7 +51,7 @@ def test_the_library_decides_every_sixth_scenario_as_recorded(category: str, tmp
 @pytest.mark.long
 @recorded_there
 @pytest.mark.parametrize("category", CATEGORIES)
-def test_the_library_decides_as_recorded(category: str) -> None:
+def test_all_recorded_scenarios_pass(category: str) -> None:
     decides_as_recorded(category, RECORDED / f"{category}.jsonl.gz")
 
 
@@ -62,7 +62,7 @@ def decides_as_recorded(category: str, path: Path) -> None:
 
 
 @recorded_there
-def test_what_only_informs_is_told_as_recorded() -> None:
+def test_informational_fields_match_the_recordings() -> None:
     with gzip.open(RECORDED / "edge.jsonl.gz", "rt", encoding="utf-8") as file:
         scenarios = [json.loads(line) for line in file]
     for scenario in scenarios:
@@ -71,11 +71,11 @@ def test_what_only_informs_is_told_as_recorded() -> None:
         assert told["preFilter"] == expected["preFilter"], scenario["id"]
 
 
-# -- the runner, on sums ---------------------------------------------------------
+# -- The runner, on a toy suite --------------------------------------------------
 
 
 class Sums:
-    """Cases are {"id", "terms", "expect"}; a term that is no number raises."""
+    """A suite whose cases are {"id", "terms", "expect"}. A non-numeric term raises."""
 
     name = "sums"
     noun = "sum"
@@ -114,7 +114,7 @@ def run_sums(*paths: Path) -> Conformance:
     return conform(Sums(), paths, progress=False)
 
 
-def test_what_passes_and_what_does_not_is_counted_by_category(tmp_path: Path) -> None:
+def test_results_are_counted_by_category(tmp_path: Path) -> None:
     wrong = {**sums(2, 2), "expect": 5}
     result = run_sums(write(tmp_path / "a.jsonl", sums(1, 2), wrong, sums(3, category="single")))
     assert result.lines() == ["plain: 1/2", "single: 1/1", "2 passed, 1 failed"]
@@ -132,23 +132,23 @@ def test_what_passes_and_what_does_not_is_counted_by_category(tmp_path: Path) ->
     assert repr(result) == "Conformance(sums: 2 passed, 1 failed)"
 
 
-def test_a_case_counts_once_however_often_it_is_given(tmp_path: Path) -> None:
+def test_duplicate_case_counts_once(tmp_path: Path) -> None:
     one = write(tmp_path / "a.jsonl", sums(1, 2), sums(1, 2), {"terms": [1, 2], "id": "1-2", "expect": 3})
     copied = write(tmp_path / "b.jsonl.gz", sums(1, 2))
     assert run_sums(one, one, copied, tmp_path).lines()[-1] == "1 passed, 0 failed"
 
 
-def test_the_same_name_with_other_content_is_another_case(tmp_path: Path) -> None:
+def test_same_id_with_different_content_is_another_case(tmp_path: Path) -> None:
     altered = {**sums(1, 2), "expect": 4}
     files = write(tmp_path / "a.jsonl", sums(1, 2)), write(tmp_path / "b.jsonl", altered)
     assert run_sums(*files).lines()[-1] == "1 passed, 1 failed"
 
 
-def test_the_same_name_in_two_categories_is_two_cases(tmp_path: Path) -> None:
+def test_same_id_in_two_categories_is_two_cases(tmp_path: Path) -> None:
     assert run_sums(write(tmp_path / "a.jsonl", sums(1), sums(1, category="single"))).passed == 2
 
 
-def test_what_raises_has_failed_and_the_others_go_on(tmp_path: Path) -> None:
+def test_exception_fails_only_its_case(tmp_path: Path) -> None:
     broken = {"id": "broken", "terms": ["x"], "expect": 0}
     result = run_sums(write(tmp_path / "a.jsonl", broken, sums(1)))
     assert (result.passed, result.failed) == (1, 1)
@@ -158,7 +158,7 @@ def test_what_raises_has_failed_and_the_others_go_on(tmp_path: Path) -> None:
     assert re.search(r"\(test_kube_scheduler.py:\d+\)$", difference.got)
 
 
-def test_files_in_all_their_spellings(tmp_path: Path) -> None:
+def test_all_case_file_formats_are_read(tmp_path: Path) -> None:
     write(tmp_path / "a.jsonl", sums(1), "", sums(2))
     write(tmp_path / "b.jsonl.gz", sums(3))
     (tmp_path / "c.json").write_text(json.dumps([sums(4), sums(5)]))
@@ -187,7 +187,7 @@ def test_files_in_all_their_spellings(tmp_path: Path) -> None:
         ("a.txt", b"", "is not a case file; expected a name ending in"),
     ],
 )
-def test_what_is_no_case_is_an_error_with_file_and_line(
+def test_invalid_case_error_names_file_and_line(
     name: str, content: bytes, message: str, tmp_path: Path
 ) -> None:
     (tmp_path / name).write_bytes(content)
@@ -195,33 +195,33 @@ def test_what_is_no_case_is_an_error_with_file_and_line(
         run_sums(write(tmp_path / "good.jsonl", sums(1)), tmp_path / name)
 
 
-def test_a_file_that_is_not_there(tmp_path: Path) -> None:
+def test_missing_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(InputError, match=r"none\.jsonl': there is no such file"):
         run_sums(tmp_path / "none.jsonl")
 
 
-def test_a_broken_line_is_found_before_the_first_case_is_judged(tmp_path: Path) -> None:
+def test_invalid_line_is_reported_before_any_case_runs(tmp_path: Path) -> None:
     judged = []
     with pytest.raises(InputError, match="line 2"):
         conform(Sums(), [write(tmp_path / "a.jsonl", sums(1), "{")], on_case=lambda *case: judged.append(case))
     assert not judged
 
 
-def test_no_case_is_no_pass(tmp_path: Path) -> None:
+def test_run_without_cases_fails(tmp_path: Path) -> None:
     for result in (run_sums(), run_sums(tmp_path), run_sums(write(tmp_path / "a.jsonl"))):
         assert result.lines() == ["0 passed, 0 failed"]
         assert not result.ok
         assert "No cases were found" in render(result)
 
 
-def test_ctrl_c_keeps_what_was_judged(tmp_path: Path) -> None:
+def test_ctrl_c_keeps_finished_cases(tmp_path: Path) -> None:
     stop = {"id": "stop", "terms": "Ctrl-C", "expect": 0}
     with pytest.raises(Interrupted, match="interrupted after 2 of 4 sums") as caught:
         run_sums(write(tmp_path / "a.jsonl", sums(1), sums(2), stop, sums(3)))
     assert caught.value.partial.passed == 2
 
 
-def test_each_case_is_told_as_soon_as_it_is_judged(tmp_path: Path) -> None:
+def test_on_case_receives_each_outcome(tmp_path: Path) -> None:
     told: list[tuple[str, Any]] = []
 
     def tell(case: Case, outcome: Outcome) -> None:
@@ -231,7 +231,7 @@ def test_each_case_is_told_as_soon_as_it_is_judged(tmp_path: Path) -> None:
     assert told == [("1", {"sum": 1}), ("2", {"sum": 2})]
 
 
-def test_a_suite_by_its_name() -> None:
+def test_suite_is_found_by_name() -> None:
     assert "kube-scheduler" in suite_names()
     for name in suite_names():
         assert suite(name).name == name
@@ -239,13 +239,13 @@ def test_a_suite_by_its_name() -> None:
         suite("kube-schedular")
 
 
-def test_a_long_value_is_clipped_where_it_is_printed() -> None:
+def test_long_value_is_truncated_in_a_difference() -> None:
     text = str(Difference("filter", "x" * 999, "y"))
     assert len(text) < 300
     assert "(999 characters)" in text
 
 
-# -- the suite kube-scheduler ----------------------------------------------------
+# -- The kube-scheduler suite ----------------------------------------------------
 
 
 def node(name: str, zone: str, cpu: str = "4", **spec: Any) -> Json:
@@ -307,7 +307,7 @@ GIVEN: dict[str, Json] = {
 
 
 def recorded(name: str) -> Json:
-    """A small scenario with what the twin expects of it."""
+    """Return a small scenario with the reference implementation's result as its expectation."""
     scenario = {"id": name, **BASE, **GIVEN[name]}
     return {**scenario, "expect": {**expectation(scenario), "nodeOrder": ["n1", "n2", "n3", "n4"]}}
 
@@ -317,7 +317,7 @@ def judged(scenario: Json) -> Outcome:
 
 
 @pytest.mark.parametrize("name", GIVEN)
-def test_small_scenarios_come_out_as_the_twin_says(name: str) -> None:
+def test_small_scenarios_match_the_reference(name: str) -> None:
     scenario = recorded(name)
     assert not list(differences(scenario["expect"], run_scenario(scenario)))
     outcome = judged(scenario)
@@ -326,7 +326,7 @@ def test_small_scenarios_come_out_as_the_twin_says(name: str) -> None:
     assert sum(outcome.compared.values()) > 0
 
 
-def test_recorded_objects_that_an_api_server_would_refuse_are_taken_as_they_are() -> None:
+def test_unvalidated_tag_accepts_an_out_of_range_weight() -> None:
     def preferring(weight: int) -> Json:
         term = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": ["b"]}]}
         preferred = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": weight, "preference": term}]}
@@ -340,7 +340,7 @@ def test_recorded_objects_that_an_api_server_would_refuse_are_taken_as_they_are(
         run_scenario(preferring(300))
 
 
-def test_names_that_an_api_server_would_refuse_match_nothing() -> None:
+def test_invalid_names_in_unvalidated_scenarios_match_nothing() -> None:
     taints = [{"key": "gpu", "effect": "NoSchedule"}, {"key": "old", "effect": "Never"}]
     tainted = {**BASE["nodes"]["items"][0], "spec": {"taints": taints}}
     apart = {"topologyKey": "", "labelSelector": {}}
@@ -358,7 +358,7 @@ def test_names_that_an_api_server_would_refuse_match_nothing() -> None:
 
 
 def change(path: str, value: Any) -> Callable[[Json], None]:
-    """Sets (or with ... removes) what stands at a path in a scenario's `expect`."""
+    """Return a function that sets the value at a path in `expect`, or deletes it if the value is `...`."""
 
     def apply(expect: Json) -> None:
         *keys, last = (int(key) if key.isdigit() else key for key in path.split("/"))
@@ -406,7 +406,7 @@ def change(path: str, value: Any) -> Callable[[Json], None]:
         ("sequence", "steps/2", ..., "steps"),
     ],
 )  # fmt: skip
-def test_a_case_altered_by_hand_fails(name: str, path: str, value: Any, told: str) -> None:
+def test_altered_expectation_fails(name: str, path: str, value: Any, told: str) -> None:
     scenario = recorded(name)
     change(path, value)(scenario["expect"])
     outcome = judged(scenario)
@@ -415,7 +415,7 @@ def test_a_case_altered_by_hand_fails(name: str, path: str, value: Any, told: st
     assert str(difference).startswith(told), difference
 
 
-def test_types_are_compared_as_well() -> None:
+def test_comparison_checks_types() -> None:
     for value in (100.0, True, "100"):
         scenario = recorded("scores")
         scenario["expect"]["scores"]["n1"]["plugins"]["TaintToleration"]["normalized"] = value
@@ -425,7 +425,7 @@ def test_types_are_compared_as_well() -> None:
     assert not judged(scenario).passed
 
 
-def test_what_only_informs_is_not_compared() -> None:
+def test_informational_fields_are_not_compared() -> None:
     scenario = recorded("scores")
     told = run_scenario({**scenario, "nodes": items(*(NODES["items"][row] for row in (1, 2, 0, 3)))})
     assert told["nodeOrder"] == ["n2", "n1", "n3", "n4"]
@@ -449,7 +449,7 @@ def test_agreement_is_counted_by_plugin() -> None:
     assert (outcome.compared["none: feasible", "verdicts"], outcome.compared["", "totals"]) == (2, 2)
 
 
-def test_a_scenario_that_raises_fails_and_its_decisions_count_as_unequal() -> None:
+def test_exception_fails_the_scenario_and_all_its_comparisons() -> None:
     scenario = recorded("scores")
     scenario["nodes"] = copy.deepcopy(NODES)
     scenario["nodes"]["items"][0]["status"]["allocatable"]["cpu"] = "4 cores"
@@ -460,7 +460,7 @@ def test_a_scenario_that_raises_fails_and_its_decisions_count_as_unequal() -> No
 
 
 @pytest.mark.parametrize("missing", ["id", "category", "expect"])
-def test_what_is_no_scenario(missing: str, tmp_path: Path) -> None:
+def test_scenario_without_a_required_key_is_rejected(missing: str, tmp_path: Path) -> None:
     scenario = recorded("open")
     del scenario[missing]
     with pytest.raises(InputError, match=rf"a\.jsonl, line 1: missing or invalid '{missing}'"):
@@ -488,13 +488,13 @@ def run(*arguments: Any) -> Result:
     return CliRunner().invoke(app, ["conform", *map(str, arguments)])
 
 
-def test_a_line_a_category_and_then_the_sum(scenarios: Path) -> None:
+def test_command_prints_each_category_and_the_total(scenarios: Path) -> None:
     result = run("kube-scheduler", scenarios, scenarios)
     assert result.exit_code == 0, result.output
     assert result.stdout == "mixed: 2/2\nnodeaffinity: 1/1\n3 passed, 0 failed\n"
 
 
-def test_one_that_fails_is_exit_status_1(altered: Path) -> None:
+def test_failed_case_exits_with_status_1(altered: Path) -> None:
     result = run("kube-scheduler", altered)
     assert result.exit_code == 1
     assert result.stdout == "mixed: 1/2\n1 passed, 1 failed\n"
@@ -508,14 +508,14 @@ def test_show_prints_the_first_differences(altered: Path) -> None:
     assert lines[2:] == ["... and 1 more differences", "mixed: 1/2", "1 passed, 1 failed"]
 
 
-def test_no_case_found_is_exit_status_1(tmp_path: Path) -> None:
+def test_no_cases_exits_with_status_1(tmp_path: Path) -> None:
     result = run("kube-scheduler", tmp_path)
     assert result.exit_code == 1
     assert result.stdout == "0 passed, 0 failed\n"
     assert "no cases were found" in result.stderr
 
 
-def test_actual_is_a_line_a_case_that_anyone_can_compare(altered: Path, tmp_path: Path) -> None:
+def test_actual_option_writes_one_line_per_case(altered: Path, tmp_path: Path) -> None:
     broken = recorded("open")
     broken["pod"] = pod("new", "much")
     write(tmp_path / "broken.jsonl", broken)
@@ -529,7 +529,7 @@ def test_actual_is_a_line_a_case_that_anyone_can_compare(altered: Path, tmp_path
     assert "QuantityError" in third["error"]
 
 
-def test_the_report_tells_what_was_compared(scenarios: Path, altered: Path, tmp_path: Path) -> None:
+def test_report_summarizes_the_comparisons(scenarios: Path, altered: Path, tmp_path: Path) -> None:
     result = run("kube-scheduler", scenarios, "--report", tmp_path / "good.html")
     assert result.exit_code == 0, result.output
     good = text_of((tmp_path / "good.html").read_text(encoding="utf-8"))
@@ -544,7 +544,7 @@ def test_the_report_tells_what_was_compared(scenarios: Path, altered: Path, tmp_
 
 
 def text_of(html: str) -> str:
-    """What a page says; nothing in it may be loaded from elsewhere."""
+    """Return the text of a page, and check that it loads no external resource."""
 
     class Page(HTMLParser):
         text = ""
@@ -561,7 +561,7 @@ def text_of(html: str) -> str:
     return " ".join(page.text.split())
 
 
-def test_the_report_is_the_same_each_time_and_takes_names_as_text(tmp_path: Path) -> None:
+def test_report_is_deterministic_and_escapes_names(tmp_path: Path) -> None:
     hostile = "<script>alert(1)</script>"
     result = run_sums(write(tmp_path / "a.jsonl", {**sums(1), "id": hostile, "category": hostile, "expect": 0}))
     html = render(result)
@@ -581,14 +581,14 @@ def test_the_report_is_the_same_each_time_and_takes_names_as_text(tmp_path: Path
         (["kube-scheduler", ".", "--shwo", "1"], "No such option: --shwo"),
     ],
 )
-def test_bad_options_are_exit_status_2(arguments: list[str], message: str) -> None:
+def test_invalid_options_exit_with_status_2(arguments: list[str], message: str) -> None:
     result = run(*arguments)
     assert result.exit_code == 2
     assert result.stdout == ""
     assert message in " ".join(result.stderr.replace("│", " ").split()), result.stderr
 
 
-def test_a_broken_line_is_exit_status_2(scenarios: Path, tmp_path: Path) -> None:
+def test_invalid_line_exits_with_status_2(scenarios: Path, tmp_path: Path) -> None:
     result = run("kube-scheduler", scenarios, write(tmp_path / "b.jsonl", "{}"))
     assert result.exit_code == 2
     assert "b.jsonl, line 1: missing or invalid 'id'" in " ".join(result.stderr.split())
@@ -603,7 +603,7 @@ def test_outputs_never_overwrite_the_cases(scenarios: Path) -> None:
     assert scenarios.read_bytes() == before
 
 
-def test_what_cannot_be_written_is_found_before_the_work(
+def test_unwritable_output_is_reported_before_the_run(
     scenarios: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(KubeScheduler, "judge", lambda *_: pytest.fail("judged"))
@@ -613,13 +613,13 @@ def test_what_cannot_be_written_is_found_before_the_work(
     assert "cannot write" in result.stderr
 
 
-def test_a_report_that_cannot_be_written(tmp_path: Path) -> None:
+def test_unwritable_report_raises_output_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("mine")
     with pytest.raises(OutputError, match="cannot write"):
         run_sums(write(tmp_path / "a.jsonl", sums(1))).to_html(tmp_path / "file" / "report.html")
 
 
-def test_ctrl_c_is_one_line_and_leaves_what_was_computed(
+def test_ctrl_c_prints_one_line_and_keeps_finished_output(
     scenarios: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     judge = KubeScheduler.judge
@@ -636,14 +636,14 @@ def test_ctrl_c_is_one_line_and_leaves_what_was_computed(
     assert [json.loads(line)["id"] for line in (tmp_path / "actual.jsonl").read_text().splitlines()] == ["scores"]
 
 
-def test_help_is_a_manual_page() -> None:
+def test_help_fits_80_columns() -> None:
     result = run("--help")
     assert result.exit_code == 0
     assert "--actual" in result.stdout
     assert all(len(line) <= 80 for line in result.stdout.splitlines())
 
 
-def test_loading_the_runner_loads_no_suite_and_nothing_heavy() -> None:
+def test_runner_imports_no_suite_or_heavy_dependency() -> None:
     code = (
         "import sys, k8slab.experiments.conformance.runner\n"
         "loaded = {'numba', 'pandas', 'matplotlib', 'scipy', 'k8slab.experiments.conformance.kube_scheduler'}\n"

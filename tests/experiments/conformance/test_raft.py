@@ -1,4 +1,4 @@
-"""The Raft core against the cases recorded from a reference implementation, and the judge against itself."""
+"""The Raft core against cases recorded from a reference implementation, and tests of the suite itself."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ SUITE = RaftSuite()
 
 
 def judge(given):
-    """A case's outcome, by its content."""
+    """Return the outcome of a case given as a dict."""
     return SUITE.judge(Case(given["id"].split("/")[0], given["id"], given))
 
 
@@ -49,15 +49,14 @@ def recorded_cases(category):
 @pytest.mark.parametrize(
     "category", [pytest.param(name, marks=[pytest.mark.long] if name == "statistical" else []) for name in CATEGORIES]
 )
-def test_the_core_does_as_recorded(category):
+def test_recorded_cases_pass(category):
     found = conform("raft", [RECORDED / f"{category}.json"], progress=False)
     assert found.ok, "\n".join(f"{case}: {difference}" for case, difference in found.differences(5))
     assert list(found.categories()) == [category]
 
 
 @recorded
-def test_what_was_seen_is_in_the_schema_of_what_was_expected():
-    """Put in the place of the expectation, what was seen passes as well."""
+def test_actual_output_is_a_valid_expectation():
     for case in recorded_cases("transition"):
         outcome = SUITE.judge(case)
         parts = {key: value for key, value in case.given.items() if key not in ("after", "out", "out_persist", "error")}
@@ -79,7 +78,7 @@ def test_what_was_seen_is_in_the_schema_of_what_was_expected():
         ("schedule", lambda case: case["steps"][-1].update(leader=77)),
     ],
 )
-def test_a_wrong_expectation_is_told(category, spoil):
+def test_wrong_expectation_fails(category, spoil):
     case = next(case for case in recorded_cases(category) if category != "confchange" or "steps" not in case.given)
     wrong = copy.deepcopy(dict(case.given))
     spoil(wrong)
@@ -89,7 +88,7 @@ def test_a_wrong_expectation_is_told(category, spoil):
 
 
 @recorded
-def test_a_read_state_that_is_there_stays_beside_a_new_one():
+def test_existing_read_state_is_kept_when_one_is_added():
     read = next(case for case in recorded_cases("transition") if "read_states" in case.given["after"])
     case = copy.deepcopy(dict(read.given))
     case["before"]["read_states"] = [[1, "old"]]
@@ -97,13 +96,13 @@ def test_a_read_state_that_is_there_stays_beside_a_new_one():
     assert judge(case).passed
 
 
-# Kinds of chance that no public case has: how often the first two of five patiences end together (23 % by
-# arithmetic: 1 - sum of (j/10)^4 / 2), a text as a bound, delays that vary, a range of a far quantile.
+# Statistical cases that the public recordings lack: the probability that the first two of five election timeouts
+# coincide (23 %: 1 - sum of (j/10)^4 / 2), a bound given as text, variable delays, and a range for a tail quantile.
 CONFLICT = {"role": "candidate", "election_tick": 10, "voters": 5, "rounds": 5000}
 FAR = {"failed": 1, "one_way_ms": [30, 40], "election_timeout_ms": [300, 600], "logs": "identical", "trials": 2500}
 
 
-def test_a_rule_is_judged_by_its_stimulus_and_silence_grants_nothing():
+def test_rule_is_checked_by_its_request_and_no_reply_grants_no_vote():
     given = {"voters": [1, 2], "term": 3, "log": []}
     old = {"type": "vote", "from": 2, "term": 2, "last_log_term": 1, "last_log_index": 1}
     case = {"id": "paper/Any/00", "rule": "whatever_it_is_called", "given": given, "request": old}
@@ -125,11 +124,11 @@ TWICE = {"voters": [1, 1, 2], "outgoing": [], "learners": [], "learners_next": [
     ],
     ids=lambda case: case["id"],
 )  # fmt: skip
-def test_a_voter_listed_twice_has_one_vote_but_makes_another_list(case):
+def test_duplicate_voter_votes_once_but_changes_the_configuration(case):
     assert judge(case).passed
 
 
-def test_a_read_that_is_not_named_is_passed_on_so_and_never_answered():
+def test_read_without_context_is_forwarded_and_never_answered():
     raft = Raft(name(1), [name(1), name(2)])
     raft.become_follower(1, name(2))
     deliver(raft, {"type": "read_index"})
@@ -141,12 +140,12 @@ def test_a_read_that_is_not_named_is_passed_on_so_and_never_answered():
 
 
 @pytest.mark.parametrize("context", ["text", {"hex": "01ff"}, {"hex": "0100000000000000"}])
-def test_the_context_of_a_heartbeat_comes_back_as_it_was(context):
+def test_heartbeat_context_round_trips(context):
     heartbeat = decode_message({"type": "heartbeat", "from": 1, "to": 2, "term": 1, "context": context})
     assert encode_message(heartbeat)["context"] == context
 
 
-def test_what_was_sent_to_a_follower_stays_known_when_its_progress_is_set_by_hand():
+def test_progress_override_keeps_inflights_and_sent_commit():
     raft = Raft(name(1), [name(1), name(2)])
     progress = raft.tracker.progress[name(2)]
     progress.become_replicate()
@@ -157,7 +156,7 @@ def test_what_was_sent_to_a_follower_stays_known_when_its_progress_is_set_by_han
     assert (progress.recent_active, progress.sent_commit, progress.inflights.bytes) == (True, 1, 10)
 
 
-def test_a_log_may_be_cut_before_the_member_hears_that_its_entries_are_applied():
+def test_log_can_be_compacted_before_apply_is_acknowledged():
     node, nodes = {"node": 1}, {"nodes": [1]}
     work = [{"op": op, **nodes} for op in ("process_ready", "process_append_thread", "process_apply_thread")]
     hear = {"op": "deliver", "to": [1], "drop_to": []}
@@ -197,17 +196,17 @@ def test_a_log_may_be_cut_before_the_member_hears_that_its_entries_are_applied()
     ],
     ids=lambda value: value["id"] if isinstance(value, dict) else "",
 )  # fmt: skip
-def test_chance_of_every_kind_is_judged(case, passes):
+def test_statistical_cases_pass_or_fail_as_expected(case, passes):
     outcome = judge(case)
     assert (outcome.passed, bool(outcome.differences)) == (passes, not passes)
 
 
-def test_chance_of_an_unknown_kind_is_an_error_that_says_which_there_are():
+def test_unknown_statistical_kind_error_lists_the_known_kinds():
     with pytest.raises(InputError, match="no check for 'weather'; known: past_timeout, randomized"):
         judge({"id": "statistical/weather/1", "expect": 1})
 
 
-def test_cases_come_with_their_category(tmp_path):
+def test_case_category_is_the_id_prefix(tmp_path):
     file = tmp_path / "some.json"
     given = {"id": "quorum/x/1", "op": "vote", "voters": [1, 2, 3], "outgoing": None, "votes": {}, "expect": "pending"}
     file.write_text(json.dumps([given]))
@@ -218,7 +217,7 @@ def test_cases_come_with_their_category(tmp_path):
     assert outcome.compared == outcome.equal == {("everything: functions and rules", "cases"): 1}
 
 
-def test_a_case_of_no_known_category_is_an_error(tmp_path):
+def test_unknown_category_is_rejected(tmp_path):
     file = tmp_path / "some.json"
     file.write_text(json.dumps([{"id": "poker/1"}]))
     with pytest.raises(
@@ -227,7 +226,7 @@ def test_a_case_of_no_known_category_is_an_error(tmp_path):
         conform("raft", [file], progress=False)
 
 
-def test_a_case_that_makes_the_judge_stumble_fails_alone(tmp_path):
+def test_malformed_case_fails_alone(tmp_path):
     file = tmp_path / "some.json"
     good = {"id": "quorum/x/1", "op": "vote", "voters": [1, 2, 3], "outgoing": None, "votes": {}, "expect": "pending"}
     file.write_text(json.dumps([{"id": "schedule/timed/1", "tier": "timed"}, good]))
@@ -238,7 +237,7 @@ def test_a_case_that_makes_the_judge_stumble_fails_alone(tmp_path):
 
 
 def perturbed(case, dice, steps):
-    """A recorded schedule with other switches, more members, or steps of other schedules strewn in."""
+    """Return a recorded schedule with random options, extra members, and steps from other schedules."""
     case = copy.deepcopy(case)
     case["config"]["pre_vote"], case["config"]["check_quorum"] = (dice.random() < 0.5 for _ in range(2))
     case["nodes"] += dice.randrange(3)
@@ -251,8 +250,8 @@ def perturbed(case, dice, steps):
 
 @recorded
 @pytest.mark.long
-def test_schedules_that_nobody_recorded_are_played_to_their_end():
-    """Cases that decide hold other parameters than these: none may make the core refuse or the judge stumble."""
+def test_perturbed_schedules_run_to_completion():
+    """Parameters beyond the recorded ones must not make the core or the suite raise."""
     dice, cases = random.Random(0), [copy.deepcopy(dict(case.given)) for case in recorded_cases("schedule")]
     # Which entries can be compacted depends on the rest of the schedule.
     for case in cases:
@@ -278,7 +277,7 @@ def test_restored_leader_sends_no_append_after_snapshot_is_acknowledged():
 
 
 @pytest.mark.parametrize(("suite", "pattern", "cases"), [("raft", "*.json", 3), ("controllers", "*.jsonl", 6)])
-def test_former_differences_match_their_recordings(suite, pattern, cases):
+def test_regression_cases_match_their_recordings(suite, pattern, cases):
     files = sorted((SHARED / "conformance" / "differences").glob(pattern))
     if not files:
         pytest.skip("the recorded cases are absent")

@@ -1,4 +1,4 @@
-"""Go's random stream: known values, and what they are made of."""
+"""The port of Go's math/rand: known values and the underlying recurrence."""
 
 from __future__ import annotations
 
@@ -13,13 +13,12 @@ from k8slab.experiments.fgd.go_random import GoRandom
 from k8slab.kernels.scheduling import gpu
 
 
-def test_the_first_values_of_seed_42():
+def test_seed_42_gives_the_known_values():
     random = GoRandom(42)
     assert [random.int63() for _ in range(3)] == [3440579354231278675, 608747136543856411, 5571782338101878760]
 
 
-def test_the_table_is_a_state_of_the_recurrence():
-    """A jump by fewer steps, made and walked."""
+def test_jump_ahead_matches_stepping_the_recurrence():
     steps = 1000
     values = go_random._seed_cells(1, (20, 10)).tolist()
     walked = list(values)
@@ -29,12 +28,12 @@ def test_the_table_is_a_state_of_the_recurrence():
     assert sum(c * v for c, v in zip(power, values, strict=True)) % 2**64 == walked[steps]
 
 
-def test_zero_has_a_stream_of_its_own():
+def test_seed_zero_uses_the_go_default_seed():
     assert GoRandom(0).int63() == GoRandom(89_482_311).int63() == 8717895732742165505
 
 
 @given(st.integers(0, 2**63 - 1), st.integers(1, 400))
-def test_orders_are_permutations(seed, count):
+def test_shuffle_and_perm_give_permutations(seed, count):
     random = GoRandom(seed)
     items = list(range(count))
     random.shuffle(items)
@@ -42,7 +41,7 @@ def test_orders_are_permutations(seed, count):
 
 
 @given(st.integers(0, 2**31), st.lists(st.integers(1, 2**31 - 1), min_size=1, max_size=20))
-def test_the_kernel_draws_the_same(seed, bounds):
+def test_kernel_draws_the_same_values(seed, bounds):
     words, cursors = GoRandom(seed).state()
     random = GoRandom(seed)
     for n in bounds:
@@ -53,6 +52,6 @@ def test_the_kernel_draws_the_same(seed, bounds):
 
 
 @pytest.mark.parametrize("seed", [-1, 2**63, 1.5, True, "42"])
-def test_a_seed_out_of_range_is_refused(seed):
+def test_out_of_range_seed_is_rejected(seed):
     with pytest.raises(InputError, match=f"seed={seed!r}; expected an integer from 0 to {2**63 - 1}"):
         GoRandom(seed)

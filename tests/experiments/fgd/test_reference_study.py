@@ -1,4 +1,4 @@
-"""The FGD study's tables equal those of a second, slow program that was written from the specification alone."""
+"""The FGD study's tables equal those of a reference implementation written from the specification."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 
 from k8slab.experiments.fgd.run import curves, run_fgd
 from k8slab.experiments.fgd.trace import TRACES, read_trace
-from tests.reference import naive_fgd_study as twin
+from tests.reference import naive_fgd_study
 from tests.support.paths import SHARED
 
 DATA = SHARED / "data" / "openb"
@@ -19,14 +19,14 @@ pytestmark = [
 
 
 @pytest.mark.parametrize("trace", TRACES)
-def test_every_value_is_the_twins(trace):
-    """Of traces without published values at hand too."""
-    for policy in twin.CODE:
+def test_curves_match_the_reference(trace):
+    """This also covers traces whose published values are unavailable."""
+    for policy in naive_fgd_study.CODE:
         table = curves(run_fgd(read_trace(DATA, trace), policy, 42))
         ours = np.stack([table.allocation, table.frag_amount, table.frag_ratio])
-        assert np.array_equal(ours, twin.curves(DATA, trace, policy, 42), equal_nan=True)
+        assert np.array_equal(ours, naive_fgd_study.curves(DATA, trace, policy, 42), equal_nan=True)
 
 
-def test_the_twin_draws_as_go_does():
-    random = twin.Random(42)
+def test_reference_random_stream_matches_go():
+    random = naive_fgd_study.Random(42)
     assert [random.draw() for _ in range(3)] == [3440579354231278675, 608747136543856411, 5571782338101878760]

@@ -1,4 +1,4 @@
-"""Reproducing the FGD study: the matrix, what a kill leaves, what is written, and what is refused."""
+"""Reproducing the FGD study: the run matrix, resuming, output files and input errors."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def small(folder, out, **changes):
     return reproduce_fgd(folder, out, **arguments)
 
 
-def test_the_matrix_is_run_and_written(folder, tmp_path):
+def test_all_runs_are_executed_and_saved(folder, tmp_path):
     result = small(folder, tmp_path / "out")
     rows = result.results[["trace", "policy", "seed"]].values.tolist()
     policies = ["01-Random", "02-DotProd", "06-FGD"]
@@ -62,14 +62,14 @@ def test_the_matrix_is_run_and_written(folder, tmp_path):
         assert failed.get((row["trace"], row["policy"], row["seed"]), 0) == row["failed_pods"]
 
 
-def test_the_parquet_holds_the_same(folder, tmp_path):
+def test_parquet_results_match_the_frame(folder, tmp_path):
     pytest.importorskip("pyarrow")
     result = small(folder, tmp_path / "out", traces=["default"])
     result.save(tmp_path / "out")
     pd.testing.assert_frame_equal(pd.read_parquet(tmp_path / "out" / "results.parquet"), result.results)
 
 
-def test_the_number_of_workers_changes_nothing(folder, tmp_path):
+def test_results_do_not_depend_on_the_worker_count(folder, tmp_path):
     one, three = (small(folder, tmp_path / f"out{workers}", workers=workers) for workers in (1, 3))
     for name in ("results", "curves", "failures"):
         pd.testing.assert_frame_equal(getattr(one, name), getattr(three, name))
@@ -78,7 +78,7 @@ def test_the_number_of_workers_changes_nothing(folder, tmp_path):
 
 @pytest.fixture
 def made(monkeypatch):
-    """The runs that are made, as they are made."""
+    """Record the (trace, policy, seed) of each run that is executed."""
     runs = []
 
     def run_fgd(trace, policy, seed, arrivals):
@@ -90,7 +90,7 @@ def made(monkeypatch):
     return runs
 
 
-def test_after_a_kill_only_the_missing_runs_are_made(folder, tmp_path, made):
+def test_resume_executes_only_missing_runs(folder, tmp_path, made):
     whole = small(folder, tmp_path / "out")
     journal = tmp_path / "out" / JOURNAL
     lines = journal.read_text().splitlines(keepends=True)
@@ -106,7 +106,7 @@ def test_after_a_kill_only_the_missing_runs_are_made(folder, tmp_path, made):
     assert made == []
 
 
-def test_runs_of_other_inputs_are_not_taken_for_these(folder, tmp_path, made):
+def test_changed_input_invalidates_its_saved_runs(folder, tmp_path, made):
     small(folder, tmp_path / "out")
     pods = folder / "openb_pod_list_default.csv"
     pods.write_text(pods.read_text().replace("4000,1024,1,460", "4000,1024,1,470"))
@@ -116,7 +116,7 @@ def test_runs_of_other_inputs_are_not_taken_for_these(folder, tmp_path, made):
     assert len(made) == 6
 
 
-def test_a_trace_too_small_for_the_comparison_says_so(folder, tmp_path):
+def test_trace_without_arrivals_near_full_load_is_reported(folder, tmp_path):
     (folder / "openb_pod_list_default.csv").write_text("name,cpu_milli,memory_mib,num_gpu,gpu_milli\np,1,1,8,1000\n")
     (folder / "openb_node_list_gpu_node.csv").write_text("sn,cpu_milli,memory_mib,gpu,model\nn,64000,9,8,T4\n")
     assert "no pod arrives near 100 % load" not in small(folder, tmp_path / "out", traces=["default"]).answer()
@@ -124,7 +124,7 @@ def test_a_trace_too_small_for_the_comparison_says_so(folder, tmp_path):
     assert "no pod arrives near 100 % load" in small(folder, tmp_path / "out", traces=["default"]).answer()
 
 
-def test_other_runs_of_the_folder_are_kept(folder, tmp_path, made):
+def test_saved_runs_of_other_policies_are_kept(folder, tmp_path, made):
     small(folder, tmp_path / "out")
     small(folder, tmp_path / "out", traces=["default"], policies=["05-BestFit"])
     made.clear()
@@ -133,7 +133,7 @@ def test_other_runs_of_the_folder_are_kept(folder, tmp_path, made):
     assert len(result.results) == 16
 
 
-def test_control_c_says_how_to_go_on(folder, tmp_path, monkeypatch):
+def test_ctrl_c_explains_how_to_resume(folder, tmp_path, monkeypatch):
     def interrupted(*_, **__):
         raise KeyboardInterrupt
 
@@ -144,7 +144,7 @@ def test_control_c_says_how_to_go_on(folder, tmp_path, monkeypatch):
     assert len(small(folder, tmp_path / "out").results) == 12
 
 
-def test_a_run_that_fails_is_not_hidden(folder, tmp_path, monkeypatch):
+def test_exception_in_a_run_propagates(folder, tmp_path, monkeypatch):
     monkeypatch.setattr(reproduce, "curves", lambda run: 1 / 0)
     with pytest.raises(ZeroDivisionError):
         small(folder, tmp_path / "out")
@@ -166,7 +166,7 @@ def publish(result, folder, **changes):
     return folder
 
 
-def test_differences_from_published_values(folder, tmp_path):
+def test_differences_from_published_values_are_counted(folder, tmp_path):
     result = small(folder, tmp_path / "out")
     assert len(result.differences) == 0
     assert "No published values" in result.answer()
@@ -180,7 +180,7 @@ def test_differences_from_published_values(folder, tmp_path):
     assert "3,143 of 3,144 published values of the deterministic policies match" in other.answer()
 
 
-def test_published_values_that_are_not_there_or_are_no_table(folder, tmp_path):
+def test_missing_or_invalid_published_values_are_rejected(folder, tmp_path):
     with pytest.raises(InputError, match=r"no published values in .*: allocation\.csv\.gz is missing"):
         small(folder, tmp_path / "out", published=tmp_path)
     for name in CURVES:
@@ -192,7 +192,7 @@ def test_published_values_that_are_not_there_or_are_no_table(folder, tmp_path):
         small(folder, tmp_path / "out", published=tmp_path)
 
 
-# -- what is refused ------------------------------------------------------------------
+# -- Input errors ---------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -204,27 +204,27 @@ def test_published_values_that_are_not_there_or_are_no_table(folder, tmp_path):
         ({"workers": 0}, InputError, "workers=0: expected at least 1"),
     ],
 )
-def test_what_cannot_be_run_is_said_before_anything_is_written(folder, tmp_path, changes, error, message):
+def test_invalid_arguments_are_rejected_before_writing(folder, tmp_path, changes, error, message):
     with pytest.raises(error, match=message):
         small(folder, tmp_path / "out", **changes)
     assert not (tmp_path / "out").exists()
 
 
-def test_the_embedded_shapes_are_of_one_trace(tmp_path):
+def test_only_the_default_trace_is_embedded(tmp_path):
     with pytest.raises(InputError, match=r"trace 'cpu100': only 'default' is embedded\. Pass the folder"):
         reproduce_fgd(None, tmp_path, traces=["default", "cpu100"])
 
 
-def test_a_folder_that_cannot_be_written(folder, tmp_path):
+def test_unwritable_folder_raises_output_error(folder, tmp_path):
     (tmp_path / "file").write_text("")
     with pytest.raises(OutputError, match="cannot write into the folder"):
         small(folder, tmp_path / "file")
 
 
-# -- pictures, report, command ----------------------------------------------------------
+# -- Figures, report and command --------------------------------------------------------
 
 
-def test_the_figures_that_the_runs_have(folder, tmp_path):
+def test_figures_are_saved_for_the_available_traces(folder, tmp_path):
     result = small(folder, tmp_path / "out", policies=list(POLICIES))
     drawn = pictures.figures(result.results, result.curves, result.failures)
     assert [figure.name for figure in drawn] == ["fig7a", "fig7b", "fig9a", "fig9c", "fig11"]
@@ -233,7 +233,7 @@ def test_the_figures_that_the_runs_have(folder, tmp_path):
     assert all("<svg" in path.read_text() for path in paths)
 
 
-def test_what_the_pictures_show(folder, tmp_path):
+def test_figures_show_the_results(folder, tmp_path):
     result = small(folder, tmp_path / "out")
     default = result.curves[result.curves["trace"] == "default"]
     ax = pictures.unallocated(default)
@@ -252,7 +252,7 @@ def test_what_the_pictures_show(folder, tmp_path):
     assert heights == pytest.approx([100 - at_100[p] for p in ("06-FGD", "02-DotProd", "01-Random")])
 
 
-def test_the_report_stands_alone_and_says_what_came_out(folder, tmp_path):
+def test_report_is_self_contained_and_states_the_result(folder, tmp_path):
     result = small(folder, tmp_path / "out")
     text = small(folder, tmp_path / "out", published=publish(result, tmp_path / "same")).to_html(
         tmp_path / "report.html"
@@ -268,7 +268,7 @@ def invoke(*arguments):
 
 
 @pytest.mark.long
-def test_the_command_which_says_what_is_missing_without_pyarrow(folder, tmp_path, monkeypatch):
+def test_command_skips_parquet_without_pyarrow(folder, tmp_path, monkeypatch):
     def missing(*_, **__):
         raise ImportError("pyarrow")
 
@@ -306,7 +306,7 @@ reproduce.reproduce_fgd(Path(sys.argv[1]), Path(sys.argv[2]), traces=["default",
 
 
 @pytest.mark.long
-def test_a_killed_process_loses_the_runs_in_flight_alone(folder, tmp_path, made):
+def test_killed_process_loses_only_runs_in_progress(folder, tmp_path, made):
     out = tmp_path / "out"
     killed = subprocess.run([sys.executable, "-c", KILLED, str(folder), str(out)], timeout=300, check=False)
     assert killed.returncode == -9
@@ -317,7 +317,7 @@ def test_a_killed_process_loses_the_runs_in_flight_alone(folder, tmp_path, made)
     pd.testing.assert_frame_equal(result.curves, small(folder, tmp_path / "whole").curves)
 
 
-def test_the_command_without_data_says_that_it_is_not_the_trace(tmp_path, monkeypatch):
+def test_command_without_data_notes_the_approximation(tmp_path, monkeypatch):
     monkeypatch.setattr("k8slab.analysis.fgd.reproduction.embed_plot", lambda *_: {"alt": "", "src": ""})
     ran = invoke("-p", "fgd", "--seed", "42", "--out", tmp_path / "fgd")
     assert ran.exit_code == 0, ran.output
@@ -325,7 +325,7 @@ def test_the_command_without_data_says_that_it_is_not_the_trace(tmp_path, monkey
     assert "only approximate the published values" in (tmp_path / "fgd" / "report.html").read_text()
 
 
-def test_the_command_says_what_is_wrong_in_one_line(tmp_path):
+def test_command_reports_an_error_in_one_line(tmp_path):
     ran = invoke("--data", tmp_path / "nowhere", "--out", tmp_path / "fgd")
     assert ran.exit_code == 2
     assert "there is no such folder" in ran.output

@@ -1,4 +1,4 @@
-"""The FGD study's inputs, and its runs held against the published values where they are at hand."""
+"""The FGD study's inputs, and its runs against the published values if they are available."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def tables():
 
 
 @published
-def test_seed_42_of_default():
+def test_default_trace_arrivals_match_known_values():
     trace = read_trace(DATA, "default")
     arrivals = trace.arrivals(42)
     names = [trace.pod_names[row].removeprefix("openb-pod-") for row in arrivals.pod_rows]
@@ -54,7 +54,7 @@ def test_seed_42_of_default():
         ("multigpu50", 42, 6361, ["6825", "2707", "5353"], ["0897", "0168", "1149", "0440"]),
     ],
 )
-def test_other_seeds_and_traces(name, seed, pods, first, ranks):
+def test_arrivals_of_other_seeds_and_traces_match_known_values(name, seed, pods, first, ranks):
     trace = read_trace(DATA, name)
     arrivals = trace.arrivals(seed)
     assert len(arrivals.pod_rows) == pods
@@ -67,13 +67,13 @@ def test_other_seeds_and_traces(name, seed, pods, first, ranks):
     ("name", "taken", "shapes"),
     [("default", 35, 91), ("gpuspec33", 127, 330), ("gpushare100", 21, 49), ("multigpu50", 43, 91)],
 )
-def test_typical_pods(name, taken, shapes):
+def test_typical_pod_counts_match_known_values(name, taken, shapes):
     trace = read_trace(DATA, name)
     assert (len(trace.typical.weight), len(trace.shape_names)) == (taken, shapes)
     assert trace.typical.weight.sum() == pytest.approx(1.0)
 
 
-def test_the_embedded_shapes_make_a_trace_of_the_same_size():
+def test_embedded_trace_has_the_published_size():
     trace = read_trace(None, "default")
     assert (trace.gpus, len(trace.pod_names), len(trace.shape_names)) == (6212, 8152, 91)
     assert trace.source.startswith("openb, embedded shapes")
@@ -97,7 +97,7 @@ def test_the_embedded_shapes_make_a_trace_of_the_same_size():
         ("04-GpuPacking", "0260 1080 1032 1033 0882 0882 0292 0431", 7595, 2794),
     ],
 )
-def test_the_first_placements_and_the_failures(policy, nodes, first_failed, failed):
+def test_first_placements_and_failures_match_known_values(policy, nodes, first_failed, failed):
     trace = read_trace(DATA, "default")
     run = run_fgd(trace, policy, 42)
     assert [trace.node_names[row][-4:] for row in run.node[:8]] == nodes.split()
@@ -106,7 +106,7 @@ def test_the_first_placements_and_the_failures(policy, nodes, first_failed, fail
 
 
 @published
-def test_the_end_of_the_run_that_the_authors_show():
+def test_final_state_matches_the_authors_example():
     trace = read_trace(DATA, "default")
     run = run_fgd(trace, "06-FGD", 42)
     assert round_like_printf(run.fragmented)[0] == 866232.55
@@ -120,7 +120,7 @@ def test_the_end_of_the_run_that_the_authors_show():
 
 
 def differing(tables, trace, policy, seed, table):
-    """Values of the three tables that are not the published ones, and how many were compared."""
+    """Return the number of values compared, and those that differ from the published tables."""
     compared, wrong = 0, []
     for name in TABLES:
         expected, got = tables[name].loc[(trace, policy, seed)].to_numpy(), getattr(table, name)
@@ -146,7 +146,7 @@ def check_runs(tables, trace, seeds):
 
 @published
 @pytest.mark.parametrize("trace", PUBLISHED_TRACES)
-def test_every_published_value_of_three_seeds_is_equal(tables, trace):
+def test_published_values_of_three_seeds_are_reproduced(tables, trace):
     # With seeds 45 and 51 of some traces the clones meet the target exactly.
     check_runs(tables, trace, (42, 45, 51))
 
@@ -154,12 +154,12 @@ def test_every_published_value_of_three_seeds_is_equal(tables, trace):
 @published
 @pytest.mark.long
 @pytest.mark.parametrize("trace", PUBLISHED_TRACES)
-def test_every_published_value_is_equal(tables, trace):
+def test_all_published_values_are_reproduced(tables, trace):
     check_runs(tables, trace, range(42, 52))
 
 
 @published
-def test_the_comparison_sees_the_last_digit(tables):
+def test_comparison_detects_a_last_digit_difference(tables):
     trace = read_trace(DATA, "default")
     table = curves(run_fgd(trace, "06-FGD", 42))
     table.frag_amount[100] += 0.01
@@ -168,8 +168,8 @@ def test_the_comparison_sees_the_last_digit(tables):
 
 
 @published
-def test_random_agrees_in_mean(tables):
-    """The law is the same, not the draws: the mean of ten seeds lies within its own standard error."""
+def test_random_policy_matches_the_published_mean(tables):
+    """Only the distribution is the same, so the means of ten seeds must agree within four standard errors."""
     trace = read_trace(DATA, "default")
     ours = np.array([curves(run_fgd(trace, "01-Random", seed)).allocation for seed in range(42, 52)])
     theirs = tables["allocation"].loc[("default", "01-Random")].to_numpy()
@@ -178,7 +178,7 @@ def test_random_agrees_in_mean(tables):
         assert abs(ours[:, load].mean() - theirs[:, load].mean()) < 4 * spread
 
 
-def test_rounding_is_that_of_printf():
+def test_rounding_matches_printf():
     values = np.array([0.125, 0.375, 1.005, 2.675, 866232.545, 1e6 + 0.005, 3.14159, 0.0])
     assert round_like_printf(values).tolist() == [float(f"{value:.2f}") for value in values.tolist()]
 
@@ -217,35 +217,35 @@ def folder(tmp_path):
         ("node_list_gpu_node", "model", "kind", r"gpu_node\.csv: no column 'model'"),
     ],
 )  # fmt: skip
-def test_a_bad_cell_is_named_by_file_line_and_column(folder, file, old, new, message):
+def test_invalid_cell_error_names_file_line_and_column(folder, file, old, new, message):
     path = folder / f"openb_{file}.csv"
     path.write_text(path.read_text().replace(old, new, 1))
     with pytest.raises(InputError, match=message):
         read_trace(folder, "default")
 
 
-def test_a_wrong_folder_and_a_wrong_trace_are_said(folder):
+def test_unknown_folder_or_trace_is_reported(folder):
     with pytest.raises(InputError, match="there is no such folder"):
         read_trace(folder / "nowhere", "default")
     with pytest.raises(UnknownName, match=r"unknown pod list 'gpuspec3'"):
         read_trace(folder, "gpuspec3")
 
 
-def test_pods_that_never_fill_the_gpus_are_refused(folder):
+def test_trace_without_gpu_requests_is_rejected(folder):
     pods = PODS.replace("1,460", "0,0").replace("2,1000,V100M16|T4", "0,0,")
     (folder / "openb_pod_list_default.csv").write_text(pods)
     with pytest.raises(InputError, match=r"openb_pod_list_default\.csv: no pod requests a GPU"):
         read_trace(folder, "default")
 
 
-def test_a_small_trace_runs(folder):
+def test_small_trace_is_extended_to_the_target_load(folder):
     trace = read_trace(folder, "default")
     run = run_fgd(trace, "06-FGD", 7)
-    # 2,460 of 3,000 milli are there; 3,900 are wanted, and the clone that reaches that may overshoot.
+    # The pods request 2,460 of 3,000 milli-GPU. The target is 3,900, and the last clone may overshoot it.
     assert sorted(run.pods[:2].tolist()) == [0, 1]
     assert run.arrived[1] == 2460
     assert run.arrived[-1] < 3900 + 2000
 
 
-def test_the_study_has_17_traces():
+def test_study_has_17_traces():
     assert len(set(TRACES)) == 17

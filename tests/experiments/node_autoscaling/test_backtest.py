@@ -1,4 +1,4 @@
-"""The same time under several autoscalers: paired by seed, told in money and in waiting."""
+"""Backtests of node autoscalers: runs paired by seed, and compared by cost and pending time."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def simulation():
     return k8slab.Simulation(cluster_of(SMALL), [stream, web], autoscalers=[HorizontalAutoscaler("web")], seed=5)
 
 
-def test_an_interrupted_backtest_compares_what_all_have_seen():
+def test_interrupted_backtest_compares_only_common_seeds():
     def row(name, seed, cost):
         return {"autoscaler": name, "seed": seed, **dict.fromkeys(METRICS, 1.0), "cost": cost}
 
@@ -65,7 +65,7 @@ def test_an_interrupted_backtest_compares_what_all_have_seen():
         ((2, 2), (np.nan, np.nan), "a and b have the lowest cost, 2.00."),
     ],
 )  # fmt: skip
-def test_an_answer_calls_ties_ties_and_needs_no_pods(costs, waits, told):
+def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
     rows = [
         {"autoscaler": name, "seed": 0, **dict.fromkeys(METRICS, 0.0), "cost": cost, "pending_p95": wait}
         for name, cost, wait in zip("abcd", costs, waits, strict=False)
@@ -77,7 +77,7 @@ def test_an_answer_calls_ties_ties_and_needs_no_pods(costs, waits, told):
 
 
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
-def test_a_backtest_pairs_seeds_and_finds_who_is_beaten(workers):
+def test_backtest_pairs_seeds_and_finds_the_pareto_front(workers):
     waits = ClusterAutoscaler(groups=SMALL, evict_bare_pods=True)
     variants = {
         "10 minutes": waits,
@@ -97,7 +97,7 @@ def test_a_backtest_pairs_seeds_and_finds_who_is_beaten(workers):
     assert "cost" in ax.get_title(loc="left").lower() + ax.get_title().lower()
     assert "10 minutes" in found._repr_html_()
     assert "has the lowest cost" in found.answer()
-    # The same as by hand.
+    # A row equals a separate run of the same simulation.
     alone = simulation().replaced(seed=2, autoscalers=(HorizontalAutoscaler("web"), waits)).run("90m")
     mine = found.frame.query("autoscaler == '10 minutes' and seed == 2").iloc[0]
     assert mine["cost"] == alone.metrics["cost"][0]
@@ -110,7 +110,7 @@ def test_a_backtest_pairs_seeds_and_finds_who_is_beaten(workers):
         found.plot.pareto(y="prise")
 
 
-def test_who_works_on_pods_works_beside_the_runs_own_autoscaler_of_nodes():
+def test_pod_autoscaler_variant_keeps_the_node_autoscaler():
     again = ClusterAutoscaler(groups=SMALL, evict_bare_pods=True)
     run = simulation().replaced(autoscalers=(HorizontalAutoscaler("web"), again)).run("30m", progress=False)
     variants = {"as it is": [], "sized": VerticalAutoscaler("web")}
@@ -132,7 +132,7 @@ def test_who_works_on_pods_works_beside_the_runs_own_autoscaler_of_nodes():
         ({"slo": "soon"}, "slo"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_compared(given, message):
+def test_invalid_arguments_are_rejected(given, message):
     arguments = {"autoscalers": [ClusterAutoscaler(groups=SMALL)], "until": "1h", "progress": False, **given}
     with pytest.raises(InputError, match=message):
         k8slab.backtest(simulation(), arguments.pop("autoscalers"), **arguments)

@@ -1,4 +1,4 @@
-"""What if each node went: held against one node at a time on a cluster without it, and worked by hand."""
+"""`removable_nodes` against a reference implementation and worked examples."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ OWNED = PodSpec(owner=Owner("apps/v1", "ReplicaSet", "web"))
 
 
 def state_of(nodes, pods, **columns):
-    """nodes : cores; pods : (node, cores)"""
+    """Build a state from the cores of each node, and the (node, cores) of each pod."""
     state = ClusterState()
     amounts = np.array([[1000 * cores for cores in nodes], [2**34] * len(nodes), [20] * len(nodes)])
     labels = {HOSTNAME: Codes.of([f"n{k}" for k in range(len(nodes))])}
@@ -46,7 +46,7 @@ def state_of(nodes, pods, **columns):
 
 
 def naive(nodes, pods):
-    """Each node by itself: its pods one after another to the first other node with room."""
+    """For each node, move its pods to other nodes by first fit. Return the moves, or None if a pod does not fit."""
     answer = []
     for node in range(len(nodes)):
         free = [cores - sum(c for n, c in pods if n == k) for k, cores in enumerate(nodes)]
@@ -76,7 +76,7 @@ def shelves(draw: Any) -> tuple[list[int], list[tuple[int, int]]]:
 
 @settings(max_examples=examples(40), deadline=None)
 @given(shelves())
-def test_equals_one_node_at_a_time(case):
+def test_result_matches_the_reference(case):
     nodes, pods = case
     found = k8slab.removable_nodes(state_of(nodes, pods), progress=False)
     answer = naive(nodes, pods)
@@ -88,7 +88,7 @@ def test_equals_one_node_at_a_time(case):
 
 @settings(max_examples=at_least(10), deadline=None)
 @given(shelves())
-def test_pods_that_look_at_others_are_tried_alike_where_the_rules_bind_nobody(case):
+def test_inapplicable_anti_affinity_does_not_change_the_result(case):
     nodes, pods = case
     away = PodTerm("rack", (Requirement("app", "In", ("none",)),))  # no node has a rack
     specs = Codes.constant(PodSpec(owner=OWNED.owner, anti_affinity=(away,)), len(pods))
@@ -98,7 +98,7 @@ def test_pods_that_look_at_others_are_tried_alike_where_the_rules_bind_nobody(ca
     assert found.moves.equals(plain.moves)
 
 
-def test_everything_that_holds_a_node():
+def test_every_blocking_reason_is_reported():
     pods = [(0, 1), (1, 1), (2, 1), (3, 1), (4, 4), (5, 1), (7, 1)]
     labels = {
         LOCAL_STORAGE: Codes.of([None, "true", None, None, None, None, None]),
@@ -135,7 +135,7 @@ def test_everything_that_holds_a_node():
     assert moving.moves.to_numpy(dtype=object).tolist() == [["n0", "p0", "n1"]]
 
 
-def test_a_dump_says_by_annotations_and_volumes_who_may_go():
+def test_annotations_and_volumes_in_a_dump_block_removal():
     def node(name, **notes):
         return {"kind": "Node", "metadata": {"name": name, "annotations": notes},
                 "status": {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "9"}}}  # fmt: skip
@@ -162,21 +162,21 @@ def test_a_dump_says_by_annotations_and_volumes_who_may_go():
 
 
 @pytest.mark.parametrize(("named", "holds"), [("", True), ("v", True), ("w,v", False), ("v, w", True)])
-def test_local_volumes_that_a_pod_calls_expendable_hold_no_node(named, holds):
+def test_safe_to_evict_local_volumes_do_not_block_removal(named, holds):
     notes = {"cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes": named}
     volumes = [{"name": "v", "emptyDir": {}}, {"name": "w", "hostPath": {"path": "/"}}, {"name": "x", "secret": {}}]
     made = ApiObject("Pod", {"metadata": {"name": "p", "annotations": notes}, "spec": {"volumes": volumes}})
     assert disruption_properties(made) == ({LOCAL_STORAGE: "true"} if holds else {})
 
 
-def test_a_budget_without_rules_protects_its_whole_namespace():
+def test_budget_with_an_empty_selector_covers_its_namespace():
     for selector, could in (((), [False, True]), (None, [True, True])):
         state = state_of([4, 4], [(0, 1)])
         state.set_objects(ApiObjects(budgets=(DisruptionBudget("default", "all", selector, 0),)))
         assert k8slab.removable_nodes(state, progress=False).frame["removable"].tolist() == could
 
 
-def test_anti_affinity_holds_a_node():
+def test_anti_affinity_blocks_removal():
     alone = PodTerm(HOSTNAME, (Requirement("app", "In", ("db",)),), ("default",))
     spec = PodSpec(owner=OWNED.owner, anti_affinity=(alone,))
     labels = {"app": Codes.constant("db", 2)}
@@ -186,12 +186,12 @@ def test_anti_affinity_holds_a_node():
     assert found.frame["reason"][0] == "the rules about other pods leave no other node"
 
 
-def test_two_pods_of_a_node_may_want_the_same_room():
+def test_pods_of_one_node_compete_for_free_capacity():
     found = k8slab.removable_nodes(state_of([8, 3], [(0, 2), (0, 2), (1, 0)]), progress=False)
     assert found.frame["reason"].tolist() == ["the room is taken by other pods of this node", ""]
 
 
-def test_scoring_sends_pods_where_the_policy_would():
+def test_scoring_uses_the_policy_to_choose_targets():
     state = state_of([4, 8, 8], [(0, 1), (1, 4)])
     first, best = (
         k8slab.removable_nodes(state, "least-allocated", scoring=scoring, progress=False).moves["target"][0]
@@ -200,14 +200,14 @@ def test_scoring_sends_pods_where_the_policy_would():
     assert (first, best) == ("n1", "n2")
 
 
-def test_what_cannot_be_asked():
+def test_invalid_input_is_rejected():
     with pytest.raises(InputError, match="has no bound pods"):
         k8slab.removable_nodes(k8slab.Cluster.synthetic(2))
     with pytest.raises(InputError, match="a str; expected a Cluster, a Placement or a ClusterState"):
         k8slab.removable_nodes("cluster")
 
 
-def test_a_placement_can_be_asked():
+def test_placement_is_accepted_as_input():
     cluster = k8slab.Cluster.synthetic(20)
     placement = k8slab.schedule(cluster, k8slab.Workload.synthetic(pods=100, cluster=cluster), "most-allocated")
     found = k8slab.removable_nodes(placement, bare_pods_move=True, progress=False)

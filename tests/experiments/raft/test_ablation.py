@@ -1,4 +1,4 @@
-"""PreVote and CheckQuorum, with and without: held against the object core, and against what must be so."""
+"""The PreVote and CheckQuorum ablation, against the object-based Raft core and known properties."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SECONDS = 20
 
 
 class _Uneven(SimulatedCluster):
-    """The laboratory with a loss of its own for each link, and a given rate for each clock."""
+    """A simulated cluster with a loss rate per link and a rate per clock."""
 
     def __init__(self, schedule, config, loss, rates):
         self.loss, self.dice = loss, RandomStream(schedule.seed, "links")
@@ -38,7 +38,7 @@ class _Uneven(SimulatedCluster):
 
 
 def object_leaders(runs, setup):
-    """How many leaders the object core elects under an ElectionSetup's links and clocks, in ticks of 2 ms."""
+    """Yield the number of leaders that the object-based core elects in each run, with ticks of 2 ms."""
     config = RaftConfig(
         election_ticks=75, heartbeat_ticks=25, pre_vote=setup.pre_vote, check_quorum=setup.check_quorum
     )
@@ -46,7 +46,7 @@ def object_leaders(runs, setup):
     loss = np.broadcast_to(setup.loss, (setup.members, setup.members))
     rates = setup.clock_rate or (1.0,) * setup.members
     for run in range(runs):
-        # Seeds next to one another give the core the same timeouts, one draw later: these runs would be alike.
+        # Adjacent seeds give the same timeouts shifted by one draw, which would correlate the runs.
         seed = 1000 * run
         schedule = Schedule(names, seed, NetworkModel((1 * MS, 5 * MS)), clocks=ClockModel(tick_ns=2 * MS))
         world = _Uneven(schedule, config, loss, rates)
@@ -71,7 +71,7 @@ def long(*case):
         *(long("clock drift", 0.4, switches, 20) for switches in SWITCHES),
     ],
 )
-def test_leaders_come_and_go_as_often_as_in_the_object_core(condition, level, switches, runs):
+def test_leader_counts_match_the_object_core(condition, level, switches, runs):
     """Two-sample Kolmogorov-Smirnov on the number of leaders."""
     pre_vote, check_quorum = SWITCHES[switches]
     parts = {
@@ -84,14 +84,14 @@ def test_leaders_come_and_go_as_often_as_in_the_object_core(condition, level, sw
     fast = run_elections(ElectionSetup(**parts), trials=2000, seed=3, until="horizon", horizon=1000 * SECONDS).leaders
     assert chance_of(slow, fast) > 0.01, (np.mean(slow), fast.mean())
     if (condition, switches) in (("loss", "neither"), ("loss", "both")):
-        # And the test can tell the switches apart.
+        # The test has enough power to distinguish the configurations.
         others = ElectionSetup(**{**parts, "pre_vote": not pre_vote, "check_quorum": not check_quorum})
         other = run_elections(others, trials=2000, seed=3, until="horizon", horizon=1000 * SECONDS).leaders
         assert chance_of(slow, other) < 0.01
 
 
 @pytest.mark.parametrize("condition", CONDITIONS)
-def test_without_the_condition_the_first_leader_stays(condition):
+def test_first_leader_stays_without_faults(condition):
     ablation = ablate_elections(condition, [0.0], trials=20, minutes=0.2, progress=False)
     for switches in SWITCHES:
         mean, low, high = ablation.value("unserved_percent", switches, 0.0)
@@ -105,21 +105,21 @@ def leaders_per_minute(condition, level):
     return {switches: ablation.value("leaders_per_minute", switches, level)[0] for switches in SWITCHES}
 
 
-def test_a_deaf_member_disturbs_unless_it_must_ask_first_or_is_ignored():
+def test_pre_vote_or_check_quorum_stops_disruption_by_a_deaf_member():
     leaders = leaders_per_minute("deaf member", 1.0)
     assert leaders["neither"] > 20 * max(leaders["pre-vote"], leaders["check-quorum"], leaders["both"])
 
 
-def test_who_never_hears_the_leader_lacks_its_entry_and_cannot_follow_it():
-    """Raft §5.4.1: those who hear the leader have its entry, and don't vote for a log without it."""
+def test_member_cut_off_from_the_leader_cannot_replace_it():
+    """Raft §5.4.1: members that have the leader's entry do not vote for a log without it."""
     leaders = leaders_per_minute("cut link", 1.0)
     assert leaders["pre-vote"] == leaders["check-quorum"] == leaders["both"] < leaders["neither"]
-    # Who hears it now and then gets the entry too: then pre-vote alone doesn't keep it from taking over.
+    # Over a lossy link the member receives the entry too, so PreVote alone does not stop it from taking over.
     leaders = leaders_per_minute("cut link", 0.6)
     assert leaders["pre-vote"] > 2 * leaders["both"]
 
 
-def test_the_same_seed_gives_the_same_table_and_another_another():
+def test_results_are_determined_by_the_seed():
     one, same, other = (
         ablate_elections("loss", [0.2], trials=5, minutes=0.1, seed=seed, progress=False).frame for seed in (1, 1, 2)
     )
@@ -127,7 +127,7 @@ def test_the_same_seed_gives_the_same_table_and_another_another():
     assert not np.array_equal(one["mean"], other["mean"])
 
 
-def test_levels_are_those_of_the_issue_where_none_are_given():
+def test_default_loss_levels_range_from_0_to_30_percent():
     assert LEVELS["loss"][0] == 0.0
     assert LEVELS["loss"][-1] == 0.3
     ablation = ablate_elections("loss", trials=2, minutes=0.01, progress=False)
@@ -135,7 +135,7 @@ def test_levels_are_those_of_the_issue_where_none_are_given():
     assert "<table" in ablation._repr_html_()
 
 
-def test_bad_input_is_told():
+def test_invalid_arguments_are_rejected():
     with pytest.raises(UnknownName, match="did you mean 'clock drift'"):
         ablate_elections("clock drifts", progress=False)
     with pytest.raises(InputError, match="from 0 to 1"):

@@ -1,4 +1,4 @@
-"""The soak: many schedules in one command, counted, and a broken rule cut down and told."""
+"""The Raft soak test: running many schedules, counting results, and shrinking and reporting violations."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from k8slab.simulation.raft.lab import play as play_schedule
 
 @pytest.fixture
 def votes_for_any_log(monkeypatch):
-    """A member that votes for a candidate whatever is in its log."""
+    """Make members vote for a candidate regardless of its log."""
     monkeypatch.setattr(election, "handle_vote_request", _vote_always)
 
 
@@ -32,7 +32,7 @@ def _vote_always(raft, message):
 _ANSWER = election.handle_vote_request
 
 
-def test_a_soak_is_the_sum_of_its_schedules():
+def test_soak_equals_the_sum_of_its_blocks():
     whole = soak_raft(22, seed=3, workers=2)
     assert whole == run_block(range(3, 23)) + run_block(range(23, 25))
     assert whole.ok
@@ -41,7 +41,7 @@ def test_a_soak_is_the_sum_of_its_schedules():
 
 
 @pytest.mark.long
-def test_a_broken_rule_is_cut_down_and_told(votes_for_any_log):
+def test_injected_bug_is_reported_as_a_violation(votes_for_any_log):
     found = soak_raft(10, workers=1)
     assert not found.ok
     one = found.broken[0]
@@ -49,7 +49,7 @@ def test_a_broken_rule_is_cut_down_and_told(votes_for_any_log):
     assert f"<td>{one.seed}</td>" in found._repr_html_()
 
 
-def test_the_command_says_what_came_and_leaves_with_it(monkeypatch):
+def test_command_prints_violations_and_exits_with_status_1(monkeypatch):
     broken = BrokenRule(17, "log matching", "n1 has another entry", ("Crash(at_ns=5, member='n1')",))
     monkeypatch.setattr(soak, "run_block", lambda seeds: Soak(seeds.start, len(seeds), 9, 8, 7, 6, 0, (broken,)))
     run = CliRunner().invoke(app, ["raft", "soak", "--schedules", "20", "--workers", "1"])
@@ -61,12 +61,12 @@ def test_the_command_says_what_came_and_leaves_with_it(monkeypatch):
     ]
 
 
-def test_the_command_passes_on_the_shipped_core():
+def test_command_passes_on_the_unmodified_core():
     run = CliRunner().invoke(app, ["raft", "soak", "--schedules", "3", "--workers", "1"])
     assert (run.exit_code, run.output[:26]) == (0, "3 schedules, 0 violations:")
 
 
-def test_an_interrupted_soak_hands_over_what_it_played(monkeypatch):
+def test_interrupted_soak_keeps_finished_schedules(monkeypatch):
     blocks = iter([run_block])
 
     def one_then_interrupt(seeds):
@@ -81,13 +81,13 @@ def test_an_interrupted_soak_hands_over_what_it_played(monkeypatch):
 
 
 @pytest.mark.parametrize("wrong", [{"schedules": 0}, {"seed": -1}, {"workers": 0}])
-def test_a_soak_of_nothing_is_refused(wrong):
+def test_invalid_arguments_are_rejected(wrong):
     with pytest.raises(InputError, match="expected"):
         soak_raft(**{"schedules": 1, **wrong})
 
 
-def test_without_the_answer_to_older_terms_a_cluster_may_never_elect_again():
-    """A voter that was away while others joined stands in ever newer terms, and they never hear of it."""
+def test_ignoring_older_terms_can_violate_liveness():
+    """A voter that was down while others joined campaigns in ever higher terms, which the others never learn."""
     schedule, config = random_schedule(2999), random_switches(2999)
     assert play_schedule(schedule, config).violation is None
     as_in_etcd = play_schedule(schedule, replace(config, answer_older_terms=False)).violation
@@ -97,7 +97,7 @@ def test_without_the_answer_to_older_terms_a_cluster_may_never_elect_again():
 
 @pytest.fixture
 def shifted_timeouts(monkeypatch):
-    """Draws with which a rare thing comes about, which takes tens of thousands of schedules to find otherwise."""
+    """Use timeouts that trigger a rare case, which otherwise takes tens of thousands of schedules to find."""
 
     def start(self, seed, member_id):
         self._state = seed * 0x9E3779B97F4A7C15 + (crc32(member_id.encode()) << 32) & 2**64 - 1
@@ -105,8 +105,8 @@ def shifted_timeouts(monkeypatch):
     monkeypatch.setattr(ElectionTimeouts, "__init__", start)
 
 
-def test_voters_that_lag_behind_a_change_of_membership_may_need_an_operator(shifted_timeouts):
-    """Those who applied the change are no voters any more, the others want their votes, and have shorter logs."""
+def test_voters_that_missed_a_membership_change_may_need_an_operator(shifted_timeouts):
+    """Members that applied the change are not voters. The others need their votes, but have shorter logs."""
     run = play_schedule(random_schedule(5280), random_switches(5280))
     assert run.violation is None
     assert run.record.helped

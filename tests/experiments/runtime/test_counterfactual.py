@@ -1,4 +1,4 @@
-"""The same time lived otherwise: what stays as it was, and what pairs of runs can tell."""
+"""Counterfactual runs: what stays constant, and the statistics of paired runs."""
 
 from __future__ import annotations
 
@@ -46,13 +46,13 @@ def found(run):
     return run.counterfactual(policy="most-allocated", seeds=3)
 
 
-def test_all_else_is_as_it_was(run, found):
+def test_counterfactual_changes_only_the_policy(run, found):
     base, other = run.simulation, found.other.simulation
     assert (base.policy.name, other.policy.name) == ("kube-default", "most-allocated")
     for name in ("cluster", "parts", "autoscalers", "faults", "health", "store", "namespaces", "priority_classes"):
         assert getattr(base, name) == getattr(other, name), name
     assert (base.seed, found.other.until_ns) == (other.seed, run.until_ns)
-    # The same nodes fail at the same times, the same pods come, and every loop is there.
+    # Both runs have the same failures, arrivals and controllers.
     pd.testing.assert_frame_equal(run.frames.faults, found.other.frames.faults)
     arrived = [one.frames.pods.query("workload.isna()")[["pod", "arrived_s"]] for one in (run, found.other)]
     pd.testing.assert_frame_equal(*arrived)
@@ -84,7 +84,7 @@ def test_differences_are_paired_by_seed(run, found):
     assert "3 pairs" in repr(found)
 
 
-def test_one_pair_alone_has_no_interval(run):
+def test_single_pair_has_no_interval(run):
     same = run.counterfactual()
     assert (same.frame["difference"].fillna(0) == 0).all()
     assert set(same.frame["verdict"]) <= {"equal", ""}
@@ -103,7 +103,7 @@ def test_progress_counts_the_time_of_all_runs(run, monkeypatch):
             reached = 0
 
             def set_completed(self, done):
-                assert done >= self.reached, "it goes back"
+                assert done >= self.reached, "progress must not decrease"
                 self.reached = done
 
             def tick(self):
@@ -117,11 +117,11 @@ def test_progress_counts_the_time_of_all_runs(run, monkeypatch):
     run.counterfactual(policy="most-allocated", seeds=2, progress=True)
     ((label, total, show, bar),) = bars
     assert (label, total, show) == ("simulating 3 runs of 1h", 3 * run.until_ns, True)
-    # The last instant at which anything happened.
+    # Progress ends at the time of the last event.
     assert 0.9 * total < bar.reached <= total
 
 
-def test_ctrl_c_keeps_the_pairs_that_are_whole(run, monkeypatch):
+def test_ctrl_c_keeps_complete_pairs(run, monkeypatch):
     class Bar:
         def tick(self):
             pass

@@ -1,4 +1,4 @@
-"""Scenario files and the command that runs them: every error names the file, the key and the value."""
+"""Scenario files and the simulate command. Every error names the file, the key and the value."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def written(folder: Path, text: str = SCENARIO) -> Path:
     return path
 
 
-def test_a_scenario_is_what_it_says(tmp_path):
+def test_scenario_is_loaded_and_can_be_overridden(tmp_path):
     told = load_scenario(written(tmp_path))
     setup = told.simulation
     assert (told.until, setup.seed, setup.policy.name, len(setup.cluster)) == ("30m", 4, "most-allocated", 4)
@@ -78,7 +78,7 @@ def test_a_scenario_is_what_it_says(tmp_path):
     assert (other.until, other.simulation.seed, other.simulation.policy.name) == ("1h", 9, "best-fit")
 
 
-def test_files_are_found_beside_the_scenario(tmp_path):
+def test_paths_are_relative_to_the_scenario(tmp_path):
     trace = Workload.synthetic(6, classes=2).with_times([n * SECOND_NS for n in range(6)], [SECOND_NS] * 6)
     trace.save(tmp_path / "pods.csv")
     (tmp_path / "log.swf").write_text("1 0 0 60 4 -1 -1 4 -1 -1 1 7 -1 -1 -1 -1 -1 -1\n")
@@ -135,7 +135,7 @@ def test_files_are_found_beside_the_scenario(tmp_path):
          "arrivals: expected exactly one of the keys file and swf"),
     ],
 )
-def test_an_error_names_the_file_the_key_and_the_value(tmp_path, before, after, message):
+def test_error_names_file_key_and_value(tmp_path, before, after, message):
     assert before in SCENARIO
     path = written(tmp_path, SCENARIO.replace(before, after, 1))
     if message == "cpu=...":
@@ -186,7 +186,7 @@ uncordon = "5m"
 """
 
 
-def test_faults_and_health_of_a_scenario(tmp_path):
+def test_faults_and_health_are_loaded_and_simulated(tmp_path):
     made = load_scenario(written(tmp_path, FAULTY)).simulation
     assert [fault.name for fault in made.faults] == ["node", "planned", "pod-crash"]
     assert made.health.detector == LeaseMonitor(40 * SECOND_NS)
@@ -226,7 +226,7 @@ def test_faults_and_health_of_a_scenario(tmp_path):
         ("period_seconds = 5", "period_seconds = 0", "expected a period of 1 s or more"),
     ],
 )  # fmt: skip
-def test_an_error_of_faults_and_health_names_the_file_the_key_and_the_value(tmp_path, before, after, message):
+def test_fault_or_health_error_names_file_key_and_value(tmp_path, before, after, message):
     assert before in FAULTY
     path = written(tmp_path, FAULTY.replace(before, after, 1))
     with pytest.raises(InputError) as caught:
@@ -256,7 +256,7 @@ metrics = [{ utilization = 60 }]
         ('"web-0"', '"web-8"', "unknown deployment 'web-8'; did you mean 'web-"),
     ],
 )
-def test_an_error_of_an_autoscaler_names_it(tmp_path, before, after, message):
+def test_pod_autoscaler_error_names_file_and_cause(tmp_path, before, after, message):
     assert before in AUTOSCALED
     path = written(tmp_path, AUTOSCALED.replace(before, after, 1))
     with pytest.raises(InputError) as caught:
@@ -277,8 +277,8 @@ def test_an_error_of_an_autoscaler_names_it(tmp_path, before, after, message):
         ('"price, least-nodes"', '"price, least-node"', "unknown expander 'least-node'; did you mean 'least-nodes'?"),
     ],
 )
-def test_an_error_of_a_node_autoscaler_names_it(tmp_path, before, after, message):
-    # A catalogue is looked for beside the scenario, and expanders are chained as cluster-autoscaler's flag has them.
+def test_node_autoscaler_error_names_file_and_cause(tmp_path, before, after, message):
+    # The catalog path is relative to the scenario. Expanders are chained as in cluster-autoscaler's flag.
     (tmp_path / "types.csv").write_text("instance_type,price_per_hour,cpu,memory\ngeneral-4,0.2,4,16Gi\n")
     text = SCENARIO + """
 [[autoscaler]]
@@ -296,7 +296,7 @@ groups = [{ name = "web", instance_type = "general-4", taints = [] }]
     assert "scenario.toml" in str(caught.value)
 
 
-def test_the_pods_of_a_stream_are_asked_as_those_of_a_workload(tmp_path):
+def test_stream_pods_accept_workload_keys(tmp_path):
     shape = 'pods = { requests = { cpu = 1 }, tolerations = ["gpu:NoSchedule"], namespace = "ml", priority = 3 }'
     text = SCENARIO.replace("pods = { classes = 3, pods = 20 }", shape)
     pods = load_scenario(written(tmp_path, text)).simulation.parts[0].pods
@@ -305,7 +305,7 @@ def test_the_pods_of_a_stream_are_asked_as_those_of_a_workload(tmp_path):
         load_scenario(written(tmp_path, text.replace("NoSchedule", "NoShedule", 1)))
 
 
-def test_pods_say_where_they_may_run_as_in_a_manifest(tmp_path):
+def test_spec_key_accepts_manifest_constraints(tmp_path):
     chosen = 'spec = { nodeSelector = { disc = "ssd" } }'
     text = SCENARIO.replace("pods = { classes = 3, pods = 20 }", f"pods = {{ requests = {{ cpu = 1 }}, {chosen} }}")
     text = text.replace("[[deployment]]\n", f"[[deployment]]\n{chosen}\n")
@@ -316,7 +316,7 @@ def test_pods_say_where_they_may_run_as_in_a_manifest(tmp_path):
         load_scenario(written(tmp_path, wrong))
 
 
-def test_a_stream_may_come_at_a_traces_times(tmp_path):
+def test_stream_can_replay_trace_arrival_times(tmp_path):
     pods = Workload.synthetic(pods=4, seed=1)
     timed = pods.to_frame().assign(arrival_ns=[9, 5, 7, 60])
     Workload.from_frame(timed).save(tmp_path / "pods.csv")
@@ -328,13 +328,13 @@ def test_a_stream_may_come_at_a_traces_times(tmp_path):
         load_scenario(written(tmp_path, replayed))
 
 
-def test_an_autoscaler_that_never_reaches_its_target_says_so(tmp_path):
+def test_autoscaler_at_max_replicas_reports_too_many_replicas(tmp_path):
     run = load_scenario(written(tmp_path, AUTOSCALED.replace("utilization = 60", "utilization = 5"))).simulation.run()
     last = run.frames.scaling.iloc[-1]
     assert (last["desired"], last["limited"]) == (4, "TooManyReplicas")
 
 
-def test_a_scenario_without_anything_to_run(tmp_path):
+def test_empty_or_missing_scenario_is_rejected(tmp_path):
     with pytest.raises(InputError, match="nothing to run"):
         load_scenario(written(tmp_path, "[cluster]\nnodes = 2\n"))
     with pytest.raises(InputError, match=r"cannot read the scenario .*no such file"):
@@ -374,11 +374,11 @@ requests = { cpu = "100m", memory = "64Mi" }
 """
 
 
-def test_a_scenario_may_have_namespaces(tmp_path):
+def test_namespace_quotas_and_limits_are_enforced(tmp_path):
     told = load_scenario(written(tmp_path, NAMESPACED))
     run = told.simulation.run(told.until)
     pods = run.frames.pods
-    # Eight of 250m are all that 2.2 cores allow; there is room for two of 100m, but not in the class's quota.
+    # 2.2 cores allow eight pods of 250m. Two of 100m would also fit, but the priority class's quota allows one.
     assert pods["workload"].value_counts().to_dict() == {"web": 8, "vip": 1}
     assert (pods[pods["workload"] == "web"]["cpu_milli"] == 250).all()
     refused = run.frames.events.query("event == 'FailedCreate'")["detail"].tolist()
@@ -402,7 +402,7 @@ def test_a_scenario_may_have_namespaces(tmp_path):
         ('"few"', '"all"', "two quotas are named 'all'"),
     ],
 )
-def test_what_is_wrong_with_a_namespace_is_named(tmp_path, before, after, message):
+def test_namespace_error_names_file_and_cause(tmp_path, before, after, message):
     assert before in NAMESPACED
     with pytest.raises(InputError) as error:
         load_scenario(written(tmp_path, NAMESPACED.replace(before, after, 1)))
@@ -417,7 +417,7 @@ def simulate(*arguments: str | Path):
     return CliRunner().invoke(app, ["simulate", *map(str, arguments)])
 
 
-def test_the_command_writes_frames_and_a_report(tmp_path):
+def test_command_writes_tables_and_a_report(tmp_path):
     out = tmp_path / "out"
     result = simulate(written(tmp_path), "--out", out, "--against", "kube-default")
     assert result.exit_code == 0, result.output
@@ -437,7 +437,7 @@ def test_the_command_writes_frames_and_a_report(tmp_path):
     assert {p.name: p.read_bytes() for p in again.iterdir()} == {p.name: p.read_bytes() for p in out.iterdir()}
 
 
-def test_the_report_shows_what_there_is(tmp_path):
+def test_report_has_sections_only_for_configured_features(tmp_path):
     faulty = (
         written(tmp_path).read_text()
         + '[[autoscaler]]\nkind = "horizontal"\ndeployment = "web-0"\nmax_replicas = 9\n'
@@ -452,7 +452,7 @@ def test_the_report_shows_what_there_is(tmp_path):
     assert "Node autoscaling" not in page
     assert "-0.0" not in page
     differences = pd.read_csv(out / "differences.csv")
-    # The screen tells the means of all pairs too.
+    # The terminal output also shows means over all pairs.
     assert "Values are means over 2 seeds" in result.output
     waiting = differences.set_index("metric").loc["running_mean"]
     (line,) = [line for line in result.output.splitlines() if line.startswith("mean running pods")]
@@ -461,14 +461,14 @@ def test_the_report_shows_what_there_is(tmp_path):
     assert differences["low"].notna().any()
 
 
-def test_a_stranger_is_told_how_to_begin(tmp_path):
+def test_command_without_a_scenario_points_to_a_runnable_example(tmp_path):
     bare = simulate()
     assert bare.exit_code == 2
     assert "k8slab simulate --example > scenario.toml" in " ".join(bare.output.split())
     example = simulate("--example")
     assert example.exit_code == 0
     assert example.stdout == example_scenario()
-    # What it prints runs, from stdin too, and knows every kind of table.
+    # The example runs from stdin and shows the main kinds of table.
     out = tmp_path / "out"
     result = CliRunner().invoke(
         app, ["simulate", "-", "--until", "1h", "--json", "--out", str(out)], input=example.stdout
@@ -498,14 +498,14 @@ def test_example_scenario_has_pending_pods_that_bin_packing_schedules_sooner(tmp
     assert packed_wait < spread_wait / 2
 
 
-def test_the_command_prints_json_and_nothing_else(tmp_path):
+def test_json_is_the_only_output(tmp_path):
     result = simulate(written(tmp_path), "--out", tmp_path / "out", "--json", "--until", "5m")
     told = json.loads(result.stdout)
     assert told["summary"]["pods_arrived"]["unit"] == "count"
     assert told["answer"].startswith(f"{told['summary']['pods_arrived']['value']:.0f} pods arrived in 5m; ")
 
 
-def test_the_command_says_what_is_wrong_in_one_line(tmp_path):
+def test_scenario_error_exits_with_status_2_and_writes_nothing(tmp_path):
     result = simulate(written(tmp_path, SCENARIO.replace("replicas", "replcas")), "--out", tmp_path / "out")
     assert result.exit_code == 2
     assert "did you mean 'replicas'" in result.output
@@ -519,14 +519,14 @@ def test_the_command_says_what_is_wrong_in_one_line(tmp_path):
         (["--seeds", 3], "--seeds 3 requires --against"),
     ],
 )
-def test_the_command_says_what_is_wrong_before_it_runs(tmp_path, more, message):
+def test_invalid_options_are_rejected_before_the_run(tmp_path, more, message):
     result = simulate(written(tmp_path), "--out", tmp_path / "out", *more)
     assert result.exit_code == 2
     assert message in " ".join(result.output.split())
     assert not (tmp_path / "out").exists()
 
 
-def test_nothing_of_an_earlier_run_is_left(tmp_path):
+def test_files_of_an_earlier_run_are_removed(tmp_path):
     first = simulate(written(tmp_path), "--out", tmp_path, "--parquet", "--against", "first-fit", "--until", "5m")
     assert first.exit_code == 0, first.output
     assert (tmp_path / "differences.csv").exists()
@@ -538,14 +538,14 @@ def test_nothing_of_an_earlier_run_is_left(tmp_path):
     assert (tmp_path / "mine.csv").exists()
 
 
-def test_only_what_a_run_wrote_is_taken_away(tmp_path):
+def test_unrelated_files_are_kept(tmp_path):
     (tmp_path / "pods.csv").write_text("mine")
     for until in ("5m", "6m"):
         assert simulate(written(tmp_path), "--out", tmp_path, "--parquet", "--until", until).exit_code == 0
         assert (tmp_path / "pods.csv").read_text() == "mine"
 
 
-def test_ctrl_c_saves_the_frames_so_far(tmp_path, monkeypatch):
+def test_ctrl_c_saves_partial_tables(tmp_path, monkeypatch):
     run = Simulation.run
 
     def press(at_ns: int) -> None:

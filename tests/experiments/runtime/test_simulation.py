@@ -1,4 +1,4 @@
-"""A simulated run: what comes out of it, the same bytes each time, and what can't be simulated."""
+"""Simulation runs: results, determinism, interruption and input errors."""
 
 from __future__ import annotations
 
@@ -57,10 +57,10 @@ def run() -> Run:
     return Simulation(NODES, parts(), seed=3).run("2h")
 
 
-# -- what comes out ---------------------------------------------------------------------
+# -- Results ----------------------------------------------------------------------------
 
 
-def test_every_frame_is_as_the_dictionary_says(run):
+def test_frames_match_their_schemas(run):
     for name in ("pods", "nodes", "utilization", "events"):
         check_frame(f"run_{name}", run.frames[name])
         assert run.frames[name] is getattr(run.frames, name)
@@ -71,7 +71,7 @@ def test_every_frame_is_as_the_dictionary_says(run):
         _ = run.frames.podz
 
 
-def test_workloads_are_kept_at_their_number(run):
+def test_controllers_create_the_expected_pods(run):
     pods = run.frames.pods
     assert (pods["workload"] == "web").sum() == 3
     assert (pods["workload"] == "agent").sum() == 2
@@ -92,7 +92,7 @@ def test_bare_pods_run_for_their_lifetime(run):
     assert batch["pending_s"].to_numpy() == pytest.approx((batch["bound_s"] - batch["arrived_s"]).to_numpy(), abs=1e-6)
 
 
-def test_means_over_time_are_those_of_the_pods(run):
+def test_time_averages_match_the_pod_records(run):
     pods, until = run.frames.pods, run.until_ns / SECOND_NS
     held = (pods["ended_s"].fillna(until) - pods["bound_s"].fillna(until)).sum()
     value = {name: number for name, (number, _) in run.metrics.items()}
@@ -107,13 +107,13 @@ def test_means_over_time_are_those_of_the_pods(run):
     assert nodes["pods_bound"].sum() == pods["bound_s"].notna().sum()
 
 
-def test_a_deployments_load_is_used_whatever_it_requests(run):
+def test_deployment_usage_follows_its_load(run):
     frame = Simulation(NODES, parts()[1]).run("1h").frames.utilization
-    # One core on the mean, of which 0.5 + 0.5 cos swings: 14 h is the peak, so the first hour is near the trough.
+    # The mean load is one core, with a swing of 0.5. It peaks at 14 h, so the first hour is near the trough.
     assert 100 * 0.5 / 8 < frame["cpu_used_percent"].mean() < 100 * 0.75 / 8
 
 
-def test_it_says_what_it_is_to_people(run):
+def test_run_has_reprs_a_summary_and_labeled_plots(run):
     assert repr(run) == f"<Run kube-default: 2h of 2 nodes, {len(run.frames.pods):,} pods arrived>"
     assert "mean pending pods" in run._repr_html_()
     assert run.answer().startswith(f"{len(run.frames.pods):,} pods arrived in 2h; ")
@@ -123,17 +123,17 @@ def test_it_says_what_it_is_to_people(run):
         assert axes.get_xlabel()
 
 
-# -- the same bytes -----------------------------------------------------------------------
+# -- Metrics, reports and determinism -----------------------------------------------------
 
 
-def test_what_was_wanted_and_not_there_is_counted_by_time():
+def test_unavailable_replicas_are_time_weighted():
     dark = ListedFailures(events=[{"node": node, "at": "10m", "duration": "2m"} for node in "ab"])
     web = [Deployment(f"web-{n}", {"cpu": "10m"}, replicas=4) for n in range(2)]
     run = Simulation(NODES, web, faults=[dark]).run("40m")
-    # Two minutes of forty, for all.
+    # All replicas are down for 2 of 40 minutes.
     assert run.metrics["unavailable_mean"] == (5.0, "percent")
     assert run.metrics["restarts"][0] == 8
-    # Two of four find no room, until there shall be two alone.
+    # Two of four replicas are unschedulable until the autoscaler scales down to two.
     big = Deployment("big", {"cpu": "3"}, replicas=4)
     run = Simulation(NODES, big, autoscalers=[HorizontalAutoscaler("big", 2, 4)]).run("1h")
     steps = run.frames.scaling.query("desired != replicas")
@@ -145,7 +145,7 @@ def test_what_was_wanted_and_not_there_is_counted_by_time():
     assert "unavailable_mean" not in Simulation(NODES, parts()[2]).run("1m").metrics
 
 
-def test_a_share_of_what_no_node_has_is_shown_as_none():
+def test_utilization_of_an_absent_resource_is_shown_as_a_dash():
     asks = Deployment("gpu", {"cpu": "10m", "example.com/gpu": 1})
     run = Simulation(NODES, asks).run("1m")
     assert np.isnan(run.metrics["example.com/gpu_requested_mean"][0])
@@ -153,7 +153,7 @@ def test_a_share_of_what_no_node_has_is_shown_as_none():
     assert "nan" not in run._repr_html_()
 
 
-def test_the_report_tells_who_watched_and_of_many_alike_the_first(tmp_path):
+def test_report_lists_health_settings_and_truncates_workloads(tmp_path):
     web = [Deployment(f"web-{n}", {"cpu": "10m"}) for n in range(9)]
     health = Health(budgets=[DisruptionBudget(name="web", workload="web-1", min_available=1)])
     report = Simulation(NODES, web, health=health).run("1m").to_html(tmp_path / "report.html")
@@ -164,7 +164,7 @@ def test_the_report_tells_who_watched_and_of_many_alike_the_first(tmp_path):
     assert "... and 4 more, listed in the manifest" in table
 
 
-def test_a_seed_gives_the_same_files_to_the_byte(tmp_path):
+def test_same_seed_gives_identical_files(tmp_path):
     def saved(folder: str, *, look: bool) -> dict[str, bytes]:
         made = Simulation(NODES, parts(usage=Usage(spread=0.4)), seed=5).run("1h")
         if look:
@@ -178,14 +178,14 @@ def test_a_seed_gives_the_same_files_to_the_byte(tmp_path):
     assert gz[0].read_bytes() == gz[1].read_bytes()
 
 
-def test_parquet_is_the_same_to_the_byte(tmp_path):
+def test_same_seed_gives_identical_parquet_files(tmp_path):
     pytest.importorskip("pyarrow")
     files = [Simulation(NODES, parts(), seed=5).run("10m").save(tmp_path / f, suffix=".parquet") for f in "ab"]
     for name in files[0]:
         assert files[0][name].read_bytes() == files[1][name].read_bytes()
 
 
-def test_one_more_part_leaves_the_others_draws_as_they_were():
+def test_adding_a_workload_does_not_change_other_random_streams():
     small = Simulation(NODES, parts()[0], seed=2).run("1h").frames.pods
     large = Simulation(NODES, [*parts(), PodStream("more", SHAPE, Poisson("9m"), "1m")], seed=2).run("1h").frames.pods
     large = large[large["pod"].str.startswith("batch-")]
@@ -195,15 +195,15 @@ def test_one_more_part_leaves_the_others_draws_as_they_were():
     assert lasted[0] == pytest.approx(lasted[1], abs=1e-5)
 
 
-def test_another_seed_is_another_run():
+def test_different_seeds_give_different_arrivals():
     first, second = (Simulation(NODES, parts()[0], seed=s).run("1h").frames.pods["arrived_s"].tolist() for s in (0, 1))
     assert first != second
 
 
-# -- another policy on the same time ----------------------------------------------------------
+# -- Counterfactuals --------------------------------------------------------------------------
 
 
-def test_a_counterfactual_has_the_same_arrivals(run):
+def test_counterfactual_has_the_same_arrivals(run):
     other = run.counterfactual(policy="most-allocated")
     check_frame("counterfactual", other.frame)
     check_frame("counterfactual_pods", other.pods())
@@ -221,7 +221,7 @@ def test_a_counterfactual_has_the_same_arrivals(run):
 # -- interruption ------------------------------------------------------------------------------
 
 
-def test_ctrl_c_ends_between_two_instants_with_the_frames_so_far():
+def test_ctrl_c_stops_between_steps_and_keeps_partial_frames():
     def press(at_ns: int) -> None:
         if at_ns > 600 * SECOND_NS:
             os.kill(os.getpid(), signal.SIGINT)
@@ -237,7 +237,7 @@ def test_ctrl_c_ends_between_two_instants_with_the_frames_so_far():
     assert signal.getsignal(signal.SIGINT) is before
 
 
-def test_it_runs_in_any_thread():
+def test_simulation_runs_outside_the_main_thread():
     found = []
     worker = threading.Thread(target=lambda: found.append(Simulation(NODES, parts()[1]).run("10m")))
     worker.start()
@@ -245,7 +245,7 @@ def test_it_runs_in_any_thread():
     assert len(found[0].frames.pods) == 3
 
 
-# -- what can't be simulated ----------------------------------------------------------------------
+# -- Input errors ---------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -281,13 +281,13 @@ def test_it_runs_in_any_thread():
         (lambda: Workload.of(["a"], [[1, 1, 1]], arrival_ns=[-5]), "pod 'a': arrival_ns is -5; expected 0 or more"),
     ],
 )
-def test_what_cannot_be_simulated_is_said_in_one_line(make, message):
+def test_invalid_arguments_are_rejected_with_the_cause(make, message):
     with pytest.raises(InputError) as caught:
         make()
     assert message in str(caught.value)
 
 
-# -- times at random ------------------------------------------------------------------------------
+# -- Arrival processes, distributions and traces --------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -296,7 +296,7 @@ def test_what_cannot_be_simulated_is_said_in_one_line(make, message):
         (Poisson("10s"), 8640), (Diurnal("10s", swing=1.0), 8640), (Bursts("20s", "2s", "50m", "10m"), 10_800),
     ],
 )  # fmt: skip
-def test_arrivals_are_sorted_and_as_many_as_they_should_be(process, mean):
+def test_arrivals_are_sorted_and_have_the_expected_rate(process, mean):
     day = 86_400 * SECOND_NS
     counts = []
     for seed in range(8):
@@ -308,7 +308,7 @@ def test_arrivals_are_sorted_and_as_many_as_they_should_be(process, mean):
     assert len(process.times(0, np.random.default_rng(0))) == 0
 
 
-def test_a_diurnal_process_peaks_when_it_should():
+def test_diurnal_arrivals_peak_at_the_configured_time():
     times = Diurnal("5s", swing=0.9, peak="6h").times(86_400 * SECOND_NS, np.random.default_rng(0))
     by_hour = np.bincount(times // (3600 * SECOND_NS), minlength=24)
     assert abs(int(np.argmax(by_hour)) - 6) <= 2
@@ -322,21 +322,21 @@ def test_a_diurnal_process_peaks_when_it_should():
         (LogNormal("2s", 0.5), 2 * np.exp(0.125)), (Uniform("1s", "3s"), 2.0), (Empirical(("1s", 3)), 2.0),
     ],
 )  # fmt: skip
-def test_distributions_have_their_means(distribution, mean_s):
+def test_distributions_have_the_expected_mean(distribution, mean_s):
     drawn = distribution.draw(20_000, np.random.default_rng(1))
     assert drawn.dtype == np.int64
     assert (drawn >= 0).all()
     assert drawn.mean() / SECOND_NS == pytest.approx(mean_s, rel=0.05)
 
 
-def test_a_trace_is_replayed_at_its_times():
+def test_trace_is_replayed_at_its_times():
     trace = SHAPE.take([0, 0, 0]).with_times([30 * SECOND_NS, 0, 7200 * SECOND_NS], [SECOND_NS] * 3)
     pods = Simulation(NODES, trace).run("1h").frames.pods
     assert pods["arrived_s"].tolist() == [0.0, 30.0]
     assert pods["ended_s"].tolist() == [1.0, 31.0]
 
 
-def test_what_waits_is_placed_when_room_is_freed_the_more_important_first():
+def test_pending_pods_are_scheduled_by_priority_when_capacity_is_freed():
     sizes = Workload.of(["a", "b", "low", "high"], [[4000, 1, 1]] * 4, priority=[0, 0, 0, 9])
     trace = sizes.with_times(np.array([0, 0, 1, 2]) * SECOND_NS, np.array([10, 20, 5, 5]) * SECOND_NS)
     run = Simulation(NODES, trace, policy="least-allocated").run("1h")
@@ -345,7 +345,7 @@ def test_what_waits_is_placed_when_room_is_freed_the_more_important_first():
     assert run.metrics["pods_never_placed"] == (0, "count")
 
 
-def test_swf_and_openb_are_readable_with_their_times(tmp_path):
+def test_swf_jobs_are_read_and_invalid_lines_are_rejected(tmp_path):
     from k8slab import datasets
 
     log = tmp_path / "log.swf"
@@ -369,7 +369,7 @@ def test_swf_and_openb_are_readable_with_their_times(tmp_path):
             datasets.swf(log)
 
 
-def test_a_job_of_a_log_that_was_interrupted_comes_once(tmp_path):
+def test_swf_job_with_partial_executions_is_read_once(tmp_path):
     from k8slab import datasets
 
     rest = "4 -1 -1 4 -1 -1 {} 7 -1 -1 -1 -1 -1 -1"
@@ -381,9 +381,9 @@ def test_a_job_of_a_log_that_was_interrupted_comes_once(tmp_path):
     assert (jobs.duration_ns // SECOND_NS).tolist() == [60, 30, 10]
 
 
-@pytest.mark.skipif(not TRACES.is_dir(), reason="the published logs aren't here")
+@pytest.mark.skipif(not TRACES.is_dir(), reason="the published logs are not part of the project")
 @pytest.mark.filterwarnings("ignore:.*jobs without run time")
-def test_the_published_logs_are_read():
+def test_published_swf_logs_are_read():
     from k8slab import datasets
 
     gaia = datasets.swf(TRACES / "UniLu-Gaia-2014-2.swf.gz")

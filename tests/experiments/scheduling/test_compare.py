@@ -1,4 +1,4 @@
-"""compare(): the same pods for every policy, the same bytes each time, and nothing lost on the way."""
+"""`compare`: paired runs, reproducibility, summaries, partial results and progress display."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def cluster() -> k8slab.Cluster:
 
 @pytest.fixture(scope="module")
 def workload() -> k8slab.Workload:
-    """More than fits: so that policies part, and pods are turned away."""
+    """Return more pods than fit, so that the policies differ."""
     return k8slab.Workload.synthetic(240, classes=20, seed=3)
 
 
@@ -46,17 +46,17 @@ def comparison(cluster: k8slab.Cluster, workload: k8slab.Workload) -> Comparison
     return compare(cluster, workload, POLICIES, range(8), progress=False)
 
 
-# --- what a run is
+# --- runs
 
 
-def test_frames_are_as_the_dictionary_says(comparison: Comparison) -> None:
+def test_frames_match_their_schemas(comparison: Comparison) -> None:
     check_frame("comparison.frame", comparison.frame)
     check_frame("comparison.curves", comparison.curves)
     check_frame("comparison.summary", comparison.summary())
     check_frame("comparison.differences", comparison.differences())
 
 
-def test_many_small_runs_are_worth_loading_kernels_for(comparison: Comparison) -> None:
+def test_many_small_runs_use_compiled_kernels(comparison: Comparison) -> None:
     assert "stepwise" not in set(comparison.frame["path"])
     few = compare(comparison.cluster, comparison.workload, ["best-fit"], range(2), progress=False)
     assert set(few.frame["path"]) == {"stepwise"}
@@ -64,13 +64,13 @@ def test_many_small_runs_are_worth_loading_kernels_for(comparison: Comparison) -
     pd.testing.assert_frame_equal(few.frame.drop(columns="path"), rows.drop(columns="path"))
 
 
-def test_a_row_a_policy_and_seed_in_the_order_asked_for(comparison: Comparison) -> None:
+def test_rows_are_ordered_by_policy_and_seed(comparison: Comparison) -> None:
     assert list(zip(comparison.frame["policy"], comparison.frame["seed"], strict=True)) == [
         (policy, seed) for policy in POLICIES for seed in range(8)
     ]
 
 
-def test_every_policy_sees_the_same_arrivals_and_every_seed_others(comparison: Comparison) -> None:
+def test_arrival_order_depends_on_the_seed_but_not_the_policy(comparison: Comparison) -> None:
     orders = {(policy, seed): comparison.placement(policy, seed).arrival for policy in POLICIES for seed in (0, 1)}
     for seed in (0, 1):
         assert np.array_equal(orders["best-fit", seed], orders["first-fit", seed])
@@ -87,7 +87,7 @@ def test_arrival_order_stays_the_same_across_versions() -> None:
 
 
 @pytest.mark.parametrize(("policy", "seed"), [*itertools.product(POLICIES, (0, 7))])
-def test_a_row_is_what_its_run_says(comparison: Comparison, policy: str, seed: int) -> None:
+def test_row_matches_its_placement(comparison: Comparison, policy: str, seed: int) -> None:
     placement = comparison.placement(policy, seed)
     frame = comparison.frame
     row = frame[(frame["policy"] == policy) & (frame["seed"] == seed)].iloc[0]
@@ -103,7 +103,7 @@ def test_a_row_is_what_its_run_says(comparison: Comparison, policy: str, seed: i
 
 
 def naive_curve(placement: k8slab.Placement, resource: str, tight: str) -> Iterator[tuple[float, float]]:
-    """(arrived, allocated) in percent after each pod, in the order they came."""
+    """Yield (arrived, allocated) in percent after each arrival."""
     schema = placement.workload.schema
     capacity = placement.cluster.totals()
     arrived = allocated = 0
@@ -119,7 +119,7 @@ def naive_curve(placement: k8slab.Placement, resource: str, tight: str) -> Itera
 
 
 @pytest.mark.parametrize("resource", ["cpu", "memory"])
-def test_a_curve_is_what_its_run_says(comparison: Comparison, resource: str) -> None:
+def test_curve_matches_its_placement(comparison: Comparison, resource: str) -> None:
     curves = comparison.curves
     found = curves[(curves["policy"] == "best-fit") & (curves["seed"] == 2)]
     twin = list(naive_curve(comparison.placement("best-fit", 2), resource, comparison.dominant))
@@ -130,10 +130,10 @@ def test_a_curve_is_what_its_run_says(comparison: Comparison, resource: str) -> 
 @pytest.mark.long
 @pytest.mark.usefixtures("undrawn")
 @pytest.mark.parametrize("order", ["shuffled", "given"])
-def test_pods_leave_when_as_many_more_have_come(
+def test_departures_are_relative_to_the_arrival_order(
     cluster: k8slab.Cluster, workload: k8slab.Workload, tmp_path: Path, order: str
 ) -> None:
-    """Two thirds of the pods stay for 60 arrivals, the others for good: in whatever order they come."""
+    """In any order, two thirds of the pods leave after 60 more arrivals, and the others stay."""
     number = np.arange(len(workload))
     leaves = (number % 3 > 0) & (number + 60 < len(workload))
     departures = np.where(leaves, number + 60, -1)
@@ -165,21 +165,21 @@ def test_pods_leave_when_as_many_more_have_come(
     assert "departures=departures)" in result.to_html(tmp_path / "report.html").read_text()
 
 
-def test_a_departure_before_the_arrival_is_told(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_invalid_departures_are_rejected(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     with pytest.raises(InputError, match=r"departures\[0\] is 0, but the pod has arrival index 0"):
         compare(cluster, workload, "best-fit", [0], departures=np.zeros(len(workload), dtype=np.int64), progress=False)
     with pytest.raises(InputError, match="departures must contain one integer for each of the workload's 240 pods"):
         compare(cluster, workload, "best-fit", [0], departures=[1], progress=False)
 
 
-def test_curves_end_where_the_frame_says_and_share_their_grid(comparison: Comparison) -> None:
+def test_curves_end_at_the_final_allocation_and_share_a_grid(comparison: Comparison) -> None:
     last = comparison.curves.groupby(["policy", "seed"], sort=False).last().reset_index()
     assert last["cpu_allocated_percent"].tolist() == comparison.frame["cpu_allocated_percent"].tolist()
     grids = {tuple(run["arrived_percent"]) for _, run in comparison.curves.groupby(["policy", "seed"])}
     assert len(grids) == 1
 
 
-def test_what_runs_there_already_counts_but_has_not_arrived() -> None:
+def test_bound_pods_count_as_allocated_but_not_as_arrived() -> None:
     bound = k8slab.Workload.from_frame({"pod": ["old"], "cpu": [2], "memory": ["1Gi"]})
     nodes = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": [4, 4], "memory": ["8Gi", "8Gi"]})
     cluster = replace(nodes, bound=bound, bound_node=np.array([1]))
@@ -190,7 +190,7 @@ def test_what_runs_there_already_counts_but_has_not_arrived() -> None:
     assert result.frame["nodes_used"].tolist() == [2]
 
 
-def test_pods_that_had_to_go_held_their_nodes_until_then() -> None:
+def test_victims_count_as_allocated_until_preempted() -> None:
     one = [4000, 2**30, 1]
     nodes = k8slab.Cluster.of(["a"], [[4000], [2**33], [110]])
     cluster = replace(nodes, bound=k8slab.Workload.of(["old"], [one]), bound_node=np.array([0]))
@@ -200,11 +200,11 @@ def test_pods_that_had_to_go_held_their_nodes_until_then() -> None:
     assert set(result.curves["cpu_allocated_percent"]) == {100.0}
 
 
-# --- the same bytes
+# --- reproducibility
 
 
 @pytest.mark.parametrize("workers", [1, 5])
-def test_the_result_is_the_same_whatever_the_number_of_workers(comparison: Comparison, workers: int) -> None:
+def test_result_does_not_depend_on_the_worker_count(comparison: Comparison, workers: int) -> None:
     again = compare(
         comparison.cluster, comparison.workload, POLICIES, range(8), workers=workers, progress=False
     )
@@ -213,7 +213,7 @@ def test_the_result_is_the_same_whatever_the_number_of_workers(comparison: Compa
     assert again.curves.to_csv() == comparison.curves.to_csv()
 
 
-def test_a_manifest_makes_it_again(comparison: Comparison, tmp_path: Path) -> None:
+def test_rerun_reproduces_identical_files(comparison: Comparison, tmp_path: Path) -> None:
     comparison.save(tmp_path)
     with warnings.catch_warnings():
         warnings.simplefilter("error")
@@ -228,7 +228,7 @@ def test_a_manifest_makes_it_again(comparison: Comparison, tmp_path: Path) -> No
         assert (tmp_path / "again" / name).read_bytes() == (tmp_path / "first" / name).read_bytes(), name
 
 
-def test_a_manifest_keeps_arguments_and_order(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_manifest_keeps_arguments_and_order(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     policies = [
         k8slab.policy("requested-to-capacity", shape=[(0, 0), (50, 10)]),
         k8slab.policy("best-fit", resources={"cpu": 3, "memory": 1}).with_ties("random"),
@@ -275,13 +275,13 @@ EVERY_PLUGIN = Policy(
 
 
 @pytest.mark.parametrize("name", ["every plugin", *k8slab.policy_names()])
-def test_a_manifest_holds_all_that_decides(name: str) -> None:
+def test_policy_round_trips_through_the_manifest(name: str) -> None:
     policy = EVERY_PLUGIN if name == EVERY_PLUGIN.name else k8slab.policy(name)
     entry = json.loads(json.dumps(manifests.describe_policy(policy)))
     (again,) = manifests.policies({"policies": [entry]})
     assert (again.name, again.summary, again.ties) == (policy.name, policy.summary, policy.ties)
     assert (again.filters, again.scores, again.post_filter) == (policy.filters, policy.scores, policy.post_filter)
-    # Floats are added in the order of the resources: dicts are equal in any.
+    # Resource order affects floating-point sums, but dict equality ignores it.
     ordered = [[*(getattr(score, "resources", None) or ())] for score, _ in policy.scores]
     assert [[*(getattr(score, "resources", None) or ())] for score, _ in again.scores] == ordered
     assert json.loads(json.dumps(again.arguments())) == json.loads(json.dumps(policy.arguments()))
@@ -296,13 +296,13 @@ def test_a_manifest_holds_all_that_decides(name: str) -> None:
         ("scores", {"name": "BestFit", "weight": 1, "resources": {"cpu": -1}}, "BestFit: weight of 'cpu' is -1"),
     ],
 )
-def test_a_manifest_that_was_altered_is_refused(point: str, plugin: dict[str, Any], message: str) -> None:
+def test_invalid_plugin_in_a_manifest_is_rejected(point: str, plugin: dict[str, Any], message: str) -> None:
     entry = {**manifests.describe_policy(k8slab.policy("first-fit")), point: [plugin]}
     with pytest.raises(InputError, match=f"cannot build the plugin {plugin['name']!r} from the manifest: {message}"):
         manifests.policies({"policies": [entry]})
 
 
-def test_numbers_of_numpys_own_are_plain_in_a_manifest(
+def test_numpy_scalars_become_plain_numbers_in_the_manifest(
     cluster: k8slab.Cluster, workload: k8slab.Workload
 ) -> None:
     policies = [
@@ -327,12 +327,12 @@ def test_numbers_of_numpys_own_are_plain_in_a_manifest(
         EVERY_PLUGIN.with_score(plugins.NodeResourcesFit(plugins.MostAllocated())),
     ],
 )
-def test_a_policy_that_differs_anywhere_is_not_the_manifests(other: Policy) -> None:
+def test_modified_policy_does_not_match_the_manifest(other: Policy) -> None:
     with pytest.raises(InputError, match="'every plugin' does not match the manifest"):
         manifests.policies({"policies": [manifests.describe_policy(EVERY_PLUGIN)]}, [other.renamed(EVERY_PLUGIN.name)])
 
 
-def test_a_manifest_tells_what_a_filter_of_ones_own_reads() -> None:
+def test_manifest_records_the_inputs_of_a_custom_filter() -> None:
     def filtered(key: str) -> Policy:
         @k8slab.filter_plugin(rack=k8slab.label(key))
         def racked(rack: Any, feasible: Any) -> None:
@@ -347,7 +347,7 @@ def test_a_manifest_tells_what_a_filter_of_ones_own_reads() -> None:
         manifests.policies({"policies": [told]}, [filtered("row")])
 
 
-def test_rerun_says_which_input_differs(comparison: Comparison, workload: k8slab.Workload) -> None:
+def test_rerun_names_the_input_that_differs(comparison: Comparison, workload: k8slab.Workload) -> None:
     manifest = comparison.manifest()
     with pytest.raises(InputError, match="the cluster does not match the manifest: it has 13 nodes"):
         rerun(manifest, k8slab.Cluster.synthetic(13), workload)
@@ -364,7 +364,7 @@ def test_rerun_warns_if_the_result_differs(comparison: Comparison) -> None:
 
 
 @pytest.mark.parametrize("text", ["{", "[]", '{"seeds": [1]}'])
-def test_rerun_refuses_what_is_no_manifest(comparison: Comparison, tmp_path: Path, text: str) -> None:
+def test_rerun_rejects_an_invalid_manifest(comparison: Comparison, tmp_path: Path, text: str) -> None:
     path = tmp_path / "manifest.json"
     path.write_text(text)
     with pytest.raises(InputError, match="manifest"):
@@ -381,7 +381,7 @@ def own_policy(weight: float = 1) -> k8slab.Policy:
     return k8slab.policy("kube-default").with_score(prefer_used).renamed("mine")
 
 
-def test_rerun_needs_a_policy_of_ones_own(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_rerun_requires_the_custom_policy(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     first = compare(cluster, workload, ["best-fit", own_policy()], [0], progress=False)
     with pytest.raises(InputError, match="'mine' in the manifest uses the custom plugin 'prefer_used'"):
         rerun(first.manifest(), cluster, workload)
@@ -391,7 +391,7 @@ def test_rerun_needs_a_policy_of_ones_own(cluster: k8slab.Cluster, workload: k8s
     assert again.content_hash() == first.content_hash()
 
 
-def test_rerun_knows_a_plugin_whose_code_has_changed(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_rerun_detects_changed_plugin_code(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     first = compare(cluster, workload, [own_policy(), "best-fit"], [0], progress=False)
 
     @k8slab.score_plugin
@@ -404,7 +404,7 @@ def test_rerun_knows_a_plugin_whose_code_has_changed(cluster: k8slab.Cluster, wo
         rerun(first.manifest(), cluster, workload, policies=[other])
 
 
-# --- what it tells
+# --- summaries
 
 
 def test_differences_are_paired(comparison: Comparison) -> None:
@@ -416,7 +416,7 @@ def test_differences_are_paired(comparison: Comparison) -> None:
         comparison.differences("best-fti")
 
 
-def test_a_policy_is_equal_to_its_twin(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_identical_policies_tie(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     twins = [k8slab.policy("best-fit"), k8slab.policy("best-fit").renamed("twin")]
     result = compare(cluster, workload, twins, range(6), progress=False)
     assert set(result.differences()["verdict"]) == {"equal"}
@@ -424,7 +424,7 @@ def test_a_policy_is_equal_to_its_twin(cluster: k8slab.Cluster, workload: k8slab
     assert result.answer().startswith("All 2 policies tie")
 
 
-def test_seeds_change_nothing_for_ties_by_row_in_the_given_order(
+def test_seeds_do_not_affect_a_deterministic_policy_in_given_order(
     cluster: k8slab.Cluster, workload: k8slab.Workload
 ) -> None:
     result = compare(cluster, workload, ["best-fit"], range(3), order="given", progress=False)
@@ -432,7 +432,7 @@ def test_seeds_change_nothing_for_ties_by_row_in_the_given_order(
     assert result.placement("best-fit", 1).order is None
 
 
-def test_the_answer_names_the_best_and_who_cannot_be_told_from_it() -> None:
+def test_answer_names_the_best_and_indistinguishable_policies() -> None:
     frame = {"gpu": {"a": 90.0, "b": 90.2, "c": 80.0}, "noise": 0.5}
     result = _made_up(frame["gpu"], noise=0.5)
     assert result.answer().startswith("b allocates the most CPU, 90.")
@@ -440,19 +440,19 @@ def test_the_answer_names_the_best_and_who_cannot_be_told_from_it() -> None:
     assert "more than c" in result.answer()
 
 
-def test_an_interrupted_comparison_compares_what_all_have_seen() -> None:
+def test_interrupted_comparison_uses_only_common_seeds() -> None:
     whole = _made_up({"a": 80.0, "b": 81.0}, noise=0.0)
     frame = whole.frame.copy()
     column = f"{whole.dominant}_allocated_percent"
     frame.loc[frame["seed"] == 9, column] = 99.0
-    # b never came to the seed that would have helped it as much.
+    # b did not reach the seed that would have helped it equally.
     partial = replace(whole, frame=frame[(frame["policy"] == "a") | (frame["seed"] < 9)])
     assert partial.answer().startswith("b allocates the most CPU, 81.00 %")
     assert set(partial.summary(column)["seeds"]) == {9}
 
 
 def _made_up(means: Mapping[str, float], noise: float) -> Comparison:
-    """A comparison whose numbers are invented, to see what is said of them."""
+    """Return a comparison whose allocations are replaced by the given means plus noise."""
     dice = np.random.default_rng(2)
     cluster, workload = k8slab.Cluster.synthetic(3), k8slab.Workload.synthetic(30)
     base = compare(cluster, workload, [k8slab.policy("best-fit").renamed(name) for name in means], range(10),
@@ -464,7 +464,7 @@ def _made_up(means: Mapping[str, float], noise: float) -> Comparison:
     return replace(base, frame=frame)
 
 
-def test_the_answer_counts_nodes_where_all_pods_fit() -> None:
+def test_answer_compares_node_counts_if_all_pods_fit() -> None:
     cluster = k8slab.Cluster.synthetic(20)
     result = compare(cluster, k8slab.Workload.synthetic(100), ["least-allocated", "best-fit"], range(6), progress=False)
     assert result.headline == "nodes_used"
@@ -473,7 +473,7 @@ def test_the_answer_counts_nodes_where_all_pods_fit() -> None:
     assert result.ranked() == ["best-fit", "least-allocated"]
 
 
-def test_the_answer_says_that_nothing_fits() -> None:
+def test_answer_states_that_no_pod_fits() -> None:
     cluster = k8slab.Cluster.synthetic(3)
     giants = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": [1000, 1000], "memory": ["1Gi", "1Gi"]})
     result = compare(cluster, giants, ["best-fit"], range(2), progress=False)
@@ -481,19 +481,19 @@ def test_the_answer_says_that_nothing_fits() -> None:
     assert result.answer().startswith("No policy placed any of the 2 pods")
 
 
-def test_the_answer_admits_that_seeds_are_few(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_answer_notes_too_few_seeds(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     result = compare(cluster, workload, POLICIES, range(2), progress=False)
     assert result.answer().endswith("2 seeds are too few to distinguish the policies: 3 policies need at least 7.")
     assert set(result.differences()["verdict"]) <= {"too few seeds", "equal"}
 
 
-def test_a_workload_may_ask_what_the_cluster_has_not() -> None:
+def test_workload_may_request_a_resource_that_no_node_has() -> None:
     pods = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": [1, 1], "memory": ["1Gi"] * 2, "x.org/fpga": [0, 1]})
     result = compare(k8slab.Cluster.synthetic(3), pods, ["best-fit"], [0], progress=False)
     assert result.frame["placed"].tolist() == [1]
 
 
-def test_it_shows_itself(comparison: Comparison) -> None:
+def test_reprs_and_table_summarize_the_comparison(comparison: Comparison) -> None:
     html = comparison._repr_html_()
     assert "<table" in html
     assert "best-fit" in html
@@ -506,7 +506,7 @@ def test_names_are_escaped(cluster: k8slab.Cluster, workload: k8slab.Workload) -
     assert "<script>" not in result._repr_html_()
 
 
-def test_save_writes_all_and_says_where_it_cannot(comparison: Comparison, tmp_path: Path) -> None:
+def test_save_writes_all_files_or_raises_output_error(comparison: Comparison, tmp_path: Path) -> None:
     written = comparison.save(tmp_path / "deep" / "down")
     assert [path.name for path in written] == [
         "runs.csv", "curves.csv", "summary.csv", "differences.csv", "manifest.json"
@@ -517,7 +517,7 @@ def test_save_writes_all_and_says_where_it_cannot(comparison: Comparison, tmp_pa
         comparison.save(tmp_path / "file")
 
 
-# --- bad input is found before the work
+# --- input errors and custom metrics
 
 
 @pytest.mark.parametrize(
@@ -542,7 +542,7 @@ def test_save_writes_all_and_says_where_it_cannot(comparison: Comparison, tmp_pa
         ({"policies": ["best-fit"], "baseline": "random"}, "must be one of the policies compared"),
     ],
 )
-def test_bad_arguments(
+def test_invalid_arguments_are_rejected_before_the_first_run(
     cluster: k8slab.Cluster, workload: k8slab.Workload, arguments: dict[str, Any], message: str
 ) -> None:
     with pytest.raises(InputError, match=message) as raised:
@@ -555,7 +555,7 @@ def large_placed(placement: k8slab.Placement) -> float:
     return 100.0 * float((placement.node_rows[cpu >= np.median(cpu)] >= 0).mean())
 
 
-def test_metrics_of_ones_own(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_custom_metric_appears_in_all_results(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     asked = {"metrics": {"large_placed_percent": large_placed}, "progress": False}
     result = compare(cluster, workload, ["first-fit", "worst-fit"], range(3), **asked)
     row = result.frame.iloc[-1]
@@ -576,14 +576,16 @@ def test_metrics_of_ones_own(cluster: k8slab.Cluster, workload: k8slab.Workload)
         ({"mine": lambda placement: 1 / 0}, PluginError, "metric 'mine' of first-fit with seed 0 failed: ZeroDivision"),
     ],
 )
-def test_bad_metrics(
+def test_invalid_custom_metric_is_rejected(
     cluster: k8slab.Cluster, workload: k8slab.Workload, metrics: Any, error: type[Exception], message: str
 ) -> None:
     with pytest.raises(error, match=message):
         compare(cluster, workload, ["first-fit"], [0], progress=False, metrics=metrics)
 
 
-def test_nothing_to_place(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_empty_workload_or_cluster_without_capacity_is_rejected(
+    cluster: k8slab.Cluster, workload: k8slab.Workload
+) -> None:
     with pytest.raises(InputError, match="the workload has no pods"):
         compare(cluster, workload.take(np.arange(0)), progress=False)
     nothing = k8slab.Cluster.from_frame({"node": ["a"], "cpu": [0], "memory": [0]})
@@ -592,10 +594,10 @@ def test_nothing_to_place(cluster: k8slab.Cluster, workload: k8slab.Workload) ->
     assert k8slab.what_if(nothing, workload, {"a": {}}).frame["placed"].tolist() == [0]
 
 
-# --- nothing that was computed is lost
+# --- partial results
 
 
-def test_an_interruption_keeps_what_had_finished(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_interruption_keeps_finished_runs(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     seen: list[Mapping[str, Any]] = []
 
     def stop_after_seven(row: Mapping[str, Any]) -> None:
@@ -608,14 +610,14 @@ def test_an_interruption_keeps_what_had_finished(cluster: k8slab.Cluster, worklo
     partial = raised.value.partial
     assert len(partial.frame) == 7
     assert sorted(map(str, partial.frame.to_dict("records"))) == sorted(map(str, seen))
-    # Differences rest on the seeds that every policy has seen, so that they are paired.
+    # Differences use only the seeds that every policy completed, so that they are paired.
     complete = partial.frame.groupby("seed")["policy"].nunique().eq(3).sum()
     assert complete >= 1
     assert partial.answer()
     assert len(partial.differences()) == 2 * len(partial.metrics)
 
 
-def test_an_early_interruption_has_nothing_to_keep(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_interruption_before_the_first_run_propagates(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     class Stopped:
         def __iter__(self) -> Iterator[int]:
             raise KeyboardInterrupt
@@ -624,7 +626,7 @@ def test_an_early_interruption_has_nothing_to_keep(cluster: k8slab.Cluster, work
         compare(cluster, workload, POLICIES, Stopped(), progress=False)
 
 
-def test_a_plugin_that_fails_costs_no_other_run(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
+def test_plugin_error_keeps_finished_runs(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     calls = itertools.count()
 
     @k8slab.score_plugin
@@ -639,18 +641,22 @@ def test_a_plugin_that_fails_costs_no_other_run(cluster: k8slab.Cluster, workloa
     assert 0 < len(partial.frame) < 20
 
 
-# --- how far it is
+# --- progress
 
 
-def test_no_bar_where_nobody_looks(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_is_silent_without_a_terminal(
+    capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(progress, "SHOW_DELAY_S", 0.0)
-    with progress.progress_bar("comparing", 3) as bar:  # stderr is no terminal here
+    with progress.progress_bar("comparing", 3) as bar:  # stderr is not a terminal here
         bar.print_message("hello")
         bar.advance()
     assert capfd.readouterr() == ("", "")
 
 
-def test_a_bar_in_a_terminal_on_stderr(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_is_shown_on_stderr_in_a_terminal(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(progress, "SHOW_DELAY_S", 0.0)
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     with progress.progress_bar("comparing", 3) as bar:
@@ -662,7 +668,7 @@ def test_a_bar_in_a_terminal_on_stderr(capsys: pytest.CaptureFixture[str], monke
     assert "comparing" in err
 
 
-def test_a_bar_says_that_kernels_are_compiled_while_it_is_open(monkeypatch, capsys):
+def test_open_bar_announces_compilation_once(monkeypatch, capsys):
     monkeypatch.setattr(progress, "in_notebook", lambda: True)
     monkeypatch.setattr(progress, "_NotebookLine", Spoken)
     monkeypatch.setattr(progress, "_compilation_announced", False)
@@ -678,7 +684,7 @@ def test_a_bar_says_that_kernels_are_compiled_while_it_is_open(monkeypatch, caps
 @pytest.mark.parametrize(
     ("options", "told"), [({}, True), ({"show": False}, False), ({"show": False, "announce": True}, True)]
 )
-def test_where_no_bar_is_drawn_one_line_on_stderr_says_so(
+def test_silent_bar_announces_compilation_on_stderr_if_enabled(
     options: Any, told: bool, capfd: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(progress, "_compilation_announced", False)
@@ -688,7 +694,7 @@ def test_where_no_bar_is_drawn_one_line_on_stderr_says_so(
 
 
 class Spoken:
-    """A bar of which only what it says is seen."""
+    """A progress renderer that only prints messages."""
 
     def __init__(self, *_):
         pass
@@ -700,7 +706,9 @@ class Spoken:
         pass
 
 
-def test_a_line_in_a_notebook(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_is_one_updated_line_in_a_notebook(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(progress, "SHOW_DELAY_S", 0.0)
     monkeypatch.setattr(progress, "REDRAW_S", 0.0)
     monkeypatch.setattr(progress, "in_notebook", lambda: True)
@@ -715,16 +723,16 @@ def test_a_line_in_a_notebook(capsys: pytest.CaptureFixture[str], monkeypatch: p
         bar.print_message("compiling kernels")
         bar.advance(2)
     assert shown[0].startswith("comparing ███████████████░░░░░░░░░░░░░░░ 2/4, ")
-    assert shown[-1] == "{}", "the line stays"
+    assert shown[-1] == "{}", "the line must be cleared"
     assert capsys.readouterr().out == "compiling kernels\n"
 
 
-def test_short_work_shows_nothing(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_short_work_shows_no_progress(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     with progress.progress_bar("comparing", 2) as bar:
         bar.advance(2)
     assert capsys.readouterr() == ("", "")
 
 
-def test_this_is_no_notebook() -> None:
+def test_in_notebook_is_false_under_pytest() -> None:
     assert not progress.in_notebook()

@@ -1,4 +1,4 @@
-"""schedule() and the Placement that comes out: every path alike, every frame as written, every decision explained."""
+"""`schedule` and `Placement`: equivalence of paths, frames, explanations and diffs."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ def cluster_of(*nodes: tuple[int, int, int], **more) -> Cluster:
 
 
 def workload_of(*pods: tuple[int, int], **more) -> Workload:
-    """Pods p0, p1, ... that ask for (cpu, memory)."""
+    """Pods p0, p1, ... that request (cpu, memory)."""
     return Workload.of([f"p{i}" for i in range(len(pods))], [(*pod, 1) for pod in pods], **more)
 
 
 def lived_in() -> tuple[Cluster, Workload]:
-    """A cluster with all there is: taints, a cordoned node, bound pods, foreign usage, gpus; pods for it."""
+    """Return a cluster with taints, a cordoned node, bound pods, unattributed usage and GPUs, and a workload."""
     rng = np.random.default_rng(3)
     nodes, gpu = 40, (Taint("dedicated", "gpu"),)
     bound = Workload.of(["b0", "b1", "b2"], [[500, 2**30, 1, 0], [900, 2**31, 1, 500], [9000, 0, 1, 0]], GPU)
@@ -66,7 +66,7 @@ def lived_in() -> tuple[Cluster, Workload]:
 
 
 @pytest.mark.parametrize("policy", k8slab.policy_names())
-def test_every_path_gives_the_same_placement_as_the_slow_twin(policy):
+def test_every_path_matches_the_reference(policy):
     cluster, workload = lived_in()
     order = np.random.default_rng(1).permutation(len(workload))
     by_path = [schedule(cluster, workload, policy, seed=9, order=order, path=path) for path in PATHS]
@@ -78,7 +78,7 @@ def test_every_path_gives_the_same_placement_as_the_slow_twin(policy):
     assert 0 < by_path[0].placed < len(workload)
 
 
-def test_an_order_is_of_arrival_and_rows_are_the_workloads():
+def test_order_sets_arrivals_and_results_keep_workload_rows():
     cluster, workload = lived_in()
     order = np.arange(len(workload))[::-1]
     backwards = schedule(cluster, workload, "best-fit", order=order)
@@ -87,20 +87,20 @@ def test_an_order_is_of_arrival_and_rows_are_the_workloads():
     assert backwards.arrival.tolist() == order.tolist()
     assert backwards.to_frame()["arrival"].tolist() == order.tolist()
     assert backwards.node_rows.tolist() != schedule(cluster, workload, "best-fit").node_rows.tolist()
-    order[:] = 0  # the caller's array is the caller's
+    order[:] = 0  # the placement must have copied the order
     assert backwards.arrival[0] == len(workload) - 1
     for array in (backwards.node_rows, backwards.arrival):
         assert not array.flags.writeable
 
 
-def test_a_pod_draws_by_its_row_whenever_it_arrives():
+def test_random_draw_depends_on_the_pod_row_not_its_arrival():
     cluster, workload = cluster_of(*[(10**6, 10**6, 10**3)] * 50), workload_of(*[(0, 0)] * 200)
     straight = schedule(cluster, workload, "random", seed=4)
     shuffled = schedule(cluster, workload, "random", seed=4, order=np.random.default_rng(0).permutation(200))
     assert straight.node_rows.tolist() == shuffled.node_rows.tolist()
 
 
-def test_seeds_decide_ties_and_nothing_else():
+def test_seed_affects_only_ties():
     cluster, workload = cluster_of(*[(4000, 4000, 10)] * 9), workload_of(*[(100, 100)] * 30)
     rows = [schedule(cluster, workload, seed=seed).node_rows.tolist() for seed in (1, np.int64(1), 2, 2**63 - 1)]
     assert rows[0] == rows[1]
@@ -111,7 +111,7 @@ def test_seeds_decide_ties_and_nothing_else():
     assert schedule(cluster, workload, k8slab.policy("kube-default").with_ties("lowest")).node_rows[0] == 0
 
 
-def test_resources_that_only_one_side_knows():
+def test_cluster_and_workload_schemas_are_merged():
     plain, workload = cluster_of((4000, 4000, 10)), workload_of((100, 100))
     wants_gpu = Workload.of(["g", "c"], [[100, 100, 1, 500], [100, 100, 1, 0]], GPU)
     has_gpu = Cluster.of(["a"], [[4000], [4000], [10], [1000]], GPU)
@@ -126,7 +126,7 @@ def test_resources_that_only_one_side_knows():
         assert schedule(plain, wants_gpu, "dot-product", path=path).node_rows.tolist() == [-1, 0]
 
 
-def test_bound_pods_and_foreign_usage_count():
+def test_bound_pods_and_unattributed_usage_take_capacity():
     bound = workload_of((600, 0))
     cluster = cluster_of((1000, 10, 2), (1000, 10, 2), foreign=[[0, 700], [0, 0], [0, 1]], bound=bound, bound_node=[0])
     placement = schedule(cluster, Workload.of(["x", "y", "z"], [[300, 1, 1]] * 3), "first-fit")
@@ -135,16 +135,16 @@ def test_bound_pods_and_foreign_usage_count():
     assert placement.requested().tolist() == [[900, 1000], [1, 1], [2, 2]]
     assert placement.unschedulable()["message"].tolist() == [
         "0/2 nodes are available: 2 Insufficient cpu, 2 Too many pods."
-    ]  # a node short of both counts under both, as kube-scheduler counts
+    ]  # as in kube-scheduler, a node that lacks both counts for both
 
 
-def test_pods_that_ask_for_nothing_stop_at_the_number_of_pods():
+def test_pods_without_requests_respect_the_pod_limit():
     placement = schedule(cluster_of((10, 10, 2), (0, 0, 1)), workload_of(*[(0, 0)] * 4), "best-fit")
     assert sorted(placement.node_rows.tolist()) == [-1, 0, 0, 1]
 
 
 @pytest.mark.parametrize("policy", ["kube-default", "best-fit", "dot-product"])
-def test_amounts_beyond_exact_floats_are_still_right(policy):
+def test_amounts_beyond_exact_floats_use_the_stepwise_path(policy):
     # Odd bytes near 2**53: 10,000 times that is beyond int64 too.
     cluster = cluster_of((64_000, 2**53 - 1, 600), (64_000, 2**53 - 3, 600), (32_000, 2**52 + 1, 600))
     workload = workload_of(*[(100, 2**43 + 2 * i + 1) for i in range(600)])
@@ -163,7 +163,7 @@ def test_large_amounts_with_a_common_unit_stay_exact_in_floats():
     assert by_path[0] == by_path[1] == by_path[2]
 
 
-def test_pods_that_fit_nowhere_are_a_result():
+def test_unschedulable_pods_are_reported_without_an_error():
     placement = schedule(cluster_of((10, 10, 1)), workload_of((20, 5), (5, 20)), order=[1, 0])
     assert (placement.placed, len(placement)) == (0, 2)
     frame = placement.unschedulable()
@@ -174,7 +174,7 @@ def test_pods_that_fit_nowhere_are_a_result():
     assert repr(placement) == "<Placement kube-default: 0 of 2 pods on 0 nodes>"
 
 
-def test_no_pods_at_all():
+def test_empty_workload_gives_an_empty_placement():
     cluster, workload = cluster_of((10, 10, 1)), Workload.of([], np.empty((0, 3), dtype=np.int64))
     for order in (None, []):
         placement = schedule(cluster, workload, order=order)
@@ -187,7 +187,7 @@ def test_no_pods_at_all():
     check_frame("diff", placement.diff(placement).frame)
 
 
-# -- what is refused ---------------------------------------------------------------
+# -- Input errors ------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -208,32 +208,32 @@ def test_no_pods_at_all():
          "path='trie' is not valid: expected one of 'tree', 'groups', 'scan', 'stepwise'"),
     ],
 )
-def test_what_can_not_be_run_is_told(options, error, message):
+def test_invalid_arguments_are_rejected(options, error, message):
     with pytest.raises(error, match=message):
         schedule(cluster_of((10, 10, 1)), workload_of((1, 1), (1, 1), (1, 1)), **options)
 
 
-def test_an_empty_cluster_is_refused():
+def test_empty_cluster_is_rejected():
     with pytest.raises(InputError, match="cannot place 1 pod: the cluster has no nodes"):
         schedule(Cluster.of([], np.empty((3, 0), dtype=np.int64)), workload_of((1, 1)))
 
 
 @pytest.mark.parametrize("pod", [None, 1.0, True, ["p0"]])
-def test_only_names_and_rows_are_explained(pod):
+def test_explain_requires_a_pod_name_or_row(pod):
     placement = schedule(cluster_of((10, 10, 1)), workload_of((1, 1)))
     with pytest.raises(InputError, match=rf"pod is {re.escape(repr(pod))}; expected a pod name or a row"):
         placement.explain(pod)
 
 
-def test_requests_below_nothing_are_refused():
+def test_negative_requests_are_rejected():
     with pytest.raises(InputError, match="pod 'p1': memory_bytes is -5; expected 0"):
         workload_of((1, 1), (1, -5))
 
 
-# -- what comes out ----------------------------------------------------------------
+# -- Results -----------------------------------------------------------------------
 
 
-def test_the_frames_are_as_written_whatever_the_path():
+def test_frames_match_their_schemas_on_every_path():
     cluster, workload = lived_in()
     for path in PATHS:
         placement = schedule(cluster, workload, path=path)
@@ -243,7 +243,7 @@ def test_the_frames_are_as_written_whatever_the_path():
         check_frame("diff", placement.diff(schedule(cluster, workload, "best-fit", path=path)).frame)
 
 
-def test_to_frame_by_hand():
+def test_to_frame_matches_a_worked_example():
     placement = schedule(
         cluster_of((100, 100, 5)), workload_of((60, 1), (50, 2), namespaces=Codes.of(["a", None])), order=[1, 0]
     )
@@ -281,7 +281,7 @@ def test_requested_before_every_arrival_adds_up():
     assert placement.requested(before=10**9).tolist() == expected.tolist()
 
 
-def test_the_state_holds_what_was_placed():
+def test_state_contains_the_placed_pods():
     cluster, workload = lived_in()
     placement = schedule(cluster, workload, "worst-fit", order=np.arange(len(workload))[::-1])
     state = placement.state()
@@ -294,7 +294,7 @@ def test_the_state_holds_what_was_placed():
     assert list(state.pod_columns(own).names) == list(workload.names)
 
 
-def test_a_policy_without_fit_may_over_commit_and_its_state_says_so():
+def test_policy_without_resource_filter_overcommits_nodes():
     careless = k8slab.policy("first-fit").without("NodeResourcesFit")
     placement = schedule(cluster_of((10, 10, 1)), workload_of((20, 1), (20, 1)), careless)
     assert placement.requested().tolist() == [[40], [2], [2]]
@@ -303,7 +303,7 @@ def test_a_policy_without_fit_may_over_commit_and_its_state_says_so():
     assert (state.requested > state.allocatable).any()
 
 
-def test_the_manifest_is_plain_and_knows_inputs_from_others():
+def test_manifest_is_json_and_identifies_the_inputs():
     cluster, workload = lived_in()
     placement = schedule(cluster, workload, "best-fit", seed=3, order=np.arange(len(workload))[::-1])
     manifest = json.loads(json.dumps(placement.manifest()))
@@ -318,7 +318,7 @@ def test_the_manifest_is_plain_and_knows_inputs_from_others():
     assert other["order"] is None
 
 
-def test_inputs_stay_as_they_were():
+def test_inputs_are_not_modified():
     cluster, workload = lived_in()
     hashes = cluster.content_hash(), workload.content_hash()
     for path in PATHS:
@@ -328,7 +328,7 @@ def test_inputs_stay_as_they_were():
     assert replace(cluster).content_hash() == hashes[0]
 
 
-def test_it_shows_itself():
+def test_reprs_summarize_and_escape_names():
     cluster, workload = lived_in()
     placement = schedule(cluster, workload, k8slab.policy("best-fit").renamed("<mine>"))
     html = placement._repr_html_()
@@ -343,19 +343,19 @@ def test_it_shows_itself():
 # -- explanations ------------------------------------------------------------------
 
 
-def test_an_explanation_by_hand():
+def test_explanation_matches_a_worked_example():
     cluster = cluster_of((1000, 1000, 5), (2000, 1000, 5), (400, 1000, 5), (2000, 100, 5))
     placement = schedule(cluster, workload_of((500, 250)))
     told = placement.explain("p0")
     check_frame("explanation", told.frame)
     frame = told.frame.set_index("node")
-    # n0: floor((50 + 75) / 2) = 62 and trunc(100 (1 - |0.5 - 0.25| / 2)) = 87; n1: 75 and 100.
-    # None has a soft taint: 100, of weight 3. No image is anywhere: 0.
+    # n0: floor((50 + 75) / 2) = 62 and trunc(100 (1 - |0.5 - 0.25| / 2)) = 87; n1: 75 and 100. No node has a soft taint
+    # (100, weight 3) or an image (0).
     scores = ["TaintToleration:weighted", "NodeResourcesFit:raw", "NodeResourcesBalancedAllocation:raw"]
     scores += ["ImageLocality:normalized", "total"]
     assert frame.loc["n0", scores].tolist() == [300, 62, 87, 0, 449]
     assert frame.loc["n1", scores].tolist() == [300, 75, 100, 0, 475]
-    # The pod prefers nothing: these took no part.
+    # The pod has no preferences, so these plugins are skipped.
     passed_over = frame.filter(regex="^(NodeAffinity|PodTopologySpread|InterPodAffinity):")
     assert (passed_over.shape, passed_over.isna().all(axis=None)) == ((4, 9), True)
     assert frame["feasible"].tolist() == [True, True, False, False]
@@ -369,7 +369,7 @@ def test_an_explanation_by_hand():
     assert told.plot().get_title(loc="left") == "Node scores for p0"
 
 
-def test_totals_are_the_weighted_scores_of_every_node():
+def test_total_is_the_sum_of_weighted_scores():
     cluster, workload = lived_in()
     policy = k8slab.policy("kube-default").with_weight("NodeResourcesFit", 3)
     placement = schedule(cluster, workload, policy, seed=5)
@@ -384,7 +384,7 @@ def test_totals_are_the_weighted_scores_of_every_node():
             assert frame.loc[node, "total"] == frame["total"].max()
 
 
-def test_every_decision_is_made_again_as_it_was():
+def test_explain_reproduces_random_decisions():
     cluster, workload = lived_in()
     order = np.random.default_rng(8).permutation(260)
     placement = schedule(cluster, workload, "random", seed=2, order=order, path="tree")
@@ -395,7 +395,7 @@ def test_every_decision_is_made_again_as_it_was():
         assert told.pod == f"p{pod}"
 
 
-def test_refusals_name_their_first_filter_and_all_its_reasons():
+def test_rejection_names_the_first_filter_and_all_its_reasons():
     gpu, both = (Taint("dedicated", "gpu"),), (Taint("soft", "", "PreferNoSchedule"), Taint("a", "x"), Taint("b", "y"))
     cluster = cluster_of(
         (10, 10, 1), (10, 10, 0), (100, 100, 9), (100, 100, 9), (1, 1, 9),
@@ -410,7 +410,7 @@ def test_refusals_name_their_first_filter_and_all_its_reasons():
         "Insufficient cpu, Insufficient memory",
         "Too many pods, Insufficient cpu, Insufficient memory",
         "node(s) had untolerated taint {dedicated: gpu}",
-        "node(s) had untolerated taint {a: x}",  # the first that isn't tolerated, not the second, nor the soft one
+        "node(s) had untolerated taint {a: x}",  # only the first untolerated hard taint
         "node(s) were unschedulable",
     ]
     assert told.message == (  # sorted as text, as kube-scheduler does
@@ -426,7 +426,7 @@ def test_refusals_name_their_first_filter_and_all_its_reasons():
     assert (told.chosen, told.runner_up, told.tied) == (None, None, 0)
 
 
-def test_a_tie_is_told():
+def test_explanation_reports_a_tie():
     placement = schedule(cluster_of(*[(10, 10, 9)] * 3), workload_of((1, 1)), "first-fit")
     told = placement.explain(0)
     assert told.text == (
@@ -440,9 +440,9 @@ def test_a_tie_is_told():
 
 
 def crowded() -> k8slab.Placement:
-    """Two nodes with room for a pod each, one of them taken; then come: a meek pod, a hog, a boss, and one too large.
+    """Place four pods on two nodes that each fit one pod. A pod with low priority already runs on n0.
 
-    The hog takes the node where a pod ran before and the boss the meek pod's, as these matter least.
+    "meek" takes n1, "hog" preempts the running pod, "boss" preempts "meek", and "vast" fits nowhere.
     """
     ran = workload_of((900, 1), priority=[-2]).take(np.array([0]))
     cluster = cluster_of((1000, 9, 9), (1000, 9, 9), bound=ran, bound_node=[0])
@@ -451,7 +451,7 @@ def crowded() -> k8slab.Placement:
     return schedule(cluster, work, k8slab.policy("kube-default").with_ties("lowest"))
 
 
-def test_preemption_is_told_of_all_that_had_a_part_in_it():
+def test_explanations_name_preemptors_and_victims():
     placement = crowded()
     assert placement.node_rows.tolist() == [-1, 0, 1, -1]
     frame = placement.preempted()
@@ -474,7 +474,7 @@ def test_preemption_is_told_of_all_that_had_a_part_in_it():
     assert vast.plot().get_title(loc="left") == "vast is unschedulable"
 
 
-def test_who_had_to_go_frees_its_node_and_waits():
+def test_preempted_pod_frees_its_node_and_becomes_pending():
     placement = crowded()
     assert placement.requested(before=1).tolist() == [[900, 900], [1, 1], [1, 1]]
     assert placement.requested(before=2).tolist() == [[800, 900], [1, 1], [1, 1]]
@@ -488,7 +488,7 @@ def test_who_had_to_go_frees_its_node_and_waits():
     assert state.requested.tolist() == placement.requested().tolist()
 
 
-def test_preemption_in_another_order_of_arrival():
+def test_preemption_follows_arrival_order_not_row_order():
     straight, back = crowded(), [3, 2, 1, 0]
     turned = schedule(straight.cluster, straight.workload.take(np.array(back)), straight.policy, order=back)
     assert turned.preempted().to_numpy().tolist() == straight.preempted().to_numpy().tolist()
@@ -498,7 +498,7 @@ def test_preemption_in_another_order_of_arrival():
     ]
 
 
-def test_a_policy_preempts_only_where_it_says_so():
+def test_policy_without_post_filter_does_not_preempt():
     placement = crowded()
     without = schedule(placement.cluster, placement.workload, replace(placement.policy, post_filter=None))
     assert (without.evictions, without.node_rows.tolist()) == ((), [1, -1, -1, -1])
@@ -507,13 +507,13 @@ def test_a_policy_preempts_only_where_it_says_so():
     check_frame("preempted", without.preempted())
 
 
-def test_diff_tells_preemption_from_scores():
+def test_diff_identifies_preemption_as_the_cause():
     placement = crowded()
     without = replace(placement.policy, name="polite", post_filter=None)
     difference = placement.diff(schedule(placement.cluster, placement.workload, without))
     assert (difference.first, difference.plugin) == ("meek", None)
     assert difference.text.endswith("polite on n1; kube-default preempted it for boss (arrival 2).")
-    # Where both place a pod, but one only by letting others go.
+    # Both policies place the pod, but one needs preemption.
     low = Workload.of(["low"], [(900, 1, 1)], priority=[-2])
     cluster = cluster_of((1000, 9, 9), (1000, 9, 9), bound=low, bound_node=[1]).with_arrays(closed=[True, False])
     work = workload_of((900, 1))
@@ -527,7 +527,7 @@ def opens(closed, feasible):
     feasible[:] = ~closed
 
 
-def test_a_pod_that_is_not_there_can_not_be_explained():
+def test_explain_rejects_an_unknown_pod():
     placement = schedule(cluster_of((10, 10, 9)), workload_of((1, 1), (1, 1)))
     with pytest.raises(UnknownName, match="unknown pod 'p7'; did you mean 'p"):
         placement.explain("p7")
@@ -557,7 +557,7 @@ def test_diff_names_the_plugin_that_flipped_the_first_decision():
     assert other.diff(one).plugin == "NodeResourcesBalancedAllocation"
 
 
-def test_the_plugin_that_changed_most_but_the_other_way_did_not_flip_it():
+def test_diff_ignores_a_plugin_that_changed_in_the_opposite_direction():
     def score(name):
         return k8slab.score_plugin(given=k8slab.array(name), name=name)(fill)
 
@@ -571,13 +571,13 @@ def test_the_plugin_that_changed_most_but_the_other_way_did_not_flip_it():
         for name, a, b, c in (("one", 6, 5, 9), ("other", 1, 1, 3))
     )
     workload = workload_of((1, 1))
-    # Leads of n0: 60 + 50 - 90 and 10 + 10 - 30. c's own fell most, and a's rose most.
+    # Leads of n0: 60 + 50 - 90 and 10 + 10 - 30. c changes most, but in favor of n0, so a is the cause.
     difference = schedule(cluster, workload, one).diff(schedule(cluster, workload, other))
     assert difference.plugin == "a"
     assert "it favors the first node over the second by 60 in one and 10 in other" in difference.text
 
 
-def test_diff_tells_ties_and_filters_from_scores():
+def test_diff_identifies_ties_and_filters_as_the_cause():
     cluster, workload = cluster_of(*[(100, 100, 9)] * 5), workload_of(*[(1, 1)] * 10)
     one, other = (schedule(cluster, workload, "random", seed=seed) for seed in (1, 2))
     assert one.diff(other).plugin is None
@@ -604,7 +604,7 @@ def refuses_all(feasible):
     feasible[:] = False
 
 
-def test_diff_tells_a_node_that_a_sampling_policy_never_came_to():
+def test_diff_identifies_node_sampling_as_the_cause():
     cluster, workload = cluster_of(*[(4, 9, 9)] * 119, (2, 9, 9)), workload_of((2, 1))
     one = schedule(cluster, workload, "best-fit")
     other = schedule(cluster, workload, k8slab.policy("best-fit").sampled(10).renamed("few"))
@@ -612,7 +612,7 @@ def test_diff_tells_a_node_that_a_sampling_policy_never_came_to():
         assert difference.text.endswith("; few found enough feasible nodes before it reached the other node.")
 
 
-def test_placements_whose_pods_left_at_other_times_do_not_compare():
+def test_diff_requires_the_same_departures():
     cluster, workload = cluster_of((2, 9, 9), (2, 9, 9)), workload_of((2, 1), (2, 1))
     one, other = schedule(cluster, workload), schedule(cluster, workload, departures=[1, -1])
     with pytest.raises(InputError, match="only placements with the same departures"):
@@ -628,7 +628,7 @@ def test_equal_placements_have_no_difference():
     assert "<table" not in difference._repr_html_()
 
 
-def test_only_placements_of_the_same_pods_in_the_same_order_compare():
+def test_diff_requires_the_same_inputs_and_order():
     cluster, workload = cluster_of((9, 9, 9)), workload_of((1, 1), (2, 2))
     one = schedule(cluster, workload)
     for other in (
@@ -640,7 +640,7 @@ def test_only_placements_of_the_same_pods_in_the_same_order_compare():
             one.diff(other)
 
 
-def test_what_is_no_cluster_or_workload_is_refused_by_name() -> None:
+def test_wrong_argument_type_error_names_the_argument() -> None:
     cluster, workload = k8slab.Cluster.synthetic(2), k8slab.Workload.synthetic(3)
     with pytest.raises(InputError, match=r"cluster is a DataFrame; expected a k8slab\.Cluster\. Use .*from_frame"):
         k8slab.schedule(cluster.to_frame(), workload)  # type: ignore[arg-type]
@@ -654,7 +654,7 @@ def test_what_is_no_cluster_or_workload_is_refused_by_name() -> None:
         k8slab.compare(cluster, workload, workers=0)
 
 
-def test_pods_that_run_already_are_not_placed_again() -> None:
+def test_already_running_pods_are_rejected() -> None:
     there = Workload.of(["p1", "b"], [(100, 1, 1)] * 2)
     cluster, workload = cluster_of((1000, 1000, 10), bound=there, bound_node=[0, 0]), workload_of((1, 1), (1, 1))
     message = r"cannot place pod 'p1': already running on the cluster; use cluster.without_pods\(\)"
@@ -665,12 +665,12 @@ def test_pods_that_run_already_are_not_placed_again() -> None:
     assert len(placement.state().pending_rows()) == 0
 
 
-def test_one_node_is_not_called_nodes() -> None:
+def test_repr_uses_the_singular_for_one_pod_and_node() -> None:
     placement = k8slab.schedule(k8slab.Cluster.synthetic(1), k8slab.Workload.synthetic(1), "first-fit")
     assert repr(placement) == "<Placement first-fit: 1 of 1 pod on 1 node>"
 
 
-def test_progress_is_told_to_a_function_or_shown_when_it_lasts(monkeypatch: pytest.MonkeyPatch):
+def test_progress_goes_to_a_callback_or_a_bar(monkeypatch: pytest.MonkeyPatch):
     from k8slab.experiments import progress
 
     cluster, workload = Cluster.synthetic(20), Workload.synthetic(300)
@@ -701,7 +701,7 @@ def test_progress_is_told_to_a_function_or_shown_when_it_lasts(monkeypatch: pyte
     assert shown == []
 
 
-def test_pods_keep_apart_by_host_unless_a_dump_says_that_no_host_has_a_name():
+def test_hostname_label_is_implicit_except_in_dumps():
     term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "db"}}}
     apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     containers = [{"name": "db", "resources": {"requests": {"cpu": "1"}}}]
@@ -713,7 +713,7 @@ def test_pods_keep_apart_by_host_unless_a_dump_says_that_no_host_has_a_name():
     workload, cluster = Workload.from_kubernetes({"kind": "List", "items": pods}), Cluster.synthetic(3)
     placement = schedule(cluster, workload)
     assert sorted(placement.node_rows) == [-1, 0, 1, 2]
-    assert "kubernetes.io/hostname" not in cluster.labels, "nobody has to look at two names"
+    assert "kubernetes.io/hostname" not in cluster.labels, "the label is implicit"
     status = {"allocatable": {"cpu": "16", "memory": "64Gi", "pods": "110"}}
     node = {"kind": "Node", "metadata": {"name": "a"}, "status": status}
     nameless = Cluster.from_kubernetes({"kind": "List", "items": [node]})

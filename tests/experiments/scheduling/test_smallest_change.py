@@ -1,4 +1,4 @@
-"""The smallest change that would let a pod run: against every set tried, and worked by hand."""
+"""The smallest change that makes a pod schedulable, against exhaustive search and worked examples."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ GPU = {"key": "dedicated", "value": "gpu", "effect": "NoSchedule"}
 SPOT = {"key": "spot", "value": "", "effect": "NoExecute"}
 
 
-# -- small objects ---------------------------------------------------------------
+# -- Helpers ---------------------------------------------------------------------
 
 
 def in_zone(*zones: str) -> Json:
@@ -72,7 +72,7 @@ def told(found: SmallestChange) -> list[tuple[list[tuple[str, str]], list[str]]]
     return [([(item.kind, item.what) for item in change.constraints], list(change.nodes)) for change in found.changes]
 
 
-# -- one constraint of every kind, by hand -----------------------------------------
+# -- One constraint of each kind ---------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,9 @@ def told(found: SmallestChange) -> list[tuple[list[tuple[str, str]], list[str]]]
         ),
     ],
 )  # fmt: skip
-def test_one_constraint(objects: list[Json], asked: Json, kind: str, what: str, nodes: list[str], words: str) -> None:
+def test_single_blocking_constraint_is_found(
+    objects: list[Json], asked: Json, kind: str, what: str, nodes: list[str], words: str
+) -> None:
     found = ask(objects, asked)
     small = [change for change in found.changes if [item.kind for item in change.constraints] == [kind]]
     assert [(item.constraints[0].what, list(item.nodes), item.text) for item in small] == [(what, nodes, words)]
@@ -154,7 +156,7 @@ def test_one_constraint(objects: list[Json], asked: Json, kind: str, what: str, 
         assert found.text.endswith(f" if {words}.")
 
 
-def test_the_profiles_own_constraints() -> None:
+def test_constraints_added_by_the_profile_are_found() -> None:
     base = k8slab.policy("kube-default")
     affinity = NodeAffinity(added_required=(NodeTerm((Requirement("disk", "In", ("ssd",)),)),))
     added = replace(base, filters=tuple(affinity if f.name == affinity.name else f for f in base.filters))
@@ -165,12 +167,12 @@ def test_the_profiles_own_constraints() -> None:
     assert told(ask(objects, pod("p", cpu="1"), spreading)) == [
         ([("request", "cpu")], ["b"]), ([("default spread", f"{ZONE}, max skew 1")], ["a"]),
     ][::-1]  # fmt: skip
-    # One of its own, and the default doesn't hold.
+    # The default does not apply to a pod with its own spread constraint.
     own = pod("p", cpu="1", topologySpreadConstraints=[spread(HOSTNAME, 5)])
     assert told(ask(objects, own, spreading)) == [([], ["a"])]
 
 
-def test_a_users_filter_is_asked_about_the_cut_request() -> None:
+def test_custom_filter_sees_the_reduced_request() -> None:
     @k8slab.filter_plugin
     def half_empty(used_cpu_milli, allocatable_cpu_milli, feasible):
         feasible[:] = 2 * used_cpu_milli <= allocatable_cpu_milli
@@ -182,18 +184,18 @@ def test_a_users_filter_is_asked_about_the_cut_request() -> None:
     policy = k8slab.policy("kube-default").with_filter(half_empty)
     objects = [node("a", cpu="1")]
     assert told(ask(objects, pod("p", cpu="700m"), policy)) == [([("filter", "half_empty")], ["a"])]
-    # Cut to what fits it still is more than half.
+    # Reduced to what fits, the request still exceeds half of the node.
     asked = pod("p", cpu="3")
     both = [("request", "cpu"), ("filter", "half_empty")]
     assert told(ask(objects, asked, policy)) == [(both, ["a"])]
-    # On a the cut leaves 500m, on b 700m.
+    # The reduced request is 500m on a and 700m on b.
     policy = k8slab.policy("kube-default").with_filter(not_small)
     found = ask([node("a", cpu="500m"), node("b", cpu="700m")], pod("p", cpu="1"), policy)
     assert told(found) == [([("request", "cpu")], ["b"])]
     assert found.changes[0].text == "it requested 300m less cpu"
 
 
-def test_pods_that_differ_in_a_lifted_term_alone_are_told_apart_from_others() -> None:
+def test_relaxing_existing_anti_affinity_keeps_other_pods_constraints() -> None:
     objects = [
         node("a", "z1", cpu="3"), node("b", cpu="0"),
         pod("q", "a", "1", affinity=far(term("web", ZONE))), pod("r", "a", "1"),
@@ -207,7 +209,7 @@ def test_pods_that_differ_in_a_lifted_term_alone_are_told_apart_from_others() ->
 # -- several constraints -------------------------------------------------------------
 
 
-def test_all_sets_as_small_are_told_those_that_open_most_first() -> None:
+def test_minimal_changes_are_sorted_by_nodes_gained() -> None:
     objects = [
         node("a", taints=[GPU]), node("b", taints=[GPU]), node("c", cpu="500m"), node("d", taints=[SPOT, GPU]),
         node("e", cpu="900m"),
@@ -225,7 +227,7 @@ def test_all_sets_as_small_are_told_those_that_open_most_first() -> None:
     assert found.complete
 
 
-def test_siblings_keep_apart_both_ways() -> None:
+def test_mutual_anti_affinity_needs_both_directions_relaxed() -> None:
     apart = far(term("web", HOSTNAME))
     objects = [node("a"), node("b"), pod("q", "a", affinity=apart), pod("r", "b", affinity=apart)]
     kinds = [("anti-affinity", f"pods of app=web over {HOSTNAME}"),
@@ -233,7 +235,7 @@ def test_siblings_keep_apart_both_ways() -> None:
     assert told(ask(objects, pod("p", affinity=apart))) == [(kinds, ["a", "b"])]
 
 
-def test_several_requests_are_cut_on_the_node_that_has_most_of_them() -> None:
+def test_requests_are_reduced_for_the_node_with_most_capacity() -> None:
     asked = pod("p", cpu="4")
     asked["spec"]["containers"][0]["resources"]["requests"]["memory"] = "16Gi"
     found = ask([node("a", cpu="1"), node("b", cpu="3"), node("c", cpu="2")], asked)
@@ -243,8 +245,8 @@ def test_several_requests_are_cut_on_the_node_that_has_most_of_them() -> None:
     assert change.text == words
 
 
-def test_what_a_spread_counts_follows_from_other_constraints() -> None:
-    # z1 has one pod that counts, on a. In z2 two run behind a taint: were it tolerated, z2 would hold two.
+def test_tolerating_a_taint_changes_spread_counts() -> None:
+    # z1 has one matching pod, on a. z2 has two on a tainted node, which count only if the taint is tolerated.
     objects = [
         node("a", "z1"), node("b", "z2", cpu="0"), node("c", "z2", cpu="0", taints=[GPU]),
         pod("q", "a"), pod("r", "c"), pod("s", "c"),
@@ -256,8 +258,8 @@ def test_what_a_spread_counts_follows_from_other_constraints() -> None:
     assert told(ask(objects, ignoring)) == [([], ["a"])]
 
 
-def test_lifting_one_constraint_may_not_be_enough_as_it_lets_an_empty_domain_count() -> None:
-    # Without the label z2 counts too, and is empty: then a would hold too many.
+def test_relaxing_a_selector_can_expose_an_empty_spread_domain() -> None:
+    # Without the selector, the empty zone z2 counts too, so node a would exceed the maximum skew.
     objects = [node("a", "z1", cpu="1"), node("b", "z2", cpu="0"), pod("q", "a")]
     asked = pod("p", cpu="1", nodeSelector={"disk": "ssd"}, topologySpreadConstraints=[spread()])
     objects[0]["metadata"]["labels"]["disk"] = "hdd"
@@ -267,23 +269,23 @@ def test_lifting_one_constraint_may_not_be_enough_as_it_lets_an_empty_domain_cou
     ]
 
 
-def test_without_an_affinity_term_the_pod_may_be_the_first_of_its_group() -> None:
-    # It matches the first term itself, but not the second: without that it is alone in its group.
+def test_removing_an_affinity_term_enables_the_first_pod_exception() -> None:
+    # The pod matches its first term but not its second. Without the second, it is the first pod of its group.
     asked = pod("p", affinity=near(term("web", HOSTNAME), term("db", HOSTNAME)))
     assert told(ask([node("a")], asked)) == [([("affinity", f"pods of app=db over {HOSTNAME}")], ["a"])]
 
 
-# -- none, and nothing to do ----------------------------------------------------------
+# -- No change needed or found --------------------------------------------------------
 
 
-def test_a_pod_that_fits_needs_no_change() -> None:
+def test_schedulable_pod_needs_no_change() -> None:
     found = ask([node("a"), node("b", cpu="0")], pod("p", cpu="1"))
     assert told(found) == [([], ["a"])]
     assert found.text == "default/p needs no change: it already fits on 1 node (a)."
     assert len(found.frame) == 0
 
 
-def test_more_than_a_few_constraints_are_no_small_change() -> None:
+def test_search_is_limited_to_max_constraints() -> None:
     labels = {f"l{number}": "x" for number in range(MAX_CONSTRAINTS)}
     assert ask([node("a")], pod("p", nodeSelector=labels)).size == MAX_CONSTRAINTS
     found = ask([node("a")], pod("p", cpu="9", nodeSelector=labels))
@@ -294,7 +296,7 @@ def test_more_than_a_few_constraints_are_no_small_change() -> None:
     assert len(found.frame) == 0
 
 
-def test_a_search_that_is_broken_off_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_truncated_search_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "MAX_EVALUATIONS", 3)
     apps = [term(f"db{number}", HOSTNAME) for number in range(3)]
     found = ask([node("a")], pod("p", affinity=near(*apps)))
@@ -303,7 +305,7 @@ def test_a_search_that_is_broken_off_says_so(monkeypatch: pytest.MonkeyPatch) ->
                           "The search stopped after 3 combinations, so other changes may exist.")  # fmt: skip
 
 
-def test_a_cluster_without_nodes() -> None:
+def test_cluster_without_nodes_is_reported() -> None:
     nodes, pods = inputs([node("a")], pod("p"))
     nodes = replace(nodes, alive=np.zeros(1, dtype=np.bool_))
     found = smallest_change(k8slab.policy("kube-default"), nodes, pods, 0)
@@ -318,10 +320,10 @@ def test_names_are_escaped_and_the_table_is_shown() -> None:
     assert repr(found) == f"<SmallestChange {found.text}>"
 
 
-# -- in the midst of a run -----------------------------------------------------------------
+# -- During a run --------------------------------------------------------------------------
 
 
-def test_pods_that_came_and_went_since_count() -> None:
+def test_search_uses_the_current_snapshot_without_changing_it() -> None:
     apart = far(term("web", HOSTNAME))
     waiting = [pod("w0", cpu="1", port=80, affinity=apart), pod("w1", cpu="2", port=80, affinity=apart)]
     items = {"items": [node("a"), pod("q", "a", "1500m", app="db"), pod("r", "a", app="db", port=80)]}
@@ -344,7 +346,7 @@ def test_pods_that_came_and_went_since_count() -> None:
     assert len(snapshot.residents(0)) == 1
 
 
-# -- every set tried -------------------------------------------------------------------------
+# -- Exhaustive search -----------------------------------------------------------------------
 
 TERMS = st.lists(st.builds(term, st.sampled_from(APPS), st.sampled_from(KEYS)), max_size=1)
 
@@ -442,7 +444,7 @@ def profile(config: list[Json]) -> Policy:
 
 
 def atom(item: Constraint) -> tuple[Any, ...]:
-    """As the twin calls it."""
+    """Return the reference implementation's key for a constraint."""
     value = item.value
     if item.kind in ("taint", "node selector"):
         return (item.kind, *value)
@@ -460,7 +462,7 @@ def atom(item: Constraint) -> tuple[Any, ...]:
 
 @settings(max_examples=examples(60), suppress_health_check=[HealthCheck.too_slow])
 @given(scenarios())
-def test_the_smallest_sets_are_those_that_trying_all_finds(case: tuple[Json, Json]) -> None:
+def test_result_matches_exhaustive_search(case: tuple[Json, Json]) -> None:
     scenario, asked = case
     kinds = ("nodes", "pods", "services", "nominatedPods")
     objects = [item for kind in kinds for item in scenario[kind]["items"]]

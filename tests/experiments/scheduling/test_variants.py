@@ -1,4 +1,4 @@
-"""what_if(): equal to schedule() after schedule(), whatever runs at a time; and what it refuses."""
+"""`what_if`: equivalence with separate `schedule` calls, and input errors."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ VARIANTS: dict[str, Any] = {
 
 
 @pytest.mark.parametrize("workers", [1, 3])
-def test_each_variant_is_what_schedule_gives(workers: int) -> None:
+def test_each_variant_matches_schedule(workers: int) -> None:
     order = np.random.default_rng(1).permutation(len(WORKLOAD))
     result = k8slab.what_if(CLUSTER, WORKLOAD, VARIANTS, seed=7, order=order, workers=workers)
     kube = policy("kube-default")
@@ -56,7 +56,7 @@ def test_each_variant_is_what_schedule_gives(workers: int) -> None:
     assert result.frame["moved"][2] > 0
 
 
-def test_columns_are_made_once_for_all_that_ask_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_variants_with_equal_requests_share_columns(monkeypatch: pytest.MonkeyPatch) -> None:
     made: list[Workload] = []
     columns = module.build_columns
 
@@ -79,13 +79,13 @@ def test_requests_are_multiplied_exactly() -> None:
     assert bytes_asked.tolist() == [-(-(100 * 2**20 * 10) // 9), 1000]
 
 
-def test_a_manifest_holds_numpys_numbers_as_plain_ones() -> None:
+def test_numpy_scalars_become_plain_numbers_in_the_manifest() -> None:
     factors = {"a": {"requests": {"cpu": np.int64(2)}}, "b": {"requests": np.float32(0.5)}}
     told = json.loads(json.dumps(k8slab.what_if(CLUSTER, WORKLOAD, factors).manifest()))["variants"]
     assert [told[name]["requests"] for name in factors] == [{"cpu": 2}, 0.5]
 
 
-def test_pods_leave_as_schedule_lets_them() -> None:
+def test_departures_match_schedule() -> None:
     order = np.random.default_rng(2).permutation(len(WORKLOAD))
     number = np.argsort(order)
     churn = np.where(number < 300, number + 300, -1)
@@ -107,7 +107,7 @@ def test_pods_leave_as_schedule_lets_them() -> None:
         k8slab.what_if(CLUSTER, WORKLOAD, variants, order=order, departures=np.zeros(len(WORKLOAD), dtype=np.int64))
 
 
-def test_it_shows_itself() -> None:
+def test_reprs_manifest_and_plot_list_the_variants() -> None:
     result = k8slab.what_if(CLUSTER, WORKLOAD, {"as it is": {}, "<more>": {"requests": 2}})
     assert repr(result) == "<WhatIf 2 variants: as it is, <more>>"
     html = result._repr_html_()
@@ -138,12 +138,12 @@ def test_it_shows_itself() -> None:
         ({"a": {"seed": -1}}, "seed=-1; expected an integer"),
     ],
 )
-def test_what_cannot_be_used_is_told_before_the_first_run(variants: Any, message: str) -> None:
+def test_invalid_variants_are_rejected(variants: Any, message: str) -> None:
     with pytest.raises(InputError, match=message):
         k8slab.what_if(CLUSTER, WORKLOAD, variants)
 
 
-def test_unknown_variants_and_metrics_are_told() -> None:
+def test_unknown_names_and_invalid_workers_are_rejected() -> None:
     result = k8slab.what_if(CLUSTER, WORKLOAD, {"half": {"requests": 0.5}})
     with pytest.raises(UnknownName, match=r"'hal'.*did you mean 'half'"):
         result["hal"]
@@ -153,7 +153,7 @@ def test_unknown_variants_and_metrics_are_told() -> None:
         k8slab.what_if(CLUSTER, WORKLOAD, {"a": {}}, workers=0)
 
 
-def test_an_interruption_keeps_what_had_finished(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interruption_keeps_finished_variants(monkeypatch: pytest.MonkeyPatch) -> None:
     seen: list[int] = []
 
     def interrupted(bar: ProgressBar) -> None:

@@ -1,4 +1,4 @@
-"""Weights turned one at a time, and the web shop that they are turned on."""
+"""Sensitivity of decisions to each score weight, and the web shop data set."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def shop() -> Placement:
     return k8slab.schedule(cluster, workload, seed=5)
 
 
-def test_flips_are_those_of_judging_again_with_another_weight(shop: Placement) -> None:
+def test_flips_match_reevaluation_with_the_changed_weight(shop: Placement) -> None:
     frame = weight_flips(shop, FACTORS, every=16).set_index(["plugin", "factor"])
     decided = [number for number in range(0, len(shop), 16) if shop.evaluate(number).chosen >= 0]
     assert (frame["decisions"] == len(decided)).all()
@@ -37,7 +37,7 @@ def test_flips_are_those_of_judging_again_with_another_weight(shop: Placement) -
     assert frame["flipped"].sum() > 0
 
 
-def test_a_replay_stands_where_each_decision_stood(shop: Placement) -> None:
+def test_replay_matches_individual_evaluations(shop: Placement) -> None:
     numbers = [0, 3, 4, 90, len(shop) - 1]
     for number, judged in zip(numbers, shop.replay(numbers), strict=True):
         alone = shop.evaluate(number)
@@ -47,7 +47,7 @@ def test_a_replay_stands_where_each_decision_stood(shop: Placement) -> None:
         list(shop.replay([5, 2]))
 
 
-def test_a_replay_knows_who_had_to_go() -> None:
+def test_replay_accounts_for_preemption() -> None:
     cluster = k8slab.Cluster.of(["a", "b"], [[4000, 4000], [2**34, 2**34], [110, 110]])
     requests, priority = [[2000, 2**30, 1]] * 7, np.array([0, 0, 1, 0, 5, 9, 0], dtype=np.int32)
     placement = k8slab.schedule(cluster, k8slab.Workload.of([f"p{i}" for i in range(7)], requests, priority=priority))
@@ -58,7 +58,7 @@ def test_a_replay_knows_who_had_to_go() -> None:
 
 @pytest.mark.skipif(not DUMPS.is_dir(), reason="the sample dumps are not part of the project")
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
-def test_on_a_sample_dump_taints_are_a_switch_and_resources_a_dial() -> None:
+def test_scaling_up_flips_resource_decisions_but_not_taint_decisions() -> None:
     dump = DUMPS / "medium-kubectl-nodes-pods.json.gz"
     cluster, workload = k8slab.Cluster.from_kubernetes(dump), k8slab.Workload.from_kubernetes(dump, "all")
     placement = k8slab.schedule(cluster.without_pods(), workload, seed=7)
@@ -74,12 +74,12 @@ def test_on_a_sample_dump_taints_are_a_switch_and_resources_a_dial() -> None:
         ({"every": 0}, "every=0: expected 1 or more"),
     ],
 )
-def test_what_makes_no_sense_is_told(shop: Placement, arguments: dict[str, object], message: str) -> None:
+def test_invalid_arguments_are_rejected(shop: Placement, arguments: dict[str, object], message: str) -> None:
     with pytest.raises(InputError, match=message):
         weight_flips(shop, **arguments)  # type: ignore[arg-type]
 
 
-def test_the_web_shop_has_some_of_everything_and_is_the_same_for_the_same_seed() -> None:
+def test_webshop_is_deterministic_and_covers_the_scored_features() -> None:
     cluster, workload = k8slab.datasets.webshop(seed=1)
     again, more = k8slab.datasets.webshop(seed=1, scale=2)
     assert cluster.content_hash() == again.content_hash() != k8slab.datasets.webshop(seed=2)[0].content_hash()
