@@ -481,6 +481,7 @@ def test_command_without_a_scenario_points_to_a_runnable_example(tmp_path):
     assert told_of >= {"cluster", "stream", "deployment", "daemonset", "autoscaler", "fault", "health", "namespace"}
 
 
+@pytest.mark.long
 def test_example_scenario_has_pending_pods_that_bin_packing_schedules_sooner(tmp_path):
     """Check the claims in the example's opening comment."""
     scenario = load_scenario(written(tmp_path, example_scenario()))
