@@ -82,7 +82,11 @@ class LookaheadController(ControllerPort, Protocol):
 
 @runtime_checkable
 class ScanningController(ControllerPort, Protocol):
-    """A controller that scans periodically and can state the conditions under which its scans have no effect."""
+    """A controller that scans periodically and can state the conditions under which its scans have no effect.
+
+    One whose schedules always have `period_ns == 0` sets `can_skip_scans = False`. It is then not asked for a schedule
+    when it is due first.
+    """
 
     def scan_schedule(self, now_ns: int) -> ScanSchedule | None:
         """Return the upcoming scans and the conditions for skipping them, or None if these are unknown.
@@ -133,8 +137,7 @@ class Calendar:
     Controllers allow fast-forwarding by declaring the events that they watch:
 
     - `watches_pods = False`: pod arrivals, bindings and completions do not wake the controller. Fast-forwarding
-    requires
-      this of every controller that the fast-forwarder does not cover.
+      requires this of every controller that the fast-forwarder does not cover.
     - `watches_pending = True`: unschedulable pods wake it.
     - `watches_pods_on`: bindings and completions on these nodes wake it.
     - `watches_nodes = False`: joining nodes do not wake it, unless `watches_node(labels, taints)` returns True.
@@ -260,6 +263,8 @@ class Calendar:
                     scanner_ns = next_ns
                 elif next_ns < before_ns and controller not in self._lookahead:
                     before_ns = next_ns
+        if scanner_ns <= at_ns and not getattr(scanner, "can_skip_scans", True):
+            return False
         if before_ns <= at_ns or _any_watches("watches_pods", others, default=True):
             return False
         may_join = (lambda _: False) if _any_watches("watches_nodes", others, default=True) else self._is_unwatched

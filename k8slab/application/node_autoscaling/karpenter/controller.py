@@ -102,6 +102,7 @@ class Karpenter:
     rank: int = Rank.AUTOSCALING
     watches_pods = False
     watches_pending = True
+    can_skip_scans = False
 
     def __init__(
         self,
@@ -164,10 +165,13 @@ class Karpenter:
 
     def next_ns(self, now_ns: int) -> int | None:
         self._check_pending()
-        if self._has_new_pods or any(self._is_settled(replacement) for replacement in self._loop.replacing):
+        if self._has_new_pods or any(map(self._is_settled, self._loop.replacing)):
             return now_ns
-        times = [self._loop.next_ns, self._next_retry_ns(), self._window.closes_ns, self._termination.next_ns()]
-        return min(at_ns for at_ns in times if at_ns is not None)
+        closes_ns, terminates_ns = self._window.closes_ns, self._termination.next_ns()
+        return min(
+            self._loop.next_ns, self._next_retry_ns(), NEVER if closes_ns is None else closes_ns,
+            NEVER if terminates_ns is None else terminates_ns,
+        )  # fmt: skip
 
     def _next_retry_ns(self) -> int:
         """Return when to open a batch even if no new pod arrives.
@@ -214,11 +218,12 @@ class Karpenter:
         self._known_pending = self._unschedulable()
 
     def run_once(self, now_ns: int) -> None:
-        record = self._state.record(self._version)
-        self._version = self._state.version
-        self._feasibility.apply_events(record)
-        self._node_index.feasibility_version = self._version
-        self._finder.apply_events(record)
+        if self._version != self._state.version:
+            record = self._state.record(self._version)
+            self._version = self._state.version
+            self._feasibility.apply_events(record)
+            self._node_index.feasibility_version = self._version
+            self._finder.apply_events(record)
         self._check_pending()
         if self._has_new_pods or self._next_retry_ns() <= now_ns:
             self._trigger(now_ns)
@@ -244,7 +249,10 @@ class Karpenter:
 
     def _unplaced(self, now_ns: int) -> tuple[Ints, Ints]:
         """Return the pending pods, and the pods on marked nodes that no disruption budget blocks forever."""
-        rows, _ = self._pods.reschedulable_pods(self._termination.marked().nonzero()[0])
+        (marked,) = self._termination.marked().nonzero()
+        if not len(marked):
+            return self._unschedulable(), marked
+        rows, _ = self._pods.reschedulable_pods(marked)
         return self._unschedulable(), rows[~self._budgets.never_evictable(rows, now_ns)]
 
     # -- node replacement and termination ------------------------------------------------------

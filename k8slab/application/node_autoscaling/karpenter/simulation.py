@@ -125,6 +125,7 @@ class SchedulingSimulator:
             np.zeros((0, 0), dtype=np.int64)
         )
         self._marked = marked
+        self._cached_nodes: tuple[tuple[object, ...], ClaimNodes, LaunchOptions] | None = None
         self._limits = np.stack([pool.limits for pool in pools])
         self._is_limited = bool((self._limits < UNLIMITED).any())
         self._sort_resources = [state.schema.index(name) for name in (CPU, MEMORY)]
@@ -148,8 +149,25 @@ class SchedulingSimulator:
 
     def build_input(self, pods: Ints, role: Roles, usable: Mask) -> SimulationInput:
         """Build the input for scheduling these pods now. `usable`, bool[G], marks the available options."""
-        state, feasibility, node_index = self._state, self._feasibility, self._node_index
+        feasibility, node_index = self._feasibility, self._node_index
         classes = feasibility.class_of(pods)
+        # A disruption scan builds several inputs from the same nodes.
+        key = (
+            self._state.version, node_index.feasibility_version, len(feasibility.request),
+            self._provider.upcoming().tobytes(), usable.tobytes(), self._marked().tobytes(),
+        )  # fmt: skip
+        if self._cached_nodes is None or self._cached_nodes[0] != key:
+            self._cached_nodes = key, *self._build_nodes(usable)
+        _, nodes, options = self._cached_nodes
+        pod_arrays = ClaimPods(role, classes, feasibility.request, (self._class_ranks().take(classes) << 40) + pods)
+        relational = feasibility.any_relational(classes)
+        if not relational:
+            kernels.node_claims.advance_starts(pod_arrays, nodes)
+        return SimulationInput(pods, pod_arrays, nodes, node_index.position, options, relational)
+
+    def _build_nodes(self, usable: Mask) -> tuple[ClaimNodes, LaunchOptions]:
+        """Return the parts of the input that do not depend on the pods."""
+        state, feasibility, node_index = self._state, self._feasibility, self._node_index
         upcoming = np.repeat(np.arange(len(self._provider.groups)), self._provider.upcoming())
         node_index.sync(len(upcoming))
         existing, last = node_index.by_name, state.node_count
@@ -161,12 +179,7 @@ class SchedulingSimulator:
             np.concatenate([existing, np.arange(last, last + len(upcoming))]), len(existing), upcoming, is_open,
             node_index.free, feasibility.matrix(), feasibility.on_template, node_index.start,
         )  # fmt: skip
-        options = self._options._replace(on_option=feasibility.on_template & usable, remaining=self._remaining())
-        pod_arrays = ClaimPods(role, classes, feasibility.request, (self._class_ranks().take(classes) << 40) + pods)
-        relational = feasibility.any_relational(classes)
-        if not relational:
-            kernels.node_claims.advance_starts(pod_arrays, nodes)
-        return SimulationInput(pods, pod_arrays, nodes, node_index.position, options, relational)
+        return nodes, self._options._replace(on_option=feasibility.on_template & usable, remaining=self._remaining())
 
     def _class_ranks(self) -> Ints:
         """Return each class's rank, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
