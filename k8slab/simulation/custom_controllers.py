@@ -100,15 +100,23 @@ def build_controllers(world: World, controllers: Sequence[Controller], autoscale
         launch_error="Karpenter launches all nodes of this run. Create pending pods instead." if has_karpenter else "",
     )  # fmt: skip
     world.calendar.add(nodes)
+    allow_rounds = partial(_allow_rounds, world, {})
     for copy, own in zip(copies, settings, strict=True):
         metrics = metrics_of(world, own.metric_sources)
-        components = Components(world.state, world.sink, world.workloads, evictor, nodes, metrics)
+        components = Components(world.state, world.sink, world.workloads, evictor, nodes, metrics, allow_rounds)
         rng = world.streams.generator(f"controllers/{own.name}")
         try:
             world.calendar.add(ControllerRunner(copy, own, components, rng, 0, format_duration))
         except StateConflict:
             raise InputError(f"controller {own.name!r} has the name of a built-in controller; rename it") from None
         world.controllers[own.name] = copy
+
+
+def _allow_rounds(world: World, allowed: dict[int, int], owner: int, replicas: int) -> None:
+    """Allow one calendar round per pod of a scaled StatefulSet, whose pods may start in sequence in zero time."""
+    if world.workloads.spec(owner).kind == "StatefulSet" and replicas > allowed.get(owner, 0):
+        world.calendar.extra_rounds += replicas - allowed.get(owner, 0)
+        allowed[owner] = replicas
 
 
 def _ensure_cloud(world: World, settings: Sequence[ControllerSettings]) -> Cloud | None:

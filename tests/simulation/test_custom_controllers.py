@@ -11,6 +11,7 @@ from pandas.testing import assert_frame_equal
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.application.runtime import calendar
 from k8slab.errors import InputError, PluginError
 from k8slab.simulation.runtime.fast_forward import FastForwarder
 from tests.support.custom_controllers import MACHINE, POOL, Script, wait
@@ -98,6 +99,17 @@ def test_a_failed_node_can_be_removed():
     outage = sim.ListedFailures(events=[{"at": "1m", "duration": "1h", "node": "pool-0"}])
     run = simulation(script, faults=[outage]).run("10m")
     assert (run.metrics["nodes_removed"][0], run.controllers["Script"].results[-1]) == (1, 2)
+
+
+def test_an_ordered_stateful_set_can_grow_beyond_the_round_limit(monkeypatch):
+    monkeypatch.setattr(calendar, "MAX_ROUNDS", 10)
+    run = simulation(Script(lambda c, a: a.scale("db", 40)), workload=sim.StatefulSet("db", {"cpu": "10m"})).run("1m")
+    assert run.metrics["pods_placed"][0] == 40
+
+
+def test_a_daemon_set_cannot_be_scaled():
+    with pytest.raises(PluginError, match="one pod per node"):
+        simulation(Script(lambda c, a: a.scale("logs", 1)), workload=sim.DaemonSet("logs", {"cpu": "10m"})).run("1m")
 
 
 def test_rejected_launches_are_counted():

@@ -56,6 +56,8 @@ class ClusterActions:
         if replicas == previous:
             return
         parts.workloads.scale(owner, replicas)
+        if parts.on_scale is not None:
+            parts.on_scale(owner, replicas)
         parts.sink.emit(
             "scaling", time_ns=call.now_ns, autoscaler=call.controller, workload=workload, replicas=previous,
             desired=replicas, proposed=replicas, metric="", utilization_percent=math.nan, able="SucceededRescale",

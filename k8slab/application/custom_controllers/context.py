@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import numpy as np
@@ -15,7 +16,7 @@ from k8slab.errors import InputError, StateConflict, UnknownName
 
 @dataclass(frozen=True, eq=False)
 class Components:
-    """The parts of a simulated or live cluster."""
+    """The parts of a simulated or live cluster. `on_scale` is called with a workload's index and new replica count."""
 
     state: ClusterStatePort
     sink: EventSinkPort
@@ -23,6 +24,7 @@ class Components:
     evictor: Evictor
     nodes: NodeManager
     metrics: MetricsPort
+    on_scale: Callable[[int, int], None] | None = None
 
     def node_row(self, name: str) -> int:
         """Return the row of a node. Raises UnknownName if it does not exist."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from contextlib import AbstractContextManager, nullcontext
 from enum import IntEnum
-from itertools import repeat
+from itertools import count, repeat
 from typing import Any, Final, Protocol, runtime_checkable
 
 from k8slab.domain.columns import NEVER
@@ -217,10 +217,13 @@ class Calendar:
         """Run the due controllers repeatedly until none is due. Return whether any ran."""
         now_ns = self._clock.now()
         with self._lock:
-            for round_number in range(MAX_ROUNDS + self.extra_rounds):
+            for rounds in count(1):
                 ran = self._run_round(now_ns)
                 if not ran:
-                    return round_number > 0
+                    return rounds > 1
+                # A controller may raise `extra_rounds` during the step.
+                if rounds >= MAX_ROUNDS + self.extra_rounds:
+                    break
         raise StateConflict(
             f"controllers trigger each other endlessly at {now_ns:,} ns: "
             f"{', '.join(controller.name for controller in ran)}"
