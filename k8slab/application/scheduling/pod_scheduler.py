@@ -263,7 +263,8 @@ class PodScheduler:
             return pods
         stored = self._state.pod_columns(np.array([row]))
         from_entity = [name in (CPU, MEMORY) for name in nodes.schema.names]
-        return replace(pods, requests=np.where(from_entity, pods.requests, stored.requests), specs=stored.specs)
+        requests = np.where(from_entity, pods.requests, stored.requests)
+        return replace(pods, requests=requests, specs=stored.specs, arrays=stored.arrays)
 
     def _stored_row(self, pod: Pod) -> int:
         return -1 if self._state is None else self._state.pod_row(pod.pod_id)

@@ -116,7 +116,7 @@ def _service_choices(policy: Policy, state: ClusterState, rows: Ints) -> Iterato
         used_index = sum(use.attempts for use in service.paths if use.path == "tree") > indexed
         chosen = {"incremental tree": node_row} if used_index else {}
         if not isinstance(scan, str) and scan.sync(state.node_columns()):
-            decisions = scan.decide(state.pod_columns(row), 0)
+            decisions = scan.decide(state.node_columns(), state.pod_columns(row), 0)
             assert decisions is not None, "every pod is a sample"
             chosen["incremental scan"] = decisions.node_rows.item()
         yield chosen

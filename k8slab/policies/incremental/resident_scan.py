@@ -22,10 +22,12 @@ from k8slab.domain.resources import CPU
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import EncodedProblem, tie_break_args
 from k8slab.policies.engine.dispatch import _cannot_scan
+from k8slab.policies.engine.node_plugins import PluginEncoder, node_plugins_of, without_node_plugins
 from k8slab.policies.engine.scan import Scan
 from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.incremental.pod_classes import PodClassTable
+from k8slab.policies.node_plugins.inputs import reads_usage
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
@@ -51,8 +53,10 @@ class ResidentScan(Scan):
         label_keys: Sequence[str],
         devices: ResidentDevices | None,
     ) -> None:
-        super().__init__(problem, run)
-        snapshot = run.snapshot
+        snapshot, node_plugins = run.snapshot, node_plugins_of(run.policy)
+        self._plugin_encoder = PluginEncoder(run.policy, snapshot) if node_plugins else None
+        self._reads_usage = any(reads_usage(item.source) for item in node_plugins)
+        super().__init__(problem, run, self._plugin_encoder and self._plugin_encoder.encode(problem))
         self._state = state
         self._devices = devices
         self._table = PodClassTable(snapshot.pods, label_keys)
@@ -80,7 +84,7 @@ class ResidentScan(Scan):
             from k8slab.policies.incremental.resident_devices import ResidentDevices
 
             snapshot.devices = devices = ResidentDevices(snapshot, device_filter, device_scores)
-        problem = EncodedProblem.from_snapshot(policy, snapshot)
+        problem = EncodedProblem.from_snapshot(without_node_plugins(policy), snapshot)
         if problem is None:
             return "its scores or amounts are not exact in float64"
         scan = cls(problem, PlacementRun(policy, snapshot, seed, ties), state, label_keys, devices)
@@ -172,10 +176,13 @@ class ResidentScan(Scan):
 
     # -- Placement ---------------------------------------------------------------------
 
-    def decide(self, pods: PodColumns, search_start: int) -> Decisions | None:
-        """Place pods in order, and leave the tables unchanged. Return None if a pod's class is unknown."""
+    def decide(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
+        """Place pods in order on the synchronized state, and leave the tables unchanged.
+
+        Return None if a pod's class is unknown, or if a per-node plugin fails, which NumPy then reports in detail.
+        """
         samples = self._table.find(pods)
-        if samples is None:
+        if samples is None or not self._read_plugin_inputs(nodes, pods):
             return None
         run, count, usage = self._run, len(pods), self._usage
         self._problem = replace(self._problem, pod_class=self._class_of_sample[samples])
@@ -201,8 +208,23 @@ class ResidentScan(Scan):
                 self._place_with_device_scores(self._devices, gpus, samples, pods.rows)
         finally:
             self._usage = usage
+        if self._node_plugins is not None and run.chosen.min() < -1:
+            return None
         devices = None if gpus is None else gpus.held
         return Decisions(run.chosen, "scan", (), devices, starts, run.snapshot.search_start)
+
+    def _read_plugin_inputs(self, nodes: NodeColumns, pods: PodColumns) -> bool:
+        """Give the per-node plugins the pods, the time and the usage. Return False if the pods lack an array."""
+        inputs, encoder = self._node_plugins, self._plugin_encoder
+        if inputs is None or encoder is None:
+            return True
+        if not pods.arrays.keys() >= self._snapshot.pods.arrays.keys():
+            return False
+        inputs.parameters[:, 0] = nodes.time_s
+        values = encoder.layout.node_values(nodes) if self._reads_usage else inputs.nodes
+        part, total = np.empty((2, max(len(nodes), len(pods))))
+        self._node_plugins = inputs._replace(nodes=values, pods=encoder.layout.pod_values(pods), part=part, total=total)
+        return True
 
     def _place_with_device_scores(self, devices: ResidentDevices, gpus: Gpus, samples: Ints, pod_rows: Ints) -> None:
         """Run the kernel pod by pod, with the GPU scores added to the static scores."""
@@ -230,7 +252,9 @@ def cannot_keep_scan(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> st
     """Return the reason why a policy does not support a `ResidentScan` for these pods, or "". Loads no kernel."""
     policy, device_filter, device_scores = _split_device_plugins(policy.for_nodes(nodes), nodes)
     reason = "" if device_filter is None else _cannot_score_devices(nodes, device_scores)
-    return reason or _cannot_scan(policy, SchedulingSnapshot(nodes, pods))
+    if policy.sampling is not None and node_plugins_of(policy):
+        return "it samples nodes and has per-node plugins"
+    return reason or _cannot_scan(without_node_plugins(policy), SchedulingSnapshot(nodes, pods))
 
 
 def _cannot_score_devices(nodes: NodeColumns, scores: DeviceScores) -> str:

@@ -81,7 +81,7 @@ class ScanCache:
         scan = self._scan
         if scan is None:
             return None
-        decisions = scan.decide(pods, search_start) if scan.sync(nodes) else None
+        decisions = scan.decide(nodes, pods, search_start) if scan.sync(nodes) else None
         if decisions is None:
             touched = self._state.record(scan.version).pod
             self._scan, self._samples = None, np.concatenate([self._samples, touched[touched >= 0]])

@@ -8,11 +8,13 @@ import numpy as np
 import pytest
 
 import k8slab
+from k8slab import simulation as sim
 from k8slab.domain.api_objects import ApiObjects, Service
 from k8slab.domain.columns import Codes, Taint
 from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Adjustment, HostPort, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.domain.resources import GPU, ResourceSchema
+from k8slab.errors import PluginError
 from k8slab.policies import Policy, gpu_policy_names, plugins, policy
 from k8slab.policies.feasibility import GpuConstraints
 from k8slab.policies.incremental import scan_cache
@@ -33,6 +35,16 @@ SCHEMA = ResourceSchema.of([GPU])
 TARGET = [(500, 300, 1, "", 5), (1000, 1000, 2, "", 2), (250, 700, 1, "T4", 3)]
 
 
+@k8slab.node_score
+def tetris(node, pod):
+    return 50 * pod.cpu_milli * node.free_cpu_milli / node.allocatable_cpu_milli**2 + 0.1 * node.free_pods
+
+
+@k8slab.node_filter
+def keeps_headroom(node, pod):
+    return node.free_cpu_milli - pod.cpu_milli >= 1000
+
+
 def with_gpu_filters(rule: Policy) -> Policy:
     return GpuConstraints(sharing=True, models=True).applied_to(replace(rule, post_filter=None))
 
@@ -40,6 +52,8 @@ def with_gpu_filters(rule: Policy) -> Policy:
 POLICIES = {
     "kube-default": with_gpu_filters(policy("kube-default")),
     "resource weights": with_gpu_filters(policy("first-fit").with_score(plugins.MostAllocated({"cpu": 2, GPU: 1}))),
+    "per-node plugins": with_gpu_filters(policy("kube-default").with_score(tetris).with_filter(keeps_headroom)),
+    "fgd and a per-node plugin": policy("fgd").with_score(tetris),
     "sampled": with_gpu_filters(policy("kube-default").sampled(1, at_least=3)),
     **{name: policy(name) for name in gpu_policy_names()},
     "fgd with a target": policy("fgd", typical=TARGET),
@@ -177,6 +191,44 @@ def test_whole_array_plugin_is_reported_as_the_reason_for_numpy():
         service.forget(rows)
     assert service.paths[0].path == "stepwise"
     assert "'emptiest'" in service.paths[0].reason
+
+
+def test_plugin_failure_in_the_scan_names_the_pod():
+    @k8slab.node_score
+    def fails_for_priority(node, pod):
+        return np.nan if pod.priority else 0.0
+
+    cluster = RandomCluster(0)
+    service = PlacementService(policy("fgd").with_score(fails_for_priority), cluster.state)
+    for _ in range(3):
+        rows = cluster.arrive()
+        service.place(rows)
+        service.forget(rows)
+    assert attempts(service, "scan") > 0
+    cluster.state.arrive(0)
+    cluster.state.update_pod(0, priority=1)
+    with pytest.raises(PluginError, match="'p0'"):
+        service.place(np.array([0]))
+
+
+def test_simulated_usage_and_time_reach_plugins_in_the_scan(monkeypatch):
+    @k8slab.node_score
+    def least_used(node, pod):
+        return -node.usage_cpu_milli / node.allocatable_cpu_milli * (1 + node.time_s % 7) + pod.duration_s % 3
+
+    constraint = {"topologyKey": ZONE, "maxSkew": 2, "whenUnsatisfiable": "DoNotSchedule"}
+    job = sim.Job(
+        "web", {"cpu": "1"}, labels={"app": "web"}, completions=400, parallelism=30, durations=sim.Exponential("1m"),
+        spec={"topologySpreadConstraints": [{**constraint, "labelSelector": {"matchLabels": {"app": "web"}}}]},
+    )  # fmt: skip
+    rule = policy("kube-default").with_score(least_used, 100)
+    simulation = k8slab.Simulation(k8slab.Cluster.synthetic(12), job, policy=rule)
+    monkeypatch.setattr(scan_cache, "SHORT_RUN", 0)
+    compiled = simulation.run("4m", progress=False)
+    monkeypatch.setattr(scan_cache, "SHORT_RUN", 10**9)
+    reference = simulation.run("4m", progress=False)
+    assert [run.placement_paths[0].path for run in (compiled, reference)] == ["scan", "stepwise"]
+    assert compiled.frames.pods.equals(reference.frames.pods)
 
 
 def test_short_run_stays_in_numpy():
