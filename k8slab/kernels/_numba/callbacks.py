@@ -51,8 +51,10 @@ def compile_inlined(function: Callable[..., Any], samples: tuple[Any, ...]) -> t
 def _compile_error(error: Exception) -> CompileError:
     text = re.sub(r"\x1b\[[0-9;]*m", "", str(error))
     lines = [line.strip() for line in text.splitlines() if line.strip() and not line.startswith("Failed in ")]
-    found = re.findall(r'File "([^"]+)", line (\d+)', text)
-    return CompileError(lines[0] if lines else type(error).__name__, [(name, int(line)) for name, line in found])
+    # A line that ends in a colon introduces the signature on the next one.
+    cause = " ".join(lines[: 2 if lines[0].endswith(":") else 1]).replace(">>> ", "") if lines else type(error).__name__
+    found = re.findall(r'File "([^"]+)", line (\d+)', text) + re.findall(r"Raised from (.+) \((\d+)\)", text)
+    return CompileError(cause, [(name, int(line)) for name, line in found])
 
 
 def compile_callback(function: Callable[..., None]) -> Any:

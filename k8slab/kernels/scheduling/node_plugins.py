@@ -163,4 +163,4 @@ def select_scanned(plugins: NodePlugins, pod: int, built_in: Floats, feasible: M
     for i in range(nodes):
         total[i] = built_in[i] + plugins.offset if feasible[i] else -np.inf
     add_scores(plugins, -1, pod, nodes)
-    return select_total(total, nodes, draw)
+    return int(select_total(total, nodes, draw))

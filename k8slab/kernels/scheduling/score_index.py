@@ -305,8 +305,8 @@ def choose_node(index: ScoreIndex, plugins: NodePlugins | None, c: int, pod: int
     pod : the pod's column in `plugins.pods`, if the plugins are scanned
     """
     if plugins is not None and plugins.scanned:
-        return _scan_nodes(index, plugins, c, pod, draw)
-    node = best_node(index, c, draw)
+        return int(_scan_nodes(index, plugins, c, pod, draw))
+    node = int(best_node(index, c, draw))
     if plugins is not None and node >= 0 and encoded_score(index, node, c) == FAILED_KEY:
         return FAILED
     return node
@@ -320,7 +320,7 @@ def _scan_nodes(index: ScoreIndex, plugins: NodePlugins, c: int, pod: int, draw:
         total[node] = encoded + offset if encoded > 0 else -np.inf
     apply_filters(plugins, -1, pod, nodes)
     add_scores(plugins, -1, pod, nodes)
-    return select_total(total, nodes, draw)
+    return int(select_total(total, nodes, draw))
 
 
 @inlined_kernel

@@ -62,7 +62,9 @@ class Callback:
         # The cache key has the ids of these values, so they must stay alive.
         self._referenced = referenced_values(function.function)
         # The last field keeps a tuple from being empty.
-        kinds = {name: namedtuple(name, [*fields, "end_"]) for name, fields in (("Node", node), ("Pod", pod))}  # type: ignore[misc]
+        kinds: dict[str, Any] = {
+            name: namedtuple(name, [*fields, "end_"]) for name, fields in (("Node", node), ("Pod", pod))
+        }
         samples = kinds["Node"](*map(_sample, node.values()), 0.0), kinds["Pod"](*map(_sample, pod.values()), 0.0)
         inlined, self.result = _compile_function(function, (*samples, *function.defaults.values()))
         scope = {**kinds, "function": inlined, "carray": carray, "nan": np.nan, "__name__": __name__}

@@ -60,7 +60,8 @@ def _vector(fields: Sequence[Field], schema: ResourceSchema) -> Field:
 
 @lru_cache(maxsize=64)
 def _standard_node_fields(schema: ResourceSchema) -> Mapping[str, Field]:
-    count, fields = len(schema), {}
+    count = len(schema)
+    fields: dict[str, Field] = {}
     for amount, (expression, blocks) in _AMOUNTS.items():
         each = [Field(expression, tuple(block * count + r for block in blocks)) for r in range(count)]
         fields |= {f"{amount}_{name}": field for name, field in zip(_identifiers(schema), each, strict=True)}
@@ -168,8 +169,8 @@ def _used(function: NodeFunction, argument: str, known: Iterable[str], hint: str
     known = list(known)
     for name, line in reads.lines.items():
         if name not in known:
-            kind = f"{argument} attribute in plugin {function.name!r}"
-            raise UnknownName(kind, name, known, f"{hint}\n{function.location(line)}")
+            where = f"In plugin {function.name!r}:\n{function.location(line)}"
+            raise UnknownName(f"{argument} attribute", name, known, f"{hint} {where}")
     return sorted(reads.names.intersection(known))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, Self, overload
 
 import numpy as np
 
@@ -98,7 +98,7 @@ class NodePlugin:
             gpus = snapshot.devices.free[decision.rows] / np.maximum(snapshot.devices.size[decision.rows, None], 1)
         pod = layout.pod_values(decision.pods, slice(decision.pod, decision.pod + 1))
         rows = input_rows(layout.node_fields[0], layout.pod_fields[0])
-        result = callback.over_nodes(nodes, gpus, pod, rows, [snapshot.nodes.time_s, *self.parameters.values()])
+        result: Floats = callback.over_nodes(nodes, gpus, pod, rows, [snapshot.nodes.time_s, *self.parameters.values()])
         for node in np.flatnonzero(checked & ~np.isfinite(result))[:1].tolist():
             raise PluginError(
                 f"plugin {self.name!r} {self._failure(result[node])} for pod {decision.pods.names[decision.pod]!r} on "
@@ -164,6 +164,14 @@ class NodeFilter(NodePlugin):
         return "raised an exception"
 
 
+@overload
+def node_score(
+    function: Callable[..., Any], *, weight: float = 1, name: str | None = None, **inputs: NodeInput
+) -> NodeScore: ...
+@overload
+def node_score(
+    function: None = None, *, weight: float = 1, name: str | None = None, **inputs: NodeInput
+) -> Callable[[Callable[..., Any]], NodeScore]: ...
 def node_score(
     function: Callable[..., Any] | None = None, *, weight: float = 1, name: str | None = None, **inputs: NodeInput
 ) -> Any:
@@ -221,6 +229,12 @@ def node_score(
     return wrap if function is None else wrap(function)
 
 
+@overload
+def node_filter(function: Callable[..., Any], *, name: str | None = None, **inputs: NodeInput) -> NodeFilter: ...
+@overload
+def node_filter(
+    function: None = None, *, name: str | None = None, **inputs: NodeInput
+) -> Callable[[Callable[..., Any]], NodeFilter]: ...
 def node_filter(function: Callable[..., Any] | None = None, *, name: str | None = None, **inputs: NodeInput) -> Any:
     """Decorator that turns a function of one node and one pod into a compiled filter plugin.
 

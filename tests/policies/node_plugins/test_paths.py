@@ -111,6 +111,29 @@ def test_simulation_fast_forwards(name):
     assert len(batches) <= 2
 
 
+def test_simulation_with_joining_nodes_matches_a_whole_array_score():
+    @k8slab.node_score
+    def per_node(node, pod):
+        return pod.cpu_milli * node.free_cpu_milli / node.allocatable_cpu_milli**2
+
+    @k8slab.score_plugin
+    def whole_array(request_cpu_milli, free_cpu_milli, allocatable_cpu_milli, score):
+        score[:] = request_cpu_milli * free_cpu_milli / allocatable_cpu_milli**2
+
+    kind = sim.InstanceCatalogue.example()["general-16"]
+    groups = [sim.NodeGroup(name="g", instance_type=kind, initial=2, max_size=50)]
+    pods = sim.PodStream("s", cases.workload(np.random.default_rng(0), 9), sim.Poisson("8s"), sim.Exponential("10m"))
+    scalers = [sim.ClusterAutoscaler(groups=groups)]
+    actual, expected = (
+        k8slab.Simulation(sim.cluster_of(groups), pods, policy=cases.FIRST_FIT.with_score(score), autoscalers=scalers)
+        .run("30m")
+        .frames["pods"]
+        for score in (per_node, whole_array)
+    )
+    assert expected["node"].nunique() > 2
+    assert actual.equals(expected)
+
+
 @pytest.mark.parametrize("name", ["score", "preemption", "preemption-filter"])
 def test_indexed_placer_follows_node_changes_and_nominations(name):
     cluster, workload, policy = inputs(name, 1, 12, 90)

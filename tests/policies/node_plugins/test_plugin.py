@@ -157,6 +157,17 @@ def test_compile_error_shows_the_line():
         raw_scores(broken)
 
 
+def test_unsupported_statement_shows_the_line():
+    @k8slab.node_score
+    def imports(node, pod):
+        import os
+
+        return os.getpid()
+
+    with pytest.raises(PluginError, match=r"line \d+\n    import os"):
+        raw_scores(imports)
+
+
 def test_unknown_attribute_shows_the_line_and_a_suggestion():
     @k8slab.node_score
     def typo(node, pod):
