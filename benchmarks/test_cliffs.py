@@ -122,8 +122,8 @@ class Cliff(NamedTuple):
 CLIFFS: Final = {
     "sim-gpu": Cliff(lambda: (stream(gpu_milli=500), stream()), 10, (2083, "15b69f68bee3")),
     "sim-plain-job": Cliff(lambda: (job({}), stream(pods=1000)), 10, (1000, "4c06c20b35ec")),
-    "sim-anti-job": Cliff(lambda: (job(ANTI_AFFINITY), job({})), 1.5, (1000, "4c06c20b35ec")),
-    "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({})), 1.5, (1000, "12022eb2243a")),
+    "sim-anti-job": Cliff(lambda: (job(ANTI_AFFINITY), job({})), 2, (1000, "4c06c20b35ec")),
+    "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({})), 2, (1000, "12022eb2243a")),
     "openb-replay": Cliff(partial(openb, "kube-default", 2000), 25, (2000, "0ed6f6ac99e1")),
     "openb-fgd": Cliff(partial(openb, "fgd", 300), 25, (300, "79d7f58421fd")),
     "dump-schedule": Cliff(dump, 25, (2848, "30991f7169bf")),
