@@ -1,1 +1,1 @@
-"""The tests: `pytest` runs them all, `pytest -m long` those that take minutes."""
+"""Test suite. `pytest` runs the regular tests; `pytest -m long` runs the long ones."""

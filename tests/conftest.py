@@ -1,4 +1,4 @@
-"""What all tests share."""
+"""Shared pytest configuration and fixtures."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-# Pictures are drawn without a screen. Set before anything imports matplotlib.
+# Use a headless backend. This must be set before matplotlib is imported.
 os.environ["MPLBACKEND"] = "Agg"
-# Another worker has the other core: long runs that nobody told how many processes to take stay in this one.
+# Other pytest workers use the remaining cores, so experiments run in one process by default.
 os.environ.setdefault("LOKY_MAX_CPU_COUNT", "1")
 
 # No deadline: a kernel's first call compiles it. The default and CI profiles draw the same examples in every run.
@@ -26,19 +26,19 @@ settings.load_profile("ci" if os.environ.get("CI") else "developer")
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_cmdline_main(config: pytest.Config) -> None:
-    """A run of everything takes every core; one of named files stays in one process, as does `-n 0` or `--pdb`."""
+    """Run the full suite on all cores. Named files, `-n 0` and `--pdb` run in one process."""
     everything = config.args_source is pytest.Config.ArgsSource.TESTPATHS
     options = config.option
-    # A worker comes here too, with the options as if nobody had asked for workers.
+    # xdist workers also call this hook, with `numprocesses` unset.
     several = os.name == "posix" and config.pluginmanager.hasplugin("xdist") and not hasattr(config, "workerinput")
     if everything and several and options.numprocesses is None and not options.usepdb:
         options.numprocesses = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
-        # A file's tests mostly follow one another, so that what they share is made once.
+        # This keeps most tests of a file together, so shared fixtures are built once.
         options.dist = "worksteal"
 
 
-# All tests and what they import stay until the end: looking for garbage among a million objects, again and again,
-# takes seconds a worker.
+# Collected tests and their imports live until exit. Repeated garbage collection over that many objects would cost
+# seconds per worker.
 gc.disable()
 
 
@@ -48,7 +48,7 @@ def pytest_collection_finish() -> None:
 
 
 class _Doctests:
-    """Leaves out modules without an example: to import them all, and look through them, takes seconds a worker."""
+    """Skip source modules without doctests, because importing and scanning them costs seconds per worker."""
 
     @pytest.hookimpl
     def pytest_ignore_collect(self, collection_path: Path, config: pytest.Config) -> bool | None:
@@ -63,8 +63,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture(autouse=True)
-def _no_pictures_left() -> Iterator[None]:
-    """pyplot keeps each figure until it is closed, and warns of the 21st: whose that is depends on the order."""
+def _close_figures() -> Iterator[None]:
+    """Close figures after each test. Otherwise, pyplot warns in whichever test opens the 21st figure."""
     yield
     if "matplotlib.pyplot" in sys.modules:
         sys.modules["matplotlib.pyplot"].close("all")
@@ -72,7 +72,7 @@ def _no_pictures_left() -> Iterator[None]:
 
 @pytest.fixture
 def undrawn(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The report without its pictures, which take seconds: for tests of something else."""
+    """Skip the report's plots, which take seconds to render."""
     monkeypatch.setattr(
         "k8slab.analysis.scheduling.report_figures.embed_plot",
         lambda draw, height, alt, title="": {"alt": alt, "src": ""},

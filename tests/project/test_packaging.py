@@ -1,4 +1,4 @@
-"""Package metadata, and the hints for missing extras."""
+"""Package metadata and installation hints for missing extras."""
 
 import re
 import shlex
@@ -19,7 +19,7 @@ def test_declared_license_is_included():
     assert (ROOT / name).read_text(encoding="utf-8").split()[:4] == ["Apache", "License", "Version", "2.0,"]
 
 
-def test_every_dependency_has_a_lower_bound_for_ci_to_install():
+def test_every_dependency_has_a_lower_bound():
     assert [requirement for requirement in PROJECT["dependencies"] if ">=" not in requirement] == []
 
 

@@ -1,11 +1,10 @@
-"""The slow, obvious twins of the kernels: one node at a time, Python's integers and fractions.
+"""Reference implementations of the scheduling kernels, one node at a time in Python arithmetic.
 
-Written from the formulas (kube-scheduler's, and the papers named), not from the
-kernels. Arguments are the kernels' arrays without the one they fill; scores come
-back as lists. `place` is the twin of a whole policy: for each pod every node is
-filtered, scored and compared, and nothing is remembered between pods.
+They follow the published formulas (kube-scheduler and the cited papers), not the kernels' code. Arguments are the
+kernels' input arrays, and scores are returned as lists. `place` implements a complete policy: it filters and scores
+every node for each pod, without caching.
 
-Shapes as in the kernels: amounts [R, M] for M pairs of a node and a pod, weights [R].
+Shapes match the kernels: amounts are [R, M] for M node-pod pairs, and weights are [R].
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ import numpy as np
 
 from k8slab.domain.columns import NodeColumns, PodColumns, Taint, Tolerations
 
-# By code: ready, not ready, unknown, cordoned.
+# Indexed by node state code: ready, not ready, unknown, cordoned.
 STATE_TAINTS = [
     [Taint(f"node.kubernetes.io/{why}") for why in reasons]
     for reasons in ([], ["not-ready"], ["unreachable"], ["unschedulable"])
@@ -28,19 +27,19 @@ WORD = 2**64
 
 
 def _nodes(*columns: np.ndarray) -> Iterator[tuple[list[int], ...]]:
-    """Each node's amounts, one list a column, as Python integers."""
+    """Yield each node's amounts as Python integers, one list per column."""
     for i in range(columns[0].shape[1]):
         yield tuple([int(amount) for amount in column[:, i]] for column in columns)
 
 
 def _mean(parts: Sequence[tuple[int, int]]) -> int:
-    """Weighted mean of (weight, score), floored; 0 where nothing has weight."""
+    """Return the floored weighted mean of (weight, score) pairs, or 0 if the total weight is 0."""
     total = sum(weight for weight, _ in parts)
     return sum(weight * score for weight, score in parts) // total if total else 0
 
 
 def resource_fit(used, allocatable, request, checked) -> list[bool]:
-    """A pod fits where each thing that it asks for is free, before it comes, in that amount; some may not matter."""
+    """Return whether each checked request fits the free capacity. `used` includes the request."""
     return [
         all(ask <= a - (u - ask) for u, a, ask, cares in zip(us, al, asks, checked, strict=True) if ask > 0 and cares)
         for us, al, asks in _nodes(used, allocatable, request)
@@ -48,26 +47,26 @@ def resource_fit(used, allocatable, request, checked) -> list[bool]:
 
 
 def _counted(used, allocatable, request, weight, scalar) -> Iterator[list[tuple[int, int, int]]]:
-    """For each pair (weight, used, allocatable) of what counts: what the node has, and scalars only if asked for."""
+    """Yield each pair's (weight, used, allocatable) rows, without absent resources and unrequested scalars."""
     for us, al, asks in _nodes(used, allocatable, request):
         rows = zip(weight, us, al, asks, scalar, strict=True)
         yield [(int(w), u, a) for w, u, a, ask, extra in rows if w and a and (ask or not extra)]
 
 
 def least_allocated(used, allocatable, request, weight, scalar) -> list[int]:
-    """kube-scheduler: 100 idle, 0 full or over."""
+    """kube-scheduler's LeastAllocated score: 100 if idle, 0 if full or overcommitted."""
     pairs = _counted(used, allocatable, request, weight, scalar)
     return [_mean([(w, 0 if u > a else (a - u) * 100 // a) for w, u, a in pair]) for pair in pairs]
 
 
 def most_allocated(used, allocatable, request, weight, scalar) -> list[int]:
-    """kube-scheduler: 0 idle, 100 full or over."""
+    """kube-scheduler's MostAllocated score: 0 if idle, 100 if full or overcommitted."""
     pairs = _counted(used, allocatable, request, weight, scalar)
     return [_mean([(w, min(u, a) * 100 // a) for w, u, a in pair]) for pair in pairs]
 
 
 def broken_line(x: int, xs: Sequence[int], ys: Sequence[int]) -> int:
-    """A line through points, flat outside them; Go's division, which truncates."""
+    """Interpolate linearly between points, clamped at both ends. Division truncates, as in Go."""
     if x <= xs[0]:
         return ys[0]
     for i in range(1, len(xs)):
@@ -79,7 +78,7 @@ def broken_line(x: int, xs: Sequence[int], ys: Sequence[int]) -> int:
 
 
 def requested_to_capacity(used, allocatable, request, weight, scalar, shape_x, shape_y) -> list[int]:
-    """kube-scheduler: a broken line over the percentage used; only scores above 0 count."""
+    """kube-scheduler's RequestedToCapacityRatio score. Only resources that score above 0 count."""
     xs, ys = [int(x) for x in shape_x], [int(y) for y in shape_y]
     scores = []
     for pair in _counted(used, allocatable, request, weight, scalar):
@@ -94,9 +93,10 @@ def requested_to_capacity(used, allocatable, request, weight, scalar, shape_x, s
 
 
 def balanced_allocation(used, allocatable, request, rows, scalar) -> list[int]:
-    """kube-scheduler: 100 where all resources are equally full; IEEE doubles in this very order.
+    """kube-scheduler's BalancedAllocation score: 100 if all resources are equally utilized.
 
-    rows : the resources that count. A pod that asks for none of them isn't scored, which adds 0.
+    The floating-point operations are in kube-scheduler's order. `rows` lists the scored resources. A pod that requests
+    none of them scores 0.
     """
     scores = []
     for us, al, asks in _nodes(used, allocatable, request):
@@ -120,7 +120,7 @@ def balanced_allocation(used, allocatable, request, rows, scalar) -> list[int]:
 
 
 def worst_fit(used, allocatable, weight, largest) -> list[int]:
-    """What would be left, in parts of 10,000 of the largest node; a node without the resource has 0 left."""
+    """Score the remaining capacity in units of 1/10,000 of the largest node. A missing resource counts as 0."""
     return [
         _mean(
             [
@@ -134,12 +134,12 @@ def worst_fit(used, allocatable, weight, largest) -> list[int]:
 
 
 def best_fit(used, allocatable, weight, largest) -> list[int]:
-    """The other way round: 10,000 where nothing would be left."""
+    """Return the complement of `worst_fit`: 10,000 if no capacity would remain."""
     return [10_000 - score for score in worst_fit(used, allocatable, weight, largest)]
 
 
 def dot_product(used, allocatable, weight, request, largest) -> list[int]:
-    """Tetris (Grandl et al., SIGCOMM 2014): what is free now, weighted by what the pod asks for."""
+    """Tetris score (Grandl et al., SIGCOMM 2014): free capacity weighted by the pod's requests."""
     scores = []
     for us, al, asks in _nodes(used, allocatable, request):
         parts = []
@@ -153,13 +153,13 @@ def dot_product(used, allocatable, weight, request, largest) -> list[int]:
 
 
 def select_lowest(score, feasible) -> int:
-    """The lowest row of those that fit and score highest, -1 if none fits."""
+    """Return the lowest feasible row with the highest score, or -1 if no row is feasible."""
     rows = [i for i, fits in enumerate(feasible) if fits]
     return max(rows, key=lambda i: (score[i], -i)) if rows else -1
 
 
 def select_random(score, feasible, seed: int, pod_row: int) -> int:
-    """One of those that fit and score highest, drawn from the seed and the pod's number."""
+    """Return a feasible row with the highest score, breaking ties by the seed and the pod's row."""
     rows = [i for i, fits in enumerate(feasible) if fits]
     if not rows:
         return -1
@@ -169,26 +169,26 @@ def select_random(score, feasible, seed: int, pod_row: int) -> int:
 
 
 def draw01(seed: int, pod_row: int) -> float:
-    """splitmix64 of the seed, then of the pod's place in that stream: 53 bits in [0, 1)."""
+    """Return a 53-bit float in [0, 1) from position `pod_row` of the seed's splitmix64 stream."""
     start = splitmix64((seed + GOLDEN) % WORD)
     return (splitmix64((start + GOLDEN * (pod_row + 1)) % WORD) >> 11) * 2.0**-53
 
 
 def splitmix64(x: int) -> int:
-    """The finaliser of Steele, Lea and Flood's SplitMix (OOPSLA 2014), as Vigna publishes it."""
+    """Apply the SplitMix finalizer (Steele, Lea and Flood, OOPSLA 2014), as published by Vigna."""
     x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) % WORD
     x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) % WORD
     return x ^ (x >> 31)
 
 
-# -- whole policies ------------------------------------------------------------
+# -- complete policies ---------------------------------------------------------
 
 Score = Callable[["Ask"], list[int]]
 
 
 @dataclass(frozen=True)
 class Ask:
-    """What one score may look at: the nodes as they would be with the pod on each, and the pod."""
+    """Inputs of a score function. `used` includes the pod's request on every node."""
 
     used: np.ndarray
     allocatable: np.ndarray
@@ -199,12 +199,12 @@ class Ask:
 
     @property
     def kube(self) -> tuple[np.ndarray, np.ndarray, np.ndarray, list[int], list[bool]]:
-        """What kube-scheduler's scores by resources are given."""
+        """Arguments of kube-scheduler's resource scores."""
         return self.used, self.allocatable, self.request, self.cpu_memory, [False] * len(self.names)
 
     @property
     def largest(self) -> np.ndarray:
-        """The biggest allocatable amount of each resource on any node."""
+        """The largest allocatable amount of each resource on any node."""
         return np.array([max((int(a) for a in row), default=0) for row in self.allocatable])
 
     @property
@@ -214,7 +214,7 @@ class Ask:
 
     @property
     def all_but_pods(self) -> list[int]:
-        """The packing scores' weights."""
+        """Weights of the packing scores."""
         return [int(name != "pods") for name in self.names]
 
 
@@ -238,7 +238,7 @@ RANDOM_TIES = {"kube-default", "random"}
 
 
 def tolerated(taint: Taint, tolerations: Tolerations) -> bool:
-    """Kubernetes' rule, once more in other words."""
+    """Return whether any toleration matches the taint."""
     for t in tolerations:
         same_effect = not t.effect or t.effect == taint.effect
         same_key = not t.key or t.key == taint.key
@@ -249,13 +249,13 @@ def tolerated(taint: Taint, tolerations: Tolerations) -> bool:
 
 
 def taint_toleration(disliked: list[int], fits: list[bool]) -> list[int]:
-    """kube-scheduler: 100 for a node without a disliked taint, 0 for the feasible one with most."""
+    """TaintToleration score: 100 without untolerated soft taints, 0 for the feasible node with the most."""
     most = max((count for count, fit in zip(disliked, fits, strict=True) if fit), default=0)
     return [100 - 100 * count // most if most else 100 for count in disliked]
 
 
 def disliked_taints(nodes: NodeColumns, tolerations: Tolerations) -> list[int]:
-    """How many PreferNoSchedule taints of each node the pod doesn't tolerate."""
+    """Count the PreferNoSchedule taints of each node that the pod does not tolerate."""
     soft = tuple(t for t in tolerations if t.effect in ("", "PreferNoSchedule"))
     return [
         sum(taint.effect == "PreferNoSchedule" and not tolerated(taint, soft) for taint in nodes.taints[i] or ())
@@ -264,7 +264,7 @@ def disliked_taints(nodes: NodeColumns, tolerations: Tolerations) -> list[int]:
 
 
 def open_nodes(nodes: NodeColumns, tolerations: Tolerations) -> list[bool]:
-    """Without a NoSchedule or NoExecute taint that the pod doesn't tolerate, be it the one that a state implies."""
+    """Return whether the pod tolerates each node's hard taints, including those implied by the node's state."""
     return [
         all(
             taint.effect not in ("NoSchedule", "NoExecute") or tolerated(taint, tolerations)
@@ -275,7 +275,7 @@ def open_nodes(nodes: NodeColumns, tolerations: Tolerations) -> list[bool]:
 
 
 def place(policy: str, nodes: NodeColumns, pods: PodColumns, seed: int, ties: str | None = None) -> list[int]:
-    """The node row of each pod, -1 for none: every node looked at for every pod."""
+    """Return the node row of each pod, or -1 if the pod is unschedulable."""
     ties = ties or ("random" if policy in RANDOM_TIES else "lowest")
     requested = nodes.requested.copy()
     out = []

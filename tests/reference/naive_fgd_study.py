@@ -1,7 +1,7 @@
-"""The FGD study's runs a second time, from the CSVs to the three tables, sharing no code with k8slab.
+"""Reference implementation of the FGD study, from the CSV files to the three result tables.
 
-Every rule is the plain one: floating sums over typical pods, no integer form, a loop over all nodes
-for each pod. What makes it bearable is that a node's score for a shape is kept until the node changes.
+It shares no code with k8slab. It uses floating-point sums over the typical pods and scans all nodes for each pod. The
+only optimization is that a node's score for a pod shape is cached until the node changes.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ def filled(seed, high, low):
 
 
 def reduced(product):
-    """A polynomial of 1213 terms modulo t^607 = t^334 + 1, as the recurrence x[n] = x[n-607] + x[n-273] has it."""
+    """Reduce a polynomial modulo t^607 = t^334 + 1, from the recurrence x[n] = x[n-607] + x[n-273]."""
     for power in range(len(product) - 1, 606, -1):
-        product[[power - 607, power - 273]] += product[power]  # as arrays, sums go round without a warning
+        product[[power - 607, power - 273]] += product[power]  # array sums wrap without a warning
     return product[:607]
 
 
@@ -55,7 +55,7 @@ def times(a, b):
 
 
 def go_table():
-    """Go's own 607 words: the same recurrence from seed 1, 7.8e12 steps on."""
+    """Return Go's table of 607 words: the state of the recurrence 7.8e12 steps after seed 1."""
     start = filled(1, 20, 10)
     # Cells as a sequence x[0], x[1], ...: draw n writes cell (334 - n) mod 607.
     sequence = np.array([start[(333 - n) % 607] for n in range(607)], dtype=np.uint64)
@@ -110,7 +110,7 @@ class Random:
         return items
 
 
-# -- the inputs ---------------------------------------------------------------------
+# -- inputs -------------------------------------------------------------------------
 
 
 def read(path):
@@ -119,7 +119,7 @@ def read(path):
 
 
 def read_pods(folder, trace):
-    """[(name, cpu, memory, w, k, spec)], by name"""
+    """Return (name, cpu, memory, gpu_milli, gpu_count, spec) for each pod, sorted by name."""
     pods = []
     for row in read(folder / f"openb_pod_list_{trace}.csv"):
         count = int(row["num_gpu"])
@@ -130,6 +130,7 @@ def read_pods(folder, trace):
 
 
 def tuned(pods, capacity, random):
+    """Shuffle the pods, then remove or clone pods until they request 130% of the GPU capacity."""
     arrivals = list(pods)
     random.shuffle(arrivals)
     target, asked = 1.3 * capacity, sum(pod[3] * pod[4] for pod in pods)
@@ -148,7 +149,7 @@ def tuned(pods, capacity, random):
 
 
 def typical_pods(pods):
-    """[((c, w, k, spec), weight)]"""
+    """Return ((cpu, gpu_milli, gpu_count, spec), weight) for the most common shapes, covering 95% of the pods."""
     counts = Counter((pod[1], *pod[3:]) for pod in pods)
     ranked = sorted(((count, shape) for shape, count in counts.items()), reverse=True)
     taken, covered = [], 0
@@ -162,11 +163,15 @@ def typical_pods(pods):
     return [(shape, (count / len(pods)) / (covered / len(pods))) for shape, count in taken]
 
 
-# -- placing ------------------------------------------------------------------------
+# -- placement ----------------------------------------------------------------------
 
 
 @njit
 def fragment(f, gpus, n, model, tc, tw, tk, ta, tp):
+    """Return the fragmentation of a node with `f` free milli-CPU and `n` GPUs.
+
+    The typical pods have CPU `tc`, milli-GPU `tw`, GPU count `tk`, accepted models `ta` and weight `tp`.
+    """
     q1 = q2 = q4 = xl = xr = na = 0.0
     idle = 0
     for j in range(n):
@@ -208,7 +213,10 @@ def fullest(gpus, n, w):
 
 @njit
 def score(policy, f, gpus, n, model, share, tags, c, w, k, before, tc, tw, tk, ta, tp):
-    """(score, device of a share) of a node that fits. tags : pods that share, then by number of GPUs"""
+    """Return (score, device for a shared GPU or -1) for a feasible node.
+
+    `tags[0]` counts the node's GPU-sharing pods, and `tags[k]` counts its pods with k whole GPUs.
+    """
     idle, whole = 0, 0
     for j in range(n):
         idle += gpus[j]
@@ -267,7 +275,11 @@ def score(policy, f, gpus, n, model, share, tags, c, w, k, before, tc, tw, tk, t
 
 @njit
 def place(policy, cpu, memory, gpus, count, model, pods, shape, accepts, tc, tw, tk, ta, tp):
-    """(used, frag) after each pod. pods : int64[A, 4] c, m, w, k; accepts : bool[S, models] by shape"""
+    """Return the allocated milli-GPU and the total fragmentation after each pod.
+
+    pods : int64[A, 4]  CPU, memory, milli-GPU and GPU count
+    accepts : bool[S, models]  GPU models that each pod shape accepts
+    """
     nodes, arrivals = len(cpu), len(pods)
     tags = np.zeros((nodes, gpus.shape[1] + 1), dtype=np.int64)
     version = np.zeros(nodes, dtype=np.int64)
@@ -321,7 +333,7 @@ def place(policy, cpu, memory, gpus, count, model, pods, shape, accepts, tc, tw,
 
 
 def curves(folder, trace, policy, seed):
-    """The three tables' rows: float64[131] each."""
+    """Return one float64[131] row for each of the three result tables."""
     nodes = sorted((row["sn"], int(row["cpu_milli"]), int(row["memory_mib"]), int(row["gpu"]), row["model"])
                    for row in read(folder / "openb_node_list_gpu_node.csv"))
     all_gpus = sum(node[3] for node in nodes)
@@ -353,7 +365,7 @@ def curves(folder, trace, policy, seed):
 
 
 def binned(arrived, used, frag, all_gpus):
-    """As the authors' scripts do: what the simulator prints, in pandas."""
+    """Bin the samples by load as the authors' scripts do, with the rounding of their simulator's log."""
     idle = all_gpus * WHOLE - used
     amount = np.array([float(f"{value:.2f}") for value in frag.tolist()])
     ratio = np.array([float(f"{100 * f / i:.2f}") if i else 0.0 for f, i in zip(frag.tolist(), idle.tolist(),

@@ -1,4 +1,4 @@
-"""The slow twins of kernels.scheduling.gpu: one pod, one node, one device, one typical pod at a time."""
+"""Reference implementations of `k8slab.kernels.scheduling.gpu`, as loops over pods, nodes and devices."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import math
 from dataclasses import dataclass, field
 
 G, C = 8000, 128_000
-IDLE = ("q1", "q2", "q4", "xl", "xr", "no_access")  # in the order in which they are added
+IDLE = ("q1", "q2", "q4", "xl", "xr", "no_access")  # in summation order
 
 
 @dataclass
@@ -28,7 +28,7 @@ class Pod:
 
 
 def naive_classes(cpu, gpus, model, typical):
-    """typical : [(weight, Pod)]"""
+    """Return the idle GPU capacity per fragmentation class. `typical` is a list of (weight, Pod)."""
     idle = sum(gpus)
     classes = dict.fromkeys((*IDLE, "q3"), 0.0)
     for weight, pod in typical:
@@ -64,7 +64,7 @@ def naive_fits(node, pod):
 
 
 def naive_devices(node, pod):
-    """The default rule."""
+    """Select devices by the default rule: the first idle GPUs, or the tightest fit for a shared GPU."""
     if pod.milli == 0:
         return []
     if pod.milli == 1000:
@@ -73,7 +73,7 @@ def naive_devices(node, pod):
 
 
 def naive_fgd(node, pod, typical):
-    """(score, devices)"""
+    """Return the FGD score and the selected devices."""
 
     def score(devices):
         gpus = [r - pod.milli * (j in devices) for j, r in enumerate(node.gpus)]
@@ -95,7 +95,7 @@ def naive_dot_product(node, pod, typical):
 
 
 def naive_best_fit(node, pod, typical):
-    """Without the rescaling, which keeps the order."""
+    """Return the BestFit score without normalization, which does not change the ranking."""
     idle, asked = sum(node.gpus), pod.milli * pod.count
     return int((1 - (((node.cpu - pod.cpu) / C) * 0.5 + ((idle - asked) / G) * 0.5)) * 100)
 
@@ -145,7 +145,7 @@ def naive_take(node, pod, devices):
 
 
 def naive_place(policy, nodes, pods, typical):
-    """[(node, devices, fragmentation of the cluster)] a pod; nodes change."""
+    """Return (node, devices, cluster fragmentation) for each pod. Modifies `nodes`."""
     placed = []
     for pod in pods:
         feasible = [i for i, node in enumerate(nodes) if naive_fits(node, pod)]

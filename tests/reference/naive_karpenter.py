@@ -1,4 +1,4 @@
-"""Karpenter's simulated scheduling, the obvious and slow way: lists of options, one pod after another."""
+"""Reference implementation of Karpenter's scheduling simulation, one pod at a time with plain lists."""
 
 from __future__ import annotations
 
@@ -16,8 +16,12 @@ class Claim:
 
 @dataclass(frozen=True)
 class Wish:
-    """Near or far from pods of an app, on a node of a zone, or its own app spread evenly: "near", "far", "node",
-    "spread". A domain is a "host" or a "zone". Of rules for a node's zone one must hold."""
+    """A required or preferred placement constraint.
+
+    `kind` is "near" (pod affinity), "far" (pod anti-affinity), "node" (node affinity to a zone) or "spread" (topology
+    spread of the pod's app). `domain` is "host" or "zone". `target` is the app or zone. Required "node" constraints are
+    ORed.
+    """
 
     kind: str
     domain: str
@@ -27,12 +31,13 @@ class Wish:
 
 @dataclass
 class Problem:
-    """As kernels.node_autoscaling.node_claims has it, as lists.
+    """The inputs of `kernels.node_autoscaling.node_claims`, as lists.
 
-    rules, wishes : of each pod, what it requires and what it prefers; empty where no pod looks at others
-    app, home     : of each pod; the node that it runs on, -1 for none
-    zone, option_zone, price : of nodes, and of options
-    disliked, option_disliked : nodes and options with a PreferNoSchedule taint      easy : pods that tolerate it
+    required, preferred : constraints of each pod; empty if no pod has any
+    app, current_node : app of each pod, and its node or -1
+    zone, option_zone, price : zone of each node; zone and price of each option
+    soft_tainted, option_soft_tainted : whether each node or option has a PreferNoSchedule taint
+    tolerates_soft_taint : whether each pod tolerates that taint
     """
 
     duty: list[int]
@@ -68,7 +73,7 @@ def total(problem, pods):
 
 
 def can_hold(problem, option, pods):
-    """Each pod may use it, and together they have room; what the last of them doesn't ask isn't looked at."""
+    """Return whether all pods may use the option and fit on it. Only the last pod's resources are checked."""
     if not all(problem.on_option[problem.pod_class[pod]][option] for pod in pods):
         return False
     last, whole = problem.request[problem.pod_class[pods[-1]]], total(problem, pods)
@@ -76,7 +81,10 @@ def can_hold(problem, option, pods):
 
 
 def scheduled(problem, queue, closed=(), strict=False, most=10**6, among=()):
-    """(where each pod goes, claims), or the word for how it failed. among : pods that may be tried as well"""
+    """Return (node of each pod, new claims), or the name of the failure.
+
+    `among` lists other pods that may also be scheduled.
+    """
     free = [list(row) for row in problem.free]
     remaining = [list(row) for row in problem.remaining]
     claims, by_pods, where = [], [], {}
@@ -113,7 +121,7 @@ def scheduled(problem, queue, closed=(), strict=False, most=10**6, among=()):
             if opened is None:
                 if not company.give_up(pod):
                     if strict and problem.duty[pod] != PENDING and not problem.rules:
-                        return "STUCK"  # where no pod looks at others, nobody can make it a place
+                        return "STUCK"  # without constraints, a retry cannot succeed
                     company.wish_again(pod)
                     waiting.append(waiting.pop(0))
                     in_vain += 1
@@ -146,7 +154,7 @@ def new_claim(problem, pod, remaining, company):
 
 
 class Company:
-    """Who is where, and what pods still want of that. A place is the number of a node, or a claim."""
+    """Pod locations and remaining constraints. A location is a node index or a claim."""
 
     def __init__(self, problem, queue, closed, among):
         self.problem, self.zones_matter = problem, False
@@ -168,11 +176,11 @@ class Company:
             self.places.append(place)
 
     def give_up(self, pod):
-        """The next thing; whether there was one."""
+        """Relax the pod's next constraint, and return whether there was one."""
         return pod in self.wants and self.wants[pod].give_up()
 
     def wish_again(self, pod):
-        """For all that it ever wanted."""
+        """Restore all constraints of the pod."""
         if pod in self.wants:
             self.wants[pod] = Wants(self.problem, pod)
 
@@ -186,7 +194,7 @@ class Company:
         ]  # fmt: skip
 
     def of_one_domain(self, pod, options):
-        """The options in the zone of the cheapest that suits, where somebody compares zones."""
+        """Return the options, limited to the zone of the cheapest feasible one if zones matter."""
         if not self.problem.rules:
             return options
         for g in sorted(options, key=lambda g: self.problem.price[g]):
@@ -209,7 +217,7 @@ class Company:
             for other, other_place in self.there for rule in self.problem.rules[other]
         )  # fmt: skip
         wants = self.wants[pod]
-        if not isinstance(place, Claim):  # of claims each option is asked, see `liked`
+        if not isinstance(place, Claim):  # `allowed_options` checks each option of a claim
             unwelcome |= not wants.zone(self.problem.zone[place]) or (wants.avoids and self.problem.disliked[place])
         return not unwelcome and all(self.grants(wish, pod, place) for wish in wants.of_others())
 
@@ -226,12 +234,12 @@ class Company:
         at = [self.domain(other_place, wish.domain) for other, other_place in self.there if app[other] == wish.what]
         if wish.kind == "far":
             return here not in at
-        # The first of an app that wants its own company may go anywhere.
+        # The first pod of an app with affinity to itself may be placed anywhere.
         return here in at or (not at and app[pod] == wish.what)
 
 
 class Wants:
-    """What a pod still wants, as lists from which things are taken, one at a time."""
+    """The remaining constraints of a pod, which are relaxed one at a time."""
 
     def __init__(self, problem, pod):
         rules, wishes = problem.rules[pod], problem.wishes[pod]
@@ -241,7 +249,7 @@ class Wants:
         self.spread = [(True, rule) for rule in rules if rule.kind == "spread"]
         self.spread += [(False, wish) for wish in wishes if wish.kind == "spread"]
         self.gives_way = any(problem.option_disliked)
-        # Where no option has such a taint, nobody puts up with one.
+        # The pod avoids soft taints until it is relaxed, which happens only if an option has such a taint.
         self.avoids = not problem.easy[pod]
 
     def give_up(self):
@@ -261,13 +269,13 @@ class Wants:
         return gave and self.gives_way
 
     def is_picky(self):
-        """Whether it looks at others, or could give something up."""
+        """Return whether the pod has inter-pod constraints or a constraint that can be relaxed."""
         return bool(self.of_others()) or self.give_up()
 
     def of_others(self):
         return [*self.rules, *self.wishes["near"], *self.wishes["far"], *(wish for _, wish in self.spread)]
 
     def zone(self, zone):
-        """Whether it will do: the first of those that are left, and the one it prefers most."""
+        """Return whether the zone matches the first remaining required zone and the most preferred zone."""
         liked = sorted(self.wishes["node"], key=lambda wish: -wish.weight)
         return all(zone == one for one in (*self.zones[:1], *(wish.what for wish in liked[:1])))

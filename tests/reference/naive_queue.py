@@ -1,4 +1,4 @@
-"""The scheduling queue, obvious and slow: one list of pods, every second lived through, every order recomputed."""
+"""Reference scheduling queue: a single list of pods that steps through every second and sorts on every read."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class NaiveQueue:
     # -- time
 
     def now(self) -> int:
-        """Lives through every second, and every thirty since the start, up to now."""
+        """Run all backoff flushes (every 1 s) and unschedulable flushes (every 30 s) due, and return the time."""
         now = self.clock.now()
         seconds = range((self.lived // SECOND_NS + 1) * SECOND_NS, now + 1, SECOND_NS)
         ticks = range(self.start, now + 1, 30 * SECOND_NS)
@@ -74,7 +74,7 @@ class NaiveQueue:
         if late:
             self.tell_those_in_flight("everybody")
 
-    # -- places
+    # -- subqueues
 
     def find(self, pod: PodInfo) -> Record | None:
         return next((r for r in self.records if r.pod.key == pod.key), None)
@@ -114,7 +114,7 @@ class NaiveQueue:
             if record.place in ("in flight", "gone"):
                 record.missed.append(event)
 
-    # -- verbs
+    # -- queue operations
 
     def heed(self, hints: Hints) -> None:
         self.hints = hints
@@ -246,7 +246,7 @@ class NaiveQueue:
         self.tell_those_in_flight(event)
         return moved
 
-    # -- what is in it
+    # -- inspection
 
     def next_try(self, record: Record) -> int:
         if record.place == "unschedulable":

@@ -1,4 +1,7 @@
-"""The smallest change by trying every set of constraints on the objects themselves, with the slow scheduler."""
+"""Reference search for the smallest change that makes a pod schedulable.
+
+It removes every subset of constraints from the Kubernetes objects and runs the reference scheduler on the result.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ UNSCHEDULABLE = ("node.kubernetes.io/unschedulable", "")
 
 
 def naive_smallest_changes(scenario: Json, pod: Json, most: int) -> dict[frozenset[Atom], set[str]]:
-    """The nodes that each set of the fewest constraints opens; {} if no set of up to `most` opens any."""
+    """Map each smallest set of constraints to the nodes that become feasible without it.
+
+    The result is empty if no set within the size limit makes a node feasible.
+    """
     found = sorted(set(atoms(scenario, pod)))
     for size in range(most + 1):
         opened = {frozenset(some): set(opened_by(scenario, pod, set(some))) for some in combinations(found, size)}
@@ -27,7 +33,7 @@ def naive_smallest_changes(scenario: Json, pod: Json, most: int) -> dict[frozens
     return {}
 
 
-# -- what may be lifted ----------------------------------------------------------
+# -- constraints that can be relaxed ---------------------------------------------
 
 
 def atoms(scenario: Json, pod: Json) -> Iterator[Atom]:
@@ -70,7 +76,7 @@ def ports(spec: Json) -> list[int]:
 
 
 def requests(pod: Json) -> dict[str, int]:
-    """One container's, in whole milli or bytes."""
+    """Return the requests of a single-container pod, in milli-CPU or whole units."""
     return Pod(pod).filter_request
 
 
@@ -90,11 +96,11 @@ def term_id(term: Json) -> Atom:
     return term["labelSelector"]["matchLabels"]["app"], term["topologyKey"]
 
 
-# -- lifting it -------------------------------------------------------------------
+# -- relaxing constraints ---------------------------------------------------------
 
 
 def opened_by(scenario: Json, pod: Json, lifted: set[Atom]) -> Iterator[str]:
-    """The nodes that take the pod without these."""
+    """Yield the nodes that are feasible once the given constraints are relaxed."""
     if pod["spec"].get("schedulingGates") and ("scheduling gates",) not in lifted:
         return
     cluster = Cluster(relaxed_cluster(scenario, lifted))
@@ -112,7 +118,7 @@ def opened_by(scenario: Json, pod: Json, lifted: set[Atom]) -> Iterator[str]:
 
 
 def cut_to_fit(pod: Json, resources: set[str], cluster: Cluster, node: Node) -> Json:
-    """The pod with no more of these resources than is free on a node, less what nominated pods will take."""
+    """Return the pod with `resources` capped at the node's free capacity, less the requests of nominated pods."""
     pod, me = copy.deepcopy(pod), Pod(pod)
     nominated = [other for other in cluster.nominated if other.status["nominatedNodeName"] == node.name]
     coming = [other for other in nominated if other.priority >= me.priority and other.key != me.key]

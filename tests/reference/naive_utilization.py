@@ -1,4 +1,4 @@
-"""Naive twins of k8slab.kernels.utilization: obvious, slow, in whole numbers and fractions."""
+"""Reference implementations of `k8slab.kernels.utilization`, in Python integers and fractions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Rows = Sequence[Sequence[int]]
 
 
 def naive_sums(requests: Rows, codes: Sequence[int], groups: int, resources: int) -> list[list[int]]:
-    """[R][G] sums of the pods' requests by code."""
+    """Return the [R][G] sums of pod requests by group code."""
     sums = [[0] * groups for _ in range(resources)]
     for request, code in zip(requests, codes, strict=True):
         if code >= 0:
@@ -23,7 +23,7 @@ def naive_usage(
     requests: Rows, node_row: Sequence[int], namespace: Sequence[int], zone: Sequence[int], zones: int, namespaces: int,
     resources: int,
 ) -> tuple[list[list[int]], list[list[int]], list[list[int]]]:
-    """[R][N], [R][Z], [R][K]: each pod looked up anew for each sum."""
+    """Return the requests of bound pods by node [R][N], zone [R][Z] and namespace [R][K]."""
     zone_of_pod = [zone[n] if n >= 0 else -1 for n in node_row]
     placed_in = [k if n >= 0 else -1 for n, k in zip(node_row, namespace, strict=True)]
     return (
@@ -36,14 +36,14 @@ def naive_usage(
 def naive_window_mean(
     requests: Rows, codes: Sequence[int], start: Sequence[int], end: Sequence[int], lo: int, hi: int, group: int, r: int
 ) -> Fraction:
-    """The exact mean of what one group requests of one resource over [lo, hi)."""
+    """Return the exact mean request of one group for resource `r` over [lo, hi)."""
     pods = zip(requests, codes, start, end, strict=True)
     integral = sum(q[r] * max(min(e, hi) - max(s, lo), 0) for q, g, s, e in pods if g == group)
     return Fraction(integral, hi - lo)
 
 
 def naive_utilization(requested: Rows, allocatable: Rows) -> list[list[float]]:
-    """[R][N] in percent."""
+    """Return the [R][N] utilization in percent."""
     return [
         [100.0 * used / can if can else math.nan for used, can in zip(*rows, strict=True)]
         for rows in zip(requested, allocatable, strict=True)
@@ -51,7 +51,7 @@ def naive_utilization(requested: Rows, allocatable: Rows) -> list[list[float]]:
 
 
 def naive_dominant_and_spread(percent: Sequence[Sequence[float]]) -> tuple[list[float], list[float]]:
-    """[N], [N]: the highest, and highest less lowest, of what is no NaN."""
+    """Return each node's maximum and range of utilization, ignoring NaN."""
     columns = [[value for value in column if not math.isnan(value)] for column in zip(*percent, strict=True)]
     return (
         [max(column) if column else math.nan for column in columns],
@@ -60,7 +60,7 @@ def naive_dominant_and_spread(percent: Sequence[Sequence[float]]) -> tuple[list[
 
 
 def naive_quantile(values: Sequence[float], percent: int) -> float:
-    """The first of the sorted values that enough values are at or below."""
+    """Return the smallest value that at least `percent` percent of the values do not exceed."""
     kept = sorted(value for value in values if not math.isnan(value))
     for count, value in enumerate(kept, start=1):
         if 100 * count >= percent * len(kept):
@@ -69,7 +69,7 @@ def naive_quantile(values: Sequence[float], percent: int) -> float:
 
 
 def naive_stranded(requested: Rows, allocatable: Rows, demand: Sequence[int]) -> list[list[int]]:
-    """[R][N]: fill each node with the demand as far as fractions go; what is left of r is stranded."""
+    """Return the [R][N] capacity left after filling each node with a fractional multiple of `demand`."""
     out = [[0] * len(requested[0]) for _ in requested]
     for n in range(len(requested[0])):
         free = [max(can[n] - used[n], 0) for used, can in zip(requested, allocatable, strict=True)]

@@ -1,6 +1,5 @@
-"""The slow, obvious twin of kube-scheduler v1.34: plain Python on the API's own objects.
+"""Reference implementation of kube-scheduler v1.34, in plain Python on Kubernetes API objects.
 
-Written from the specification of what that version computes; the sections (§) named in the
-comments are its. `scenario.expectation` is the way in. Nothing is kept between pods but the
-pods themselves, and nothing here is used by the library.
+It was written from a specification of that version's behavior, to which the section numbers (§) in the comments refer.
+The entry point is `scenario.expectation`. Nothing is cached between pods, and the library does not use this package.
 """

@@ -1,8 +1,7 @@
-"""The plug-ins that turn nodes down (§2, §4), each made for one pod and asked for one node at a time.
+"""Filter plugins (§2, §4). Each instance is built for one pod and checks one node at a time.
 
-A plug-in's constructor is its PreFilter: it counts over all nodes what it needs. `filter(node)`
-is its Filter, None if the node will do. `update(pod, node, by)` tells it that a pod came to or
-went from a node meanwhile, as nominated pods and preemption do.
+The constructor is the PreFilter step, which computes counts over all nodes. `filter(node)` is the Filter step.
+`update(pod, node, delta)` adds or removes another pod, for nominated pods and preemption.
 """
 
 from __future__ import annotations
@@ -42,25 +41,25 @@ class Plugin(ABC):
         return type(self).__name__
 
     def skipped(self) -> bool:
-        """Nothing to check for this pod, whatever happens later."""
+        """Return whether PreFilter skips the plugin for this pod."""
         return False
 
     @abstractmethod
     def filter(self, node: Node) -> Status | None:
-        """Why the node won't do, None if it will."""
+        """Return the reason for rejecting the node, or None if it is feasible."""
 
-    def update(self, pod: Pod, node: Node, by: int) -> None:  # noqa: B027  (most need not know)
-        """A pod came (+1) or went (-1). Most plug-ins look at the node itself."""
+    def update(self, pod: Pod, node: Node, by: int) -> None:  # noqa: B027  (optional hook)
+        """Account for an added (+1) or removed (-1) pod. Most plugins read the node directly instead."""
 
     def copy(self) -> Plugin:
         return copy.copy(self)
 
     def resolvable(self, *reasons: str) -> Status:
-        """Preemption might help."""
+        """Return a rejection that preemption might resolve."""
         return Status(UNSCHEDULABLE, self.name, list(reasons))
 
     def final(self, *reasons: str) -> Status:
-        """Preemption cannot help."""
+        """Return a rejection that preemption cannot resolve."""
         return Status(UNRESOLVABLE, self.name, list(reasons))
 
 
@@ -103,7 +102,7 @@ class NodeAffinity(Plugin):
         return None
 
     def narrowed(self) -> set[str] | None:
-        """The node names that the required terms leave, None for all: each term must name some."""
+        """Return the node names that the required terms allow, or None unless every term lists names."""
         names: set[str] = set()
         terms = (self.pod.required_node_affinity or {}).get("nodeSelectorTerms") or []
         for term in terms:
@@ -135,7 +134,7 @@ class NodeResourcesFit(Plugin):
             reasons.append("Too many pods")
         for name in self.checked(request):
             allocatable = node.allocatable.get(name, 0)
-            # An over-committed node still takes a pod that asks for none of the scarce resource.
+            # An overcommitted node still accepts a pod that does not request the exhausted resource.
             if request[name] and request[name] > allocatable - node.requested(name):
                 reasons.append(f"Insufficient {name}")
                 hopeless = hopeless or request[name] > allocatable
@@ -158,7 +157,7 @@ class NodeResourcesFit(Plugin):
 
 
 class Constraint:
-    """One topology spread constraint, defaults filled in and matchLabelKeys folded into its selector."""
+    """A topology spread constraint, with defaults applied and matchLabelKeys merged into its selector."""
 
     def __init__(self, obj: Object, pod: Pod, selector: Object | None) -> None:
         self.pod = pod
@@ -183,14 +182,14 @@ class Constraint:
         return pod.namespace == self.pod.namespace and selector_matches(self.selector, pod.labels)
 
     def count(self, node: Node) -> int:
-        """Matching pods on a node. The slip of v1.34: a selector that matches all counts none."""
+        """Count the matching pods on a node. As in v1.34, an empty selector counts no pods."""
         if self.selector is None or not requirements(self.selector):
             return 0
         return sum(not pod.terminating and self.matches(pod) for pod in node.pods)
 
 
 def spread_constraints(cluster: Cluster, pod: Pod, when: str) -> list[Constraint]:
-    """The pod's own constraints; if it has none of any kind, the defaults."""
+    """Return the pod's constraints of one kind, or the defaults if it has no constraints at all."""
     own = pod.spec.get("topologySpreadConstraints") or []
     if own:
         found = [Constraint(obj, pod, obj.get("labelSelector")) for obj in own]
@@ -214,7 +213,7 @@ def default_constraints(cluster: Cluster) -> list[Object]:
 
 
 def default_selector(cluster: Cluster, pod: Pod) -> Object:
-    """The selectors of the services that select the pod, AND that of the controller that owns it."""
+    """Combine (AND) the selectors of the pod's services and of its controller."""
     labels: dict[str, str] = {}
     for service in cluster.services:
         wanted = service["spec"].get("selector")
@@ -232,7 +231,7 @@ def default_selector(cluster: Cluster, pod: Pod) -> Object:
             ):
                 selector = obj["spec"].get("selector") or {}
                 if owner["kind"] == "ReplicationController":
-                    labels.update(selector)  # a plain map, as a service's
+                    labels.update(selector)  # a plain map, as in a Service
                 else:
                     expressions += requirements(selector)
         break  # a pod has one controller
@@ -244,13 +243,13 @@ class PodTopologySpread(Plugin):
         super().__init__(cluster, pod)
         self.constraints = spread_constraints(cluster, pod, "DoNotSchedule")
         self.counts: list[Counter[str]] = [Counter() for _ in self.constraints]
-        # All nodes that have the keys define values: cordoned and full ones too.
+        # Every node with all topology keys defines a domain, including cordoned and full nodes.
         for node in cluster.nodes:
             for constraint, counts in self.countable(node):
                 counts[node.labels[constraint.key]] += constraint.count(node)
 
     def countable(self, node: Node) -> list[tuple[Constraint, Counter[str]]]:
-        """The constraints for which this node counts."""
+        """Return the constraints that include this node, with their counts."""
         if any(constraint.key not in node.labels for constraint in self.constraints):
             return []
         return [(c, n) for c, n in zip(self.constraints, self.counts, strict=True) if c.includes(node)]
@@ -272,8 +271,8 @@ class PodTopologySpread(Plugin):
         return None
 
     def update(self, pod: Pod, node: Node, by: int) -> None:
-        # Doesn't ask whether the pod terminates or whether the selector is empty (§5): a pod
-        # that was never counted lowers the count when it goes.
+        # Terminating pods and empty selectors are not checked here (§5), so removing a pod that was never counted still
+        # lowers the count.
         for constraint, counts in self.countable(node):
             if constraint.matches(pod):
                 counts[node.labels[constraint.key]] += by
@@ -284,11 +283,11 @@ class PodTopologySpread(Plugin):
         return twin
 
 
-# -- affinity to pods ------------------------------------------------------------
+# -- inter-pod affinity ----------------------------------------------------------
 
 
 class Term:
-    """One pod (anti-)affinity term of a pod, with its weight if it is only preferred."""
+    """A pod affinity or anti-affinity term. Only preferred terms have a weight."""
 
     def __init__(self, owner: Pod, obj: Object, weight: int = 0) -> None:
         self.key: str = obj["topologyKey"]
@@ -300,7 +299,7 @@ class Term:
             self.namespaces = {owner.namespace}
 
     def resolved(self, cluster: Cluster) -> Term:
-        """The term of an incoming pod: its namespace selector becomes names of known namespaces."""
+        """Return a copy with the namespace selector resolved to known namespaces, for the incoming pod."""
         twin = copy.copy(self)
         if self.namespace_selector and requirements(self.namespace_selector):
             for name, labels in cluster.namespaces.items():
@@ -309,8 +308,10 @@ class Term:
         return twin
 
     def matches(self, pod: Pod, namespace_labels: Object) -> bool:
-        """namespace_labels: those of the pod's namespace, for existing pods' terms. The slip of v1.34:
-        for the incoming pod's terms they are empty, and the selector is tried all the same.
+        """Return whether the term selects the pod.
+
+        For terms of existing pods, `namespace_labels` holds the labels of the pod's namespace. For terms of the
+        incoming pod, v1.34 passes empty labels and still evaluates the namespace selector.
         """
         there = pod.namespace in self.namespaces or selector_matches(self.namespace_selector, namespace_labels)
         return there and selector_matches(self.selector, pod.labels)
@@ -355,7 +356,7 @@ class InterPodAffinity(Plugin):
             pair = (term.key, node.labels[term.key])
             counts[pair] += by
             if not counts[pair]:
-                del counts[pair]  # so that "empty" means no match anywhere
+                del counts[pair]  # an empty counter must mean no match anywhere
 
     def skipped(self) -> bool:
         return not (self.existing or self.affinity or self.anti_affinity)
@@ -375,7 +376,7 @@ class InterPodAffinity(Plugin):
             return False
         if all(self.wanted[term.key, node.labels[term.key]] > 0 for term in self.affinity):
             return True
-        # The first of a group that wants its own company may go anywhere.
+        # The first pod of a group with affinity to itself may be placed anywhere.
         return not self.wanted and all(term.matches(self.pod, {}) for term in self.affinity)
 
     def copy(self) -> Plugin:
@@ -385,9 +386,9 @@ class InterPodAffinity(Plugin):
         return twin
 
 
-# -- all together ----------------------------------------------------------------
+# -- running the filters ---------------------------------------------------------
 
-# §2's order, without the plug-ins for volumes and claims.
+# In the order of §2, without the volume and resource claim plugins.
 FILTERS: list[type[Plugin]] = [
     NodeUnschedulable,
     NodeName,
@@ -401,7 +402,7 @@ FILTERS: list[type[Plugin]] = [
 
 
 def prepare(cluster: Cluster, pod: Pod) -> list[Plugin]:
-    """PreFilter of all: what is skipped stays out, and nominated pods cannot wake it up (§2)."""
+    """Run PreFilter and return the plugins that are not skipped. Nominated pods do not undo a skip (§2)."""
     return [plugin for plugin in (make(cluster, pod) for make in FILTERS) if not plugin.skipped()]
 
 
@@ -414,7 +415,7 @@ def first_failure(plugins: list[Plugin], node: Node) -> Status | None:
 
 
 def check(cluster: Cluster, plugins: list[Plugin], pod: Pod, node: Node) -> Status | None:
-    """All filters, first with the pods that are nominated to the node, then without; both must pass (§2)."""
+    """Run all filters with the node's nominated pods, then without them. Both runs must pass (§2)."""
     nominated = [
         other
         for other in cluster.nominated

@@ -1,8 +1,8 @@
-"""What hypothesis draws: whole scenarios in native Kubernetes objects, small and made to collide.
+"""Hypothesis strategies for small scheduling scenarios made of Kubernetes objects.
 
-Few nodes, zones, labels and values, so that selectors, domains, ports and images meet; and what
-is missing, empty, spelled oddly or doesn't parse, as each rule has its corners there. A scenario
-has the features that it is asked for, each of which an own part of the objects belongs to.
+Scenarios use few nodes, zones, labels and values, so that selectors, domains, ports and images often overlap. They
+include missing, empty, unusually formatted and invalid values to cover edge cases. Each feature enables a separate part
+of the objects.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ IMAGES = (
 IPS = ("", "0.0.0.0", "10.0.0.1", "10.0.0.2", "::", "127.0.0.1")
 TAINTS = ("dedicated", "gpu", "node.kubernetes.io/unschedulable")
 
-# The parts that a scenario may have; `scenarios` takes a choice of them.
+# Optional parts of a scenario. `scenarios` takes a subset.
 FEATURES = (
     "amounts", "resize", "taints", "node affinity", "ports", "images", "spread", "defaults", "pod affinity",
     "nominated", "priorities", "arguments",
@@ -46,10 +46,10 @@ FEATURES = (
 
 
 class Maker:
-    """Makes objects by choices of numbers. Every choice's first option is the plainest: examples shrink to it.
+    """Build objects from integer choices. The first option is always the simplest, so examples shrink to it.
 
-    number   : gives a number between two, which it may be: hypothesis' or a generator's
-    features : some of FEATURES
+    number : returns an integer between two inclusive bounds, from Hypothesis or a random generator
+    features : a subset of FEATURES
     """
 
     def __init__(self, number: Callable[[int, int], int], features: Iterable[str]) -> None:
@@ -69,7 +69,7 @@ class Maker:
         return options[self.number(0, len(options) - 1)]
 
     def some(self, options: Iterable[T], most: int, least: int = 0) -> list[T]:
-        """Distinct ones, in any order."""
+        """Return distinct options in random order."""
         left, taken = list(dict.fromkeys(options)), []
         for _ in range(min(self.number(least, most), len(left))):
             taken.append(left.pop(self.number(0, len(left) - 1)))
@@ -78,7 +78,7 @@ class Maker:
     # -- quantities ------------------------------------------------------------
 
     def quantity(self, exact: Fraction) -> Any:
-        """A spelling of an amount, as texts and as bare JSON numbers."""
+        """Return the amount in a random notation, as a string or a JSON number."""
         milli = exact * 1000
         assert milli.denominator <= 10, exact
         decimal = Decimal(int(exact * 10_000)) / 10_000
@@ -91,7 +91,7 @@ class Maker:
         return self.pick(*spellings)
 
     def amounts(self, names: Iterable[str], missing: int = 35) -> Json:
-        """A resource list that lacks some of these names."""
+        """Return a resource list that omits each name with a probability of `missing` percent."""
         return {name: self.quantity(self.pick(*_amounts_of(name))) for name in names if not self.chance(missing)}
 
     # -- nodes -----------------------------------------------------------------
@@ -130,7 +130,7 @@ class Maker:
         return taint if value is None else {**taint, "value": value}
 
     def make_unready(self, spec: Json, status: Json) -> None:
-        """The Ready condition and the taints that the control plane sets by it, not always both."""
+        """Set the Ready condition to False or Unknown, and usually add the corresponding taints."""
         said, key = self.pick(("False", "not-ready"), ("Unknown", "unreachable"))
         status["conditions"] = [{"type": "Ready", "status": said}]
         effects = self.pick(("NoSchedule", "NoExecute"), ("NoExecute",), ("PreferNoSchedule",), ())
@@ -154,7 +154,7 @@ class Maker:
     # -- pods ------------------------------------------------------------------
 
     def pod(self, name: str) -> Json:
-        """A pod that waits for a node."""
+        """Return a pending pod."""
         containers = [self.container(f"c{i}") for i in range(self.pick(1, 1, 2, 3))]
         labels = self.labels()
         spec: Json = {"containers": containers}
@@ -182,7 +182,7 @@ class Maker:
         return "default" if self._tight and self.chance(60) else self.pick(*NAMESPACES)
 
     def bound(self, name: str, nodes: list[str]) -> Json:
-        """A pod on a node, which may have finished, be leaving, or be of a node that isn't there."""
+        """Return a bound pod, which may be finished, terminating or bound to an unknown node."""
         pod = self.pod(name)
         pod["spec"]["nodeName"] = "unknown" if self.chance(4) else self.pick(*nodes)
         pod["status"]["phase"] = "Running" if self.chance(75) else self.pick("Pending", "Succeeded", "Failed")
@@ -191,7 +191,7 @@ class Maker:
             target = self.pick("PreemptionByScheduler", "PreemptionByScheduler", "EvictionByEvictionAPI")
             said = {"type": "DisruptionTarget", "status": self.pick("True", "True", "False"), "reason": target}
             pod["status"].setdefault("conditions", []).append(said)
-        # Always a start: of two pods without one, kube-scheduler takes the time of asking, which no verdict says.
+        # Always set a start time. Without one, kube-scheduler uses the current time, which is not reproducible.
         pod["status"]["startTime"] = f"2026-01-01T00:00:0{self.number(0, 2)}Z"
         return pod
 
@@ -219,7 +219,7 @@ class Maker:
         return {**port, "hostIP": ip} if ip else port
 
     def pod_amounts(self) -> Json:
-        """Init containers, sidecars, pod-level requests and overhead."""
+        """Return init containers, sidecars, pod-level requests and overhead."""
         more: Json = {}
         if self.chance(40):
             more["initContainers"] = []
@@ -233,7 +233,7 @@ class Maker:
         return more
 
     def resize_status(self, spec: Json) -> Json:
-        """What the kubelet reports of a pod's containers in the course of a resize."""
+        """Return the pod status that the kubelet reports during an in-place resize."""
         reasons = self.some(("Infeasible", "Deferred"), 2)
         status: Json = {"conditions": [{"type": "PodResizePending", "reason": reason} for reason in reasons]}
         for field, containers in (("containerStatuses", "containers"), ("initContainerStatuses", "initContainers")):
@@ -271,7 +271,7 @@ class Maker:
     # -- rules -----------------------------------------------------------------
 
     def label_selector(self) -> Json | None:
-        """Absent, empty, by labels, by expressions; of pods' labels."""
+        """Return a pod label selector: absent, empty, or with labels, expressions or both."""
         return self.selector_of((("app", ("x", "y", "")), ("v", ("1", "2")), ("team", ("a", "b")), ("none", ("1",))))
 
     def selector_of(self, values: tuple[tuple[str, tuple[str, ...]], ...]) -> Json | None:
@@ -292,7 +292,7 @@ class Maker:
         return rule if operator in ("Exists", "DoesNotExist") else {**rule, "values": self.some(values, 2, least=1)}
 
     def node_rule(self, *, sound: bool) -> Json:
-        """A requirement of a node selector term; one that isn't `sound` may not parse."""
+        """Return a node selector requirement. Unless `valid` is set, it may fail to parse."""
         if not sound and self.chance(12):
             operator = self.pick("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt", "Near")
             values = self.pick([], ["7"], ["1", "7"], ["x9"], ["9223372036854775808"], ["0x1"], [" 7"], [""])
@@ -316,7 +316,7 @@ class Maker:
         return term
 
     def preferred_nodes(self) -> list[Json]:
-        # kube-scheduler fails on a preferred term that doesn't parse: no verdict says what then.
+        # kube-scheduler returns an error for an invalid preferred term, so there is no result to compare with.
         return [
             {"weight": self.pick(1, 2, 50, 100, 0), "preference": self.node_term(sound=True)}
             for _ in range(self.number(1, 3))
@@ -356,7 +356,7 @@ class Maker:
         return term
 
     def constraint(self) -> Json:
-        """One topology spread constraint."""
+        """Return a topology spread constraint."""
         when = self.pick("DoNotSchedule", "ScheduleAnyway")
         constraint: Json = {"topologyKey": self.pick(*TOPOLOGY), "maxSkew": self.pick(1, 1, 2, 5)}
         constraint["whenUnsatisfiable"] = when
@@ -376,7 +376,7 @@ class Maker:
     # -- other objects -----------------------------------------------------------
 
     def namespaces(self) -> list[Json]:
-        """Those that are known: not all, or none."""
+        """Return a possibly empty subset of the namespaces."""
         known = self.some(("default", "prod", "dev", "empty"), 4)
         return [{"metadata": {"name": name, "labels": self.namespace_labels(name)}} for name in known]
 
@@ -389,7 +389,7 @@ class Maker:
         return self.pick({"app": "x"}, {"v": "1"}, {"app": "x", "v": "1"}, {"app": ""}, {}, None)
 
     def controllers(self) -> Json:
-        """Services, and what pods are owned by."""
+        """Return services and the controllers that own pods."""
         lists: Json = {}
         for kind, plain in (
             ("services", True), ("replicationControllers", True), ("replicaSets", False), ("statefulSets", False),
@@ -411,7 +411,7 @@ class Maker:
         return {"metadata": {"name": name, "namespace": self.namespace()}, "spec": spec, "status": status}
 
     def arguments(self) -> list[Json]:
-        """pluginConfig: of each plug-in that takes arguments, some."""
+        """Return a pluginConfig for a random subset of the plugins that take arguments."""
         makers = {
             "NodeAffinity": self.node_affinity_arguments,
             "NodeResourcesFit": self.fit_arguments,
@@ -430,7 +430,7 @@ class Maker:
         return {"addedAffinity": added}
 
     def resources(self, weights: tuple[int | None, ...]) -> list[Json]:
-        """Names in any order, weights that may be missing."""
+        """Return resource names in random order, with optional weights."""
         names = self.some(("cpu", "memory", "ephemeral-storage", *SCALARS, "pods"), 4)
         weighted = [(name, self.pick(*weights)) for name in names]
         return [{"name": name} | ({} if weight is None else {"weight": weight}) for name, weight in weighted]
@@ -464,7 +464,7 @@ class Maker:
             constraints[constraint["topologyKey"], constraint["whenUnsatisfiable"]] = constraint
         return {"defaultingType": "List", "defaultConstraints": list(constraints.values())}
 
-    # -- a whole scenario ---------------------------------------------------------
+    # -- complete scenarios -------------------------------------------------------
 
     def scenario(self, category: str) -> Json:
         self._tight = category == "preemption"
@@ -513,24 +513,24 @@ def _amounts_of(name: str) -> tuple[Fraction, ...]:
 
 @st.composite
 def scenarios(draw: st.DrawFn, *features: str, category: str = "mixed") -> Json:
-    """Scenarios that have these features."""
+    """Generate scenarios with the given features."""
     return Maker(_drawn(draw), features).scenario(category)
 
 
 @st.composite
 def mixed_scenarios(draw: st.DrawFn, category: str = "mixed") -> Json:
-    """Scenarios that have some of all features."""
+    """Generate scenarios with a random subset of the features."""
     return _mixed(_drawn(draw), category)
 
 
 @st.composite
 def nodes(draw: st.DrawFn, name: str) -> Json:
-    """One node with all that nodes may have."""
+    """Generate a node with all features enabled."""
     return Maker(_drawn(draw), FEATURES).node(name)
 
 
 def random_scenario(seed: int, category: str = "mixed") -> Json:
-    """As `mixed_scenarios`, ten times as fast and evenly: to try very many. It doesn't shrink."""
+    """Like `mixed_scenarios`, but uniformly sampled, ten times faster and without shrinking."""
     return _mixed(random.Random(seed).randint, category)
 
 
@@ -539,14 +539,14 @@ def _drawn(draw: st.DrawFn) -> Callable[[int, int], int]:
 
 
 def _mixed(number: Callable[[int, int], int], category: str) -> Json:
-    # All at once, and one hides the other; and where pods can't go anyway, none has to go for them.
+    # Use a subset, because one filter can mask another. Taints and node affinity often rule out preemption.
     features = [feature for feature in FEATURES if number(0, 2) == 2]
     if category == "preemption" and number(0, 2):
         features = [feature for feature in features if feature not in ("taints", "node affinity")]
     return Maker(number, features).scenario(category)
 
 
-# A plug-in, or two that answer the same question, and the features that it looks at.
+# Plugin, or pair of related plugins -> the features that it depends on.
 PLUGINS: dict[str, tuple[str, ...]] = {
     "NodeUnschedulable and TaintToleration": ("taints",),
     "NodeAffinity": ("node affinity", "arguments"),

@@ -24,7 +24,7 @@ LABEL_VALUE = re.compile(r"([A-Za-z0-9]([-_.A-Za-z0-9]{0,61}[A-Za-z0-9])?)?")
 
 
 class Status(NamedTuple):
-    """Why a node was turned down."""
+    """The reason for rejecting a node."""
 
     code: str
     plugin: str
@@ -32,17 +32,17 @@ class Status(NamedTuple):
 
 
 def int64(value: int) -> int:
-    """Go's integers are 64 bits wide and wrap around; Python's are as wide as they need be."""
+    """Wrap around like Go's int64."""
     return (value + 2**63) % 2**64 - 2**63
 
 
 def divide(a: int, b: int) -> int:
-    """Go's `/`: towards zero."""
+    """Divide like Go, truncating toward zero."""
     return abs(a) // abs(b) * (1 if (a < 0) == (b < 0) else -1)
 
 
 def round_half_away(value: float) -> int:
-    """Go's math.Round; Python's round goes to the even neighbour."""
+    """Round like Go's math.Round. Python's `round` rounds half to even."""
     whole = math.trunc(value)
     return whole + (1 if value > 0 else -1) if abs(value - whole) >= 0.5 else whole
 
@@ -68,13 +68,13 @@ def plus(a: Amounts, b: Amounts) -> Amounts:
 
 
 def maximum(*parts: Amounts) -> Amounts:
-    """The largest of each resource, among those that name it."""
+    """Return the maximum of each resource over the parts that contain it."""
     names = {name for part in parts for name in part}
     return {name: max(part[name] for part in parts if name in part) for name in names}
 
 
 def whole(exact: Amounts) -> Vector:
-    """Milli-CPU, and units of all else, rounded up once; names that the scheduler doesn't count are gone."""
+    """Round up to milli-CPU or whole units, and drop the resources that the scheduler does not count."""
     counted = {name for name in exact if name in ("cpu", "memory", "ephemeral-storage") or is_scalar(name)}
     return {name: round_up(exact[name] * (1000 if name == "cpu" else 1)) for name in counted}
 
@@ -83,7 +83,7 @@ def whole(exact: Amounts) -> Vector:
 
 
 def requirement_matches(requirement: Object, labels: Object) -> bool:
-    """One matchExpression of a label selector."""
+    """Evaluate one matchExpression of a label selector."""
     key, operator, values = requirement["key"], requirement["operator"], requirement.get("values") or []
     if operator == "In":
         return key in labels and labels[key] in values
@@ -97,7 +97,7 @@ def requirement_matches(requirement: Object, labels: Object) -> bool:
 
 
 def requirements(selector: Object) -> list[Object]:
-    """matchLabels and matchExpressions, all as expressions."""
+    """Return matchLabels and matchExpressions as one list of expressions."""
     pairs = (selector.get("matchLabels") or {}).items()
     equal = [{"key": key, "operator": "In", "values": [value]} for key, value in pairs]
     return equal + list(selector.get("matchExpressions") or [])
@@ -109,15 +109,15 @@ def selector_matches(selector: Object | None, labels: Object) -> bool:
 
 
 def parse_int64(text: str) -> int | None:
-    """A base-10 int64, None if it is none."""
+    """Parse a base-10 int64, or return None if the text is invalid."""
     value = int(text) if INTEGER.fullmatch(text) else 2**63
     return value if -(2**63) <= value < 2**63 else None
 
 
 def node_requirement_matches(requirement: Object, labels: Object) -> bool:
-    """One matchExpression of a node selector: a label selector's operators, and Gt and Lt.
+    """Evaluate one matchExpression of a node selector, which also supports Gt and Lt.
 
-    What doesn't parse matches nothing, and so does its term.
+    An invalid expression matches nothing, so its term matches nothing.
     """
     key, operator, values = requirement["key"], requirement["operator"], requirement.get("values") or []
     if not all(map(LABEL_VALUE.fullmatch, values)):
@@ -133,7 +133,7 @@ def node_requirement_matches(requirement: Object, labels: Object) -> bool:
 
 
 def field_matches(requirement: Object, node_name: str) -> bool:
-    """One matchField: only the name, and exactly one value."""
+    """Evaluate one matchField. Only `metadata.name` with exactly one value can match."""
     values = requirement.get("values") or []
     if requirement["key"] != "metadata.name" or len(values) != 1:
         return False
@@ -151,7 +151,7 @@ def node_term_matches(term: Object, node: Node) -> bool:
 
 
 def node_selector_matches(selector: Object | None, node: Node) -> bool:
-    """Terms are ORed. No selector at all asks for nothing."""
+    """Terms are ORed. An absent selector matches every node."""
     return selector is None or any(node_term_matches(term, node) for term in selector.get("nodeSelectorTerms") or [])
 
 
@@ -167,7 +167,7 @@ def tolerates(toleration: Object, taint: Object) -> bool:
 
 
 def untolerated(taints: Iterable[Object], tolerations: list[Object], effects: tuple[str, ...]) -> list[Object]:
-    """The taints of these effects that no toleration tolerates, in order."""
+    """Return the untolerated taints with the given effects, in order."""
     return [t for t in taints if t["effect"] in effects and not any(tolerates(x, t) for x in tolerations)]
 
 
@@ -175,7 +175,7 @@ def untolerated(taints: Iterable[Object], tolerations: list[Object], effects: tu
 
 
 class Pod:
-    """A v1 Pod and what the scheduler makes of it. Vectors are worked out once, as the objects never change."""
+    """A v1 Pod as the scheduler sees it. Request vectors are cached, because the objects never change."""
 
     def __init__(self, obj: Object) -> None:
         self.object = obj
@@ -194,7 +194,7 @@ class Pod:
         self.affinity: Object = self.spec.get("affinity") or {}
 
     def pod_terms(self, kind: str, when: str) -> list[Object]:
-        """podAffinity's or podAntiAffinity's required or preferred terms."""
+        """Return the required or preferred terms of podAffinity or podAntiAffinity."""
         return (self.affinity.get(kind) or {}).get(when) or []
 
     @property
@@ -206,7 +206,7 @@ class Pod:
         return (self.affinity.get("nodeAffinity") or {}).get(PREFERRED) or []
 
     def may_run_on(self, node: Node) -> bool:
-        """nodeSelector AND required node affinity."""
+        """Return whether the node matches both nodeSelector and the required node affinity."""
         wanted = self.spec.get("nodeSelector") or {}
         return all(node.labels.get(k) == v for k, v in wanted.items()) and node_selector_matches(
             self.required_node_affinity, node
@@ -238,13 +238,13 @@ class Pod:
         plain = self.total(use_status=True)
         defaults = DEFAULTS
         if self.pod_level:
-            # Only what nobody names at all, neither the pod nor any container.
+            # Defaults apply only to resources that neither the pod nor any container requests.
             defaults = {name: amount for name, amount in DEFAULTS.items() if name not in plain}
         return whole(self.total(use_status=True, defaults=defaults))
 
     @cached_property
     def fit_score_request(self) -> Vector:
-        # The slip of v1.34: the pod's own level is passed over here, and only here.
+        # v1.34 ignores pod-level requests here, and only here.
         return whole(self.total(use_status=False, defaults=DEFAULTS, use_pod_level=False))
 
     @property
@@ -253,7 +253,7 @@ class Pod:
         return {n: a for n, a in requests.items() if n in ("cpu", "memory") or n.startswith("hugepages-")}
 
     def total(self, use_status: bool, defaults: Object | None = None, use_pod_level: bool = True) -> Amounts:
-        """The pod's exact request vector, by the five steps of §1."""
+        """Return the pod's exact request vector, following the five steps of §1."""
         total: Amounts = {}
         for container in self.containers:
             total = plus(total, self.container_request(container, use_status, defaults))
@@ -307,7 +307,7 @@ class Node:
         self.allocatable = whole(exact)
         self.allowed_pods = round_up(exact.get("pods", Fraction(0)))
         self.pods: list[Pod] = []
-        # A set (§4 NodePorts): of two pods on one port, the first to go frees it.
+        # A set (§4 NodePorts): if two pods use the same port, removing either one frees it.
         self.used_ports: set[tuple[str, str, int]] = set()
         for pod in pods:
             self.add(pod)
@@ -333,7 +333,7 @@ class Node:
 
 
 class Cluster:
-    """All that the scheduler has in its caches: the scenario's objects without the pod to schedule."""
+    """The scheduler's caches: all objects of a scenario except the pod to schedule."""
 
     def __init__(self, scenario: Object) -> None:
         def items(kind: str) -> list[Object]:
@@ -342,7 +342,7 @@ class Cluster:
         self.nodes = [Node(obj) for obj in items("nodes")]
         by_name = {node.name: node for node in self.nodes}
         for pod in map(Pod, items("pods")):
-            # Finished pods do not exist (§1); neither do pods of nodes that do not.
+            # Finished pods (§1) and pods on unknown nodes are ignored.
             if not pod.finished and pod.spec.get("nodeName") in by_name:
                 by_name[pod.spec["nodeName"]].add(pod)
         self.nominated = [Pod(obj) for obj in items("nominatedPods")]

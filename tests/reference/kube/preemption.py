@@ -1,4 +1,4 @@
-"""DefaultPreemption (§5): which pods would have to go, on which node."""
+"""DefaultPreemption (§5): select the victims and the node to nominate."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.reference.kube.objects import (
     selector_matches,
 )
 
-NOW = "9999-12-31T23:59:59Z"  # a pod that hasn't started yet starts after all that have
+NOW = "9999-12-31T23:59:59Z"  # a pod without a start time sorts after all started pods
 
 
 def preempt(
@@ -27,10 +27,10 @@ def preempt(
     rejected: dict[str, Status],
     limit: tuple[int, int] = (100, 0),
 ) -> dict[str, Any]:
-    """`rejected`: why each node was turned down; `plugins`: the filters as prepared for the pod.
+    """Run preemption, given the pod's filter `plugins` and the status of each `rejected` node.
 
-    `limit`: the search may stop at this percentage of the nodes, or this number if that is more. It starts
-    at the first node: where kube-scheduler starts at random, any node will do.
+    `limit` is (percentage of nodes, minimum number): the search may stop after finding the larger of the two numbers of
+    candidates. It starts at the first node, whereas kube-scheduler starts at a random one.
     """
     nobody: dict[str, Any] = {"nominatedNode": "", "nominatedTies": [], "victims": [], "candidates": {}}
     result = {"ran": True, "code": UNSCHEDULABLE, **nobody}
@@ -48,7 +48,7 @@ def preempt(
         if isinstance(outcome, Status):
             failed[node.name] = outcome
         elif outcome[1] == 0 or sum(violations > 0 for _, violations in found.values()) < enough:
-            found[node.name] = outcome  # the list of those that break budgets has an end
+            found[node.name] = outcome  # the list of candidates that violate budgets is bounded
     if failed:
         result["nonCandidates"] = {name: not_a_candidate(status) for name, status in failed.items()}
     if not found:
@@ -66,13 +66,13 @@ def preempt(
 
 
 def fit_message(nodes: int, reasons: list[str], prefilter: str = "") -> str:
-    """The fit error's text (§2): each reason with how often it was given, sorted as strings."""
+    """Format the FitError message (§2): each reason with its count, sorted as strings."""
     counted = sorted(f"{reasons.count(reason)} {reason}" for reason in set(reasons))
     return f"0/{nodes} nodes are available: {prefilter or ', '.join(counted)}."
 
 
 def post_filter_message(message: str) -> str:
-    """DynamicResources' PostFilter speaks before DefaultPreemption's."""
+    """Prefix the message of DynamicResources, whose PostFilter runs before DefaultPreemption."""
     return f"no new claims to deallocate, preemption: {message}"
 
 
@@ -101,17 +101,17 @@ def goes_by_preemption(pod: Pod) -> bool:
 
 
 def start_time(pod: Pod) -> str:
-    """RFC 3339 in UTC and whole seconds sorts as text."""
+    """Return the start time. RFC 3339 timestamps in UTC and whole seconds sort correctly as strings."""
     return pod.status.get("startTime") or NOW
 
 
 def importance(pod: Pod) -> tuple[int, str]:
-    """Sorts the most important first: highest priority, then longest running."""
+    """Return a sort key that orders pods by highest priority, then earliest start."""
     return -pod.priority, start_time(pod)
 
 
 def dry_run(cluster: Cluster, plugins: list[Plugin], pod: Pod, node: Node) -> tuple[list[Pod], int] | Status:
-    """The victims on a node, most important first, and how many of them break a budget."""
+    """Return a node's victims, most important first, and the number that violate a disruption budget."""
     trial, told = node.copy(), [plugin.copy() for plugin in plugins]
 
     def move(other: Pod, by: int) -> None:
@@ -144,7 +144,7 @@ def dry_run(cluster: Cluster, plugins: list[Plugin], pod: Pod, node: Node) -> tu
 
 
 def breaking_budgets(budgets: list[Object], pods: list[Pod]) -> list[Pod]:
-    """The pods, in order, that find a budget used up; each charges all budgets that match it."""
+    """Return the pods whose eviction, in order, violates a budget. Each pod uses all matching budgets."""
     allowed = [budget["status"].get("disruptionsAllowed", 0) for budget in budgets]
     violating = []
     for pod in pods:
@@ -157,7 +157,7 @@ def breaking_budgets(budgets: list[Object], pods: list[Pod]) -> list[Pod]:
 
 
 def budgets_after(budgets: list[Object], pod: Pod) -> list[Object]:
-    """What the disruption controller makes of them once a pod is gone: one that was leaving wasn't counted."""
+    """Return the budgets after a pod is deleted. A terminating pod was not counted, so it uses none."""
     left = []
     for budget in budgets:
         used = int(bool(pod.labels) and protects(budget, pod) and not pod.terminating)
@@ -177,7 +177,7 @@ def protects(budget: Object, pod: Pod) -> bool:
 
 
 def choose(found: dict[str, tuple[list[Pod], int]]) -> list[str]:
-    """The names left after all criteria, sorted; the scheduler takes any of them."""
+    """Return the sorted names of the nodes that tie on all criteria. The scheduler may pick any of them."""
     criteria = [
         lambda victims, violations: violations,
         lambda victims, violations: victims[0].priority,
@@ -193,5 +193,5 @@ def choose(found: dict[str, tuple[list[Pod], int]]) -> list[str]:
 
 
 def earliest_start(victims: list[Pod]) -> str:
-    """Of those with the highest priority."""
+    """Return the earliest start time among the victims with the highest priority."""
     return min(start_time(victim) for victim in victims if victim.priority == victims[0].priority)

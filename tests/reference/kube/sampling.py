@@ -1,4 +1,4 @@
-"""Which nodes a search comes to (§2): zone by zone in turn, from where the last one ended, until enough will do."""
+"""Node sampling (§2): visit zones round-robin, from where the last search ended, until enough nodes are feasible."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ ZONES = ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"
 
 @dataclass
 class Search:
-    """nodes : how many there are in all; start : where the next search begins."""
+    """Search state. `nodes` is the cluster size, and `start` is the index at which the next search begins."""
 
     nodes: int
     percentage: int
@@ -25,7 +25,7 @@ class Search:
         for place in range(len(order)):
             node = order[(self.start + place) % len(order)]
             if node.name in will_do and sum(other.name in will_do for other in come_to) == wanted:
-                break  # the one too many, by which it ends, is looked at again first
+                break  # the next search starts at this surplus feasible node
             come_to.append(node)
         self.start = (self.start + len(come_to)) % self.nodes
         return come_to

@@ -1,4 +1,4 @@
-"""A scenario's `expect`, computed: one pod's whole cycle, or a sequence of pods."""
+"""Compute the `expect` section of a scenario, for one scheduling cycle or a sequence of pods."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Expectation = dict[str, Any]
 
 
 def expectation(scenario: Object) -> Expectation:
-    """What kube-scheduler would have been seen to do, without `nodeOrder` and `preFilter.skipped`."""
+    """Return kube-scheduler's expected result, without `nodeOrder` and `preFilter.skipped`."""
     cluster = Cluster(scenario)
     if "pending" in scenario:
         return {"steps": [step(cluster, Pod(obj)) for obj in scenario["pending"]["items"]]}
@@ -35,7 +35,7 @@ Search = Callable[[list[Node], set[str]], list[Node]]
 
 
 def cycle(cluster: Cluster, pod: Pod, search: Search = lambda nodes, will_do: nodes) -> Expectation:
-    """Filter all nodes and score those that will do. search : the nodes that it comes to."""
+    """Filter all nodes, and score the feasible ones among those that `search` visits."""
     plugins = prepare(cluster, pod)
     prefilter, rejected = turned_down(cluster, plugins, pod)
     out: Expectation = {"preFilter": prefilter, "filter": {}}
@@ -70,7 +70,7 @@ def cycle(cluster: Cluster, pod: Pod, search: Search = lambda nodes, will_do: no
 
 
 def turned_down(cluster: Cluster, plugins: list[Plugin], pod: Pod) -> tuple[Expectation, dict[str, tuple[str, Status]]]:
-    """PreFilter's verdict, and the stage and reason for each node that will not do."""
+    """Return the PreFilter result, and the stage and status of each rejected node."""
     names = NodeAffinity(cluster, pod).narrowed()
     if names is not None and not names:
         status = Status(UNRESOLVABLE, "NodeAffinity", ["pod affinity terms conflict"])
@@ -91,7 +91,7 @@ def turned_down(cluster: Cluster, plugins: list[Plugin], pod: Pod) -> tuple[Expe
 
 
 def preemption(cluster: Cluster, pod: Pod, limit: tuple[int, int] = (100, 0)) -> Expectation:
-    """PostFilter: only when no node will do (§5)."""
+    """Run PostFilter if no node is feasible (§5)."""
     plugins = prepare(cluster, pod)
     _, rejected = turned_down(cluster, plugins, pod)
     if len(rejected) < len(cluster.nodes):
@@ -100,7 +100,7 @@ def preemption(cluster: Cluster, pod: Pod, limit: tuple[int, int] = (100, 0)) ->
 
 
 def step(cluster: Cluster, pod: Pod, search: Search = lambda nodes, will_do: nodes) -> Expectation:
-    """One pod of a sequence, bound to the first name of the best."""
+    """Schedule one pod of a sequence, and bind it to the best node, breaking ties by name."""
     result = cycle(cluster, pod, search)
     if "message" in result:
         return {"pod": pod.key, "feasible": 0, "message": result["message"]}
@@ -120,7 +120,7 @@ def step(cluster: Cluster, pod: Pod, search: Search = lambda nodes, will_do: nod
 
 
 def placed_in_turn(cluster: Cluster, pods: list[Pod], limit: tuple[int, int]) -> list[tuple[str, list[str]]]:
-    """(node or "", who had to go) of each pod of a sequence, where victims leave at once."""
+    """Schedule pods in order and return (node or "", victims) for each. Victims are removed immediately."""
     told = []
     for pod in pods:
         chosen, victims = step(cluster, pod).get("chosen", ""), []
@@ -138,7 +138,7 @@ def placed_in_turn(cluster: Cluster, pods: list[Pod], limit: tuple[int, int]) ->
 
 
 def differences(expected: Any, actual: Any, path: str = "") -> Iterator[str]:
-    """Where two expectations are not equal. `nodeOrder` and `preFilter.skipped` inform only."""
+    """Yield the differences between two expectations, ignoring `nodeOrder` and `preFilter.skipped`."""
     if isinstance(expected, dict) and isinstance(actual, dict):
         for key in sorted(set(expected) | set(actual)):
             here = f"{path}/{key}"

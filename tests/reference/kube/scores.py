@@ -1,4 +1,4 @@
-"""The plug-ins that score the nodes that will do (§4). Each gives raw and normalised scores, None if it is skipped."""
+"""Score plugins (§4). Each returns raw and normalized scores for the feasible nodes, or None if it is skipped."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def node_affinity(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores | Non
 
 
 def resources_of(args: Object | None) -> list[tuple[str, int]]:
-    """Names and weights; a weight that is 0 or missing is 1."""
+    """Return resource names and weights. A missing or zero weight defaults to 1."""
     return [(entry["name"], entry.get("weight") or 1) for entry in (args or {}).get("resources") or CPU_MEMORY]
 
 
@@ -94,7 +94,7 @@ def fit_score(pod: Pod, node: Node, kind: str, strategy: Object) -> int:
 
 
 def shape_score(requested: int, allocatable: int, shape: list[Object]) -> int:
-    """The broken line through the shape's points; its scores go to 10."""
+    """Interpolate linearly between the shape's points, scaling its scores from 0-10 to 0-100."""
     x = 100 if requested > allocatable else divide(int64(requested * 100), allocatable)
     points = [(p["utilization"], 10 * p["score"]) for p in shape]
     if x <= points[0][0]:
@@ -122,7 +122,7 @@ def balance(pod: Pod, node: Node, names: list[str]) -> int:
     if len(fractions) == 2:
         deviation = abs((fractions[0] - fractions[1]) / 2)
     elif len(fractions) > 2:
-        total = squares = 0.0  # `sum` adds floats more exactly than Go from Python 3.12 on
+        total = squares = 0.0  # since Python 3.12, `sum` uses compensated summation, unlike Go
         for fraction in fractions:
             total += fraction
         mean = total / len(fractions)
@@ -148,12 +148,12 @@ def image_locality(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores:
 
 
 def image_name(name: str) -> str:
-    """With a tag. A digest has a colon of its own after the last slash."""
+    """Append ":latest" unless the name has a tag or digest, that is, a colon after the last slash."""
     return name if name.rfind(":") > name.rfind("/") else name + ":latest"
 
 
 def spread_size(cluster: Cluster, name: str) -> int:
-    """An image's size, less where few nodes have it; the first node that has it says the size."""
+    """Return an image's size on the first node that has it, scaled by the fraction of nodes that have it."""
     sizes = []
     for node in cluster.nodes:
         here = [image.get("sizeBytes") or 0 for image in node.images if name in (image.get("names") or [])]
@@ -180,7 +180,7 @@ def pod_topology_spread(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores
         if constraint.key == HOSTNAME:
             size = len(candidates)
         else:
-            # A node without the key brings the value "", where keys are not required.
+            # If topology keys are not required, a node without the key belongs to the domain "".
             counts = {node.labels.get(constraint.key, ""): 0 for node in candidates}
             size = len(counts)
             for node in cluster.nodes:
@@ -199,7 +199,7 @@ def pod_topology_spread(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores
     return [rounded.get(node.name, 0) for node in nodes], [normalized.get(node.name, 0) for node in nodes]
 
 
-# -- affinity to pods ------------------------------------------------------------
+# -- inter-pod affinity ----------------------------------------------------------
 
 
 def inter_pod_affinity(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores | None:
@@ -213,7 +213,7 @@ def inter_pod_affinity(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores 
     amounts: dict[tuple[str, str], int] = defaultdict(int)
     for node in cluster.nodes:
         for other in node.pods:
-            # Without preferences of its own only pods with affinities matter: the others add nothing then.
+            # If the incoming pod has no preferred terms, only existing pods with affinity terms contribute.
             for terms, sign in ((wanted, 1), (unwanted, -1)):
                 for term in terms:
                     if term.key in node.labels and term.matches(other, {}):
@@ -233,7 +233,7 @@ def inter_pod_affinity(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores 
     return raw, [math.trunc(100.0 * (float(r - least) / float(most - least))) for r in raw]
 
 
-# §2's weights. Without volumes VolumeBinding is skipped always.
+# Weights from §2. VolumeBinding is always skipped, because scenarios have no volumes.
 SCORES = {
     "TaintToleration": (3, taint_toleration),
     "NodeAffinity": (2, node_affinity),
