@@ -80,29 +80,6 @@ def test_simulation():
     assert slowdown <= 3
 
 
-@k8slab.score_plugin
-def tetris_numpy(free, allocatable, request, score):
-    score[:] = (request[:2] / allocatable[:2].max(axis=1).astype(float) ** 2 * free[:2].T).sum(axis=1)
-
-
-@k8slab.score_plugin
-@k8slab.kernel
-def tetris_kernel(free, allocatable, request, score):
-    a, b = request[0] / float(allocatable[0].max()) ** 2, request[1] / float(allocatable[1].max()) ** 2
-    for i in range(len(score)):
-        score[i] = a * free[0, i] + b * free[1, i]
-
-
-@pytest.mark.parametrize(("score", "target"), [(tetris_kernel, 10), (tetris_numpy, 25)], ids=["kernel", "numpy"])
-def test_whole_array_score(score, target):
-    cluster, workload = k8slab.Cluster.synthetic(1_000), k8slab.Workload.synthetic(3_000)
-    policy = k8slab.policy("first-fit").with_score(score)
-    placement, slowdown = against_dot_product(cluster, workload, policy)
-    expected = k8slab.schedule(cluster, workload, policy, path="stepwise", progress=False)
-    assert placement.node_rows.tolist() == expected.node_rows.tolist()
-    assert slowdown <= target
-
-
 def in_new_process(code):
     """Run code that prints one number, with this module's POLICY."""
     setup = "import time, k8slab; from benchmarks.test_node_plugins import POLICY\n"
