@@ -75,6 +75,8 @@ class LiveCluster:
             if intents is None
             else ReplicatedWorkloads(state, self.rows, intents)
         )
+        # Pods keep exactly the labels of their template unless the policy needs the workload's label.
+        self.workloads.default_spread = False
         self.budgets, self.evictor = draining.budgets, draining.evictor
         self.budgets.set_scales(self.workloads)
         self._scalers: dict[str, HorizontalScaler] = {}
@@ -83,8 +85,13 @@ class LiveCluster:
             self._join(intents)
         control.add(self.workloads)
 
+    def enable_default_spread(self) -> None:
+        """Label the pods of future deployments with their workload, so that default topology spreading applies."""
+        self.workloads.default_spread = True
+
     def enable_preemption(self, policy: Policy, seed: int = 0) -> LivePreemption:
         """Enable preemption under a policy. Victims get their grace period, and budgets are respected."""
+        self.enable_default_spread()  # preemption matches budgets to pods by the same label
         workloads = self.workloads
         preemptor = Preemptor(
             self._state, with_gpu_filters(policy, self._state), self.evictor, self.budgets, self.rows, seed=seed,

@@ -95,6 +95,8 @@ class WorkloadController:
 
     # Admission control for new pods, if enabled.
     gate: AdmissionController | None = None
+    # Whether the pods of new Deployments and StatefulSets get the WORKLOAD label and default topology spreading.
+    default_spread = True
     name = "workloads"
     rank: int = Rank.WORKLOADS
 
@@ -146,7 +148,7 @@ class WorkloadController:
         """Add a workload and return its index. Raises InputError if its name is taken."""
         if spec.name in self._numbers:
             raise InputError(f"two workloads are named {spec.name!r}; expected unique names")
-        if spec.kind in ("Deployment", "StatefulSet"):
+        if self.default_spread and spec.kind in ("Deployment", "StatefulSet"):
             spec = self._with_default_spread(spec)
         owner = len(self._specs)
         self._numbers[spec.name] = owner

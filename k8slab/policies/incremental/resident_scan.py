@@ -56,7 +56,7 @@ class ResidentScan(Scan):
         snapshot, node_plugins = run.snapshot, node_plugins_of(run.policy)
         self._plugin_encoder = PluginEncoder(run.policy, snapshot) if node_plugins else None
         self._reads_usage = any(reads_usage(item.source) for item in node_plugins)
-        super().__init__(problem, run, self._plugin_encoder and self._plugin_encoder.encode(problem))
+        super().__init__(problem, run, None if self._plugin_encoder is None else self._plugin_encoder.encode(problem))
         self._state = state
         self._devices = devices
         self._table = PodClassTable(snapshot.pods, label_keys)

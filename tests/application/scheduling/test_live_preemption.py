@@ -6,6 +6,7 @@ import pytest
 
 from k8slab import Cluster, KubernetesOrchestrator, PodPhase, Simulation, Workload
 from k8slab.infrastructure import VirtualClock
+from k8slab.policies.incremental.service import PlacementService
 from tests.support.orchestrators import Trio
 from tests.support.repositories import PlainNodes, PlainPods, assert_accounts_balance, pod
 
@@ -156,7 +157,7 @@ def test_live_preemption_matches_simulation(orchestrator, clock):
     ).with_times([10**9 * t for t in at], [10**13] * len(rows))  # fmt: skip
     policy = orchestrator.scheduler.policy.with_ties("lowest")
     run = Simulation(cluster, workload, policy=policy).run("15m")
-    orchestrator.scheduler._policy = policy
+    orchestrator.scheduler._service = PlacementService(policy, orchestrator.pods.state)
     orchestrator.scheduler.preemption._preemptor._policy = policy
     for name, cpu, priority in rows:
         orchestrator.schedule_pod(pod(name, cpu_request=float(cpu), memory_request=1024.0, priority=priority))

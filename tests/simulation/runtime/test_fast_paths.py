@@ -99,7 +99,7 @@ def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         DisruptionClassifier, "node_costs", lambda pods: setattr(pods, "_costs_version", None) or burden(pods)
     )
-    patch.setattr("k8slab.simulation.runtime.placement.IndexedPlacer", Placer)
+    patch.setattr("k8slab.simulation.runtime.placement.PlacementService", Placer)
     patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._compute_status(*asked).status)
     patch.setattr(NodeLifecycleController, "_matches_last_pass", lambda _: False)
     patch.setattr(NodeLifecycleController, "watches_node", lambda *_: True)
