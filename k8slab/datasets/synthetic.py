@@ -60,7 +60,7 @@ def synthetic_workload(pods: int, classes: int, seed: int, cluster: Cluster | No
     POD_LIMIT.check(pods, "Workload.synthetic")
     classes, seed = min(check_integer(classes, "classes", 1), pods), check_integer(seed, "seed", 0)
     if cluster is not None and not hasattr(cluster, "new_state"):
-        raise InputError(f"cluster is a {type(cluster).__name__}; expected a k8slab.Cluster, or None")
+        raise InputError(f"cluster has type {type(cluster).__name__}; expected a k8slab.Cluster, or None")
     rng = np.random.default_rng([seed, 2])
     demand, largest = _target_demand(cluster, pods) if cluster else _default_target_demand(pods)
     code = _zipf_classes(pods, classes, rng)
@@ -128,6 +128,8 @@ def _target_demand(cluster: Cluster, pods: int) -> tuple[list[float], list[int]]
         total = float(allocatable[r].sum())
         demand.append(float(free[r].sum()) - (1.0 - fill) * total)
         largest.append(int(free[r].max()))
+        if not total:
+            raise InputError(f"cannot size pods for {cluster!r}: its nodes have no allocatable {resource}")
         if demand[-1] <= 0 or largest[-1] <= 0:
             raise InputError(f"cannot size pods for {cluster!r}: {fill:.0%} of its {resource} is already in use")
     cores, memory = (free[cluster.schema.index(name)] for name in (CPU, MEMORY))

@@ -132,7 +132,7 @@ def test_synthetic_pods_all_fit_nodes_of_very_different_shapes(policy):
         (Cluster.of(["n"], [[4000], [GIB], [5]]), "nodes allow 5 more pods"),
         (Cluster.of(["n"], [[4000], [GIB], [110]], states=[3]), "no node is ready, uncordoned and untainted"),
         (Cluster.of(["n"], [[4000], [GIB], [110]], foreign=[[3500], [0], [0]]), "80% of its cpu is already in use"),
-        (Cluster.of(["n"], [[4000], [0], [110]]), "70% of its memory is already in use"),
+        (Cluster.of(["n"], [[4000], [0], [110]]), "its nodes have no allocatable memory"),
     ],
 )
 def test_sizing_error_gives_the_cause(cluster, message):
@@ -194,7 +194,7 @@ def test_all_cluster_columns_are_read():
     [
         (lambda: Workload.synthetic(5, seed="a"), "seed='a'; expected an integer, 0 or more"),
         (lambda: Cluster.synthetic(5, seed=-1), "seed=-1; expected an integer, 0 or more"),
-        (lambda: Workload.synthetic(5, cluster=3), "cluster is a int; expected a k8slab.Cluster, or None"),
+        (lambda: Workload.synthetic(5, cluster=3), "cluster has type int; expected a k8slab.Cluster, or None"),
         (lambda: Workload.synthetic(5).take([0, 7]), "row 7 is out of range for 5 pods; rows start at 0"),
         (lambda: Workload.synthetic(5).take([-6]), "row -6 is out of range for 5 pods"),
         (lambda: Workload.synthetic(5).take([0.5]),

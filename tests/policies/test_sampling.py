@@ -171,7 +171,7 @@ def test_explanation_marks_unexamined_nodes() -> None:
     placement = k8slab.schedule(Cluster.from_kubernetes(there), Workload.from_kubernetes(waiting), policy)
     assert placement.node_rows.tolist() == [0, 2, 1]
     told = placement.explain("default/p1")
-    assert told.frame["reason"][:2].tolist() == ["not looked at: enough nodes would do before"] * 2
+    assert told.frame["reason"][:2].tolist() == ["not evaluated: sampling had found enough feasible nodes"] * 2
     assert told.frame["reason"][2:].isna().all()
     assert told.frame["feasible"].tolist() == [False, False, True, True]
     assert [judged.chosen for judged in placement.replay(range(3))] == [0, 2, 1]

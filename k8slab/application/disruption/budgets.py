@@ -281,8 +281,8 @@ class DisruptionBudgets:
 
 def _rejection_message(outcome: Eviction, names: list[str], statuses: list[tuple[BudgetSpec, BudgetStatus]]) -> str:
     if outcome is Eviction.MANY_BUDGETS:
-        return f"500: budgets {', '.join(names)} all protect it; wanted one"
+        return f"500: budgets {', '.join(names)} all cover the pod; eviction supports only one"
     if outcome is Eviction.TOO_MANY_REQUESTS:
         status = statuses[0][1]
-        return f"429: budget {names[0]} wants {status.desired_healthy} healthy and has {status.current_healthy}"
+        return f"429: budget {names[0]} needs {status.desired_healthy} healthy pods and has {status.current_healthy}"
     return ""

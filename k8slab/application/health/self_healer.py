@@ -106,7 +106,7 @@ class SelfHealer:
                 self._record("pod_failure", pod, node_id, "failed", f"restart {pod.restart_count} of {MAX_RESTARTS}")
             else:
                 self._ledger.release(pod)
-                self._record("pod_failure", pod, node_id, "failed", "taken off its node, to be placed anew")
+                self._record("pod_failure", pod, node_id, "failed", "unbound from its node for rescheduling")
 
     def evacuate_node(self, node: Node) -> None:
         """Cordon a node and make its pods pending immediately, ignoring disruption budgets.

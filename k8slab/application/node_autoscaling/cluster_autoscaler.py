@@ -277,7 +277,7 @@ class ClusterAutoscaler:
             remaining = 0 if failure.timed_out else self._requested.get(failure.group, 0) - failure.count
             self._requested[failure.group] = max(remaining, 0)
             until_ns = self._backoff.record_failure(group, now_ns)
-            backoff_note = f"; no other for {(until_ns - now_ns) / SECOND_NS:g} s"
+            backoff_note = f"; backing off for {(until_ns - now_ns) / SECOND_NS:g} s"
             self._record("scale-up-failed", group, failure.count, 0, failure.reason + backoff_note, now_ns)
 
     def _reset_backoffs(self, failing: set[int]) -> None:
@@ -319,7 +319,7 @@ class ClusterAutoscaler:
         self._requested[plan.group] = self._requested.get(plan.group, 0) + plan.count
         self._is_unneeded_current = False  # The group may now be above its minimum.
         self._start_cooldown(self._config.delay_after_add_ns, now_ns)
-        reason = f"{counted(len(plan.helped), 'waiting pod')}; the best of {counted(plan.options, 'group')}"
+        reason = f"{counted(len(plan.helped), 'pending pod')}; the best of {counted(plan.options, 'group')}"
         self._record("scale-up", group.name, plan.count, len(plan.helped), reason, now_ns)
         return True
 
@@ -361,7 +361,7 @@ class ClusterAutoscaler:
             if ended.removed:
                 self._record("removed", group, 1, 0, ended.reason, now_ns, ended.node)
             else:
-                self._record("scale-down-failed", group, 1, 0, "pods are still there", now_ns, ended.node)
+                self._record("scale-down-failed", group, 1, 0, "pods remain on the node", now_ns, ended.node)
                 self._start_cooldown(self._config.delay_after_failure_ns, now_ns)
 
     def _start_cooldown(self, span_ns: int, now_ns: int) -> None:

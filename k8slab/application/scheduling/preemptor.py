@@ -140,7 +140,7 @@ class Preemptor:
         self._nominations[pod] = _Nomination(selection.victims, self._node_status(selection.node_row))
         self._sink.emit(
             "events", time_ns=now_ns, controller="scheduler", event="Nominated", pod_row=pod,
-            node_row=selection.node_row, detail=f"{len(selection.victims)} have to go",
+            node_row=selection.node_row, detail=f"victims: {len(selection.victims)}",
         )  # fmt: skip
         self._evictor.preempt(selection.victims, f"preempted by {state.pod_name(pod)}", now_ns)
 

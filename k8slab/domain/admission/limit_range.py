@@ -83,9 +83,9 @@ def claim_violations(storage: Amount, item: LimitRangeItem) -> list[str]:
     messages = [*_min_violations(requests, {}, item)]
     for name, upper in item.max.items():
         if name not in requests:
-            messages.append(f"no request of {name}, which may be {format_amount(upper)} at the most")
+            messages.append(f"no request of {name}; the maximum is {format_amount(upper)}")
         elif requests[name] > upper:
-            messages.append(f"a request of {format_amount(requests[name])} {name}, {format_amount(upper)} at the most")
+            messages.append(f"a request of {format_amount(requests[name])} {name}; the maximum is {format_amount(upper)}")
     return messages
 
 
@@ -133,10 +133,10 @@ def _bound_violations(requests: ResourceList, limits: ResourceList, item: LimitR
     for name, ratio in item.max_limit_request_ratio.items():
         request, limit = requests.get(name, 0), limits.get(name, 0)
         if request == 0 or limit == 0:
-            yield f"no request or no limit of {name}, whose ratio may be {format_amount(ratio)} at the most"
+            yield f"no request or no limit of {name}; the maximum limit-to-request ratio is {format_amount(ratio)}"
         elif _ratio_milli(limit, request) > math.ceil(ratio * 1000):
             observed = f"a limit of {format_amount(limit)} {name} to a request of {format_amount(request)}"
-            yield f"{observed}, a ratio of {format_amount(ratio)} at the most"
+            yield f"{observed}; the maximum limit-to-request ratio is {format_amount(ratio)}"
 
 
 def _ratio_milli(limit: Amount, request: Amount) -> float:
@@ -147,18 +147,18 @@ def _ratio_milli(limit: Amount, request: Amount) -> float:
 def _min_violations(requests: ResourceList, limits: ResourceList, item: LimitRangeItem) -> Iterator[str]:
     for name, lower in item.min.items():
         if name not in requests:
-            yield f"no request of {name}, which must be {format_amount(lower)} at the least"
+            yield f"no request of {name}; the minimum is {format_amount(lower)}"
         elif requests[name] < lower:
-            yield f"a request of {format_amount(requests[name])} {name}, {format_amount(lower)} at the least"
+            yield f"a request of {format_amount(requests[name])} {name}; the minimum is {format_amount(lower)}"
         if name in limits and limits[name] < lower:
-            yield f"a limit of {format_amount(limits[name])} {name}, {format_amount(lower)} at the least"
+            yield f"a limit of {format_amount(limits[name])} {name}; the minimum is {format_amount(lower)}"
 
 
 def _max_violations(requests: ResourceList, limits: ResourceList, item: LimitRangeItem) -> Iterator[str]:
     for name, upper in item.max.items():
         if name not in limits:
-            yield f"no limit of {name}, which may be {format_amount(upper)} at the most"
+            yield f"no limit of {name}; the maximum is {format_amount(upper)}"
         elif limits[name] > upper:
-            yield f"a limit of {format_amount(limits[name])} {name}, {format_amount(upper)} at the most"
+            yield f"a limit of {format_amount(limits[name])} {name}; the maximum is {format_amount(upper)}"
         if name in requests and requests[name] > upper:
-            yield f"a request of {format_amount(requests[name])} {name}, {format_amount(upper)} at the most"
+            yield f"a request of {format_amount(requests[name])} {name}; the maximum is {format_amount(upper)}"

@@ -147,7 +147,7 @@ def _state_of(source: Any) -> ClusterStatePort:
         if cluster.bound is None:
             raise InputError("the cluster has no bound pods, so every node is removable; expected a cluster with pods")
         return cluster.with_host_names().new_state()
-    raise InputError(f"source is a {type(source).__name__}; expected a Cluster, a Placement or a ClusterState")
+    raise InputError(f"source has type {type(source).__name__}; expected a Cluster, a Placement or a ClusterState")
 
 
 class _DrainSimulator:
@@ -287,8 +287,8 @@ class _DrainSimulator:
                 return CAPACITY, "no other node has enough free GPU devices"
             only_devices = feasibility.needs_devices(request[None])[0] and state.plain(pod_rows)[0]
             if feasibility.relational[pod_class] and not only_devices:
-                return AFFINITY, "the rules about other pods leave no other node"
-            return CAPACITY, "the room is taken by other pods of this node"
+                return AFFINITY, "no other node satisfies the inter-pod constraints"
+            return CAPACITY, "other pods of this node take the remaining capacity"
         for row, name in enumerate(state.schema.names):
             if is_requested[row] and not fitting[row].any():
                 return CAPACITY, f"no other node has enough {name}"

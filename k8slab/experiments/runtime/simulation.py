@@ -113,7 +113,7 @@ class Simulation:
         from k8slab.simulation.node_autoscaling.node_labels import warn_of_missing_labels
 
         if not isinstance(cluster, ClusterType):
-            raise InputError(f"cluster is a {type(cluster).__name__}; expected a k8slab.Cluster")
+            raise InputError(f"cluster has type {type(cluster).__name__}; expected a k8slab.Cluster")
         self.cluster = cluster
         self.parts = _workload_parts(workload)
         _check_resources(self.parts, cluster)
@@ -314,7 +314,7 @@ def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
     for part in parts:
         if not isinstance(part, kinds):
             names = ", ".join(kind.__name__ for kind in kinds)
-            raise InputError(f"workload contains a {type(part).__name__}; expected one of {names}")
+            raise InputError(f"workload contains an item of type {type(part).__name__}; expected one of {names}")
     return parts
 
 

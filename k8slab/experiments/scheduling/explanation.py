@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from k8slab.policies.snapshot import SchedulingSnapshot
 
 # The reason reported for a node that was not evaluated because the policy samples nodes.
-NOT_EVALUATED: Final = "not looked at: enough nodes would do before"
+NOT_EVALUATED: Final = "not evaluated: sampling had found enough feasible nodes"
 Objects = npt.NDArray[np.object_]
 
 

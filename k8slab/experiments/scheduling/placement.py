@@ -196,7 +196,7 @@ def check_inputs(cluster: object, workload: object) -> None:
         if not isinstance(value, kind):
             name, expected = kind.__name__.lower(), f"k8slab.{kind.__name__}"
             raise InputError(
-                f"{name} is a {type(value).__name__}; expected a {expected}. Use {expected}.from_frame(frame) for "
+                f"{name} has type {type(value).__name__}; expected a {expected}. Use {expected}.from_frame(frame) for "
                 "a frame"
             )
     assert isinstance(cluster, Cluster)
@@ -681,7 +681,7 @@ class Placement:
         from k8slab.experiments.scheduling.explanation import Difference
 
         if not isinstance(other, Placement):
-            raise InputError(f"other is a {type(other).__name__}; expected a Placement from k8slab.schedule()")
+            raise InputError(f"other has type {type(other).__name__}; expected a Placement from k8slab.schedule()")
         return Difference.of(self, other)
 
     def manifest(self) -> dict[str, Any]:

@@ -31,7 +31,7 @@ from k8slab.units import counted, duration_ns, format_amount
 _DRAW_BATCH: Final = 64
 _BOOT_LOOKAHEAD: Final = 256
 OUT_OF_CAPACITY: Final = "the cloud has no such instance now"
-TIMED_OUT: Final = "the node hasn't come in time"
+TIMED_OUT: Final = "the node did not register in time"
 
 
 @dataclass

@@ -292,7 +292,7 @@ def check_groups(groups: Sequence[NodeGroup]) -> None:
     initial_counts: dict[str, int] = {}
     for group in groups:
         if not isinstance(group, NodeGroup):
-            raise InputError(f"groups contains a {type(group).__name__}; expected a NodeGroup")
+            raise InputError(f"groups contains an item of type {type(group).__name__}; expected a NodeGroup")
         names.append(group.name)
         if names.count(group.name) > 1:
             raise InputError(f"two node groups are named {group.name!r}; expected unique names")

@@ -87,7 +87,7 @@ class NodeBudget:
             if self.schedule is not None:
                 Cron.parse(str(self.schedule))
         except InputError as error:
-            raise InputError(f"{self}: {error}") from error
+            raise InputError(f"{self}: {str(error).removeprefix(f'{self}: ')}") from error
 
     def __str__(self) -> str:
         return f"budget of {self.nodes!r} nodes"

@@ -112,7 +112,7 @@ def test_quotas_and_limit_ranges_apply_to_limits(clock):
     of_limits = Namespace(quotas=[Quota(hard={"limits.cpu": 5})], limits=[LimitRange(max={"cpu": 2})])
     with made(clock, of_limits) as orchestrator:
         assert orchestrator.schedule_pod(pod("a", cpu_limit=1.0))
-        with pytest.raises(AdmissionRefused, match="a limit of 8 cpu, 2 at the most"):
+        with pytest.raises(AdmissionRefused, match="a limit of 8 cpu; the maximum is 2"):
             orchestrator.schedule_pod(pod("b", cpu_limit=8.0))
         orchestrator.deploy("web", pod("web", cpu_limit=1.5), 4)
         live(orchestrator, clock, 10)

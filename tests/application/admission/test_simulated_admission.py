@@ -132,7 +132,7 @@ def test_limit_ranges_apply_defaults_and_reject_violations():
     assert pods["workload"].tolist() == ["light", "light"]
     assert pods["cpu_milli"].tolist() == [250, 250]
     assert refusals(run) == [
-        "heavy: a request of 3,221,225,472 memory, 2,147,483,648 at the most"
+        "heavy: a request of 3,221,225,472 memory; the maximum is 2,147,483,648"
     ]
 
 

@@ -71,7 +71,7 @@ def test_drain_respects_disruption_budget_and_retries():
     assert made.drain_node("node-1")
     assert not made.drain_node("node-9")
     assert actions(made) == ["drain", "evict", "refuse"]
-    assert made.get_healing_events()[-1].description == "429: budget web wants 5 healthy and has 5"
+    assert made.get_healing_events()[-1].description == "429: budget web needs 5 healthy pods and has 5"
     fewest = 6
     for _ in range(20):
         settle(made, 5)

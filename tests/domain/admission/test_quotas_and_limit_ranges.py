@@ -354,18 +354,18 @@ def test_limit_range_defaults_fill_missing_values():
     ("checked", "bounds", "message"),
     [
         (container(50), {"min": {"cpu": 50}}, None),
-        (container(49), {"min": {"cpu": 50}}, "a request of 49 cpu, 50 at the least"),
-        (container(), {"min": {"cpu": 50}}, "no request of cpu, which must be 50 at the least"),
-        (container(50, limit=49), {"min": {"cpu": 50}}, "a limit of 49 cpu, 50 at the least"),
+        (container(49), {"min": {"cpu": 50}}, "a request of 49 cpu; the minimum is 50"),
+        (container(), {"min": {"cpu": 50}}, "no request of cpu; the minimum is 50"),
+        (container(50, limit=49), {"min": {"cpu": 50}}, "a limit of 49 cpu; the minimum is 50"),
         (container(limit=2), {"max": {"cpu": 2}}, None),
-        (container(1), {"max": {"cpu": 2}}, "no limit of cpu, which may be 2 at the most"),
-        (container(limit=3), {"max": {"cpu": 2}}, "a limit of 3 cpu, 2 at the most"),
-        (container(3, limit=2), {"max": {"cpu": 2}}, "a request of 3 cpu, 2 at the most"),
+        (container(1), {"max": {"cpu": 2}}, "no limit of cpu; the maximum is 2"),
+        (container(limit=3), {"max": {"cpu": 2}}, "a limit of 3 cpu; the maximum is 2"),
+        (container(3, limit=2), {"max": {"cpu": 2}}, "a request of 3 cpu; the maximum is 2"),
         (container(2, limit=3), {"max_limit_request_ratio": {"cpu": Fraction(3, 2)}}, None),
         (
             container(1, limit=2),
             {"max_limit_request_ratio": {"cpu": Fraction(3, 2)}},
-            "a limit of 2 cpu to a request of 1, a ratio of 1.5 at the most",
+            "a limit of 2 cpu to a request of 1; the maximum limit-to-request ratio is 1.5",
         ),
         (container(0, limit=2), {"max_limit_request_ratio": {"cpu": 2}}, "no request or no limit of cpu"),
         # Upstream computes the ratio as a float, which here is just above 32.2.
@@ -385,14 +385,14 @@ def test_pod_bounds_apply_to_container_sums():
     assert violations(both, item("Pod", min={"cpu": 100})) == []
     assert len(violations(both, item(min={"cpu": 100}))) == 2
     side = pod(container(1000, limit=1500), init=(container(1500, restart_always=True),))
-    assert violations(side, item("Pod", max={"cpu": 2000})) == ["a request of 2,500 cpu, 2,000 at the most"]
+    assert violations(side, item("Pod", max={"cpu": 2000})) == ["a request of 2,500 cpu; the maximum is 2,000"]
     assert violations(both, item("PersistentVolumeClaim", min={"storage": 1})) == []
     # Overhead and status requests do not count as container requests.
     loaded = replace(pod(replace(container(60, limit=60), status_requests={"cpu": 90})), overhead={"cpu": 50})
     assert violations(loaded, item("Pod", max={"cpu": 60})) == []
     assert violations(loaded, item("Pod", min={"cpu": 61})) == [
-        "a request of 60 cpu, 61 at the least",
-        "a limit of 60 cpu, 61 at the least",
+        "a request of 60 cpu; the minimum is 61",
+        "a limit of 60 cpu; the minimum is 61",
     ]
 
 
@@ -415,7 +415,7 @@ def test_claim_bounds_report_violations():
     rule = item("PersistentVolumeClaim", min={"storage": 5}, max={"storage": 9})
     assert [len(claim_violations(storage, rule)) for storage in (4, 5, 9, 10)] == [1, 0, 0, 1]
     assert claim_violations(1, item("PersistentVolumeClaim", max={"files": 1})) == [
-        "no request of files, which may be 1 at the most"
+        "no request of files; the maximum is 1"
     ]
 
 
@@ -424,7 +424,7 @@ def test_limit_range_applies_only_to_creation_of_non_terminating_pods():
     bare = pod(container())
     filled, wrong = admit_pod(bare, [rule, item(max={"cpu": 4})], "Create")
     assert filled.containers[0].requests == {"cpu": 2}
-    assert wrong == ["a limit of 8 cpu, 4 at the most"]
+    assert wrong == ["a limit of 8 cpu; the maximum is 4"]
     for operation, subresource, checked in [
         ("Update", "", bare), ("Create", "status", bare), ("Create", "", replace(bare, deleted_ns=0)),
     ]:  # fmt: skip

@@ -183,12 +183,12 @@ def test_anti_affinity_blocks_removal():
     state = state_of([4, 4], [(0, 1), (1, 1)], specs=Codes.constant(spec, 2), labels=labels)
     found = k8slab.removable_nodes(state, progress=False)
     assert found.frame["held_by"].tolist() == ["affinity", "affinity"]
-    assert found.frame["reason"][0] == "the rules about other pods leave no other node"
+    assert found.frame["reason"][0] == "no other node satisfies the inter-pod constraints"
 
 
 def test_pods_of_one_node_compete_for_free_capacity():
     found = k8slab.removable_nodes(state_of([8, 3], [(0, 2), (0, 2), (1, 0)]), progress=False)
-    assert found.frame["reason"].tolist() == ["the room is taken by other pods of this node", ""]
+    assert found.frame["reason"].tolist() == ["other pods of this node take the remaining capacity", ""]
 
 
 def test_scoring_uses_the_policy_to_choose_targets():

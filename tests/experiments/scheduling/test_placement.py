@@ -642,13 +642,13 @@ def test_diff_requires_the_same_inputs_and_order():
 
 def test_wrong_argument_type_error_names_the_argument() -> None:
     cluster, workload = k8slab.Cluster.synthetic(2), k8slab.Workload.synthetic(3)
-    with pytest.raises(InputError, match=r"cluster is a DataFrame; expected a k8slab\.Cluster\. Use .*from_frame"):
+    with pytest.raises(InputError, match=r"cluster has type DataFrame; expected a k8slab\.Cluster\. Use .*from_frame"):
         k8slab.schedule(cluster.to_frame(), workload)  # type: ignore[arg-type]
-    with pytest.raises(InputError, match=r"cluster is a Workload"):
+    with pytest.raises(InputError, match=r"cluster has type Workload"):
         k8slab.compare(workload, cluster)  # type: ignore[arg-type]
-    with pytest.raises(InputError, match=r"workload is a DataFrame"):
+    with pytest.raises(InputError, match=r"workload has type DataFrame"):
         k8slab.compare(cluster, workload.to_frame())  # type: ignore[arg-type]
-    with pytest.raises(InputError, match="other is a int; expected a Placement"):
+    with pytest.raises(InputError, match="other has type int; expected a Placement"):
         k8slab.schedule(cluster, workload).diff(3)  # type: ignore[arg-type]
     with pytest.raises(InputError, match="workers=0: expected 1 or more"):
         k8slab.compare(cluster, workload, workers=0)

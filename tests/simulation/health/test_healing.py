@@ -250,7 +250,7 @@ def test_drain_retries_until_budget_allows_eviction():
     refused = rows(world, "healing", "time_ns", "detail", "success", action="refuse")
     # Repeated rejections are recorded once.
     assert [t // SECOND_NS for t, _, _ in refused] == [600]
-    assert refused[0][1:] == ("429: budget web wants 11 healthy and has 11", False)
+    assert refused[0][1:] == ("429: budget web needs 11 healthy pods and has 11", False)
     assert seconds(rows(world, "healing", "time_ns", action="drained")) == [620]
     (daemon,) = world.state.pods_on(2)[:1]
     assert world.state.pod_name(int(daemon)).startswith("agent")
@@ -278,7 +278,7 @@ def test_label_budget_protects_only_matching_pods():
 def test_overlapping_budgets_reject_eviction_with_error():
     budgets = [DisruptionBudget(name=n, workload="web", max_unavailable=5) for n in ("one", "two")]
     world = lived([WEB], (), Health(budgets=budgets, drains=[Drain(node="node-2", at="10m")]), hours=0.2)
-    assert rows(world, "healing", "detail", action="refuse")[0] == ("500: budgets one, two all protect it; wanted one",)
+    assert rows(world, "healing", "detail", action="refuse")[0] == ("500: budgets one, two all cover the pod; eviction supports only one",)
 
 
 # -- container failures -------------------------------------------------------------------

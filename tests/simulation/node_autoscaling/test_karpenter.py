@@ -77,7 +77,7 @@ def check(run, autoscaler):
     assert run.metrics["cost"][0] == pytest.approx(nodes["cost"].sum())
     told = run.frames.disruptions
     going = told[told["decision"].isin(["delete", "replace"])].groupby("node")["time_ns"].min() / S
-    stays = (told["detail"] == "its replacement hasn't come in time").any()
+    stays = (told["detail"] == "its replacement did not register in time").any()
     for pool in autoscaler.node_pools:
         mine = nodes[nodes["group"].str.startswith(f"{pool.name}.")]
         types = {group.instance_type.name: group.instance_type for group in autoscaler.groups}
@@ -156,7 +156,7 @@ def test_oversized_pod_is_reported_once_and_launches_nothing():
     run = simulated({"initial": {"two": 1}, "consolidation_policy": "WhenEmpty", "budgets": [{"nodes": "0"}]}, huge)
     assert steps(run, "action") == []
     told = run.frames.events.query("event == 'FailedScheduling' and controller == 'karpenter'")
-    assert told["detail"].tolist() == ["no instance type would do: 3 Insufficient cpu"] * 2
+    assert told["detail"].tolist() == ["no instance type fits: 3 Insufficient cpu"] * 2
     assert run.metrics["pods_never_placed"][0] == 2
 
 
@@ -164,7 +164,7 @@ def test_pool_at_limits_emits_event():
     run = simulated({"limits": {"cpu": 10}}, Deployment("app", ONE_CORE, replicas=14), until="10m")
     assert run.metrics["nodes_launched"][0] == 1
     told = run.frames.events.query("event == 'FailedScheduling' and controller == 'karpenter'")
-    assert set(told["detail"]) == {"no instance type would do: 3 would exceed the pool's limits"}
+    assert set(told["detail"]) == {"no instance type fits: 3 would exceed the pool's limits"}
     assert len(told) == 4
 
 
@@ -463,7 +463,7 @@ def test_expired_node_is_removed_despite_failed_kubelet():
 def test_node_is_kept_if_replacement_never_registers():
     pool, parts = shrinking(instance_types=[kind(4, 0.2, boot="1h"), EIGHT])
     run = simulated(pool, parts, until="40m", registration="5m")
-    assert ("failed", "its replacement hasn't come in time") in decided(run, "decision", "detail")
+    assert ("failed", "its replacement did not register in time") in decided(run, "decision", "detail")
     assert run.metrics["pods_evicted"][0] == 0 or "delete" in {d for d, in decided(run, "decision")}
     assert not [t for t in run._world.state.node_taints(0) if t.key == "karpenter.sh/disrupted"] or (
         run.frames.disruptions["decision"].iloc[-1] == "replace"

@@ -214,7 +214,7 @@ def test_autoscalers_with_equal_flags_share_a_controller():
         (lambda: Series(-1), "series: mean=-1; expected 0 or more"),
         (lambda: run([HorizontalAutoscaler("wep")]), "deployment 'wep'; did you mean 'web'.*In autoscaler 'wep'"),
         (lambda: run([HorizontalAutoscaler("web")] * 2), "two autoscalers are named 'web'"),
-        (lambda: run(["web"]), "autoscalers contains a str; expected HorizontalAutoscaler, .* or"),
+        (lambda: run(["web"]), "autoscalers contains an item of type str; expected HorizontalAutoscaler, .* or"),
         (lambda: run(HorizontalAutoscaler("web")), "autoscalers: a single HorizontalAutoscaler; expected a list"),
     ],
 )  # fmt: skip

@@ -76,13 +76,13 @@ def test_budget_uses_scale_of_owners_named_in_dump():
     one = DisruptionBudget(name="web", labels={"app": "web"}, max_unavailable="25%")
     run = Simulation(running(), NEW, health=Health(drains=DRAIN, budgets=[one])).run("10m")
     # Two of four pods must be evicted and three must stay healthy, so the evictions are sequential.
-    assert refusals(run) == ["429: budget web wants 3 healthy and has 3"]
+    assert refusals(run) == ["429: budget web needs 3 healthy pods and has 3"]
     assert "n0" not in nodes_of(run, "web")
 
 
 def test_budgets_in_dump_protect_its_pods():
     run = Simulation(running(minAvailable=4), NEW, health=Health(drains=DRAIN)).run("10m")
-    assert refusals(run) == ["429: budget default/web wants 4 healthy and has 4"] * 2
+    assert refusals(run) == ["429: budget default/web needs 4 healthy pods and has 4"] * 2
     assert nodes_of(run, "web") == ["n0", "n1", "n0", "n1"]
     half = Simulation(running(minAvailable="50%"), NEW, health=Health(drains=DRAIN)).run("10m")
     assert not refusals(half)

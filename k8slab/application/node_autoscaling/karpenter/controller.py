@@ -271,7 +271,7 @@ class Karpenter:
             if replacement.launched.node_row >= 0:
                 self._start_draining(replacement.command, now_ns)
             else:
-                self._roll_back(replacement.number, replacement.command, "its replacement hasn't come in time", now_ns)
+                self._roll_back(replacement.number, replacement.command, "its replacement did not register in time", now_ns)
         for node, reason in self._termination.proceed(now_ns):
             self._recorder.removed(node, reason, now_ns)
 
@@ -294,7 +294,7 @@ class Karpenter:
             command, loop.command = loop.command, None
             validated = self._disruption.validate(command, self._launcher.usable(now_ns), now_ns)
             if validated is None:
-                self._recorder.command(-1, command, "invalid", "not so any more when looked at again", now_ns)
+                self._recorder.command(-1, command, "invalid", "the command failed validation", now_ns)
             # As upstream: restart from the first method after executing a command, else try the next method.
             loop.method = 0 if validated is not None and self._execute(validated, now_ns) else loop.method + 1
         loop.command = self._next_command(now_ns)
@@ -337,7 +337,7 @@ class Karpenter:
         option, launched, rejected = self._launcher.launch(command.options, now_ns)
         self._recorder.rejected(rejected, now_ns)
         if launched is None:
-            self._roll_back(number, command, "none of its replacements can be had now", now_ns)
+            self._roll_back(number, command, "no replacement is available", now_ns)
             return False
         self._recorder.command(number, command, "replace", "", now_ns)
         replaced = counted(len(command.nodes.rows), "node")

@@ -16,7 +16,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.ports import ClusterStatePort
 
 _NO_MATCH = "didn't match the pod's tolerations or affinity"
-_UNAVAILABLE = "can't be had now"
+_UNAVAILABLE = "unavailable"
 _LIMITS = "would exceed the pool's limits"
 
 
@@ -72,7 +72,7 @@ class Provisioner:
             if launched is None:
                 self._recorder.claim_failed(claim, now_ns)
             else:
-                reason = f"the cheapest that can be had of {self._offerings.format_types(claim.options)}"
+                reason = f"the cheapest available of {self._offerings.format_types(claim.options)}"
                 self._recorder.launched(option, len(claim.pods), reason, now_ns)
         self._report_unschedulable(result.pods[(result.node == UNPLACED) & (result.role == PENDING)], usable, now_ns)
 
@@ -97,4 +97,4 @@ class Provisioner:
             else:
                 counts[_LIMITS if usable[option] else _UNAVAILABLE] += 1
         ranked = sorted(counts.items(), key=lambda item: (-item[1], item[0]))
-        return f"no instance type would do: {', '.join(f'{count} {reason}' for reason, count in ranked)}"
+        return f"no instance type fits: {', '.join(f'{count} {reason}' for reason, count in ranked)}"

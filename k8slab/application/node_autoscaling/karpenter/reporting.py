@@ -44,11 +44,11 @@ class DecisionRecorder:
 
     def timed_out(self, option: int, now_ns: int) -> None:
         """Record that a node did not join in time."""
-        self._emit_scaling("scale-up-failed", option, 0, -1, "the node hasn't come in time", now_ns)
+        self._emit_scaling("scale-up-failed", option, 0, -1, "the node did not register in time", now_ns)
 
     def claim_failed(self, claim: NodeClaim, now_ns: int) -> None:
         """Record that none of a NodeClaim's options could be launched."""
-        reason = f"no instance type would do: {int(claim.options.sum())} can't be had now"
+        reason = f"no instance type fits: {int(claim.options.sum())} unavailable"
         self.unschedulable(claim.pods, reason, now_ns)
 
     def removed(self, node: int, reason: str, now_ns: int) -> None:

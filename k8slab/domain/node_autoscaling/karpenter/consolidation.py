@@ -117,13 +117,13 @@ def spot_options(
     if not removed_spot.all() or not (options & spot).any():
         return options, ""
     if not spot_to_spot:
-        return options & False, "SpotToSpotConsolidation is off: spot isn't replaced where spot could come"
+        return options & False, "SpotToSpotConsolidation is disabled: a spot node is not replaced with a spot node"
     spot_only = options & spot
     if len(removed_spot) > 1:
         return spot_only, ""
     count = int(spot_only.sum())
     if count < MIN_SPOT_TYPES:
-        return options & False, f"{counted(count, 'cheaper spot type')}; wanted {MIN_SPOT_TYPES} for a single spot node"
+        return options & False, f"{counted(count, 'cheaper spot type')}; replacing a single spot node requires {MIN_SPOT_TYPES}"
     ranked = np.flatnonzero(spot_only)[np.argsort(price[spot_only], kind="stable")][:MIN_SPOT_TYPES]
     selected = np.zeros(len(options), dtype=np.bool_)
     selected[ranked] = True
