@@ -56,9 +56,9 @@ from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError
 from k8slab.infrastructure.clocks import WallClock
 from k8slab.infrastructure.compaction import Compactor
+from k8slab.infrastructure.health import ReportedHealth
 from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeRepository
 from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
-from k8slab.infrastructure.local_health import LocalHealth
 from k8slab.infrastructure.reported_metrics import ReportedMetrics
 from k8slab.policies import Policy
 from k8slab.state import ClusterState
@@ -213,7 +213,7 @@ class KubernetesOrchestrator:
         admitted_pods = self._admitted_pods = _with_admission(self.pods, self.clock) if rules else None
         self.pods = self.pods if admitted_pods is None else admitted_pods
         self.health: HealthSourcePort = (
-            health if health is not None else LocalHealth(OWN_NODES, None if self._intents is None else self.clock)
+            health if health is not None else ReportedHealth(OWN_NODES, None if self._intents is None else self.clock)
         )
         self.scheduler = PodScheduler(self.pods, self.nodes, policy=policy)
         self._event_clock: TimePort = self.clock if self._intents is None else self._intents
@@ -756,7 +756,7 @@ class KubernetesOrchestrator:
             live = self._controllers
             assert self._state is not None
             assert self.metrics is not None
-            on_join = self.health.start_heartbeats if isinstance(self.health, LocalHealth) else lambda node_id: None
+            on_join = self.health.start_heartbeats if isinstance(self.health, ReportedHealth) else lambda node_id: None
             self._custom = LiveControllers(
                 self._state, self.nodes, self.metrics, live, self._control, on_join, lambda: self.leads
             )

@@ -64,6 +64,17 @@ class ReportedHealth:
         with self._lock:
             self._heard.add(node_id)
 
+    def start_heartbeats(self, node_id: str) -> None:
+        """Send automatic heartbeats for a node until `silence` is called.
+
+        Parameters
+        ----------
+        node_id : str
+            The node.
+        """
+        with self._lock:
+            self._beating.add(node_id)
+
     def silence(self, node_id: str) -> None:
         """Stop a node's automatic heartbeats, and discard any heartbeat that has not been collected.
 

@@ -120,5 +120,7 @@ def _node_groups(controller: object, where: str) -> tuple[Any, ...]:
     groups = expect_list(getattr(controller, "node_groups", ()), f"{where}: node_groups", "NodeGroups")
     for group in groups:
         if not hasattr(group, "instance_type"):
-            raise InputError(f"{where}: node_groups contains an item of type {type(group).__name__}; expected a NodeGroup")
+            raise InputError(
+                f"{where}: node_groups contains an item of type {type(group).__name__}; expected a NodeGroup"
+            )
     return groups

@@ -85,7 +85,9 @@ def claim_violations(storage: Amount, item: LimitRangeItem) -> list[str]:
         if name not in requests:
             messages.append(f"no request of {name}; the maximum is {format_amount(upper)}")
         elif requests[name] > upper:
-            messages.append(f"a request of {format_amount(requests[name])} {name}; the maximum is {format_amount(upper)}")
+            messages.append(
+                f"a request of {format_amount(requests[name])} {name}; the maximum is {format_amount(upper)}"
+            )
     return messages
 
 

@@ -206,6 +206,11 @@ class Run:
 
         return summary_frame(self.metrics)
 
+    @property
+    def controllers(self) -> dict[str, Any]:
+        """This run's copies of the custom controllers by name, in their final state."""
+        return dict(self._world.controllers)
+
     @cached_property
     def metrics(self) -> Metrics:
         """A mapping from metric name to (value, unit), which `summary` shows and `counterfactual` compares.

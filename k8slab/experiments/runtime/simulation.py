@@ -163,10 +163,8 @@ class Simulation:
         Interrupted
             After Ctrl-C. Its `partial` attribute holds the `Run` up to that time.
         """
-        from k8slab.experiments.runtime.controller_run import ControllerRun
         from k8slab.experiments.runtime.run import Run
 
-        result = ControllerRun if self.controllers else Run
         until_ns = duration_ns(until, "until", least_ns=1)
         world = self._build_world(until_ns)
         started = time.perf_counter()
@@ -186,10 +184,10 @@ class Simulation:
                 with _infrequent_gc():
                     world.calendar.run_until(until_ns, on_step)
             except KeyboardInterrupt:
-                partial = result(self, world, time.perf_counter() - started, interrupted=True)
+                partial = Run(self, world, time.perf_counter() - started, interrupted=True)
                 message = f"interrupted at {format_duration(partial.until_ns)} of {format_duration(until_ns)}"
                 raise Interrupted(message, partial=partial) from None
-        return result(self, world, time.perf_counter() - started)
+        return Run(self, world, time.perf_counter() - started)
 
     def check(self) -> None:
         """Validate the inputs without running the simulation.

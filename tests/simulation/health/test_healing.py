@@ -278,7 +278,9 @@ def test_label_budget_protects_only_matching_pods():
 def test_overlapping_budgets_reject_eviction_with_error():
     budgets = [DisruptionBudget(name=n, workload="web", max_unavailable=5) for n in ("one", "two")]
     world = lived([WEB], (), Health(budgets=budgets, drains=[Drain(node="node-2", at="10m")]), hours=0.2)
-    assert rows(world, "healing", "detail", action="refuse")[0] == ("500: budgets one, two all cover the pod; eviction supports only one",)
+    assert rows(world, "healing", "detail", action="refuse")[0] == (
+        "500: budgets one, two all cover the pod; eviction supports only one",
+    )
 
 
 # -- container failures -------------------------------------------------------------------

@@ -271,7 +271,9 @@ class Karpenter:
             if replacement.launched.node_row >= 0:
                 self._start_draining(replacement.command, now_ns)
             else:
-                self._roll_back(replacement.number, replacement.command, "its replacement did not register in time", now_ns)
+                self._roll_back(
+                    replacement.number, replacement.command, "its replacement did not register in time", now_ns
+                )
         for node, reason in self._termination.proceed(now_ns):
             self._recorder.removed(node, reason, now_ns)
 

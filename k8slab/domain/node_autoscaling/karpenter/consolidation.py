@@ -123,7 +123,10 @@ def spot_options(
         return spot_only, ""
     count = int(spot_only.sum())
     if count < MIN_SPOT_TYPES:
-        return options & False, f"{counted(count, 'cheaper spot type')}; replacing a single spot node requires {MIN_SPOT_TYPES}"
+        return (
+            options & False,
+            f"{counted(count, 'cheaper spot type')}; replacing a single spot node requires {MIN_SPOT_TYPES}",
+        )
     ranked = np.flatnonzero(spot_only)[np.argsort(price[spot_only], kind="stable")][:MIN_SPOT_TYPES]
     selected = np.zeros(len(options), dtype=np.bool_)
     selected[ranked] = True
