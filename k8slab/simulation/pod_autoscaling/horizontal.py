@@ -487,8 +487,8 @@ def build_autoscalers(autoscalers: Sequence[Autoscaler], world: World) -> None:
             raise InputError(f"autoscalers contains the custom controller {type(scaler).__name__}; use controllers=")
         if not isinstance(scaler, Autoscaler):
             raise InputError(
-                f"autoscalers contains an item of type {type(scaler).__name__}; expected HorizontalAutoscaler, ThresholdAutoscaler, "
-                "ClusterAutoscaler, Karpenter, VerticalAutoscaler or Descheduler"
+                f"autoscalers contains an item of type {type(scaler).__name__}; expected HorizontalAutoscaler, "
+                "ThresholdAutoscaler, ClusterAutoscaler, Karpenter, VerticalAutoscaler or Descheduler"
             )
         if names.count(scaler.name) > 1:
             raise InputError(f"two autoscalers are named {scaler.name!r}; expected unique names")

@@ -49,7 +49,7 @@ _KEEP_REASONS: Final = {
     NEEDS_UPCOMING: "its pods would need a node that has not joined yet",
     TOO_EXPENSIVE: "can't be replaced with a cheaper node",
 }
-_BUDGET_EXHAUSTED: Final = "the pool's disruption budget allows none now"
+_BUDGET_EXHAUSTED: Final = "the pool's disruption budget is exhausted"
 
 
 @dataclass(frozen=True, eq=False)
