@@ -254,6 +254,9 @@ class KubernetesOrchestrator:
             admitted_pods.admission = self._controllers.enable_admission(
                 rules, priority_classes or {}, admitted_pods.limits_of
             )
+        scores = [score.name for profile in self.scheduler.policy.profiles for score, _ in profile.scores]
+        if "PodTopologySpread" in scores and self._state is not None:
+            self._controllers.enable_default_spread()
         if self.scheduler.policy.post_filter is not None and self._state is not None:
             self.scheduler.preemption = self._controllers.enable_preemption(self.scheduler.policy)
         if self._intents is None:

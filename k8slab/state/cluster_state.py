@@ -10,6 +10,7 @@ import numpy.typing as npt
 from k8slab import kernels
 from k8slab._aliases import alias_of
 from k8slab.domain.arrays import Ints
+from k8slab.domain.devices import SLICING_LABEL
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.errors import StateConflict
 from k8slab.state.bound_rows import BoundRows
@@ -126,9 +127,29 @@ class ClusterState(NodeMutations, PodMutations):
                     f"{at_ns[invalid]:,} ns (event {invalid:,}): the pod is not pending, does not exist, or does not "
                     "fit on the node"
                 )
-            self.journal.append_many(
-                entry_starts[:entries], at_ns, verbs, pod_rows, node_rows, _JOURNAL_VALUES.take(verbs)
-            )
+            values = _JOURNAL_VALUES.take(verbs)
+            if self._devices.nodes.capacity.shape[1]:
+                values += self._apply_device_events(kinds, pod_rows, node_rows)
+            self.journal.append_many(entry_starts[:entries], at_ns, verbs, pod_rows, node_rows, values)
+
+    def _apply_device_events(self, kinds: npt.NDArray[np.int8], pod_rows: Ints, node_rows: Ints) -> Ints:
+        """Allocate and release devices for valid events. Return int64[K]: the device mask of each binding."""
+        masks = np.zeros(len(kinds), dtype=np.int64)
+        (events,) = ((pod_rows >= 0) & (node_rows >= 0)).nonzero()
+        kinds, pods, nodes = kinds[events], pod_rows[events], node_rows[events]
+        requests = self.pod_request[pods]
+        if self.node_label(SLICING_LABEL) is None:
+            masks[events] = self._devices.apply_events(kinds, pods, nodes, requests)
+            return masks
+        # The rules for MIG slices have no kernel.
+        for index, event in enumerate(events.tolist()):
+            one = slice(index, index + 1)
+            if kinds[index] == _KERNEL_CODES["BOUND"]:
+                allocation = self._choose_devices(pods[one], nodes[one], requests[one], None, True)
+                masks[event : event + 1] = self._devices.hold(pods[one], nodes[one], allocation)
+            else:
+                self._devices.release(pods[one], nodes[one])
+        return masks
 
     def compact(self) -> None:
         """Drop removed pods, unused label values and the journal.

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import numpy as np
 import numpy.typing as npt
 
+from k8slab import kernels
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
 from k8slab.domain.devices import (
@@ -185,6 +186,17 @@ class DeviceLedger:
         np.subtract.at(self._slots.view, nodes, self._held_slots.view[pods])
         self._held.view[pods] = 0
         self._held_slots.view[pods] = 0
+
+    def apply_events(self, event_types: npt.NDArray[np.int8], pods: Ints, nodes: Ints, requests: Ints) -> Ints:
+        """Apply valid `kernels.pod_events` on nodes without MIG slices. Return the device mask of each binding.
+
+        requests : int64[K, R]  of each event's pod
+        """
+        units = device_requests(self._names, requests)
+        masks: Ints = kernels.pod_events.apply_device_events(
+            event_types, pods, nodes, units, self._capacity.view, self._used.view, self._held.view
+        )
+        return masks
 
     def check(self, pod_node: npt.NDArray[np.int32]) -> None:
         """Recompute device usage from the pods, and assert that it matches and no slot is held twice."""

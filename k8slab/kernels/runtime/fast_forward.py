@@ -7,6 +7,9 @@ index update. A pending pod is retried only after a completion or a join, and is
 The events equal those of the normal event loop. The loop stops before any time step in which another controller would
 act. If it detects that during a step, it rolls the step back.
 
+If the index tracks GPUs, `index.gpus.held` has one row for each completion of the input, followed by one for each of
+its pods. A "GPU row" is an index into it.
+
 N nodes and C classes, as in `kernels.scheduling.score_index`. `fast_forward_columns` defines the inputs and results.
 """
 
@@ -35,6 +38,7 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     UpcomingNodes,
 )
 from k8slab.kernels.runtime.timers import pop, sift_up
+from k8slab.kernels.scheduling.gpu_fit import Gpus, charge_gpus, request_limit
 from k8slab.kernels.scheduling.node_plugins import FAILED, set_time
 from k8slab.kernels.scheduling.score_index import (
     ScoreIndex,
@@ -79,7 +83,7 @@ class LoopBuffers(NamedTuple):
     batch     : int64[n + W]     the indices of the pods attempted in this step
     failed    : int64[n + W]     the indices of the pods that failed in this step
     freed     : int64[D + n + W + J]  the nodes that joined, or on which a pod completed, in this step
-    node, pod_class : int64[K]   the index node and index column of each event
+    node, pod_class, gpu_row : int64[K]  the index node, index column and GPU row of each event
     free      : int64[R]         the free resources of the upcoming node that is being filled
     """
 
@@ -92,6 +96,7 @@ class LoopBuffers(NamedTuple):
     freed: np.ndarray
     node: np.ndarray
     pod_class: np.ndarray
+    gpu_row: np.ndarray
     free: np.ndarray
 
 
@@ -326,13 +331,17 @@ def _complete_due(now_ns, interval, index, rows, scratch, buffers, events):
             return
         if from_input and not (from_heap and timers[1, 0] < completions.row[k]):
             row, node, pod_class = completions.row[k], completions.node[k], completions.pod_class[k]
+            gpu_row = k
             count[COMPLETED] += 1
         else:
             pod_index = timers[2, 0]
             row, node, pod_class = pods.row[pod_index], buffers.bound_to[pod_index], pods.pod_class[pod_index]
+            gpu_row = completions.row.shape[0] + pod_index
             count[TIMERS] -= 1
             pop(timers, count[TIMERS])
         charge(index, node, pod_class, -1.0)
+        charge_gpus(index.gpus, gpu_row, pod_class, node, -1.0)
+        buffers.gpu_row[count[EVENTS]] = gpu_row
         rescore_one(index, node, scratch)
         count[UNDERUTILIZED] += _is_underutilized(index, node, rows[node], interval.scans)
         buffers.freed[count[FREED]] = node
@@ -376,7 +385,10 @@ def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch,
             failures += 1
             no_side_effects = pods.may_wait[pod_index] and node != FAILED
         else:
+            gpu_row = interval.completions.row.shape[0] + pod_index
             charge(index, node, pod_class, 1.0)
+            charge_gpus(index.gpus, gpu_row, pod_class, node, 1.0)
+            buffers.gpu_row[buffers.counts[EVENTS]] = gpu_row
             rescore_one(index, node, scratch)
             buffers.bound_to[pod_index] = node
             _emit(now_ns, BOUND, pods.row[pod_index], node, pod_class, rows, buffers, events)
@@ -389,13 +401,25 @@ def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch,
 
 
 @no_refcount_kernel
+def _undo_gpus(gpus: Gpus | None, gpu_row: int, node: int, was_bound: bool) -> None:
+    """Release the devices of a pod that was bound, or give a pod that completed its devices again."""
+    if gpus is not None:
+        free = gpus.free[node]
+        for device in range(free.shape[0]):
+            free[device] += gpus.held[gpu_row, device] if was_bound else -gpus.held[gpu_row, device]
+        gpus.limit[node] = request_limit(free, gpus.size[node])
+
+
+@no_refcount_kernel
 def _roll_back(first_event, index, scratch, buffers, events):
     """Undo the time step whose events start at `first_event`."""
     for k in range(first_event, buffers.counts[EVENTS]):
         if events.event_type[k] == JOINED:
             _disallow(index, buffers.node[k])
         elif events.event_type[k] != ADDED:
-            charge(index, buffers.node[k], buffers.pod_class[k], -1.0 if events.event_type[k] == BOUND else 1.0)
+            was_bound = events.event_type[k] == BOUND
+            charge(index, buffers.node[k], buffers.pod_class[k], -1.0 if was_bound else 1.0)
+            _undo_gpus(index.gpus, buffers.gpu_row[k], buffers.node[k], was_bound)
         if events.event_type[k] != ADDED:
             rescore_one(index, buffers.node[k], scratch)
     buffers.counts[EVENTS] = first_event
@@ -449,6 +473,7 @@ def _allocate_buffers(interval, events):
         np.empty(pod_count, dtype=np.int64),
         np.empty(pod_count, dtype=np.int64),
         np.empty(interval.completions.row.shape[0] + pod_count + interval.joins.row.shape[0], dtype=np.int64),
+        np.empty(events.pod.shape[0], dtype=np.int64),
         np.empty(events.pod.shape[0], dtype=np.int64),
         np.empty(events.pod.shape[0], dtype=np.int64),
         np.empty(interval.scans.upcoming.capacity.shape[1], dtype=np.int64),

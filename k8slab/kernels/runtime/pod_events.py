@@ -7,8 +7,9 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
+from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints
+from k8slab.kernels.scheduling.gpu_fit import allocate
 
 ADDED, BOUND, ENDED, JOINED = 0, 1, 2, 3
 NEVER = 2**63 - 1
@@ -145,6 +146,42 @@ def apply_events(at_ns, event_types, pods, nodes, cluster, phases, force):
     for k in range(event_types.shape[0]):
         _set_timestamps(cluster, at_ns[k], event_types[k], pods[k], nodes[k])
     return -1
+
+
+@kernel
+def apply_device_events(
+    event_types: npt.NDArray[np.int8],
+    pods: Ints,
+    nodes: Ints,
+    requests: Ints,
+    capacity: Ints,
+    used: Ints,
+    held: npt.NDArray[np.int32],
+) -> Ints:
+    """Allocate and release devices for valid events. Return int64[K]: a bit mask of the devices of each binding.
+
+    event_types, pods, nodes : as for `apply_events`
+    requests       : int64[K]     the device units that each event's pod requests
+    capacity, used : int64[N, D]  `used` is updated
+    held           : int32[P, D]  the units of each pod; updated
+    """
+    width = capacity.shape[1]
+    masks, free, units = np.zeros(pods.shape[0], np.int64), np.empty(width, np.int64), np.empty(width, np.int64)
+    for k in range(pods.shape[0]):
+        pod, node = pods[k], nodes[k]
+        if event_types[k] == BOUND and requests[k] > 0:
+            for device in range(width):
+                free[device] = capacity[node, device] - used[node, device]
+            allocate(free, requests[k], units)
+            for device in range(width):
+                held[pod, device] = units[device]
+                used[node, device] += units[device]
+                masks[k] |= np.int64(units[device] > 0) << device
+        elif event_types[k] == ENDED:
+            for device in range(width):
+                used[node, device] -= held[pod, device]
+                held[pod, device] = 0
+    return masks
 
 
 @no_refcount_kernel

@@ -299,15 +299,27 @@ class IndexedPlacer:
         queue = np.concatenate([interval.queue, failed])
         input_tuples = self._to_index_input(interval, classes, joins).as_tuples()
         index = table.index if plugins is None else plugins.for_pods(table.index, table.rows, interval.pods.row)
+        if index.gpus is not None:
+            index = index._replace(gpus=index.gpus._replace(held=self._held_devices(interval, index.gpus)))
         before_ns, rows, pending, sequence, attempts, failures, joined = kernels.fast_forward.fast_forward(
             input_tuples, index[:], table.rows, self._tie_break, events[:], queue, failed_ns, failed
         )
         if joined < len(templates):
             table.truncate(node_count + joined)
+        if index.gpus is not None:
+            self._stale.update(joins.row[:joined].tolist())  # the index has not read their devices yet
         events = EventBuffer(events.at_ns[:rows], events.event_type[:rows], events.pod[:rows], events.node[:rows])
         return FastForwardResult(
             events, before_ns, queue[:pending], sequence, attempts, failed_ns[:failures], failed[:failures]
         )
+
+    def _held_devices(self, interval: FastForwardInput, gpus: Gpus) -> Ints:
+        """Return int64[D + n + W, .]: the GPU units of the interval's completions, and empty rows for its pods."""
+        # The released state port cannot gain this member. Only a simulation fast-forwards, and it has a ClusterState.
+        running = self._state.pod_devices.amounts[interval.completions.row]  # type: ignore[attr-defined]
+        held = np.zeros((len(running) + len(interval.pods.row), gpus.free.shape[1]), dtype=np.int64)
+        held[: len(running), : running.shape[1]] = running
+        return held
 
     def _to_index_input(self, interval: FastForwardInput, classes: Ints, joins: NodeJoins) -> FastForwardInput:
         """Translate an input to index columns and nodes. classes : of its pods, then of its completions"""

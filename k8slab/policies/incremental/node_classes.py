@@ -86,5 +86,5 @@ def selector_label_keys(policy: Policy, nodes: NodeColumns, pods: PodColumns) ->
     """Return the label keys by which plugins select pods, or None if they use neither labels nor namespaces."""
     snapshot = SchedulingSnapshot(nodes, pods)
     items = (*policy.filters, *(score for score, _ in policy.scores))
-    selecting = [item for item in dict.fromkeys(items) if hasattr(item, "label_keys") and not is_idle(item, snapshot)]
+    selecting = [item for item in items if hasattr(item, "label_keys") and not is_idle(item, snapshot)]
     return tuple(sorted({key for item in selecting for key in item.label_keys(snapshot)})) if selecting else None

@@ -32,7 +32,6 @@ _NOT_STORED: Final = "The pods are placed before they are stored, and the score 
 _NO_STATE: Final = "The repositories do not keep their nodes in a ClusterState, which the compiled paths follow."
 _MIXED: Final = "The pods use several profiles, which cannot share a score index."
 _SAMPLED: Final = "The profiles sample nodes from a shared position, which rules out the score index."
-_UNHASHABLE: Final = "A plugin has settings that are not hashable, which the score index requires."
 _MOVED: Final = "The pod is already on a node, and is evaluated on a snapshot without it."
 
 
@@ -200,10 +199,6 @@ class PlacementService:
             return ""
         if len(policy.profiles) > 1:
             return _MIXED if policy.sampling is None else _SAMPLED
-        try:
-            hash((policy.filters, policy.scores))
-        except TypeError:
-            return _UNHASHABLE
         return ""
 
     def _placer_for(self, profile: Policy) -> _ProfilePlacer:

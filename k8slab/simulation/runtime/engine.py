@@ -31,7 +31,7 @@ from k8slab.policies.node_plugins.plugin import NodeFilter
 from k8slab.policies.plugins import PodTopologySpread
 from k8slab.simulation.distributions import as_distribution
 from k8slab.simulation.runtime.fast_forward import FastForwarder, FastForwardPlacerPort
-from k8slab.simulation.runtime.placement import placer_for_run, with_default_spread
+from k8slab.simulation.runtime.placement import placer_for_run
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.kubelets import Kubelets
@@ -62,7 +62,7 @@ def new_world(
     POD_LIMIT.check(sum(initial_pods(part, len(cluster)) for part in parts), "all workloads together")
     clock = VirtualClock()
     streams = Streams(seed)
-    state = with_default_spread(cluster, parts).with_host_names().new_state(_schema(cluster, parts), clock=clock)
+    state = cluster.with_host_names().new_state(_schema(cluster, parts), clock=clock)
     sink = EventLog()
     kubelets = Kubelets(state)
     initializer = _PodInitializer(streams, kubelets)

@@ -9,7 +9,8 @@ therefore ends before any event with other effects:
 
 - an uncovered controller is due, or watches the event;
 - a workload starts, or a pod of a workload is bound or finishes;
-- a pod uses devices, has zero lifetime, is bound to a node that is down, or suffers a fault.
+- a pod has zero lifetime, is bound to a node that is down, or suffers a fault;
+- a pod uses devices in a run with a node autoscaler, whose compiled scans know only CPU and memory.
 
 Completions beyond the end of the interval go back to the kubelets' timers, and lookahead controllers are rolled back to
 it.
@@ -115,6 +116,7 @@ class FastForwarder:
         self._cloud: Cloud | None = None
         self._failures = self._skips = 0
         self._has_devices = has_device_resources(state.schema.names)
+        self._excludes_devices = False  # in the current interval
         self.covers: tuple[ControllerPort, ...] = (arrivals, kubelets, workloads, scheduler)
 
     def add_cloud(self, cloud: Cloud) -> None:
@@ -152,6 +154,7 @@ class FastForwarder:
         scans: ScanSchedule | None,
     ) -> bool:
         now_ns = self._clock.now()
+        self._excludes_devices = self._has_devices and (self._cloud is not None or scans is not None)
         if not self._is_idle(now_ns) or (self._scheduler.waiting and not allow_pending):
             return False
         starts_ns = self._workloads.next_ns(now_ns)
@@ -213,8 +216,8 @@ class FastForwarder:
         return NodeJoins(np.array(at_ns), new, np.array(groups), new, NO_JOINS.allowed)
 
     def _is_eligible(self, rows: Ints, lifetime_ns: Ints) -> npt.NDArray[np.bool_]:
-        """Return bool[n]: the pods that can be fast-forwarded, which have a positive lifetime and use no devices."""
-        return (lifetime_ns > 0) & ~self._uses_devices(rows) if self._has_devices else lifetime_ns > 0
+        """Return bool[n]: the pods that can be fast-forwarded."""
+        return (lifetime_ns > 0) & ~self._uses_devices(rows) if self._excludes_devices else lifetime_ns > 0
 
     def _next_arrivals(self, before_ns: int) -> tuple[Ints, Ints, int]:
         """Return the times and rows of the next arrivals, and the latest end of the interval that they allow."""
@@ -233,7 +236,7 @@ class FastForwarder:
     def _take_completions(self, before_ns: int, watched_nodes: Collection[int]) -> tuple[Completions, int]:
         """Take the next completions from the kubelets. Also return the latest end of the interval that they allow."""
         (at_ns, rows), before_ns = self._kubelets.take_before(before_ns)
-        if self._has_devices:
+        if self._excludes_devices:
             before_ns = int(at_ns[self._uses_devices(rows)].min(initial=before_ns))
         nodes = self._state.pod_node[rows].astype(np.int64)
         if watched_nodes and not set(watched_nodes).isdisjoint(nodes.tolist()):

@@ -21,8 +21,3 @@ def placer_for_run(
         used = {policy.for_scheduler(name) for name in pods_by_scheduler([*parts, *existing])}
         policy = used.pop() if len(used) == 1 else policy
     return PlacementService(policy, state, seed=seed)
-
-
-def with_default_spread(cluster: Cluster, parts: Sequence[Part]) -> Cluster:
-    """Return the cluster unchanged: `WorkloadController.add` sets up default topology spreading."""
-    return cluster

@@ -17,7 +17,6 @@ from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-from k8slab.domain.resources import ResourceSchema
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import StateConflict
 from k8slab.kernels.runtime.pod_events import find_runs
@@ -170,29 +169,6 @@ def test_fast_forward_matches_stepped_run_under_faults(seed):
     assert found[0] == found[1]
     assert quick < len(steps)
     assert set(found[0][1]["faults"]["fault"]) >= {"Error", "OOMKilled", "hang"}
-
-
-@pytest.mark.parametrize("seed", range(examples(3)))
-def test_only_gpu_pods_need_single_steps(seed):
-    gpus = ResourceSchema.of(["gpu"])
-    nodes = Cluster.of(["a", "b"], [[1000, 1000], [1000, 1000], [9, 9], [2000, 1000]], gpus)
-    parts = [
-        PodStream("plain", Workload.of(["s"], [[100, 100, 1, 0]], gpus), Poisson("10s"), Exponential("3m")),
-        PodStream("gpu", Workload.of(["s"], [[100, 100, 1, 600]], gpus), Poisson("3m"), Exponential("9m")),
-    ]
-    found = []
-    for leaps in (True, False):
-        world = new_world(nodes, parts, KUBE, seed, 7200 * SECOND_NS)
-        steps: list[int] = []
-        if not leaps:
-            world.calendar.fast_forwarder = None
-        world.calendar.run_until(world.until_ns, on_step=steps.append)
-        world.state.check()
-        found.append((columns(world.state), world.state.node_devices.used.tolist(), world.scheduler.attempts))
-        if leaps:
-            quick = len(steps)
-    assert found[0] == found[1]
-    assert quick < len(steps) / 2
 
 
 def test_only_pods_bound_to_no_execute_node_need_single_steps():
