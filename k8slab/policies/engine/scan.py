@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -19,8 +20,6 @@ from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import (
     EncodedProblem,
-    active_scores,
-    allowed_nodes,
     constraint_classes,
     group_by_spec,
     in_batches,
@@ -28,8 +27,8 @@ from k8slab.policies.engine.compiled import (
     tie_break_args,
 )
 from k8slab.policies.engine.preemption import BatchPreemptor, may_preempt
+from k8slab.policies.engine.static_tables import DistinctRows, static_tables
 from k8slab.policies.engine.stepwise import PlacementRun
-from k8slab.policies.plugins import Decision
 from k8slab.policies.plugins.inter_pod_affinity import AffinityState, TermCount
 from k8slab.policies.plugins.pod_topology_spread import SpreadCount, SpreadState
 from k8slab.policies.results import Decisions
@@ -39,7 +38,7 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.inter_pod import InterPodTables
     from k8slab.kernels.scheduling.node_plugins import NodePlugins
     from k8slab.kernels.scheduling.sampling import Sample
-    from k8slab.kernels.scheduling.scan import NodeUsage, PodClasses, StaticTables
+    from k8slab.kernels.scheduling.scan import NodeUsage, PodClasses
     from k8slab.policies.policy import Policy
 
 STATIC_TABLE_BYTES: Final = int(os.environ.get("K8SLAB_SITE_BYTES", 2**28))
@@ -88,7 +87,8 @@ class Scan:
     def load_segment(self, start: int, stop: int) -> None:
         """Compute the static tables for the pods of one segment."""
         present = np.unique(self._constraint_class[self._problem.pod_class[start:stop]])
-        rows, self._static = _static_tables(self._run, self._problem, self._samples[present].tolist())
+        samples = self._samples[present].tolist()
+        rows, self._static = static_tables(self._run.policy, self._snapshot, self._problem.bonus, samples)
         class_rows = np.zeros((len(rows), len(self._samples)), dtype=np.int64)
         class_rows[:, present] = rows
         self._classes.key[:4] = class_rows[:, self._constraint_class]
@@ -216,54 +216,6 @@ def _sample(run: PlacementRun) -> Sample | None:
     return Sample(order, run.policy.sampling.nodes_to_find(len(order)), start, run.starts)
 
 
-# -- Static tables -----------------------------------------------------------------------
-
-
-class _DistinctRows:
-    """A table that stores each distinct row once."""
-
-    def __init__(self) -> None:
-        self._numbers: dict[bytes, int] = {}
-        self._rows: list[npt.NDArray[Any]] = []
-
-    def add(self, row: npt.NDArray[Any]) -> int:
-        """Return the index of a row, adding it if it is new."""
-        key = row.tobytes()
-        if key not in self._numbers:
-            self._numbers[key] = len(self._rows)
-            self._rows.append(row)
-        return self._numbers[key]
-
-    def table(self, nodes: int, dtype: type) -> npt.NDArray[Any]:
-        """Return the rows as an array of shape [., N]."""
-        return np.array(self._rows, dtype=dtype).reshape(len(self._rows), nodes)
-
-
-def _static_tables(run: PlacementRun, problem: EncodedProblem, samples: list[int]) -> tuple[Ints, StaticTables]:
-    """Return each sample pod's row in each of the four static tables, int64[4, S], and the tables."""
-    from k8slab.kernels.scheduling.scan import StaticTables
-
-    scores = {type(score): (score, weight) for score, weight in active_scores(run.policy, run.snapshot)}
-    allowed, bonus, taints, preferences = tables = [_DistinctRows() for _ in range(4)]
-    default = np.zeros(problem.nodes)
-    rows = np.zeros((4, len(samples)), dtype=np.int64)
-    for column, pod in enumerate(samples):
-        decision = Decision.on(run.snapshot, pod)
-
-        def raw(kind: type, decision: Decision = decision) -> npt.NDArray[np.float64]:
-            return scores[kind][0].raw(decision) if kind in scores else default
-
-        weight = scores[plugins.ImageLocality][1] if plugins.ImageLocality in scores else 0.0
-        rows[:, column] = (
-            allowed.add(allowed_nodes(run.policy, run.snapshot, pod)),
-            bonus.add(problem.bonus + weight * raw(plugins.ImageLocality)),
-            taints.add(raw(plugins.TaintToleration)),
-            preferences.add(raw(plugins.NodeAffinity)),
-        )
-    dtypes = (np.bool_, np.float64, np.float64, np.float64)
-    return rows, StaticTables(*(table.table(problem.nodes, dtype) for table, dtype in zip(tables, dtypes, strict=True)))
-
-
 # -- Inter-pod tables ----------------------------------------------------------------------
 
 
@@ -279,7 +231,7 @@ class InterPodEncoder:
         self._first = first
         self._selector_classes = snapshot.incoming_classes or [0]
         self._ports, self._port_specs = group_by_spec(snapshot.pods, first, lambda spec: spec.ports)
-        self._layouts = _DistinctRows()
+        self._layouts = DistinctRows()
         self._increments_cache: dict[int, list[Row]] = {}
         self._numbers = {id(counter): number for number, counter in enumerate(snapshot.counters)}
 
@@ -381,12 +333,17 @@ class InterPodEncoder:
 
     def increments(self, selector_class: int) -> list[Row]:
         """Return the (counter, increment) pairs for a pod of a selector class."""
+        if not self._numbers:
+            return []
         if selector_class not in self._increments_cache:
-            increments = [int(counter.gain[selector_class]) for counter in self._snapshot.counters]
-            self._increments_cache[selector_class] = [
-                (number, increment) for number, increment in enumerate(increments) if increment
-            ]
+            gains = self._gains[selector_class].tolist()
+            self._increments_cache[selector_class] = [(number, gain) for number, gain in enumerate(gains) if gain]
         return self._increments_cache[selector_class]
+
+    @cached_property
+    def _gains(self) -> Ints:
+        """int64[G, K]: what a pod of each selector class adds to each counter."""
+        return np.array([counter.gain for counter in self._snapshot.counters], dtype=np.int64).T
 
     def _counter(self) -> tuple[Ints, npt.NDArray[np.bool_]]:
         rows, seen = [], [np.zeros(0, dtype=np.bool_)]

@@ -184,14 +184,20 @@ class _StateBuilder:
         if hard > 0:
             scoring += self._existing_terms("hard", lambda spec: [(hard, term) for term in spec.affinity])
         repelling, scoring_matches = self._matching_classes(existing), self._matching_classes(scoring)
-        return {
-            class_id: self._build_class(
-                class_id,
-                tuple(existing[i][1] for i in np.flatnonzero(repelling[:, class_id])),
-                tuple(scoring[i][1] for i in np.flatnonzero(scoring_matches[:, class_id])),
-            )
-            for class_id in self._snapshot.incoming_classes
-        }
+        states: dict[int, AffinityState] = {}
+        shared: dict[object, AffinityState] = {}
+        for class_id in self._snapshot.incoming_classes:
+            repels, scores = repelling[:, class_id], scoring_matches[:, class_id]
+            # Classes without terms of their own differ only in the existing terms that match them.
+            key = class_id if self._classes.spec(class_id).pod_terms else (repels.tobytes(), scores.tobytes())
+            if key not in shared:
+                shared[key] = self._build_class(
+                    class_id,
+                    tuple(existing[i][1] for i in np.flatnonzero(repels)),
+                    tuple(scoring[i][1] for i in np.flatnonzero(scores)),
+                )
+            states[class_id] = shared[key]
+        return states
 
     def _build_class(
         self, class_id: int, existing: tuple[TermCount, ...], scoring: tuple[TermCount, ...]

@@ -106,11 +106,13 @@ class PodTopologySpread:
     def prepare(self, snapshot: SchedulingSnapshot) -> dict[int, SpreadState]:
         """Register the counters, and return the state of each selector class that has constraints."""
         spreads = {class_id: self._spreads(snapshot, class_id) for class_id in snapshot.incoming_classes}
-        return {class_id: state for class_id, state in spreads.items() if state.hard or state.soft}
+        return {class_id: state for class_id, state in spreads.items() if state is not None}
 
-    def _spreads(self, snapshot: SchedulingSnapshot, class_id: int) -> SpreadState:
+    def _spreads(self, snapshot: SchedulingSnapshot, class_id: int) -> SpreadState | None:
         explicit = snapshot.selector_classes.spec(class_id).spread
         constraints = explicit or self._defaults(snapshot, class_id)
+        if not constraints:
+            return None
         hard, soft = (tuple(c for c in constraints if c.hard is is_hard) for is_hard in (True, False))
         scope = _keys(soft) if explicit or self.defaults is not None else None
         return SpreadState(
