@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import lru_cache
+from typing import Final
 
 import numpy as np
 
@@ -16,6 +17,8 @@ from k8slab.policies.gpu_shapes import build_typical, count_pods_by_shape, most_
 from k8slab.policies.plugins.gpu import GpuDevices, GpuScore
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 from k8slab.policies.ties import draw01
+
+_CACHED_SHAPES: Final = 64
 
 
 class ResidentDevices(DeviceTable):
@@ -30,6 +33,10 @@ class ResidentDevices(DeviceTable):
         self._targets_batch = uses_target and not plugin.typical
         self._model_names = (*self._models().values, "")
         self._target_of = lru_cache(maxsize=1024)(self._build_target)
+        # The number of changes to nodes so far, and that number after each node's last change.
+        self._changes, self._changed_at = 0, np.zeros(len(snapshot.nodes), dtype=np.int64)
+        # By shape, least recently used first: the scores, and the number of changes that they include.
+        self._cached: dict[int, tuple[Floats, int]] = {}
 
     def start_batch(self, pods: Ints) -> None:
         """Make these pods of the snapshot the target workload, unless the policy has its own."""
@@ -40,11 +47,37 @@ class ResidentDevices(DeviceTable):
         counts = count_pods_by_shape(self.shape_names, np.array(shapes))
         return build_typical(most_frequent(counts), len(shapes), self._model_names)
 
-    def add_scores(self, pod: int, total: Floats) -> None:
-        """Add the weighted GPU scores of a pod of the snapshot to `total`, float64[N]."""
+    def scores(self, pod: int) -> Floats:
+        """Return the weighted GPU scores, float64[N], of a pod of the snapshot."""
+        return self._score(self.nodes, self.incoming_shapes.item(pod))
+
+    def scores_alone(self, pod: int) -> Floats:
+        """Return `scores` of the only pod of a batch. Do not write to the result.
+
+        The target workload then depends only on the pod's shape, so only nodes that changed since the last pod of
+        that shape are scored again.
+        """
         shape = self.incoming_shapes.item(pod)
+        if shape in self._cached:
+            scores, changes = self._cached.pop(shape)
+            rows = np.flatnonzero(self._changed_at > changes)
+            scores[rows] = self._score(gpu.GpuNodes(*(array[rows] for array in self.nodes)), shape)
+        else:
+            scores = self._score(self.nodes, shape)
+        self._cached[shape] = scores, self._changes
+        if len(self._cached) > _CACHED_SHAPES:
+            del self._cached[next(iter(self._cached))]
+        return scores
+
+    def _score(self, nodes: gpu.GpuNodes, shape: int) -> Floats:
+        total = np.zeros(len(nodes.cpu))
         for kernel, weight in self._scores:
-            add_scores(kernel, weight, self.nodes, self.shapes, shape, self.typical, self.largest, self._scratch, total)
+            add_scores(kernel, weight, nodes, self.shapes, shape, self.typical, self.largest, self._scratch, total)
+        return total
+
+    def _mark_changed(self, node: int) -> None:
+        self._changes += 1
+        self._changed_at[node] = self._changes
 
     def allocation(self, pod: int, node: int, seed: int, pod_row: int) -> Ints:
         """Return the units, int64[D], that a pod of the snapshot gets. `seed` and `pod_row` key a random choice."""
@@ -61,11 +94,12 @@ class ResidentDevices(DeviceTable):
         units[device] = request
         return units
 
-    def set_free(self, node_rows: Ints, milli: Ints, cpu_milli: Ints) -> None:
-        """Set the free milli-GPU per device, int64[n, D], and the free millicores, int64[n], of some nodes."""
+    def set_free(self, node: int, milli: list[int], cpu_milli: int) -> None:
+        """Set the free milli-GPU of each device of a node, and its free millicores."""
         nodes = self.nodes
-        nodes.milli[node_rows], nodes.cpu[node_rows] = milli, cpu_milli
-        nodes.idle[node_rows], nodes.whole[node_rows] = milli.sum(axis=1), (milli == MILLI_PER_GPU).sum(axis=1)
+        nodes.milli[node], nodes.cpu[node] = milli, cpu_milli
+        nodes.idle[node], nodes.whole[node] = sum(milli), milli.count(MILLI_PER_GPU)
+        self._mark_changed(node)
 
     def count_request(self, pod_set: PodSet, pod: int, node: int, sign: int) -> None:
         """Add a pod to its node's counts by kind of GPU request (sign 1), or remove it (sign -1)."""
@@ -74,3 +108,4 @@ class ResidentDevices(DeviceTable):
             tag = devices if self.shapes.milli[shape] == MILLI_PER_GPU else 0
             nodes.tags[node, min(tag, nodes.tags.shape[1] - 1)] += sign
             nodes.distinct_tags[node] = np.count_nonzero(nodes.tags[node])
+            self._mark_changed(node)

@@ -10,13 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import cached_property
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SLICING_LABEL, milli_units, request_limits
+from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SLICING_LABEL, milli_units, tracked_devices
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.domain.resources import CPU
 from k8slab.policies import plugins
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
 
 DeviceScores = Sequence[tuple[plugins.GpuScore, float]]
 _IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
+_UNLIMITED: Final = np.iinfo(np.int64).max
 _CHANGES_CLASS: Final = np.array([name in ("POD_UPDATED", "LEAVING") for name in EVENT_TYPES])
 
 
@@ -111,7 +114,7 @@ class ResidentScan(Scan):
         # A pod that returned to its node may hold other devices there.
         touched.update(record.node.tolist())
         touched.discard(-1)
-        if touched and not self._read_nodes(nodes, np.array([*touched])):
+        if not all(self._read_node(nodes, node) for node in touched):
             return False
         self.version = state.version
         return True
@@ -148,31 +151,39 @@ class ResidentScan(Scan):
         if self._devices is not None:
             self._devices.count_request(pod_set, pod, node, sign)
 
-    def _read_nodes(self, nodes: NodeColumns, rows: Ints) -> bool:
-        """Read the amounts, host ports and devices of some nodes. Return False if the units do not divide them."""
-        usage, amounts = self._usage, nodes.requested[:, rows] + self._extra[:, :, rows]
-        (usage.requested[:, rows], usage.nonzero[:, rows]), remainder = np.divmod(amounts, self._problem.units)
-        for node in rows.tolist() if len(usage.ports) else ():
+    def _read_node(self, nodes: NodeColumns, node: int) -> bool:
+        """Read the amounts, host ports and devices of a node. Return False if the tables cannot hold them."""
+        usage, amounts = self._usage, nodes.requested[:, node] + self._extra[:, :, node]
+        (usage.requested[:, node], usage.nonzero[:, node]), remainder = np.divmod(amounts, self._problem.units[:, 0])
+        if len(usage.ports):
             # Pods that were bound without a check can share a port, so one pod's departure need not free it.
             usage.ports[:, node] = False
             specs = self._state.pod_columns(self._state.pods_on(node)).specs
             for code in set(specs.codes.tolist()) - {-1}:
                 usage.ports[self._snapshot.port_rows(specs.values[code]), node] = True
         if usage.gpus is not None:
-            free = free_devices(nodes, rows)[0]
-            width = usage.gpus.free.shape[1]
-            if free.shape[1] < width or np.count_nonzero(free[:, width:]):
+            assert nodes.devices is not None, "the columns are not those of a state"
+            used, width = nodes.devices.used[node].tolist(), usage.gpus.free.shape[1]
+            capacity = self._device_capacity[node].tolist()
+            free = [total - units for total, units in zip_longest(capacity, used, fillvalue=0)]
+            if len(free) < width or any(free[width:]):
                 return False
-            self._set_devices(usage.gpus, rows, free[:, :width])
+            self._set_devices(usage.gpus, node, free[:width])
         return not np.count_nonzero(remainder)
 
-    def _set_devices(self, gpus: Gpus, rows: Ints, free: Ints) -> None:
-        """Set the free units, int64[n, D], of nodes whose requested amounts are current."""
+    @cached_property
+    def _device_capacity(self) -> Ints:
+        """int64[N, D]: the capacity of each device. The tables expire before it can change."""
+        nodes = self._snapshot.nodes
+        return tracked_devices(nodes.schema.names, nodes.allocatable)[0]
+
+    def _set_devices(self, gpus: Gpus, node: int, free: list[int]) -> None:
+        """Set the free units of each device of a node whose requested amounts are current."""
         if self._devices is not None:
-            free, cpu = np.maximum(free, 0), self._state.schema.index(CPU)
-            free_cpu = self._problem.allocatable[cpu, rows] - self._usage.requested[cpu, rows]
-            self._devices.set_free(rows, free, free_cpu.astype(np.int64) * self._problem.units[cpu, 0])
-        gpus.free[rows], gpus.limit[rows] = free, request_limits(free, gpus.size[rows])
+            free, cpu = [max(units, 0) for units in free], self._state.schema.index(CPU)
+            free_cpu = self._problem.allocatable.item(cpu, node) - self._usage.requested.item(cpu, node)
+            self._devices.set_free(node, free, int(free_cpu) * self._problem.units.item(cpu, 0))
+        gpus.free[node], gpus.limit[node] = free, _request_limit(free, gpus.size.item(node))
 
     # -- Placement ---------------------------------------------------------------------
 
@@ -234,18 +245,22 @@ class ResidentScan(Scan):
             devices.nodes = type(nodes)(*(array.copy() for array in nodes))
         try:
             for pod, sample in enumerate(samples.tolist()):
-                bonus = np.zeros(self._problem.nodes)
-                devices.add_scores(sample, bonus)
+                bonus = devices.scores(sample) if len(samples) > 1 else devices.scores_alone(sample)
                 self._static = static._replace(bonus=static.bonus + bonus)
                 self._advance(pod, pod + 1)
                 node = chosen.item(pod)
                 if node >= 0:
                     gpus.held[pod] = devices.allocation(sample, node, self._run.seed, pod_rows.item(pod))
                 if node >= 0 and pod + 1 < len(samples):
-                    self._set_devices(gpus, chosen[pod : pod + 1], (devices.nodes.milli[node] - gpus.held[pod])[None])
+                    self._set_devices(gpus, node, (devices.nodes.milli[node] - gpus.held[pod]).tolist())
                     devices.count_request(self._snapshot.incoming, sample, node, 1)
         finally:
             self._static, devices.nodes = static, nodes
+
+
+def _request_limit(free: list[int], size: int) -> int:
+    """Return `domain.devices.request_limits` of one node, without the overhead of NumPy."""
+    return _UNLIMITED if size < 0 else max(free.count(size) * size, *free, 0)
 
 
 def cannot_keep_scan(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> str:
