@@ -7,8 +7,8 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods, Taints
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods, Taints, join_arrays
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.resources import ResourceSchema
 
@@ -33,20 +33,34 @@ class NodeTemplate:
         return self.allocatable - self.overhead
 
 
+class _MissingArrays(dict[str, Floats]):
+    """The custom arrays of templates alone. These do not know the cluster's arrays, so any name gives NaN."""
+
+    def __init__(self, count: int) -> None:
+        self._count = count
+
+    def __contains__(self, name: object) -> bool:
+        return True
+
+    def __missing__(self, name: str) -> Floats:
+        return np.full(self._count, np.nan)
+
+
 def with_node_name(template: NodeTemplate, name: str) -> NodeTemplate:
     """Return a copy of the template with this node name and hostname."""
     return replace(template, name=name, labels={**template.labels, HOSTNAME: name})
 
 
 def template_columns(templates: Sequence[NodeTemplate], schema: ResourceSchema) -> NodeColumns:
-    """Return node columns with one empty node per template."""
-    return with_templates(_empty_columns(schema), templates)
+    """Return node columns with one empty node per template, which has NaN in every custom array."""
+    return replace(with_templates(_empty_columns(schema), templates), arrays=_MissingArrays(len(templates)))
 
 
 def with_templates(nodes: NodeColumns, templates: Sequence[NodeTemplate]) -> NodeColumns:
     """Return the columns with one node appended per template. DaemonSet overhead counts as usage.
 
-    Each node gets a unique name, which is also its hostname unless the template sets one.
+    Each node gets a unique name, which is also its hostname unless the template sets one. It has NaN in each custom
+    array, like a node that joins the cluster.
     """
     count, added = len(nodes), len(templates)
     empty: Ints = np.zeros((len(nodes.schema), 0), dtype=np.int64)
@@ -71,7 +85,7 @@ def with_templates(nodes: NodeColumns, templates: Sequence[NodeTemplate]) -> Nod
         state=np.concatenate([nodes.state, np.zeros(added, dtype=np.int8)]),
         taints=nodes.taints.joined(Codes.of([template.taints for template in templates])),
         labels=labels,
-        arrays={},
+        arrays=join_arrays([(nodes.arrays, count), ({}, added)]) if added else nodes.arrays,
         images=nodes.images.joined(Codes.none(added)),
         bound=nodes.bound,
         bound_specs=nodes.bound_specs,
