@@ -15,6 +15,7 @@ from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
 from k8slab.kernels.scheduling.gpu import PodShapes, TypicalPods
 from k8slab.policies.snapshot import number_distinct_rows
+from k8slab.units import counted
 
 TYPICAL_PERCENT: Final = 95
 
@@ -101,9 +102,9 @@ def _checked_shape(cpu: int, milli: int, devices: int, models: str | None, pods:
     no_gpu, share = row[1] == row[2] == 0, 0 < row[1] < MILLI_PER_GPU and row[2] == 1
     if row[0] < 0 or row[4] < 1 or not (no_gpu or share or (row[1] == MILLI_PER_GPU and 0 < row[2] <= MAX_DEVICES)):
         raise InputError(
-            f"typical: invalid row of {row[0]:,} mCPU, {row[1]:,} milli per GPU, {row[2]:,} GPUs and {row[4]:,} pods; "
-            f"expected at least 1 pod, with no GPU, a share of one GPU (1 to {MILLI_PER_GPU - 1} milli) or up to "
-            f"{MAX_DEVICES} whole GPUs ({MILLI_PER_GPU} milli each)"
+            f"typical: invalid row of {row[0]:,} mCPU, {row[1]:,} milli per GPU, {counted(row[2], 'GPU')} and "
+            f"{counted(row[4], 'pod')}; expected at least 1 pod, with no GPU, a share of one GPU "
+            f"(1 to {MILLI_PER_GPU - 1} milli) or up to {MAX_DEVICES} whole GPUs ({MILLI_PER_GPU} milli each)"
         )
     return row
 

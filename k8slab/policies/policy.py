@@ -253,7 +253,7 @@ class Policy:
             If the policy has no such plugin.
         """
         if plugin not in self.plugin_names:
-            raise UnknownName(f"plugin of {self.name}", plugin, self.plugin_names)
+            raise UnknownName(f"plugin of {self.name}", plugin, set(self.plugin_names))
         return self._variant(
             f"-{plugin}",
             filters=tuple(item for item in self.filters if item.name != plugin),

@@ -106,15 +106,12 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
     reason = _cannot_scan(policy, run.snapshot) or _cannot_apply_departures(run)
     problem = None if reason else EncodedProblem.from_snapshot(policy, run.snapshot)
     if problem is None:
-        reason = no_tree = reason or _INEXACT
-    else:
-        no_tree = _cannot_use_tree(problem, run) if all_nodes else _SAMPLED
-    if (path == "tree" and no_tree) or (path in ("scan", "groups") and reason):
-        others = "path='stepwise'" if reason else "path='groups', path='scan' or path='stepwise'"
-        raise InputError(f"policy {policy.name!r} cannot use path {path!r}: {no_tree}. Use {others}.")
-    if problem is None:
+        reason = reason or _INEXACT
+        if path is not None:
+            raise InputError(f"policy {policy.name!r} cannot use path {path!r}: {reason}. Use path='stepwise'.")
         return _place_from_python(run, report), f"No compiled path supports the policy, because {reason}."
-    if path == "tree" or (path is None and not no_tree and tree_is_faster(problem, run.ties)):
+    no_tree = _cannot_use_tree(problem, run) if all_nodes else _SAMPLED
+    if not no_tree and (path == "tree" or (path is None and tree_is_faster(problem, run.ties))):
         return place_by_tree(problem, run, report), INDEXED
     groups = GroupedScan(problem, run)
     no_groups = (
@@ -124,9 +121,9 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
         if all_nodes
         else _SAMPLED
     )
-    if path == "groups" and no_groups:
-        others = "path='scan' or path='stepwise'"
-        raise InputError(f"policy {policy.name!r} cannot use path 'groups': {no_groups}. Use {others}.")
+    if refusal := {"tree": no_tree, "groups": no_groups}.get(path or ""):
+        others = ("" if no_groups else "path='groups', ") + "path='scan' or path='stepwise'"
+        raise InputError(f"policy {policy.name!r} cannot use path {path!r}: {refusal}. Use {others}.")
     why = f"The policy cannot use the score index, because {no_tree}." if no_tree else MANY_CLASSES
     if path == "groups" or (path is None and not no_groups and groups.pays_off()):
         return groups.place_by_groups(report), why
