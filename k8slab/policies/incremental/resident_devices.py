@@ -47,12 +47,12 @@ class ResidentDevices(DeviceTable):
         counts = count_pods_by_shape(self.shape_names, np.array(shapes))
         return build_typical(most_frequent(counts), len(shapes), self._model_names)
 
-    def scores(self, pod: int) -> Floats:
+    def weighted_scores(self, pod: int) -> Floats:
         """Return the weighted GPU scores, float64[N], of a pod of the snapshot."""
         return self._score(self.nodes, self.incoming_shapes.item(pod))
 
-    def scores_alone(self, pod: int) -> Floats:
-        """Return `scores` of the only pod of a batch. Do not write to the result.
+    def weighted_scores_alone(self, pod: int) -> Floats:
+        """Return `weighted_scores` of the only pod of a batch. Do not write to the result.
 
         The target workload then depends only on the pod's shape, so only nodes that changed since the last pod of
         that shape are scored again.

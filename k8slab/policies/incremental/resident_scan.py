@@ -245,7 +245,7 @@ class ResidentScan(Scan):
             devices.nodes = type(nodes)(*(array.copy() for array in nodes))
         try:
             for pod, sample in enumerate(samples.tolist()):
-                bonus = devices.scores(sample) if len(samples) > 1 else devices.scores_alone(sample)
+                bonus = devices.weighted_scores(sample) if len(samples) > 1 else devices.weighted_scores_alone(sample)
                 self._static = static._replace(bonus=static.bonus + bonus)
                 self._advance(pod, pod + 1)
                 node = chosen.item(pod)
