@@ -73,8 +73,11 @@ class ResourceAccounting(StateQueries):
         nodes = self.pod_node[pods].astype(np.int64)
         is_bound = nodes >= 0
         bound_pods, bound_nodes = pods[is_bound], nodes[is_bound]
-        for requested, request in zip(self.requested, self.pod_request.take(bound_pods, axis=0).T, strict=True):
-            np.subtract.at(requested, bound_nodes, request)
+        if len(bound_pods) == 1:
+            self.requested[:, bound_nodes.item()] -= self.pod_request[bound_pods.item()]
+        else:
+            for requested, request in zip(self.requested, self.pod_request.take(bound_pods, axis=0).T, strict=True):
+                np.subtract.at(requested, bound_nodes, request)
         self._devices.release(bound_pods, bound_nodes)
         self.pod_node[pods] = -1
         self._pod_runs.view[pods] = NEVER

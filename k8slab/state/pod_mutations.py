@@ -96,7 +96,7 @@ class PodMutations(ResourceAccounting):
             self._pod_node.extend(count)
             self._pod_last_node.extend(count)
             self._pod_priority.extend(count, priorities)
-            self._lowest_priority = min(self._lowest_priority, int(np.min(priorities, initial=2**31 - 1)))
+            self._lowest_priority = min(self._lowest_priority, int(priorities.min(initial=2**31 - 1)))
             self._pod_request.extend(amounts)
             self._pod_namespace.extend(count, Codes.constant("default", count) if namespaces is None else namespaces)
             self._pod_tolerations.extend(count, Codes.constant((), count) if tolerations is None else tolerations)
@@ -171,7 +171,7 @@ class PodMutations(ResourceAccounting):
             if not len(pods):
                 return
             pending = (self.pod_phase[pods] == PENDING) & (self.pod_node[pods] < 0)
-            if not pending.all():
+            if np.count_nonzero(pending) < len(pods):
                 first = int(pods[np.argmin(pending)])
                 raise StateConflict(
                     f"cannot bind pod {self.pod_name(first)!r}: {self._describe_status(first)}; "

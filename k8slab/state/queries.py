@@ -269,18 +269,16 @@ class StateQueries(StateColumns):
             all_rows = len(rows) == self.pod_count and bool((rows == np.arange(len(rows))).all())
             take = slice(None) if all_rows else rows
             names = self.pod_names if all_rows else self._pod_names.take(rows)
-            namespaces, tolerations = self._pod_namespace.get(), self._pod_tolerations.get()
-            specs = self._pod_specs.get()
             return PodColumns(
                 schema=self.schema,
                 names=names,
                 requests=self.pod_request[take],
                 rows=rows,
-                namespaces=Codes(namespaces.codes[take], namespaces.values),
-                tolerations=Codes(tolerations.codes[take], tolerations.values),
+                namespaces=self._pod_namespace.take(take),
+                tolerations=self._pod_tolerations.take(take),
                 priority=self.pod_priority[take],
-                labels={key: Codes(c.codes[take], c.values) for key, c in self._pod_labels.get().items()},
-                specs=Codes(specs.codes[take], specs.values),
+                labels=self._pod_labels.take(take),
+                specs=self._pod_specs.take(take),
                 leaving=self._pod_leaving.view[take],
                 started_ns=self._pod_started.view[take],
                 arrays={} if self._pod_arrays is None else self._pod_arrays.get(rows),

@@ -139,6 +139,9 @@ class CodeColumn(Generic[V]):
         if codes is None:
             self._codes.extend(count)
             return
+        if count == 1 and len(codes.values) == 1 and codes.codes.item() == 0:  # a single pod from a template
+            self._codes.extend(1, self._intern(codes.values[0]))
+            return
         remap = np.array([*map(self._intern, codes.values), -1], dtype=np.int32)
         self._codes.extend(count, remap.take(codes.codes))
 
@@ -153,6 +156,12 @@ class CodeColumn(Generic[V]):
         elif self._told.codes is not self._codes.view:
             self._told = Codes(self._codes.view, self._told.values)
         return self._told
+
+    def take(self, rows: npt.NDArray[Any] | slice) -> Codes[V]:
+        """Return the column of these rows."""
+        if len(self._told.values) != len(self._index):
+            self.get()
+        return Codes(self._codes.view[rows], self._told.values)
 
     def keep(self, rows: Ints) -> None:
         """Drop all but these rows, and drop the values that become unused."""
@@ -193,6 +202,10 @@ class LabelTable:
 
     def get(self) -> Mapping[str, Codes[str]]:
         return _Labels(dict(self._columns), self._length)
+
+    def take(self, rows: npt.NDArray[Any] | slice) -> dict[str, Codes[str]]:
+        """Return the label columns of these rows."""
+        return {key: column.take(rows) for key, column in self._columns.items()}
 
     def row_labels(self, row: int) -> dict[str, str]:
         """Return the labels of one row."""

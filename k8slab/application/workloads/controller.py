@@ -314,25 +314,24 @@ class WorkloadController:
         owner_of = self._state.pod_owner
         for change in self._state.changes(self._seen):
             if change.verb in _END_EVENTS:
-                owners = owner_of[change.pod_rows]
-                if np.count_nonzero(owners >= 0):
-                    self._dirty.update(owners[owners >= 0].tolist())
+                owners = owner_of[change.pod_rows].tolist()
+                if max(owners, default=-1) >= 0:
+                    self._dirty.update(owner for owner in owners if owner >= 0)
                     self._count_ends(change, owners)
             elif change.verb in _NODE_EVENTS:
                 self._dirty.update(self._daemons)
             elif self._numbered and change.verb in _READINESS_EVENTS:
                 self._dirty.update(self._numbered.keys() & set(owner_of[change.pod_rows].tolist()))
 
-    def _count_ends(self, change: Change, owners: Codes32) -> None:
+    def _count_ends(self, change: Change, owners: Sequence[int]) -> None:
         """Count succeeded and failed pods. A terminating pod counts as failed, however it ends."""
-        counted = owners >= 0
-        if change.verb == "FINISHED":
-            counted &= self._state.pod_leaving[change.pod_rows] == 0
-        elif change.verb != "LEAVING":
+        if change.verb not in ("FINISHED", "LEAVING"):
             return
         succeeded = change.verb == "FINISHED" and change.value == _SUCCEEDED
         counts = self._succeeded if succeeded else self._failed
-        for owner, row in zip(owners[counted].tolist(), change.pod_rows[counted].tolist(), strict=True):
+        for owner, row in zip(owners, change.pod_rows.tolist(), strict=True):
+            if owner < 0 or (change.verb == "FINISHED" and self._state.pod_leaving[row]):
+                continue
             counts[owner] += 1
             if succeeded:
                 self._failure_streaks.pop(owner, None)
@@ -370,7 +369,7 @@ class WorkloadController:
         rows = self.pods(owner)
         phase = state.pod_phase[rows]
         live = state.pod_alive[rows] & (phase != _SUCCEEDED) & (phase != _FAILED)
-        if not live.all():
+        if np.count_nonzero(live) < len(rows):
             self._pods[owner] = rows[live].tolist()
             self._removed.append(rows[~live])
         return np.asarray(rows[live & (state.pod_leaving[rows] == 0)])
@@ -446,7 +445,7 @@ class WorkloadController:
             self.gate.charge_pods(rows)
         self._pods[owner] += rows.tolist()
         known, owners = self.members()
-        self._members = np.concatenate([known, rows]), np.append(owners, np.full(count, owner, dtype=np.int32))
+        self._members = np.concatenate([known, rows]), np.concatenate([owners, np.full(count, owner, dtype=np.int32)])
         if self._on_create is not None:
             self._on_create(rows, owner)
         return rows

@@ -10,6 +10,8 @@ act. If it detects that during a step, it rolls the step back.
 If the index tracks GPUs, `index.gpus.held` has one row for each completion of the input, followed by one for each of
 its pods. A "GPU row" is an index into it.
 
+The loops over all pending pods index with unsigned integers, which spares numba's check for negative indices.
+
 N nodes and C classes, as in `kernels.scheduling.score_index`. `fast_forward_columns` defines the inputs and results.
 """
 
@@ -19,7 +21,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
+from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.node_autoscaling.cluster_snapshot import request_fits
 from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,
@@ -71,6 +73,8 @@ EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, F
 UNDERUTILIZED, SCAN_NS, NODES_REQUESTED, RECORDED, JOIN_NS, COUNTERS = 11, 12, 13, 14, 15, 16
 # With more pending pods, leave the scan to the autoscaler, which tests nodes once per class instead of once per pod.
 MAX_PENDING = 256
+# With more freed nodes, updating `LoopBuffers.fits` after each binding costs more than the tests that it saves.
+MAX_REMARKED = 4
 
 
 class LoopBuffers(NamedTuple):
@@ -85,6 +89,7 @@ class LoopBuffers(NamedTuple):
     freed     : int64[D + n + W + J]  the nodes that joined, or on which a pod completed, in this step
     node, pod_class, gpu_row : int64[K]  the index node, index column and GPU row of each event
     free      : int64[R]         the free resources of the upcoming node that is being filled
+    fits      : bool[C]          the classes that may still fit a freed node
     """
 
     counts: np.ndarray
@@ -98,9 +103,16 @@ class LoopBuffers(NamedTuple):
     pod_class: np.ndarray
     gpu_row: np.ndarray
     free: np.ndarray
+    fits: np.ndarray
 
 
 # -- Scheduling queue ----------------------------------------------------------------
+
+
+@no_refcount_kernel
+def _copy(source: np.ndarray, target: np.ndarray) -> None:
+    for i in range(source.shape[0]):
+        target[i] = source[i]
 
 
 @no_refcount_kernel
@@ -118,31 +130,56 @@ def _first_flush_ns(interval):
 
 
 @no_refcount_kernel
-def _backoff_window(pod_index, now_ns, pods, rules):
-    """Return the window in which a pod's backoff ends, or -1 if it has expired."""
-    backoff_ns = rules.backoff_ns[min(pods.failures[pod_index], rules.backoff_ns.shape[0] - 1)]
-    window = (pods.since_ns[pod_index] + backoff_ns) // rules.window_ns
-    return np.int64(-1) if window < now_ns // rules.window_ns or not rules.backs_off else window
+def _set_backoff_windows(
+    now_ns: int, pending: np.ndarray, pods: IntervalPods, rules: RetryRules, window: np.ndarray
+) -> None:
+    """Set the window in which each pending pod's backoff ends, or -1 if it has expired."""
+    failures, since_ns, backoff_ns = pods.failures, pods.since_ns, rules.backoff_ns
+    current, last_step = now_ns // rules.window_ns, backoff_ns.shape[0] - 1
+    previous_ns, value = MAX, -1
+    for i in range(pending.shape[0]):
+        pod_index = np.uint64(pending[i])
+        end_ns = since_ns[pod_index] + backoff_ns[np.uint64(min(failures[pod_index], last_step))]
+        # Division is slow, and neighbors in the queue usually have the same backoff.
+        if end_ns != previous_ns:
+            previous_ns, value = end_ns, end_ns // rules.window_ns
+            if value < current or not rules.backs_off:
+                value = -1
+        window[pod_index] = value
+
+
+@inlined_kernel
+def _queue_key(pod_index: int, window: np.ndarray, priority: np.ndarray, sequence: np.ndarray) -> tuple[int, int, int]:
+    at = np.uint64(pod_index)
+    return window[at], -priority[at], sequence[at]
 
 
 @no_refcount_kernel
 def _sort_batch(batch, count, window, pods):
-    """Sort by backoff window, then priority, then sequence number. Insertion sort suits the nearly sorted input."""
+    """Sort by backoff window, then priority, then sequence number.
+
+    Binary insertion suits the input: a long sorted queue, and a few new pods that move far.
+    """
+    if count < 2:
+        return
+    priority, sequence = pods.priority, pods.sequence
+    largest = _queue_key(batch[0], window, priority, sequence)
     for i in range(1, count):
-        pod_index, position = batch[i], i
-        while position > 0:
-            other = batch[position - 1]
-            if window[other] != window[pod_index]:
-                before = window[other] < window[pod_index]
-            elif pods.priority[other] != pods.priority[pod_index]:
-                before = pods.priority[other] > pods.priority[pod_index]
+        pod_index = batch[np.uint64(i)]
+        key = _queue_key(pod_index, window, priority, sequence)
+        if largest < key:
+            largest = key
+            continue
+        low, high = 0, i - 1
+        while low < high:
+            middle = (low + high) >> 1
+            if _queue_key(batch[middle], window, priority, sequence) < key:
+                low = middle + 1
             else:
-                before = pods.sequence[other] < pods.sequence[pod_index]
-            if before:
-                break
-            batch[position] = other
-            position -= 1
-        batch[position] = pod_index
+                high = middle
+        for position in range(i, low, -1):
+            batch[np.uint64(position)] = batch[np.uint64(position - 1)]
+        batch[low] = pod_index
 
 
 @no_refcount_kernel
@@ -152,6 +189,29 @@ def _may_fit(pod_class, freed, freed_count, index):
     for i in range(freed_count):
         fits = fits or encoded_score(index, freed[i], pod_class) > 0
     return fits
+
+
+@no_refcount_kernel
+def _next_candidate(first: int, pods: IntervalPods, buffers: LoopBuffers) -> int:
+    """Return the batch's next position from `first` whose pod needs an attempt, or the size of the batch.
+
+    The pods before it fail without further effects, because they are pending and fit no freed node.
+    """
+    batch, failures, may_wait, pod_class = buffers.batch, pods.failures, pods.may_wait, pods.pod_class
+    size, fits = buffers.counts[BATCH], buffers.fits
+    for i in range(first, size):
+        pod_index = np.uint64(batch[np.uint64(i)])
+        if failures[pod_index] == 0 or not may_wait[pod_index] or fits[np.uint64(pod_class[pod_index])]:
+            return i
+    return size
+
+
+@no_refcount_kernel
+def _mark_fitting_classes(index: ScoreIndex, buffers: LoopBuffers) -> None:
+    """Set `buffers.fits` to the classes that fit a freed node."""
+    fits, freed = buffers.fits, buffers.freed
+    for c in range(fits.shape[0]):
+        fits[c] = _may_fit(c, freed, buffers.counts[FREED], index)
 
 
 # -- Autoscaler scans ----------------------------------------------------------------
@@ -363,10 +423,10 @@ def _build_batch(now_ns, interval, rows, buffers, events, queue):
         count[ARRIVED] += 1
     count[SEQUENCE] += count[BATCH]
     if count[FREED] > 0:
-        for i in range(count[PENDING]):
-            buffers.window[queue[i]] = _backoff_window(queue[i], now_ns, pods, interval.rules)
-            batch[count[BATCH]] = queue[i]
-            count[BATCH] += 1
+        pending = queue[: count[PENDING]]
+        _set_backoff_windows(now_ns, pending, pods, interval.rules, buffers.window)
+        _copy(pending, batch[count[BATCH] :])
+        count[BATCH] += count[PENDING]
     _sort_batch(batch, count[BATCH], buffers.window, pods)
 
 
@@ -375,9 +435,20 @@ def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch,
     """Place the batch and return the number of failures. If an outcome has further effects, roll back and return -1."""
     pods, down, failures = interval.pods, interval.rules.down, 0
     set_time(index.plugins, now_ns)
-    for i in range(buffers.counts[BATCH]):
-        pod_index, node = buffers.batch[i], -1
+    has_retries = buffers.counts[FREED] > 0 and buffers.counts[PENDING] > 0
+    if has_retries:
+        _mark_fitting_classes(index, buffers)
+    position = 0
+    while position < buffers.counts[BATCH]:
+        if has_retries:
+            candidate = _next_candidate(position, pods, buffers)
+            _copy(buffers.batch[position:candidate], buffers.failed[failures:])
+            failures, position = failures + candidate - position, candidate
+            if position == buffers.counts[BATCH]:
+                break
+        pod_index, node = buffers.batch[position], -1
         pod_class = pods.pod_class[pod_index]
+        position += 1
         if pods.failures[pod_index] == 0 or _may_fit(pod_class, buffers.freed, buffers.counts[FREED], index):
             node = choose_node(index, index.plugins, pod_class, pod_index, draw_for(pods.row[pod_index], tie_break))
         if node < 0:
@@ -391,6 +462,8 @@ def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch,
             buffers.gpu_row[buffers.counts[EVENTS]] = gpu_row
             rescore_one(index, node, scratch)
             buffers.bound_to[pod_index] = node
+            if has_retries and buffers.counts[FREED] <= MAX_REMARKED:
+                _mark_fitting_classes(index, buffers)
             _emit(now_ns, BOUND, pods.row[pod_index], node, pod_class, rows, buffers, events)
             row = rows[node]
             no_side_effects = pods.may_bind[pod_index] and not (row < down.shape[0] and down[row])
@@ -426,13 +499,15 @@ def _roll_back(first_event, index, scratch, buffers, events):
 
 
 @no_refcount_kernel
-def _set_timers(now_ns, interval, buffers):
-    """Set completion timers for the pods of the batch that were bound and end within the interval."""
+def _set_timers(now_ns, first_event, interval, buffers, events):
+    """Set completion timers for the pods that were bound in this step and end within the interval."""
     timers = buffers.timers
-    for i in range(buffers.counts[BATCH]):
-        pod_index, size = buffers.batch[i], buffers.counts[TIMERS]
+    for k in range(first_event, buffers.counts[EVENTS]):
+        if events.event_type[k] != BOUND:
+            continue
+        pod_index, size = buffers.gpu_row[k] - interval.completions.row.shape[0], buffers.counts[TIMERS]
         lifetime_ns = interval.pods.lifetime_ns[pod_index]
-        if buffers.bound_to[pod_index] >= 0 and lifetime_ns < interval.before_ns - now_ns:
+        if lifetime_ns < interval.before_ns - now_ns:
             timers[0, size], timers[1, size], timers[2, size] = (
                 now_ns + lifetime_ns,
                 interval.pods.row[pod_index],
@@ -446,12 +521,14 @@ def _set_timers(now_ns, interval, buffers):
 def _requeue(now_ns, first, failures, interval, buffers, queue, failed_ns, failed):
     """Queue the pods of the batch that failed, starting at position `first`."""
     pods, count = interval.pods, buffers.counts
-    for i in range(failures):
-        pod_index = buffers.failed[i]
-        pods.failures[pod_index] += 1
-        pods.since_ns[pod_index], pods.sequence[pod_index] = now_ns, count[SEQUENCE] + i
-        queue[first + i] = pod_index
-        if pods.failures[pod_index] == 1:
+    requeued, sequence = buffers.failed[:failures], count[SEQUENCE]
+    _copy(requeued, queue[first:])
+    for i in range(requeued.shape[0]):
+        pod_index = np.uint64(requeued[i])
+        failure_count = pods.failures[pod_index] + 1
+        pods.failures[pod_index] = failure_count
+        pods.since_ns[pod_index], pods.sequence[pod_index] = now_ns, sequence + i
+        if failure_count == 1:
             failed_ns[count[FIRST_FAILURES]], failed[count[FIRST_FAILURES]] = now_ns, pod_index
             count[FIRST_FAILURES] += 1
             _extend_batch(interval.scans.batches, now_ns)
@@ -460,7 +537,7 @@ def _requeue(now_ns, first, failures, interval, buffers, queue, failed_ns, faile
 
 
 @kernel
-def _allocate_buffers(interval, events):
+def _allocate_buffers(interval, index, events):
     pod_count = interval.pods.row.shape[0]
     counts = np.zeros(COUNTERS, dtype=np.int64)
     counts[PENDING], counts[SEQUENCE] = interval.queue.shape[0], interval.sequence
@@ -477,6 +554,7 @@ def _allocate_buffers(interval, events):
         np.empty(events.pod.shape[0], dtype=np.int64),
         np.empty(events.pod.shape[0], dtype=np.int64),
         np.empty(interval.scans.upcoming.capacity.shape[1], dtype=np.int64),
+        np.zeros(index.allowed.shape[1], dtype=np.bool_),
     )
 
 
@@ -538,7 +616,7 @@ def _run_loop(interval, index, rows, tie_break, events, queue, failed_ns, failed
     This is a separate kernel because a tuple argument is forwarded by reference, whereas a locally built tuple is
     copied for every call.
     """
-    scratch, buffers = scratch_for(index), _allocate_buffers(interval, events)
+    scratch, buffers = scratch_for(index), _allocate_buffers(interval, index, events)
     count = buffers.counts
     flush_ns = _first_flush_ns(interval)
     while True:
@@ -557,7 +635,7 @@ def _run_loop(interval, index, rows, tie_break, events, queue, failed_ns, failed
             count[SEQUENCE], count[NODES] = sequence, nodes
             return _outcome(now_ns, count)
         count[ATTEMPTS] += count[BATCH]
-        _set_timers(now_ns, interval, buffers)
+        _set_timers(now_ns, first_event, interval, buffers, events)
         still_queued = count[PENDING] if count[FREED] == 0 else 0
         _requeue(now_ns, still_queued, failures, interval, buffers, queue, failed_ns, failed)
         if still_queued == 0:

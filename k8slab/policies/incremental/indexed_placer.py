@@ -59,6 +59,7 @@ if TYPE_CHECKING:
 _NODE_EVENTS: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
 # The minimum number of nodes that can be added before the index is rebuilt.
 _RESERVE: Final = 64
+_CROSS_NODE: Final = "The pods depend on other pods, or have scores that are normalized across nodes."
 ClassKey = tuple[int, ...]
 
 
@@ -83,6 +84,7 @@ class _IndexState:
     needs_fallback   : bool[K]  the classes that cannot be evaluated node by node, and are left to a `Placer`
     score_offset : added to every score, so that negative static scores stay at or above 0
     soft     : the soft topology spread constraints, or None
+    extras   : int64[K, 2, R]  what a pod of each class adds to Requested and NonZeroRequested beyond its request
     by_node_key : cached static results, (bool[C], int64[C]), by node attributes, which new nodes usually repeat
     templates   : the same, by the template of a node that will join
     """
@@ -102,6 +104,7 @@ class _IndexState:
     needs_fallback: Mask
     score_offset: int
     soft: SoftSpread | None
+    extras: Ints
     by_node_key: dict[Any, tuple[Mask, Ints]] = field(default_factory=dict)
     templates: dict[NodeTemplate, tuple[Mask, Ints]] = field(default_factory=dict)
 
@@ -185,8 +188,8 @@ class IndexedPlacer:
 
     @property
     def path(self) -> str:
-        """The execution path: "churn" for the score index, or else the path of the fallback placer."""
-        return "churn" if self._supported else self._fallback.path
+        """The execution path: "tree" for the score index, or else the path of the fallback placer."""
+        return "tree" if self._supported else self._fallback.path
 
     @property
     def path_reason(self) -> str:
@@ -212,6 +215,14 @@ class IndexedPlacer:
             self._stale.clear()
             return self._fallback.place(rows)
         return chosen
+
+    def place_and_report(self, pod_rows: Ints) -> tuple[Ints, str, str]:
+        """Return the result of `place`, the path that decided (the index or the fallback), and the reason."""
+        fallback, batches = self._fallback, self._fallback.batches
+        chosen = self.place(pod_rows)
+        if fallback.batches == batches:
+            return chosen, self.path, self.path_reason
+        return chosen, fallback.path, fallback.path_reason or (_CROSS_NODE if self._supported else self.path_reason)
 
     def devices(self, pod_rows: Ints) -> Ints | None:
         """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
@@ -473,12 +484,18 @@ class IndexedPlacer:
         requested = self._state.requested[:, nodes]
         if not len(self._built.index.nonzero):
             return requested, requested
-        nonzero = requested.copy()
-        for position, node in enumerate(nodes.tolist()):
-            pods = self._state.pod_columns(self._state.pods_on(node))
-            for amounts, extra in zip((requested, nonzero), PodSet(pods, pods.schema).extras(), strict=True):
-                amounts[:, position] += extra.sum(axis=0)
-        return requested, nonzero
+        extras = np.array([self._extras(self._state.pods_on(node)) for node in nodes.tolist()])
+        return requested + extras[:, 0].T, requested + extras[:, 1].T
+
+    def _extras(self, rows: Ints) -> Ints:
+        """Return the sum of `_IndexState.extras` over these pods (ascending rows), int64[2, R]."""
+        if not len(rows) or rows.item(-1) < len(self._class_of):
+            classes = self._class_of[rows]
+            if -1 not in classes.tolist():
+                return np.asarray(self._built.extras.take(classes, axis=0).sum(axis=0))
+        # A pod has no class if it was never seen pending, or was updated since.
+        pods = self._state.pod_columns(rows)
+        return np.array([extra.sum(axis=0) for extra in PodSet(pods, pods.schema).extras()])
 
     def _sync_allocatable(self, nodes: Ints) -> bool:
         """Read these nodes' allocatable amounts from the state. Return False if a rebuild is needed."""
@@ -525,35 +542,47 @@ class IndexedPlacer:
         if pod_count > len(self._class_of):
             self._class_of = np.concatenate([self._class_of, np.full(max(pod_count, 64), -1)])
         if pod_count > self._classified:
-            self._sync_specs()
-            # Classify future arrivals too, so that the index is rebuilt once instead of in every interval. Skip bound
-            # pods, which are rarely scheduled again.
-            new = np.arange(self._classified, pod_count)
-            self._classify(new[self._state.pod_node[new] < 0])
+            # Classify future arrivals too, so that the index is rebuilt once instead of in every interval.
+            pods = self._unclassified_pods()
+            if len(pods.specs.values) != self._spec_count:
+                self._sync_specs()
+                pods = self._unclassified_pods()
+            self._classify(pods)
             self._classified = pod_count
         classes = self._class_of[rows]
         if np.count_nonzero(classes < 0):
-            self._classify(rows[classes < 0])
+            self._classify(self._state.pod_columns(rows[classes < 0]))
             classes = self._class_of[rows]
         return classes
 
-    def _classify(self, rows: Ints) -> None:
-        pods = self._state.pod_columns(rows)
+    def _unclassified_pods(self) -> PodColumns:
+        """Return the pods added since the last classification, except bound ones, which are rarely scheduled again."""
+        (unbound,) = (self._state.pod_node[self._classified :] < 0).nonzero()
+        return self._state.pod_columns(unbound + self._classified)
+
+    def _classify(self, pods: PodColumns) -> None:
+        rows = pods.rows
         codes = [pods.tolerations.codes, pods.specs.codes, model_codes(pods)]
         if self._plugins is not None and self._plugins.reads_priority:
             codes.append(pods.priority)
         if self._labels is not None:
             codes += [pods.namespaces.codes, *(pods.labels[key].codes for key in self._labels if key in pods.labels)]
+        if len(rows) == 1:  # controllers create most pods one at a time
+            key = (*pods.requests[0].tolist(), *[column.item(0) for column in codes])
+            self._class_of[rows] = self._class_for(key, rows.item(0))
+            return
         keys = np.column_stack([pods.requests, *codes])
         inverse, first = group_equal_rows(keys)
-        numbers = []
-        for key, sample in zip(map(tuple, keys[first].tolist()), rows[first].tolist(), strict=True):
-            if key not in self._classes:
-                self._classes[key] = len(self._sample)
-                self._sample.append(sample)
-                self._table = None
-            numbers.append(self._classes[key])
+        numbers = [*map(self._class_for, map(tuple, keys[first].tolist()), rows[first].tolist())]
         self._class_of[rows] = np.array(numbers, dtype=np.int64)[inverse]
+
+    def _class_for(self, key: ClassKey, row: int) -> int:
+        """Return the class with this key. A new class gets the pod as its sample, and invalidates the index."""
+        if key not in self._classes:
+            self._classes[key] = len(self._sample)
+            self._sample.append(row)
+            self._table = None
+        return self._classes[key]
 
     def _build(self) -> None:
         """Build the index for all live nodes and all known classes."""
@@ -615,7 +644,7 @@ class IndexedPlacer:
         self._table = _IndexState(
             store, index, live_nodes, position, max_removed, snapshot.pods, class_constraints, samples, problem.units,
             ignores_node_labels(self._policy, snapshot.pods), column.astype(np.int64), fallback_columns, needs_fallback,
-            score_offset, soft,
+            score_offset, soft, np.stack(snapshot.incoming.extras(), axis=1),
         )  # fmt: skip
         self._stale.clear()
 

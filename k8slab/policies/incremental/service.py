@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from k8slab.policies.snapshot import SchedulingSnapshot
 
 _FAST_FORWARD: Final = "Only pod arrivals and completions occurred, so the compiled event loop ran on the score index."
-_CROSS_NODE: Final = "The pods depend on other pods, or have scores that are normalized across nodes."
 _NOT_STORED: Final = "The pods are placed before they are stored, and the score index needs stored pods."
 _NO_STATE: Final = "The repositories do not keep their nodes in a ClusterState, which the compiled paths follow."
 _MIXED: Final = "The pods use several profiles, which cannot share a score index."
@@ -51,18 +50,6 @@ class PathUse(NamedTuple):
     path: str
     reason: str
     attempts: int
-
-
-class _ProfilePlacer(IndexedPlacer):
-    """The placer of one profile, which tells whether the index or its fallback decided."""
-
-    def place_and_report(self, pod_rows: Ints) -> tuple[Ints, str, str]:
-        """Return the result of `place`, the path that ran, and the reason."""
-        fallback, batches = self._fallback, self._fallback.batches
-        chosen = self.place(pod_rows)
-        if fallback.batches == batches:
-            return chosen, "tree" if self.path == "churn" else self.path, self.path_reason
-        return chosen, fallback.path, fallback.path_reason or (_CROSS_NODE if self._supported else self.path_reason)
 
 
 class PlacementService:
@@ -98,7 +85,7 @@ class PlacementService:
         self._state = state
         self._seed = seed
         self._numpy_decisions = numpy_decisions
-        self._placers: dict[Policy, _ProfilePlacer] = {}
+        self._placers: dict[Policy, IndexedPlacer] = {}
         self._scans: dict[Policy, ScanCache] = {}
         self._general: Placer | None = None
         self._last: IndexedPlacer | Placer | None = None
@@ -201,10 +188,10 @@ class PlacementService:
             return _MIXED if policy.sampling is None else _SAMPLED
         return ""
 
-    def _placer_for(self, profile: Policy) -> _ProfilePlacer:
+    def _placer_for(self, profile: Policy) -> IndexedPlacer:
         if profile not in self._placers:
             with_ties = profile if profile is self._policy else profile.with_ties(self._policy.ties)
-            self._placers[profile] = _ProfilePlacer(with_ties, self._required_state, seed=self._seed)
+            self._placers[profile] = IndexedPlacer(with_ties, self._required_state, seed=self._seed)
         return self._placers[profile]
 
     @property

@@ -205,7 +205,7 @@ def test_constrained_pods_match_placer_and_index_stays_in_use(history, services)
         asked, told = Placer(rule, state, seed=3).place(rows), player.place(rows)
         assert told.tolist() == asked.tolist()
         state.bind(rows[told >= 0], told[told >= 0])
-    assert player.path == "churn"
+    assert player.path == "tree"
 
 
 def test_added_anti_affinity_applies_to_previously_seen_pods():
