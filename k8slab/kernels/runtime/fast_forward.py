@@ -198,7 +198,7 @@ def _next_candidate(first: int, pods: IntervalPods, buffers: LoopBuffers) -> int
     The pods before it fail without further effects, because they are pending and fit no freed node.
     """
     batch, failures, may_wait, pod_class = buffers.batch, pods.failures, pods.may_wait, pods.pod_class
-    size, fits = buffers.counts[BATCH], buffers.fits
+    size, fits = int(buffers.counts[BATCH]), buffers.fits
     for i in range(first, size):
         pod_index = np.uint64(batch[np.uint64(i)])
         if failures[pod_index] == 0 or not may_wait[pod_index] or fits[np.uint64(pod_class[pod_index])]:

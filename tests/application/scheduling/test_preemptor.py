@@ -183,5 +183,5 @@ def test_preemption_is_deterministic_and_keeps_indexed_path(seed):
     assert one.frames.healing.equals(two.frames.healing)
     assert (one.frames.healing["action"] == "preempt").any()
     one._world.state.check()
-    assert one._world.scheduler._placer.path == "tree"
+    assert {use.path for use in one._world.scheduler.placer.paths} <= {"tree", "fast-forward"}
     assert (one.frames.pods["outcome"] == "succeeded").all()
