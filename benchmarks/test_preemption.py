@@ -14,7 +14,7 @@ from benchmarks.measuring import PATHS, cpu_seconds, peak_bytes
 from k8slab.domain.columns import NOT_STARTED
 from tests.reference.kube.objects import Cluster as ReferenceCluster
 from tests.reference.kube.objects import Pod
-from tests.reference.kube.scenario import placed_in_turn
+from tests.reference.kube.scenario import schedule_with_preemption
 
 NODES, PODS, MIN_RATE = 5_000, 20_000, 5_000
 PRIORITIES = (0, 100, 1_000, 10_000)
@@ -95,7 +95,7 @@ def test_preemption_on_a_full_cluster(benchmark: Any, objects: dict[str, list[Ob
         lists = {key: {"items": items} for key, items in objects.items() if key != "pending"}
         reference = ReferenceCluster({**lists, "pluginConfig": []})
         waiting = [Pod(obj) for obj in objects["pending"][:REFERENCE_PODS]]
-        expected, seconds = cpu_seconds(lambda: placed_in_turn(reference, waiting, (10, 100)), rounds=1)
+        expected, seconds = cpu_seconds(lambda: schedule_with_preemption(reference, waiting, (10, 100)), rounds=1)
         assert expected == as_reference(cluster, few, *placed(cluster, few, "scan", ties))
         benchmark.extra_info["plain Python"] = REFERENCE_PODS / seconds
     print({path: f"{value:,.2f}" for path, value in benchmark.extra_info.items() if path in PATHS})

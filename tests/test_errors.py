@@ -13,7 +13,7 @@ from k8slab.errors import K8slabError
 ERROR = re.compile(r"^    ([│├└─ ]*)(\w+)(?: \((\w+)\))?(?: +\S|$)")
 
 
-def drawn() -> dict[str, set[str]]:
+def documented_tree() -> dict[str, set[str]]:
     """Map each documented exception to its bases: its parent in the tree, and the built-in in parentheses."""
     path: list[str] = []
     tree: dict[str, set[str]] = {}
@@ -39,4 +39,4 @@ def test_documented_tree_matches_the_class_hierarchy() -> None:
     ours = [kind for kind in descendants(K8slabError) if kind.__module__.startswith("k8slab.")]
     there = {kind.__name__: {base.__name__ for base in kind.__bases__} for kind in ours}
     there["K8slabError"].remove("Exception")
-    assert drawn() == there
+    assert documented_tree() == there

@@ -159,13 +159,13 @@ def public_frames() -> Mapping[str, Any]:
         "journal": placement.state().journal.to_frame(),
         "scheduling_queue": queue.to_frame(),
         "scheduling_attempts": scheduler.to_frame(),
-        **reproduced_frames(),
+        **reproduction_frames(),
         **gpu_frames(),
         **raft_frames(),
         **scaling_frames(),
-        **healed_frames(),
-        **living_frames(),
-        **elastic_frames(),
+        **health_frames(),
+        **simulation_frames(),
+        **node_scaling_frames(),
         "instance_types": InstanceCatalogue.example().to_frame(),
     }
 
@@ -191,7 +191,7 @@ def scaling_frames() -> dict[str, Any]:
     return {"run_scaling": run.frames.scaling, "run_autoscaling": run.frames.autoscaling}
 
 
-def elastic_frames() -> dict[str, Any]:
+def node_scaling_frames() -> dict[str, Any]:
     """Simulate a deployment that needs more nodes than there are."""
     from k8slab.simulation import ClusterAutoscaler, Deployment, NodeGroup, VerticalAutoscaler, cluster_of
 
@@ -206,7 +206,7 @@ def elastic_frames() -> dict[str, Any]:
     back = k8slab.backtest(run, [ClusterAutoscaler(groups=groups), other], seeds=range(2), progress=False)
     return {
         **{f"run_{name}": run.frames[name] for name in kinds},
-        **moving_frames(),
+        **rescheduling_frames(),
         "run_disruptions": disruptions_frame(),
         "backtest": back.frame, "backtest.summary": back.summary(), "backtest.differences": back.differences(),
     }  # fmt: skip
@@ -221,7 +221,7 @@ def disruptions_frame() -> Any:
     return k8slab.Simulation(cluster_of(autoscaler.groups), web, autoscalers=[autoscaler]).run("5m").frames.disruptions
 
 
-def moving_frames() -> dict[str, Any]:
+def rescheduling_frames() -> dict[str, Any]:
     """Return the frames of the descheduler, an untrained recommender and `removable_nodes`."""
     from k8slab.simulation import Deployment, Descheduler
 
@@ -239,7 +239,7 @@ def moving_frames() -> dict[str, Any]:
     }  # fmt: skip
 
 
-def living_frames() -> dict[str, Any]:
+def simulation_frames() -> dict[str, Any]:
     """Simulate an oversized deployment under two policies."""
     from k8slab.simulation.workloads.specs import Deployment
 
@@ -267,7 +267,7 @@ def raft_frames() -> dict[str, Any]:
     }
 
 
-def reproduced_frames() -> dict[str, Any]:
+def reproduction_frames() -> dict[str, Any]:
     """Run the FGD study twice on the embedded data, and use the results as the published values."""
     with tempfile.TemporaryDirectory() as folder:
         result = reproduce_fgd(None, Path(folder), policies=["fgd"], seeds=[0, 1], progress=False)
@@ -276,7 +276,7 @@ def reproduced_frames() -> dict[str, Any]:
     return {f"reproduction.{name}": getattr(result, name) for name in names}
 
 
-def healed_frames() -> dict[str, Any]:
+def health_frames() -> dict[str, Any]:
     """Simulate a cluster in which one node fails and another stops sending heartbeats."""
     run = small_run()
     kinds = ("healing", "health", "faults", "availability", "detectors", "detections")

@@ -61,11 +61,11 @@ def decision(**changes: Any) -> Any:
             "Balance:weighted": [90.0, 85.0, np.nan],
         }
     )
-    told = {"frame": frame, "pod": "web", "policy": "p", "chosen": "a", "runner_up": "b", "tied": 1}
-    return SimpleNamespace(**{**told, **changes})
+    defaults = {"frame": frame, "pod": "web", "policy": "p", "chosen": "a", "runner_up": "b", "tied": 1}
+    return SimpleNamespace(**{**defaults, **changes})
 
 
-DRAWINGS = {
+PLOTS = {
     "packing": lambda ax: plots.packing(small_placement(), ax=ax),
     "heatmap": lambda ax: plots.heatmap(small_placement(), ax=ax),
     "utilization": lambda ax: plots.utilization_distribution(small_placement(), ax=ax),
@@ -86,10 +86,10 @@ def legend_texts(ax: Any) -> list[str]:
     return [text.get_text() for text in ax.get_legend().get_texts()]
 
 
-@pytest.mark.parametrize("name", DRAWINGS)
+@pytest.mark.parametrize("name", PLOTS)
 def test_plot_has_title_and_labels_and_keeps_rcparams(name: str) -> None:
     before = dict(mpl.rcParams)
-    ax = DRAWINGS[name](None)
+    ax = PLOTS[name](None)
     ax.figure.canvas.draw()
     assert ax.get_title(loc="left")
     assert ax.get_xlabel()
@@ -97,18 +97,18 @@ def test_plot_has_title_and_labels_and_keeps_rcparams(name: str) -> None:
     assert dict(mpl.rcParams) == before
 
 
-@pytest.mark.parametrize("name", DRAWINGS)
+@pytest.mark.parametrize("name", PLOTS)
 def test_plot_draws_on_the_given_axes(name: str) -> None:
     figure, (left, right) = plt.subplots(1, 2)
-    assert DRAWINGS[name](right) is right
+    assert PLOTS[name](right) is right
     assert not left.has_data()
     assert right.has_data()
     assert plt.get_fignums() == [figure.number]
 
 
-@pytest.mark.parametrize("name", DRAWINGS)
+@pytest.mark.parametrize("name", PLOTS)
 def test_legend_is_beside_the_data_and_inside_the_figure(name: str) -> None:
-    ax = DRAWINGS[name](None)
+    ax = PLOTS[name](None)
     ax.figure.canvas.draw()
     if ax.get_legend() is not None:
         box, data = ax.get_legend().get_window_extent(), ax.get_window_extent()
@@ -116,9 +116,9 @@ def test_legend_is_beside_the_data_and_inside_the_figure(name: str) -> None:
         assert box.x1 <= ax.figure.bbox.x1 + 1
 
 
-@pytest.mark.parametrize("name", DRAWINGS)
+@pytest.mark.parametrize("name", PLOTS)
 def test_labels_do_not_overlap(name: str) -> None:
-    ax = DRAWINGS[name](None)
+    ax = PLOTS[name](None)
     ax.figure.canvas.draw()
     shown = [*ax.texts, ax.title, ax._left_title, ax.xaxis.label, ax.yaxis.label, *ax.get_xticklabels()]
     boxes = [(text.get_text(), text.get_window_extent()) for text in shown if text.get_text()]

@@ -38,7 +38,7 @@ def run(*arguments: str) -> Result:
     return CliRunner().invoke(app, list(arguments))
 
 
-def fails(*arguments: str, message: str) -> str:
+def assert_fails(*arguments: str, message: str) -> str:
     """Assert exit status 2 and an error without a traceback. Return stderr."""
     result = run(*arguments)
     assert result.exit_code == 2, result.output
@@ -48,11 +48,11 @@ def fails(*arguments: str, message: str) -> str:
     return result.stderr
 
 
-def process(*arguments: str, cwd: Path | None = None) -> subprocess.Popen[str]:
+def start_process(*arguments: str, cwd: Path | None = None) -> subprocess.Popen[str]:
     """Start the command's entry point in a new process."""
     # Background jobs of a shell inherit SIG_IGN, so restore the SIGINT handler.
-    heed = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler); "
-    code = heed + "import sys; sys.argv[0] = 'k8slab'; from k8slab.cli import main; main()"
+    restore_sigint = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler); "
+    code = restore_sigint + "import sys; sys.argv[0] = 'k8slab'; from k8slab.cli import main; main()"
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(Path(k8slab.__file__).parents[1])])}
     return subprocess.Popen(
         [sys.executable, "-c", code, *arguments], cwd=cwd, env=environment, text=True,
@@ -128,7 +128,7 @@ def test_one_dump_provides_cluster_and_workload(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_default_compare_runs_all_policies_on_openb(tmp_path: Path) -> None:
-    command = process("compare", "--json", cwd=tmp_path)
+    command = start_process("compare", "--json", cwd=tmp_path)
     out, err = command.communicate(timeout=600)
     assert command.returncode == 0, err
     found = json.loads(out)
@@ -155,15 +155,15 @@ def test_default_compare_runs_all_policies_on_openb(tmp_path: Path) -> None:
     ],
 )
 def test_invalid_options_exit_with_status_2(arguments: Sequence[str], message: str, tmp_path: Path) -> None:
-    fails("compare", *arguments, "--out", str(tmp_path / "out"), message=message)
+    assert_fails("compare", *arguments, "--out", str(tmp_path / "out"), message=message)
 
 
 def test_node_table_requires_a_workload(inputs: list[str], tmp_path: Path) -> None:
-    fails("compare", *inputs[:2], "--out", str(tmp_path / "out"), message="has no pods; give --workload too")
+    assert_fails("compare", *inputs[:2], "--out", str(tmp_path / "out"), message="has no pods; give --workload too")
 
 
 def test_unknown_command_suggests_the_closest_name() -> None:
-    assert "compare" in fails("comapre", message="No such command 'comapre'")
+    assert "compare" in assert_fails("comapre", message="No such command 'comapre'")
 
 
 def test_invalid_table_gives_a_one_line_error(inputs: list[str], tmp_path: Path) -> None:
@@ -171,7 +171,7 @@ def test_invalid_table_gives_a_one_line_error(inputs: list[str], tmp_path: Path)
     frame.loc[2, "cpu_milli"] = -5
     frame.to_csv(tmp_path / "bad.csv", index=False)
     arguments = ["--cluster", str(tmp_path / "bad.csv"), *inputs[2:], "--out", str(tmp_path / "out")]
-    text = fails("compare", *arguments, message="cpu_milli")
+    text = assert_fails("compare", *arguments, message="cpu_milli")
     assert text.count("\n") == 1
     assert "-5" in text
 
@@ -187,9 +187,9 @@ def test_no_scheduled_pod_writes_the_result_and_exits_with_status_2(
     result = run(*command, *inputs[:2], "--workload", str(vast), "--out", str(out))
     assert result.exit_code == 2
     assert out.exists()
-    told = " ".join(result.stderr.split())
-    assert "error: none of the 2 pods could be scheduled. For example, vast-" in told
-    assert ": 0/12 nodes are available: 12 Insufficient cpu." in told
+    stderr = " ".join(result.stderr.split())
+    assert "error: none of the 2 pods could be scheduled. For example, vast-" in stderr
+    assert ": 0/12 nodes are available: 12 Insufficient cpu." in stderr
 
 
 def test_unwritable_folder_is_reported_before_the_run(inputs, tmp_path, monkeypatch):
@@ -198,14 +198,14 @@ def test_unwritable_folder_is_reported_before_the_run(inputs, tmp_path, monkeypa
         import_module("k8slab.experiments.scheduling.compare"), "compare", lambda *_, **__: pytest.fail("ran")
     )
     arguments = ["compare", *inputs, "--out", str(tmp_path / "file")]
-    fails(*arguments, message="cannot write into the folder")
+    assert_fails(*arguments, message="cannot write into the folder")
     assert (tmp_path / "file").read_text() == "mine"
 
 
 @pytest.mark.usefixtures("undrawn")
 def test_earlier_report_is_replaced_only_by_a_new_result(inputs: list[str], tmp_path: Path) -> None:
     (tmp_path / "report.html").write_text("of an earlier comparison")
-    fails("compare", *inputs, "--policy", "none", "--out", str(tmp_path), message="unknown policy")
+    assert_fails("compare", *inputs, "--policy", "none", "--out", str(tmp_path), message="unknown policy")
     assert (tmp_path / "report.html").exists()  # nothing has been run yet
     run("compare", *inputs, "-p", "best-fit", "--seeds", "1", "--out", str(tmp_path))
     assert "best-fit" in (tmp_path / "report.html").read_text(encoding="utf-8")
@@ -213,7 +213,7 @@ def test_earlier_report_is_replaced_only_by_a_new_result(inputs: list[str], tmp_
 
 def test_ctrl_c_saves_finished_runs(inputs: list[str], tmp_path: Path) -> None:
     policies = ["-p", "first-fit", "-p", "best-fit"]
-    command = process("compare", *inputs, *policies, "--seeds", "2000", "--out", str(tmp_path))
+    command = start_process("compare", *inputs, *policies, "--seeds", "2000", "--out", str(tmp_path))
     runs = tmp_path / "runs.csv"
     deadline = time.monotonic() + 240  # a first run compiles
     # Wait until some runs are on disk.
@@ -293,14 +293,14 @@ def test_closed_stdout_is_not_an_error_and_warnings_omit_the_source(
     pods = tmp_path / "pods.csv"
     rows = "".join(f"p{n},1,1000,a\n" for n in range(200))
     pods.write_text("pod,cpu_milli,memory_bytes,team\n" + rows, encoding="utf-8")
-    command = process("schedule", *inputs[:2], "--workload", str(pods), "-p", "best-fit")
+    command = start_process("schedule", *inputs[:2], "--workload", str(pods), "-p", "best-fit")
     assert command.stdout is not None
     command.stdout.close()
     assert command.stderr is not None
-    said = command.stderr.read()
-    assert said.startswith("warning: pods.csv: skipped 1 column: team")
-    assert "UserWarning" not in said
-    assert "Traceback" not in said
+    stderr = command.stderr.read()
+    assert stderr.startswith("warning: pods.csv: skipped 1 column: team")
+    assert "UserWarning" not in stderr
+    assert "Traceback" not in stderr
     assert command.wait() == 0
     command.stderr.close()
 
@@ -319,7 +319,7 @@ def test_unwritable_stdout_gives_one_error(inputs: list[str], command: str) -> N
 
 
 def test_empty_workload_folder_is_rejected(inputs: list[str], tmp_path: Path) -> None:
-    fails("schedule", *inputs[:2], "--workload", str(tmp_path), message="no pods to place in it")
+    assert_fails("schedule", *inputs[:2], "--workload", str(tmp_path), message="no pods to place in it")
 
 
 def test_ctrl_c_during_rendering_reports_the_saved_runs(

@@ -587,9 +587,9 @@ def test_take_gives_repeated_pods_unique_names(names, data):
     workload = Workload.of(names, [[i + 1, 2**20, 1] for i in range(len(names))])
     rows = data.draw(st.lists(st.integers(0, len(names) - 1), max_size=12))
     taken = workload.take(rows)
-    told = list(taken.names)
-    assert len(set(told)) == len(rows)
-    for place, (row, name) in enumerate(zip(rows, told, strict=True)):
+    taken_names = list(taken.names)
+    assert len(set(taken_names)) == len(rows)
+    for place, (row, name) in enumerate(zip(rows, taken_names, strict=True)):
         assert taken.requests[place, 0] == row + 1
         assert name == names[row] if row not in rows[:place] else name.startswith(f"{names[row]}/")
     assert taken.take(np.arange(len(rows))).content_hash() == taken.content_hash()

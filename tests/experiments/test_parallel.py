@@ -19,13 +19,13 @@ from k8slab.experiments import parallel as module
 from k8slab.experiments.parallel import run_in_processes
 
 
-def squared_by(number):
+def square_with_pid(number):
     return number**2, os.getpid()
 
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_each_task_runs_once(workers):
-    found = dict(run_in_processes(squared_by, range(5), workers))
+    found = dict(run_in_processes(square_with_pid, range(5), workers))
     assert {number: square for number, (square, _) in found.items()} == {number: number**2 for number in range(5)}
     assert (os.getpid() in {process for _, process in found.values()}) == (workers == 1)
 
@@ -59,7 +59,7 @@ def test_task_and_worker_errors_propagate():
     with pytest.raises(K8slabError, match="a worker process ran out of memory or was killed"):
         list(run_in_processes(os._exit, range(1, 3), 2))
     with pytest.raises(InputError, match="workers=0: expected 1 or more"):
-        list(run_in_processes(squared_by, range(2), 0))
+        list(run_in_processes(square_with_pid, range(2), 0))
 
 
 def test_closing_the_iterator_cancels_running_tasks(tmp_path):
@@ -101,7 +101,7 @@ def test_errors_survive_pickling():
         assert (type(again), str(again), again.partial) == (type(error), str(error), error.partial)
 
 
-INTERRUPTED = """
+INTERRUPTED_SCRIPT = """
 import time
 from k8slab.experiments.parallel import run_in_processes
 
@@ -115,7 +115,7 @@ except KeyboardInterrupt:
 
 @pytest.mark.parametrize("after_s", [0.3, 1.5])
 def test_ctrl_c_stops_workers_silently(after_s, tmp_path):
-    (tmp_path / "mine.py").write_text(INTERRUPTED)
+    (tmp_path / "mine.py").write_text(INTERRUPTED_SCRIPT)
     run = subprocess.Popen(
         [sys.executable, tmp_path / "mine.py"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
         start_new_session=True, preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),

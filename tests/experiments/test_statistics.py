@@ -30,8 +30,8 @@ samples = st.lists(st.floats(-1e6, 1e6), min_size=2, max_size=12)
 def naive_interval(values: list[float], resamples: int) -> tuple[float, float]:
     """Compute the expanded percentile interval with the `random` module and the published formula."""
     n = len(values)
-    dice = random.Random(1)
-    means = sorted(sum(dice.choices(values, k=n)) / n for _ in range(resamples))
+    rng = random.Random(1)
+    means = sorted(sum(rng.choices(values, k=n)) / n for _ in range(resamples))
     tail = special.ndtr(-math.sqrt(n / (n - 1)) * special.stdtrit(n - 1, 0.975))
     return means[int(tail * resamples)], means[min(int((1 - tail) * resamples), resamples - 1)]
 
@@ -101,11 +101,11 @@ def test_intervals_have_about_95_percent_coverage(
 ) -> None:
     """Ten seeds, as compare() draws by default. A skewed distribution costs a few percent, as is known."""
     monkeypatch.setattr(statistics, "RESAMPLES", 1_000)
-    dice = np.random.default_rng(11)
+    rng = np.random.default_rng(11)
     draws = {
-        "normal": lambda: dice.normal(5.0, 2.0, 10),
-        "exponential": lambda: dice.exponential(1.0, 10),
-        "two values": lambda: dice.integers(0, 2, 10).astype(float),
+        "normal": lambda: rng.normal(5.0, 2.0, 10),
+        "exponential": lambda: rng.exponential(1.0, 10),
+        "two values": lambda: rng.integers(0, 2, 10).astype(float),
     }
     hits = np.mean([bootstrap_mean(draws[draw](), seed=i).holds(truth) for i in range(1_000)])
     assert least <= hits <= 0.985
@@ -122,11 +122,11 @@ def test_sign_flip_matches_a_worked_example() -> None:
 
 
 def test_sampled_sign_flip_approximates_the_t_test() -> None:
-    dice = np.random.default_rng(3)
-    values = dice.normal(0.4, 1.0, 40)
+    rng = np.random.default_rng(3)
+    values = rng.normal(0.4, 1.0, 40)
     t = values.mean() / (values.std(ddof=1) / math.sqrt(40))
     assert sign_flip_p(values) == pytest.approx(2 * special.stdtr(39, -abs(t)), abs=0.01)
-    assert 0.0 < sign_flip_p(dice.normal(9.0, 1.0, 40)) < 1e-4
+    assert 0.0 < sign_flip_p(rng.normal(9.0, 1.0, 40)) < 1e-4
 
 
 @given(st.lists(st.floats(0, 1), min_size=1, max_size=8))
@@ -139,10 +139,10 @@ def test_holm_matches_the_reference(p_values: list[float]) -> None:
 
 
 def test_paired_differences_have_the_expected_verdicts() -> None:
-    dice = np.random.default_rng(5)
-    baseline = dice.normal(50.0, 5.0, 10)
+    rng = np.random.default_rng(5)
+    baseline = rng.normal(50.0, 5.0, 10)
     # The order moves every policy by 5; paired, a shift of 1 shows through noise of 0.1.
-    better = baseline + 1.0 + dice.normal(0.0, 0.1, 10)
+    better = baseline + 1.0 + rng.normal(0.0, 0.1, 10)
     alike = baseline + np.array([0.2, -0.1, 0.1, -0.3, 0.2, -0.2, 0.1, 0.0, -0.1, 0.1])
     found = paired_differences(np.stack([better, alike, baseline, baseline - 2.0]), baseline)
     assert [one.verdict for one in found] == ["higher", "not distinguishable", "equal", "lower"]
@@ -168,9 +168,9 @@ def test_seeds_needed_is_minimal(comparisons: int) -> None:
 def test_false_positive_rate_is_controlled(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nine policies differ from the baseline only by chance, so about 5 % of comparisons may report a difference."""
     monkeypatch.setattr(statistics, "RESAMPLES", 500)
-    dice = np.random.default_rng(13)
+    rng = np.random.default_rng(13)
     alarms = [
-        any(one.distinguishable for one in paired_differences(dice.normal(size=(9, 10)), dice.normal(size=10)))
+        any(one.distinguishable for one in paired_differences(rng.normal(size=(9, 10)), rng.normal(size=10)))
         for _ in range(200)
     ]
     assert np.mean(alarms) <= 0.08
@@ -187,18 +187,18 @@ def naive_range_p(values: list[list[int]], gap: float) -> float:
 
 
 def test_range_p_is_close_to_the_reference() -> None:
-    dice = random.Random(3)
+    rng = random.Random(3)
     for _ in range(5):
-        values = [[dice.randrange(9) for _ in range(3)] for _ in range(4)]
-        gap = dice.randrange(1, 5)
+        values = [[rng.randrange(9) for _ in range(3)] for _ in range(4)]
+        gap = rng.randrange(1, 5)
         assert range_p(np.array(values, dtype=float).T, gap) == pytest.approx(naive_range_p(values, gap), abs=0.03)
 
 
 @pytest.mark.long
 def test_behind_best_has_few_false_positives_and_high_power() -> None:
-    dice, wrong, found = np.random.default_rng(5), 0, 0
+    rng, wrong, found = np.random.default_rng(5), 0, 0
     for _ in range(60):
-        alike = dice.normal(size=(8, 10)) + dice.normal(scale=3, size=10)
+        alike = rng.normal(size=(8, 10)) + rng.normal(scale=3, size=10)
         wrong += behind_best(alike, int(alike.mean(axis=1).argmax())).any()
         # Make three policies truly worse.
         alike[:3] -= 3.0

@@ -20,7 +20,7 @@ from k8slab.state import ClusterState
 from tests.support.repositories import PlainNodes, PlainPods, ReferenceNodes, ReferencePods, pod, shared
 
 
-def on_one_state_with_others() -> ClusterState:
+def used_state() -> ClusterState:
     """Return a state with removed rows and existing labels."""
     state = ClusterState()
     pods, nodes = InMemoryPodRepository(state), InMemoryNodeRepository(state)
@@ -33,7 +33,7 @@ def on_one_state_with_others() -> ClusterState:
 
 @pytest.mark.parametrize(
     "make",
-    [InMemoryPodRepository, PlainPods, lambda: InMemoryPodRepository(on_one_state_with_others())],
+    [InMemoryPodRepository, PlainPods, lambda: InMemoryPodRepository(used_state())],
     ids=["own state", "plain", "shared state"],
 )
 def test_pod_repositories_satisfy_contract(make):
@@ -42,7 +42,7 @@ def test_pod_repositories_satisfy_contract(make):
 
 @pytest.mark.parametrize(
     "make",
-    [InMemoryNodeRepository, PlainNodes, lambda: InMemoryNodeRepository(on_one_state_with_others())],
+    [InMemoryNodeRepository, PlainNodes, lambda: InMemoryNodeRepository(used_state())],
     ids=["own state", "plain", "shared state"],
 )
 def test_node_repositories_satisfy_contract(make):

@@ -39,7 +39,7 @@ def orchestrator(request, clock):
     assert_accounts_balance(made.pods, made.nodes)
 
 
-def live(orchestrator, clock, seconds: float) -> None:
+def advance(orchestrator, clock, seconds: float) -> None:
     """Advance the clock, with a control step every 5 s."""
     for _ in range(int(seconds / 5)):
         clock.advance(5)
@@ -115,7 +115,7 @@ def test_a_node_id_names_the_member_of_the_raft_cluster(clock):
 
 def test_idle_cluster_stays_healthy(orchestrator, clock):
     assert orchestrator.schedule_pod(pod("p"))
-    live(orchestrator, clock, seconds=600)
+    advance(orchestrator, clock, seconds=600)
     stats = orchestrator.get_cluster_stats()
     assert (stats["ready_nodes"], stats["running_pods"], stats["healing_events"]) == (3, 1, 0)
     assert orchestrator.get_node_status("node-1").last_heartbeat == from_ns(clock.now())
@@ -147,9 +147,9 @@ def test_a_silent_node_is_evacuated_and_its_pods_are_placed_elsewhere(orchestrat
     for number in range(6):
         assert orchestrator.schedule_pod(pod(f"p{number}"))
     orchestrator.health.silence("node-2")
-    live(orchestrator, clock, seconds=30)
+    advance(orchestrator, clock, seconds=30)
     assert orchestrator.get_node_status("node-2").state is NodeState.READY
-    live(orchestrator, clock, seconds=5)
+    advance(orchestrator, clock, seconds=5)
     gone = orchestrator.get_node_status("node-2")
     assert (gone.state, gone.pods, gone.cpu_used) == (NodeState.CORDONED, [], 0)
     stats = orchestrator.get_cluster_stats()
@@ -161,7 +161,7 @@ def test_unschedulable_pod_stays_pending_until_node_is_added(orchestrator, clock
     for number in (1, 2, 3):
         orchestrator.schedule_pod(pod(f"p{number}", cpu_request=10.0))
     orchestrator.health.silence("node-3")
-    live(orchestrator, clock, seconds=40)
+    advance(orchestrator, clock, seconds=40)
     assert orchestrator.get_pod_status("p3").phase is PodPhase.PENDING
     orchestrator.nodes.save_node(Node("node-4", "k8s-node-4", NodeState.READY, last_heartbeat=from_ns(clock.now())))
     orchestrator.step()
@@ -176,9 +176,9 @@ def test_check_autoscaling_ends_with_a_scheduling_step(orchestrator, clock):
     orchestrator.check_autoscaling()
     assert orchestrator.get_cluster_stats()["running_pods"] == 3
     assert config.last_scale_time == from_ns(clock.now())
-    live(orchestrator, clock, seconds=59)
+    advance(orchestrator, clock, seconds=59)
     assert orchestrator.get_cluster_stats()["running_pods"] == 3
-    live(orchestrator, clock, seconds=600)
+    advance(orchestrator, clock, seconds=600)
     assert orchestrator.get_cluster_stats()["running_pods"] == 10
 
 
@@ -187,7 +187,7 @@ def test_fault_model_causes_failures_that_are_healed(clock):
     with KubernetesOrchestrator(clock=clock, health=health) as orchestrator:
         for number in range(10):
             orchestrator.schedule_pod(pod(f"p{number}"))
-        live(orchestrator, clock, seconds=3600)
+        advance(orchestrator, clock, seconds=3600)
         stats = orchestrator.get_cluster_stats()
         assert stats["healing_events"] > 50
         assert (stats["running_pods"], stats["ready_nodes"]) == (10, 3)
@@ -201,7 +201,7 @@ def test_same_seed_gives_same_healing_events():
         with KubernetesOrchestrator(clock=clock, health=health) as orchestrator:
             for number in range(10):
                 orchestrator.schedule_pod(pod(f"p{number}"))
-            live(orchestrator, clock, seconds=600)
+            advance(orchestrator, clock, seconds=600)
             return [(e.timestamp.isoformat(), e.pod_id, e.action_taken) for e in orchestrator.get_healing_events(1000)]
 
     assert run(1) == run(1) != run(2)

@@ -19,16 +19,16 @@ from k8slab.facade import KubernetesOrchestrator
 from k8slab.infrastructure import LocalNetwork, VirtualClock
 from k8slab.infrastructure.replicated import STATE_MUTATIONS, ReplicatedState
 from k8slab.state import ClusterState
-from tests.support.orchestrators import NAMES, Fatal, Trio, deploy_once, pod, told
+from tests.support.orchestrators import NAMES, CrashingNetwork, Trio, deploy_once, entities, pod
 
 
-def story(trio):
+def run_scenario(trio):
     """Schedule, scale, restart a pod and lose a node. Return the pods whose scheduling was acknowledged."""
-    promised = []
+    acknowledged = []
     for number in range(3):
         placed = pod(f"p-{number}")
         assert trio.ask(lambda leader, placed=placed: leader.schedule_pod(placed))
-        promised.append(placed.pod_id)
+        acknowledged.append(placed.pod_id)
     trio.ask(deploy_once("web", 3))
     trio.run(1)
     trio.health.report_failure("p-0")
@@ -38,15 +38,15 @@ def story(trio):
     trio.run(40)
     trio.ask(deploy_once("web", 4))
     trio.run(10)
-    return promised
+    return acknowledged
 
 
-def judge(trio, promised):
+def check_members(trio, acknowledged):
     trio.run(10)
     leader = trio.leader()
-    pods, nodes = told(leader)
+    pods, nodes = entities(leader)
     names = [one.pod_id for one in pods]
-    assert set(promised) <= set(names), "an acknowledged pod is lost"
+    assert set(acknowledged) <= set(names), "an acknowledged pod is lost"
     assert len(set(names)) == len(names)
     assert sum(name.startswith("web-") for name in names) == 4, names
     assert {one.phase for one in pods} == {PodPhase.RUNNING}
@@ -57,14 +57,14 @@ def judge(trio, promised):
     # The failure is reported once, possibly to the member that was killed.
     assert {event.pod_id for event in leader.get_healing_events() if event.event_type == "pod_failure"} <= {"p-0"}
     for member in trio.members.values():
-        assert told(member) == (pods, nodes)
+        assert entities(member) == (pods, nodes)
         assert member.get_healing_events() == leader.get_healing_events()
         member.pods.state.check()
 
 
 def test_all_members_replicate_the_leaders_state():
     trio = Trio()
-    judge(trio, story(trio))
+    check_members(trio, run_scenario(trio))
     assert len(trio.members) == 3
     roles = sorted(member.get_raft_state().role.value for member in trio.members.values())
     assert roles == ["follower", "follower", "leader"]
@@ -77,45 +77,45 @@ def test_all_members_replicate_the_leaders_state():
     assert logs[0] == logs[1] == logs[2]
 
 
-def sends_of_a_story():
-    trio = Trio(Fatal())
+def count_leader_messages():
+    trio = Trio(CrashingNetwork())
     trio.network.victim = trio.leader().consensus.member_id
-    story(trio)
+    run_scenario(trio)
     return trio.network.sent
 
 
-def killed_at(point):
-    trio = Trio(Fatal())
+def check_leader_killed_at(point):
+    trio = Trio(CrashingNetwork())
     victim = trio.leader().consensus.member_id
     trio.network.victim, trio.network.left = victim, point
-    promised = story(trio)
-    judge(trio, promised)
+    acknowledged = run_scenario(trio)
+    check_members(trio, acknowledged)
     assert victim not in trio.members, "the leader was not killed"
     # The member restarts from its store and catches up.
     trio.network.victim = ""
     trio.start(victim)
-    judge(trio, promised)
+    check_members(trio, acknowledged)
 
 
 @pytest.mark.parametrize("point", [0, 1, 2, 3, 5, 8, 13, 21, 34, 55, 89, 144])
 def test_killed_leader_loses_and_duplicates_no_pod(point):
-    killed_at(point)
+    check_leader_killed_at(point)
 
 
 @pytest.mark.long
 def test_leader_killed_at_any_point_loses_and_duplicates_no_pod():
-    total = sends_of_a_story()
+    total = count_leader_messages()
     assert total > 400
     for point in range(0, total, 11):
-        killed_at(point)
+        check_leader_killed_at(point)
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_message_loss_loses_and_duplicates_no_pod(seed):
     trio = Trio(LocalNetwork(loss=0.15, seed=seed))
-    promised = story(trio)
+    acknowledged = run_scenario(trio)
     trio.network._loss = 0.0
-    judge(trio, promised)
+    check_members(trio, acknowledged)
 
 
 def test_partitioned_leader_commits_nothing_and_catches_up():
@@ -191,16 +191,16 @@ def test_user_entries_are_replicated_but_not_executed():
 def test_invalid_mutation_raises_for_caller_and_changes_no_member():
     trio = Trio()
     leader = trio.leader()
-    before = told(leader)
+    before = entities(leader)
     with pytest.raises(InputError, match="cpu_request"):
         leader.pods.save_pod(pod("p", cpu_request=-1.0))
     trio.run(1)
-    assert [[one.pod_id for one in told(member)[0]] for member in trio.members.values()] == [[]] * 3
-    assert told(leader)[0] == before[0]
+    assert [[one.pod_id for one in entities(member)[0]] for member in trio.members.values()] == [[]] * 3
+    assert entities(leader)[0] == before[0]
     assert leader.schedule_pod(pod("p"))
 
 
-class Full(MemoryLogStore):
+class FullStore(MemoryLogStore):
     """A disk that fills up."""
 
     full = False
@@ -212,7 +212,7 @@ class Full(MemoryLogStore):
 
 
 def test_leader_with_failed_store_stops_and_cluster_continues():
-    trio = Trio(store=Full)
+    trio = Trio(store=FullStore)
     leader = trio.leader()
     name = leader.consensus.member_id
     trio.stores[name].full = True
@@ -263,13 +263,13 @@ def test_concurrent_writes_succeed_on_wall_clock():
         assert leader.consensus.standing[0] is ConsensusRole.LEADER
         wrong = []
 
-        def ask(who):
+        def ask(thread_id):
             for number in range(20):
-                if not leader.schedule_pod(pod(f"p-{who}-{number}", cpu_request=0.001, memory_request=1)):
-                    wrong.append((who, number))
+                if not leader.schedule_pod(pod(f"p-{thread_id}-{number}", cpu_request=0.001, memory_request=1)):
+                    wrong.append((thread_id, number))
                 members[1].get_cluster_stats()
 
-        threads = [threading.Thread(target=ask, args=(who,)) for who in range(4)]
+        threads = [threading.Thread(target=ask, args=(thread_id,)) for thread_id in range(4)]
         for thread in threads:
             thread.start()
         for thread in threads:
@@ -278,7 +278,7 @@ def test_concurrent_writes_succeed_on_wall_clock():
         assert not any(thread.is_alive() for thread in threads)
         leader.consensus.send_heartbeats()
         for member in members:
-            names = [one.pod_id for one in told(member)[0]]
+            names = [one.pod_id for one in entities(member)[0]]
             assert len(names) == len(set(names)) == 80
             member.pods.state.check()
     finally:
@@ -343,7 +343,7 @@ def test_recreated_cluster_is_independent_of_the_previous_one(leader, caplog):
         member.close()
     assert new.leader().schedule_pod(pod("new"))
     new.run(1)
-    assert [[one.pod_id for one in told(member)[0]] for member in new.members.values()] == [["new"]] * 3
+    assert [[one.pod_id for one in entities(member)[0]] for member in new.members.values()] == [["new"]] * 3
     assert not caplog.records
 
 

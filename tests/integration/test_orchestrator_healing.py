@@ -12,30 +12,30 @@ from k8slab.domain.models import NodeState, PodPhase
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.infrastructure import LocalNetwork
-from tests.support.orchestrators import Fatal, Trio, deploy_once, mind, pod
+from tests.support.orchestrators import CrashingNetwork, Trio, deploy_once, pod, replicated_state
 
 PROBES = {"web": Probes(liveness=Probe(ProbeKind.LIVENESS), readiness=Probe(ProbeKind.READINESS))}
 
-def on(leader, node_id):
+def pods_on(leader, node_id):
     """Return the pods on a node, including terminating pods."""
     return sorted(one.pod_id for one in leader.pods.list_pods() if one.node_id == node_id)
 
 
-def killed(trio):
+def kill_leader(trio):
     """Kill the leader and return the next one."""
     trio.kill(trio.leader().consensus.member_id)
     trio.run(20)
     return trio.leader()
 
 
-def once(act, *said):
+def idempotent(act, *messages):
     """Make a request idempotent: ignore the errors that show that the previous leader already committed it."""
 
     def ask(leader):
         try:
             act(leader)
         except (InputError, StateConflict) as refused:
-            if not any(word in str(refused) for word in said):
+            if not any(word in str(refused) for word in messages):
                 raise
 
     return ask
@@ -50,30 +50,30 @@ def test_drain_continues_under_next_leader(verb):
     leader = trio.leader()
     leader.deploy("web", pod("t"), 6)
     trio.run(1)
-    node = max(("node-1", "node-2", "node-3"), key=lambda name: len(on(leader, name)))
+    node = max(("node-1", "node-2", "node-3"), key=lambda name: len(pods_on(leader, name)))
     if verb == "drain":
         leader.protect("budget", "web", min_available=6)
     getattr(leader, verb)(node)
-    staying = on(leader, node)
+    staying = pods_on(leader, node)
     assert len(staying) >= 2
     assert leader.get_node_status(node).state is NodeState.CORDONED
     if verb == "drain":
         # The budget allows no eviction until there is one more pod.
         trio.run(60)
-        assert on(leader, node) == staying
-    new = killed(trio)
+        assert pods_on(leader, node) == staying
+    new = kill_leader(trio)
     if verb == "drain":
-        assert on(new, node) == staying
+        assert pods_on(new, node) == staying
         new.scale("web", 7)
     trio.run(200)
-    assert on(trio.leader(), node) == []
+    assert pods_on(trio.leader(), node) == []
     running = [one for one in new.pods.list_pods() if one.phase is PodPhase.RUNNING]
     assert len(running) == (7 if verb == "drain" else 6)
     trio.leader().uncordon(node)
     trio.run(1)
     assert [member.get_node_status(node).state for member in trio.members.values()] == [NodeState.READY] * 2
-    minds = [mind(member) for member in trio.members.values()]
-    assert minds[0] == minds[1]
+    snapshots = [replicated_state(member) for member in trio.members.values()]
+    assert snapshots[0] == snapshots[1]
 
 
 def test_grace_period_survives_leader_change():
@@ -83,7 +83,7 @@ def test_grace_period_survives_leader_change():
     trio.run(1)
     assert leader.evict("web-0")
     trio.run(5)
-    killed(trio)
+    kill_leader(trio)
     assert trio.ask(lambda leader: leader.get_pod_status("web-0")) is not None
     trio.run(6)
     assert trio.ask(lambda leader: leader.get_pod_status("web-0")) is None
@@ -118,14 +118,14 @@ def healing(**options):
 
 def test_taint_eviction_timer_survives_leader_change():
     trio, leader = healing()
-    lost = on(leader, "node-2")
+    lost = pods_on(leader, "node-2")
     assert lost
     trio.health.silence("node-2")
     trio.run(70)
     assert [member.get_node_status("node-2").state for member in trio.members.values()] == [NodeState.UNKNOWN] * 3
     # Its pods are evicted 300 s after the taint, under any leader.
     tainted = next(row["time_ns"] for row in leader.controller_rows("events") if row["event"] == "TaintAdded")
-    new = killed(trio)
+    new = kill_leader(trio)
     trio.run((tainted - trio.clock.now()) / 1e9 + 290)
     assert new.get_node_status("node-2").state is NodeState.UNKNOWN
     assert "evict" not in {row["action"] for row in new.controller_rows("healing")}
@@ -133,16 +133,16 @@ def test_taint_eviction_timer_survives_leader_change():
     evicted = [row for row in new.controller_rows("healing") if row["action"] == "evict"]
     assert sorted(row["pod"] for row in evicted) == lost
     assert {round((row["time_ns"] - tainted) / 1e9) for row in evicted} == {300}
-    there = [one for one in new.pods.list_pods() if one.pod_id not in lost]
-    assert len(there) == 4
-    assert {one.node_id for one in there} == {"node-1", "node-3"}
+    remaining = [one for one in new.pods.list_pods() if one.pod_id not in lost]
+    assert len(remaining) == 4
+    assert {one.node_id for one in remaining} == {"node-1", "node-3"}
     # When heartbeats resume, the node is Ready and its terminating pods are removed.
     trio.health._beating.add("node-2")
     trio.run(10)
     assert new.get_node_status("node-2").state is NodeState.READY
-    assert sorted(one.pod_id for one in new.pods.list_pods()) == sorted(one.pod_id for one in there)
-    minds = [mind(member) for member in trio.members.values()]
-    assert minds[0] == minds[1]
+    assert sorted(one.pod_id for one in new.pods.list_pods()) == sorted(one.pod_id for one in remaining)
+    snapshots = [replicated_state(member) for member in trio.members.values()]
+    assert snapshots[0] == snapshots[1]
 
 
 def test_new_leader_restarts_grace_period_but_keeps_unknown_nodes():
@@ -151,7 +151,7 @@ def test_new_leader_restarts_grace_period_but_keeps_unknown_nodes():
     trio.run(70)
     trio.health.silence("node-3")
     trio.run(40)
-    new = killed(trio)
+    new = kill_leader(trio)
     state = lambda name: new.get_node_status(name).state  # noqa: E731
     assert (state("node-2"), state("node-3")) == (NodeState.UNKNOWN, NodeState.READY)
     trio.run(35)
@@ -167,7 +167,7 @@ def test_restart_backoff_survives_leader_change():
         trio.run(60)
     details = [row["detail"] for row in leader.controller_rows("healing") if row["pod"] == "web-0"]
     assert details[1:] == ["CrashLoopBackOff, 10 s", "CrashLoopBackOff, 20 s"]
-    new = killed(trio)
+    new = kill_leader(trio)
     trio.health.report_failure("web-0")
     trio.run(6)
     rows = [row for row in new.controller_rows("healing") if row["pod"] == "web-0"]
@@ -179,7 +179,7 @@ def test_failing_probe_restarts_container_under_next_leader():
     leader.report_ill("web-0")
     trio.run(6)
     row = leader.pods.state.pod_row("web-0")
-    new = killed(trio)
+    new = kill_leader(trio)
     trio.run(30)
     restarted = [one for one in new.controller_rows("healing") if one["action"] == "restart"]
     assert [(one["pod"], one["reason"]) for one in restarted] == [("web-0", "liveness probe failed")]
@@ -207,11 +207,11 @@ def test_invalid_healing_requests_are_rejected_in_a_cluster():
 # -- leader failure at any point of a scenario ------------------------------------------------------
 
 
-def story(trio):
+def run_scenario(trio):
     """Run two bare pods and a budgeted workload through a drain, a crash, a failing probe and a node failure."""
     trio.ask(deploy_once("web", 4))
-    trio.ask(once(lambda leader: leader.heal_as_kubernetes(probes=PROBES), "already"))
-    trio.ask(once(lambda leader: leader.protect("budget", "web", min_available=3), "named"))
+    trio.ask(idempotent(lambda leader: leader.heal_as_kubernetes(probes=PROBES), "already"))
+    trio.ask(idempotent(lambda leader: leader.protect("budget", "web", min_available=3), "named"))
     for number in range(2):
         placed = pod(f"p-{number}")
         assert trio.ask(lambda leader, placed=placed: leader.schedule_pod(placed))
@@ -227,62 +227,62 @@ def story(trio):
     trio.run(330)
 
 
-def judge(trio):
+def check_members(trio):
     trio.run(10)
     leader = trio.leader()
     pods, nodes = leader.pods.list_pods(), {node.node_id: node for node in leader.nodes.list_nodes()}
     state = leader.pods.state
     leaving = {state.pod_name(row) for row in np.flatnonzero(state.pod_alive & (state.pod_leaving != 0)).tolist()}
-    there = [one for one in pods if one.pod_id not in leaving]
-    assert sorted(one.pod_id for one in there if one.pod_id.startswith("p-")) == ["p-0", "p-1"], "a pod is lost"
-    assert sum(one.pod_id.startswith("web-") for one in there) == 5
-    assert {(one.node_id, one.phase) for one in there} == {("node-3", PodPhase.RUNNING)}
+    remaining = [one for one in pods if one.pod_id not in leaving]
+    assert sorted(one.pod_id for one in remaining if one.pod_id.startswith("p-")) == ["p-0", "p-1"], "a pod is lost"
+    assert sum(one.pod_id.startswith("web-") for one in remaining) == 5
+    assert {(one.node_id, one.phase) for one in remaining} == {("node-3", PodPhase.RUNNING)}
     assert nodes["node-1"].state is NodeState.CORDONED
     assert nodes["node-1"].pods == [], "the drain stopped with the leader that started it"
     assert nodes["node-2"].state is NodeState.UNKNOWN
     assert set(nodes["node-2"].pods) == leaving, "terminating pods must remain on the unreachable node"
     drained = [row for row in leader.controller_rows("healing") if row["action"] == "drained"]
     assert [row["node"] for row in drained] == ["node-1"]
-    minds = [mind(member) for member in trio.members.values()]
-    assert all(one == minds[0] for one in minds[1:])
+    snapshots = [replicated_state(member) for member in trio.members.values()]
+    assert all(one == snapshots[0] for one in snapshots[1:])
     for member in trio.members.values():
         member.pods.state.check()
 
 
-def killed_at(point):
-    trio = Trio(Fatal(), snapshot_every=60)
+def check_leader_killed_at(point):
+    trio = Trio(CrashingNetwork(), snapshot_every=60)
     victim = trio.leader().consensus.member_id
     trio.network.victim, trio.network.left = victim, point
-    story(trio)
-    judge(trio)
+    run_scenario(trio)
+    check_members(trio)
     assert victim not in trio.members, "the leader was not killed"
     trio.network.victim = ""
     trio.start(victim)
     trio.run(10)
-    judge(trio)
+    check_members(trio)
 
 
 def test_scenario_converges_with_and_without_message_loss():
     for network in (LocalNetwork(), LocalNetwork(loss=0.1, seed=1)):
         trio = Trio(network, snapshot_every=60)
-        story(trio)
+        run_scenario(trio)
         network._loss = 0.0
-        judge(trio)
+        check_members(trio)
 
 
 @pytest.mark.parametrize("point", [40, 77, 150, 400, 900])
 def test_drain_and_node_failure_survive_killed_leader(point):
-    killed_at(point)
+    check_leader_killed_at(point)
 
 
 @pytest.mark.long
 def test_drain_and_node_failure_survive_leader_killed_at_any_point():
-    trio = Trio(Fatal(), snapshot_every=60)
+    trio = Trio(CrashingNetwork(), snapshot_every=60)
     trio.network.victim = trio.leader().consensus.member_id
-    story(trio)
+    run_scenario(trio)
     assert trio.network.sent > 1500
     for point in range(0, trio.network.sent, 41):
-        killed_at(point)
+        check_leader_killed_at(point)
 
 
 @pytest.mark.parametrize("verb", ["heal_failed_pod", "update_pod_phase"])
@@ -294,13 +294,13 @@ def test_uncommitted_healing_is_retried(verb):
     trio.run(10)
     propose, cut = leader.consensus.propose_and_wait, []
 
-    def propose_once_in_vain(intent, *given):
+    def propose_and_partition_once(intent, *given):
         if intent["intent"] == verb and not cut:
             cut.append(verb)
             trio.network.cut(leader.consensus.member_id)
         return propose(intent, *given)
 
-    leader.consensus.propose_and_wait = propose_once_in_vain
+    leader.consensus.propose_and_wait = propose_and_partition_once
     for name in ("p", "q"):
         trio.health.report_failure(name)
     leader.step()

@@ -12,12 +12,12 @@ from k8slab.domain.raft import MemoryLogStore
 from k8slab.errors import InputError, StateConflict
 from k8slab.facade import KubernetesOrchestrator
 from k8slab.infrastructure import LocalNetwork, VirtualClock
-from tests.support.orchestrators import Trio, deploy_once, mind, pod, told
+from tests.support.orchestrators import Trio, deploy_once, entities, pod, replicated_state
 
-EVERY = 40
+SNAPSHOT_EVERY = 40
 
 
-def busy(trio, rounds):
+def churn(trio, rounds):
     """Change every part of the state that a snapshot must contain."""
     for number in range(rounds):
         trio.ask(lambda leader, number=number: leader.schedule_pod(pod(f"p-{number}")))
@@ -26,7 +26,7 @@ def busy(trio, rounds):
         trio.run(5)
 
 
-def configured(trio):
+def configure(trio):
     leader = trio.leader()
     leader.deploy("web", pod("t"), 2)
     leader.protect("budget", "web", min_available=1)
@@ -36,12 +36,12 @@ def configured(trio):
     leader.drain("node-2")
 
 
-def alike(trio):
+def assert_members_equal(trio):
     trio.run(10)
-    minds = [mind(member) for member in trio.members.values()]
-    assert minds[0] == minds[1] == minds[2]
+    snapshots = [replicated_state(member) for member in trio.members.values()]
+    assert snapshots[0] == snapshots[1] == snapshots[2]
     for member in trio.members.values():
-        assert told(member) == told(trio.leader())
+        assert entities(member) == entities(trio.leader())
         assert member.get_healing_events() == trio.leader().get_healing_events()
         member.pods.state.check()
 
@@ -52,8 +52,8 @@ def first_index(member):
 
 @pytest.mark.parametrize("how", ["cut off", "killed"])
 def test_member_that_missed_compaction_catches_up_by_snapshot(how):
-    trio = Trio(snapshot_every=EVERY)
-    configured(trio)
+    trio = Trio(snapshot_every=SNAPSHOT_EVERY)
+    configure(trio)
     trio.run(1)
     away = next(name for name, member in trio.members.items() if not member.leads)
     before = trio.members[away].get_raft_state().commit_index
@@ -61,7 +61,7 @@ def test_member_that_missed_compaction_catches_up_by_snapshot(how):
         trio.network.cut(away)
     else:
         trio.kill(away)
-    busy(trio, 8)
+    churn(trio, 8)
     assert first_index(trio.leader()) > before + 1, "no entry that the member lacks was compacted"
     if how == "cut off":
         trio.network.heal()
@@ -69,7 +69,7 @@ def test_member_that_missed_compaction_catches_up_by_snapshot(how):
         trio.start(away)
     trio.run(15)
     assert first_index(trio.members[away]) > before, "the member caught up without a snapshot"
-    alike(trio)
+    assert_members_equal(trio)
     # The restored state must be usable after a leader change.
     for name, member in list(trio.members.items()):
         if name != away and member.leads:
@@ -82,21 +82,21 @@ def test_member_that_missed_compaction_catches_up_by_snapshot(how):
 
 
 def test_all_members_restart_from_snapshots():
-    trio = Trio(snapshot_every=EVERY)
-    configured(trio)
-    busy(trio, 6)
+    trio = Trio(snapshot_every=SNAPSHOT_EVERY)
+    configure(trio)
+    churn(trio, 6)
     trio.leader().heal_as_kubernetes()
     trio.run(60)
-    alike(trio)
-    before = told(trio.leader())
+    assert_members_equal(trio)
+    before = entities(trio.leader())
     for name in list(trio.members):
         trio.kill(name)
     for name in trio.stores:
         assert trio.stores[name].base_index > 0, "the log was never compacted"
         trio.start(name)
     trio.run(30)
-    alike(trio)
-    assert told(trio.leader())[0] == before[0]
+    assert_members_equal(trio)
+    assert entities(trio.leader())[0] == before[0]
     with pytest.raises(StateConflict, match=r"heal_as_kubernetes\(\) has already been called"):
         trio.leader().heal_as_kubernetes()
 
@@ -113,29 +113,29 @@ def test_lost_snapshot_is_resent():
                 return
             super().send(envelope)
 
-    trio = Trio(Lossy(), snapshot_every=EVERY)
+    trio = Trio(Lossy(), snapshot_every=SNAPSHOT_EVERY)
     away = next(name for name, member in trio.members.items() if member is not trio.leader())
     trio.network.cut(away)
-    busy(trio, 8)
+    churn(trio, 8)
     trio.network.heal()
     trio.run(40)
     assert trio.network.lost == 2
-    alike(trio)
+    assert_members_equal(trio)
 
 
 def test_cluster_log_stays_bounded():
-    trio = Trio(snapshot_every=EVERY)
+    trio = Trio(snapshot_every=SNAPSHOT_EVERY)
     trio.run(300)
     for name, member in trio.members.items():
         decided = member.get_raft_state().commit_index
-        assert decided > 4 * EVERY
+        assert decided > 4 * SNAPSHOT_EVERY
         # All controllers may run between two compaction checks.
-        assert len(member.get_raft_state().log) <= 2 * EVERY
-        assert len(trio.stores[name].entries) <= 2 * EVERY
+        assert len(member.get_raft_state().log) <= 2 * SNAPSHOT_EVERY
+        assert len(trio.stores[name].entries) <= 2 * SNAPSHOT_EVERY
         assert len(member._intents._outcomes) <= 1
         member.get_cluster_stats()  # makes a follower apply the leader's latest entries
         assert not member._intents._committed
-    alike(trio)
+    assert_members_equal(trio)
 
 
 def test_single_member_log_stays_bounded():

@@ -295,8 +295,8 @@ def test_rescheduled_pod_does_not_conflict_with_itself():
     scheduler = PodScheduler(pods, nodes, policy="kube-default")
     stored = pods.get_pod("web")
     assert scheduler.find_best_node(stored).node_id == "n"
-    twin = pod("twin", labels=stored.labels, cpu_request=0.1)
-    assert scheduler.explain(twin) == (
+    sibling = pod("twin", labels=stored.labels, cpu_request=0.1)
+    assert scheduler.explain(sibling) == (
         "0/1 nodes are available: 1 node(s) didn't satisfy existing pods anti-affinity rules."
     )
     assert scheduler.explain(pod("other", cpu_request=0.2)) == "0/1 nodes are available: 1 Insufficient cpu."

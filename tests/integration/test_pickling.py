@@ -14,23 +14,23 @@ CLUSTER = k8slab.Cluster.synthetic(nodes=5, seed=1)
 WORKLOAD = k8slab.Workload.synthetic(pods=40, seed=1, cluster=CLUSTER)
 
 
-def again(thing):
+def round_trip(thing):
     return pickle.loads(pickle.dumps(thing))
 
 
 def test_placement_round_trips_after_display():
     placement = k8slab.schedule(CLUSTER, WORKLOAD, progress=False)
     placement._repr_html_()
-    back = again(placement)
+    back = round_trip(placement)
     assert np.array_equal(back.node_rows, placement.node_rows)
     assert repr(back.explain(3)) == repr(placement.explain(3))
 
 
 def test_variants_and_states_round_trip():
     found = k8slab.what_if(CLUSTER, WORKLOAD, {"more": {"requests": 1.1}}, progress=False)
-    assert again(found).frame.equals(found.frame)
+    assert round_trip(found).frame.equals(found.frame)
     state = found["more"].state()
-    back = again(state)
+    back = round_trip(state)
     back.check()
     assert np.array_equal(back.requested, state.requested)
 
@@ -38,7 +38,7 @@ def test_variants_and_states_round_trip():
 def test_unpickled_state_keeps_writes_when_it_grows():
     state = CLUSTER.new_state()
     state.add_nodes(["sixth"], state.allocatable[:, :1])
-    back = again(state)
+    back = round_trip(state)
     back.remove_node(0)
     back.add_nodes(["seventh"], state.allocatable[:, :1])
     assert back.node_alive.tolist() == [False, *[True] * 6]
@@ -49,5 +49,5 @@ def test_pickling_a_run_fails_and_suggests_alternatives():
     run = simulation.run("1m")
     with pytest.raises(TypeError, match=r"Pickle its frames or metrics"):
         pickle.dumps(run)
-    assert again(run.metrics) == run.metrics
-    assert again(simulation).run("1m").metrics == run.metrics
+    assert round_trip(run.metrics) == run.metrics
+    assert round_trip(simulation).run("1m").metrics == run.metrics

@@ -34,7 +34,7 @@ from k8slab.kernels.inner import times
 def run(x):
     return times(x) + 1
 """
-ASK = """
+SCRIPT = """
 from k8slab.kernels._numba import compile_notice
 compile_notice.add_listener(lambda: print("compiling"))
 from k8slab.kernels.outer import run
@@ -59,12 +59,12 @@ def write(package: Path, name: str, text: str) -> None:
     (package / "kernels" / f"{name}.py").write_text(text)
 
 
-def ask(package: Path, setup: str = "", **folders: Path) -> list[str]:
+def run_in_subprocess(package: Path, setup: str = "", **folders: Path) -> list[str]:
     """Return the output of a new process: "compiling" if it compiles, and the result."""
     environment = {**os.environ, "PYTHONPATH": str(package.parent), "PYTHONDONTWRITEBYTECODE": "1"}
     environment.pop("NUMBA_CACHE_DIR", None)
     environment |= {name: str(path) for name, path in folders.items()}
-    command = [sys.executable, "-c", setup + ASK]
+    command = [sys.executable, "-c", setup + SCRIPT]
     run = subprocess.run(command, env=environment, cwd=package.parent, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr
     return run.stdout.split()
@@ -74,16 +74,16 @@ def ask(package: Path, setup: str = "", **folders: Path) -> list[str]:
 @pytest.mark.parametrize("elsewhere", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_cache_is_invalidated_only_by_changed_dependency(package, tmp_path, elsewhere):
     folders = {"NUMBA_CACHE_DIR": tmp_path / "cache"} if elsewhere else {}
-    assert ask(package, **folders) == ["compiling", "41"]
+    assert run_in_subprocess(package, **folders) == ["compiling", "41"]
     # A file that no kernel imports does not invalidate the cache.
     write(package, "other", INNER.format(9))
-    assert ask(package, **folders) == ["41"]
+    assert run_in_subprocess(package, **folders) == ["41"]
     before = (package / "kernels" / "inner.py").stat()
     write(package, "inner", INNER.format(3))
     # Keep size and mtime, so that only the content differs.
     os.utime(package / "kernels" / "inner.py", ns=(before.st_atime_ns, before.st_mtime_ns))
-    assert ask(package, **folders) == ["compiling", "61"]
-    assert ask(package, **folders) == ["61"]
+    assert run_in_subprocess(package, **folders) == ["compiling", "61"]
+    assert run_in_subprocess(package, **folders) == ["61"]
 
 
 @pytest.mark.parametrize(
@@ -98,13 +98,13 @@ def test_cache_is_invalidated_only_by_changed_dependency(package, tmp_path, else
 def test_cache_key_includes_only_imported_files(package, importing):
     write(package, "middle", "from k8slab.kernels.outer import run")
     write(package, "outer", OUTER.replace("from k8slab.kernels.inner import times", importing))
-    files = {path.name for path in stamped(package, "middle")}
+    files = {path.name for path in dependencies_of(package, "middle")}
     assert {"middle.py", "outer.py", "inner.py"} < files
     write(package, "other", INNER.format(9))
-    assert "other.py" not in {path.name for path in stamped(package, "middle")}
+    assert "other.py" not in {path.name for path in dependencies_of(package, "middle")}
 
 
-def stamped(package, name):
+def dependencies_of(package, name):
     return sources.dependencies(package / "kernels" / f"{name}.py", package / "kernels")
 
 
@@ -124,7 +124,7 @@ def test_cache_key_follows_imports_into_subpackages(package, importing):
     write(package, "a/__init__", "from .b.deep import times")
     write(package, "a/b/deep", "from ... import inner")
     write(package, "a/top", importing)
-    names = {path.name for path in stamped(package, "a/top")}
+    names = {path.name for path in dependencies_of(package, "a/top")}
     assert {"top.py", "deep.py", "inner.py", Path(jit.__file__).name} < names
     assert "outer.py" not in names
 
@@ -166,12 +166,12 @@ def test_code_for_another_signature_is_never_run(cache_folder):
 
 def test_failed_cache_write_never_leaves_stale_code(package):
     pytest.importorskip("resource")
-    assert ask(package) == ["compiling", "41"]
+    assert run_in_subprocess(package) == ["compiling", "41"]
     write(package, "inner", INNER.format(3))
     # The index fits within this limit, and the machine code does not.
     limit = "import resource; resource.setrlimit(resource.RLIMIT_FSIZE, (3000, 3000))"
-    assert ask(package, limit) == ["compiling", "61"]
-    assert ask(package) == ["compiling", "61"]
+    assert run_in_subprocess(package, limit) == ["compiling", "61"]
+    assert run_in_subprocess(package) == ["compiling", "61"]
 
 
 def test_kernels_compile_without_numbas_cache_internals(monkeypatch):
@@ -207,13 +207,13 @@ def test_kernel_gives_same_result_to_python_and_kernel_callers():
     assert _add_often.py_func(np.zeros(1, dtype=np.int64), 5) == 25
 
 
-def compiled_here(function):
+def uncached_copy(function):
     """Return a new dispatcher for the kernel, without a disk cache."""
     return jit._dispatcher(function.py_func, {"error_model": "numpy", "nogil": True}, version_info.short)
 
 
 def test_callee_is_compiled_once_for_literal_and_variable_arguments():
-    compiled_here(_add_often)(np.zeros(1, dtype=np.int64), np.int64(5))
+    uncached_copy(_add_often)(np.zeros(1, dtype=np.int64), np.int64(5))
     assert len(_add._callee.overloads) == 1
 
 
@@ -304,7 +304,7 @@ def test_returned_by_reference_tuple_is_not_overwritten():
 
 
 def test_by_reference_tuple_is_one_llvm_argument():
-    compiled_here(_sum_over)(_Whole(True, _Part(np.arange(3), 2), np.zeros((3, 2)), 0.5), None)
+    uncached_copy(_sum_over)(_Whole(True, _Part(np.arange(3), 2), np.zeros((3, 2)), 0.5), None)
     library = next(iter(_of_part._callee.overloads.values())).library
     (function,) = (each for each in library._final_module.functions if "_of_part" in each.name)
     # The return slot, the exception slot, the tuple and the index.
@@ -343,8 +343,8 @@ def test_read_only_install_uses_user_cache(package, tmp_path):
     # A file named like the folder simulates a read-only install, even for root.
     (package / "kernels" / "__pycache__").write_text("")
     home = {"HOME": tmp_path / "home", "XDG_CACHE_HOME": tmp_path / "home" / "cache"}
-    assert ask(package, **home) == ["compiling", "41"]
-    assert ask(package, **home) == ["41"]
+    assert run_in_subprocess(package, **home) == ["compiling", "41"]
+    assert run_in_subprocess(package, **home) == ["41"]
 
 
 @pytest.mark.long
@@ -353,15 +353,15 @@ def test_unwritable_cache_compiles_in_every_process(package, tmp_path):
     file = tmp_path / "file"
     file.write_text("")
     for _ in range(2):
-        assert ask(package, HOME=file, XDG_CACHE_HOME=file) == ["compiling", "41"]
+        assert run_in_subprocess(package, HOME=file, XDG_CACHE_HOME=file) == ["compiling", "41"]
 
 
 def test_compile_listener_is_notified_once():
-    told: list[str] = []
-    compile_notice.add_listener(lambda: told.append("once"))
+    calls: list[str] = []
+    compile_notice.add_listener(lambda: calls.append("once"))
     compile_notice.notify()
     compile_notice.notify()
-    assert told == ["once"]
+    assert calls == ["once"]
 
 
 @pytest.mark.parametrize(("listens", "looks", "said"), [(False, True, 1), (False, False, 0), (True, True, 0)])

@@ -40,11 +40,11 @@ def pods_of(*pods: tuple[int, int], name: str = "p", **more: Any) -> Workload:
     return Workload.of([f"{name}{i}" for i in range(len(pods))], [(*pod, 1) for pod in pods], **more)
 
 
-def spec_of(**said: Any) -> Codes[PodSpec]:
-    return Codes.of([PodSpec(**said)])
+def spec_of(**fields: Any) -> Codes[PodSpec]:
+    return Codes.of([PodSpec(**fields)])
 
 
-def judged(cluster: Cluster, workload: Workload, policy: str | Policy = "kube-default", pod: int = 0) -> Evaluation:
+def evaluate(cluster: Cluster, workload: Workload, policy: str | Policy = "kube-default", pod: int = 0) -> Evaluation:
     chosen = k8slab.policy(policy) if isinstance(policy, str) else policy
     return chosen.evaluate(*build_columns(cluster, workload), pod)
 
@@ -60,10 +60,10 @@ def named(*names: str) -> NodeTerm:
 def test_gated_pod_is_not_attempted() -> None:
     workload = pods_of((1, 1), (1, 1), specs=Codes.of([PodSpec(gates=("quota", "image")), None]))
     cluster = nodes_of((10, 10), (0, 0))
-    found = judged(cluster, workload)
+    found = evaluate(cluster, workload)
     assert found.message() == found.gate == "waiting for scheduling gates: [quota image]"
     assert (found.feasible.any(), found.chosen, found.took_part.any()) == (False, -1, False)
-    assert (judged(cluster, workload, pod=1).gate, judged(cluster, workload, pod=1).chosen) == ("", 0)
+    assert (evaluate(cluster, workload, pod=1).gate, evaluate(cluster, workload, pod=1).chosen) == ("", 0)
 
     placement = k8slab.schedule(cluster, workload)
     assert placement.node_rows.tolist() == [-1, 0]
@@ -103,7 +103,7 @@ def test_capacity_is_reserved_for_nominated_pods_of_equal_or_higher_priority(
     promised = Workload.of([name], [(8, 1, 1)], priority=np.array([priority], dtype=np.int32))
     cluster = nodes_of((10, 10), (4, 4), nominated=promised, nominated_node=[0])
     workload = pods_of((4, 4), priority=np.array([5], dtype=np.int32))
-    found = judged(cluster, workload)
+    found = evaluate(cluster, workload)
     assert found.chosen == chosen
     assert found.reasons() == ({} if reason is None else {reason: 1})
     assert found.feasible.tolist() == [reason is None, True]
@@ -153,11 +153,11 @@ def test_node_must_also_pass_filters_without_nominated_pods() -> None:
     web = pods_of((1, 1), name="web", labels=app)
     workload = pods_of((1, 1), specs=spec_of(affinity=(near,)))
     promised = nodes_of((10, 10), (10, 10), labels=hosts, nominated=web, nominated_node=[0])
-    assert judged(promised, workload).message() == (
+    assert evaluate(promised, workload).message() == (
         "0/2 nodes are available: 2 node(s) didn't match pod affinity rules."
     )
     running = nodes_of((10, 10), (10, 10), labels=hosts, bound=web, bound_node=[0])
-    assert judged(running, workload).chosen == 0
+    assert evaluate(running, workload).chosen == 0
 
 
 # -- PreFilter ------------------------------------------------------------------------
@@ -166,7 +166,7 @@ def test_node_must_also_pass_filters_without_nominated_pods() -> None:
 def test_conflicting_node_name_terms_fail_prefilter() -> None:
     workload = pods_of((1, 1), specs=spec_of(node_required=(named("n0", "n1"),)))
     cluster = nodes_of((10, 10), (10, 10), (0, 0))
-    found = judged(cluster, workload)
+    found = evaluate(cluster, workload)
     assert found.prefilter is not None
     assert (found.prefilter.plugin, found.prefilter.names) == ("NodeAffinity", ())
     assert found.message() == "0/3 nodes are available: pod affinity terms conflict."
@@ -182,7 +182,7 @@ def test_prefilter_excludes_nodes_not_named_by_pod() -> None:
     terms = tuple(map(named, ("n2", "n3", "elsewhere")))
     workload = pods_of((5, 5), specs=spec_of(node_required=terms))
     cluster = nodes_of((9, 9), (0, 0), (1, 1), (9, 9))
-    found = judged(cluster, workload)
+    found = evaluate(cluster, workload)
     assert (found.feasible.tolist(), found.code.tolist()) == ([False, False, False, True], [2, 2, 2, 0])
     assert found.message() == (
         "1/4 nodes are available: 1 Insufficient cpu, 1 Insufficient memory, "
@@ -192,7 +192,7 @@ def test_prefilter_excludes_nodes_not_named_by_pod() -> None:
     outside = "node(s) didn't satisfy plugin(s) [NodeAffinity]"
     assert frame["reason"].fillna("").tolist() == [outside, outside, "Insufficient cpu, Insufficient memory", ""]
     assert frame["refused_by"].fillna("").tolist() == ["NodeAffinity", "NodeAffinity", "NodeResourcesFit", ""]
-    without = judged(cluster, workload, k8slab.policy("kube-default").without("NodeAffinity"))
+    without = evaluate(cluster, workload, k8slab.policy("kube-default").without("NodeAffinity"))
     assert (without.prefilter, without.feasible.tolist()) == (None, [True, False, False, True])
 
 
@@ -218,7 +218,7 @@ def test_unready_or_cordoned_node_requires_toleration(state: int, key: str, told
     ]
     workload = pods_of(*[(1, 1)] * 5, tolerations=Codes.of(tolerations))
     for pod, fits in enumerate((False, True, False, False, True)):
-        found = judged(cluster, workload, pod=pod)
+        found = evaluate(cluster, workload, pod=pod)
         assert found.feasible.tolist() == [fits]
         if not fits:
             assert found.message() == f"0/1 nodes are available: 1 node(s) {told}."
@@ -227,7 +227,7 @@ def test_unready_or_cordoned_node_requires_toleration(state: int, key: str, told
     for path in ("stepwise", "scan", "tree"):
         rows = k8slab.schedule(cluster, workload, "best-fit", path=path).node_rows
         assert rows.tolist() == [-1, 0, -1, -1, 0]
-    assert judged(cluster, workload, k8slab.policy("best-fit").without("NodeUnschedulable")).chosen == 0
+    assert evaluate(cluster, workload, k8slab.policy("best-fit").without("NodeUnschedulable")).chosen == 0
 
 
 def test_removed_nodes_are_neither_chosen_nor_counted() -> None:
@@ -272,7 +272,7 @@ def test_fit_skips_ignored_extended_resources(
     workload = Workload.of(["p"], [[2, 2, 1, 1, 1]], schema)
     fit = plugins.NodeResourcesFit(**ignoring)
     policy = k8slab.policy("first-fit").without("NodeResourcesFit").with_filter(fit)
-    assert judged(cluster, workload, policy).reasons() == reasons
+    assert evaluate(cluster, workload, policy).reasons() == reasons
     both = Workload.of(["a", "b"], [[0, 0, 1, 9, 9], [0, 0, 1, 9, 0]], schema)
     without_gpu = GPU in ignoring.get("ignored", ())
     for path in ("stepwise", "scan"):
@@ -287,7 +287,7 @@ def test_skipped_scores_contribute_nothing() -> None:
     workload = pods_of((0, 0), (1, 1))
     cluster = nodes_of((10, 10), (20, 10))
     heavy = k8slab.policy("kube-default").with_weight("NodeAffinity", 50).with_weight("PodTopologySpread", 50)
-    asks_nothing, asks = (judged(cluster, workload, heavy, pod) for pod in (0, 1))
+    asks_nothing, asks = (evaluate(cluster, workload, heavy, pod) for pod in (0, 1))
 
     def taking_part(found: Evaluation) -> list[str]:
         return [name for name, took_part in zip(found.scores, found.took_part, strict=True) if took_part]
@@ -302,7 +302,7 @@ def test_skipped_scores_contribute_nothing() -> None:
     for name, took_part in zip(asks_nothing.scores, asks_nothing.took_part, strict=True):
         for what in ("raw", "normalized", "weighted"):
             assert frame[f"{name}:{what}"].notna().tolist() == [took_part] * 2
-    assert not judged(nodes_of((0, 0)), pods_of((5, 5))).took_part.any()  # nothing to score
+    assert not evaluate(nodes_of((0, 0)), pods_of((5, 5))).took_part.any()  # nothing to score
 
 
 # -- preemption ------------------------------------------------------------------------------

@@ -22,11 +22,11 @@ from k8slab.policies.profile import policy_from_configuration
 from k8slab.policies.snapshot import SchedulingSnapshot
 from tests.reference.kube.filters import spread_constraints
 from tests.reference.kube.generate import PLUGINS, mixed_scenarios, nodes, random_scenario, scenarios
-from tests.reference.kube.objects import Cluster as TwinCluster
-from tests.reference.kube.objects import Pod as TwinPod
+from tests.reference.kube.objects import Cluster as ReferenceCluster
+from tests.reference.kube.objects import Pod as ReferencePod
 from tests.reference.kube.scenario import differences, expectation
 from tests.reference.kube.scores import image_name
-from tests.support.snapshots import Json, kept
+from tests.support.snapshots import Json, snapshot_contents
 from tests.support.strategies import at_least
 
 CATEGORIES = ("mixed", "preemption", "sequence", "gates")
@@ -41,7 +41,7 @@ pytestmark = pytest.mark.filterwarnings(r"ignore:Created no pods for .*no pod te
 # -- agreement with the reference ------------------------------------------------
 
 
-def assert_as_the_twin(case: Json) -> None:
+def assert_matches_reference(case: Json) -> None:
     wrong = list(differences(expectation(case), run_scenario(case)))
     assert not wrong, "\n".join(wrong[:5])
 
@@ -51,20 +51,20 @@ def assert_as_the_twin(case: Json) -> None:
 @given(data=st.data())
 def test_each_plugin_matches_reference(plugin: str, data: st.DataObject) -> None:
     category = data.draw(st.sampled_from(CATEGORIES[:3]))
-    assert_as_the_twin(data.draw(scenarios(*PLUGINS[plugin], category=category)))
+    assert_matches_reference(data.draw(scenarios(*PLUGINS[plugin], category=category)))
 
 
 @pytest.mark.parametrize("category", CATEGORIES)
 @few
 @given(data=st.data())
 def test_all_plugins_together_match_reference(category: str, data: st.DataObject) -> None:
-    assert_as_the_twin(data.draw(mixed_scenarios(category)))
+    assert_matches_reference(data.draw(mixed_scenarios(category)))
 
 
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_seeded_scenarios_match_reference(category: str) -> None:
     for seed in range(30):
-        assert_as_the_twin(random_scenario(seed, category))
+        assert_matches_reference(random_scenario(seed, category))
 
 
 @pytest.mark.long
@@ -72,13 +72,13 @@ def test_seeded_scenarios_match_reference(category: str) -> None:
 @pytest.mark.parametrize("first", range(0, 2000, 500))
 def test_thousands_of_seeded_scenarios_match_reference(category: str, first: int) -> None:
     for seed in range(first, first + 500):
-        assert_as_the_twin(random_scenario(seed, category))
+        assert_matches_reference(random_scenario(seed, category))
 
 
 def test_generated_scenarios_cover_every_plugin() -> None:
     """Without this coverage, the other properties could pass vacuously."""
     refused: dict[str, int] = {}
-    told = {"scored": 0, "candidates": 0, "several best nodes": 0, "budgets broken": 0}
+    result = {"scored": 0, "candidates": 0, "several best nodes": 0, "budgets broken": 0}
     scored: set[str] = set()
     for seed in range(150):
         expected = expectation(random_scenario(seed, "preemption" if seed % 2 else "mixed"))
@@ -88,10 +88,10 @@ def test_generated_scenarios_cover_every_plugin() -> None:
         for entry in expected.get("scores", {}).values():
             scored |= {name for name, part in entry["plugins"].items() if part["raw"]}
         candidates = expected.get("preemption", {}).get("candidates") or {}
-        told["scored"] += "scores" in expected
-        told["several best nodes"] += len(expected.get("best", ())) > 1
-        told["candidates"] += bool(candidates)
-        told["budgets broken"] += any(candidate["numPDBViolations"] for candidate in candidates.values())
+        result["scored"] += "scores" in expected
+        result["several best nodes"] += len(expected.get("best", ())) > 1
+        result["candidates"] += bool(candidates)
+        result["budgets broken"] += any(candidate["numPDBViolations"] for candidate in candidates.values())
     assert sorted(refused) == [
         "InterPodAffinity", "NodeAffinity", "NodeName", "NodePorts", "NodeResourcesFit", "NodeUnschedulable",
         "PodTopologySpread", "TaintToleration", "feasible",
@@ -100,7 +100,7 @@ def test_generated_scenarios_cover_every_plugin() -> None:
         "ImageLocality", "InterPodAffinity", "NodeAffinity", "NodeResourcesBalancedAllocation", "NodeResourcesFit",
         "PodTopologySpread", "TaintToleration",
     ]  # fmt: skip
-    assert all(told.values()), told
+    assert all(result.values()), result
 
 
 # -- the order of nodes ------------------------------------------------------------
@@ -143,42 +143,42 @@ def test_infeasible_node_does_not_affect_other_nodes(category: str, data: st.Dat
     assume(not after.get("filter", {}).get(NEW, {"feasible": True})["feasible"])
     new = after["filter"].pop(NEW)
     assert new["reasons"]
-    if brings_a_domain(more):
+    if adds_spread_domain(more):
         # Rejections by earlier plugins are unchanged. Only PodTopologySpread and later filters may differ.
         spreading = ("PodTopologySpread", "InterPodAffinity")
         moved = [name for name, verdict in after["filter"].items() if verdict != before["filter"][name]]
-        verdicts = [told["filter"][name] for told in (before, after) for name in moved]
+        verdicts = [result["filter"][name] for result in (before, after) for name in moved]
         assert {verdict.get("plugin", spreading[0]) for verdict in verdicts} <= set(spreading)
         return
     assert after["filter"] == before["filter"]
     assert after["preFilter"] == before["preFilter"]
     keys = ("weights", "skippedScore", "scores", "best")
-    if wants_a_listed_image(more):
-        for told in (before, after):
-            told.pop("best", None)
-            for entry in told.get("scores", {}).values():
+    if uses_listed_image(more):
+        for result in (before, after):
+            result.pop("best", None)
+            for entry in result.get("scores", {}).values():
                 del entry["plugins"]["ImageLocality"], entry["total"]
     assert [after.get(key) for key in keys] == [before.get(key) for key in keys]
     assert others_preempted(after) == others_preempted(before)
 
 
-def brings_a_domain(more: Json) -> bool:
+def adds_spread_domain(more: Json) -> bool:
     """Whether the last node counts for a DoNotSchedule constraint."""
-    cluster, pod = TwinCluster(more), TwinPod(more["pod"])
+    cluster, pod = ReferenceCluster(more), ReferencePod(more["pod"])
     node = cluster.nodes[-1]
     hard = spread_constraints(cluster, pod, "DoNotSchedule")
     return all(rule.key in node.labels for rule in hard) and any(rule.includes(node) for rule in hard)
 
 
-def wants_a_listed_image(more: Json) -> bool:
+def uses_listed_image(more: Json) -> bool:
     listed = {name for image in images_of(more) for name in image["names"]}
     spec = more["pod"]["spec"]
     return any(image_name(c["image"]) in listed for c in [*spec["containers"], *spec.get("initContainers", [])])
 
 
-def others_preempted(told: Json) -> Any:
+def others_preempted(result: Json) -> Any:
     """Return the preemption results for all nodes except the new one."""
-    found = told.get("preemption", {})
+    found = result.get("preemption", {})
     parts = [found.get(key) or {} for key in ("candidates", "nonCandidates")]
     return found.get("ran"), [{name: one for name, one in part.items() if name != NEW} for part in parts]
 
@@ -223,12 +223,12 @@ def test_forget_reverts_assume(drawn: tuple[Json, list[tuple[int, int]]]) -> Non
     """Except for ports: they are a set, so a removed pod frees its port even if another pod uses it."""
     case, placed = drawn
     snapshot = snapshot_of(case)
-    before, ports = kept(snapshot, ports=False), snapshot.ports.copy()
+    before, ports = snapshot_contents(snapshot, ports=False), snapshot.ports.copy()
     for pod, row in placed:
         snapshot.assume(pod, row)
     for pod, row in reversed(placed):
         snapshot.forget(pod, row)
-    assert kept(snapshot, ports=False) == before
+    assert snapshot_contents(snapshot, ports=False) == before
     freed = np.zeros_like(ports)
     for pod, row in placed:
         for port in snapshot.pods.spec(pod).ports:
@@ -245,11 +245,11 @@ def test_assume_and_assume_all_match_prebound_pods(drawn: tuple[Json, list[tuple
         one_by_one.assume(pod, row)
     pods, rows = (np.array([pair[i] for pair in placed], dtype=np.int64) for i in (0, 1))
     at_once.assume_all(pods, rows)
-    assert kept(at_once) == kept(one_by_one)
+    assert snapshot_contents(at_once) == snapshot_contents(one_by_one)
     names = [one["metadata"]["name"] for one in case["pending"]["items"]]
     node_names = [one["metadata"]["name"] for one in case["nodes"]["items"]]
     fresh = snapshot_of(case, {names[pod]: node_names[row] for pod, row in placed})
-    assert kept(fresh) == kept(one_by_one)
+    assert snapshot_contents(fresh) == snapshot_contents(one_by_one)
     policy = policy_of(case)
     for pod in range(len(names)):
         here, there = policy.judge(one_by_one, pod), policy.judge(fresh, pod)
@@ -264,17 +264,17 @@ def test_trial_restores_snapshot(drawn: tuple[Json, list[tuple[int, int]]], data
     snapshot = snapshot_of(case)
     for pod, row in placed:
         snapshot.assume(pod, row)
-    before = kept(snapshot)
+    before = snapshot_contents(snapshot)
     row = data.draw(st.integers(0, len(snapshot.nodes) - 1))
-    guests = snapshot.residents(row)
+    residents = snapshot.residents(row)
     with snapshot.trial(row) as trial:
-        for guest in data.draw(st.permutations(guests)):
-            trial.remove(guest.pod_set, guest.row)
+        for resident in data.draw(st.permutations(residents)):
+            trial.remove(resident.pod_set, resident.row)
             if data.draw(st.booleans()):
-                trial.add(guest.pod_set, guest.row)
+                trial.add(resident.pod_set, resident.row)
         for other in snapshot.nominated_to(row, 0):
             trial.add(snapshot.nominated, other)
-    assert kept(snapshot) == before
+    assert snapshot_contents(snapshot) == before
 
 
 # -- regressions -------------------------------------------------------------------------------
@@ -303,7 +303,7 @@ def test_not_ready_node_is_rejected_by_its_taint() -> None:
     unready = node("n", status={"conditions": [{"type": "Ready", "status": "False"}]}, taints=taints)
     refused = scenario([unready], [], pod=pod("p"))
     assert run_scenario(refused)["filter"]["n"]["plugin"] == "TaintToleration"
-    assert_as_the_twin(refused)
+    assert_matches_reference(refused)
     tolerant = pod(
         "p", tolerations=[{"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute"}]
     )
@@ -315,10 +315,10 @@ def test_pod_count_is_not_a_scored_resource() -> None:
     fit = {"name": "NodeResourcesFit", "args": {"scoringStrategy": {"type": "LeastAllocated", **resources}}}
     balance = {"name": "NodeResourcesBalancedAllocation", "args": resources}
     case = scenario([node("n")], [], pod=pod("p", requests={"memory": "1Gi"}), pluginConfig=[fit, balance])
-    told = run_scenario(case)
-    assert told["scores"]["n"]["plugins"]["NodeResourcesFit"]["raw"] == 97  # cpu alone: 3900 of 4000
-    assert "NodeResourcesBalancedAllocation" in told["skippedScore"]
-    assert_as_the_twin(case)
+    result = run_scenario(case)
+    assert result["scores"]["n"]["plugins"]["NodeResourcesFit"]["raw"] == 97  # cpu alone: 3900 of 4000
+    assert "NodeResourcesBalancedAllocation" in result["skippedScore"]
+    assert_matches_reference(case)
 
 
 def test_budget_protected_victims_are_listed_first_among_equals() -> None:
@@ -330,7 +330,7 @@ def test_budget_protected_victims_are_listed_first_among_equals() -> None:
     case = scenario([node("n")], bound, pod=preemptor, podDisruptionBudgets={"items": [budget]})
     case["category"] = "preemption"
     assert run_scenario(case)["preemption"]["victims"] == ["default/kept", "default/free"]
-    assert_as_the_twin(case)
+    assert_matches_reference(case)
 
 
 def test_empty_topology_value_differs_from_missing_label() -> None:
@@ -338,7 +338,7 @@ def test_empty_topology_value_differs_from_missing_label() -> None:
     apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     case = scenario([node("n", {"rack": ""}), node("m")], [pod("q", "n")], pod=pod("p", affinity=apart))
     assert [verdict["feasible"] for verdict in run_scenario(case)["filter"].values()] == [False, True]
-    assert_as_the_twin(case)
+    assert_matches_reference(case)
 
 
 def test_resized_pod_counts_the_same_assumed_or_bound() -> None:
@@ -348,8 +348,8 @@ def test_resized_pod_counts_the_same_assumed_or_bound() -> None:
     case = scenario([node("n")], [], pending={"items": [waiting]})
     assumed = snapshot_of(case)
     assumed.assume(0, 0)
-    assert kept(assumed)["nonzero"]["hugepages-2Mi"] == [2**22]
-    assert kept(assumed) == kept(snapshot_of(case, {"p": "n"}))
+    assert snapshot_contents(assumed)["nonzero"]["hugepages-2Mi"] == [2**22]
+    assert snapshot_contents(assumed) == snapshot_contents(snapshot_of(case, {"p": "n"}))
 
 
 def test_sequence_reserves_capacity_for_nominated_pods() -> None:
@@ -357,4 +357,4 @@ def test_sequence_reserves_capacity_for_nominated_pods() -> None:
     case = scenario([node("n")], [], pending={"items": [pod("p", requests={"cpu": "2"})]})
     case["nominatedPods"] = {"items": [nominated]}
     assert run_scenario(case)["steps"][0]["message"] == "0/1 nodes are available: 1 Insufficient cpu."
-    assert_as_the_twin(case)
+    assert_matches_reference(case)

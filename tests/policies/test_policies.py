@@ -17,7 +17,7 @@ from k8slab.policies.engine import dispatch, tree
 from k8slab.policies.ties import draw01
 from tests.reference import naive
 from tests.support.strategies import EXACT, clusters, examples, problems, workloads
-from tests.support.taints import dislikes
+from tests.support.taints import has_prefer_no_schedule
 
 ZONE = "topology.kubernetes.io/zone"
 PATHS = ("tree", "scan", "stepwise")
@@ -71,7 +71,7 @@ def placed(policy, nodes, pods, path=None, **options) -> list[int]:
 
 def by_every_path(policy, nodes, pods, **options) -> list[int]:
     """Return the node rows, and assert that all paths agree. The tree does not support normalized scores."""
-    compares = any(score.name == "TaintToleration" and dislikes(nodes) for score, _ in policy.scores)
+    compares = any(score.name == "TaintToleration" and has_prefer_no_schedule(nodes) for score, _ in policy.scores)
     rows = {path: placed(policy, nodes, pods, path, **options) for path in (PATHS[1:] if compares else PATHS)}
     assert all(found == rows["stepwise"] for found in rows.values())
     if compares:
@@ -105,7 +105,7 @@ def test_amounts_beyond_exact_floats_match_reference(name, problem, seed):
 @settings(max_examples=examples(40))
 @given(problem=problems(EXACT // 4), seed=SEEDS, ties=TIES, look=st.sampled_from([0.0, 5.0, 20.0]))
 def test_tree_matches_stepwise_for_unindexed_classes(name, problem, seed, ties, look):
-    assume(not dislikes(problem[0]))
+    assume(not has_prefer_no_schedule(problem[0]))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(tree, "FEW_CLASSES", 0)
         patch.setattr(tree, "_SEARCH_NS", look)
@@ -132,7 +132,7 @@ def test_preemption_is_identical_on_every_path(problem, seed, ties, data):
     nodes, pods = problem
     ranks = st.sampled_from([0, 0, 5, 10])
     priority = np.array(data.draw(st.lists(ranks, min_size=len(pods), max_size=len(pods))), dtype=np.int32)
-    paths = PATHS[1:] if dislikes(nodes) else PATHS
+    paths = PATHS[1:] if has_prefer_no_schedule(nodes) else PATHS
     found = [
         policies.policy("kube-default").place(nodes, replace(pods, priority=priority), path=path, seed=seed, ties=ties)
         for path in paths
@@ -183,11 +183,11 @@ def test_placement_never_overcommits_or_uses_unschedulable_node(problem, name, s
     before = nodes.requested.copy()
     rows = policies.policy(name).place(nodes, pods, seed=seed).node_rows
     assert (nodes.requested == before).all(), "the caller's columns changed"
-    there = rows >= 0
+    is_placed = rows >= 0
     added = np.zeros_like(before)
-    np.add.at(added.T, rows[there], pods.requests[there])
-    for pod in np.flatnonzero(there).tolist():
-        assert naive.open_nodes(nodes, pods.tolerations[pod] or ())[rows[pod]]
+    np.add.at(added.T, rows[is_placed], pods.requests[is_placed])
+    for pod in np.flatnonzero(is_placed).tolist():
+        assert naive.tolerated_nodes(nodes, pods.tolerations[pod] or ())[rows[pod]]
     assert ((before + added <= nodes.allocatable) | (added == 0)).all()
 
 
@@ -200,10 +200,10 @@ def test_reasons_count_every_infeasible_node(data, nodes):
     short = sum(evaluation.reasons().values())
     # A node short of two resources is counted for both, as kube-scheduler counts it.
     assert short >= int((~evaluation.feasible).sum())
-    assert evaluation.chosen == naive.place("kube-default", nodes, replace_first(pods), 0)[0]
+    assert evaluation.chosen == naive.place("kube-default", nodes, first_pod(pods), 0)[0]
 
 
-def replace_first(pods: PodColumns) -> PodColumns:
+def first_pod(pods: PodColumns) -> PodColumns:
     """The first pod alone."""
     return replace(pods, requests=pods.requests[:1], rows=pods.rows[:1], names=pods.names.take(np.arange(1)))
 
@@ -258,9 +258,9 @@ def test_unschedulable_pod_reports_reasons():
     nodes = nodes_of(*[(1000, 1000, 10)] * 3, *[(1000, 10, 0)] * 2, taints=[gpu, (), (), (), ()])
     evaluation = policies.policy("kube-default").evaluate(nodes, pods_of((2000, 5)), 0)
     assert evaluation.chosen == -1
-    told = "node(s) had untolerated taint {dedicated: gpu}"
-    assert evaluation.reasons() == {told: 1, "Insufficient cpu": 4, "Too many pods": 2}
-    assert evaluation.message() == f"0/5 nodes are available: 1 {told}, 2 Too many pods, 4 Insufficient cpu."
+    reason = "node(s) had untolerated taint {dedicated: gpu}"
+    assert evaluation.reasons() == {reason: 1, "Insufficient cpu": 4, "Too many pods": 2}
+    assert evaluation.message() == f"0/5 nodes are available: 1 {reason}, 2 Too many pods, 4 Insufficient cpu."
 
 
 def test_overcommitted_resource_is_ignored_if_not_requested():

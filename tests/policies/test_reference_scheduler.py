@@ -60,7 +60,7 @@ def pod(name: str, on: str = "", cpu: str = "", labels: dict[str, str] | None = 
     return {"metadata": metadata, "spec": spec, "status": status}
 
 
-def asking(*requests: dict[str, str], **spec: Any) -> Pod:
+def pod_requesting(*requests: dict[str, str], **spec: Any) -> Pod:
     """A pod with a container for each of the requests."""
     containers = [{"name": f"c{i}", "resources": {"requests": r}} for i, r in enumerate(requests)]
     return Pod(pod("p", containers=containers, **spec))
@@ -113,37 +113,37 @@ ZONES = [node("a1", {ZONE: "a"}), node("a2", {ZONE: "a"}), node("b1", {ZONE: "b"
 
 
 def test_amounts_are_added_exactly_and_rounded_up_once() -> None:
-    assert asking(*[{"cpu": "0.4m"}] * 3).filter_request == {"cpu": 2}
-    both = Node(node("n"), [asking({"cpu": "2.5m"}), asking({"cpu": "2.5m"})])
+    assert pod_requesting(*[{"cpu": "0.4m"}] * 3).filter_request == {"cpu": 2}
+    both = Node(node("n"), [pod_requesting({"cpu": "2.5m"}), pod_requesting({"cpu": "2.5m"})])
     assert both.requested("cpu") == 6
 
 
 def test_init_container_counts_only_earlier_sidecars() -> None:
     first = {"name": "first", "resources": {"requests": {"cpu": "3"}}}
     sidecar = {"name": "sidecar", "restartPolicy": "Always", "resources": {"requests": {"cpu": "1"}}}
-    assert asking({"cpu": "1"}, initContainers=[first, sidecar]).filter_request["cpu"] == 3000
-    assert asking({"cpu": "1"}, initContainers=[sidecar, first]).filter_request["cpu"] == 4000
-    assert asking({"cpu": "1"}, initContainers=[sidecar], overhead={"cpu": "5m"}).filter_request["cpu"] == 2005
+    assert pod_requesting({"cpu": "1"}, initContainers=[first, sidecar]).filter_request["cpu"] == 3000
+    assert pod_requesting({"cpu": "1"}, initContainers=[sidecar, first]).filter_request["cpu"] == 4000
+    assert pod_requesting({"cpu": "1"}, initContainers=[sidecar], overhead={"cpu": "5m"}).filter_request["cpu"] == 2005
 
 
 def test_pod_level_requests_count_everywhere_but_in_the_fit_score() -> None:
-    it = asking({"cpu": "1"}, resources={"requests": {"cpu": "3"}})
-    assert it.filter_request == it.requested == {"cpu": 3000}
-    assert it.nonzero_requested == {"cpu": 3000, "memory": 200 * MIB}  # no memory request is set
-    assert it.fit_score_request == {"cpu": 1000, "memory": 200 * MIB}
+    incoming = pod_requesting({"cpu": "1"}, resources={"requests": {"cpu": "3"}})
+    assert incoming.filter_request == incoming.requested == {"cpu": 3000}
+    assert incoming.nonzero_requested == {"cpu": 3000, "memory": 200 * MIB}  # no memory request is set
+    assert incoming.fit_score_request == {"cpu": 1000, "memory": 200 * MIB}
 
 
 def test_a_container_that_lacks_requests_gets_defaults_and_an_explicit_zero_stays() -> None:
-    it = asking({"cpu": "0"}, {"memory": "1Mi"})
-    assert it.nonzero_requested == {"cpu": 100, "memory": 201 * MIB}
-    assert it.requested == {"cpu": 0, "memory": MIB}
+    incoming = pod_requesting({"cpu": "0"}, {"memory": "1Mi"})
+    assert incoming.nonzero_requested == {"cpu": 100, "memory": 201 * MIB}
+    assert incoming.requested == {"cpu": 0, "memory": MIB}
 
 
 def test_resized_container_counts_maximum_of_spec_and_status() -> None:
     status = {"name": "c0", "resources": {"requests": {"cpu": "2"}}, "allocatedResources": {"cpu": "3"}}
     infeasible = [{"type": "PodResizePending", "reason": "Infeasible"}]
-    assert asking({"cpu": "5"}, status={"containerStatuses": [status]}).requested["cpu"] == 5000
-    refused = asking({"cpu": "5"}, status={"containerStatuses": [status], "conditions": infeasible})
+    assert pod_requesting({"cpu": "5"}, status={"containerStatuses": [status]}).requested["cpu"] == 5000
+    refused = pod_requesting({"cpu": "5"}, status={"containerStatuses": [status], "conditions": infeasible})
     assert (refused.requested["cpu"], refused.filter_request["cpu"]) == (3000, 5000)
 
 
@@ -252,8 +252,8 @@ def test_spread_compares_with_the_emptiest_domain() -> None:
     nodes = [*ZONES, node("bare")]
     missing = "R; node(s) didn't match pod topology spread constraints (missing required label)"
     one = [pod("q", "a1", labels=X)]
-    it = pod("p", labels=X, topologySpreadConstraints=spread())
-    assert verdicts(nodes, it, one) == {"a1": SKEWED, "a2": SKEWED, "b1": "F", "bare": missing}
+    incoming = pod("p", labels=X, topologySpreadConstraints=spread())
+    assert verdicts(nodes, incoming, one) == {"a1": SKEWED, "a2": SKEWED, "b1": "F", "bare": missing}
     # A pod that does not match its own selector adds nothing.
     other = pod("p", topologySpreadConstraints=spread())
     assert verdicts(nodes, other, one) == {"a1": "F", "a2": "F", "b1": "F", "bare": missing}
@@ -264,8 +264,8 @@ def test_spread_compares_with_the_emptiest_domain() -> None:
 
 def test_spread_ignores_terminating_pods_and_empty_selector_counts_none() -> None:
     leaving = [pod("q", "a1", labels=X, metadata={"deletionTimestamp": "2025-01-01T00:00:00Z"})]
-    it = pod("p", labels=X, topologySpreadConstraints=spread())
-    assert set(verdicts(ZONES, it, leaving).values()) == {"F"}
+    incoming = pod("p", labels=X, topologySpreadConstraints=spread())
+    assert set(verdicts(ZONES, incoming, leaving).values()) == {"F"}
     everything = pod("p", topologySpreadConstraints=spread(selector={}))
     assert set(verdicts(ZONES, everything, [pod("q", "a1", labels=X)]).values()) == {"F"}
     constraint = Constraint({**spread()[0], "matchLabelKeys": ["v", "w"]}, Pod(pod("p", labels={"v": "1"})), app())
@@ -280,9 +280,9 @@ def test_spread_ignores_terminating_pods_and_empty_selector_counts_none() -> Non
 def test_first_pod_with_self_affinity_fits_any_node_with_topology_key() -> None:
     nodes = [*ZONES, node("bare")]
     alone = "R; node(s) didn't match pod affinity rules"
-    it = pod("p", labels=X, affinity=pods_near("podAffinity", app()))
-    assert verdicts(nodes, it) == {"a1": "F", "a2": "F", "b1": "F", "bare": alone}
-    assert verdicts(nodes, it, [pod("q", "a1", labels=X)]) == {"a1": "F", "a2": "F", "b1": alone, "bare": alone}
+    incoming = pod("p", labels=X, affinity=pods_near("podAffinity", app()))
+    assert verdicts(nodes, incoming) == {"a1": "F", "a2": "F", "b1": "F", "bare": alone}
+    assert verdicts(nodes, incoming, [pod("q", "a1", labels=X)]) == {"a1": "F", "a2": "F", "b1": alone, "bare": alone}
     assert set(verdicts(nodes, pod("p", affinity=pods_near("podAffinity", app()))).values()) == {alone}
 
 
@@ -290,10 +290,10 @@ def test_anti_affinity_is_symmetric() -> None:
     apart = pods_near("podAntiAffinity", app())
     mine = "U; node(s) didn't match pod anti-affinity rules"
     theirs = "U; node(s) didn't satisfy existing pods anti-affinity rules"
-    there = [pod("q", "a1", labels=X)]
-    assert verdicts(ZONES, pod("p", affinity=apart), there) == {"a1": mine, "a2": mine, "b1": "F"}
-    there = [pod("q", "a1", affinity=apart)]
-    assert verdicts(ZONES, pod("p", labels=X), there) == {"a1": theirs, "a2": theirs, "b1": "F"}
+    existing = [pod("q", "a1", labels=X)]
+    assert verdicts(ZONES, pod("p", affinity=apart), existing) == {"a1": mine, "a2": mine, "b1": "F"}
+    existing = [pod("q", "a1", affinity=apart)]
+    assert verdicts(ZONES, pod("p", labels=X), existing) == {"a1": theirs, "a2": theirs, "b1": "F"}
 
 
 def test_a_negative_namespace_selector_of_the_incoming_pod_reaches_every_namespace() -> None:
@@ -313,13 +313,13 @@ def test_nominated_pods_of_equal_or_higher_priority_reserve_capacity() -> None:
     def nominated(priority: int) -> list[Any]:
         return [pod("q", cpu="4", priority=priority, status={"nominatedNodeName": "n"})]
 
-    it = pod("p", cpu="1", priority=5)
-    assert verdicts([node("n")], it, nominatedPods=nominated(5)) == {"n": "U; Insufficient cpu"}
-    assert verdicts([node("n")], it, nominatedPods=nominated(4)) == {"n": "F"}
+    incoming = pod("p", cpu="1", priority=5)
+    assert verdicts([node("n")], incoming, nominatedPods=nominated(5)) == {"n": "U; Insufficient cpu"}
+    assert verdicts([node("n")], incoming, nominatedPods=nominated(4)) == {"n": "F"}
     # On its own node, and only there, a nominated pod counts for spreading too.
-    there = pod("q", labels=X, priority=9, status={"nominatedNodeName": "a1"})
+    existing = pod("q", labels=X, priority=9, status={"nominatedNodeName": "a1"})
     even = pod("p", labels=X, topologySpreadConstraints=spread())
-    assert verdicts(ZONES, even, nominatedPods=[there]) == {"a1": SKEWED, "a2": "F", "b1": "F"}
+    assert verdicts(ZONES, even, nominatedPods=[existing]) == {"a1": SKEWED, "a2": "F", "b1": "F"}
     # PreFilter skips the plugin, so the nominated pod's anti-affinity is not checked.
     apart = pod("q", priority=9, affinity=pods_near("podAntiAffinity", app()), status={"nominatedNodeName": "a1"})
     assert verdicts(ZONES, pod("p", labels=X), nominatedPods=[apart])["a1"] == "F"
@@ -334,8 +334,8 @@ def test_taint_score_is_reversed() -> None:
 
     nodes = [tainted("none", 0), tainted("one", 1), tainted("three", 3)]
     # The toleration has a different effect, so it does not apply.
-    it = pod("p", tolerations=[{"operator": "Exists", "effect": "NoSchedule"}])
-    assert scores("TaintToleration", nodes, it) == {"none": (0, 100), "one": (1, 67), "three": (3, 0)}
+    incoming = pod("p", tolerations=[{"operator": "Exists", "effect": "NoSchedule"}])
+    assert scores("TaintToleration", nodes, incoming) == {"none": (0, 100), "one": (1, 67), "three": (3, 0)}
 
 
 def test_node_affinity_score_adds_the_profiles_preference() -> None:
@@ -345,8 +345,12 @@ def test_node_affinity_score_adds_the_profiles_preference() -> None:
         return {PREFERRED: [preference, {"weight": 9, "preference": {}}]}
 
     config = {"NodeAffinity": {"addedAffinity": preferring("b", 3)}}
-    it = pod("p", affinity={"nodeAffinity": preferring("a", 2)})
-    assert scores("NodeAffinity", ZONES, it, pluginConfig=config) == {"a1": (2, 66), "a2": (2, 66), "b1": (3, 100)}
+    incoming = pod("p", affinity={"nodeAffinity": preferring("a", 2)})
+    assert scores("NodeAffinity", ZONES, incoming, pluginConfig=config) == {
+        "a1": (2, 66),
+        "a2": (2, 66),
+        "b1": (3, 100),
+    }
     assert scores("NodeAffinity", ZONES, pod("p")) == {}
 
 
@@ -386,8 +390,8 @@ def test_balanced_allocation_truncates_and_skips_pod_without_requests() -> None:
     config = {"NodeResourcesBalancedAllocation": {"resources": resources}}
     full = node("n", allocatable={"cpu": "2", "memory": "4Gi", "ephemeral-storage": "4Gi", "pods": "9"})
     request = {"cpu": "1", "memory": "1Gi", "ephemeral-storage": "1Gi"}
-    it = pod("p", containers=[{"name": "c", "resources": {"requests": request}}])
-    assert scores("NodeResourcesBalancedAllocation", [full], it, pluginConfig=config) == {"n": (88, 88)}
+    incoming = pod("p", containers=[{"name": "c", "resources": {"requests": request}}])
+    assert scores("NodeResourcesBalancedAllocation", [full], incoming, pluginConfig=config) == {"n": (88, 88)}
 
 
 def test_image_score_grows_with_size_and_spread() -> None:
@@ -403,10 +407,10 @@ def test_image_score_grows_with_size_and_spread() -> None:
 def test_spread_score_weighs_domains_and_ignores_nodes_without_the_key() -> None:
     nodes = [*ZONES, node("bare")]
     bound = [pod(f"q{i}", on, labels=X) for i, on in enumerate(["a1", "a1", "a2", "b1"])]
-    it = pod("p", labels=X, topologySpreadConstraints=spread(when="ScheduleAnyway", maxSkew=2))
+    incoming = pod("p", labels=X, topologySpreadConstraints=spread(when="ScheduleAnyway", maxSkew=2))
     # Two zones: 3 * ln 4 + 1 = 5.16 and 1 * ln 4 + 1 = 2.39; 100 * (5 + 2 - 5) / 5 = 40
     expected = {"a1": (5, 40), "a2": (5, 40), "b1": (2, 100), "bare": (0, 0)}
-    assert scores("PodTopologySpread", nodes, it, bound) == expected
+    assert scores("PodTopologySpread", nodes, incoming, bound) == expected
 
 
 def test_spread_by_default_follows_services_and_the_owner() -> None:
@@ -414,15 +418,15 @@ def test_spread_by_default_follows_services_and_the_owner() -> None:
     blind = {"metadata": {"name": "t", "namespace": "default"}, "spec": {}}
     owners = [{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "controller": True}]
     replicas = {"metadata": {"name": "r", "namespace": "default"}, "spec": {"selector": {"matchLabels": {"v": "1"}}}}
-    it = pod("p", labels={**X, "v": "1"}, metadata={"ownerReferences": owners})
-    case = scenario(ZONES, it, services=[service, blind], replicaSets=[replicas])
+    incoming = pod("p", labels={**X, "v": "1"}, metadata={"ownerReferences": owners})
+    case = scenario(ZONES, incoming, services=[service, blind], replicaSets=[replicas])
     owned = {"key": "v", "operator": "In", "values": ["1"]}
-    assert default_selector(Cluster(case), Pod(it)) == {"matchLabels": X, "matchExpressions": [owned]}
+    assert default_selector(Cluster(case), Pod(incoming)) == {"matchLabels": X, "matchExpressions": [owned]}
     bound = [pod("q", "a1", labels={**X, "v": "1"})]
     # hostname: 1 * ln 5 + 2 on a1, 2 elsewhere; zone: 1 * ln 4 + 4 in a, 4 in b: 8.996, 7.386, 6
-    found = scores("PodTopologySpread", ZONES, it, bound, services=[service], replicaSets=[replicas])
+    found = scores("PodTopologySpread", ZONES, incoming, bound, services=[service], replicaSets=[replicas])
     assert found == {"a1": (9, 66), "a2": (7, 88), "b1": (6, 100)}
-    assert scores("PodTopologySpread", ZONES, it, bound) == {}
+    assert scores("PodTopologySpread", ZONES, incoming, bound) == {}
 
 
 def test_pod_affinity_score_counts_both_sides_preferences() -> None:
@@ -430,11 +434,11 @@ def test_pod_affinity_score_counts_both_sides_preferences() -> None:
         pod("q", "a1", labels={"app": "y"}, affinity=pods_near("podAffinity", app())),  # required: hard weight
         pod("r", "b1", labels={"app": "y"}, affinity=pods_near("podAntiAffinity", app(), HOSTNAME, weight=7)),
     ]
-    it = pod("p", labels=X, affinity=pods_near("podAffinity", app("y"), weight=4))
+    incoming = pod("p", labels=X, affinity=pods_near("podAffinity", app("y"), weight=4))
     # a: 4 + 1; b1: 4 - 7. Truncated: 100 * (5 + 3) / 8
-    assert scores("InterPodAffinity", ZONES, it, bound) == {"a1": (5, 100), "a2": (5, 100), "b1": (-3, 0)}
+    assert scores("InterPodAffinity", ZONES, incoming, bound) == {"a1": (5, 100), "a2": (5, 100), "b1": (-3, 0)}
     heavy = {"InterPodAffinity": {"hardPodAffinityWeight": 20, "ignorePreferredTermsOfExistingPods": True}}
-    assert scores("InterPodAffinity", ZONES, it, bound, pluginConfig=heavy)["a1"] == (24, 100)
+    assert scores("InterPodAffinity", ZONES, incoming, bound, pluginConfig=heavy)["a1"] == (24, 100)
     assert scores("InterPodAffinity", ZONES, pod("p", labels=X), bound, pluginConfig=heavy) == {}
     assert scores("InterPodAffinity", ZONES, pod("p", labels={"app": "z"}), bound) == {}
 

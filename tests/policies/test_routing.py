@@ -19,7 +19,7 @@ from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutosca
 from k8slab.simulation.node_autoscaling.instance_types import InstanceType, NodeGroup, cluster_of
 from k8slab.simulation.workloads.specs import Deployment, Job
 from tests.reference.kube import objects
-from tests.reference.kube.generate import FEATURES, Maker
+from tests.reference.kube.generate import FEATURES, ScenarioBuilder
 from tests.reference.kube.scenario import step
 from tests.support.profiles import DEFAULT, PACKING, ZONES, pinned
 
@@ -49,7 +49,7 @@ def mixed_workload(seed, pods=300):
 def test_routing_matches_the_reference_scheduler(seed):
     rng = random.Random(seed)
     features = {*rng.sample(sorted(FEATURES), 4), "arguments", "defaults"} - {"nominated"}
-    maker = Maker(rng.randint, sorted(features))
+    maker = ScenarioBuilder(rng.randint, sorted(features))
     case = maker.scenario("sequence")
     case["nodes"]["items"].sort(key=lambda node: node["metadata"]["name"])
     arguments = {name: maker.arguments() for name in ("batch", DEFAULT, "third")}

@@ -16,7 +16,7 @@ from k8slab.errors import InputError
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.sampling import Sampling, node_order
-from tests.reference.kube.objects import Cluster as TwinCluster
+from tests.reference.kube.objects import Cluster as ReferenceCluster
 from tests.reference.kube.objects import Pod
 from tests.reference.kube.sampling import Search
 from tests.reference.kube.scenario import step
@@ -95,18 +95,18 @@ def test_sampling_matches_reference_scheduler(scenario, percentage, at_least, da
             found = data.draw(st.sampled_from(values))
             item["metadata"]["labels"] |= {} if found is None else {key: found}
     policy = replace(policy_of(scenario).sampled(percentage, at_least=at_least), post_filter=None)
-    twin = TwinCluster(scenario)
-    search = Search(len(twin.nodes), percentage, at_least)
-    steps = [step(twin, Pod(item), search) for item in scenario["pending"]["items"]]
+    reference = ReferenceCluster(scenario)
+    search = Search(len(reference.nodes), percentage, at_least)
+    steps = [step(reference, Pod(item), search) for item in scenario["pending"]["items"]]
     chosen = [int(told["chosen"][1:]) if "chosen" in told else -1 for told in steps]
     inputs = build_columns(cluster_of(scenario), workload_of(scenario))
     assert policy.place(*inputs, path="stepwise", ties="lowest").node_rows.tolist() == chosen
 
 
 def test_nodes_to_find_matches_kube_scheduler() -> None:
-    twin = Search(0, 0, 100)
+    reference = Search(0, 0, 100)
     for nodes in (0, 1, 99, 100, 101, 199, 250, 1_000, 3_000, 5_000, 5_625, 6_000, 15_000, 100_000):
-        assert Sampling().nodes_to_find(nodes) == twin.wanted(nodes)
+        assert Sampling().nodes_to_find(nodes) == reference.num_nodes_to_find(nodes)
     assert [Sampling(10).nodes_to_find(nodes) for nodes in (99, 500, 5_000)] == [99, 100, 500]
 
 
@@ -120,8 +120,8 @@ def test_node_order_interleaves_zones() -> None:
 
 def test_each_search_begins_where_the_last_one_ended() -> None:
     """Each search stops at two feasible nodes. n1 is full, so the first search examines three."""
-    there = [node_of(f"n{i}") for i in range(5)] + [pod_of("old", "n1", cpu="4")]
-    inputs = inputs_of(there, *[pod_of(f"p{i}") for i in range(4)])
+    existing = [node_of(f"n{i}") for i in range(5)] + [pod_of("old", "n1", cpu="4")]
+    inputs = inputs_of(existing, *[pod_of(f"p{i}") for i in range(4)])
     policy = policies.policy("least-allocated").sampled(1, at_least=2)
     for path in ("scan", "stepwise"):
         decisions = policy.place(*inputs, path=path)
@@ -132,8 +132,8 @@ def test_each_search_begins_where_the_last_one_ended() -> None:
 
 def test_search_stops_at_first_surplus_feasible_node() -> None:
     """kube-scheduler counts the rejected nodes before that one as examined, so the next search starts after them."""
-    there = [node_of(f"n{i}") for i in range(5)] + [pod_of("old", "n2", cpu="4")]
-    inputs = inputs_of(there, *[pod_of(f"p{i}") for i in range(3)])
+    existing = [node_of(f"n{i}") for i in range(5)] + [pod_of("old", "n2", cpu="4")]
+    inputs = inputs_of(existing, *[pod_of(f"p{i}") for i in range(3)])
     policy = policies.policy("least-allocated").sampled(1, at_least=2)
     for path in ("scan", "stepwise"):
         decisions = policy.place(*inputs, path=path)
@@ -144,8 +144,8 @@ def test_search_stops_at_first_surplus_feasible_node() -> None:
 
 def test_exhaustive_search_keeps_start_position() -> None:
     """Only n1 fits the large pod, so its search wraps around all five nodes."""
-    there = [node_of(f"n{i}", cpu="2" if i != 1 else "4") for i in range(5)]
-    inputs = inputs_of(there, *[pod_of(f"p{i}", cpu=cpu) for i, cpu in enumerate(["1", "9", "3", "3", "1"])])
+    existing = [node_of(f"n{i}", cpu="2" if i != 1 else "4") for i in range(5)]
+    inputs = inputs_of(existing, *[pod_of(f"p{i}", cpu=cpu) for i, cpu in enumerate(["1", "9", "3", "3", "1"])])
     policy = policies.policy("least-allocated").sampled(1, at_least=2)
     for path in ("scan", "stepwise"):
         decisions = policy.place(*inputs, path=path, search_start=9)
@@ -165,10 +165,10 @@ def test_sampled_scan_matches_stepwise_on_large_cluster() -> None:
 
 
 def test_explanation_marks_unexamined_nodes() -> None:
-    there = {"kind": "List", "items": [node_of(f"n{i}") for i in range(4)]}
+    existing = {"kind": "List", "items": [node_of(f"n{i}") for i in range(4)]}
     waiting = {"kind": "List", "items": [pod_of(f"p{i}") for i in range(3)]}
     policy = policies.policy("kube-default").with_ties("lowest").sampled(1, at_least=2)
-    placement = k8slab.schedule(Cluster.from_kubernetes(there), Workload.from_kubernetes(waiting), policy)
+    placement = k8slab.schedule(Cluster.from_kubernetes(existing), Workload.from_kubernetes(waiting), policy)
     assert placement.node_rows.tolist() == [0, 2, 1]
     told = placement.explain("default/p1")
     assert told.frame["reason"][:2].tolist() == ["not evaluated: sampling had found enough feasible nodes"] * 2

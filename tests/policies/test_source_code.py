@@ -110,11 +110,11 @@ def test_hash_is_stable_across_processes(tmp_path: Any) -> None:
         "A, B = {'x', 'y', 'z'}, 2\n\ndef f(a, score):\n    score[:] = a * B + len(A)\n"
     )
     code = "import mine; from k8slab.policies.source_code import code_hash; print(code_hash(mine.f))"
-    told = {
+    hashes = {
         subprocess.run(
             [sys.executable, "-c", code], cwd=tmp_path, check=True, capture_output=True, text=True,
             env={"PYTHONPATH": ":".join([str(tmp_path), *sys.path]), "PYTHONHASHSEED": seed},
         ).stdout
         for seed in ("1", "2")
     }  # fmt: skip
-    assert len(told) == 1
+    assert len(hashes) == 1

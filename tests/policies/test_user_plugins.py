@@ -63,7 +63,7 @@ def function_of(*parameters: str, does=lambda *arrays: None):
     return function
 
 
-def seen(*names: str, **inputs) -> dict:
+def received_inputs(*names: str, **inputs) -> dict:
     """Run a plugin and return the values of its named and declared inputs."""
     got: dict = {}
 
@@ -102,7 +102,7 @@ INPUTS = [
 
 @pytest.mark.parametrize(("given", "values", "text"), INPUTS, ids=[text for _, _, text in INPUTS])
 def test_declared_inputs_have_expected_values_and_repr(given, values, text):
-    assert seen(given=given)["given"] == values
+    assert received_inputs(given=given)["given"] == values
     assert repr(given) == f"NodeInput({text})"
 
 
@@ -112,19 +112,19 @@ def test_a_number_is_always_float():
 
 def test_named_inputs_have_expected_values():
     cpu = [f"{name}_cpu_milli" for name in ("allocatable", "requested", "used", "free", "request")]
-    assert seen(*cpu) == {
+    assert received_inputs(*cpu) == {
         "allocatable_cpu_milli": [1000, 2000, 3000, 4000],
         "requested_cpu_milli": [100, 0, 0, 0],
         "used_cpu_milli": [300, 200, 200, 200],
         "free_cpu_milli": [900, 2000, 3000, 4000],
         "request_cpu_milli": 200,
     }
-    whole = seen("allocatable", "requested", "used", "free", "request")
+    whole = received_inputs("allocatable", "requested", "used", "free", "request")
     assert whole["request"] == [200, 300, 1, 1]
     assert whole["free"] == [[900, 2000, 3000, 4000], [8000, 9000, 9000, 9000], [5] * 4, [0, 2, 0, 4]]
     assert whole["used"][1] == [1300, 300, 300, 300]
     assert (whole["allocatable"][2], whole["requested"][1]) == ([5] * 4, [1000, 0, 0, 0])
-    assert seen("free_pods", "free_memory_bytes")["free_pods"] == [5] * 4
+    assert received_inputs("free_pods", "free_memory_bytes")["free_pods"] == [5] * 4
 
 
 def test_free_is_never_negative():
@@ -425,7 +425,7 @@ def test_absent_resources_with_valid_names_are_ignored():
 # -- faulty plugins ----------------------------------------------------------------
 
 
-def explained(plugin) -> None:
+def schedule_with_score(plugin) -> None:
     """Schedule one pod with the plugin added to a policy."""
     schedule(cluster_of_four(), pods(), k8slab.policy("best-fit").with_score(plugin))
 
@@ -436,7 +436,7 @@ def test_infinite_score_raises():
         score[:] = np.where(free_cpu_milli > 2500, np.inf, 1.0)
 
     with pytest.raises(PluginError, match="'endless' left inf as the score of 2 of 4 nodes, first 'n2', for pod 'p0'"):
-        explained(endless)
+        schedule_with_score(endless)
 
 
 def test_partly_unfilled_score_raises():
@@ -445,7 +445,7 @@ def test_partly_unfilled_score_raises():
         score[:2] = 1.0
 
     with pytest.raises(PluginError, match="'half' left nan as the score of 2 of 4 nodes, first 'n2'"):
-        explained(half)
+        schedule_with_score(half)
 
 
 def test_filter_that_raises_or_returns_is_reported():
@@ -489,11 +489,11 @@ def test_missing_arrays_and_columns_raise_at_run_time():
         score[:] = number
 
     with pytest.raises(UnknownName, match=r"unknown node array 'wats'; did you mean 'watts'.*with_arrays"):
-        explained(frugal)
+        schedule_with_score(frugal)
     with pytest.raises(UnknownName, match="unknown column of plugin 'typo' 'cpu_mili'; did you mean 'cpu_milli'"):
-        explained(typo)
+        schedule_with_score(typo)
     with pytest.raises(PluginError, match=r"label\('rack'\)\.number\(\): could not convert string to float: 'x'"):
-        explained(counts)
+        schedule_with_score(counts)
 
 
 def test_invalid_plugin_signature_raises_at_definition():
@@ -521,7 +521,7 @@ def test_partial_can_be_a_plugin():
 
 def test_misspelled_label_warns():
     with pytest.warns(UserWarning, match="no node has the label 'rakc'; did you mean 'rack'"):
-        seen(rakc=k8slab.label("rakc"))
+        received_inputs(rakc=k8slab.label("rakc"))
 
 
 def test_kernel_repr_shows_function_name():

@@ -41,31 +41,35 @@ def _mean(parts: Sequence[tuple[int, int]]) -> int:
 def resource_fit(used, allocatable, request, checked) -> list[bool]:
     """Return whether each checked request fits the free capacity. `used` includes the request."""
     return [
-        all(ask <= a - (u - ask) for u, a, ask, cares in zip(us, al, asks, checked, strict=True) if ask > 0 and cares)
-        for us, al, asks in _nodes(used, allocatable, request)
+        all(
+            amount <= a - (u - amount)
+            for u, a, amount, is_checked in zip(us, al, requests, checked, strict=True)
+            if amount > 0 and is_checked
+        )
+        for us, al, requests in _nodes(used, allocatable, request)
     ]
 
 
-def _counted(used, allocatable, request, weight, scalar) -> Iterator[list[tuple[int, int, int]]]:
+def _scored_resources(used, allocatable, request, weight, scalar) -> Iterator[list[tuple[int, int, int]]]:
     """Yield each pair's (weight, used, allocatable) rows, without absent resources and unrequested scalars."""
-    for us, al, asks in _nodes(used, allocatable, request):
-        rows = zip(weight, us, al, asks, scalar, strict=True)
-        yield [(int(w), u, a) for w, u, a, ask, extra in rows if w and a and (ask or not extra)]
+    for us, al, requests in _nodes(used, allocatable, request):
+        rows = zip(weight, us, al, requests, scalar, strict=True)
+        yield [(int(w), u, a) for w, u, a, amount, is_scalar in rows if w and a and (amount or not is_scalar)]
 
 
 def least_allocated(used, allocatable, request, weight, scalar) -> list[int]:
     """kube-scheduler's LeastAllocated score: 100 if idle, 0 if full or overcommitted."""
-    pairs = _counted(used, allocatable, request, weight, scalar)
+    pairs = _scored_resources(used, allocatable, request, weight, scalar)
     return [_mean([(w, 0 if u > a else (a - u) * 100 // a) for w, u, a in pair]) for pair in pairs]
 
 
 def most_allocated(used, allocatable, request, weight, scalar) -> list[int]:
     """kube-scheduler's MostAllocated score: 0 if idle, 100 if full or overcommitted."""
-    pairs = _counted(used, allocatable, request, weight, scalar)
+    pairs = _scored_resources(used, allocatable, request, weight, scalar)
     return [_mean([(w, min(u, a) * 100 // a) for w, u, a in pair]) for pair in pairs]
 
 
-def broken_line(x: int, xs: Sequence[int], ys: Sequence[int]) -> int:
+def piecewise_linear(x: int, xs: Sequence[int], ys: Sequence[int]) -> int:
     """Interpolate linearly between points, clamped at both ends. Division truncates, as in Go."""
     if x <= xs[0]:
         return ys[0]
@@ -81,14 +85,15 @@ def requested_to_capacity(used, allocatable, request, weight, scalar, shape_x, s
     """kube-scheduler's RequestedToCapacityRatio score. Only resources that score above 0 count."""
     xs, ys = [int(x) for x in shape_x], [int(y) for y in shape_y]
     scores = []
-    for pair in _counted(used, allocatable, request, weight, scalar):
-        top = bottom = 0
+    for pair in _scored_resources(used, allocatable, request, weight, scalar):
+        weighted_sum = total_weight = 0
         for w, u, a in pair:
-            score = broken_line(100 if u > a else u * 100 // a, xs, ys)
+            score = piecewise_linear(100 if u > a else u * 100 // a, xs, ys)
             if score > 0:
-                top += w * score
-                bottom += w
-        scores.append((2 * top + bottom) // (2 * bottom) if bottom else 0)  # half away from zero, as Go rounds
+                weighted_sum += w * score
+                total_weight += w
+        # half away from zero, as Go rounds
+        scores.append((2 * weighted_sum + total_weight) // (2 * total_weight) if total_weight else 0)
     return scores
 
 
@@ -99,9 +104,9 @@ def balanced_allocation(used, allocatable, request, rows, scalar) -> list[int]:
     none of them scores 0.
     """
     scores = []
-    for us, al, asks in _nodes(used, allocatable, request):
-        rows_here = [r for r in rows if al[r] and (asks[r] or not scalar[r])]
-        full = [min(1.0, float(us[r]) / float(al[r])) for r in rows_here]
+    for us, al, requests in _nodes(used, allocatable, request):
+        scored_rows = [r for r in rows if al[r] and (requests[r] or not scalar[r])]
+        full = [min(1.0, float(us[r]) / float(al[r])) for r in scored_rows]
         if len(full) == 2:
             deviation = abs((full[0] - full[1]) / 2)
         elif len(full) > 2:
@@ -115,7 +120,7 @@ def balanced_allocation(used, allocatable, request, rows, scalar) -> list[int]:
             deviation = math.sqrt(squares / len(full))
         else:
             deviation = 0.0
-        scores.append(math.trunc((1 - deviation) * 100.0) if any(asks[r] for r in rows) else 0)
+        scores.append(math.trunc((1 - deviation) * 100.0) if any(requests[r] for r in rows) else 0)
     return scores
 
 
@@ -141,12 +146,12 @@ def best_fit(used, allocatable, weight, largest) -> list[int]:
 def dot_product(used, allocatable, weight, request, largest) -> list[int]:
     """Tetris score (Grandl et al., SIGCOMM 2014): free capacity weighted by the pod's requests."""
     scores = []
-    for us, al, asks in _nodes(used, allocatable, request):
+    for us, al, requests in _nodes(used, allocatable, request):
         parts = []
-        for u, a, ask, w, big in zip(us, al, asks, weight, largest, strict=True):
+        for u, a, amount, w, big in zip(us, al, requests, weight, largest, strict=True):
             if big > 0:
-                free = 10_000 * max(a - (u - ask), 0) // int(big)
-                demand = int(w) * -(-10_000 * ask // int(big))
+                free = 10_000 * max(a - (u - amount), 0) // int(big)
+                demand = int(w) * -(-10_000 * amount // int(big))
                 parts.append((demand, free))
         scores.append(_mean(parts))
     return scores
@@ -183,11 +188,11 @@ def splitmix64(x: int) -> int:
 
 # -- complete policies ---------------------------------------------------------
 
-Score = Callable[["Ask"], list[int]]
+Score = Callable[["ScoreInputs"], list[int]]
 
 
 @dataclass(frozen=True)
-class Ask:
+class ScoreInputs:
     """Inputs of a score function. `used` includes the pod's request on every node."""
 
     used: np.ndarray
@@ -195,10 +200,10 @@ class Ask:
     request: np.ndarray
     names: tuple[str, ...]
     fits: list[bool]
-    disliked: list[int]
+    soft_taint_counts: list[int]
 
     @property
-    def kube(self) -> tuple[np.ndarray, np.ndarray, np.ndarray, list[int], list[bool]]:
+    def kube_args(self) -> tuple[np.ndarray, np.ndarray, np.ndarray, list[int], list[bool]]:
         """Arguments of kube-scheduler's resource scores."""
         return self.used, self.allocatable, self.request, self.cpu_memory, [False] * len(self.names)
 
@@ -220,14 +225,14 @@ class Ask:
 
 SCORES: dict[str, list[tuple[int, Score]]] = {
     "kube-default": [
-        (3, lambda q: taint_toleration(q.disliked, q.fits)),
-        (1, lambda q: least_allocated(*q.kube)),
-        (1, lambda q: balanced_allocation(*q.kube[:3], [0, 1], q.kube[4])),
+        (3, lambda q: taint_toleration(q.soft_taint_counts, q.fits)),
+        (1, lambda q: least_allocated(*q.kube_args)),
+        (1, lambda q: balanced_allocation(*q.kube_args[:3], [0, 1], q.kube_args[4])),
     ],
-    "least-allocated": [(1, lambda q: least_allocated(*q.kube))],
-    "most-allocated": [(1, lambda q: most_allocated(*q.kube))],
-    "requested-to-capacity": [(1, lambda q: requested_to_capacity(*q.kube, [0, 70, 100], [0, 100, 50]))],
-    "balanced": [(1, lambda q: balanced_allocation(*q.kube[:3], [0, 1], q.kube[4]))],
+    "least-allocated": [(1, lambda q: least_allocated(*q.kube_args))],
+    "most-allocated": [(1, lambda q: most_allocated(*q.kube_args))],
+    "requested-to-capacity": [(1, lambda q: requested_to_capacity(*q.kube_args, [0, 70, 100], [0, 100, 50]))],
+    "balanced": [(1, lambda q: balanced_allocation(*q.kube_args[:3], [0, 1], q.kube_args[4]))],
     "best-fit": [(1, lambda q: best_fit(q.used, q.allocatable, q.all_but_pods, q.largest))],
     "worst-fit": [(1, lambda q: worst_fit(q.used, q.allocatable, q.all_but_pods, q.largest))],
     "first-fit": [],
@@ -248,13 +253,13 @@ def tolerated(taint: Taint, tolerations: Tolerations) -> bool:
     return False
 
 
-def taint_toleration(disliked: list[int], fits: list[bool]) -> list[int]:
+def taint_toleration(soft_taint_counts: list[int], fits: list[bool]) -> list[int]:
     """TaintToleration score: 100 without untolerated soft taints, 0 for the feasible node with the most."""
-    most = max((count for count, fit in zip(disliked, fits, strict=True) if fit), default=0)
-    return [100 - 100 * count // most if most else 100 for count in disliked]
+    most = max((count for count, fit in zip(soft_taint_counts, fits, strict=True) if fit), default=0)
+    return [100 - 100 * count // most if most else 100 for count in soft_taint_counts]
 
 
-def disliked_taints(nodes: NodeColumns, tolerations: Tolerations) -> list[int]:
+def count_soft_taints(nodes: NodeColumns, tolerations: Tolerations) -> list[int]:
     """Count the PreferNoSchedule taints of each node that the pod does not tolerate."""
     soft = tuple(t for t in tolerations if t.effect in ("", "PreferNoSchedule"))
     return [
@@ -263,7 +268,7 @@ def disliked_taints(nodes: NodeColumns, tolerations: Tolerations) -> list[int]:
     ]
 
 
-def open_nodes(nodes: NodeColumns, tolerations: Tolerations) -> list[bool]:
+def tolerated_nodes(nodes: NodeColumns, tolerations: Tolerations) -> list[bool]:
     """Return whether the pod tolerates each node's hard taints, including those implied by the node's state."""
     return [
         all(
@@ -282,13 +287,15 @@ def place(policy: str, nodes: NodeColumns, pods: PodColumns, seed: int, ties: st
     for p in range(len(pods)):
         request = np.repeat(pods.requests[p][:, None], len(nodes), axis=1)
         tolerations = pods.tolerations[p] or ()
-        room = resource_fit(requested + request, nodes.allocatable, request, [True] * len(request))
-        fits = [a and b for a, b in zip(room, open_nodes(nodes, tolerations), strict=True)]
-        disliked = disliked_taints(nodes, tolerations)
-        ask = Ask(requested + request, nodes.allocatable, request, nodes.schema.names, fits, disliked)
+        has_capacity = resource_fit(requested + request, nodes.allocatable, request, [True] * len(request))
+        fits = [a and b for a, b in zip(has_capacity, tolerated_nodes(nodes, tolerations), strict=True)]
+        soft_taint_counts = count_soft_taints(nodes, tolerations)
+        inputs = ScoreInputs(
+            requested + request, nodes.allocatable, request, nodes.schema.names, fits, soft_taint_counts
+        )
         total = [0] * len(nodes)
         for weight, score in SCORES[policy]:
-            total = [t + weight * s for t, s in zip(total, score(ask), strict=True)]
+            total = [t + weight * s for t, s in zip(total, score(inputs), strict=True)]
         row = select_lowest(total, fits) if ties == "lowest" else select_random(total, fits, seed, int(pods.rows[p]))
         if row >= 0:
             requested[:, row] += pods.requests[p]

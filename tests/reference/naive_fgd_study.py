@@ -33,42 +33,42 @@ def lehmer(seed):
         yield x
 
 
-def filled(seed, high, low):
+def seed_state(seed, high, low):
     numbers = lehmer(seed)
     for _ in range(20):
         next(numbers)
     return [(next(numbers) << high ^ next(numbers) << low ^ next(numbers)) % 2**64 for _ in range(607)]
 
 
-def reduced(product):
+def reduce_polynomial(product):
     """Reduce a polynomial modulo t^607 = t^334 + 1, from the recurrence x[n] = x[n-607] + x[n-273]."""
     for power in range(len(product) - 1, 606, -1):
         product[[power - 607, power - 273]] += product[power]  # array sums wrap without a warning
     return product[:607]
 
 
-def times(a, b):
+def multiply_polynomials(a, b):
     product = np.zeros(1213, dtype=np.uint64)
     for power in range(607):
         product[power : power + 607] += a[power] * b
-    return reduced(product)
+    return reduce_polynomial(product)
 
 
 def go_table():
     """Return Go's table of 607 words: the state of the recurrence 7.8e12 steps after seed 1."""
-    start = filled(1, 20, 10)
+    start = seed_state(1, 20, 10)
     # Cells as a sequence x[0], x[1], ...: draw n writes cell (334 - n) mod 607.
     sequence = np.array([start[(333 - n) % 607] for n in range(607)], dtype=np.uint64)
     power, square, steps = np.zeros(607, dtype=np.uint64), np.zeros(607, dtype=np.uint64), STEPS
     power[0] = square[1] = 1
     while steps:
         if steps & 1:
-            power = times(power, square)
-        square, steps = times(square, square), steps >> 1
+            power = multiply_polynomials(power, square)
+        square, steps = multiply_polynomials(square, square), steps >> 1
     later = []
     for _ in range(607):
         later.append(int((power * sequence).sum(dtype=np.uint64)))
-        power = reduced(np.concatenate([[np.uint64(0)], power]))
+        power = reduce_polynomial(np.concatenate([[np.uint64(0)], power]))
     return [later[(333 - STEPS - cell) % 607] for cell in range(607)]
 
 
@@ -77,7 +77,7 @@ TABLE = go_table()
 
 class Random:
     def __init__(self, seed):
-        self.cells = [word ^ own for word, own in zip(filled(seed, 40, 20), TABLE, strict=True)]
+        self.cells = [word ^ table_word for word, table_word in zip(seed_state(seed, 40, 20), TABLE, strict=True)]
         self.tap, self.feed = 0, 334
 
     def draw(self):
@@ -129,22 +129,22 @@ def read_pods(folder, trace):
     return sorted(pods)
 
 
-def tuned(pods, capacity, random):
+def resample_arrivals(pods, capacity, random):
     """Shuffle the pods, then remove or clone pods until they request 130% of the GPU capacity."""
     arrivals = list(pods)
     random.shuffle(arrivals)
-    target, asked = 1.3 * capacity, sum(pod[3] * pod[4] for pod in pods)
-    if asked > target:
-        while asked > target:
-            gone = arrivals.pop(random.intn(len(arrivals)))
-            asked -= gone[3] * gone[4]
-    elif asked < target:
+    target, requested = 1.3 * capacity, sum(pod[3] * pod[4] for pod in pods)
+    if requested > target:
+        while requested > target:
+            removed = arrivals.pop(random.intn(len(arrivals)))
+            requested -= removed[3] * removed[4]
+    elif requested < target:
         while True:
             clone = pods[random.intn(len(pods))]
-            if asked + clone[3] > target:
+            if requested + clone[3] > target:
                 break
             arrivals.append(clone)
-            asked += clone[3] * clone[4]
+            requested += clone[3] * clone[4]
     return arrivals
 
 
@@ -203,7 +203,7 @@ def fragment(f, gpus, n, model, tc, tw, tk, ta, tp):
 
 
 @njit
-def fullest(gpus, n, w):
+def tightest_device(gpus, n, w):
     best = -1
     for j in range(n):
         if gpus[j] >= w and (best < 0 or gpus[j] < gpus[best]):
@@ -217,10 +217,10 @@ def score(policy, f, gpus, n, model, share, tags, c, w, k, before, tc, tw, tk, t
 
     `tags[0]` counts the node's GPU-sharing pods, and `tags[k]` counts its pods with k whole GPUs.
     """
-    idle, whole = 0, 0
+    idle, idle_gpus = 0, 0
     for j in range(n):
         idle += gpus[j]
-        whole += gpus[j] == WHOLE
+        idle_gpus += gpus[j] == WHOLE
     g = w * k
     if policy == DOT:
         return int(100 * (1 - (f / C * (c / C) + idle / G * (g / G)) / 2)), -1
@@ -239,19 +239,19 @@ def score(policy, f, gpus, n, model, share, tags, c, w, k, before, tc, tw, tk, t
     if policy == PACKING:
         if k == 0:
             return 0, -1
-        if whole == n:
-            return max(33 - whole, whole), -1
+        if idle_gpus == n:
+            return max(33 - idle_gpus, idle_gpus), -1
         chosen = np.zeros(n, dtype=np.bool_)
-        fresh, filled_up = 0, 0
+        newly_used, filled_up = 0, 0
         for _ in range(k):
             best = -1
             for j in range(n):
                 if not chosen[j] and gpus[j] >= w and (best < 0 or gpus[j] < gpus[best]):
                     best = j
             chosen[best] = True
-            fresh += gpus[best] == WHOLE
+            newly_used += gpus[best] == WHOLE
             filled_up += gpus[best] * 100 // 1000
-        return (max(50 - fresh, 33) if fresh else max(100 - filled_up // 10, 50)), -1
+        return (max(50 - newly_used, 33) if newly_used else max(100 - filled_up // 10, 50)), -1
     best, device = -1, -1
     after = gpus.copy()
     if share:
@@ -283,34 +283,50 @@ def place(policy, cpu, memory, gpus, count, model, pods, shape, accepts, tc, tw,
     nodes, arrivals = len(cpu), len(pods)
     tags = np.zeros((nodes, gpus.shape[1] + 1), dtype=np.int64)
     version = np.zeros(nodes, dtype=np.int64)
-    known = np.full((len(accepts), nodes), -1, dtype=np.int64)
-    kept = np.zeros((len(accepts), nodes), dtype=np.int64)
+    cached_version = np.full((len(accepts), nodes), -1, dtype=np.int64)
+    cached_score = np.zeros((len(accepts), nodes), dtype=np.int64)
     frag = np.zeros(nodes)
     for i in range(nodes):
         frag[i] = fragment(cpu[i], gpus[i], count[i], model[i], tc, tw, tk, ta, tp)
     used, sums = np.zeros(arrivals, dtype=np.int64), np.zeros(arrivals)
-    so_far = 0
+    allocated = 0
     for p in range(arrivals):
         c, m, w, k = pods[p]
         s = shape[p]
         share = 0 < w < WHOLE
         best, highest = -1, -1
         for i in range(nodes):
-            if known[s, i] < version[i]:
+            if cached_version[s, i] < version[i]:
                 fit = 0
                 for j in range(count[i]):
                     fit += w > 0 and gpus[i, j] >= w
-                kept[s, i] = -1
+                cached_score[s, i] = -1
                 if cpu[i] >= c and (k == 0 or (accepts[s, model[i]] and fit >= k)):
-                    kept[s, i] = score(policy, cpu[i], gpus[i], count[i], model[i], share, tags[i], c, w, k, frag[i],
-                                       tc, tw, tk, ta, tp)[0]
-                known[s, i] = version[i]
-            if memory[i] >= m and kept[s, i] > highest:
-                best, highest = i, kept[s, i]
+                    cached_score[s, i] = score(
+                        policy,
+                        cpu[i],
+                        gpus[i],
+                        count[i],
+                        model[i],
+                        share,
+                        tags[i],
+                        c,
+                        w,
+                        k,
+                        frag[i],
+                        tc,
+                        tw,
+                        tk,
+                        ta,
+                        tp,
+                    )[0]
+                cached_version[s, i] = version[i]
+            if memory[i] >= m and cached_score[s, i] > highest:
+                best, highest = i, cached_score[s, i]
         if best >= 0:
             i = best
             if share:
-                j = fullest(gpus[i], count[i], w)
+                j = tightest_device(gpus[i], count[i], w)
                 if policy == FGD:
                     j = score(policy, cpu[i], gpus[i], count[i], model[i], share, tags[i], c, w, k, frag[i], tc, tw,
                               tk, ta, tp)[1]
@@ -326,9 +342,9 @@ def place(policy, cpu, memory, gpus, count, model, pods, shape, accepts, tc, tw,
             cpu[i] -= c
             memory[i] -= m
             version[i] += 1
-            so_far += w * k
+            allocated += w * k
             frag[i] = fragment(cpu[i], gpus[i], count[i], model[i], tc, tw, tk, ta, tp)
-        used[p], sums[p] = so_far, frag.sum()
+        used[p], sums[p] = allocated, frag.sum()
     return used, sums
 
 
@@ -339,7 +355,7 @@ def curves(folder, trace, policy, seed):
     all_gpus = sum(node[3] for node in nodes)
     pods, random = read_pods(folder, trace), Random(seed)
     random.draw()
-    arrivals = tuned(pods, all_gpus * WHOLE, random)
+    arrivals = resample_arrivals(pods, all_gpus * WHOLE, random)
     for _ in range(10):
         random.draw()
     ranks = random.perm(len(nodes))
@@ -361,10 +377,10 @@ def curves(folder, trace, policy, seed):
     model = np.array([models.index(node[4]) for node in ranked])
     used, frag = place(CODE[policy], cpu, memory, gpus, count, model, numbers, shape,
                        np.array([accepts(key[3]) for key in index]), tc, tw, tk, ta, tp)
-    return binned(np.cumsum(numbers[:, 2] * numbers[:, 3]), used, frag, all_gpus)
+    return bin_by_load(np.cumsum(numbers[:, 2] * numbers[:, 3]), used, frag, all_gpus)
 
 
-def binned(arrived, used, frag, all_gpus):
+def bin_by_load(arrived, used, frag, all_gpus):
     """Bin the samples by load as the authors' scripts do, with the rounding of their simulator's log."""
     idle = all_gpus * WHOLE - used
     amount = np.array([float(f"{value:.2f}") for value in frag.tolist()])
@@ -374,10 +390,10 @@ def binned(arrived, used, frag, all_gpus):
                             "amount": amount, "ratio": ratio})
     rows = []
     for load in range(LOADS):
-        here = samples[samples["load"] == load]
-        if not len(here):
-            here = samples[(samples["load"] >= load - 1) & (samples["load"] <= load + 1)]
-        mean = here.mean()
+        in_bin = samples[samples["load"] == load]
+        if not len(in_bin):
+            in_bin = samples[(samples["load"] >= load - 1) & (samples["load"] <= load + 1)]
+        mean = in_bin.mean()
         rows.append((np.round(mean["alloc"], 2), np.round(100 * mean["amount"] / 1000 / all_gpus, 2), mean["ratio"]))
     return np.array(rows).T
 

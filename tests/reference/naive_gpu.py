@@ -90,14 +90,14 @@ def naive_fgd(node, pod, typical):
 
 
 def naive_dot_product(node, pod, typical):
-    idle, asked = sum(node.gpus), pod.milli * pod.count
-    return int(100 * (1 - (node.cpu / C * (pod.cpu / C) + idle / G * (asked / G)) / 2))
+    idle, requested = sum(node.gpus), pod.milli * pod.count
+    return int(100 * (1 - (node.cpu / C * (pod.cpu / C) + idle / G * (requested / G)) / 2))
 
 
 def naive_best_fit(node, pod, typical):
     """Return the BestFit score without normalization, which does not change the ranking."""
-    idle, asked = sum(node.gpus), pod.milli * pod.count
-    return int((1 - (((node.cpu - pod.cpu) / C) * 0.5 + ((idle - asked) / G) * 0.5)) * 100)
+    idle, requested = sum(node.gpus), pod.milli * pod.count
+    return int((1 - (((node.cpu - pod.cpu) / C) * 0.5 + ((idle - requested) / G) * 0.5)) * 100)
 
 
 def tag(pod):
@@ -116,13 +116,13 @@ def naive_clustering(node, pod, typical):
 def naive_packing(node, pod, typical):
     if pod.milli == 0:
         return 0
-    whole = node.gpus.count(1000)
-    if whole == len(node.gpus):
-        return max(33 - whole, whole)
+    idle_gpus = node.gpus.count(1000)
+    if idle_gpus == len(node.gpus):
+        return max(33 - idle_gpus, idle_gpus)
     chosen = sorted((r, j) for j, r in enumerate(node.gpus) if r >= pod.milli)[: pod.count]
-    fresh = sum(r == 1000 for r, _ in chosen)
-    if fresh:
-        return max(50 - fresh, 33)
+    newly_used = sum(r == 1000 for r, _ in chosen)
+    if newly_used:
+        return max(50 - newly_used, 33)
     return max(100 - sum(r * 100 // 1000 for r, _ in chosen) // 10, 50)
 
 
@@ -135,7 +135,7 @@ SCORES = {
 }
 
 
-def naive_take(node, pod, devices):
+def naive_bind(node, pod, devices):
     node.cpu -= pod.cpu
     node.memory -= pod.memory
     for j in devices:
@@ -154,7 +154,7 @@ def naive_place(policy, nodes, pods, typical):
             best = max(feasible, key=lambda i: (SCORES[policy](nodes[i], pod, typical), -i))
             node = nodes[best]
             devices = naive_fgd(node, pod, typical)[1] if policy == "06-FGD" else naive_devices(node, pod)
-            naive_take(node, pod, devices)
-        everything = sum(naive_fragment(node.cpu, node.gpus, node.model, typical) for node in nodes)
-        placed.append((best, devices, everything))
+            naive_bind(node, pod, devices)
+        fragmentation = sum(naive_fragment(node.cpu, node.gpus, node.model, typical) for node in nodes)
+        placed.append((best, devices, fragmentation))
     return placed

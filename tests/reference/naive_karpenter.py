@@ -15,7 +15,7 @@ class Claim:
 
 
 @dataclass(frozen=True)
-class Wish:
+class PlacementConstraint:
     """A required or preferred placement constraint.
 
     `kind` is "near" (pod affinity), "far" (pod anti-affinity), "node" (node affinity to a zone) or "spread" (topology
@@ -25,7 +25,7 @@ class Wish:
 
     kind: str
     domain: str
-    what: int = 0
+    target: int = 0
     weight: int = 0
 
 
@@ -40,7 +40,7 @@ class Problem:
     tolerates_soft_taint : whether each pod tolerates that taint
     """
 
-    duty: list[int]
+    pod_role: list[int]
     pod_class: list[int]
     request: list[list[int]]
     allowed: list[list[bool]]
@@ -48,24 +48,24 @@ class Problem:
     is_open: list[bool]
     ready: int
     on_option: list[list[bool]]
-    room: list[list[int]]
+    allocatable: list[list[int]]
     capacity: list[list[int]]
     pool: list[int]
     remaining: list[list[int]]
-    rules: list[list[Wish]] = field(default_factory=list)
-    wishes: list[list[Wish]] = field(default_factory=list)
+    required: list[list[PlacementConstraint]] = field(default_factory=list)
+    preferred: list[list[PlacementConstraint]] = field(default_factory=list)
     app: list[int] = field(default_factory=list)
-    home: list[int] = field(default_factory=list)
+    current_node: list[int] = field(default_factory=list)
     zone: list[int] = field(default_factory=list)
     option_zone: list[int] = field(default_factory=list)
     price: list[int] = field(default_factory=list)
-    disliked: list[bool] = field(default_factory=list)
-    option_disliked: list[bool] = field(default_factory=list)
-    easy: list[bool] = field(default_factory=list)
+    soft_tainted: list[bool] = field(default_factory=list)
+    option_soft_tainted: list[bool] = field(default_factory=list)
+    tolerates_soft_taint: list[bool] = field(default_factory=list)
 
 
-def holds(want, has):
-    return all(w <= 0 or w <= h for w, h in zip(want, has, strict=True))
+def fits(request, available):
+    return all(w <= 0 or w <= h for w, h in zip(request, available, strict=True))
 
 
 def total(problem, pods):
@@ -76,76 +76,78 @@ def can_hold(problem, option, pods):
     """Return whether all pods may use the option and fit on it. Only the last pod's resources are checked."""
     if not all(problem.on_option[problem.pod_class[pod]][option] for pod in pods):
         return False
-    last, whole = problem.request[problem.pod_class[pods[-1]]], total(problem, pods)
-    return all(w <= 0 or t <= h for w, t, h in zip(last, whole, problem.room[option], strict=True))
+    last, requested = problem.request[problem.pod_class[pods[-1]]], total(problem, pods)
+    return all(w <= 0 or t <= h for w, t, h in zip(last, requested, problem.allocatable[option], strict=True))
 
 
-def scheduled(problem, queue, closed=(), strict=False, most=10**6, among=()):
+def simulate_scheduling(problem, queue, closed=(), strict=False, max_claims=10**6, among=()):
     """Return (node of each pod, new claims), or the name of the failure.
 
     `among` lists other pods that may also be scheduled.
     """
     free = [list(row) for row in problem.free]
     remaining = [list(row) for row in problem.remaining]
-    claims, by_pods, where = [], [], {}
-    company = Company(problem, queue, closed, {*queue, *among})
-    waiting, in_vain = list(queue), 0
-    while in_vain < len(waiting):
-        pod = waiting[0]
+    claims, by_pods, assignments = [], [], {}
+    topology = Topology(problem, queue, closed, {*queue, *among})
+    pending, failures = list(queue), 0
+    while failures < len(pending):
+        pod = pending[0]
         kind = problem.pod_class[pod]
-        want = problem.request[kind]
+        request = problem.request[kind]
         nodes = [
             m for m, row in enumerate(free)
-            if problem.is_open[m] and m not in closed and problem.allowed[kind][m] and holds(want, row)
-            and company.suits(pod, m)
+            if problem.is_open[m] and m not in closed and problem.allowed[kind][m] and fits(request, row)
+            and topology.is_feasible(pod, m)
         ]  # fmt: skip
         if nodes:
-            if strict and problem.duty[pod] == MOVING and nodes[0] >= problem.ready:
+            if strict and problem.pod_role[pod] == MOVING and nodes[0] >= problem.ready:
                 return "UPCOMING"
-            where[pod] = nodes[0]
-            free[nodes[0]] = [h - w for h, w in zip(free[nodes[0]], want, strict=True)]
-            company.join(pod, nodes[0])
-            waiting.pop(0)
-            in_vain = 0
+            assignments[pod] = nodes[0]
+            free[nodes[0]] = [h - w for h, w in zip(free[nodes[0]], request, strict=True)]
+            topology.join(pod, nodes[0])
+            pending.pop(0)
+            failures = 0
             continue
         by_pods.sort(key=lambda claim: len(claim.pods))
         for claim in by_pods:
-            options = [g for g in company.liked(pod, claim.options) if can_hold(problem, g, [*claim.pods, pod])]
-            if options and company.suits(pod, claim):
+            options = [
+                g for g in topology.allowed_options(pod, claim.options) if can_hold(problem, g, [*claim.pods, pod])
+            ]
+            if options and topology.is_feasible(pod, claim):
                 claim.options = options
                 claim.pods.append(pod)
-                company.join(pod, claim)
+                topology.join(pod, claim)
                 break
         else:
-            opened = new_claim(problem, pod, remaining, company)
+            opened = new_claim(problem, pod, remaining, topology)
             if opened is None:
-                if not company.give_up(pod):
-                    if strict and problem.duty[pod] != PENDING and not problem.rules:
+                if not topology.relax(pod):
+                    if strict and problem.pod_role[pod] != PENDING and not problem.required:
                         return "STUCK"  # without constraints, a retry cannot succeed
-                    company.wish_again(pod)
-                    waiting.append(waiting.pop(0))
-                    in_vain += 1
+                    topology.restore(pod)
+                    pending.append(pending.pop(0))
+                    failures += 1
                 continue
-            if len(claims) == most:
+            if len(claims) == max_claims:
                 return "MANY"
             claims.append(opened)
             by_pods.append(opened)
-            company.join(pod, opened)
-        waiting.pop(0)
-        in_vain = 0
-    if strict and any(problem.duty[pod] != PENDING for pod in waiting):
+            topology.join(pod, opened)
+        pending.pop(0)
+        failures = 0
+    if strict and any(problem.pod_role[pod] != PENDING for pod in pending):
         return "STUCK"
-    return where, claims
+    return assignments, claims
 
 
-def new_claim(problem, pod, remaining, company):
+def new_claim(problem, pod, remaining, topology):
     for k, left in enumerate(remaining):
         options = [
-            g for g in company.liked(pod, range(len(problem.room)))
+            g for g in topology.allowed_options(pod, range(len(problem.allocatable)))
             if problem.pool[g] == k and can_hold(problem, g, [pod])
             and all(c <= limit for c, limit in zip(problem.capacity[g], left, strict=True))
         ]  # fmt: skip
-        options = company.of_one_domain(pod, options)
+        options = topology.restrict_to_zone(pod, options)
         if options:
             for r in range(len(left)):
                 left[r] -= max(problem.capacity[g][r] for g in options)
@@ -153,52 +155,59 @@ def new_claim(problem, pod, remaining, company):
     return None
 
 
-class Company:
+class Topology:
     """Pod locations and remaining constraints. A location is a node index or a claim."""
 
     def __init__(self, problem, queue, closed, among):
         self.problem, self.zones_matter = problem, False
-        self.there = [(pod, node) for pod, node in enumerate(problem.home) if node >= 0 and node not in closed]
-        self.places = [node for node in range(len(problem.zone)) if node not in closed]
-        self.places += [Claim(-1, [g]) for g in range(len(problem.option_zone))]
-        self.wants = {pod: Wants(problem, pod) for pod in queue} if problem.rules else {}
-        kept_away = any(rule.kind == "far" for rules in problem.rules for rule in rules)
-        if problem.rules and (kept_away or any(Wants(problem, pod).is_picky() for pod in among)):
+        self.placed = [(pod, node) for pod, node in enumerate(problem.current_node) if node >= 0 and node not in closed]
+        self.locations = [node for node in range(len(problem.zone)) if node not in closed]
+        self.locations += [Claim(-1, [g]) for g in range(len(problem.option_zone))]
+        self.constraints = {pod: RemainingConstraints(problem, pod) for pod in queue} if problem.required else {}
+        has_anti_affinity = any(rule.kind == "far" for rules in problem.required for rule in rules)
+        if problem.required and (
+            has_anti_affinity or any(RemainingConstraints(problem, pod).is_constrained() for pod in among)
+        ):
             self.zones_matter = any(
-                (wish.domain == "zone" and wish.kind != "node") or (wish.kind == "spread" and Wants(problem, pod).zones)
-                for pod, wishes in [*enumerate(problem.rules), *((pod, problem.wishes[pod]) for pod in among)]
-                for wish in wishes
+                (constraint.domain == "zone" and constraint.kind != "node")
+                or (constraint.kind == "spread" and RemainingConstraints(problem, pod).zones)
+                for pod, constraints in [
+                    *enumerate(problem.required),
+                    *((pod, problem.preferred[pod]) for pod in among),
+                ]
+                for constraint in constraints
             )
 
     def join(self, pod, place):
-        self.there.append((pod, place))
-        if place not in self.places:
-            self.places.append(place)
+        self.placed.append((pod, place))
+        if place not in self.locations:
+            self.locations.append(place)
 
-    def give_up(self, pod):
+    def relax(self, pod):
         """Relax the pod's next constraint, and return whether there was one."""
-        return pod in self.wants and self.wants[pod].give_up()
+        return pod in self.constraints and self.constraints[pod].relax()
 
-    def wish_again(self, pod):
+    def restore(self, pod):
         """Restore all constraints of the pod."""
-        if pod in self.wants:
-            self.wants[pod] = Wants(self.problem, pod)
+        if pod in self.constraints:
+            self.constraints[pod] = RemainingConstraints(self.problem, pod)
 
-    def liked(self, pod, options):
-        if pod not in self.wants:
+    def allowed_options(self, pod, options):
+        if pod not in self.constraints:
             return options
-        wants, problem = self.wants[pod], self.problem
+        remaining, problem = self.constraints[pod], self.problem
         return [
             g for g in options
-            if wants.zone(problem.option_zone[g]) and not (wants.avoids and problem.option_disliked[g])
+            if remaining.allows_zone(problem.option_zone[g])
+            and not (remaining.avoids_soft_taints and problem.option_soft_tainted[g])
         ]  # fmt: skip
 
-    def of_one_domain(self, pod, options):
+    def restrict_to_zone(self, pod, options):
         """Return the options, limited to the zone of the cheapest feasible one if zones matter."""
-        if not self.problem.rules:
+        if not self.problem.required:
             return options
         for g in sorted(options, key=lambda g: self.problem.price[g]):
-            if self.suits(pod, Claim(-1, [g])):
+            if self.is_feasible(pod, Claim(-1, [g])):
                 zone = self.problem.option_zone
                 return [other for other in options if zone[other] == zone[g] or not self.zones_matter]
         return []
@@ -208,74 +217,93 @@ class Company:
             return id(place) if isinstance(place, Claim) else place
         return self.problem.option_zone[place.options[0]] if isinstance(place, Claim) else self.problem.zone[place]
 
-    def suits(self, pod, place):
-        if not self.problem.rules:
+    def is_feasible(self, pod, place):
+        if not self.problem.required:
             return True
-        unwelcome = any(
-            rule.kind == "far" and rule.what == self.problem.app[pod]
+        rejected = any(
+            rule.kind == "far" and rule.target == self.problem.app[pod]
             and self.domain(other_place, rule.domain) == self.domain(place, rule.domain)
-            for other, other_place in self.there for rule in self.problem.rules[other]
+            for other, other_place in self.placed for rule in self.problem.required[other]
         )  # fmt: skip
-        wants = self.wants[pod]
+        remaining = self.constraints[pod]
         if not isinstance(place, Claim):  # `allowed_options` checks each option of a claim
-            unwelcome |= not wants.zone(self.problem.zone[place]) or (wants.avoids and self.problem.disliked[place])
-        return not unwelcome and all(self.grants(wish, pod, place) for wish in wants.of_others())
+            rejected |= not remaining.allows_zone(self.problem.zone[place]) or (
+                remaining.avoids_soft_taints and self.problem.soft_tainted[place]
+            )
+        return not rejected and all(
+            self.satisfies(constraint, pod, place) for constraint in remaining.inter_pod_constraints()
+        )
 
-    def grants(self, wish, pod, place):
-        here, app = self.domain(place, wish.domain), self.problem.app
-        if wish.kind == "spread":
-            zones = self.wants[pod].zones
-            places = [one for one in (*self.places, place) if not zones or self.domain(one, "zone") in zones]
-            counts = dict.fromkeys([self.domain(one, wish.domain) for one in places], 0)
-            for other, other_place in self.there:
-                if self.domain(other_place, wish.domain) in counts:
-                    counts[self.domain(other_place, wish.domain)] += app[other] == app[pod]
-            return counts[here] + 1 - min(counts.values()) <= 1
-        at = [self.domain(other_place, wish.domain) for other, other_place in self.there if app[other] == wish.what]
-        if wish.kind == "far":
-            return here not in at
+    def satisfies(self, constraint, pod, place):
+        domain, app = self.domain(place, constraint.domain), self.problem.app
+        if constraint.kind == "spread":
+            zones = self.constraints[pod].zones
+            places = [item for item in (*self.locations, place) if not zones or self.domain(item, "zone") in zones]
+            counts = dict.fromkeys([self.domain(item, constraint.domain) for item in places], 0)
+            for other, other_place in self.placed:
+                if self.domain(other_place, constraint.domain) in counts:
+                    counts[self.domain(other_place, constraint.domain)] += app[other] == app[pod]
+            return counts[domain] + 1 - min(counts.values()) <= 1
+        occupied = [
+            self.domain(other_place, constraint.domain)
+            for other, other_place in self.placed
+            if app[other] == constraint.target
+        ]
+        if constraint.kind == "far":
+            return domain not in occupied
         # The first pod of an app with affinity to itself may be placed anywhere.
-        return here in at or (not at and app[pod] == wish.what)
+        return domain in occupied or (not occupied and app[pod] == constraint.target)
 
 
-class Wants:
+class RemainingConstraints:
     """The remaining constraints of a pod, which are relaxed one at a time."""
 
     def __init__(self, problem, pod):
-        rules, wishes = problem.rules[pod], problem.wishes[pod]
-        self.rules = [rule for rule in rules if rule.kind in ("near", "far")]
-        self.zones = [rule.what for rule in rules if rule.kind == "node"]
-        self.wishes = {kind: [wish for wish in wishes if wish.kind == kind] for kind in ("near", "far", "node")}
+        rules, constraints = problem.required[pod], problem.preferred[pod]
+        self.required = [rule for rule in rules if rule.kind in ("near", "far")]
+        self.zones = [rule.target for rule in rules if rule.kind == "node"]
+        self.preferred = {
+            kind: [constraint for constraint in constraints if constraint.kind == kind]
+            for kind in ("near", "far", "node")
+        }
         self.spread = [(True, rule) for rule in rules if rule.kind == "spread"]
-        self.spread += [(False, wish) for wish in wishes if wish.kind == "spread"]
-        self.gives_way = any(problem.option_disliked)
+        self.spread += [(False, constraint) for constraint in constraints if constraint.kind == "spread"]
+        self.can_tolerate_soft_taints = any(problem.option_soft_tainted)
         # The pod avoids soft taints until it is relaxed, which happens only if an option has such a taint.
-        self.avoids = not problem.easy[pod]
+        self.avoids_soft_taints = not problem.tolerates_soft_taint[pod]
 
-    def give_up(self):
+    def relax(self):
         if len(self.zones) > 1:
             self.zones.pop(0)
             return True
-        for wishes in self.wishes.values():
-            if wishes:
-                wishes.remove(max(wishes, key=lambda wish: wish.weight))
+        for constraints in self.preferred.values():
+            if constraints:
+                constraints.remove(max(constraints, key=lambda constraint: constraint.weight))
                 return True
         for place, (required, _) in enumerate(self.spread):
             if not required:
                 self.spread[place] = self.spread[-1]
                 self.spread.pop()
                 return True
-        gave, self.avoids = self.avoids, self.avoids and not self.gives_way
-        return gave and self.gives_way
+        avoided, self.avoids_soft_taints = (
+            self.avoids_soft_taints,
+            self.avoids_soft_taints and not self.can_tolerate_soft_taints,
+        )
+        return avoided and self.can_tolerate_soft_taints
 
-    def is_picky(self):
+    def is_constrained(self):
         """Return whether the pod has inter-pod constraints or a constraint that can be relaxed."""
-        return bool(self.of_others()) or self.give_up()
+        return bool(self.inter_pod_constraints()) or self.relax()
 
-    def of_others(self):
-        return [*self.rules, *self.wishes["near"], *self.wishes["far"], *(wish for _, wish in self.spread)]
+    def inter_pod_constraints(self):
+        return [
+            *self.required,
+            *self.preferred["near"],
+            *self.preferred["far"],
+            *(constraint for _, constraint in self.spread),
+        ]
 
-    def zone(self, zone):
+    def allows_zone(self, zone):
         """Return whether the zone matches the first remaining required zone and the most preferred zone."""
-        liked = sorted(self.wishes["node"], key=lambda wish: -wish.weight)
-        return all(zone == one for one in (*self.zones[:1], *(wish.what for wish in liked[:1])))
+        preferred = sorted(self.preferred["node"], key=lambda constraint: -constraint.weight)
+        return all(zone == item for item in (*self.zones[:1], *(constraint.target for constraint in preferred[:1])))

@@ -16,35 +16,35 @@ GATE_KINDS = {"SchedulingGates": (), "DefaultPreemption": (PodDeleted,)}
 @dataclass
 class Record:
     pod: PodInfo
-    place: str = "active"
+    subqueue: str = "active"
     since: int = 0
     arrival: int = 0
     attempts: int = 0
-    refusals: int = 0
+    rejections: int = 0
     errors: int = 0
     rejected_by: set[str] = field(default_factory=set)
     pending: set[str] = field(default_factory=set)
     gate: str = ""
-    missed: list[object] = field(default_factory=list)
+    in_flight_events: list[object] = field(default_factory=list)
 
     @property
-    def turn(self) -> tuple[int, int, int]:
+    def sort_key(self) -> tuple[int, int, int]:
         return -self.pod.priority, self.since, self.arrival
 
     @property
     def expiry(self) -> int | None:
-        failures = self.errors or self.refusals
+        failures = self.errors or self.rejections
         wait_s = min(10, 2 ** (failures - 1)) if failures else 0
         return (self.since + wait_s * SECOND_NS) // SECOND_NS if failures else None
 
-    def backs_off(self, now: int) -> bool:
+    def is_backing_off(self, now: int) -> bool:
         return self.expiry is not None and self.expiry >= now // SECOND_NS
 
 
 class NaiveQueue:
     def __init__(self, clock) -> None:
         self.clock = clock
-        self.start = self.lived = clock.now()
+        self.start = self.flushed_until = clock.now()
         self.records: list[Record] = []
         self.hints: Hints | None = None
         self.held: set[str] = set()
@@ -55,24 +55,24 @@ class NaiveQueue:
     def now(self) -> int:
         """Run all backoff flushes (every 1 s) and unschedulable flushes (every 30 s) due, and return the time."""
         now = self.clock.now()
-        seconds = range((self.lived // SECOND_NS + 1) * SECOND_NS, now + 1, SECOND_NS)
+        seconds = range((self.flushed_until // SECOND_NS + 1) * SECOND_NS, now + 1, SECOND_NS)
         ticks = range(self.start, now + 1, 30 * SECOND_NS)
-        for instant in sorted({*seconds, *(tick for tick in ticks if tick > self.lived)}):
-            if (instant - self.start) % (30 * SECOND_NS) == 0:
-                self.look_for_leftovers(instant)
-            if instant % SECOND_NS == 0:
+        for time_ns in sorted({*seconds, *(tick for tick in ticks if tick > self.flushed_until)}):
+            if (time_ns - self.start) % (30 * SECOND_NS) == 0:
+                self.flush_unschedulable(time_ns)
+            if time_ns % SECOND_NS == 0:
                 for record in self.records:
-                    if record.place in ("backoff", "error") and not record.backs_off(instant):
-                        record.place = "active"
-        self.lived = now
+                    if record.subqueue in ("backoff", "error") and not record.is_backing_off(time_ns):
+                        record.subqueue = "active"
+        self.flushed_until = now
         return now
 
-    def look_for_leftovers(self, instant: int) -> None:
-        late = [r for r in self.records if r.place == "unschedulable" and instant - r.since > 300 * SECOND_NS]
-        for record in late:
-            self.put(record, "after backoff", instant)
-        if late:
-            self.tell_those_in_flight("everybody")
+    def flush_unschedulable(self, time_ns: int) -> None:
+        expired = [r for r in self.records if r.subqueue == "unschedulable" and time_ns - r.since > 300 * SECOND_NS]
+        for record in expired:
+            self.put(record, "after backoff", time_ns)
+        if expired:
+            self.record_in_flight_event("everybody")
 
     # -- subqueues
 
@@ -86,20 +86,20 @@ class NaiveQueue:
     def put(self, record: Record, strategy: str, now: int) -> None:
         record.gate = ""
         if strategy == "skip":
-            record.place = "unschedulable"
+            record.subqueue = "unschedulable"
             return
         record.gate = "SchedulingGates" if record.pod.spec.gates else ""
         if not record.gate and record.pod.key in self.held:
             record.gate = "DefaultPreemption"
         if record.gate:
             record.rejected_by.add(record.gate)
-            record.place = "gated"
-        elif strategy == "after backoff" and record.backs_off(now):
-            record.place = "backoff" if record.rejected_by | record.pending else "error"
+            record.subqueue = "gated"
+        elif strategy == "after backoff" and record.is_backing_off(now):
+            record.subqueue = "backoff" if record.rejected_by | record.pending else "error"
         else:
-            record.place = "active"
+            record.subqueue = "active"
 
-    def meaning(self, record: Record, event: object) -> str:
+    def queueing_strategy(self, record: Record, event: object) -> str:
         if event == "everybody" or event == record.pod.key:
             return "after backoff" if record.rejected_by | record.pending else "skip"
         if isinstance(event, str):
@@ -109,10 +109,10 @@ class NaiveQueue:
         helped = any(hint(plugin, event, record.pod, self.hints) for plugin in record.rejected_by)
         return "after backoff" if helped else "skip"
 
-    def tell_those_in_flight(self, event: object) -> None:
+    def record_in_flight_event(self, event: object) -> None:
         for record in self.records:
-            if record.place in ("in flight", "gone"):
-                record.missed.append(event)
+            if record.subqueue in ("in flight", "gone"):
+                record.in_flight_events.append(event)
 
     # -- queue operations
 
@@ -130,79 +130,79 @@ class NaiveQueue:
 
     def pop(self) -> PodInfo | None:
         self.now()
-        active = sorted((r for r in self.records if r.place == "active"), key=lambda r: r.turn)
-        backing_off = sorted((r for r in self.records if r.place == "backoff"), key=lambda r: (r.expiry, r.turn))
+        active = sorted((r for r in self.records if r.subqueue == "active"), key=lambda r: r.sort_key)
+        backing_off = sorted((r for r in self.records if r.subqueue == "backoff"), key=lambda r: (r.expiry, r.sort_key))
         if not active + backing_off:
             return None
         record = (active + backing_off)[0]
-        record.place = "in flight"
+        record.subqueue = "in flight"
         record.attempts += 1
-        record.rejected_by, record.pending, record.missed = set(), set(), []
+        record.rejected_by, record.pending, record.in_flight_events = set(), set(), []
         self.records.remove(record)
         self.records.append(record)
         return record.pod
 
-    def land(self, pod: PodInfo) -> Record:
+    def find_in_flight(self, pod: PodInfo) -> Record:
         record = self.find(pod)
-        if record is None or record.place not in ("in flight", "gone"):
+        if record is None or record.subqueue not in ("in flight", "gone"):
             raise StateConflict(pod.key)
         return record
 
     def done(self, pod: PodInfo) -> None:
-        self.records.remove(self.land(pod))
+        self.records.remove(self.find_in_flight(pod))
 
     def requeue_unschedulable(self, pod: PodInfo, rejected_by: Iterable[str], pending: Iterable[str] = ()) -> str:
         now = self.now()
-        record = self.land(pod)
-        if record.place == "gone":
+        record = self.find_in_flight(pod)
+        if record.subqueue == "gone":
             self.records.remove(record)
             return "gone"
-        record.refusals += 1
+        record.rejections += 1
         record.errors = 0
         record.pending = set(pending)
         record.rejected_by = set(rejected_by)
         self.stamp(record, now)
-        meanings = [self.meaning(record, event) for event in record.missed]
-        self.put(record, next((s for s in ("at once", "after backoff") if s in meanings), "skip"), now)
-        return record.place
+        strategies = [self.queueing_strategy(record, event) for event in record.in_flight_events]
+        self.put(record, next((s for s in ("at once", "after backoff") if s in strategies), "skip"), now)
+        return record.subqueue
 
     def requeue_error(self, pod: PodInfo) -> str:
         now = self.now()
-        record = self.land(pod)
-        if record.place == "gone":
+        record = self.find_in_flight(pod)
+        if record.subqueue == "gone":
             self.records.remove(record)
             return "gone"
         record.errors += 1
         self.stamp(record, now)
         self.put(record, "after backoff", now)
-        return record.place
+        return record.subqueue
 
     def update(self, pod: PodInfo) -> str:
         now = self.now()
         record = self.find(pod)
         if record is None:
             self.add(pod)
-            return self.find(pod).place
+            return self.find(pod).subqueue
         before, record.pod = record.pod, pod
-        if before == pod or record.place == "gone":
-            return record.place
-        if record.place == "in flight":
-            self.tell_those_in_flight(PodUpdated(before, pod))
-        elif record.place in ("unschedulable", "gated"):
-            strategy = self.meaning(record, PodUpdated(before, pod))
+        if before == pod or record.subqueue == "gone":
+            return record.subqueue
+        if record.subqueue == "in flight":
+            self.record_in_flight_event(PodUpdated(before, pod))
+        elif record.subqueue in ("unschedulable", "gated"):
+            strategy = self.queueing_strategy(record, PodUpdated(before, pod))
             if strategy != "skip":
                 self.put(record, strategy, now)
         if before.nominated and before.nominated != pod.nominated:
             self.move_on(PodDeleted(before))
-        return record.place
+        return record.subqueue
 
     def delete(self, pod: PodInfo) -> bool:
         self.now()
         record = self.find(pod)
-        if record is None or record.place == "gone":
+        if record is None or record.subqueue == "gone":
             return False
-        if record.place == "in flight":
-            record.place = "gone"
+        if record.subqueue == "in flight":
+            record.subqueue = "gone"
         else:
             self.records.remove(record)
         self.held.discard(pod.key)
@@ -213,16 +213,16 @@ class NaiveQueue:
     def activate(self, pod: PodInfo) -> bool:
         now = self.now()
         record = self.find(pod)
-        if record is None or record.place in ("active", "gone"):
+        if record is None or record.subqueue in ("active", "gone"):
             return False
-        if record.place == "in flight":
-            self.tell_those_in_flight(pod.key)
+        if record.subqueue == "in flight":
+            self.record_in_flight_event(pod.key)
             return False
-        if record.place in ("backoff", "error"):
-            record.place = "active"
+        if record.subqueue in ("backoff", "error"):
+            record.subqueue = "active"
         else:
             self.put(record, "at once", now)
-        return record.place == "active"
+        return record.subqueue == "active"
 
     def hold(self, pod: PodInfo) -> None:
         self.held.add(pod.key)
@@ -233,48 +233,49 @@ class NaiveQueue:
     def move_on(self, event) -> int:
         now = self.now()
         moved = 0
-        for record in [r for r in self.records if r.place in ("unschedulable", "gated")]:
-            promised = isinstance(event, PodDeleted) and not event.pod.node
-            if promised and record.pod.priority > event.pod.priority:
+        for record in [r for r in self.records if r.subqueue in ("unschedulable", "gated")]:
+            nominated = isinstance(event, PodDeleted) and not event.pod.node
+            if nominated and record.pod.priority > event.pod.priority:
                 continue
-            if record.place == "gated" and not isinstance(event, GATE_KINDS[record.gate]):
+            if record.subqueue == "gated" and not isinstance(event, GATE_KINDS[record.gate]):
                 continue
-            strategy = self.meaning(record, event)
+            strategy = self.queueing_strategy(record, event)
             if strategy != "skip":
                 self.put(record, strategy, now)
-                moved += record.place != "gated"
-        self.tell_those_in_flight(event)
+                moved += record.subqueue != "gated"
+        self.record_in_flight_event(event)
         return moved
 
     # -- inspection
 
-    def next_try(self, record: Record) -> int:
-        if record.place == "unschedulable":
+    def next_attempt_ns(self, record: Record) -> int:
+        if record.subqueue == "unschedulable":
             tick = self.start
             while tick - record.since <= 300 * SECOND_NS:
                 tick += 30 * SECOND_NS
             return tick
-        if record.place in ("backoff", "error"):
+        if record.subqueue in ("backoff", "error"):
             return (record.expiry + 1) * SECOND_NS
-        return record.since if record.place == "active" else -1
+        return record.since if record.subqueue == "active" else -1
 
     def next_flush_ns(self) -> int | None:
-        return min((self.next_try(r) for r in self.records if r.place in WAITING), default=None)
+        return min((self.next_attempt_ns(r) for r in self.records if r.subqueue in WAITING), default=None)
 
     def pods(self) -> list[QueuedPodInfo]:
         self.now()
         orders = {
-            "active": lambda r: r.turn, "backoff": lambda r: (r.expiry, r.turn), "error": lambda r: (r.expiry, r.turn),
-            "unschedulable": lambda r: r.arrival, "gated": lambda r: r.arrival, "in flight": lambda r: 0,
+            "active": lambda r: r.sort_key, "backoff": lambda r: (r.expiry, r.sort_key),
+            "error": lambda r: (r.expiry, r.sort_key), "unschedulable": lambda r: r.arrival,
+            "gated": lambda r: r.arrival, "in flight": lambda r: 0,
         }  # fmt: skip
-        listed = [r for place, key in orders.items() for r in sorted(self.at(place), key=key)]
+        listed = [r for subqueue, key in orders.items() for r in sorted(self.records_in(subqueue), key=key)]
         return [
             QueuedPodInfo(
-                r.pod, r.place, r.since, r.attempts, r.refusals, r.errors, tuple(sorted(r.rejected_by | r.pending)),
-                tuple(sorted(r.pending)), self.next_try(r),
+                r.pod, r.subqueue, r.since, r.attempts, r.rejections, r.errors,
+                tuple(sorted(r.rejected_by | r.pending)), tuple(sorted(r.pending)), self.next_attempt_ns(r),
             )
             for r in listed
         ]  # fmt: skip
 
-    def at(self, place: str) -> list[Record]:
-        return [r for r in self.records if r.place == place]
+    def records_in(self, subqueue: str) -> list[Record]:
+        return [r for r in self.records if r.subqueue == subqueue]

@@ -10,33 +10,35 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import Any
 
-from tests.reference.kube.filters import prepare
+from tests.reference.kube.filters import run_prefilters
 from tests.reference.kube.objects import REQUIRED, Cluster, Node, Pod
-from tests.reference.kube.scenario import turned_down
+from tests.reference.kube.scenario import filter_nodes
 
 Json = dict[str, Any]
 Atom = tuple[Any, ...]
 UNSCHEDULABLE = ("node.kubernetes.io/unschedulable", "")
 
 
-def naive_smallest_changes(scenario: Json, pod: Json, most: int) -> dict[frozenset[Atom], set[str]]:
+def naive_smallest_changes(scenario: Json, pod: Json, max_size: int) -> dict[frozenset[Atom], set[str]]:
     """Map each smallest set of constraints to the nodes that become feasible without it.
 
     The result is empty if no set within the size limit makes a node feasible.
     """
-    found = sorted(set(atoms(scenario, pod)))
-    for size in range(most + 1):
-        opened = {frozenset(some): set(opened_by(scenario, pod, set(some))) for some in combinations(found, size)}
-        opened = {some: nodes for some, nodes in opened.items() if nodes}
-        if opened:
-            return opened
+    found = sorted(set(relaxable_constraints(scenario, pod)))
+    for size in range(max_size + 1):
+        feasible = {
+            frozenset(subset): set(feasible_nodes(scenario, pod, set(subset))) for subset in combinations(found, size)
+        }
+        feasible = {subset: nodes for subset, nodes in feasible.items() if nodes}
+        if feasible:
+            return feasible
     return {}
 
 
 # -- constraints that can be relaxed ---------------------------------------------
 
 
-def atoms(scenario: Json, pod: Json) -> Iterator[Atom]:
+def relaxable_constraints(scenario: Json, pod: Json) -> Iterator[Atom]:
     spec = pod["spec"]
     if spec.get("schedulingGates"):
         yield ("scheduling gates",)
@@ -50,7 +52,7 @@ def atoms(scenario: Json, pod: Json) -> Iterator[Atom]:
     yield from (("host port", port) for port in ports(spec))
     yield from (("request", name) for name in requests(pod))
     yield ("pods",)
-    yield from (("spread", *constraint_id(item)) for item in hard(spec.get("topologySpreadConstraints")))
+    yield from (("spread", *constraint_id(item)) for item in hard_constraints(spec.get("topologySpreadConstraints")))
     for kind in ("podAffinity", "podAntiAffinity"):
         yield from ((kind, *term_id(term)) for term in terms(spec, kind))
     for other in (*scenario["pods"]["items"], *scenario["nominatedPods"]["items"]):
@@ -59,7 +61,10 @@ def atoms(scenario: Json, pod: Json) -> Iterator[Atom]:
         if entry["name"] == "NodeAffinity":
             yield ("added",)
         elif not spec.get("topologySpreadConstraints"):
-            yield from (("default spread", *constraint_id(item)) for item in hard(entry["args"]["defaultConstraints"]))
+            yield from (
+                ("default spread", *constraint_id(item))
+                for item in hard_constraints(entry["args"]["defaultConstraints"])
+            )
 
 
 def required_node_affinity(spec: Json) -> Any:
@@ -80,7 +85,7 @@ def requests(pod: Json) -> dict[str, int]:
     return Pod(pod).filter_request
 
 
-def hard(constraints: list[Json] | None) -> list[Json]:
+def hard_constraints(constraints: list[Json] | None) -> list[Json]:
     return [item for item in constraints or [] if item["whenUnsatisfiable"] == "DoNotSchedule"]
 
 
@@ -99,83 +104,85 @@ def term_id(term: Json) -> Atom:
 # -- relaxing constraints ---------------------------------------------------------
 
 
-def opened_by(scenario: Json, pod: Json, lifted: set[Atom]) -> Iterator[str]:
+def feasible_nodes(scenario: Json, pod: Json, relaxed: set[Atom]) -> Iterator[str]:
     """Yield the nodes that are feasible once the given constraints are relaxed."""
-    if pod["spec"].get("schedulingGates") and ("scheduling gates",) not in lifted:
+    if pod["spec"].get("schedulingGates") and ("scheduling gates",) not in relaxed:
         return
-    cluster = Cluster(relaxed_cluster(scenario, lifted))
-    whole = relaxed_pod(pod, lifted)
+    cluster = Cluster(relaxed_cluster(scenario, relaxed))
+    candidate = relaxed_pod(pod, relaxed)
     verdicts: dict[str, set[str]] = {}
     for node in cluster.nodes:
-        fitting = cut_to_fit(whole, {atom[1] for atom in lifted if atom[0] == "request"}, cluster, node)
+        fitting = cap_requests(candidate, {atom[1] for atom in relaxed if atom[0] == "request"}, cluster, node)
         key = str(fitting)
         if key not in verdicts:
-            made = Pod(fitting)
-            _, rejected = turned_down(cluster, prepare(cluster, made), made)
+            parsed = Pod(fitting)
+            _, rejected = filter_nodes(cluster, run_prefilters(cluster, parsed), parsed)
             verdicts[key] = {other.name for other in cluster.nodes} - set(rejected)
         if node.name in verdicts[key]:
             yield node.name
 
 
-def cut_to_fit(pod: Json, resources: set[str], cluster: Cluster, node: Node) -> Json:
+def cap_requests(pod: Json, resources: set[str], cluster: Cluster, node: Node) -> Json:
     """Return the pod with `resources` capped at the node's free capacity, less the requests of nominated pods."""
-    pod, me = copy.deepcopy(pod), Pod(pod)
+    pod, incoming = copy.deepcopy(pod), Pod(pod)
     nominated = [other for other in cluster.nominated if other.status["nominatedNodeName"] == node.name]
-    coming = [other for other in nominated if other.priority >= me.priority and other.key != me.key]
+    competing = [other for other in nominated if other.priority >= incoming.priority and other.key != incoming.key]
     for name in resources:
-        held = node.requested(name) + sum(other.requested.get(name, 0) for other in coming)
-        free = max(node.allocatable.get(name, 0) - held, 0)
-        if me.filter_request[name] > free:
+        reserved = node.requested(name) + sum(other.requested.get(name, 0) for other in competing)
+        free = max(node.allocatable.get(name, 0) - reserved, 0)
+        if incoming.filter_request[name] > free:
             amount = f"{free}m" if name == "cpu" else str(free)
             pod["spec"]["containers"][0]["resources"]["requests"][name] = amount
     return pod
 
 
-def relaxed_pod(pod: Json, lifted: set[Atom]) -> Json:
+def relaxed_pod(pod: Json, relaxed: set[Atom]) -> Json:
     pod = copy.deepcopy(pod)
     spec = pod["spec"]
-    if ("node name",) in lifted:
+    if ("node name",) in relaxed:
         del spec["nodeName"]
-    if ("node affinity",) in lifted:
+    if ("node affinity",) in relaxed:
         del spec["affinity"]["nodeAffinity"]
     labels = spec.get("nodeSelector") or {}
-    spec["nodeSelector"] = {key: labels[key] for key in labels if ("node selector", key, labels[key]) not in lifted}
-    mended = [{"key": rest[0], "operator": "Equal", "value": rest[1]} for kind, *rest in lifted if kind == "taint"]
-    spec["tolerations"] = [*(spec.get("tolerations") or []), *mended]
+    spec["nodeSelector"] = {key: labels[key] for key in labels if ("node selector", key, labels[key]) not in relaxed}
+    tolerations = [
+        {"key": rest[0], "operator": "Equal", "value": rest[1]} for kind, *rest in relaxed if kind == "taint"
+    ]
+    spec["tolerations"] = [*(spec.get("tolerations") or []), *tolerations]
     container = spec["containers"][0]
-    kept = [port for port in container.get("ports") or [] if ("host port", port["hostPort"]) not in lifted]
+    kept = [port for port in container.get("ports") or [] if ("host port", port["hostPort"]) not in relaxed]
     container["ports"] = kept
-    spec["topologySpreadConstraints"] = softened(spec.get("topologySpreadConstraints") or [], "spread", lifted)
+    spec["topologySpreadConstraints"] = softened(spec.get("topologySpreadConstraints") or [], "spread", relaxed)
     for kind in ("podAffinity", "podAntiAffinity"):
-        drop_terms(spec, kind, {atom[1:] for atom in lifted if atom[0] == kind})
+        drop_terms(spec, kind, {atom[1:] for atom in relaxed if atom[0] == kind})
     return pod
 
 
-def relaxed_cluster(scenario: Json, lifted: set[Atom]) -> Json:
+def relaxed_cluster(scenario: Json, relaxed: set[Atom]) -> Json:
     scenario = copy.deepcopy(scenario)
-    for node in scenario["nodes"]["items"] if ("pods",) in lifted else ():
+    for node in scenario["nodes"]["items"] if ("pods",) in relaxed else ():
         node["status"]["allocatable"]["pods"] = "1000"
-    gone = {atom[1:] for atom in lifted if atom[0] == "existing"}
+    removed = {atom[1:] for atom in relaxed if atom[0] == "existing"}
     for other in (*scenario["pods"]["items"], *scenario["nominatedPods"]["items"]):
-        drop_terms(other["spec"], "podAntiAffinity", gone)
+        drop_terms(other["spec"], "podAntiAffinity", removed)
     for entry in list(scenario["pluginConfig"]):
-        if entry["name"] == "NodeAffinity" and ("added",) in lifted:
+        if entry["name"] == "NodeAffinity" and ("added",) in relaxed:
             scenario["pluginConfig"].remove(entry)
         elif entry["name"] == "PodTopologySpread":
             args = entry["args"]
-            args["defaultConstraints"] = softened(args["defaultConstraints"], "default spread", lifted)
+            args["defaultConstraints"] = softened(args["defaultConstraints"], "default spread", relaxed)
     return scenario
 
 
-def softened(constraints: list[Json], kind: str, lifted: set[Atom]) -> list[Json]:
+def softened(constraints: list[Json], kind: str, relaxed: set[Atom]) -> list[Json]:
     return [
-        {**item, "whenUnsatisfiable": "ScheduleAnyway"} if (kind, *constraint_id(item)) in lifted else item
+        {**item, "whenUnsatisfiable": "ScheduleAnyway"} if (kind, *constraint_id(item)) in relaxed else item
         for item in constraints
     ]
 
 
-def drop_terms(spec: Json, kind: str, gone: set[Atom]) -> None:
-    kept = [term for term in terms(spec, kind) if term_id(term) not in gone]
+def drop_terms(spec: Json, kind: str, removed: set[Atom]) -> None:
+    kept = [term for term in terms(spec, kind) if term_id(term) not in removed]
     if (spec.get("affinity") or {}).get(kind):
         spec["affinity"][kind][REQUIRED] = kept
 

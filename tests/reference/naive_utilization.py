@@ -45,7 +45,7 @@ def naive_window_mean(
 def naive_utilization(requested: Rows, allocatable: Rows) -> list[list[float]]:
     """Return the [R][N] utilization in percent."""
     return [
-        [100.0 * used / can if can else math.nan for used, can in zip(*rows, strict=True)]
+        [100.0 * used / capacity if capacity else math.nan for used, capacity in zip(*rows, strict=True)]
         for rows in zip(requested, allocatable, strict=True)
     ]
 
@@ -72,8 +72,8 @@ def naive_stranded(requested: Rows, allocatable: Rows, demand: Sequence[int]) ->
     """Return the [R][N] capacity left after filling each node with a fractional multiple of `demand`."""
     out = [[0] * len(requested[0]) for _ in requested]
     for n in range(len(requested[0])):
-        free = [max(can[n] - used[n], 0) for used, can in zip(requested, allocatable, strict=True)]
-        times = min((Fraction(f, d) for f, d in zip(free, demand, strict=True) if d), default=Fraction(0))
+        free = [max(capacity[n] - used[n], 0) for used, capacity in zip(requested, allocatable, strict=True)]
+        copies = min((Fraction(f, d) for f, d in zip(free, demand, strict=True) if d), default=Fraction(0))
         for r, d in enumerate(demand):
-            out[r][n] = free[r] - math.floor(times * d) if d else 0
+            out[r][n] = free[r] - math.floor(copies * d) if d else 0
     return out

@@ -23,10 +23,10 @@ from tests.support.strategies import examples
 
 PENDING, RUNNING, SUCCEEDED, FAILED, _ = range(len(POD_PHASES))
 READY, NOT_READY, _, CORDONED = range(len(NODE_STATES))
-ROOM = [1000, 1000, 10]
+CAPACITY = [1000, 1000, 10]
 
 
-class Ticks:
+class TickingClock:
     """A clock that advances by 1 ns on each read."""
 
     def __init__(self) -> None:
@@ -39,8 +39,8 @@ class Ticks:
 
 def state_of(nodes: int = 2, pods: int = 3) -> ClusterState:
     """Nodes n0, n1, ... of 1,000 cpu, 1,000 memory and 10 pods; pods p0, p1, ... that ask for (100, 200, 1)."""
-    state = ClusterState(clock=Ticks())
-    state.add_nodes([f"n{i}" for i in range(nodes)], np.tile(ROOM, (nodes, 1)).T)
+    state = ClusterState(clock=TickingClock())
+    state.add_nodes([f"n{i}" for i in range(nodes)], np.tile(CAPACITY, (nodes, 1)).T)
     state.add_pods([f"p{i}" for i in range(pods)], np.tile([100, 200, 1], (pods, 1)))
     return state
 
@@ -100,7 +100,7 @@ def test_reused_name_gets_new_row():
     state.remove_node(0)
     state.remove_pods(1)
     assert (state.node_row("n0"), state.pod_row("p1")) == (-1, -1)
-    assert state.add_nodes(["n0"], np.array([ROOM]).T).tolist() == [2]
+    assert state.add_nodes(["n0"], np.array([CAPACITY]).T).tolist() == [2]
     assert state.add_pods(["p1"], [[1, 1, 1]]).tolist() == [3]
     assert (state.node_row("n0"), state.pod_row("p1")) == (2, 3)
     assert list(state.node_names) == ["n0", "n1", "n0"]
@@ -263,12 +263,12 @@ def busy_state() -> ClusterState:
     return state
 
 
-ROOM_COLUMN = np.array([ROOM]).T
-REFUSED = {
+CAPACITY_COLUMN = np.array([CAPACITY]).T
+INVALID_CALLS = {
     "node name taken": (StateConflict, "cannot add node 'n1': row 1 has that name",
-                        lambda s: s.add_nodes(["new", "n1"], np.hstack([ROOM_COLUMN] * 2))),
+                        lambda s: s.add_nodes(["new", "n1"], np.hstack([CAPACITY_COLUMN] * 2))),
     "node name twice": (InputError, "cannot add node 'x' twice",
-                        lambda s: s.add_nodes(["x", "y", "x"], np.hstack([ROOM_COLUMN] * 3))),
+                        lambda s: s.add_nodes(["x", "y", "x"], np.hstack([CAPACITY_COLUMN] * 3))),
     "node negative": (InputError, r"allocatable of nodes: -5 is negative",
                       lambda s: s.add_nodes(["x"], [[1], [-5], [1]])),
     "node absurd": (InputError, r"9,223,372,036,854,775,808 exceeds the maximum of 9,223,372,036,854,775,807",
@@ -276,15 +276,15 @@ REFUSED = {
     "node not whole": (InputError, "allocatable of nodes: got float64; expected integers",
                        lambda s: s.add_nodes(["x"], [[0.5], [1], [1]])),
     "node foreign negative": (InputError, "unattributed usage of nodes: -1 is negative",
-                              lambda s: s.add_nodes(["x"], ROOM_COLUMN, foreign=-ROOM_COLUMN // 1000)),
+                              lambda s: s.add_nodes(["x"], CAPACITY_COLUMN, foreign=-CAPACITY_COLUMN // 1000)),
     "node shape": (AssertionError, r"shape \(2, 1\), not \(3, 1\)", lambda s: s.add_nodes(["x"], [[1], [1]])),
     "node state": (AssertionError, r"node states are not all in 0\.\.3",
-                   lambda s: s.add_nodes(["x"], ROOM_COLUMN, states=[4])),
-    "node states short": (ValueError, "broadcast", lambda s: s.add_nodes(["x"], ROOM_COLUMN, states=[0, 0])),
+                   lambda s: s.add_nodes(["x"], CAPACITY_COLUMN, states=[4])),
+    "node states short": (ValueError, "broadcast", lambda s: s.add_nodes(["x"], CAPACITY_COLUMN, states=[0, 0])),
     "node taints short": (AssertionError, "taints has 2 rows; expected 1",
-                          lambda s: s.add_nodes(["x"], ROOM_COLUMN, taints=Codes.constant((), 2))),
+                          lambda s: s.add_nodes(["x"], CAPACITY_COLUMN, taints=Codes.constant((), 2))),
     "node labels short": (AssertionError, "zone has 0 rows; expected 1",
-                          lambda s: s.add_nodes(["x"], ROOM_COLUMN, labels={"zone": Codes.of([])})),
+                          lambda s: s.add_nodes(["x"], CAPACITY_COLUMN, labels={"zone": Codes.of([])})),
     "remove used node": (StateConflict, "cannot remove node 'n0': it holds 1 pod",
                          lambda s: s.remove_node(0)),
     "remove removed node": (StateConflict, "node 'n2' was removed", lambda s: s.remove_node(2)),
@@ -343,9 +343,9 @@ REFUSED = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("case", REFUSED)
+@pytest.mark.parametrize("case", INVALID_CALLS)
 def test_invalid_call_raises_and_leaves_state_unchanged(case):
-    error, message, act = REFUSED[case]
+    error, message, act = INVALID_CALLS[case]
     state = busy_state()
     before = snapshot(state)
     with pytest.raises(error, match=message):
@@ -385,7 +385,7 @@ def test_state_does_not_alias_caller_arrays():
 
 # -- check() -----------------------------------------------------------------------
 
-FALSE = {
+CORRUPTIONS = {
     "requested": (lambda s: s.requested.__setitem__((1, 0), 7), "node row 0 should have 200 of memory_bytes .* 7"),
     "foreign": (lambda s: s.foreign.__setitem__((0, 1), 1), "node row 1 should have 1 of cpu_milli"),
     "pod_request": (lambda s: s.pod_request.__setitem__((0, 0), 99), "should have 99 of cpu_milli"),
@@ -399,9 +399,9 @@ FALSE = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("column", FALSE)
+@pytest.mark.parametrize("column", CORRUPTIONS)
 def test_check_detects_corrupted_column(column):
-    falsify, message = FALSE[column]
+    falsify, message = CORRUPTIONS[column]
     state = busy_state()
     state.check()
     falsify(state)
@@ -430,8 +430,8 @@ def test_journal_records_every_mutation_in_order():
     state.remove_node(1)
     frame = state.journal.to_frame()
     check_frame("journal", frame)
-    told = [tuple(row) for row in frame[["verb", "pod_row", "node_row", "value"]].itertuples(index=False)]
-    assert told == [
+    recorded = [tuple(row) for row in frame[["verb", "pod_row", "node_row", "value"]].itertuples(index=False)]
+    assert recorded == [
         ("NODE_ADDED", -1, 0, 0), ("NODE_ADDED", -1, 1, 0),
         ("POD_ADDED", 0, -1, 0), ("POD_ADDED", 1, -1, 0), ("POD_ADDED", 2, -1, 0),
         ("BOUND", 0, 1, 0), ("BOUND", 1, 0, 0),
@@ -461,8 +461,8 @@ def test_journal_records_every_mutation_in_order():
 
 
 def test_run_and_ready_times_follow_from_startup():
-    state = ClusterState(clock=Ticks())
-    state.add_nodes(["a"], ROOM_COLUMN)
+    state = ClusterState(clock=TickingClock())
+    state.add_nodes(["a"], CAPACITY_COLUMN)
     pods = state.add_pods(["fast", "slow"], np.tile([100, 200, 1], (2, 1)), startup_ns=[0, 500], owner=[-1, 3])
     assert state.pod_ready_ns.tolist() == state.pod_runs_ns.tolist() == [NEVER, NEVER]
     state.bind(pods, [0, 0])
@@ -509,7 +509,7 @@ def test_empty_journal_converts_to_frame():
 
 def test_time_is_zero_without_clock():
     state = ClusterState()
-    state.add_nodes(["a"], ROOM_COLUMN)
+    state.add_nodes(["a"], CAPACITY_COLUMN)
     assert state.journal.columns()["time_ns"].tolist() == [0]
 
 
@@ -550,7 +550,7 @@ class History(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        self.state = ClusterState(clock=Ticks())
+        self.state = ClusterState(clock=TickingClock())
         self.rooms: dict[str, list[int]] = {}
         self.foreign: dict[str, list[int]] = {}
         self.pods: dict[str, list[int]] = {}
@@ -690,7 +690,7 @@ TestHistory.settings = settings(max_examples=examples(60), stateful_step_count=5
 
 
 def test_concurrent_mutations_keep_state_consistent():
-    state = ClusterState(clock=Ticks())
+    state = ClusterState(clock=TickingClock())
     state.add_nodes(Names(prefix="n", count=4), np.tile([[10**6], [10**6], [10**6]], 4))
     failures: list[BaseException] = []
     start = threading.Barrier(8)
@@ -707,7 +707,7 @@ def test_concurrent_mutations_keep_state_consistent():
                 assert rows[0] in state.pending_rows()
                 assert state.pod_row(f"{number}-{turn}-0") == rows[0]
                 assert len(state.pod_columns()) >= 1
-                node = state.add_nodes([f"{number}-{turn}"], ROOM_COLUMN)[0]
+                node = state.add_nodes([f"{number}-{turn}"], CAPACITY_COLUMN)[0]
                 state.remove_node(node)
         except BaseException as failure:  # an assertion in a thread must fail the test
             failures.append(failure)

@@ -33,7 +33,7 @@ from tests.support.strategies import examples
 
 GPUS = ResourceSchema.of(["gpu"])
 FINISHED = 2
-WANTS = st.sampled_from([0, 250, 400, 500, 1000, 2000, 3000])
+GPU_REQUESTS = st.sampled_from([0, 250, 400, 500, 1000, 2000, 3000])
 
 
 def gpu_state(*gpus: int, schema: ResourceSchema = GPUS, **columns: Any) -> ClusterState:
@@ -268,7 +268,7 @@ class History(RuleBasedStateMachine):
         self.free = [[1000] * count for count in gpus]
         self.held: dict[int, tuple[int, list[int]]] = {}
 
-    @rule(wants=st.lists(WANTS, min_size=1, max_size=4), data=st.data())
+    @rule(wants=st.lists(GPU_REQUESTS, min_size=1, max_size=4), data=st.data())
     def come(self, wants, data):
         pods = add(self.state, *wants)
         nodes = [data.draw(st.integers(0, len(self.free) - 1)) for _ in wants]
@@ -321,7 +321,7 @@ TestHistory = History.TestCase
 TestHistory.settings = settings(max_examples=examples(25), stateful_step_count=20, deadline=None)
 
 
-@given(st.lists(st.integers(0, 1000), min_size=1, max_size=8), WANTS)
+@given(st.lists(st.integers(0, 1000), min_size=1, max_size=8), GPU_REQUESTS)
 def test_allocation_equals_request_and_never_exceeds_free(free, want):
     column, capacity = np.array(free), np.full(len(free), 1000)
     units = allocate_best_fit(column, capacity, want)
@@ -439,5 +439,5 @@ def test_named_slice_request_cannot_shrink_to_other_slice():
                                     f"label:{SLICE_LABEL}": ["3g.20gb", "7g.40gb", None]})
     placement = k8slab.schedule(cluster, workload, "fgd")
     for name, cut in ("b", 1), ("c", 0.5):
-        told = placement.explain(name).smallest_change().text
-        assert told == f"{name} would run on 1 node (n) if it requested {cut} less gpu."
+        text = placement.explain(name).smallest_change().text
+        assert text == f"{name} would run on 1 node (n) if it requested {cut} less gpu."

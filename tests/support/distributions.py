@@ -8,7 +8,7 @@ import numpy as np
 from scipy.special import kolmogorov
 
 
-def chance_of(one: Any, other: Any) -> float:
+def ks_p_value(one: Any, other: Any) -> float:
     """Return the asymptotic p-value of the two-sample Kolmogorov-Smirnov test.
 
     scipy.stats has this test too, but takes two seconds to import in each test process.

@@ -39,7 +39,7 @@ MUTANTS = [
 ]  # fmt: skip
 
 
-def planted(mutant: Mutant) -> Any:
+def load_mutant(mutant: Mutant) -> Any:
     """Return the mutated `place_by_groups` as plain Python, because compiling it takes 20 s."""
     package = import_module(KERNELS)
     names: dict[str, dict[str, Any]] = {}

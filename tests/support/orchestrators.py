@@ -23,7 +23,7 @@ class Killed(BaseException):
     """Simulates a crash of the leader's process."""
 
 
-class Fatal(LocalNetwork):
+class CrashingNetwork(LocalNetwork):
     """Crashes member `victim` after it has sent `left` more messages."""
 
     victim, left = "", -1
@@ -99,20 +99,20 @@ def pod(name, **fields):
     return Pod(name, name, "default", "", PodPhase.PENDING, "nginx:1.27", **{"cpu_request": 0.25, **fields})
 
 
-def told(member):
+def entities(member):
     """Return a member's pods and nodes, in order."""
     member.get_cluster_stats()
     return member.pods.list_pods(), member.nodes.list_nodes()
 
 
-def mind(member):
+def replicated_state(member):
     """Return a member's replicated state, as it is stored in a snapshot."""
     member.get_cluster_stats()
     return plain(member._intents._take_snapshot()["parts"])
 
 
 # Leader-only counters and caches, which may differ between members.
-OWN = {
+LOCAL_FIELDS = {
     "_made", "_pods", "_starts", "_succeeded", "_failed", "_bound", "_all",
     "_values", "_listed", "last_scale_time",
 }  # fmt: skip
@@ -121,7 +121,7 @@ OWN = {
 def plain(value):
     """Convert a value for deep comparison with `==`: arrays to lists, and objects to their attributes."""
     if isinstance(value, dict):
-        return {key: plain(one) for key, one in value.items() if key not in OWN}
+        return {key: plain(one) for key, one in value.items() if key not in LOCAL_FIELDS}
     if isinstance(value, list | tuple | deque):
         return [plain(one) for one in value]
     if isinstance(value, Journal):

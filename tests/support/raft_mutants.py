@@ -127,7 +127,7 @@ MUTANTS = [
 def mutated(mutant: Mutant) -> Iterator[ModuleType]:
     """Import a fresh copy of the lab module that uses the mutated core."""
     package = sys.modules["k8slab.domain"], sys.modules["k8slab.simulation"]
-    kept = {name: sys.modules.pop(name) for name in list(sys.modules) if name.startswith((CORE, LAB))}
+    original_modules = {name: sys.modules.pop(name) for name in list(sys.modules) if name.startswith((CORE, LAB))}
     finder = _Finder(mutant)
     sys.meta_path.insert(0, finder)
     try:
@@ -136,8 +136,8 @@ def mutated(mutant: Mutant) -> Iterator[ModuleType]:
         sys.meta_path.remove(finder)
         for name in [name for name in sys.modules if name.startswith((CORE, LAB))]:
             del sys.modules[name]
-        sys.modules.update(kept)
-        for name, module in kept.items():
+        sys.modules.update(original_modules)
+        for name, module in original_modules.items():
             parent, _, child = name.rpartition(".")
             if sys.modules.get(parent) in package:
                 setattr(sys.modules[parent], child, module)
@@ -185,15 +185,15 @@ def runs(lab: ModuleType, family: str, seeds: range) -> Iterator[Any]:
 
 def figure_8(lab: ModuleType, faults: ModuleType, seed: int) -> tuple[Any, Any]:
     """Leaders write briefly and are partitioned, with no entry on election (figure 8 of the Raft paper)."""
-    dice = RandomStream(seed, "figure 8")
+    rng = RandomStream(seed, "figure 8")
     names, ms = ("n1", "n2", "n3", "n4", "n5"), faults.MS
     actions = []
     for turn in range(12):
         at = (500 + 600 * turn) * ms
-        few = tuple(name for name in names if dice.chance(0.4))
+        few = tuple(name for name in names if rng.chance(0.4))
         actions.append(faults.Partition(at, (few, tuple(name for name in names if name not in few))))
-        if dice.chance(0.6):
-            actions.append(faults.Request(at + dice.between(1, 20) * ms, client=turn, kind="put", key="x", value=turn))
+        if rng.chance(0.6):
+            actions.append(faults.Request(at + rng.between(1, 20) * ms, client=turn, kind="put", key="x", value=turn))
     actions.sort(key=lambda action: action.at_ns)
     network = lab.NetworkModel((1 * ms, 15 * ms))
     schedule = lab.Schedule(names, seed, network, actions=tuple(actions), faults_until_ns=8 * faults.SECOND)
@@ -203,19 +203,19 @@ def figure_8(lab: ModuleType, faults: ModuleType, seed: int) -> tuple[Any, Any]:
 
 def swap(lab: ModuleType, faults: ModuleType, seed: int) -> tuple[Any, Any]:
     """Replace voters with two spares, while the leader is partitioned together with the spares."""
-    dice = RandomStream(seed, "swap")
+    rng = RandomStream(seed, "swap")
     names, spares, ms = ("n1", "n2", "n3"), ("n8", "n9"), faults.MS
     change = sys.modules[f"{CORE}.membership"].Change
-    leaving = [name for name in names if name != dice.pick(names)]
-    changes = (*(change("voter", name) for name in spares), *(change("remove", name) for name in leaving))
+    removed = [name for name in names if name != rng.pick(names)]
+    changes = (*(change("voter", name) for name in spares), *(change("remove", name) for name in removed))
     at = 1000 * ms
     requests = [
-        faults.Request(at + dice.between(0, 2000) * ms, client=number, kind="put", key="x", value=number)
+        faults.Request(at + rng.between(0, 2000) * ms, client=number, kind="put", key="x", value=number)
         for number in range(20)
     ]
     actions = (
         faults.ChangeMembers(at, changes, "explicit"),
-        faults.Partition(at + dice.between(20, 150) * ms, ((faults.LEADER, *spares), names)),
+        faults.Partition(at + rng.between(20, 150) * ms, ((faults.LEADER, *spares), names)),
         *requests,
     )
     ordered = tuple(sorted(actions, key=lambda action: action.at_ns))

@@ -10,4 +10,6 @@ RECORDED = SHARED / "conformance" / "kube-scheduler"
 CATEGORIES = (
     "edge", "gates", "images", "interpod", "mixed", "nodeaffinity", "ports", "preemption", "resources", "sequence",
     "spread", "strategy", "taints")  # fmt: skip
-recorded_there = pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded scenarios are not part of the project")
+needs_recordings = pytest.mark.skipif(
+    not RECORDED.is_dir(), reason="the recorded scenarios are not part of the project"
+)

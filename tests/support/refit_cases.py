@@ -12,7 +12,7 @@ def fits(request, free):
 
 
 @st.composite
-def shelves(draw: Any) -> tuple[Any, ...]:
+def refit_cases(draw: Any) -> tuple[Any, ...]:
     nodes, pods, kinds = draw(st.integers(0, 6)), draw(st.integers(0, 9)), draw(st.integers(1, 4))
     amounts = st.lists(st.integers(0, 5), min_size=3, max_size=3)
     request = draw(st.lists(amounts, min_size=kinds, max_size=kinds))

@@ -249,7 +249,7 @@ FIT = st.fixed_dictionaries(
 BALANCED = st.permutations(["cpu", "memory", "example.com/gpu"]).map(
     lambda names: {"resources": [{"name": name, "weight": 1} for name in names]}
 )
-COMPANY = st.fixed_dictionaries(
+INTER_POD_AFFINITY_ARGS = st.fixed_dictionaries(
     {"hardPodAffinityWeight": st.sampled_from([0, 1, 7]), "ignorePreferredTermsOfExistingPods": st.booleans()}
 )
 DEFAULT_SPREAD = {"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway"}
@@ -258,7 +258,7 @@ ARGUMENTS = st.fixed_dictionaries(
     optional={
         "NodeResourcesFit": FIT,
         "NodeResourcesBalancedAllocation": BALANCED,
-        "InterPodAffinity": COMPANY,
+        "InterPodAffinity": INTER_POD_AFFINITY_ARGS,
         "PodTopologySpread": st.just({"defaultingType": "List", "defaultConstraints": [DEFAULT_SPREAD]}),
     },
 )

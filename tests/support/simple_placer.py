@@ -49,7 +49,7 @@ class MostFree:
         return node
 
 
-class MostFreePlayer(MostFree):
+class FastForwardMostFree(MostFree):
     """MostFree with fast-forwarding, one time step after another, in plain lists."""
 
     def __init__(self, policy: Policy, state: ClusterState, seed: int) -> None:
@@ -61,44 +61,46 @@ class MostFreePlayer(MostFree):
     ) -> FastForwardResult | None:
         if templates or interval.scans.period_ns or len(interval.scans.batches.times):
             return None
-        life = _Life(self, interval)
+        run = _IntervalRun(self, interval)
         before_ns = interval.before_ns
-        while (now_ns := life.due_ns()) < interval.before_ns:
-            if life.late_ns() <= now_ns or not life.step(now_ns):
-                before_ns = min(life.late_ns(), now_ns)
+        while (now_ns := run.due_ns()) < interval.before_ns:
+            if run.late_ns() <= now_ns or not run.step(now_ns):
+                before_ns = min(run.late_ns(), now_ns)
                 break
         else:
-            before_ns = min(before_ns, life.late_ns())
-        self.played += life.bound
-        told = [np.array(column, dtype=np.int64) for column in zip(*life.told, strict=True)] or [np.zeros(0, int)] * 4
-        refused = np.array(life.refused, dtype=np.int64).reshape(-1, 2)
+            before_ns = min(before_ns, run.late_ns())
+        self.played += run.bound
+        events = [np.array(column, dtype=np.int64) for column in zip(*run.events, strict=True)] or [
+            np.zeros(0, int)
+        ] * 4
+        refused = np.array(run.refused, dtype=np.int64).reshape(-1, 2)
         return FastForwardResult(
-            EventBuffer(told[0], told[1].astype(np.int8), told[2], told[3]), before_ns,
-            np.array(life.line, dtype=np.int64), life.sequence, life.tried, refused[:, 0], refused[:, 1],
+            EventBuffer(events[0], events[1].astype(np.int8), events[2], events[3]), before_ns,
+            np.array(run.queue, dtype=np.int64), run.sequence, run.tried, refused[:, 0], refused[:, 1],
         )  # fmt: skip
 
     def mark_synced(self) -> None:
         """Do nothing: the state is read on every call."""
 
 
-class _Life:
-    def __init__(self, player: MostFreePlayer, course: FastForwardInput) -> None:
-        self._decide, self._requests = player._decide, player._state.pod_request
-        self._course, self._free = course, player._free()
-        self._ends = list(zip(course.completions.at_ns.tolist(), course.completions.row.tolist(),
-            course.completions.node.tolist(),
+class _IntervalRun:
+    def __init__(self, placer: FastForwardMostFree, interval: FastForwardInput) -> None:
+        self._decide, self._requests = placer._decide, placer._state.pod_request
+        self._interval, self._free = interval, placer._free()
+        self._ends = list(zip(interval.completions.at_ns.tolist(), interval.completions.row.tolist(),
+            interval.completions.node.tolist(),
                               strict=True))  # fmt: skip
-        self._come = list(enumerate(course.at_ns.tolist()))
-        self.line, self.sequence, self.tried, self.bound = course.queue.tolist(), course.sequence, 0, 0
-        self.told: list[tuple[int, int, int, int]] = []
+        self._arrivals = list(enumerate(interval.at_ns.tolist()))
+        self.queue, self.sequence, self.tried, self.bound = interval.queue.tolist(), interval.sequence, 0, 0
+        self.events: list[tuple[int, int, int, int]] = []
         self.refused: list[tuple[int, int]] = []
 
     def due_ns(self) -> int:
-        return min([end[0] for end in self._ends] + [at for _, at in self._come], default=NEVER)
+        return min([end[0] for end in self._ends] + [at for _, at in self._arrivals], default=NEVER)
 
     def late_ns(self) -> int:
-        rules = self._course.rules
-        since = min((int(self._course.pods.since_ns[k]) for k in self.line), default=None)
+        rules = self._interval.rules
+        since = min((int(self._interval.pods.since_ns[k]) for k in self.queue), default=None)
         return (
             NEVER
             if since is None
@@ -107,21 +109,21 @@ class _Life:
 
     def step(self, now_ns: int) -> bool:
         """Simulate one time step. Return False without applying it if another controller would have to react."""
-        pods, free = self._course.pods, self._free.copy()
+        pods, free = self._interval.pods, self._free.copy()
         over = sorted(end for end in self._ends if end[0] == now_ns)
-        told = [(now_ns, ENDED, row, node) for _, row, node in over]
+        events = [(now_ns, ENDED, row, node) for _, row, node in over]
         for _, row, node in over:
             free[:, node] += self._requests[row]
-        come = [k for k, at in self._come if at == now_ns]
-        told += [(now_ns, ADDED, int(pods.row[k]), -1) for k in come]
-        for number, k in enumerate(come):
+        arrivals = [k for k, at in self._arrivals if at == now_ns]
+        events += [(now_ns, ADDED, int(pods.row[k]), -1) for k in arrivals]
+        for number, k in enumerate(arrivals):
             pods.sequence[k] = self.sequence + number
-        batch = come + (self.line if over else [])
+        batch = arrivals + (self.queue if over else [])
         batch.sort(key=lambda k: (self._window(k, now_ns), -pods.priority[k], pods.sequence[k]))
         ends, refused = [], []
         for k in batch:
             node = self._decide(free, int(pods.row[k]))
-            down = self._course.rules.down
+            down = self._interval.rules.down
             if node < 0 and not pods.may_wait[k]:
                 return False
             if node >= 0 and (not pods.may_bind[k] or (node < len(down) and down[node])):
@@ -129,22 +131,24 @@ class _Life:
             if node < 0:
                 refused.append(k)
             else:
-                told.append((now_ns, BOUND, int(pods.row[k]), node))
+                events.append((now_ns, BOUND, int(pods.row[k]), node))
                 ends.append((now_ns + int(pods.lifetime_ns[k]), int(pods.row[k]), node))
         self._free, self.tried, self.bound = free, self.tried + len(batch), self.bound + len(ends)
-        self._ends = [end for end in self._ends if end not in over] + [e for e in ends if e[0] < self._course.before_ns]
-        self._come = [one for one in self._come if one[1] > now_ns]
-        self.sequence += len(come)
-        self.line = refused if over else self.line + refused
+        self._ends = [end for end in self._ends if end not in over] + [
+            e for e in ends if e[0] < self._interval.before_ns
+        ]
+        self._arrivals = [one for one in self._arrivals if one[1] > now_ns]
+        self.sequence += len(arrivals)
+        self.queue = refused if over else self.queue + refused
         for k in refused:
             pods.failures[k], pods.since_ns[k], pods.sequence[k] = pods.failures[k] + 1, now_ns, self.sequence
             self.sequence += 1
             self.refused += [(now_ns, k)] if pods.failures[k] == 1 else []
-        self.told += told
+        self.events += events
         return True
 
     def _window(self, k: int, now_ns: int) -> int:
-        pods, rules = self._course.pods, self._course.rules
+        pods, rules = self._interval.pods, self._interval.rules
         if pods.failures[k] == 0:
             return -1
         ends_ns = int(pods.since_ns[k]) + int(rules.backoff_ns[min(pods.failures[k], len(rules.backoff_ns) - 1)])

@@ -9,7 +9,7 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 Json = dict[str, Any]
 
 
-def kept(snapshot: SchedulingSnapshot, *, ports: bool = True) -> Json:
+def snapshot_contents(snapshot: SchedulingSnapshot, *, ports: bool = True) -> Json:
     """Return a snapshot's mutable state, keyed so that snapshots of the same cluster can be compared."""
     names = snapshot.nodes.schema.names
     amounts = {"requested": snapshot.nodes.requested, "nonzero": snapshot.nonzero}

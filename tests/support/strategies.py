@@ -84,7 +84,7 @@ def shapes(draw: st.DrawFn) -> tuple[np.ndarray, np.ndarray]:
 
 
 @st.composite
-def contests(draw: st.DrawFn) -> tuple[np.ndarray, np.ndarray]:
+def tied_scores(draw: st.DrawFn) -> tuple[np.ndarray, np.ndarray]:
     """Draw scores with many ties, and a feasibility mask."""
     count = draw(st.integers(0, 12))
     score = draw(arrays(np.float64, count, elements=st.integers(0, 3).map(float)))

@@ -5,5 +5,5 @@ from __future__ import annotations
 from k8slab.domain.columns import NodeColumns
 
 
-def dislikes(nodes: NodeColumns) -> bool:
+def has_prefer_no_schedule(nodes: NodeColumns) -> bool:
     return any(taint.effect == "PreferNoSchedule" for taints in nodes.taints.values for taint in taints)

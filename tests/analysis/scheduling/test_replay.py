@@ -17,12 +17,12 @@ from tests.support.gpu_cases import CASES
 from tests.support.gpu_inputs import cluster_of as gpu_cluster_of
 from tests.support.gpu_inputs import workload_of as gpu_workload_of
 from tests.support.scenarios import KINDS, Object, policy_of, rarely, sequences, workload_of
-from tests.support.snapshots import kept
+from tests.support.snapshots import snapshot_contents
 from tests.support.strategies import examples
 
 
 @st.composite
-def churns(draw: st.DrawFn) -> Placement:
+def placements_with_churn(draw: st.DrawFn) -> Placement:
     """Draw a placement with departures, preemption and nominated pods."""
     scenario = draw(sequences())
     names = [node["metadata"]["name"] for node in scenario["nodes"]["items"]]
@@ -38,19 +38,19 @@ def churns(draw: st.DrawFn) -> Placement:
 
 
 @settings(max_examples=examples(20))
-@given(churns())
+@given(placements_with_churn())
 def test_replay_reproduces_every_decision(placement: Placement) -> None:
     for row in range(len(placement)):
         placement.explain(row)  # raises if the replay chooses another node
 
 
 @settings(max_examples=examples(20))
-@given(churns())
+@given(placements_with_churn())
 def test_direct_snapshot_matches_incremental_replay(placement: Placement) -> None:
     retrace = PlacementReplay(placement, placement._initial_snapshot(placement.policy))
     for number in range(len(placement) + 1):
         there, at_once = retrace.before(number), placement.snapshot(number)
-        assert kept(there) == kept(at_once)
+        assert snapshot_contents(there) == snapshot_contents(at_once)
         assert there.allowed == at_once.allowed
 
 

@@ -26,11 +26,11 @@ def clock():
     return VirtualClock(1_700_000_000 * 10**9)
 
 
-def made(clock, *namespaces, **options):
+def make_orchestrator(clock, *namespaces, **options):
     return KubernetesOrchestrator(clock=clock, namespaces=namespaces, **options)
 
 
-def live(orchestrator, clock, seconds=5):
+def advance(orchestrator, clock, seconds=5):
     for _ in range(seconds // 5):
         clock.advance(5)
         orchestrator.step()
@@ -41,7 +41,7 @@ def used(orchestrator, namespace="default"):
 
 
 def test_quota_rejection_reports_usage_and_limit(clock):
-    orchestrator = made(clock, CPU_3)
+    orchestrator = make_orchestrator(clock, CPU_3)
     for number in range(2):
         assert orchestrator.schedule_pod(pod(f"p{number}", cpu_request=1.25))
     late = pod("late", cpu_request=1.25)
@@ -68,20 +68,20 @@ def test_quota_rejection_reports_usage_and_limit(clock):
 
 
 def test_deployment_creates_remaining_pods_when_quota_is_released(clock):
-    orchestrator = made(clock, CPU_3)
+    orchestrator = make_orchestrator(clock, CPU_3)
     orchestrator.deploy("web", pod("template", cpu_request=1.0), 5)
-    live(orchestrator, clock)
+    advance(orchestrator, clock)
     names = [one.pod_id for one in orchestrator.pods.list_pods()]
     assert names == ["web-0", "web-1", "web-2"]
-    told = [row["detail"] for row in orchestrator.controller_rows("events") if row["event"] == "FailedCreate"]
-    assert told == ["web: exceeded quota 'quota': requests.cpu"]
+    details = [row["detail"] for row in orchestrator.controller_rows("events") if row["event"] == "FailedCreate"]
+    assert details == ["web: exceeded quota 'quota': requests.cpu"]
     orchestrator.pods.delete_pod("web-1")
-    live(orchestrator, clock)
+    advance(orchestrator, clock)
     assert [one.pod_id for one in orchestrator.pods.list_pods()] == ["web-0", "web-2", "web-3"]
 
 
 def test_rejected_scale_up_emits_event_and_does_not_raise(clock):
-    orchestrator = made(clock, CPU_3)
+    orchestrator = make_orchestrator(clock, CPU_3)
     for number in range(3):
         assert orchestrator.schedule_pod(pod(f"web-{number}", cpu_request=1.0))
     config = AutoScalingConfig("c", "web", "default", min_replicas=1, max_replicas=9)
@@ -95,7 +95,7 @@ def test_rejected_scale_up_emits_event_and_does_not_raise(clock):
 
 def test_limit_ranges_apply_defaults_and_reject_violations(clock):
     limits = [LimitRange(default_request={"cpu": "250m"}, max={"memory": "2Gi"}, default={"memory": "1Gi"})]
-    orchestrator = made(clock, Namespace(name="team", limits=limits))
+    orchestrator = make_orchestrator(clock, Namespace(name="team", limits=limits))
     plain = pod("plain", namespace="team", cpu_request=0.0)
     assert orchestrator.schedule_pod(plain)
     assert plain.cpu_request == 0.25
@@ -110,12 +110,12 @@ def test_limit_ranges_apply_defaults_and_reject_violations(clock):
 
 def test_quotas_and_limit_ranges_apply_to_limits(clock):
     of_limits = Namespace(quotas=[Quota(hard={"limits.cpu": 5})], limits=[LimitRange(max={"cpu": 2})])
-    with made(clock, of_limits) as orchestrator:
+    with make_orchestrator(clock, of_limits) as orchestrator:
         assert orchestrator.schedule_pod(pod("a", cpu_limit=1.0))
         with pytest.raises(AdmissionRefused, match="a limit of 8 cpu; the maximum is 2"):
             orchestrator.schedule_pod(pod("b", cpu_limit=8.0))
         orchestrator.deploy("web", pod("web", cpu_limit=1.5), 4)
-        live(orchestrator, clock, 10)
+        advance(orchestrator, clock, 10)
         assert used(orchestrator) == {"limits.cpu": 4}
         orchestrator.pods.save_pod(replace(orchestrator.get_pod_status("a"), cpu_limit=2.0))
         assert used(orchestrator) == {"limits.cpu": 5}
@@ -125,7 +125,7 @@ def test_quotas_and_limit_ranges_apply_to_limits(clock):
 
 def test_priority_class_quota_counts_only_that_class(clock):
     urgent = Quota(name="urgent", hard={"pods": 1}, priority_classes=["urgent"])
-    orchestrator = made(clock, Namespace(quotas=[urgent]), priority_classes={"urgent": 1000})
+    orchestrator = make_orchestrator(clock, Namespace(quotas=[urgent]), priority_classes={"urgent": 1000})
     assert orchestrator.schedule_pod(pod("a", priority=1000))
     assert orchestrator.schedule_pod(pod("b", priority=0))
     with pytest.raises(AdmissionRefused, match=r"exceeded quota 'urgent': pods .*used 1 of 1"):
@@ -133,7 +133,7 @@ def test_priority_class_quota_counts_only_that_class(clock):
 
 
 def test_updated_pod_is_admitted_again(clock):
-    orchestrator = made(clock, CPU_3, Namespace(name="small", quotas=[Quota(hard={"pods": 0})]))
+    orchestrator = make_orchestrator(clock, CPU_3, Namespace(name="small", quotas=[Quota(hard={"pods": 0})]))
     grows = pod("grows", cpu_request=1.0)
     assert orchestrator.schedule_pod(grows)
     grows.cpu_request = 2.5
@@ -156,9 +156,9 @@ def test_existing_pods_are_charged_even_above_quota(clock):
     pods, nodes = InMemoryPodRepository(state), InMemoryNodeRepository(state)
     for number in range(4):
         pods.save_pod(pod(f"old-{number}", cpu_request=1.0))
-    orchestrator = made(clock, CPU_3, pods=pods, nodes=nodes)
+    orchestrator = make_orchestrator(clock, CPU_3, pods=pods, nodes=nodes)
     assert used(orchestrator) == {"requests.cpu": 4, "pods": 4}
-    live(orchestrator, clock)
+    advance(orchestrator, clock)
     assert {one.phase for one in orchestrator.pods.list_pods()} == {PodPhase.RUNNING}
     with pytest.raises(AdmissionRefused):
         orchestrator.schedule_pod(pod("new", cpu_request=0.1))
@@ -168,13 +168,13 @@ def test_existing_pods_are_charged_even_above_quota(clock):
 
 def test_invalid_admission_arguments_raise(clock):
     with pytest.raises(InputError, match="two namespaces are named 'default'"):
-        made(clock, CPU_3, CPU_3)
+        make_orchestrator(clock, CPU_3, CPU_3)
     with pytest.raises(InputError, match=r"priority class 'high': value=1\.5; expected an integer"):
-        made(clock, CPU_3, priority_classes={"high": 1.5})
+        make_orchestrator(clock, CPU_3, priority_classes={"high": 1.5})
     with pytest.raises(InputError, match="class 'x': value=1099511627776; expected an integer from -2147483648"):
-        made(clock, priority_classes={"x": 2**40})
+        make_orchestrator(clock, priority_classes={"x": 2**40})
     with pytest.raises(InputError, match="namespaces require pods stored in a state"):
-        made(clock, CPU_3, pods=PlainPods(), nodes=PlainNodes())
+        make_orchestrator(clock, CPU_3, pods=PlainPods(), nodes=PlainNodes())
     with pytest.raises(InputError, match="no quotas"):
         KubernetesOrchestrator(clock=clock).quotas("default")
 
@@ -234,6 +234,6 @@ def test_quota_usage_equals_active_requests_and_stays_within_limit(history):
                 orchestrator.schedule_pod(one) if verb == "schedule" else orchestrator.pods.save_pod(one)
         except AdmissionRefused:
             pass
-        there = [one for one in orchestrator.pods.list_pods() if one.phase is not PodPhase.SUCCEEDED]
-        assert used(orchestrator) == {"requests.cpu": sum(one.cpu_request for one in there), "pods": len(there)}
+        active = [one for one in orchestrator.pods.list_pods() if one.phase is not PodPhase.SUCCEEDED]
+        assert used(orchestrator) == {"requests.cpu": sum(one.cpu_request for one in active), "pods": len(active)}
         assert used(orchestrator)["requests.cpu"] <= 3

@@ -37,12 +37,12 @@ def simulated(parts, *namespaces, until="1h", **options):
     return run
 
 
-def refusals(run):
+def rejections(run):
     events = run.frames.events
     return events[events["event"] == "FailedCreate"]["detail"].tolist()
 
 
-def held_over_time(run, resource):
+def peak_requested(run, resource):
     """Return the peak total request of the pods that had arrived and not ended."""
     pods = run.frames.pods
     amount = np.ones(len(pods)) if resource == "pods" else pods[resource].to_numpy(float)
@@ -57,7 +57,7 @@ def test_deployment_stops_at_quota_and_reports_once():
     quota = Namespace(quotas=[Quota(hard={"requests.cpu": "5", "pods": 8})])
     run = simulated(Deployment("web", ONE, replicas=9), quota)
     assert len(run.frames.pods) == 5
-    assert refusals(run) == ["web: exceeded quota 'quota': requests.cpu"]
+    assert rejections(run) == ["web: exceeded quota 'quota': requests.cpu"]
     used = run._world.parts["admission"].quotas("default")[0].used
     assert dict(used) == {"requests.cpu": Fraction(5), "pods": 5}
 
@@ -69,7 +69,7 @@ def test_released_quota_is_reused_immediately():
     pods = run.frames.pods
     assert pods["arrived_s"].tolist() == [0.0] * 3 + [600.0] * 3
     assert (pods["outcome"] == "succeeded").all()
-    assert held_over_time(run, "pods") == 3
+    assert peak_requested(run, "pods") == 3
 
 
 def test_rejected_workload_retries_after_another_reader_sees_released_quota():
@@ -111,7 +111,7 @@ def test_hpa_scale_up_stays_within_quota():
     quota = Namespace(quotas=[Quota(hard={"requests.cpu": "4"})])
     web = Deployment("web", ONE, load=Load("10"))
     run = simulated(web, quota, autoscalers=[HorizontalAutoscaler("web")])
-    assert held_over_time(run, "cpu_milli") == 4000
+    assert peak_requested(run, "cpu_milli") == 4000
     assert run.frames.scaling["desired"].max() > 4
 
 
@@ -131,7 +131,7 @@ def test_limit_ranges_apply_defaults_and_reject_violations():
     pods = run.frames.pods
     assert pods["workload"].tolist() == ["light", "light"]
     assert pods["cpu_milli"].tolist() == [250, 250]
-    assert refusals(run) == [
+    assert rejections(run) == [
         "heavy: a request of 3,221,225,472 memory; the maximum is 2,147,483,648"
     ]
 
@@ -157,9 +157,9 @@ def test_limit_range_derives_missing_defaults():
 def test_rejections_appear_in_metrics_and_answer():
     parts = [Deployment("web", ONE, replicas=3), Job("heavy", {"cpu": "9", "memory": "1Gi"})]
     run = simulated(parts, Namespace(quotas=[Quota(hard={"pods": 1})], limits=[LimitRange(max={"cpu": 8})]))
-    told = run.metrics["pods_refused"][0]
-    assert told == len(refusals(run)) > 0
-    assert f" Admission rejected {told} pod creations: " in run.answer()
+    count = run.metrics["pods_refused"][0]
+    assert count == len(rejections(run)) > 0
+    assert f" Admission rejected {count} pod creations: " in run.answer()
     assert "the most frequent of 2 reasons" in run.answer()
     free = simulated(parts[0], Namespace())
     assert free.metrics["pods_refused"] == (0, "count")
@@ -172,13 +172,13 @@ def test_trace_pods_get_defaults_and_respect_quota():
     run = simulated(trace, rules)
     assert run.frames.pods["pod"].tolist() == ["a", "b", "c"]
     assert run.frames.pods["cpu_milli"].tolist() == [1000] * 3
-    assert refusals(run) == ["exceeded quota 'quota': requests.cpu"] * 2
+    assert rejections(run) == ["exceeded quota 'quota': requests.cpu"] * 2
 
 
 def test_container_without_quota_tracked_request_is_rejected():
     quota = Namespace(quotas=[Quota(hard={"requests.cpu": "3"})])
     run = simulated(Deployment("web", {"memory": "1Gi"}), quota)
-    assert refusals(run) == ["web: failed quota 'quota': must specify requests.cpu for main"]
+    assert rejections(run) == ["web: failed quota 'quota': must specify requests.cpu for main"]
 
 
 def test_priority_class_quota_counts_only_that_class():
@@ -201,8 +201,8 @@ def test_quota_is_never_exceeded(pods, cpu_milli, seed):
     shapes = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": ["500m", 2], "memory": ["1Gi", "2Gi"]})
     stream = PodStream("batch", shapes, Poisson("30s"), Exponential("5m"))
     run = simulated([stream, Deployment("web", ONE, replicas=2)], quota, until="30m", seed=seed)
-    assert held_over_time(run, "pods") <= pods
-    assert held_over_time(run, "cpu_milli") <= cpu_milli
+    assert peak_requested(run, "pods") <= pods
+    assert peak_requested(run, "cpu_milli") <= cpu_milli
     used = run._world.parts["admission"].quotas("default")[0].used
     alive = run.frames.pods[run.frames.pods["ended_s"].isna()]
     assert used["pods"] == len(alive)

@@ -31,7 +31,7 @@ def orchestrator(*budgets: Budget) -> KubernetesOrchestrator:
     return KubernetesOrchestrator(clock=VirtualClock(1_000 * SECOND_NS), budgets=budgets)
 
 
-def settle(made: KubernetesOrchestrator, seconds: float) -> None:
+def advance(made: KubernetesOrchestrator, seconds: float) -> None:
     for _ in range(int(seconds / 5)):
         made.clock.advance(5)
         made.step()
@@ -53,9 +53,9 @@ def test_drain_empties_node_and_reschedules_pods():
     assert made.get_healing_events()[0].description == "2 pods"
     assert made.healer.drain_lasts(node)
     # The pods stay on the node for their 30 s grace period.
-    settle(made, 25)
+    advance(made, 25)
     assert len(made.get_node_status("node-1").pods) == 2
-    settle(made, 10)
+    advance(made, 10)
     assert made.get_node_status("node-1").pods == []
     assert not made.healer.drain_lasts(node)
     assert {made.get_pod_status(pod.pod_id).node_id for pod in pods} == {"node-2", "node-3"}
@@ -74,7 +74,7 @@ def test_drain_respects_disruption_budget_and_retries():
     assert made.get_healing_events()[-1].description == "429: budget web needs 5 healthy pods and has 5"
     fewest = 6
     for _ in range(20):
-        settle(made, 5)
+        advance(made, 5)
         state = made.nodes.state
         ready = (state.pod_ready_ns <= made.clock.now()) & (state.pod_leaving == 0)
         fewest = min(fewest, int(ready.sum()))
@@ -93,7 +93,7 @@ def test_evictions_respect_budgets_and_uncordon_cancels_drain(given, begin):
     own = Budget("web", BudgetSpec(min_available="100%"), selector=(WEB,))
     made = orchestrator(*[own] * (given == "at construction"))
     made.deploy("web", web(0), 6)
-    settle(made, 10)
+    advance(made, 10)
     if given == "by protect":
         made.protect("web", "web", min_available="100%")
     with pytest.raises(InputError, match="two disruption budgets are named 'web'"):
@@ -102,12 +102,12 @@ def test_evictions_respect_budgets_and_uncordon_cancels_drain(given, begin):
     assert len(there) == 2
     assert not made.evict(there[0])
     begin(made, "node-1")
-    settle(made, 60)
+    advance(made, 60)
     assert made.get_node_status("node-1").pods == there
     assert {row["action"] for row in made.controller_rows("healing")} == {"drain", "refuse"}
     made.uncordon("node-1")
     made.scale("web", 7)
-    settle(made, 60)
+    advance(made, 60)
     assert set(there) <= set(made.get_node_status("node-1").pods)
     assert made.get_node_status("node-1").state is NodeState.READY
 

@@ -31,7 +31,7 @@ def made(clock):
         orchestrator.pods.state.check()
 
 
-def live(made, clock, seconds, by=5):
+def advance(made, clock, seconds, by=5):
     for _ in range(seconds // by):
         clock.advance(by)
         made.step()
@@ -44,23 +44,23 @@ def seconds_since(rows, began_ns):
 def test_silent_node_becomes_unknown_then_tainted_and_pods_are_evicted(made, clock):
     made.deploy("web", pod("template"), 3)
     made.heal_as_kubernetes()
-    live(made, clock, 30)
+    advance(made, clock, 30)
     lost = made.get_pod_status("web-0").node_id
     before = {p.pod_id for p in made.pods.list_pods()}
     began = clock.now()
     made.health.silence(lost)
-    live(made, clock, 50)
+    advance(made, clock, 50)
     assert made.get_node_status(lost).state is NodeState.READY
-    live(made, clock, 10)
+    advance(made, clock, 10)
     # The node fails at the first check that is more than 50 s after its last observed heartbeat.
     assert made.get_node_status(lost).state is NodeState.UNKNOWN
     state = made.pods.state
     row = state.pod_row("web-0")
     assert state.pod_ready_ns[row] == NEVER
-    live(made, clock, 10)
+    advance(made, clock, 10)
     keys = {(taint.key, taint.effect) for taint in state.node_taints(state.node_row(lost))}
     assert ("node.kubernetes.io/unreachable", "NoExecute") in keys
-    live(made, clock, 290)
+    advance(made, clock, 290)
     evicted = made.controller_rows("healing")
     assert {(r["action"], r["pod"], r["node"]) for r in evicted} == {("evict", "web-0", lost)}
     assert seconds_since(evicted, began)[0] == pytest.approx(355, abs=10)
@@ -70,7 +70,7 @@ def test_silent_node_becomes_unknown_then_tainted_and_pods_are_evicted(made, clo
     after = {p.pod_id for p in made.pods.list_pods()}
     assert before < after
     made.health.report_heartbeat(lost)
-    live(made, clock, 40)
+    advance(made, clock, 40)
     assert made.get_node_status(lost).state is NodeState.READY or "web-0" not in {
         p.pod_id for p in made.pods.list_pods()
     }
@@ -80,13 +80,13 @@ def test_silent_node_becomes_unknown_then_tainted_and_pods_are_evicted(made, clo
 def test_recovered_node_becomes_ready_and_keeps_pods(made, clock):
     made.deploy("web", pod("template"), 3)
     made.heal_as_kubernetes(detector=FixedTimeout(20 * S))
-    live(made, clock, 10)
+    advance(made, clock, 10)
     lost = made.get_pod_status("web-0").node_id
     made.health.silence(lost)
-    live(made, clock, 40)
+    advance(made, clock, 40)
     assert made.get_node_status(lost).state is NodeState.UNKNOWN
     made.health.report_heartbeat(lost)
-    live(made, clock, 5)
+    advance(made, clock, 5)
     assert made.get_node_status(lost).state is NodeState.READY
     assert made.get_pod_status("web-0").node_id == lost
     conditions = [(row["node"], row["condition"]) for row in made.controller_rows("health")]
@@ -97,14 +97,14 @@ def test_recovered_node_becomes_ready_and_keeps_pods(made, clock):
 def test_crash_loop_backoff_doubles(made, clock):
     made.deploy("web", pod("template"), 1)
     made.heal_as_kubernetes()
-    live(made, clock, 5)
+    advance(made, clock, 5)
     host = made.get_pod_status("web-0").node_id
     for _ in range(4):
         made.health.report_failure("web-0")
         made.step()
-        live(made, clock, 50)
-    told = made.controller_rows("healing")
-    assert [row["detail"] for row in told] == [
+        advance(made, clock, 50)
+    rows = made.controller_rows("healing")
+    assert [row["detail"] for row in rows] == [
         "", "CrashLoopBackOff, 10 s", "CrashLoopBackOff, 20 s", "CrashLoopBackOff, 40 s",
     ]  # fmt: skip
     restarted = made.get_pod_status("web-0")
@@ -118,16 +118,16 @@ def test_no_execute_taint_evicts_after_toleration_seconds(made, clock):
     made.deploy("web", pod("template"), 6)
     made.deploy("patient", pod("template", tolerations=["maint:NoExecute@60"]), 3)
     made.heal_as_kubernetes()
-    live(made, clock, 10)
+    advance(made, clock, 10)
     node = made.get_node_status("node-1")
     assert {"web-0", "patient-0"} < set(node.pods)
     node.taints.append("maint=1:NoExecute")
     made.nodes.save_node(node)
     made.step()
     began = clock.now()
-    live(made, clock, 35)
+    advance(made, clock, 35)
     assert {name.partition("-")[0] for name in made.get_node_status("node-1").pods} == {"patient"}
-    live(made, clock, 30)
+    advance(made, clock, 30)
     evicted = [row for row in made.controller_rows("healing") if row["action"] == "evict"]
     assert {row["reason"] for row in evicted} == {"taint maint"}
     assert [row["pod"].partition("-")[0] for row in evicted] == ["web", "web", "patient"]
@@ -135,19 +135,22 @@ def test_no_execute_taint_evicts_after_toleration_seconds(made, clock):
     # The 60 s count from each binding, and the 30 s in between are the grace period.
     for other in ("node-2", "node-3"):
         made.drain(other)
-    came = clock.now()
+    created_ns = clock.now()
     assert made.schedule_pod(pod("late", tolerations=["maint:NoExecute@60"]))
-    live(made, clock, 200)
-    assert seconds_since([row for row in made.controller_rows("healing") if row["pod"] == "late"], came) == [65, 155]
+    advance(made, clock, 200)
+    assert seconds_since([row for row in made.controller_rows("healing") if row["pod"] == "late"], created_ns) == [
+        65,
+        155,
+    ]
 
 
 def test_pod_is_replaced_after_move_after_restarts(made, clock):
     made.deploy("web", pod("template"), 1)
     made.heal_as_kubernetes(move_after=1)
-    live(made, clock, 5)
+    advance(made, clock, 5)
     for _ in range(2):
         made.health.report_failure("web-0")
-        live(made, clock, 40)
+        advance(made, clock, 40)
     assert [p.pod_id for p in made.pods.list_pods()] == ["web-1"]
 
 
@@ -158,18 +161,18 @@ def test_probes_detect_reported_failure(made, clock):
         liveness=Probe(ProbeKind.LIVENESS, period_seconds=10, failure_threshold=6),
     )
     made.heal_as_kubernetes(probes={"web": probes})
-    live(made, clock, 30)
+    advance(made, clock, 30)
     state = made.pods.state
     row = np.array([state.pod_row("web-0")])
     assert state.pod_ready_ns[row] <= clock.now()
     made.report_ill("web-0")
-    live(made, clock, 15)
+    advance(made, clock, 15)
     assert state.pod_ready_ns[row] == NEVER
     made.report_well("web-0")
-    live(made, clock, 10)
+    advance(made, clock, 10)
     assert state.pod_ready_ns[row] <= clock.now()
     made.report_ill("web-0")
-    live(made, clock, 90)
+    advance(made, clock, 90)
     assert [row["reason"] for row in made.controller_rows("healing")] == ["liveness probe failed"]
 
 
@@ -191,7 +194,7 @@ def test_invalid_healing_calls_raise(made):
 def test_healthy_cluster_emits_no_events(made, clock):
     made.deploy("web", pod("template"), 3)
     made.heal_as_kubernetes()
-    live(made, clock, 3600, by=60)
+    advance(made, clock, 3600, by=60)
     assert made.controller_rows("healing") == []
     assert made.controller_rows("health") == []
     assert {node.state for node in made.nodes.list_nodes()} == {NodeState.READY}

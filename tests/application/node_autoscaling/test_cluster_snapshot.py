@@ -27,17 +27,17 @@ from k8slab.kernels.node_autoscaling.cluster_snapshot import (
     simulate_first_fit,
     update_conditions,
 )
-from tests.support.refit_cases import fits, shelves
+from tests.support.refit_cases import fits, refit_cases
 
 BOUND, UNBOUND, OTHER = 0, 1, 2
 
 
-def first_with_room(c, request, allowed, free, takes):
+def first_fitting_node(c, request, allowed, free, takes):
     found = [n for n, has in enumerate(free) if takes[n] and allowed[c][n] and fits(request[c], has)]
     return found[0] if found else -1
 
 
-def without(has, want):
+def subtract(has, want):
     return [h - w for h, w in zip(has, want, strict=True)]
 
 
@@ -53,19 +53,19 @@ def snapshot_of(request, allowed, free, is_open):
     )  # fmt: skip
 
 
-def naive_fill(classes, request, allowed, free, is_open, coming, on_template, rooms):
+def naive_first_fit(classes, request, allowed, free, is_open, coming, on_template, rooms):
     free = [list(has) for has in free] + [list(rooms[group]) for group in coming]
     allowed = [[*nodes, *(mine[group] for group in coming)] for nodes, mine in zip(allowed, on_template, strict=True)]
     takes, found = [*is_open, *([True] * len(coming))], []
     for c in classes:
-        node = first_with_room(c, request, allowed, free, takes)
+        node = first_fitting_node(c, request, allowed, free, takes)
         found.append(node)
         if node >= 0:
-            free[node] = without(free[node], request[c])
+            free[node] = subtract(free[node], request[c])
     return found
 
 
-def naive_empty(nodes, tried, where, moves, classes, request, allowed, free, takes, budget_of, left):
+def naive_drains(nodes, tried, where, moves, classes, request, allowed, free, takes, budget_of, left):
     """Return which nodes can be drained in turn. Moved pods stay moved, behind the pods already on their target.
 
     `left` is the number of disruptions that each budget allows.
@@ -77,11 +77,11 @@ def naive_empty(nodes, tried, where, moves, classes, request, allowed, free, tak
         others = [there and n != node for n, there in enumerate(takes)]
         may = may and all(left[budget_of[pod]] > 0 for pod in mine)
         for pod in mine if may else []:
-            there = first_with_room(classes[pod], request, allowed, free, others)
+            there = first_fitting_node(classes[pod], request, allowed, free, others)
             if there < 0:
                 break
             came.append((pod, there))
-            free[there] = without(free[there], request[classes[pod]])
+            free[there] = subtract(free[there], request[classes[pod]])
         goes.append(may and len(came) == len(mine))
         if not goes[-1]:
             free = before
@@ -96,17 +96,17 @@ def naive_empty(nodes, tried, where, moves, classes, request, allowed, free, tak
 
 
 @st.composite
-def kept_for_others(draw, request, free):
+def reservations(draw, request, free):
     """Draw (class, node) reservations, and the free capacity that remains after them."""
     one = st.tuples(st.integers(0, max(0, len(request) - 1)), st.integers(0, max(0, len(free) - 1)))
     kept = draw(st.lists(one, max_size=3)) if request and free else []
     left = [list(has) for has in free]
     for c, node in kept:
-        left[node] = without(left[node], request[c])
+        left[node] = subtract(left[node], request[c])
     return np.array(kept, dtype=np.int64).reshape(-1, 2).T.copy(), left
 
 
-@given(shelves(), st.lists(st.integers(0, 1), max_size=3), st.data())
+@given(refit_cases(), st.lists(st.integers(0, 1), max_size=3), st.data())
 def test_first_fit_matches_reference_and_restores_snapshot(case, coming, data):
     request, free, allowed, classes, _, is_open = case
     yes = st.lists(st.booleans(), min_size=2, max_size=2)
@@ -114,15 +114,17 @@ def test_first_fit_matches_reference_and_restores_snapshot(case, coming, data):
     rooms = [[5, 5, 5], [9, 2, 9]]
     snapshot, found = snapshot_of(request, allowed, free, is_open), np.empty(len(classes), dtype=np.int64)
     kinds, groups = np.array(classes, dtype=np.int32), np.array(coming, dtype=np.int64)
-    kept, left_free = data.draw(kept_for_others(request, free))
+    kept, left_free = data.draw(reservations(request, free))
     # The second pass uses the cached positions of full nodes.
     for _ in range(2):
         simulate_first_fit(kinds, kept, groups, np.array(on_template, dtype=np.bool_), np.array(rooms), snapshot, found)
-        assert found.tolist() == naive_fill(classes, request, allowed, left_free, is_open, coming, on_template, rooms)
+        assert found.tolist() == naive_first_fit(
+            classes, request, allowed, left_free, is_open, coming, on_template, rooms
+        )
         assert snapshot.free.tolist() == free
 
 
-@given(shelves(), st.randoms(use_true_random=False), st.data())
+@given(refit_cases(), st.randoms(use_true_random=False), st.data())
 def test_sequential_drains_match_reference_and_restore_snapshot(case, random, data):
     request, free, allowed, classes, where, is_open = case
     nodes = data.draw(st.lists(st.integers(0, max(0, len(free) - 1)), unique=True)) if free else []
@@ -139,14 +141,14 @@ def test_sequential_drains_match_reference_and_restore_snapshot(case, random, da
     # The last budget means "no budget".
     budget_of, left = [random.randrange(3) for _ in classes], [random.randrange(3), random.randrange(3), 99]
     guards = np.array([[budget_of[p] == b for pods in mine for p in pods] for b in (0, 1)], dtype=np.bool_)
-    kept, left_free = data.draw(kept_for_others(request, free))
+    kept, left_free = data.draw(reservations(request, free))
     for _ in range(2):
         goes = np.empty(len(nodes), dtype=np.bool_)
         simulate_drains(
             np.array(nodes, dtype=np.int64), begins, *codes, np.flatnonzero(shut), kept, guards, np.array(left[:2]),
             snapshot, goes,
         )  # fmt: skip
-        assert goes.tolist() == naive_empty(
+        assert goes.tolist() == naive_drains(
             nodes, tried, where, moves, classes, request, allowed, left_free, takes, budget_of, left
         )
         assert snapshot.free.tolist() == free
@@ -155,7 +157,7 @@ def test_sequential_drains_match_reference_and_restore_snapshot(case, random, da
         assert not snapshot.charged.any()
 
 
-@given(shelves(), st.data())
+@given(refit_cases(), st.data())
 def test_first_fit_cache_follows_node_changes(case, data):
     request, free, allowed, classes, _, is_open = case
     snapshot, found = snapshot_of(request, allowed, free, is_open), np.empty(len(classes), dtype=np.int64)
@@ -164,7 +166,9 @@ def test_first_fit_cache_follows_node_changes(case, data):
     free, is_open = [list(has) for has in free], list(is_open)
     for _ in range(3):
         simulate_first_fit(kinds, nobody.reshape(2, 0), nobody, templates, rooms, snapshot, found)
-        assert found.tolist() == naive_fill(classes, request, allowed, free, is_open, [], templates.tolist(), rooms)
+        assert found.tolist() == naive_first_fit(
+            classes, request, allowed, free, is_open, [], templates.tolist(), rooms
+        )
         changed = data.draw(st.lists(st.integers(0, len(free) - 1), max_size=3)) if free else []
         for node in changed:
             free[node] = data.draw(st.lists(st.integers(-2, 9), min_size=3, max_size=3))
@@ -176,10 +180,10 @@ def test_first_fit_cache_follows_node_changes(case, data):
 
 
 @given(st.lists(st.tuples(st.integers(0, 4), st.integers(0, 2), st.integers(0, 2)), max_size=20))
-def test_pods_by_node_index_keeps_binding_order(told: list[tuple[int, int, Any]]):
+def test_pods_by_node_index_keeps_binding_order(events: list[tuple[int, int, Any]]):
     on: dict[int, list[int]] = {0: [], 1: [], 2: []}
     record = []
-    for pod, node, verb in told:
+    for pod, node, verb in events:
         bound = [n for n, pods in on.items() if pod in pods]
         if verb == BOUND and not bound:
             on[node].append(pod)

@@ -22,7 +22,7 @@ from k8slab.domain.pod_spec import HOSTNAME, ZONE, HostPort, NodeTerm, PodSpec, 
 from k8slab.policies import policy
 from k8slab.policies.trial_placement import filters_only
 from k8slab.state import ClusterState
-from tests.reference.naive_karpenter import MOVING, PENDING, Problem, Wish, scheduled
+from tests.reference.naive_karpenter import MOVING, PENDING, PlacementConstraint, Problem, simulate_scheduling
 from tests.support.strategies import examples
 
 SLOW, SLOWLY = Taint("slow", effect="PreferNoSchedule"), Toleration("slow", "Exists")
@@ -38,7 +38,8 @@ def spec_of(app, rules, wishes):
 
     def others(given, kind):
         return [
-            (one.weight, PodTerm(KEYS[one.domain], meant(one.what), ("default",))) for one in given if one.kind == kind
+            (one.weight, PodTerm(KEYS[one.domain], meant(one.target), ("default",
+                ))) for one in given if one.kind == kind
         ]  # fmt: skip
 
     def even(given, *, hard):
@@ -46,7 +47,7 @@ def spec_of(app, rules, wishes):
 
     def zones(given):
         wanted = [one for one in given if one.kind == "node"]
-        return [(one.weight, NodeTerm((Requirement(ZONE, "In", (str(one.what),)),))) for one in wanted]
+        return [(one.weight, NodeTerm((Requirement(ZONE, "In", (str(one.target),)),))) for one in wanted]
 
     return PodSpec(
         node_required=tuple(term for _, term in zones(rules)) or None,
@@ -59,17 +60,17 @@ def spec_of(app, rules, wishes):
     )
 
 
-class Shop:
+class FakeProvider:
     """The part of NodeProviderPort that the simulator uses. `coming` lists the options of upcoming nodes."""
 
     def __init__(self, problem, state, coming):
         self._state = state
-        self._coming = np.bincount(coming, minlength=len(problem.room)).astype(np.int64)
+        self._coming = np.bincount(coming, minlength=len(problem.allocatable)).astype(np.int64)
         self.groups = tuple(
             ManagedGroup(name, template(name, cores, zone, (SLOW,) if slow else ()), 0, MANY, float(price), name)
             for name, (cores,), zone, price, slow in zip(
-                [f"option-{g}" for g in range(len(problem.room))], problem.room, problem.option_zone, problem.price,
-                problem.option_disliked, strict=True,
+                [f"option-{g}" for g in range(len(problem.allocatable))], problem.allocatable, problem.option_zone,
+                problem.price, problem.option_soft_tainted, strict=True,
             )
         )  # fmt: skip
 
@@ -84,39 +85,39 @@ def template(name, cores, zone, taints):
     return NodeTemplate(name, np.array([cores, 0, MANY]), np.zeros(3, dtype=np.int64), {ZONE: str(zone)}, taints)
 
 
-def trials_of(problem, coming=(), *, wishes=True):
+def make_simulator(problem, coming=(), *, wishes=True):
     """Build a SchedulingSimulator for the problem. Pod rows equal pod numbers."""
-    return parts_of(problem, coming, wishes=wishes)[-1]
+    return make_simulator_parts(problem, coming, wishes=wishes)[-1]
 
 
-def parts_of(problem, coming=(), *, wishes=True):
+def make_simulator_parts(problem, coming=(), *, wishes=True):
     """Return the state, its FeasibilityCache and the SchedulingSimulator."""
-    state, pods, nodes = ClusterState(), range(len(problem.duty)), range(problem.ready)
-    held = [sum(problem.request[pod][0] for pod in pods if problem.home[pod] == node) for node in nodes]
+    state, pods, nodes = ClusterState(), range(len(problem.pod_role)), range(problem.ready)
+    held = [sum(problem.request[pod][0] for pod in pods if problem.current_node[pod] == node) for node in nodes]
     states = [NODE_STATES.index(NodeState.READY if problem.is_open[n] else NodeState.CORDONED) for n in nodes]
     names = [f"node-{n}" for n in nodes]
     state.add_nodes(
         names, np.array([[problem.free[n][0] + held[n], 0, MANY] for n in nodes]).reshape(-1, 3).T, states=states,
         labels={ZONE: Codes.of(str(problem.zone[n]) for n in nodes), HOSTNAME: Codes.of(names)},
-        taints=Codes.of((SLOW,) if problem.disliked[n] else () for n in nodes),
+        taints=Codes.of((SLOW,) if problem.soft_tainted[n] else () for n in nodes),
     )  # fmt: skip
-    said = zip(problem.app, problem.rules, problem.wishes, strict=True)
+    said = zip(problem.app, problem.required, problem.preferred, strict=True)
     state.add_pods(
         [f"pod-{pod}" for pod in pods], [[problem.request[pod][0], 0, 1] for pod in pods],
         labels={"app": Codes.of(map(str, problem.app))}, specs=Codes.of(spec_of(*one) for one in said),
-        tolerations=Codes.of((SLOWLY,) if easy else () for easy in problem.easy),
+        tolerations=Codes.of((SLOWLY,) if easy else () for easy in problem.tolerates_soft_taint),
     )  # fmt: skip
-    there = [pod for pod in pods if problem.home[pod] >= 0]
-    state.bind(there, [problem.home[pod] for pod in there], force=True)
-    shop, tries = Shop(problem, state, list(coming)), filters_only(policy("kube-default"), scoring=False)
-    templates = [group.template for group in shop.groups]
+    there = [pod for pod in pods if problem.current_node[pod] >= 0]
+    state.bind(there, [problem.current_node[pod] for pod in there], force=True)
+    provider, tries = FakeProvider(problem, state, list(coming)), filters_only(policy("kube-default"), scoring=False)
+    templates = [group.template for group in provider.groups]
     relaxing = RelaxationPolicy.from_taints([one.taints for one in templates], preferences=wishes)
-    fits = FeasibilityCache(tries, state, templates, shop.group_of, relaxation=relaxing)
-    offerings = Offerings.from_provider(shop, problem.pool)
+    fits = FeasibilityCache(tries, state, templates, provider.group_of, relaxation=relaxing)
+    offerings = Offerings.from_provider(provider, problem.pool)
     limits = np.array([[left, 0, MANY * MANY] for (left,) in problem.remaining])
-    np.add.at(limits[:, 0], offerings.pool, shop.upcoming() * offerings.capacity[:, 0])
+    np.add.at(limits[:, 0], offerings.pool, provider.upcoming() * offerings.capacity[:, 0])
     return state, fits, SchedulingSimulator(
-        state, shop, SortedNodeIndex(state, shop, fits), fits,
+        state, provider, SortedNodeIndex(state, provider, fits), fits,
         [PoolConfig(str(k), row, ()) for k, row in enumerate(limits)], offerings,
         lambda: np.zeros(state.node_count, dtype=np.bool_), tries,
     )  # fmt: skip
@@ -134,18 +135,19 @@ def cluster(pods, options, nodes=(), coming=(), limits=(MANY, MANY), slow=((), (
     asked = [options[g] for g in coming]
     remaining = [limit - sum(size for _, size, _, pool in asked if pool == k) for k, limit in enumerate(limits)]
     return Problem(
-        duty=[MOVING if node >= 0 else PENDING for node in home], pod_class=list(range(len(pods))),
+        pod_role=[MOVING if node >= 0 else PENDING for node in home], pod_class=list(range(len(pods))),
         request=[[pod[0]] for pod in pods], allowed=[every] * len(pods),
         free=[[size] for size in (*left, *(one[1] for one in asked))],
         is_open=[is_open for *_, is_open in nodes] + [True] * len(coming), ready=len(nodes),
-        on_option=[[True] * len(options)] * len(pods), room=[[one[1]] for one in options],
+        on_option=[[True] * len(options)] * len(pods), allocatable=[[one[1]] for one in options],
         capacity=[[one[1]] for one in options], pool=[one[3] for one in options],
         remaining=[[one] for one in remaining],
-        app=[pod[1] for pod in pods], rules=[pod[2] for pod in pods], wishes=[pod[3] for pod in pods], home=home,
-        zone=[one[0] for one in (*nodes, *asked)], option_zone=[one[0] for one in options],
+        app=[pod[1] for pod in pods], required=[pod[2] for pod in pods], preferred=[pod[3] for pod in pods],
+        current_node=home, zone=[one[0] for one in (*nodes, *asked)], option_zone=[one[0] for one in options],
         price=[one[2] for one in options],
-        disliked=[*(n in slow[0] for n in range(len(nodes))), *(one[3] in slow[1] for one in asked)],
-        option_disliked=[one[3] in slow[1] for one in options], easy=[pod in easy for pod in range(len(pods))],
+        soft_tainted=[*(n in slow[0] for n in range(len(nodes))), *(one[3] in slow[1] for one in asked)],
+        option_soft_tainted=[one[3] in slow[1] for one in options],
+        tolerates_soft_taint=[pod in easy for pod in range(len(pods))],
     )  # fmt: skip
 
 
@@ -156,9 +158,15 @@ def clusters(draw):
     options = draw(st.lists(st.tuples(about, cores, st.integers(1, 3), about), min_size=1, max_size=4))
     nodes = draw(st.lists(st.tuples(about, cores, st.sampled_from([True, True, True, False])), max_size=3))
     coming = draw(st.lists(st.integers(0, len(options) - 1), max_size=1))
-    rule = st.builds(Wish, st.sampled_from(["near", "far", "spread"]), st.sampled_from(["host", "zone"]), about, weight)
-    wish = rule | st.builds(Wish, st.just("node"), st.just("zone"), about, weight)
-    zone = st.builds(Wish, st.just("node"), st.just("zone"), about)
+    rule = st.builds(
+        PlacementConstraint,
+        st.sampled_from(["near", "far", "spread"]),
+        st.sampled_from(["host", "zone"]),
+        about,
+        weight,
+    )
+    wish = rule | st.builds(PlacementConstraint, st.just("node"), st.just("zone"), about, weight)
+    zone = st.builds(PlacementConstraint, st.just("node"), st.just("zone"), about)
     rules = st.builds(list.__add__, st.lists(rule, max_size=1), st.lists(zone, max_size=2))
     wishes, home = st.lists(wish, max_size=4), st.integers(-1, len(nodes) - 1)
     pod = st.tuples(st.integers(1, 3), about, rules, wishes, home)
@@ -168,7 +176,7 @@ def clusters(draw):
     return cluster(pods, options, nodes, coming, limits, slow, easy), coming
 
 
-def answer(trial):
+def as_reference_result(trial):
     """Convert a result to the reference's format, which does not distinguish upcoming nodes."""
     if trial is None:
         return None
@@ -178,7 +186,7 @@ def answer(trial):
 
 
 def expected(problem, queue, **how):
-    found = scheduled(problem, sorted(queue, key=lambda pod: (-problem.request[pod][0], pod)), **how)
+    found = simulate_scheduling(problem, sorted(queue, key=lambda pod: (-problem.request[pod][0], pod)), **how)
     if isinstance(found, str):
         return None
     where = {pod: node if node < problem.ready else ON_UPCOMING for pod, node in found[0].items()}
@@ -189,20 +197,22 @@ def expected(problem, queue, **how):
 @given(clusters(), st.sampled_from([True, True, False]))
 def test_placement_with_preferences_matches_reference(case, heeded):
     problem, coming = case
-    trials = trials_of(problem, coming, wishes=heeded)
-    problem = problem if heeded else replace(problem, wishes=[[] for _ in problem.wishes])
-    usable = np.ones(len(problem.room), dtype=np.bool_)
-    waiting = np.flatnonzero(np.array(problem.home) < 0)
+    trials = make_simulator(problem, coming, wishes=heeded)
+    problem = problem if heeded else replace(problem, preferred=[[] for _ in problem.preferred])
+    usable = np.ones(len(problem.allocatable), dtype=np.bool_)
+    waiting = np.flatnonzero(np.array(problem.current_node) < 0)
     if len(waiting):
-        duty = np.array(problem.duty, dtype=np.int8)[waiting]
+        duty = np.array(problem.pod_role, dtype=np.int8)[waiting]
         found = trials.place(trials.build_input(waiting, duty, usable))
-        assert answer(found) == expected(problem, waiting.tolist())
-    pods = np.arange(len(problem.home))
-    scene = trials.build_input(pods, np.array(problem.duty, dtype=np.int8), usable)
+        assert as_reference_result(found) == expected(problem, waiting.tolist())
+    pods = np.arange(len(problem.current_node))
+    scene = trials.build_input(pods, np.array(problem.pod_role, dtype=np.int8), usable)
     for node in range(problem.ready):
-        queue = [pod for pod in pods.tolist() if problem.home[pod] in (-1, node)]
+        queue = [pod for pod in pods.tolist() if problem.current_node[pod] in (-1, node)]
         found = trials.simulate_removal(scene, np.array([node]), np.array(queue, dtype=np.int64))
-        assert answer(found) == expected(problem, queue, closed=(node,), strict=True, most=1, among=pods.tolist())
+        assert as_reference_result(found) == expected(
+            problem, queue, closed=(node,), strict=True, most=1, among=pods.tolist()
+        )
 
 
 # -- examples -------------------------------------------------------------------------------------
@@ -216,7 +226,7 @@ def placed(*pods, options, free=3, slow=((), ()), wishes=True):
     there = [(1, 0, [], [], 0), (4, 1, [], [], 1)]
     problem = cluster([*there, *pods], options, [(0, 1 + free, True), (1, 4, True)], slow=slow)
     waiting = np.arange(len(there), len(there) + len(pods))
-    trials, duty = trials_of(problem, wishes=wishes), np.full(len(pods), PENDING, dtype=np.int8)
+    trials, duty = make_simulator(problem, wishes=wishes), np.full(len(pods), PENDING, dtype=np.int8)
     found = trials.place(trials.build_input(waiting, duty, np.ones(len(options), dtype=np.bool_)))
     where = {pod: node for pod, node in zip(found.pods.tolist(), found.node.tolist(), strict=True) if node >= 0}
     for claim in found.claims:
@@ -227,12 +237,12 @@ def placed(*pods, options, free=3, slow=((), ()), wishes=True):
 @pytest.mark.parametrize(
     ("wish", "zones"),
     [
-        (Wish("near", "zone", 1), {1}),
-        (Wish("far", "host", 0), {0, 1}),
-        (Wish("far", "zone", 0), {1}),
-        (Wish("node", "zone", 1), {1}),
-        (Wish("spread", "host"), {0, 1}),
-        (Wish("spread", "zone"), {1}),
+        (PlacementConstraint("near", "zone", 1), {1}),
+        (PlacementConstraint("far", "host", 0), {0, 1}),
+        (PlacementConstraint("far", "zone", 0), {1}),
+        (PlacementConstraint("node", "zone", 1), {1}),
+        (PlacementConstraint("spread", "host"), {0, 1}),
+        (PlacementConstraint("spread", "zone"), {1}),
     ],
 )
 def test_preference_launches_node_or_is_relaxed(wish, zones):
@@ -243,26 +253,29 @@ def test_preference_launches_node_or_is_relaxed(wish, zones):
 
 
 def test_pod_relaxes_preferences_before_next_pod_is_placed():
-    picky, easy = (2, 0, [], [Wish("node", "zone", 1)], -1), (1, 0, [], [], -1)
+    picky, easy = (2, 0, [], [PlacementConstraint("node", "zone", 1)], -1), (1, 0, [], [], -1)
     assert placed(picky, easy, options=[(0, 0, 1, 0)], free=2) == [0, None]
 
 
 def test_requeued_pod_gets_its_preferences_back():
-    wish, rule = Wish("node", "zone", 1), Wish("near", "host", 2)
+    wish, rule = PlacementConstraint("node", "zone", 1), PlacementConstraint("near", "host", 2)
     large, small, picky = (3, 0, [rule], [wish], -1), (1, 2, [], [], -1), (1, 2, [], [wish], -1)
     assert placed(large, small, picky, options=[(1, 8, 1, 0)], free=8) == [{1}, 0, {1}]
 
 
 @pytest.mark.parametrize("heeded", [True, False])
 def test_first_satisfiable_required_node_term_is_used(heeded):
-    here, there, nowhere = (Wish("node", "zone", zone) for zone in (0, 1, 2))
+    here, there, nowhere = (PlacementConstraint("node", "zone", zone) for zone in (0, 1, 2))
     both = [(0, 8, 1, 0), (1, 8, 2, 0)]
     for terms, where in [((there, here), {1}), ((here, there), 0), ((nowhere, there, here), {1}), ((nowhere, here), 0)]:
         assert placed((1, 0, list(terms), [], -1), options=both, wishes=heeded) == [where]
 
 
 def test_required_node_term_is_relaxed_before_preferences():
-    terms, wish = [Wish("node", "zone", 0), Wish("node", "zone", 1)], Wish("near", "zone", 1)
+    terms, wish = (
+        [PlacementConstraint("node", "zone", 0), PlacementConstraint("node", "zone", 1)],
+        PlacementConstraint("near", "zone", 1),
+    )
     assert placed((1, 0, terms, [wish], -1), options=[(0, 8, 1, 0), (1, 8, 2, 0)]) == [{1}]
     assert placed((1, 0, terms, [wish], -1), options=[(0, 8, 1, 0)]) == [None]
 
@@ -284,7 +297,7 @@ def test_prefer_no_schedule_taint_is_tolerated_last(heeded):
     assert placed(pod, options=[first, second], slow=([0], [0]), wishes=heeded) == [{1}]
     assert placed(pod, options=[first], slow=([0], [0]), wishes=heeded) == [0]
     # Other preferences are relaxed first.
-    picky = (1, 0, [], [Wish("node", "zone", 0)], -1)
+    picky = (1, 0, [], [PlacementConstraint("node", "zone", 0)], -1)
     assert placed(picky, options=[first, second], slow=([0], [0]), wishes=heeded) == [{1}]
 
 
@@ -297,11 +310,11 @@ def test_prefer_no_schedule_is_not_tolerated_unless_a_pool_has_it():
 
 def test_node_is_avoided_after_prefer_no_schedule_taint_is_added():
     problem = cluster([(1, 0, [], [], -1)], [(0, 4, 1, 0), (0, 4, 1, 1)], [(0, 4, True)], slow=([], [0]), easy=[0])
-    state, fits, trials = parts_of(problem)
+    state, fits, trials = make_simulator_parts(problem)
 
     def found():
         scene = trials.build_input(np.array([0]), np.full(1, PENDING, dtype=np.int8), np.ones(2, dtype=np.bool_))
-        return answer(trials.place(scene))
+        return as_reference_result(trials.place(scene))
 
     assert found() == ({0: 0}, [])
     state.update_node(0, taints=(Taint("old", effect="PreferNoSchedule"),))
@@ -310,7 +323,7 @@ def test_node_is_avoided_after_prefer_no_schedule_taint_is_added():
 
 
 def test_pod_with_affinity_is_retried_after_its_target_is_placed():
-    large, small = (3, 0, [Wish("near", "host", 2)], [], -1), (1, 2, [], [], -1)
+    large, small = (3, 0, [PlacementConstraint("near", "host", 2)], [], -1), (1, 2, [], [], -1)
     assert placed(large, small, options=[(0, 0, 1, 0)], free=4) == [0, 0]
 
 
@@ -320,10 +333,10 @@ def test_removal_simulation_respects_host_ports(monkeypatch):
 
     def without_the_first(**told):
         monkeypatch.setitem(globals(), "spec_of", lambda *given: replace(said(*given), **told))
-        trials = trials_of(problem)
+        trials = make_simulator(problem)
         scene = trials.build_input(np.arange(2), np.full(2, MOVING, dtype=np.int8), np.ones(1, dtype=np.bool_))
         # Run twice to check that a simulation leaves no state behind.
-        found = [answer(trials.simulate_removal(scene, np.array([0]), np.array([0]))) for _ in range(2)]
+        found = [as_reference_result(trials.simulate_removal(scene, np.array([0]), np.array([0]))) for _ in range(2)]
         assert found[0] == found[1]
         return found[0]
 

@@ -32,7 +32,7 @@ FAILED = POD_PHASES.index(PodPhase.FAILED)
 CPU_AT_60 = MetricSpec("Resource", "Utilization", 60, "cpu")
 
 
-class Workloads:
+class FakeScale:
     """A ScalePort for workloads whose pods the test creates and ends."""
 
     def __init__(self, *replicas: int) -> None:
@@ -59,7 +59,7 @@ class Workloads:
         self.wanted[owner] = replicas
 
 
-class Metrics:
+class FakeMetrics:
     """A MetricsPort that reports `used[row]` for every resource and container. None means no sample."""
 
     window_ns = 15 * S
@@ -94,14 +94,14 @@ class Metrics:
         return NEVER if self.steady else now_ns
 
 
-class Bench:
+class Harness:
     """A cluster with workloads and one HorizontalScaler, stepped by the test."""
 
     def __init__(self, hpas, replicas, compiled, steady=False, targets=None, **options):
         self.clock = VirtualClock()
         self.state = ClusterState(SCHEMA, clock=self.clock)
         self.state.add_nodes(["n"], SCHEMA.vector({"cpu": 10**9, "memory": 2**60, "pods": 10**6})[:, None])
-        self.scale, self.metrics, self.sink = Workloads(*replicas), Metrics(steady), EventLog()
+        self.scale, self.metrics, self.sink = FakeScale(*replicas), FakeMetrics(steady), EventLog()
         targets = range(len(hpas)) if targets is None else targets
         workloads = [
             ScaledWorkload(f"a{n}", f"w{w}", hpa) for n, (w, hpa) in enumerate(zip(targets, hpas, strict=True))
@@ -126,9 +126,9 @@ class Bench:
 
     def sync(self):
         self.scaler.run_once(self.clock.now())
-        return self.told()
+        return self.status()
 
-    def told(self):
+    def status(self):
         verdict = self.scaler.verdict
         names = [one.name for one in self.scaler.autoscalers]
         conditions = [{k: (c.status, c.reason) for k, c in self.scaler.conditions(n).items()} for n in names]
@@ -179,7 +179,7 @@ def autoscalers(draw):
     )  # fmt: skip
 
 
-ACTS = st.lists(
+ACTIONS = st.lists(
     st.one_of(
         st.tuples(
             st.just("pod"), st.integers(0, 2), st.sampled_from([0, 40]), st.booleans(), st.sampled_from([500, 0])
@@ -197,7 +197,7 @@ ACTS = st.lists(
 )
 
 
-def act(bench: Bench, step) -> None:
+def apply_action(bench: Harness, step) -> None:
     kind, *given = step
     rows = [row for row, _ in bench.scale.rows if bench.state.pod_alive[row] and bench.state.pod_node[row] >= 0]
     if kind == "pod":
@@ -239,18 +239,18 @@ def without_cpu_request(*more_metrics):
 @without_cpu_request()
 @without_cpu_request(MetricSpec("Resource", "Utilization", 1, "memory"))
 @settings(max_examples=examples(60), deadline=None, suppress_health_check=[HealthCheck.too_slow])
-@given(st.lists(autoscalers(), min_size=3, max_size=3), st.booleans(), ACTS)
+@given(st.lists(autoscalers(), min_size=3, max_size=3), st.booleans(), ACTIONS)
 def test_compiled_sync_matches_scalar_rule(hpas, shared, acts):
     """Compare proposals, conditions, written replicas and the steady flag over random histories."""
     targets = [0, 1, 1] if shared else [0, 1, 2]
-    one, two = (Bench(hpas, [3, 2, 4], compiled, targets=targets) for compiled in (True, False))
+    one, two = (Harness(hpas, [3, 2, 4], compiled, targets=targets) for compiled in (True, False))
     for owner in (0, 0, 0, 1, 1, 2):
         for bench in (one, two):
-            act(bench, ("pod", owner, 0, True, 500))
+            apply_action(bench, ("pod", owner, 0, True, 500))
     assert one.sync() == two.sync()
     for step in acts:
-        act(one, step)
-        act(two, step)
+        apply_action(one, step)
+        apply_action(two, step)
         if step[0] == "wait":
             assert one.sync() == two.sync()
     assert {n: c.tolist() for n, c in one.sink.columns("scaling").items() if n != "utilization_percent"} == {
@@ -271,7 +271,7 @@ def hpa(most=20, least=1, metrics=(CPU_AT_60,), up=None, down=None):
     return HorizontalPodAutoscaler(most, least, tuple(metrics), behavior)
 
 
-def old_pods(bench, count, used):
+def add_old_pods(bench, count, used):
     """Pods that started long ago."""
     rows = [bench.pod(0) for _ in range(count)]
     bench.clock.advance(3600)
@@ -279,7 +279,7 @@ def old_pods(bench, count, used):
     bench.scale.wanted[0] = count
 
 
-def keep(bench, used):
+def reconcile_pods(bench, used):
     """Create pods up to the desired count, as a controller would, and set the usage of each."""
     missing = bench.scale.wanted[0] - len(bench.scale.rows)
     for _ in range(missing):
@@ -288,8 +288,8 @@ def keep(bench, used):
 
 
 def test_scale_up_is_limited_to_double_or_four(compiled):
-    bench = Bench([hpa(most=30)], [2], compiled)
-    old_pods(bench, 2, 3000)  # 600 %: ten times as many
+    bench = Harness([hpa(most=30)], [2], compiled)
+    add_old_pods(bench, 2, 3000)  # 600 %: ten times as many
     wanted = []
     for _ in range(4):  # no new pod exists yet, so the first recommendation still applies
         bench.sync()
@@ -299,19 +299,19 @@ def test_scale_up_is_limited_to_double_or_four(compiled):
 
 
 def test_hpa_reads_requests_with_pod_level_resources_disabled(compiled):
-    bench = Bench([hpa()], [2], compiled, config=HpaConfig(pod_level_resources=False))
-    old_pods(bench, 2, 600)
+    bench = Harness([hpa()], [2], compiled, config=HpaConfig(pod_level_resources=False))
+    add_old_pods(bench, 2, 600)
     bench.sync()
     assert bench.scale.wanted == [4]
 
 
 def test_scale_down_waits_for_stabilization_window(compiled):
-    bench = Bench([hpa(most=4)], [2], compiled)
-    old_pods(bench, 2, 3000)  # 600 %: ten times as many
+    bench = Harness([hpa(most=4)], [2], compiled)
+    add_old_pods(bench, 2, 3000)  # 600 %: ten times as many
     bench.sync()
     assert bench.scale.wanted == [4]
     assert bench.scaler.conditions("a0")["ScalingLimited"].reason == "TooManyReplicas"
-    keep(bench, 0)
+    reconcile_pods(bench, 0)
     for seconds in range(15, 301, 15):
         bench.clock.advance(15)
         bench.sync()
@@ -328,21 +328,21 @@ def test_scale_down_waits_for_stabilization_window(compiled):
 
 def test_scaling_policy_limits_change_per_period(compiled):
     two_a_minute = ScalingRules(policies=(ScalingPolicy("Pods", 2, 60),))
-    bench = Bench([hpa(most=50, up=two_a_minute)], [2], compiled)
-    old_pods(bench, 2, 3000)
+    bench = Harness([hpa(most=50, up=two_a_minute)], [2], compiled)
+    add_old_pods(bench, 2, 3000)
     wanted = []
     for _ in range(9):
         bench.sync()
         wanted.append(bench.scale.wanted[0])
-        keep(bench, 3000)
+        reconcile_pods(bench, 3000)
         bench.clock.advance(15)
     # A change expires after exactly 60 s. New pods are assumed to use nothing.
     assert wanted == [4, 4, 4, 4, 6, 6, 6, 6, 8]
 
 
 def test_new_pods_count_only_after_ready_for_a_metric_window(compiled):
-    bench = Bench([hpa()], [2], compiled)
-    old_pods(bench, 2, 300)
+    bench = Harness([hpa()], [2], compiled)
+    add_old_pods(bench, 2, 300)
     young = bench.pod(0, startup_s=20)
     bench.metrics.used[young] = 5000
     bench.clock.advance(30)  # ready for 10 s: its sample began before
@@ -352,11 +352,11 @@ def test_new_pods_count_only_after_ready_for_a_metric_window(compiled):
 
 
 def test_max_replicas_sets_scaling_limited_condition(compiled):
-    bench = Bench([hpa(most=4)], [3], compiled)
-    old_pods(bench, 3, 5000)
+    bench = Harness([hpa(most=4)], [3], compiled)
+    add_old_pods(bench, 3, 5000)
     for _ in range(3):
         bench.sync()
-        keep(bench, 5000)
+        reconcile_pods(bench, 5000)
         bench.clock.advance(400)
     conditions = bench.scaler.conditions("a0")
     assert (conditions["ScalingLimited"].status, conditions["ScalingLimited"].reason) == ("True", "TooManyReplicas")
@@ -364,8 +364,8 @@ def test_max_replicas_sets_scaling_limited_condition(compiled):
 
 
 def test_two_autoscalers_on_one_workload_are_both_inactive(compiled):
-    bench = Bench([hpa(), hpa()], [3], compiled, targets=[0, 0])
-    old_pods(bench, 3, 5000)
+    bench = Harness([hpa(), hpa()], [3], compiled, targets=[0, 0])
+    add_old_pods(bench, 3, 5000)
     bench.sync()
     assert bench.scale.wanted == [3]
     for name in ("a0", "a1"):
@@ -373,8 +373,8 @@ def test_two_autoscalers_on_one_workload_are_both_inactive(compiled):
 
 
 def test_failed_scale_update_is_reported_and_retried(compiled):
-    bench = Bench([hpa(up=ScalingRules(0))], [3], compiled)
-    old_pods(bench, 3, 1000)
+    bench = Harness([hpa(up=ScalingRules(0))], [3], compiled)
+    add_old_pods(bench, 3, 1000)
     write = bench.scale.scale
 
     def refuse(owner, replicas):
@@ -392,8 +392,8 @@ def test_failed_scale_update_is_reported_and_retried(compiled):
 
 def test_unknown_target_and_duplicate_name_raise():
     with pytest.raises(UnknownName, match="unknown workload 'w7'; did you mean"):
-        Bench([hpa()], [1], False, targets=[7])
-    bench = Bench([hpa()], [1], False)
+        Harness([hpa()], [1], False, targets=[7])
+    bench = Harness([hpa()], [1], False)
     twice = [ScaledWorkload("a", "w0", hpa())] * 2
     with pytest.raises(InputError, match="two autoscalers are named 'a'"):
         HorizontalScaler(bench.state, bench.scale, bench.metrics, bench.sink, twice, compiled=False)
@@ -402,11 +402,11 @@ def test_unknown_target_and_duplicate_name_raise():
 # -- skipped syncs -----------------------------------------------------------------------
 
 
-def live(bench, until_s, changes, steady):
+def run_timeline(bench, until_s, changes, steady):
     """Run the scaler as the calendar would. `changes` maps (second, "before" or "after" the sync) to a callback."""
     bench.metrics.steady = steady
     bench.scaler._ticks.next_ns = bench.clock.now()
-    start, syncs, told = bench.clock.now() // S, 0, []
+    start, syncs, replicas = bench.clock.now() // S, 0, []
     for second in range(start, start + until_s):
         bench.clock.sleep_until(second * S)
         for when in ("before", "after"):
@@ -423,8 +423,8 @@ def live(bench, until_s, changes, steady):
                 if at is not None and at <= second * S:
                     syncs += 1
                     bench.scaler.run_once(second * S)
-        told.append((second - start, bench.scale.wanted[0]))
-    return syncs, told, bench.sink.columns("scaling")["time_ns"].tolist()
+        replicas.append((second - start, bench.scale.wanted[0]))
+    return syncs, replicas, bench.sink.columns("scaling")["time_ns"].tolist()
 
 
 @settings(max_examples=at_least(12), deadline=None)
@@ -446,9 +446,9 @@ def test_skipping_syncs_does_not_change_results(uses, with_behavior):
     runs = []
     for steady in (True, False):
         rules = ScalingRules(30, policies=(ScalingPolicy("Pods", 1, 60),)) if with_behavior else None
-        bench = Bench([hpa(up=rules)], [3], compiled=False)
-        old_pods(bench, 3, 300)
-        runs.append(live(bench, 1600, {at: change(used) for at, used in uses.items()}, steady))
+        bench = Harness([hpa(up=rules)], [3], compiled=False)
+        add_old_pods(bench, 3, 300)
+        runs.append(run_timeline(bench, 1600, {at: change(used) for at, used in uses.items()}, steady))
     (left_out, *quiet), (all_made, *busy) = runs
     assert quiet == busy
     assert all_made == 107
@@ -456,9 +456,9 @@ def test_skipping_syncs_does_not_change_results(uses, with_behavior):
 
 
 def test_steady_cluster_syncs_only_once(compiled):
-    bench = Bench([hpa()], [3], compiled, steady=True)
-    old_pods(bench, 3, 300)
-    syncs, told, _ = live(bench, 1600, {}, steady=True)
+    bench = Harness([hpa()], [3], compiled, steady=True)
+    add_old_pods(bench, 3, 300)
+    syncs, replicas, _ = run_timeline(bench, 1600, {}, steady=True)
     assert syncs == 1
-    assert told[-1] == (1599, 3)
+    assert replicas[-1] == (1599, 3)
     assert bench.scaler.next_ns(bench.clock.now()) is None

@@ -28,12 +28,12 @@ from k8slab.simulation.health.specs import DisruptionBudget, Health
 from k8slab.state import ClusterState
 
 CLUSTER = k8slab.Cluster.synthetic(nodes=6, seed=0)
-FAT = {"cpu": "4", "memory": "8Gi"}
+OVERSIZED = {"cpu": "4", "memory": "8Gi"}
 HOUR = 3600 * SECOND_NS
 
 
 def simulated(mode="recreate", until="1d", replicas=4, health=None, faults=(), usage=None, **options):
-    web = Deployment("web", FAT, replicas=replicas, usage=usage or Usage(cpu=0.1, memory=0.2))
+    web = Deployment("web", OVERSIZED, replicas=replicas, usage=usage or Usage(cpu=0.1, memory=0.2))
     run = k8slab.Simulation(
         CLUSTER, web, autoscalers=[VerticalAutoscaler("web", mode, **options)], health=health, faults=faults
     ).run(until)
@@ -74,8 +74,8 @@ def test_recreate_mode_lowers_oversized_requests():
 
 
 def test_recreate_mode_evicts_at_most_half_of_replicas():
-    told = simulated(replicas=5).frames.right_sizing.groupby("time_ns").size()
-    assert told.tolist()[:3] == [2, 2, 1]
+    actions = simulated(replicas=5).frames.right_sizing.groupby("time_ns").size()
+    assert actions.tolist()[:3] == [2, 2, 1]
 
 
 def test_in_place_mode_resizes_without_eviction():
@@ -188,7 +188,7 @@ def test_timely_resize_prevents_oom_kill():
 
 
 def test_hpa_utilization_uses_resized_requests():
-    web = Deployment("web", FAT, replicas=4, usage=Usage(cpu=0.1))
+    web = Deployment("web", OVERSIZED, replicas=4, usage=Usage(cpu=0.1))
     scaler = HorizontalAutoscaler("web", 4, 8, [Metric(utilization=99)])
     run = k8slab.Simulation(CLUSTER, web, autoscalers=[scaler, VerticalAutoscaler("web", "in-place")]).run("1h")
     seen = run.frames.autoscaling["value"].dropna()
@@ -198,7 +198,7 @@ def test_hpa_utilization_uses_resized_requests():
 
 def test_workload_without_samples_keeps_its_requests():
     queue = Metric(kind="External", name="queue", average=10, source=lambda now_ns: 40 if now_ns >= HOUR else 0)
-    web = Deployment("web", FAT, replicas=0, usage=Usage(cpu=0.1))
+    web = Deployment("web", OVERSIZED, replicas=0, usage=Usage(cpu=0.1))
     for mode in ("initial", "recreate", "in-place"):
         scalers = [HorizontalAutoscaler("web", 0, 8, [queue]), VerticalAutoscaler("web", mode)]
         pods = k8slab.Simulation(CLUSTER, web, autoscalers=scalers).run("61m").frames.pods
@@ -207,22 +207,22 @@ def test_workload_without_samples_keeps_its_requests():
 
 def test_resize_does_not_rewrite_past_utilization():
     run = simulated("in-place", until="4h", usage=Usage(cpu=0.1, memory=0.1))
-    told, pods = run.frames.right_sizing, run.frames.pods
-    assert sorted(told["pod"]) == sorted(pods["pod"])
-    assert set(told["cpu_milli_before"]) == {4000}
-    assert sorted(told["cpu_milli"]) == sorted(pods["cpu_milli"])
+    actions, pods = run.frames.right_sizing, run.frames.pods
+    assert sorted(actions["pod"]) == sorted(pods["pod"])
+    assert set(actions["cpu_milli_before"]) == {4000}
+    assert sorted(actions["cpu_milli"]) == sorted(pods["cpu_milli"])
     cores = run._world.state.allocatable[0].sum()
     asked, over = run.frames.utilization["cpu_requested_percent"], 100 * pods["cpu_milli"].sum() / cores
     assert asked.iloc[0] == pytest.approx(100 * 16_000 / cores)
     assert asked.iloc[-1] == pytest.approx(over)
-    share = told["time_ns"] / (4 * HOUR)
-    mean = 100 * (told["cpu_milli_before"] * share + told["cpu_milli"] * (1 - share)).sum() / cores
+    share = actions["time_ns"] / (4 * HOUR)
+    mean = 100 * (actions["cpu_milli_before"] * share + actions["cpu_milli"] * (1 - share)).sum() / cores
     assert run.metrics["cpu_requested_mean"][0] == pytest.approx(mean)
     by_node = run.frames.nodes["cpu_requested_percent"] * run._world.state.allocatable[0]
     assert by_node.sum() / cores == pytest.approx(mean)
 
 
-def of_a_busy_one(mode, until, **rules):
+def simulate_busy_deployment(mode, until, **rules):
     """Four pods of 500m that share a load of 8 cores."""
     web = Deployment("web", {"cpu": "500m", "memory": "1Gi"}, replicas=4, load=Load(cpu=8))
     scaler = VerticalAutoscaler("web", mode)
@@ -230,7 +230,7 @@ def of_a_busy_one(mode, until, **rules):
 
 
 def test_resize_respects_quota():
-    run = of_a_busy_one("in-place", "1h", quotas=[Quota(hard={"requests.cpu": 4})])
+    run = simulate_busy_deployment("in-place", "1h", quotas=[Quota(hard={"requests.cpu": 4})])
     asked = sorted(alive(run)["cpu_milli"])
     assert asked[:3] == [500] * 3
     assert 2000 < asked[3] <= 2500
@@ -241,7 +241,7 @@ def test_resize_respects_quota():
 @pytest.mark.parametrize("mode", ["initial", "in-place"])
 def test_rejected_pod_is_admitted_after_requests_shrink(mode):
     """Two of three 4-core pods fit the quota. The other workload's pod fits only after those two are resized."""
-    parts = [Deployment("web", FAT, replicas=3, usage=Usage(cpu=0.1)), Deployment("api", FAT, replicas=1)]
+    parts = [Deployment("web", OVERSIZED, replicas=3, usage=Usage(cpu=0.1)), Deployment("api", OVERSIZED, replicas=1)]
     quotas = Namespace(quotas=[Quota(hard={"requests.cpu": 10})])
     scaler = VerticalAutoscaler("web", mode)
     run = k8slab.Simulation(CLUSTER, parts, autoscalers=[scaler], namespaces=[quotas]).run("6h")
@@ -260,7 +260,7 @@ def test_rejected_pod_is_admitted_after_requests_shrink(mode):
     ],
 )
 def test_recommendations_stay_within_limit_ranges(mode, limits, asked):
-    run = of_a_busy_one(mode, "2h", limits=[LimitRange(**limits)])
+    run = simulate_busy_deployment(mode, "2h", limits=[LimitRange(**limits)])
     assert alive(run)["cpu_milli"].tolist() == [asked] * 4
     assert not len(run.frames.events)
 
@@ -270,11 +270,11 @@ def test_resizing_class_representative_does_not_corrupt_score_index():
     state = ClusterState()
     state.add_nodes(["a"], [[2000], [10], [10]])
     pods = state.add_pods(["p", "q", "r"], [[1000, 1, 1]] * 3)
-    player = IndexedPlacer(policy("most-allocated"), state)
-    state.bind(pods[:1], player.place(pods[:1]))
+    placer = IndexedPlacer(policy("most-allocated"), state)
+    state.bind(pods[:1], placer.place(pods[:1]))
     state.update_pod(0, request=[100, 1, 1])
     state.add_nodes(["b"], [[1500], [10], [10]])
-    rows = player.place(pods[1:])
+    rows = placer.place(pods[1:])
     assert rows.tolist() == Placer(policy("most-allocated"), state).place(pods[1:]).tolist() == [1, 0]
     state.bind(pods[1:], rows)
 

@@ -17,7 +17,7 @@ from tests.support.strategies import examples
 MINUTE, DAY = 60 * 10**9, 24 * 3600 * 10**9
 
 
-class Naive:
+class ReferenceRecommender:
     """One histogram per workload and one peak per pod, following upstream's ContainerState."""
 
     def __init__(self, workloads: int, pods: int) -> None:
@@ -65,7 +65,7 @@ class Naive:
         return [recommend(*each) for each in zip(self.cpu, self.memory, histories, strict=True)]
 
 
-def told(naive: Naive) -> list[list[int]]:
+def recommendation_columns(naive: ReferenceRecommender) -> list[list[int]]:
     found = naive.recommend()
     return [
         [getattr(getattr(one, part), key) for one in found]
@@ -88,7 +88,7 @@ samples = st.lists(
 @settings(max_examples=examples(150), deadline=None)
 @given(samples)
 def test_recommender_matches_scalar_rule(given_samples):
-    fast, slow = VerticalRecommender(3, 3), Naive(3, 3)
+    fast, slow = VerticalRecommender(3, 3), ReferenceRecommender(3, 3)
     clock = 0
     for kind, w, value, at in given_samples:
         clock = max(clock, at)
@@ -103,13 +103,13 @@ def test_recommender_matches_scalar_rule(given_samples):
             fast.add_oom(one, one, np.array([int(value)]), when)
             slow.add_oom(w, w, int(value), at)
     found = fast.recommend()
-    assert [one.tolist() for one in vars(found).values()] == told(slow)
+    assert [one.tolist() for one in vars(found).values()] == recommendation_columns(slow)
     check_frame("recommendations", found.to_frame(["a", "b", "c"]))
 
 
 def test_batched_samples_match_sequential_samples():
     rng = np.random.default_rng(0)
-    fast, slow = VerticalRecommender(20, 20), Naive(20, 20)
+    fast, slow = VerticalRecommender(20, 20), ReferenceRecommender(20, 20)
     workload = rng.integers(20, size=4000)
     at = np.sort(rng.integers(0, 5 * DAY, size=4000))
     cores, memory = rng.gamma(2.0, 0.3, 4000), np.floor(rng.gamma(3.0, 2e8, 4000))
@@ -118,7 +118,7 @@ def test_batched_samples_match_sequential_samples():
     for w, c, m, t in zip(workload.tolist(), cores.tolist(), memory.tolist(), at.tolist(), strict=True):
         slow.add_cpu(w, c, t)
         slow.add_memory(w, w, m, t)
-    assert [one.tolist() for one in vars(fast.recommend()).values()] == told(slow)
+    assert [one.tolist() for one in vars(fast.recommend()).values()] == recommendation_columns(slow)
 
 
 def test_oom_kill_raises_target_unless_it_is_old():

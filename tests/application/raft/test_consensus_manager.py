@@ -15,7 +15,7 @@ from k8slab.domain.raft.errors import ForeignMessage, MemberStopped
 from k8slab.errors import InputError
 
 
-class Wire:
+class QueueTransport:
     """A transport for several managers in one thread."""
 
     def __init__(self, names, **options):
@@ -42,7 +42,7 @@ class Wire:
 
 
 def test_entries_are_applied_once_and_in_order_on_every_member():
-    wire = Wire("abc", seed=3)
+    wire = QueueTransport("abc", seed=3)
     leader = wire.leader()
     for number in range(5):
         assert leader.append_log_entry({"intent": number})
@@ -67,7 +67,7 @@ def test_manager_restarts_from_its_store():
     assert seen == [{"op": "bind"}, {"op": "scale"}]
 
 
-class Full(MemoryLogStore):
+class FailingStore(MemoryLogStore):
     """A store that raises ENOSPC after `writes` writes."""
 
     def __init__(self, writes):
@@ -82,7 +82,7 @@ class Full(MemoryLogStore):
 
 
 def test_store_failure_stops_manager_with_reason():
-    manager = ConsensusManager("n", store=Full(writes=3))
+    manager = ConsensusManager("n", store=FailingStore(writes=3))
     manager.start_consensus_protocol()
     assert manager.append_log_entry({"number": 0})
     with pytest.raises(MemberStopped, match="'n' stopped: its store failed: OSError"):
@@ -105,7 +105,7 @@ def test_messages_from_other_cluster_or_non_member_are_rejected():
 
 def test_send_and_transport_are_mutually_exclusive():
     with pytest.raises(InputError, match="send and transport are mutually exclusive"):
-        ConsensusManager("n", send=print, transport=Wire("a"))
+        ConsensusManager("n", send=print, transport=QueueTransport("a"))
 
 
 def test_slow_store_failure_stops_member_without_deadlock():
@@ -116,19 +116,19 @@ def test_slow_store_failure_stops_member_without_deadlock():
 
     manager = ConsensusManager("a", peers=["b", "c"], store=Full())
     manager.start_consensus_protocol()
-    said = []
+    errors = []
 
     def elect():
         try:
             manager.conduct_election()
         except MemberStopped as stopped:
-            said.append(str(stopped))
+            errors.append(str(stopped))
 
     election = threading.Thread(target=elect, daemon=True)
     election.start()
     election.join(10)
-    assert said
-    assert "disk full" in said[0]
+    assert errors
+    assert "disk full" in errors[0]
 
 
 def test_apply_failure_stops_manager_with_reason(caplog):

@@ -13,14 +13,14 @@ from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure.clocks import VirtualClock
 
 
-class Loop:
+class FakeController:
     """A controller that is due at the given times and records its runs."""
 
-    def __init__(self, name: str, rank: int, due: list[int], told: list[tuple[int, str]]) -> None:
+    def __init__(self, name: str, rank: int, due: list[int], calls: list[tuple[int, str]]) -> None:
         self.name = name
         self.rank = rank
         self.due = due
-        self._told = told
+        self._told = calls
 
     def next_ns(self, now_ns: int) -> int | None:
         return self.due[0] if self.due else None
@@ -31,19 +31,19 @@ class Loop:
 
 
 def test_controllers_run_by_time_then_rank_then_name():
-    told: list[tuple[int, str]] = []
+    calls: list[tuple[int, str]] = []
     loops = [
-        Loop("scheduler", Rank.SCHEDULING, [5, 7], told),
-        Loop("pods", Rank.PODS, [5], told),
-        Loop("b", Rank.HEALTH, [0, 5], told),
-        Loop("a", Rank.HEALTH, [5, 30], told),
+        FakeController("scheduler", Rank.SCHEDULING, [5, 7], calls),
+        FakeController("pods", Rank.PODS, [5], calls),
+        FakeController("b", Rank.HEALTH, [0, 5], calls),
+        FakeController("a", Rank.HEALTH, [5, 30], calls),
     ]
     clock = VirtualClock()
     seen: list[int] = []
     calendar = Calendar(clock, loops)
     assert calendar.next_ns() == 0
     calendar.run_until(20, on_step=seen.append)
-    assert told == [(0, "b"), (5, "pods"), (5, "a"), (5, "b"), (5, "scheduler"), (7, "scheduler")]
+    assert calls == [(0, "b"), (5, "pods"), (5, "a"), (5, "b"), (5, "scheduler"), (7, "scheduler")]
     assert seen == [0, 5, 7]
     assert clock.now() == 20
     assert calendar.next_ns() == 30
@@ -52,21 +52,21 @@ def test_controllers_run_by_time_then_rank_then_name():
 
 
 def test_controller_woken_by_later_rank_runs_in_same_time_step():
-    told: list[tuple[int, str]] = []
-    first = Loop("first", Rank.PODS, [], told)
+    calls: list[tuple[int, str]] = []
+    first = FakeController("first", Rank.PODS, [], calls)
 
-    class Waker(Loop):
+    class Waker(FakeController):
         def run_once(self, now_ns: int) -> None:
             super().run_once(now_ns)
             first.due.append(now_ns)
 
-    calendar = Calendar(VirtualClock(), [first, Waker("waker", Rank.SCHEDULING, [3], told)])
+    calendar = Calendar(VirtualClock(), [first, Waker("waker", Rank.SCHEDULING, [3], calls)])
     calendar.run_until(3)
-    assert told == [(3, "waker"), (3, "first")]
+    assert calls == [(3, "waker"), (3, "first")]
 
 
 def test_endless_triggering_raises_with_controller_names():
-    class Restless(Loop):
+    class Restless(FakeController):
         def next_ns(self, now_ns: int) -> int | None:
             return now_ns
 
@@ -80,11 +80,11 @@ def test_endless_triggering_raises_with_controller_names():
 
 def test_past_time_and_duplicate_name_raise():
     clock = VirtualClock(start_ns=10)
-    calendar = Calendar(clock, [Loop("a", Rank.HEALTH, [], [])])
+    calendar = Calendar(clock, [FakeController("a", Rank.HEALTH, [], [])])
     with pytest.raises(InputError, match="cannot run until 9 ns: the clock is already at 10 ns"):
         calendar.run_until(9)
     with pytest.raises(StateConflict, match="two controllers are named 'a'"):
-        calendar.add(Loop("a", Rank.PODS, [], []))
+        calendar.add(FakeController("a", Rank.PODS, [], []))
 
 
 def test_missed_ticks_are_skipped():
@@ -100,8 +100,8 @@ def test_missed_ticks_are_skipped():
 
 
 def test_random_stream_depends_only_on_seed_and_name():
-    ask = Streams(3)
-    drawn = {name: ask.generator(name).random(3).tolist() for name in ("faults", "arrivals")}
+    streams = Streams(3)
+    drawn = {name: streams.generator(name).random(3).tolist() for name in ("faults", "arrivals")}
     other = Streams(3)
     other.generator("one more subsystem").random(100)
     assert other.generator("arrivals").random(3).tolist() == drawn["arrivals"]

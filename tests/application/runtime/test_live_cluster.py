@@ -32,7 +32,7 @@ def orchestrator(clock):
         assert_accounts_balance(made.pods, made.nodes)
 
 
-def live(orchestrator, clock, seconds, each=None):
+def advance(orchestrator, clock, seconds, each=None):
     for _ in range(seconds // 5):
         clock.advance(5)
         if each is not None:
@@ -67,7 +67,7 @@ def test_deployment_pods_match_template(orchestrator, clock):
     assert made == replace(template, **own, created_at=from_ns(clock.now()))
     # Usage at a quarter of the limit does not trigger the threshold autoscaler.
     orchestrator.configure_autoscaling(AutoScalingConfig("a", "web", "default", max_replicas=5))
-    live(orchestrator, clock, 600)
+    advance(orchestrator, clock, 600)
     assert len(running(orchestrator)) == 2
 
 
@@ -82,15 +82,15 @@ def test_hpa_follows_reported_usage(orchestrator, clock):
 
         return each
 
-    live(orchestrator, clock, 900, report(1.0))
+    advance(orchestrator, clock, 900, report(1.0))
     assert len(running(orchestrator)) == 8
     limited = orchestrator.autoscaler_conditions("web")["ScalingLimited"]
     assert (limited.status, limited.reason) == ("True", "TooManyReplicas")
-    live(orchestrator, clock, 200, report(0.1))
+    advance(orchestrator, clock, 200, report(0.1))
     assert len(running(orchestrator)) == 8  # within the 5-minute stabilization window
-    live(orchestrator, clock, 400, report(0.1))
+    advance(orchestrator, clock, 400, report(0.1))
     assert len(running(orchestrator)) == 2
-    live(orchestrator, clock, 120)  # without metrics, the autoscaler does nothing
+    advance(orchestrator, clock, 120)  # without metrics, the autoscaler does nothing
     assert orchestrator.autoscaler_conditions("web")["ScalingActive"].reason == "FailedGetResourceMetric"
     assert len(running(orchestrator)) == 2
 
@@ -98,11 +98,11 @@ def test_hpa_follows_reported_usage(orchestrator, clock):
 def test_hpa_recovers_when_metrics_arrive_late(orchestrator, clock):
     orchestrator.deploy("web", pod("template", cpu_request=1.0), 2)
     orchestrator.autoscale("web", HPA)
-    live(orchestrator, clock, 600)  # no metrics
+    advance(orchestrator, clock, 600)  # no metrics
     assert orchestrator.autoscaler_conditions("web")["ScalingActive"].reason == "FailedGetResourceMetric"
     for one in running(orchestrator):
         orchestrator.metrics.report_usage(one, cpu=1.0, memory=100)
-    live(orchestrator, clock, 15)
+    advance(orchestrator, clock, 15)
     assert len(running(orchestrator)) == 4
 
 
@@ -116,7 +116,7 @@ def test_hpa_can_be_replaced_and_removed(orchestrator, clock):
     less, more = replace(HPA, max_replicas=5), replace(HPA, max_replicas=6)
     for hpa, pods in ((HPA, 8), (HPA, 8), (less, 5), (None, 5), (more, 6)):
         orchestrator.autoscale("web", hpa)
-        live(orchestrator, clock, 300, report)
+        advance(orchestrator, clock, 300, report)
         assert len(running(orchestrator)) == pods
     orchestrator.autoscale("web", None)
     orchestrator.autoscale("web", None)
@@ -132,14 +132,14 @@ def test_eviction_charges_budget_and_pod_is_replaced_or_requeued(orchestrator, c
     assert not orchestrator.evict("web-1")
     orchestrator.step()
     assert "web-3" in running(orchestrator)  # replaced immediately
-    live(orchestrator, clock, 30)
+    advance(orchestrator, clock, 30)
     assert running(orchestrator) == ["web-1", "web-2", "web-3"]
     assert orchestrator.evict("web-1")
     refused = [event for event in orchestrator.get_healing_events() if not event.success]
     assert [(event.pod_id, event.action_taken) for event in refused] == [("web-1", "refuse")]
     orchestrator.schedule_pod(pod("bare"))
     assert orchestrator.evict("bare", "test")
-    live(orchestrator, clock, 30)
+    advance(orchestrator, clock, 30)
     assert orchestrator.get_pod_status("bare").phase is PodPhase.RUNNING  # requeued and scheduled again
 
 
@@ -151,7 +151,7 @@ def test_drain_waits_for_budget_and_completes(orchestrator, clock):
     orchestrator.drain(host)
     orchestrator.step()
     assert orchestrator.get_node_status(host).state is NodeState.CORDONED
-    live(orchestrator, clock, 120)
+    advance(orchestrator, clock, 120)
     assert orchestrator.get_node_status(host).pods == []
     assert len(running(orchestrator)) == 3
     orchestrator.uncordon(host)
@@ -197,7 +197,7 @@ class Broken:
         raise KeyError("a mistake")
 
 
-class Lost(Broken):
+class BrokenSchedule(Broken):
     """A controller whose `next_ns` raises."""
 
     name = "lost"
@@ -209,7 +209,7 @@ class Lost(Broken):
 def test_failing_controller_does_not_block_others(clock, caplog):
     with KubernetesOrchestrator(clock=clock, health=Broken()) as orchestrator:
         orchestrator.add_controller(Broken())
-        orchestrator.add_controller(Lost())
+        orchestrator.add_controller(BrokenSchedule())
         orchestrator.pods.save_pod(pod("late"))
         # A manual step raises the first failure after every controller has run.
         with pytest.raises(KeyError, match="a mistake"):
@@ -217,13 +217,13 @@ def test_failing_controller_does_not_block_others(clock, caplog):
         assert orchestrator.get_pod_status("late").phase is PodPhase.RUNNING
         # In the background, a failed controller is retried after 5 s.
         orchestrator.pods.save_pod(pod("later"))
-        told = []
+        logged = []
         for seconds in (0, 4, 1):
             clock.advance(seconds)
             caplog.clear()
             assert orchestrator._control.run_due() == pytest.approx(5 if seconds != 4 else 1)
-            told.append([record.args[0] for record in caplog.records])
-        assert told == [[], [], ["broken", "lost", "pod-check", "node-check"]]
+            logged.append([record.args[0] for record in caplog.records])
+        assert logged == [[], [], ["broken", "lost", "pod-check", "node-check"]]
         assert orchestrator.get_pod_status("later").phase is PodPhase.RUNNING
 
 

@@ -50,15 +50,17 @@ def simulated_nodes(cluster: Cluster, parts: list, policy: str) -> dict[str, str
     return dict(zip(frame["pod"], frame["node"], strict=True))
 
 
-def test_six_replicas_spread_over_three_zones():
+@pytest.mark.parametrize("preemption", [k8slab.DefaultPreemption(), None])
+def test_six_replicas_spread_over_three_zones(preemption):
+    policy = k8slab.policy("kube-default").with_post_filter(preemption)
     cores, zones = [64, 8, 8], ["a", "b", "c"]
-    live = KubernetesOrchestrator(clock=VirtualClock(), policy="kube-default")
+    live = KubernetesOrchestrator(clock=VirtualClock(), policy=policy)
     save_nodes(live, cores, zones)
     live.deploy("web", pod("web", cpu_request=0.5, memory_request=512), 6)
     live.step()
     web = sim.Deployment("web", {"cpu": "500m", "memory": "512Mi"}, replicas=6)
     assert Counter(live_nodes(live).values()) == {"node-1": 2, "node-2": 2, "node-3": 2}
-    assert live_nodes(live) == simulated_nodes(cluster_of(cores, zones), [web], "kube-default")
+    assert live_nodes(live) == simulated_nodes(cluster_of(cores, zones), [web], policy)
 
 
 @pytest.mark.parametrize("snapshot_every", [3, 1000])

@@ -10,13 +10,13 @@ from k8slab.policies.incremental.service import PlacementService
 from tests.support.orchestrators import Trio
 from tests.support.repositories import PlainNodes, PlainPods, assert_accounts_balance, pod
 
-BEGIN = 1_700_000_000 * 10**9
+START_NS = 1_700_000_000 * 10**9
 BIG = {"cpu_request": 14.0, "memory_request": 100.0}
 
 
 @pytest.fixture
 def clock():
-    return VirtualClock(BEGIN)
+    return VirtualClock(START_NS)
 
 
 @pytest.fixture
@@ -27,20 +27,20 @@ def orchestrator(clock):
         assert_accounts_balance(made.pods, made.nodes)
 
 
-def live(orchestrator, clock, seconds):
+def advance(orchestrator, clock, seconds):
     for _ in range(seconds // 5):
         clock.advance(5)
         orchestrator.step()
 
 
-def where(orchestrator, name):
+def node_and_phase(orchestrator, name):
     found = orchestrator.get_pod_status(name)
     return None if found is None else (found.node_id, found.phase)
 
 
-def told(orchestrator, action="preempt"):
+def healing_actions(orchestrator, action="preempt"):
     rows = [row for row in orchestrator.controller_rows("healing") if row["action"] == action]
-    return [((row["time_ns"] - BEGIN) / 1e9, row["pod"], row["node"], row["reason"]) for row in rows]
+    return [((row["time_ns"] - START_NS) / 1e9, row["pod"], row["node"], row["reason"]) for row in rows]
 
 
 def fill(orchestrator):
@@ -50,20 +50,20 @@ def fill(orchestrator):
 
 def test_preemptor_binds_after_victim_grace_period(orchestrator, clock):
     fill(orchestrator)
-    victim_on = {name: where(orchestrator, name)[0] for name in ("low-0", "low-1", "low-2")}["low-1"]
+    victim_on = {name: node_and_phase(orchestrator, name)[0] for name in ("low-0", "low-1", "low-2")}["low-1"]
     vip = pod("vip", priority=10, **BIG)
     assert not orchestrator.schedule_pod(vip)
     assert (vip.node_id, vip.phase) == ("", PodPhase.PENDING)
-    assert told(orchestrator) == [(0, "low-1", victim_on, "preempted by vip")]
+    assert healing_actions(orchestrator) == [(0, "low-1", victim_on, "preempted by vip")]
     assert [row["event"] for row in orchestrator.controller_rows("events")] == ["Nominated"]
-    live(orchestrator, clock, 25)
-    assert where(orchestrator, "vip") == ("", PodPhase.PENDING)
-    assert where(orchestrator, "low-1") == (victim_on, PodPhase.RUNNING)  # 30 s grace period
+    advance(orchestrator, clock, 25)
+    assert node_and_phase(orchestrator, "vip") == ("", PodPhase.PENDING)
+    assert node_and_phase(orchestrator, "low-1") == (victim_on, PodPhase.RUNNING)  # 30 s grace period
     assert not orchestrator.schedule_pod(pod("vip", priority=10, **BIG))
-    assert len(told(orchestrator)) == 1, "no second preemption while victims are terminating"
-    live(orchestrator, clock, 5)
-    assert where(orchestrator, "vip") == (victim_on, PodPhase.RUNNING)
-    assert where(orchestrator, "low-1") == ("", PodPhase.PENDING)
+    assert len(healing_actions(orchestrator)) == 1, "no second preemption while victims are terminating"
+    advance(orchestrator, clock, 5)
+    assert node_and_phase(orchestrator, "vip") == (victim_on, PodPhase.RUNNING)
+    assert node_and_phase(orchestrator, "low-1") == ("", PodPhase.PENDING)
     assert any(event.pod_id == "low-1" for event in orchestrator.get_healing_events())
 
 
@@ -71,13 +71,13 @@ def test_nominated_capacity_is_reserved_from_lower_priority(orchestrator, clock)
     fill(orchestrator)
     clock.advance(2)
     assert not orchestrator.schedule_pod(pod("vip", priority=10, **BIG))
-    live(orchestrator, clock, 30 - 5)
+    advance(orchestrator, clock, 30 - 5)
     orchestrator.step()
     clock.advance(5)
     # Run only what is due: the victim ends, and the next scheduling pass is 3 s later.
     orchestrator._control.calendar.remove("pending-check")
     orchestrator._control.run_due()
-    assert where(orchestrator, "low-1") == ("", PodPhase.PENDING)
+    assert node_and_phase(orchestrator, "low-1") == ("", PodPhase.PENDING)
     assert not orchestrator.schedule_pod(pod("sly", priority=2, **BIG))
     assert orchestrator.get_pod_status("sly") is None
     assert orchestrator.schedule_pod(pod("vip", priority=10, **BIG))
@@ -88,7 +88,7 @@ def test_no_preemption_for_equal_priority_or_oversized_pod(orchestrator):
     for name, priority, cpu in (("equal", 1, 14.0), ("huge", 10, 15.5)):
         assert not orchestrator.schedule_pod(pod(name, priority=priority, cpu_request=cpu))
         assert orchestrator.get_pod_status(name) is None, "nothing changed"
-    assert told(orchestrator) == []
+    assert healing_actions(orchestrator) == []
 
 
 @pytest.mark.parametrize("plain", [False, True])
@@ -98,8 +98,8 @@ def test_no_preemption_without_post_filter_or_shared_state(clock, plain):
         fill(orchestrator)
         assert not orchestrator.schedule_pod(pod("vip", priority=10, **BIG))
         assert orchestrator.get_pod_status("vip") is None
-        live(orchestrator, clock, 60)
-        assert where(orchestrator, "low-1")[1] is PodPhase.RUNNING
+        advance(orchestrator, clock, 60)
+        assert node_and_phase(orchestrator, "low-1")[1] is PodPhase.RUNNING
 
 
 def test_victims_without_budget_are_preferred(orchestrator, clock):
@@ -109,24 +109,24 @@ def test_victims_without_budget_are_preferred(orchestrator, clock):
     orchestrator.step()
     assert orchestrator.schedule_pod(pod("other", priority=5, **BIG))
     assert not orchestrator.schedule_pod(pod("vip", priority=5, **BIG))
-    assert [(name, reason) for _, name, _, reason in told(orchestrator)] == [("free-0", "preempted by vip")]
-    live(orchestrator, clock, 30)
-    assert where(orchestrator, "vip")[1] is PodPhase.RUNNING
-    assert where(orchestrator, "free-0") is None
-    assert where(orchestrator, "free-1") == ("", PodPhase.PENDING)
+    assert [(name, reason) for _, name, _, reason in healing_actions(orchestrator)] == [("free-0", "preempted by vip")]
+    advance(orchestrator, clock, 30)
+    assert node_and_phase(orchestrator, "vip")[1] is PodPhase.RUNNING
+    assert node_and_phase(orchestrator, "free-0") is None
+    assert node_and_phase(orchestrator, "free-1") == ("", PodPhase.PENDING)
 
 
 def test_pending_pods_preempt_in_scheduling_pass(orchestrator, clock):
     fill(orchestrator)
     for name, priority in (("later", 4), ("first", 10)):
         orchestrator.pods.save_pod(pod(name, priority=priority, **BIG))
-    live(orchestrator, clock, 5)
-    assert [(at, name, reason) for at, name, _, reason in told(orchestrator)] == [
+    advance(orchestrator, clock, 5)
+    assert [(at, name, reason) for at, name, _, reason in healing_actions(orchestrator)] == [
         (5, "low-1", "preempted by first"),
         (5, "low-2", "preempted by later"),
     ]
-    live(orchestrator, clock, 30)
-    assert {where(orchestrator, name)[1] for name in ("first", "later")} == {PodPhase.RUNNING}
+    advance(orchestrator, clock, 30)
+    assert {node_and_phase(orchestrator, name)[1] for name in ("first", "later")} == {PodPhase.RUNNING}
 
 
 def test_lower_priority_pods_in_same_pass_respect_nomination(orchestrator, clock):
@@ -135,9 +135,9 @@ def test_lower_priority_pods_in_same_pass_respect_nomination(orchestrator, clock
     orchestrator.pods.save_pod(pod("vip", priority=10, cpu_request=BIG["cpu_request"] + free))
     for number in range(3):
         orchestrator.pods.save_pod(pod(f"small-{number}", cpu_request=free, memory_request=1.0))
-    live(orchestrator, clock, 5)
-    assert [name for _, name, *_ in told(orchestrator)] == ["low-1"]
-    assert [where(orchestrator, f"small-{number}")[1] for number in range(3)].count(PodPhase.PENDING) == 1
+    advance(orchestrator, clock, 5)
+    assert [name for _, name, *_ in healing_actions(orchestrator)] == ["low-1"]
+    assert [node_and_phase(orchestrator, f"small-{number}")[1] for number in range(3)].count(PodPhase.PENDING) == 1
 
 
 def test_live_preemption_matches_simulation(orchestrator, clock):
@@ -163,15 +163,15 @@ def test_live_preemption_matches_simulation(orchestrator, clock):
         orchestrator.schedule_pod(pod(name, cpu_request=float(cpu), memory_request=1024.0, priority=priority))
         if orchestrator.get_pod_status(name) is None:
             orchestrator.pods.save_pod(pod(name, cpu_request=float(cpu), memory_request=1024.0, priority=priority))
-        live(orchestrator, clock, 70)
-    live(orchestrator, clock, 900 - 70 * len(rows))
+        advance(orchestrator, clock, 70)
+    advance(orchestrator, clock, 900 - 70 * len(rows))
     healing = run.frames.healing.query("action == 'preempt'")
     simulated = [(row.time_ns / 1e9, row.pod, row.node, row.reason) for row in healing.itertuples()]
     assert len(simulated) >= 3
-    assert told(orchestrator) == simulated
+    assert healing_actions(orchestrator) == simulated
     pods = run.frames.pods.set_index("pod")
     for name, *_ in rows:
-        node, phase = where(orchestrator, name)
+        node, phase = node_and_phase(orchestrator, name)
         assert phase.value.lower() == pods.loc[name, "outcome"], name
         if phase is PodPhase.RUNNING:
             assert node == pods.loc[name, "node"], name

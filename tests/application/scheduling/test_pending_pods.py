@@ -36,7 +36,7 @@ def cluster(cpu: list[int], racks: str) -> k8slab.Cluster:
     return k8slab.Cluster.of(names, sizes, labels=labels)
 
 
-def found(nodes: k8slab.Cluster, by: Policy, *parts: Any) -> tuple[str | None, float]:
+def web_node_and_wait(nodes: k8slab.Cluster, by: Policy, *parts: Any) -> tuple[str | None, float]:
     """Return the node of pod web-0 and its pending time."""
     pods = k8slab.Simulation(nodes, [*parts], policy=by).run("20m").frames.pods.set_index("pod")
     return pods.node["web-0"], pods.pending_s["web-0"]
@@ -46,7 +46,7 @@ def test_retry_when_anti_affinity_pod_leaves_another_node():
     # The node that changes is too small for it.
     lonely = Job("lonely", {"cpu": 1}, durations="1m", spec={"affinity": APART, "nodeSelector": {"name": "n0"}})
     web = Deployment("web", {"cpu": 4}, labels=WEB)
-    assert found(cluster([1, 8], "rr"), KUBE, lonely, web) == ("n1", 60)
+    assert web_node_and_wait(cluster([1, 8], "rr"), KUBE, lonely, web) == ("n1", 60)
 
 
 def test_retry_when_pod_of_same_service_leaves_spread_domain():
@@ -56,17 +56,17 @@ def test_retry_when_pod_of_same_service_leaves_spread_domain():
     nodes = replace(cluster([1, 8, 1], "rrs"), objects=ApiObjects(services=(service,)))
     first = Job("first", {"cpu": 1}, durations="1m", labels=WEB, spec={"nodeSelector": {"name": "n0"}})
     # A Job, because a Deployment's ReplicaSet would restrict spreading to its own pods.
-    assert found(nodes, by, first, Job("web", {"cpu": 4}, labels=WEB, durations="1h")) == ("n1", 60)
+    assert web_node_and_wait(nodes, by, first, Job("web", {"cpu": 4}, labels=WEB, durations="1h")) == ("n1", 60)
 
 
 def test_retry_when_affinity_target_is_bound():
     near = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{**NEAR_WEB, "labelSelector": LATE}]}}
     late = Job("late", {"cpu": 1}, at="1m", durations="1h", labels={"app": "late"})
     web = Deployment("web", {"cpu": 4}, spec={"affinity": near})
-    assert found(cluster([2, 8], "rr"), KUBE, web, late) == ("n1", 60)
+    assert web_node_and_wait(cluster([2, 8], "rr"), KUBE, web, late) == ("n1", 60)
 
 
-class Moody(MostFree):
+class SwitchablePlacer(MostFree):
     """Rejects every pod while `refuses` is set."""
 
     refuses = True
@@ -78,7 +78,7 @@ class Moody(MostFree):
 def test_pending_pods_are_retried_after_five_minutes():
     state = cluster([1], "r").new_state()
     state.add_pods(["web"], [[1000, 0, 1]])
-    placer = Moody(KUBE, state, 0)
+    placer = SwitchablePlacer(KUBE, state, 0)
     loop = SchedulingController(state, placer, EventLog())
     loop.run_once(0)
     placer.refuses = False

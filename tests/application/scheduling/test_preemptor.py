@@ -31,14 +31,14 @@ def nodes(count, cpu=1000):
     return Cluster.of([f"n{i}" for i in range(count)], [[cpu] * count, [10_000] * count, [10] * count])
 
 
-def told(run, action):
+def healing_actions(run, action):
     rows = run.frames.healing.query("action == @action")
     return [(row.time_ns / S, row.pod, row.node, row.reason) for row in rows.itertuples()]
 
 
 def test_preemptor_binds_after_victim_grace_period():
     run = Simulation(nodes(1), trace([(0, 1000, 800, 0), (10, 50, 800, 5)])).run("5m")
-    assert told(run, "preempt") == [(10, "p0", "n0", "preempted by p1")]
+    assert healing_actions(run, "preempt") == [(10, "p0", "n0", "preempted by p1")]
     pods = run.frames.pods.set_index("pod")
     assert pods.loc["p1", "bound_s"] == 40  # 30 s of grace later
     assert pods.loc["p1", "ended_s"] == 90
@@ -49,7 +49,7 @@ def test_preemptor_binds_after_victim_grace_period():
 
 def test_no_preemption_for_equal_priority():
     run = Simulation(nodes(1), trace([(0, 1000, 800, 5), (10, 50, 800, 5)])).run("5m")
-    assert told(run, "preempt") == []
+    assert healing_actions(run, "preempt") == []
     assert run.frames.pods.set_index("pod").loc["p1", "outcome"] == "pending"
 
 
@@ -81,7 +81,7 @@ def test_pod_preempts_elsewhere_when_nominated_node_fails():
     rows = [(0, 99999, 800, 0), (0, 99999, 800, 1), (100, 50, 800, 5)]
     run = Simulation(nodes(2), trace(rows), faults=[dark], health=Health()).run("30m")
     tainted = run.frames.events.query("event == 'TaintAdded'")["time_ns"].iloc[0] / S
-    assert [row[:3] for row in told(run, "preempt")] == [(100, "p0", "n0"), (tainted, "p1", "n1")]
+    assert [row[:3] for row in healing_actions(run, "preempt")] == [(100, "p0", "n0"), (tainted, "p1", "n1")]
     assert run.frames.pods.set_index("pod").loc["p2", "bound_s"] == tainted + 30
 
 
@@ -91,14 +91,14 @@ def test_victim_on_failed_node_is_rescheduled_elsewhere():
     rows = [(0, 99999, 800, 0), (0, 200, 800, 9), (100, 50, 800, 5)]
     run = Simulation(nodes(2), trace(rows), faults=[dark], health=Health()).run("5m")
     pods = run.frames.pods.set_index("pod")
-    assert [row[:2] for row in told(run, "preempt")] == [(100, "p0")]
+    assert [row[:2] for row in healing_actions(run, "preempt")] == [(100, "p0")]
     assert pods.loc["p0", ["node", "outcome"]].tolist() == ["n1", "running"]
 
 
 def test_preemption_precedes_lower_priority_pods_of_same_time_step():
     rows = [(0, 9999, 750, 0), (10, 50, 1000, 9), (10, 50, 250, 0)]
     run = Simulation(nodes(1), trace(rows)).run("2m")
-    assert [pod for _, pod, *_ in told(run, "preempt")] == ["p0"]
+    assert [pod for _, pod, *_ in healing_actions(run, "preempt")] == ["p0"]
     assert run.frames.pods["bound_s"].tolist() == [0, 40, 90]
 
 
@@ -130,11 +130,11 @@ def test_victims_without_budget_are_preferred():
     budget = DisruptionBudget(name="held", workload="held", min_available=1)
     urgent = trace([(60, 500, 800, 5)])
     run = Simulation(nodes(2), [*web, urgent], health=Health(budgets=[budget])).run("3m")
-    assert [(pod, reason) for _, pod, _, reason in told(run, "preempt")] == [("free-0", "preempted by p0")]
+    assert [(pod, reason) for _, pod, _, reason in healing_actions(run, "preempt")] == [("free-0", "preempted by p0")]
     both = Health(budgets=[budget, DisruptionBudget(name="free", workload="free", min_available=1)])
     run = Simulation(nodes(2), [*web, urgent], health=both).run("3m")
     # Budgets are best effort: if every candidate is protected, one is still preempted.
-    assert len(told(run, "preempt")) == 1
+    assert len(healing_actions(run, "preempt")) == 1
 
 
 @pytest.mark.parametrize("seed", range(examples(6)))
@@ -162,7 +162,7 @@ def test_skipping_victim_searches_does_not_change_results(seed, monkeypatch):
         if not spares:
             monkeypatch.setattr(Preemptor, "_may_help", lambda self, rows, **_: np.ones(len(rows), dtype=np.bool_))
         run = Simulation(cluster, pods, policy=KUBE).run("2h")
-        assert told(run, "preempt")
+        assert healing_actions(run, "preempt")
         found.append([run.frames[name].to_csv() for name in ("pods", "healing", "events", "nodes")])
         searches.append(0)
     assert found[0] == found[1]
@@ -172,7 +172,7 @@ def test_skipping_victim_searches_does_not_change_results(seed, monkeypatch):
 def test_no_preemption_without_post_filter():
     rows = trace([(0, 1000, 800, 0), (10, 50, 800, 5)])
     run = Simulation(nodes(1), rows, policy="least-allocated").run("5m")
-    assert told(run, "preempt") == []
+    assert healing_actions(run, "preempt") == []
 
 
 @pytest.mark.parametrize("seed", [0, 1])

@@ -36,8 +36,8 @@ from k8slab.infrastructure.clocks import VirtualClock, WallClock
 from tests.reference.naive_queue import NaiveQueue
 
 FIT = ("NodeResourcesFit",)
-ROOM = NodeAdded(NodeInfo("new", allocatable={"cpu": 8000, "pods": 10}))
-FREED = PodDeleted(PodInfo("gone", node="n"))
+NODE_ADDED = NodeAdded(NodeInfo("new", allocatable={"cpu": 8000, "pods": 10}))
+POD_DELETED = PodDeleted(PodInfo("gone", node="n"))
 
 
 def queue_at(seconds: float = 100.0, **options) -> tuple[SchedulingQueue, VirtualClock]:
@@ -45,7 +45,7 @@ def queue_at(seconds: float = 100.0, **options) -> tuple[SchedulingQueue, Virtua
     return SchedulingQueue(clock, **options), clock
 
 
-def with_refused(*pods: PodInfo, rejected_by=FIT, seconds: float = 100.0) -> tuple[SchedulingQueue, VirtualClock]:
+def with_unschedulable(*pods: PodInfo, rejected_by=FIT, seconds: float = 100.0) -> tuple[SchedulingQueue, VirtualClock]:
     queue, clock = queue_at(seconds)
     for pod in pods:
         queue.add(pod)
@@ -60,7 +60,7 @@ def popped(queue: SchedulingQueue) -> list[str]:
     return names
 
 
-def place(queue: SchedulingQueue, pod: PodInfo) -> str:
+def sub_queue(queue: SchedulingQueue, pod: PodInfo) -> str:
     return queue.get(pod).queue
 
 
@@ -93,7 +93,7 @@ def test_queues_satisfy_port_contract(make, clock):
     assert queue.pop() is None
     assert queue.requeue_error(first) == "error"
     assert queue.pop() is None
-    assert queue.move_on(ROOM) == 1
+    assert queue.move_on(NODE_ADDED) == 1
     assert queue.pop() == second
     queue.done(second)
     assert queue.activate(first)
@@ -124,7 +124,7 @@ def test_requeued_pod_goes_behind_equal_priority():
     queue.add(PodInfo("a"))
     queue.add(PodInfo("b"))
     queue.requeue_unschedulable(queue.pop(), FIT)
-    queue.move_on(FREED)
+    queue.move_on(POD_DELETED)
     queue.add(PodInfo("c"))
     clock.advance(10)  # the 1 s backoff has expired
     queue.add(PodInfo("d"))
@@ -137,7 +137,7 @@ def test_priority_range_is_int32():
         queue.add(PodInfo(str(priority), priority=priority))
     for _ in range(3):
         queue.requeue_unschedulable(queue.pop(), FIT)
-    queue.move_on(FREED)
+    queue.move_on(POD_DELETED)
     assert popped(queue) == ["2147483647", "0", "-2147483648"]
     with pytest.raises(InputError, match="pod shop/web: priority is 2147483648; expected an int32"):
         PodInfo("web", "shop", priority=2**31)
@@ -165,9 +165,9 @@ def test_rejections_and_errors_have_separate_backoff_counts():
         """Return the time from requeueing to the flush that activates the pod, without an early pop."""
         came_back = clock.now()
         requeue()
-        queue.move_on(ROOM)  # moves an unschedulable pod to backoff; no effect after an error
+        queue.move_on(NODE_ADDED)  # moves an unschedulable pod to backoff; no effect after an error
         clock.sleep_until(queue.next_flush_ns())
-        assert place(queue, pod) in ("backoff", "error", "active")
+        assert sub_queue(queue, pod) in ("backoff", "error", "active")
         assert queue.pop() == pod
         return (clock.now() - came_back) / SECOND_NS
 
@@ -194,34 +194,34 @@ def test_rejections_and_errors_have_separate_backoff_counts():
 
 def test_backoff_ends_at_next_whole_second():
     pod = PodInfo("p")
-    queue, clock = with_refused(pod, seconds=100.9)
-    queue.move_on(FREED)
-    assert place(queue, pod) == "backoff"
+    queue, clock = with_unschedulable(pod, seconds=100.9)
+    queue.move_on(POD_DELETED)
+    assert sub_queue(queue, pod) == "backoff"
     assert queue.get(pod).next_try_ns == queue.next_flush_ns() == 102 * SECOND_NS
     clock.sleep_until(102 * SECOND_NS - 1)
     assert queue.flush() == 0
     clock.sleep_until(102 * SECOND_NS)
     assert queue.flush() == 1
-    assert (place(queue, pod), queue.next_flush_ns()) == ("active", None)
+    assert (sub_queue(queue, pod), queue.next_flush_ns()) == ("active", None)
 
 
 def test_backoff_queue_is_popped_early_when_active_queue_is_empty():
-    queue, clock = with_refused(PodInfo("low"), seconds=100.1)
+    queue, clock = with_unschedulable(PodInfo("low"), seconds=100.1)
     clock.advance(0.5)
     queue.add(PodInfo("high", priority=9))
     queue.requeue_unschedulable(queue.pop(), FIT)
-    queue.move_on(FREED)
+    queue.move_on(POD_DELETED)
     queue.add(PodInfo("fresh", priority=-1))
     # Both end in second 101, so priority decides among them, and the active one goes before both.
     assert popped(queue) == ["fresh", "high", "low"]
 
 
 def test_backoff_order_is_expiry_second_then_priority():
-    queue, clock = with_refused(PodInfo("low"), seconds=100.9)
+    queue, clock = with_unschedulable(PodInfo("low"), seconds=100.9)
     clock.advance(0.2)
     queue.add(PodInfo("high", priority=9))
     queue.requeue_unschedulable(queue.pop(), FIT)
-    queue.move_on(FREED)
+    queue.move_on(POD_DELETED)
     assert popped(queue) == ["low", "high"]
 
 
@@ -237,14 +237,14 @@ def test_error_backoff_is_never_popped_early():
 
 
 def test_pod_with_expired_backoff_moves_to_active_queue():
-    queue, clock = with_refused(PodInfo("p"))
+    queue, clock = with_unschedulable(PodInfo("p"))
     clock.advance(1.999)
-    assert queue.move_on(FREED) == 1
-    assert place(queue, PodInfo("p")) == "backoff"
-    queue, clock = with_refused(PodInfo("p"))
+    assert queue.move_on(POD_DELETED) == 1
+    assert sub_queue(queue, PodInfo("p")) == "backoff"
+    queue, clock = with_unschedulable(PodInfo("p"))
     clock.advance(2)
-    assert queue.move_on(FREED) == 1
-    assert place(queue, PodInfo("p")) == "active"
+    assert queue.move_on(POD_DELETED) == 1
+    assert sub_queue(queue, PodInfo("p")) == "active"
 
 
 def test_disabled_backoff_requeues_errors_immediately():
@@ -262,7 +262,7 @@ def test_custom_backoff_doubles_up_to_maximum():
 
 
 def test_unschedulable_pods_are_flushed_at_first_tick_after_five_minutes():
-    queue, clock = with_refused(PodInfo("p"), seconds=107.25)
+    queue, clock = with_unschedulable(PodInfo("p"), seconds=107.25)
     clock.sleep_until(round(407.25 * SECOND_NS))  # exactly five minutes do not exceed the limit
     assert queue.flush() == 0
     assert queue.next_flush_ns() == round(437.25 * SECOND_NS)  # every 30 s from the queue's start
@@ -274,20 +274,20 @@ def test_unschedulable_pods_are_flushed_at_first_tick_after_five_minutes():
 
 
 def test_late_flush_uses_time_of_last_tick():
-    queue, clock = with_refused(PodInfo("old"))
+    queue, clock = with_unschedulable(PodInfo("old"))
     clock.advance(20)
     queue.add(PodInfo("young"))
     queue.requeue_unschedulable(queue.pop(), FIT)
     clock.sleep_until(445 * SECOND_NS)  # young has waited 325 s, but 310 s at the last tick
     assert queue.counts()["unschedulable"] == 2  # not flushed yet
     assert queue.flush() == 2
-    queue, clock = with_refused(PodInfo("old"))
+    queue, clock = with_unschedulable(PodInfo("old"))
     clock.advance(31)
     queue.add(PodInfo("young"))
     queue.requeue_unschedulable(queue.pop(), FIT)
     clock.sleep_until(459 * SECOND_NS)  # 328 s, but 299 s at the last tick, at 430
     assert queue.flush() == 1
-    assert place(queue, PodInfo("young")) == "unschedulable"
+    assert sub_queue(queue, PodInfo("young")) == "unschedulable"
 
 
 def test_flushed_pod_with_unexpired_backoff_moves_to_backoff_queue():
@@ -296,7 +296,7 @@ def test_flushed_pod_with_unexpired_backoff_moves_to_backoff_queue():
     queue.requeue_unschedulable(queue.pop(), FIT)
     clock.advance(330)
     assert queue.flush() == 1
-    assert place(queue, PodInfo("p")) == "backoff"
+    assert sub_queue(queue, PodInfo("p")) == "backoff"
 
 
 def test_pod_is_gated_until_last_gate_is_removed():
@@ -307,7 +307,7 @@ def test_pod_is_gated_until_last_gate_is_removed():
     assert queue.pop() is None
     assert queue.next_flush_ns() is None
     clock.advance(1000)
-    assert queue.flush() == queue.move_on(ROOM) == queue.move_on(FREED) == 0
+    assert queue.flush() == queue.move_on(NODE_ADDED) == queue.move_on(POD_DELETED) == 0
     assert not queue.activate(pod)
     assert queue.update(gated("b")) == "gated"
     assert queue.update(replace(gated("b"), labels={"a": "b"})) == "gated"
@@ -321,13 +321,13 @@ def test_preemptor_is_held_during_victim_deletion():
     queue.add(pod)
     queue.hold(queue.pop())
     assert queue.requeue_unschedulable(pod, FIT) == "unschedulable"
-    assert queue.move_on(FREED) == 0
-    assert place(queue, pod) == "gated"
+    assert queue.move_on(POD_DELETED) == 0
+    assert sub_queue(queue, pod) == "gated"
     assert queue.get(pod).rejected_by == ("DefaultPreemption", "NodeResourcesFit")
     queue.release(pod)
-    assert queue.move_on(ROOM) == 0  # only pod deletions apply
-    assert queue.move_on(FREED) == 1
-    assert place(queue, pod) == "backoff"
+    assert queue.move_on(NODE_ADDED) == 0  # only pod deletions apply
+    assert queue.move_on(POD_DELETED) == 1
+    assert sub_queue(queue, pod) == "backoff"
 
 
 def test_released_preemptor_can_be_activated():
@@ -347,15 +347,15 @@ def test_released_preemptor_can_be_activated():
 
 def test_event_moves_only_pods_it_may_help():
     large, small = PodInfo("large", requests={"cpu": 9000}), PodInfo("small", requests={"cpu": 8000})
-    queue, _ = with_refused(large, small)
+    queue, _ = with_unschedulable(large, small)
     assert queue.move_on(NodeAdded(NodeInfo("n", allocatable={"cpu": 8000}))) == 0  # no pod is allowed there
-    assert queue.move_on(ROOM) == 1
-    assert (place(queue, large), place(queue, small)) == ("unschedulable", "backoff")
+    assert queue.move_on(NODE_ADDED) == 1
+    assert (sub_queue(queue, large), sub_queue(queue, small)) == ("unschedulable", "backoff")
 
 
 def test_hint_of_any_rejecting_plugin_moves_pod():
-    queue, _ = with_refused(PodInfo("p"), rejected_by=("NodeAffinity", "NodePorts", *FIT))
-    assert queue.move_on(FREED) == 1
+    queue, _ = with_unschedulable(PodInfo("p"), rejected_by=("NodeAffinity", "NodePorts", *FIT))
+    assert queue.move_on(POD_DELETED) == 1
 
 
 def test_hint_of_pending_plugin_skips_backoff():
@@ -363,26 +363,26 @@ def test_hint_of_pending_plugin_skips_backoff():
     queue.add(PodInfo("p"))
     assert queue.requeue_unschedulable(queue.pop(), FIT, pending=("Quota",)) == "unschedulable"
     assert queue.get(PodInfo("p")).pending == ("Quota",)
-    assert queue.move_on(FREED) == 1
-    assert place(queue, PodInfo("p")) == "active"
+    assert queue.move_on(POD_DELETED) == 1
+    assert sub_queue(queue, PodInfo("p")) == "active"
 
 
 def test_hint_of_rejecting_plugin_keeps_backoff():
     queue, _ = queue_at(hints={**in_tree_hints(), "Quota": ()})
     queue.add(PodInfo("p"))
     queue.requeue_unschedulable(queue.pop(), FIT, pending=("Quota",))
-    assert queue.move_on(FREED) == 1
-    assert place(queue, PodInfo("p")) == "backoff"
+    assert queue.move_on(POD_DELETED) == 1
+    assert sub_queue(queue, PodInfo("p")) == "backoff"
 
 
 @pytest.mark.parametrize(
     ("event", "pending", "where"),
-    [(FREED, (), "backoff"), (ROOM, (), "unschedulable"), (FREED, ("Quota",), "active")],
+    [(POD_DELETED, (), "backoff"), (NODE_ADDED, (), "unschedulable"), (POD_DELETED, ("Quota",), "active")],
 )
 def test_events_in_flight_are_replayed(event, pending, where):
     queue, _ = queue_at()
     queue.add(PodInfo("p", requests={"cpu": 9000}))
-    queue.move_on(FREED)  # before it was popped: seen by its cycle
+    queue.move_on(POD_DELETED)  # before it was popped: seen by its cycle
     pod = queue.pop()
     queue.move_on(event)
     assert queue.requeue_unschedulable(pod, FIT, pending) == where
@@ -393,7 +393,7 @@ def test_in_flight_pod_sees_only_events_since_its_pop():
     for name in "abc":
         queue.add(PodInfo(name))
     a = queue.pop()
-    queue.move_on(FREED)
+    queue.move_on(POD_DELETED)
     b = queue.pop()
     assert queue.requeue_unschedulable(a, FIT) == "backoff"
     assert queue.requeue_unschedulable(b, FIT) == "unschedulable"
@@ -407,20 +407,20 @@ def test_old_in_flight_events_are_discarded():
     asks = [PodInfo(str(number), requests={"cpu": 8000 + number}) for number in range(40)]
     for pod in asks:
         queue.add(pod)
-    flying = [queue.pop() for _ in range(3)]
+    in_flight = [queue.pop() for _ in range(3)]
     for number, pod in enumerate(asks[:37]):
         room = NodeInfo("n", allocatable={"cpu": 8000 + number, "pods": 1})
         queue.move_on(NodeAdded(room if number % 3 else replace(room, allocatable={})))
-        assert flying.pop(0) == pod
+        assert in_flight.pop(0) == pod
         # Only the newest node fits the pod, and it was added while the pod was in flight.
         assert queue.requeue_unschedulable(pod, FIT) == ("backoff" if number % 3 else "unschedulable")
-        flying.append(queue.pop())
-        assert flying[-1] == asks[number + 3]
+        in_flight.append(queue.pop())
+        assert in_flight[-1] == asks[number + 3]
         assert len(queue._queue._events) <= 6
 
 
 def test_unschedulable_timeout_reaches_in_flight_pods():
-    queue, clock = with_refused(PodInfo("a", requests={"cpu": 9000}))
+    queue, clock = with_unschedulable(PodInfo("a", requests={"cpu": 9000}))
     clock.advance(320)
     queue.add(PodInfo("b"))
     b = queue.pop()
@@ -429,7 +429,7 @@ def test_unschedulable_timeout_reaches_in_flight_pods():
 
 
 def test_deleting_pod_clears_its_hold():
-    queue, _ = with_refused(P)
+    queue, _ = with_unschedulable(P)
     queue.hold(P)
     queue.delete(P)
     queue.add(P)
@@ -459,7 +459,7 @@ def test_in_flight_update_is_kept_and_replayed():
 
 def test_relevant_update_requeues_unschedulable_pod():
     pod = PodInfo("p")
-    queue, _ = with_refused(pod, rejected_by=("TaintToleration",))
+    queue, _ = with_unschedulable(pod, rejected_by=("TaintToleration",))
     assert queue.update(replace(pod, labels={"a": "b"})) == "unschedulable"
     assert queue.update(replace(pod, tolerations=(Toleration(operator="Exists"),))) == "backoff"
     assert queue.update(replace(pod, priority=7)) == "backoff"
@@ -468,15 +468,15 @@ def test_relevant_update_requeues_unschedulable_pod():
 def test_cleared_nomination_requeues_equal_and_lower_priority():
     lower, higher = PodInfo("lower", priority=1), PodInfo("higher", priority=3)
     equal = PodInfo("equal", priority=2)
-    queue, _ = with_refused(lower, equal, higher)
+    queue, _ = with_unschedulable(lower, equal, higher)
     nominee = PodInfo("nominee", priority=2, nominated="n")
     queue.add(nominee)
     assert queue.delete(nominee)
-    assert [place(queue, pod) for pod in (lower, equal, higher)] == ["backoff", "backoff", "unschedulable"]
-    queue, _ = with_refused(lower)
+    assert [sub_queue(queue, pod) for pod in (lower, equal, higher)] == ["backoff", "backoff", "unschedulable"]
+    queue, _ = with_unschedulable(lower)
     queue.add(nominee)
     assert queue.update(replace(nominee, nominated="")) == "active"
-    assert place(queue, lower) == "backoff"
+    assert sub_queue(queue, lower) == "backoff"
 
 
 def test_delete_removes_pod_from_any_sub_queue():
@@ -488,11 +488,11 @@ def test_delete_removes_pod_from_any_sub_queue():
     queue.requeue_unschedulable(queue.pop(), FIT)
     queue.requeue_error(queue.pop())
     queue.requeue_unschedulable(pods[0], FIT)
-    queue.move_on(FREED)
+    queue.move_on(POD_DELETED)
     assert len(queue) == 4
     assert all(queue.delete(pod) for pod in pods)
     assert (len(queue), queue.pods(), queue.next_flush_ns(), queue.pop()) == (0, [], None, None)
-    assert queue.move_on(FREED) == 0
+    assert queue.move_on(POD_DELETED) == 0
 
 
 # -- hints -----------------------------------------------------------------------------
@@ -508,7 +508,7 @@ SMALL, LARGE = (NodeInfo("n", allocatable={"cpu": cpu, "pods": 10}) for cpu in (
 MORE_PODS = NodeInfo("n", allocatable={"cpu": 1000, "pods": 11})
 TOLERANT = (Toleration("node.kubernetes.io/unschedulable", "Exists"),)
 P = PodInfo("p")
-ASKS = PodInfo("p", requests={"cpu": 1000, "pods": 1})
+REQUESTING = PodInfo("p", requests={"cpu": 1000, "pods": 1})
 WITH_PORT = PodInfo("p", spec=PodSpec(ports=(HostPort(80),)))
 NEAR = PodInfo("p", spec=PodSpec(affinity=(PodTerm(ZONE, WEB, ("default",)),)))
 FAR = PodInfo("p", spec=PodSpec(anti_affinity=(PodTerm(ZONE, WEB, ("default",)),)))
@@ -529,7 +529,7 @@ def bound(namespace="default", node="n", requests=None, ports=(), **labels) -> P
     return PodInfo("other", namespace, labels=labels, node=node, requests=requests or {}, spec=PodSpec(ports=ports))
 
 
-def now_with(pod: PodInfo, **changes) -> PodUpdated:
+def pod_update(pod: PodInfo, **changes) -> PodUpdated:
     return PodUpdated(pod, replace(pod, **changes))
 
 
@@ -541,9 +541,9 @@ HINTS = [
     ("NodeUnschedulable", NodeUpdated(BARE, CORDONED), P, False),
     ("NodeUnschedulable", NodeUpdated(TAINTED, BARE), P, False),
     ("NodeUnschedulable", NodeUpdated(Z1, Z2), P, False),
-    ("NodeUnschedulable", now_with(P, tolerations=TOLERANT), P, True),
-    ("NodeUnschedulable", now_with(P, tolerations=(Toleration("gpu"),)), P, False),
-    ("NodeUnschedulable", now_with(PodInfo("q"), tolerations=TOLERANT), P, False),
+    ("NodeUnschedulable", pod_update(P, tolerations=TOLERANT), P, True),
+    ("NodeUnschedulable", pod_update(P, tolerations=(Toleration("gpu"),)), P, False),
+    ("NodeUnschedulable", pod_update(PodInfo("q"), tolerations=TOLERANT), P, False),
     ("NodeName", NodeAdded(BARE), P, True),
     ("NodeName", NodeUpdated(Z1, Z2), P, False),
     ("NodeName", NodeDeleted(BARE), P, False),
@@ -554,8 +554,8 @@ HINTS = [
     ("TaintToleration", NodeUpdated(TAINTED, SOFT), P, True),
     ("TaintToleration", NodeUpdated(SOFT, BARE), P, False),
     ("TaintToleration", NodeUpdated(TAINTED, BARE), PodInfo("p", tolerations=(Toleration("gpu", "Exists"),)), False),
-    ("TaintToleration", now_with(P, tolerations=(Toleration("gpu"),)), P, True),
-    ("TaintToleration", now_with(PodInfo("q"), tolerations=(Toleration("gpu"),)), P, False),
+    ("TaintToleration", pod_update(P, tolerations=(Toleration("gpu"),)), P, True),
+    ("TaintToleration", pod_update(PodInfo("q"), tolerations=(Toleration("gpu"),)), P, False),
     ("NodeAffinity", NodeAdded(Z1), SELECTS, True),
     ("NodeAffinity", NodeAdded(Z2), SELECTS, False),
     ("NodeAffinity", NodeAdded(Z1), REQUIRES, True),
@@ -574,26 +574,26 @@ HINTS = [
     ("NodePorts", PodDeleted(bound()), WITH_PORT, False),
     ("NodePorts", PodDeleted(bound(ports=(HostPort(80),), node="")), WITH_PORT, False),
     ("NodePorts", PodDeleted(replace(bound(ports=(HostPort(80),), node=""), nominated="n")), WITH_PORT, True),
-    ("NodeResourcesFit", NodeAdded(SMALL), ASKS, True),
-    ("NodeResourcesFit", NodeAdded(SMALL), replace(ASKS, requests={"cpu": 1001}), False),
-    ("NodeResourcesFit", NodeAdded(SMALL), replace(ASKS, requests={"nvidia.com/gpu": 1}), False),
-    ("NodeResourcesFit", NodeAdded(SMALL), replace(ASKS, requests={"nvidia.com/gpu": 0}), True),
+    ("NodeResourcesFit", NodeAdded(SMALL), REQUESTING, True),
+    ("NodeResourcesFit", NodeAdded(SMALL), replace(REQUESTING, requests={"cpu": 1001}), False),
+    ("NodeResourcesFit", NodeAdded(SMALL), replace(REQUESTING, requests={"nvidia.com/gpu": 1}), False),
+    ("NodeResourcesFit", NodeAdded(SMALL), replace(REQUESTING, requests={"nvidia.com/gpu": 0}), True),
     ("NodeResourcesFit", NodeAdded(BARE), P, False),
-    ("NodeResourcesFit", NodeUpdated(SMALL, LARGE), ASKS, True),
+    ("NodeResourcesFit", NodeUpdated(SMALL, LARGE), REQUESTING, True),
     ("NodeResourcesFit", NodeUpdated(SMALL, LARGE), P, False),
     ("NodeResourcesFit", NodeUpdated(SMALL, MORE_PODS), P, True),
-    ("NodeResourcesFit", NodeUpdated(LARGE, SMALL), ASKS, False),
-    ("NodeResourcesFit", NodeUpdated(SMALL, LARGE), replace(ASKS, requests={"cpu": 5000}), False),
-    ("NodeResourcesFit", NodeUpdated(SMALL, replace(SMALL, labels={"a": "b"})), ASKS, False),
-    ("NodeResourcesFit", NodeDeleted(SMALL), ASKS, False),
-    ("NodeResourcesFit", PodDeleted(bound()), ASKS, True),
-    ("NodeResourcesFit", PodDeleted(bound(node="")), ASKS, False),
-    ("NodeResourcesFit", PodAdded(bound()), ASKS, False),
-    ("NodeResourcesFit", now_with(bound(requests={"cpu": 900}), requests={"cpu": 800}), ASKS, True),
-    ("NodeResourcesFit", now_with(bound(requests={"memory": 900}), requests={"memory": 800}), ASKS, False),
-    ("NodeResourcesFit", now_with(bound(requests={"cpu": 800}), requests={"cpu": 900}), ASKS, False),
-    ("NodeResourcesFit", now_with(ASKS, requests={"cpu": 900, "pods": 1}), ASKS, True),
-    ("NodeResourcesFit", now_with(ASKS, labels={"a": "b"}), ASKS, False),
+    ("NodeResourcesFit", NodeUpdated(LARGE, SMALL), REQUESTING, False),
+    ("NodeResourcesFit", NodeUpdated(SMALL, LARGE), replace(REQUESTING, requests={"cpu": 5000}), False),
+    ("NodeResourcesFit", NodeUpdated(SMALL, replace(SMALL, labels={"a": "b"})), REQUESTING, False),
+    ("NodeResourcesFit", NodeDeleted(SMALL), REQUESTING, False),
+    ("NodeResourcesFit", PodDeleted(bound()), REQUESTING, True),
+    ("NodeResourcesFit", PodDeleted(bound(node="")), REQUESTING, False),
+    ("NodeResourcesFit", PodAdded(bound()), REQUESTING, False),
+    ("NodeResourcesFit", pod_update(bound(requests={"cpu": 900}), requests={"cpu": 800}), REQUESTING, True),
+    ("NodeResourcesFit", pod_update(bound(requests={"memory": 900}), requests={"memory": 800}), REQUESTING, False),
+    ("NodeResourcesFit", pod_update(bound(requests={"cpu": 800}), requests={"cpu": 900}), REQUESTING, False),
+    ("NodeResourcesFit", pod_update(REQUESTING, requests={"cpu": 900, "pods": 1}), REQUESTING, True),
+    ("NodeResourcesFit", pod_update(REQUESTING, labels={"a": "b"}), REQUESTING, False),
     ("PodTopologySpread", NodeAdded(Z1), SPREAD, True),
     ("PodTopologySpread", NodeAdded(BARE), SPREAD, False),
     ("PodTopologySpread", NodeAdded(BARE), SOFTLY, True),
@@ -612,12 +612,12 @@ HINTS = [
     ("PodTopologySpread", PodAdded(bound("shop", app="web")), SPREAD, False),
     ("PodTopologySpread", PodDeleted(bound(app="web")), SPREAD, True),
     ("PodTopologySpread", PodDeleted(bound(node="", app="web")), SPREAD, False),
-    ("PodTopologySpread", now_with(bound(app="web"), labels={}), SPREAD, True),
-    ("PodTopologySpread", now_with(bound(app="web"), labels={"app": "web", "a": "b"}), SPREAD, False),
-    ("PodTopologySpread", now_with(SPREAD, labels={"app": "web"}), SPREAD, True),
-    ("PodTopologySpread", now_with(SPREAD, tolerations=TOLERANT), SPREAD, False),
-    ("PodTopologySpread", now_with(HONOR, tolerations=TOLERANT), HONOR, True),
-    ("PodTopologySpread", now_with(bound(), tolerations=TOLERANT), HONOR, False),
+    ("PodTopologySpread", pod_update(bound(app="web"), labels={}), SPREAD, True),
+    ("PodTopologySpread", pod_update(bound(app="web"), labels={"app": "web", "a": "b"}), SPREAD, False),
+    ("PodTopologySpread", pod_update(SPREAD, labels={"app": "web"}), SPREAD, True),
+    ("PodTopologySpread", pod_update(SPREAD, tolerations=TOLERANT), SPREAD, False),
+    ("PodTopologySpread", pod_update(HONOR, tolerations=TOLERANT), HONOR, True),
+    ("PodTopologySpread", pod_update(bound(), tolerations=TOLERANT), HONOR, False),
     ("InterPodAffinity", NodeAdded(Z1), NEAR, True),
     ("InterPodAffinity", NodeAdded(BARE), NEAR, False),
     ("InterPodAffinity", NodeAdded(BARE), FAR, True),
@@ -639,18 +639,18 @@ HINTS = [
     ("InterPodAffinity", PodDeleted(bound(app="web")), NEAR, False),
     ("InterPodAffinity", PodDeleted(bound(app="web")), FAR_TWICE, False),
     ("InterPodAffinity", PodDeleted(replace(bound(), spec=FAR.spec)), PodInfo("p", labels={"app": "web"}), False),
-    ("InterPodAffinity", now_with(bound(app="db"), labels={"app": "web"}), NEAR, True),
-    ("InterPodAffinity", now_with(bound(app="web"), labels={"app": "db"}), NEAR, False),
-    ("InterPodAffinity", now_with(bound(app="web"), labels={"app": "db"}), FAR, True),
-    ("InterPodAffinity", now_with(bound(app="db"), labels={"app": "web"}), FAR, False),
-    ("InterPodAffinity", now_with(NEAR, labels={"app": "web"}), NEAR, False),
+    ("InterPodAffinity", pod_update(bound(app="db"), labels={"app": "web"}), NEAR, True),
+    ("InterPodAffinity", pod_update(bound(app="web"), labels={"app": "db"}), NEAR, False),
+    ("InterPodAffinity", pod_update(bound(app="web"), labels={"app": "db"}), FAR, True),
+    ("InterPodAffinity", pod_update(bound(app="db"), labels={"app": "web"}), FAR, False),
+    ("InterPodAffinity", pod_update(NEAR, labels={"app": "web"}), NEAR, False),
     ("SchedulingGates", PodUpdated(gated("a"), gated()), gated(), True),
     ("SchedulingGates", PodUpdated(gated("a", "b"), gated("a")), gated("a"), False),
     ("SchedulingGates", PodUpdated(gated("a", name="q"), gated(name="q")), gated("a"), False),
     ("SchedulingGates", NodeAdded(BARE), gated("a"), False),
     ("DefaultPreemption", PodDeleted(bound()), P, False),
     ("SomebodyElses", NodeDeleted(BARE), P, True),
-    ("SomebodyElses", now_with(P, priority=3), P, True),
+    ("SomebodyElses", pod_update(P, priority=3), P, True),
     ("SomebodyElses", NodeUpdated(BARE, BARE), P, False),
     ("SomebodyElses", NodeUpdated(BARE, CORDONED), P, False),
 ]
@@ -667,13 +667,13 @@ def test_queue_uses_scheduler_hints_unless_created_with_hints():
         queue.heed({"Quota": ()})
         queue.add(P)
         queue.requeue_unschedulable(queue.pop(), {"Quota"})
-        assert queue.move_on(FREED) == moved
+        assert queue.move_on(POD_DELETED) == moved
 
 
 def test_hint_table_covers_both_outcomes_for_every_plugin():
-    told = {plugin: {expected for name, _, _, expected in HINTS if name == plugin} for plugin in in_tree_hints()}
-    told.pop("DefaultPreemption")
-    assert all(answers == {True, False} for answers in told.values()), told
+    outcomes = {plugin: {expected for name, _, _, expected in HINTS if name == plugin} for plugin in in_tree_hints()}
+    outcomes.pop("DefaultPreemption")
+    assert all(answers == {True, False} for answers in outcomes.values()), outcomes
 
 
 def test_hints_use_added_affinity_and_default_spread():
@@ -706,7 +706,7 @@ def test_node_and_pod_info_are_read_from_columns():
 
 
 def test_frame_and_html_show_sub_queue_and_reason():
-    queue, clock = with_refused(PodInfo("<b>", priority=4))
+    queue, clock = with_unschedulable(PodInfo("<b>", priority=4))
     queue.add(gated("g"))
     queue.add(PodInfo("next"))
     clock.advance(2.5)
@@ -778,9 +778,10 @@ PRIORITIES = st.sampled_from([-1, 0, 0, 7])
 PLUGINS = st.sampled_from(["NodeResourcesFit", "NodeAffinity", "TaintToleration", "InterPodAffinity", "SomebodyElses"])
 EVENTS = st.sampled_from(
     [
-        ROOM, FREED, NodeUpdated(Z2, Z1), NodeUpdated(TAINTED, BARE), NodeUpdated(BARE, BARE), NodeDeleted(Z1),
-        PodAdded(bound(app="web")), PodDeleted(bound(app="web")), PodDeleted(PodInfo("x", priority=0, nominated="n")),
-        now_with(bound(requests={"cpu": 2}), requests={"cpu": 1}),
+        NODE_ADDED, POD_DELETED, NodeUpdated(Z2, Z1), NodeUpdated(TAINTED, BARE), NodeUpdated(BARE, BARE),
+        NodeDeleted(Z1), PodAdded(bound(app="web")), PodDeleted(bound(app="web")),
+        PodDeleted(PodInfo("x", priority=0, nominated="n")),
+        pod_update(bound(requests={"cpu": 2}), requests={"cpu": 1}),
     ]
 )  # fmt: skip
 PODS = st.builds(
@@ -807,12 +808,12 @@ STEPS = st.one_of(
 )
 
 
-def did(queue, flying: list[PodInfo], verb: str, *arguments):
+def apply_step(queue, in_flight: list[PodInfo], verb: str, *arguments):
     """Apply a step and return its result, or "refused" on a conflict. In-flight pods are indexed in pop order."""
     if verb in ("done", "requeue_error", "refuse"):
-        if not flying:
+        if not in_flight:
             return None
-        pod = flying[arguments[0] % len(flying)]
+        pod = in_flight[arguments[0] % len(in_flight)]
         if verb == "refuse":
             return queue.requeue_unschedulable(pod, *arguments[1:])
         return getattr(queue, verb)(pod)
@@ -825,24 +826,24 @@ def did(queue, flying: list[PodInfo], verb: str, *arguments):
 @given(st.integers(0, 3 * SECOND_NS), st.lists(STEPS, max_size=60))
 def test_queue_matches_reference_for_any_history(start_ns, steps):
     clock = VirtualClock(start_ns)
-    queue, twin = SchedulingQueue(clock), NaiveQueue(clock)
-    flying: list[PodInfo] = []
+    queue, reference = SchedulingQueue(clock), NaiveQueue(clock)
+    in_flight: list[PodInfo] = []
     for verb, *arguments in steps:
         if verb == "advance":
             clock.advance(arguments[0])
             continue
-        given = did(queue, flying, verb, *arguments)
-        assert given == did(twin, flying, verb, *arguments)
+        given = apply_step(queue, in_flight, verb, *arguments)
+        assert given == apply_step(reference, in_flight, verb, *arguments)
         if verb == "pop" and given is not None:
-            flying.append(given)
-        elif verb in ("done", "requeue_error", "refuse") and flying:
-            del flying[arguments[0] % len(flying)]
+            in_flight.append(given)
+        elif verb in ("done", "requeue_error", "refuse") and in_flight:
+            del in_flight[arguments[0] % len(in_flight)]
         queue.flush()
-        assert queue.pods() == twin.pods()
-        assert queue.next_flush_ns() == twin.next_flush_ns()
+        assert queue.pods() == reference.pods()
+        assert queue.next_flush_ns() == reference.next_flush_ns()
         assert sum(queue.counts().values()) == len(queue.pods())
-    for pod in flying:
-        assert queue.requeue_unschedulable(pod, FIT) == twin.requeue_unschedulable(pod, FIT)
+    for pod in in_flight:
+        assert queue.requeue_unschedulable(pod, FIT) == reference.requeue_unschedulable(pod, FIT)
     # Eventually every pod that is not gated becomes active, and both queues pop in the same order.
     for _ in range(200):
         due = queue.next_flush_ns()
@@ -851,14 +852,14 @@ def test_queue_matches_reference_for_any_history(start_ns, steps):
         clock.sleep_until(due)
         assert queue.flush() >= 0
     while (pod := queue.pop()) is not None:
-        assert pod == twin.pop()
-    assert twin.pop() is None
+        assert pod == reference.pop()
+    assert reference.pop() is None
     assert {one.queue for one in queue.pods()} <= {"gated", "in flight"}
 
 
 def test_next_flush_is_exact_time_of_first_move():
-    queue, clock = with_refused(PodInfo("a"), PodInfo("b", requests={"cpu": 9000}), seconds=3.125)
-    queue.move_on(ROOM)
+    queue, clock = with_unschedulable(PodInfo("a"), PodInfo("b", requests={"cpu": 9000}), seconds=3.125)
+    queue.move_on(NODE_ADDED)
     moves = []
     while (due := queue.next_flush_ns()) is not None:
         clock.sleep_until(due - 1)
@@ -869,11 +870,11 @@ def test_next_flush_is_exact_time_of_first_move():
 
 
 def test_event_evaluates_hints_only_for_affected_pods():
-    looks = 0
+    calls = 0
 
     def looking(event, pod) -> bool:
-        nonlocal looks
-        looks += 1
+        nonlocal calls
+        calls += 1
         return pod.name == "0"
 
     hints = in_tree_hints()
@@ -883,10 +884,10 @@ def test_event_evaluates_hints_only_for_affected_pods():
         queue.add(PodInfo(str(number)))
     for number in range(2000):
         queue.requeue_unschedulable(queue.pop(), FIT if number < 3 else ("NodeAffinity",))
-    assert queue.move_on(FREED) == 1
-    assert looks == 3
+    assert queue.move_on(POD_DELETED) == 1
+    assert calls == 3
     assert queue.move_on(NodeUpdated(Z1, Z2)) == 0  # NodeResourcesFit does not register label changes
-    assert looks == 3
+    assert calls == 3
 
 
 def test_repeated_updates_keep_heap_bounded():

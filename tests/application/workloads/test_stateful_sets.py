@@ -25,17 +25,17 @@ ONE = {"cpu": "1", "memory": "1Gi"}
 def simulated(*parts, until="1h", **options):
     run = k8slab.Simulation(CLUSTER, list(parts), **options).run(until)
     run._world.state.check()
-    check(run)
+    assert_names_never_overlap(run)
     return run
 
 
-def lives(run):
+def pod_times(run):
     """(name, arrived, bound, ended) of each pod in seconds."""
     pods = run.frames.pods
     return [tuple(row) for row in pods[["pod", "arrived_s", "bound_s", "ended_s"]].itertuples(index=False)]
 
 
-def check(run):
+def assert_names_never_overlap(run):
     for _, mine in run.frames.pods.groupby("pod"):
         ends = mine["ended_s"].fillna(np.inf)
         spans = sorted(zip(mine["arrived_s"], ends, strict=True))
@@ -44,17 +44,17 @@ def check(run):
 
 def test_pods_start_in_order_after_predecessor_is_ready():
     run = simulated(StatefulSet("db", ONE, replicas=4, startup="20s"))
-    assert [(name, at) for name, at, *_ in lives(run)] == [("db-0", 0), ("db-1", 20), ("db-2", 40), ("db-3", 60)]
+    assert [(name, at) for name, at, *_ in pod_times(run)] == [("db-0", 0), ("db-1", 20), ("db-2", 40), ("db-3", 60)]
     at_once = simulated(StatefulSet("db", ONE, replicas=4, startup="20s", parallel=True))
-    assert [at for _, at, *_ in lives(at_once)] == [0] * 4
+    assert [at for _, at, *_ in pod_times(at_once)] == [0] * 4
     ready = simulated(StatefulSet("db", ONE, replicas=30))
-    assert [at for _, at, *_ in lives(ready)] == [0] * 30
+    assert [at for _, at, *_ in pod_times(ready)] == [0] * 30
 
 
 def test_unschedulable_pod_blocks_successors():
     big = {"cpu": "1000", "memory": "1Gi"}
     run = simulated(StatefulSet("big", big, replicas=3))
-    assert [name for name, *_ in lives(run)] == ["big-0"]
+    assert [name for name, *_ in pod_times(run)] == ["big-0"]
 
 
 def test_drained_pods_are_recreated_by_name_one_at_a_time():

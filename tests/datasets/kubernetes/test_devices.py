@@ -12,21 +12,27 @@ from k8slab import Cluster, Workload
 from k8slab.errors import InputError
 from tests.support.dumps import container, dump, node, pod
 
-A = "alibabacloud.com/"
+ANNOTATION_PREFIX = "alibabacloud.com/"
 
 
 def gpu_node(name, model="T4", **allocatable):
     amounts = {"cpu": "64", "memory": "256Gi", "pods": "110", **allocatable}
-    return node(name, metadata={"name": name, "labels": {f"{A}gpu-card-model": model}}, status={"allocatable": amounts})
+    return node(
+        name,
+        metadata={"name": name, "labels": {f"{ANNOTATION_PREFIX}gpu-card-model": model}},
+        status={"allocatable": amounts},
+    )
 
 
 def shared_node(name="n", count="2", model="T4"):
-    return gpu_node(name, model, **{f"{A}gpu-count": count, f"{A}gpu-milli": "1000"})
+    return gpu_node(name, model, **{f"{ANNOTATION_PREFIX}gpu-count": count, f"{ANNOTATION_PREFIX}gpu-milli": "1000"})
 
 
 def annotated(name, on=None, **annotations):
     made = pod(name, on, phase="Running" if on else "Pending")
-    made["metadata"]["annotations"] = {A + key.replace("_", "-"): value for key, value in annotations.items()}
+    made["metadata"]["annotations"] = {
+        ANNOTATION_PREFIX + key.replace("_", "-"): value for key, value in annotations.items()
+    }
     return made
 
 

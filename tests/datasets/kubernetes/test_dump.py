@@ -138,20 +138,20 @@ def test_dump_is_read_into_a_cluster():
     assert np.array_equal(state.requested, cluster.requested())
 
 
-UNREACHABLE, AWAY = "node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"
+UNREACHABLE, NOT_READY = "node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"
 
 
 @pytest.mark.parametrize(
     ("ready", "taints", "state"),
     [
-        ("False", [AWAY], "not_ready"),
+        ("False", [NOT_READY], "not_ready"),
         ("Unknown", [UNREACHABLE], "unknown"),
         ("True", [], "ready"),
         (None, [], "ready"),
         # kube-scheduler checks only taints. A node is unready only if its condition and its taint agree.
         ("False", [], "ready"),
         ("Unknown", ["other"], "ready"),
-        ("True", [AWAY, UNREACHABLE], "ready"),
+        ("True", [NOT_READY, UNREACHABLE], "ready"),
     ],
 )
 def test_node_is_unready_only_if_condition_and_taint_agree(ready, taints, state):
@@ -251,8 +251,8 @@ status: {startTime: 1970-01-01T00:00:01Z}
 
 def test_non_string_yaml_labels_become_strings():
     pytest.importorskip("yaml")
-    told = "kind: Node\nmetadata: {name: a, labels: {spot: true, rack: 7, empty: }}\nstatus: {allocatable: {cpu: 1}}\n"
-    labels = Cluster.from_kubernetes(io.StringIO(told)).labels
+    text = "kind: Node\nmetadata: {name: a, labels: {spot: true, rack: 7, empty: }}\nstatus: {allocatable: {cpu: 1}}\n"
+    labels = Cluster.from_kubernetes(io.StringIO(text)).labels
     assert {key: labels[key][0] for key in ("spot", "rack", "empty")} == {"spot": "true", "rack": "7", "empty": ""}
 
 

@@ -35,8 +35,8 @@ from k8slab.domain.selectors import node_terms_mask, selects
 from k8slab.errors import InputError, InputWarning, OutputError
 from tests.reference.kube.filters import Constraint
 from tests.reference.kube.objects import PREFERRED, REQUIRED, node_selector_matches, requirements, selector_matches
-from tests.reference.kube.objects import Cluster as TwinCluster
-from tests.reference.kube.objects import Pod as TwinPod
+from tests.reference.kube.objects import Cluster as ReferenceCluster
+from tests.reference.kube.objects import Pod as ReferencePod
 from tests.support.dumps import changed, container, dump, node, pod
 from tests.support.paths import SHARED
 from tests.support.strategies import at_least
@@ -78,7 +78,7 @@ def test_replicas_share_one_spec():
 
 
 def test_pods_with_different_namespaces_or_owners_have_separate_specs():
-    alike = [pod(name, namespace=name, **near(labelSelector={})) for name in ("x", "y")]
+    alike = [pod(name, namespace=name, **with_pod_affinity(labelSelector={})) for name in ("x", "y")]
     specs = Workload.from_kubernetes(dump(*alike), "all").specs
     assert [specs.values[code].affinity[0].namespaces for code in specs.codes] == [("x",), ("y",)]
     owned = [pod(name) for name in ("x", "y")]
@@ -180,7 +180,7 @@ def test_ports_images_gates_preemption_policy_and_owner_are_parsed():
     assert only_spec(pod("p", preemptionPolicy="PreemptLowerPriority")).may_preempt
 
 
-def going(conditions):
+def terminating_pod(conditions):
     made = pod("p", "a", status={"conditions": conditions})
     made["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
     return made
@@ -200,7 +200,7 @@ def going(conditions):
 )
 def test_termination_reason_comes_from_disruption_target(conditions, word):
     listed = [dict(zip(("type", "status", "reason"), condition, strict=True)) for condition in conditions]
-    bound = Cluster.from_kubernetes(dump(node("a"), going(listed))).bound
+    bound = Cluster.from_kubernetes(dump(node("a"), terminating_pod(listed))).bound
     assert bound is not None
     assert LEAVING[bound.leaving[0]] == word
 
@@ -340,24 +340,24 @@ def test_nominated_pods_are_read_with_their_node():
     assert list(Workload.from_kubernetes(dump(*objects)).names) == ["default/wants", "default/lost"]
 
 
-def api(kind, name, spec=None, namespace="shop", **more):
+def api_object(kind, name, spec=None, namespace="shop", **more):
     return {"kind": kind, "metadata": {"name": name, "namespace": namespace}, "spec": spec or {}, **more}
 
 
-X = (Requirement("app", "In", ("x",)),)
+APP_X = (Requirement("app", "In", ("x",)),)
 SELECTOR = {"matchLabels": {"app": "x"}}
 OBJECTS = (
     {"kind": "Namespace", "metadata": {"name": "shop", "labels": {"team": "web"}}},
     {"kind": "Namespace", "metadata": {"name": "bare"}},
-    api("Service", "nil"),
-    api("Service", "all", {"selector": {}}, namespace=None),
-    api("Service", "some", {"selector": {"tier": "db", "app": "x"}}),
-    api("StatefulSet", "set", {"selector": SELECTOR}),
-    api("ReplicationController", "rc", {"selector": {"app": "x"}}),
-    api("ReplicaSet", "rs", {"selector": SELECTOR}, apiVersion="apps/v1"),
-    api("PodDisruptionBudget", "pdb", {"selector": SELECTOR},
+    api_object("Service", "nil"),
+    api_object("Service", "all", {"selector": {}}, namespace=None),
+    api_object("Service", "some", {"selector": {"tier": "db", "app": "x"}}),
+    api_object("StatefulSet", "set", {"selector": SELECTOR}),
+    api_object("ReplicationController", "rc", {"selector": {"app": "x"}}),
+    api_object("ReplicaSet", "rs", {"selector": SELECTOR}, apiVersion="apps/v1"),
+    api_object("PodDisruptionBudget", "pdb", {"selector": SELECTOR},
         status={"disruptionsAllowed": 2, "disruptedPods": {"q": "2026-01-01T00:00:00Z", "p": None}}),
-    api("PodDisruptionBudget", "new"),
+    api_object("PodDisruptionBudget", "new"),
 )  # fmt: skip
 
 
@@ -368,28 +368,28 @@ def test_namespaces_services_controllers_and_budgets_are_parsed():
         services=(
             Service("shop", "nil", None),
             Service("default", "all", ()),
-            Service("shop", "some", (*X, Requirement("tier", "In", ("db",)))),
+            Service("shop", "some", (*APP_X, Requirement("tier", "In", ("db",)))),
         ),
         controllers=(
-            Controller("shop", Owner("v1", "ReplicationController", "rc"), X),
-            Controller("shop", Owner("apps/v1", "ReplicaSet", "rs"), X),
-            Controller("shop", Owner("apps/v1", "StatefulSet", "set"), X),
+            Controller("shop", Owner("v1", "ReplicationController", "rc"), APP_X),
+            Controller("shop", Owner("apps/v1", "ReplicaSet", "rs"), APP_X),
+            Controller("shop", Owner("apps/v1", "StatefulSet", "set"), APP_X),
         ),
         budgets=(
-            DisruptionBudget("shop", "pdb", X, 2, ("p", "q")),
+            DisruptionBudget("shop", "pdb", APP_X, 2, ("p", "q")),
             DisruptionBudget("shop", "new", None, 0),
         ),
     )
 
 
 def test_budget_spec_is_parsed_saved_and_validated(tmp_path):
-    budgets = [api("PodDisruptionBudget", f"at least {least}", {"minAvailable": least}) for least in (2, "50%")]
+    budgets = [api_object("PodDisruptionBudget", f"at least {least}", {"minAvailable": least}) for least in (2, "50%")]
     made = Cluster.from_kubernetes(dump(node("a"), *budgets))
     assert [budget.spec for budget in made.objects.budgets] == [BudgetSpec(2), BudgetSpec("50%")]
     made.save(tmp_path / "nodes.csv")
     assert Cluster.load(tmp_path / "nodes.csv").objects == made.objects
     with pytest.raises(InputError, match=r"PodDisruptionBudget shop/b: 'half' is neither an integer nor"):
-        Cluster.from_kubernetes(dump(node("a"), api("PodDisruptionBudget", "b", {"maxUnavailable": "half"})))
+        Cluster.from_kubernetes(dump(node("a"), api_object("PodDisruptionBudget", "b", {"maxUnavailable": "half"})))
 
 
 # -- Fields that an API server would reject ------------------------------------
@@ -399,79 +399,88 @@ def affinity(kind, when, *terms):
     return {"affinity": {kind: {when: list(terms)}}}
 
 
-def near(**term):
+def with_pod_affinity(**term):
     return affinity("podAffinity", REQUIRED, {"topologyKey": "zone", **term})
 
 
-def selecting(**rule):
-    return near(labelSelector={"matchExpressions": [{"key": "k", "operator": "In", "values": ["v"], **rule}]})
+def with_match_expression(**rule):
+    return with_pod_affinity(
+        labelSelector={"matchExpressions": [{"key": "k", "operator": "In", "values": ["v"], **rule}]}
+    )
 
 
-def preferring(weight, **preferred):
+def with_node_preference(weight, **preferred):
     return affinity("nodeAffinity", PREFERRED, {"weight": weight, "preference": {}, **preferred})
 
 
-def spreading(**constraint):
+def with_spread(**constraint):
     return {"topologySpreadConstraints": [{**SPREAD, **constraint}]}
 
 
-def on_port(**port):
+def with_port_spec(**port):
     return {"containers": [container(ports=[port])]}
 
 
-NEAR = "spec.affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0]"
-RULE = f"{NEAR}.labelSelector.matchExpressions[0]"
-WISH = "spec.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0]"
-EVEN = "spec.topologySpreadConstraints[0]"
-PORT = "spec.containers[0].ports[0]"
+POD_AFFINITY_PATH = "spec.affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0]"
+EXPRESSION_PATH = f"{POD_AFFINITY_PATH}.labelSelector.matchExpressions[0]"
+PREFERENCE_PATH = "spec.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0]"
+SPREAD_PATH = "spec.topologySpreadConstraints[0]"
+PORT_PATH = "spec.containers[0].ports[0]"
 TERMS = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "k", "operator": "In", "values": [1]}]}]}
-TERM = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0]"
+NODE_TERM_PATH = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0]"
 
 
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
-        (selecting(operator="Near"), f"{RULE}.operator is 'Near'; expected one of In, NotIn, Exists, DoesNotExist"),
-        (selecting(operator=None), f"{RULE}.operator is None; expected"),
-        (selecting(key=5), f"{RULE}.key is 5; expected a string"),
-        (selecting(values="v"), f"{RULE}.values is a string; expected a list"),
-        (selecting(values=[True]), f"{RULE}.values[0] is True; expected a string"),
-        (selecting(values=[]), f"{RULE}.values is []; expected at least one value for In"),
-        (selecting(operator="Exists"), f"{RULE}.values is a list; expected no values for Exists"),
-        (near(labelSelector=[]), f"{NEAR}.labelSelector is []; expected an object"),
-        (near(labelSelector={"matchLabels": {"k": 1}}), f"{NEAR}.labelSelector.matchLabels.k is 1; expected a string"),
-        (near(namespaceSelector="x"), f"{NEAR}.namespaceSelector is a string; expected an object"),
-        (near(namespaces="x"), f"{NEAR}.namespaces is a string; expected a list"),
-        (near(namespaces=[1]), f"{NEAR}.namespaces[0] is 1; expected a string"),
-        (near(topologyKey=None), f"{NEAR}.topologyKey is None; expected a string"),
-        (near(topologyKey=""), f"{NEAR}.topologyKey is ''; expected a string"),
-        ({"affinity": {"nodeAffinity": {REQUIRED: TERMS}}}, f"{TERM}.matchExpressions[0].values[0] is 1; expected a"),
-        (preferring(-1), f"{WISH}.weight is -1; expected an integer from 0 to 100"),
-        (preferring(101), f"{WISH}.weight is 101; expected"),
-        (preferring(1.5), f"{WISH}.weight is 1.5; expected"),
-        (preferring(True), f"{WISH}.weight is True; expected"),
-        (preferring(1, preference=[]), f"{WISH}.preference is []; expected an object"),
+        (with_match_expression(operator="Near"),
+            f"{EXPRESSION_PATH}.operator is 'Near'; expected one of In, NotIn, Exists, DoesNotExist"),
+        (with_match_expression(operator=None), f"{EXPRESSION_PATH}.operator is None; expected"),
+        (with_match_expression(key=5), f"{EXPRESSION_PATH}.key is 5; expected a string"),
+        (with_match_expression(values="v"), f"{EXPRESSION_PATH}.values is a string; expected a list"),
+        (with_match_expression(values=[True]), f"{EXPRESSION_PATH}.values[0] is True; expected a string"),
+        (with_match_expression(values=[]), f"{EXPRESSION_PATH}.values is []; expected at least one value for In"),
+        (with_match_expression(operator="Exists"),
+            f"{EXPRESSION_PATH}.values is a list; expected no values for Exists"),
+        (with_pod_affinity(labelSelector=[]), f"{POD_AFFINITY_PATH}.labelSelector is []; expected an object"),
+        (with_pod_affinity(labelSelector={"matchLabels": {"k": 1}}),
+            f"{POD_AFFINITY_PATH}.labelSelector.matchLabels.k is 1; expected a string"),
+        (with_pod_affinity(namespaceSelector="x"),
+            f"{POD_AFFINITY_PATH}.namespaceSelector is a string; expected an object"),
+        (with_pod_affinity(namespaces="x"), f"{POD_AFFINITY_PATH}.namespaces is a string; expected a list"),
+        (with_pod_affinity(namespaces=[1]), f"{POD_AFFINITY_PATH}.namespaces[0] is 1; expected a string"),
+        (with_pod_affinity(topologyKey=None), f"{POD_AFFINITY_PATH}.topologyKey is None; expected a string"),
+        (with_pod_affinity(topologyKey=""), f"{POD_AFFINITY_PATH}.topologyKey is ''; expected a string"),
+        ({"affinity": {"nodeAffinity": {REQUIRED: TERMS}}},
+            f"{NODE_TERM_PATH}.matchExpressions[0].values[0] is 1; expected a"),
+        (with_node_preference(-1), f"{PREFERENCE_PATH}.weight is -1; expected an integer from 0 to 100"),
+        (with_node_preference(101), f"{PREFERENCE_PATH}.weight is 101; expected"),
+        (with_node_preference(1.5), f"{PREFERENCE_PATH}.weight is 1.5; expected"),
+        (with_node_preference(True), f"{PREFERENCE_PATH}.weight is True; expected"),
+        (with_node_preference(1, preference=[]), f"{PREFERENCE_PATH}.preference is []; expected an object"),
         (affinity("podAntiAffinity", PREFERRED, {"weight": -5, "podAffinityTerm": {"topologyKey": "z"}}),
          "spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight is -5; expected"),
         (affinity("podAffinity", PREFERRED, {"weight": 5}),
          "preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.topologyKey is None; expected a string"),
-        (spreading(whenUnsatisfiable=None), f"{EVEN}.whenUnsatisfiable is None; expected one of DoNotSchedule, Sched"),
-        (spreading(whenUnsatisfiable="Never"), f"{EVEN}.whenUnsatisfiable is 'Never'; expected one of"),
-        (spreading(maxSkew=0), f"{EVEN}.maxSkew is 0; expected an integer from 1"),
-        (spreading(maxSkew=None), f"{EVEN}.maxSkew is None; expected"),
-        (spreading(minDomains=0), f"{EVEN}.minDomains is 0; expected an integer from 1"),
-        (spreading(topologyKey=None), f"{EVEN}.topologyKey is None; expected a string"),
-        (spreading(topologyKey=""), f"{EVEN}.topologyKey is ''; expected a string"),
-        (spreading(nodeTaintsPolicy="Maybe"), f"{EVEN}.nodeTaintsPolicy is 'Maybe'; expected one of Honor, Ignore"),
-        (spreading(matchLabelKeys="v"), f"{EVEN}.matchLabelKeys is a string; expected a list"),
+        (with_spread(whenUnsatisfiable=None),
+            f"{SPREAD_PATH}.whenUnsatisfiable is None; expected one of DoNotSchedule, Sched"),
+        (with_spread(whenUnsatisfiable="Never"), f"{SPREAD_PATH}.whenUnsatisfiable is 'Never'; expected one of"),
+        (with_spread(maxSkew=0), f"{SPREAD_PATH}.maxSkew is 0; expected an integer from 1"),
+        (with_spread(maxSkew=None), f"{SPREAD_PATH}.maxSkew is None; expected"),
+        (with_spread(minDomains=0), f"{SPREAD_PATH}.minDomains is 0; expected an integer from 1"),
+        (with_spread(topologyKey=None), f"{SPREAD_PATH}.topologyKey is None; expected a string"),
+        (with_spread(topologyKey=""), f"{SPREAD_PATH}.topologyKey is ''; expected a string"),
+        (with_spread(nodeTaintsPolicy="Maybe"),
+            f"{SPREAD_PATH}.nodeTaintsPolicy is 'Maybe'; expected one of Honor, Ignore"),
+        (with_spread(matchLabelKeys="v"), f"{SPREAD_PATH}.matchLabelKeys is a string; expected a list"),
         ({"topologySpreadConstraints": {}}, "spec.topologySpreadConstraints is {}; expected a list"),
-        (on_port(hostPort="80"), f"{PORT}.hostPort is '80'; expected an integer from 0 to 65,535"),
-        (on_port(hostPort=65536), f"{PORT}.hostPort is 65536; expected"),
-        (on_port(hostPort=-1), f"{PORT}.hostPort is -1; expected"),
-        (on_port(hostPort=True), f"{PORT}.hostPort is True; expected"),
-        (on_port(hostPort=80, protocol="tcp"), f"{PORT}.protocol is 'tcp'; expected one of TCP, UDP, SCTP"),
-        (on_port(hostPort=80, protocol=6), f"{PORT}.protocol is 6; expected a string"),
-        (on_port(hostPort=80, hostIP=1), f"{PORT}.hostIP is 1; expected a string"),
+        (with_port_spec(hostPort="80"), f"{PORT_PATH}.hostPort is '80'; expected an integer from 0 to 65,535"),
+        (with_port_spec(hostPort=65536), f"{PORT_PATH}.hostPort is 65536; expected"),
+        (with_port_spec(hostPort=-1), f"{PORT_PATH}.hostPort is -1; expected"),
+        (with_port_spec(hostPort=True), f"{PORT_PATH}.hostPort is True; expected"),
+        (with_port_spec(hostPort=80, protocol="tcp"), f"{PORT_PATH}.protocol is 'tcp'; expected one of TCP, UDP, SCTP"),
+        (with_port_spec(hostPort=80, protocol=6), f"{PORT_PATH}.protocol is 6; expected a string"),
+        (with_port_spec(hostPort=80, hostIP=1), f"{PORT_PATH}.hostIP is 1; expected a string"),
         ({"containers": [container(image=5)]}, "spec.containers[0].image is 5; expected a string"),
         ({"nodeSelector": {"disk": 1}}, "spec.nodeSelector.disk is 1; expected a string"),
         ({"nodeSelector": "disk"}, "spec.nodeSelector is a string; expected an object"),
@@ -489,22 +498,27 @@ def test_invalid_pod_spec_error_names_the_field(spec, message):
     assert message in str(caught.value)
 
 
-OWNED = ("metadata", "ownerReferences")
-STARTED = ("status", "startTime")
-TIME = "expected a time such as 2026-01-31T12:00:00Z, from 1678 to 2262"
+OWNER_PATH = ("metadata", "ownerReferences")
+START_TIME_PATH = ("status", "startTime")
+TIME_ERROR = "expected a time such as 2026-01-31T12:00:00Z, from 1678 to 2262"
 
 
 @pytest.mark.parametrize(
     ("made", "message"),
     [
-        (changed(pod("p"), STARTED, "yesterday"), f"Pod default/p: status.startTime is 'yesterday'; {TIME}"),
-        (changed(pod("p"), STARTED, "2026-13-01T00:00:00Z"), "status.startTime is '2026-13-01T00:00:00Z'; expected"),
-        (changed(pod("p"), STARTED, "2026-01-01T00:00:00"), "status.startTime is '2026-01-01T00:00:00'; expected"),
-        (changed(pod("p"), STARTED, "0001-01-01T00:00:00Z"), "status.startTime is '0001-01-01T00:00:00Z'; expected"),
-        (changed(pod("p"), STARTED, 5), "status.startTime is 5; expected"),
+        (changed(pod("p"), START_TIME_PATH, "yesterday"),
+            f"Pod default/p: status.startTime is 'yesterday'; {TIME_ERROR}"),
+        (changed(pod("p"), START_TIME_PATH, "2026-13-01T00:00:00Z"),
+            "status.startTime is '2026-13-01T00:00:00Z'; expected"),
+        (changed(pod("p"), START_TIME_PATH, "2026-01-01T00:00:00"),
+            "status.startTime is '2026-01-01T00:00:00'; expected"),
+        (changed(pod("p"), START_TIME_PATH, "0001-01-01T00:00:00Z"),
+            "status.startTime is '0001-01-01T00:00:00Z'; expected"),
+        (changed(pod("p"), START_TIME_PATH, 5), "status.startTime is 5; expected"),
         (changed(pod("p"), ("status", "conditions"), "x"), "Pod default/p: status.conditions is a string"),
-        (changed(pod("p"), OWNED, [{"controller": "yes"}]), "ownerReferences[0].controller is 'yes'; expected true or"),
-        (changed(pod("p"), OWNED, [{"controller": True, "kind": "Job", "name": "j"}]),
+        (changed(pod("p"), OWNER_PATH, [{"controller": "yes"}]),
+            "ownerReferences[0].controller is 'yes'; expected true or"),
+        (changed(pod("p"), OWNER_PATH, [{"controller": True, "kind": "Job", "name": "j"}]),
          "Pod default/p: metadata.ownerReferences[0].apiVersion is None; expected a string"),
     ],
 )  # fmt: skip
@@ -520,22 +534,24 @@ def test_invalid_pod_status_or_metadata_error_names_the_field(made, message):
         (changed(node("b"), ("status", "images"), [{"names": ["a"], "sizeBytes": -1}]),
          "Node b: status.images[0].sizeBytes is -1; expected an integer from 0"),
         (changed(node("b"), ("status", "images"), [{"names": "a"}]), "Node b: status.images[0].names is a string"),
-        (api("Service", "s", {"selector": ["app"]}), "Service shop/s: spec.selector is a list; expected an object"),
-        (api("Service", "s", {"selector": {"app": 1}}), "Service shop/s: spec.selector.app is 1; expected a string"),
-        (api("ReplicationController", "r", {"selector": {"app": None}}),
+        (api_object("Service", "s", {"selector": ["app"]}),
+            "Service shop/s: spec.selector is a list; expected an object"),
+        (api_object("Service", "s", {"selector": {"app": 1}}),
+            "Service shop/s: spec.selector.app is 1; expected a string"),
+        (api_object("ReplicationController", "r", {"selector": {"app": None}}),
          "ReplicationController shop/r: spec.selector.app is None; expected a string"),
-        (api("ReplicaSet", "r", {"selector": {"matchLabels": 1}}),
+        (api_object("ReplicaSet", "r", {"selector": {"matchLabels": 1}}),
          "ReplicaSet shop/r: spec.selector.matchLabels is 1; expected an object"),
-        (api("StatefulSet", "s", {"selector": {"matchExpressions": [{"key": "k", "operator": "Gt"}]}}),
+        (api_object("StatefulSet", "s", {"selector": {"matchExpressions": [{"key": "k", "operator": "Gt"}]}}),
          "StatefulSet shop/s: spec.selector.matchExpressions[0].operator is 'Gt'; expected one of In"),
-        (api("PodDisruptionBudget", "b", status={"disruptionsAllowed": "1"}),
+        (api_object("PodDisruptionBudget", "b", status={"disruptionsAllowed": "1"}),
          "PodDisruptionBudget shop/b: status.disruptionsAllowed is '1'; expected an integer"),
-        (api("PodDisruptionBudget", "b", status={"disruptedPods": []}),
+        (api_object("PodDisruptionBudget", "b", status={"disruptedPods": []}),
          "PodDisruptionBudget shop/b: status.disruptedPods is []; expected an object"),
-        (api("PodDisruptionBudget", "b", {"selector": "x"}),
+        (api_object("PodDisruptionBudget", "b", {"selector": "x"}),
          "PodDisruptionBudget shop/b: spec.selector is a string; expected an object"),
         (changed(OBJECTS[0], ("metadata", "labels"), []), "Namespace shop: metadata.labels is []; expected an object"),
-        (api("Service", None), "Service number 1 of the dump: metadata.name is None; expected a name"),
+        (api_object("Service", None), "Service number 1 of the dump: metadata.name is None; expected a name"),
     ],
 )  # fmt: skip
 def test_invalid_api_object_error_names_the_field(made, message):
@@ -558,7 +574,9 @@ def test_repeated_object_is_reported(made):
 
 def full_cluster():
     owner = [{"apiVersion": "batch/v1", "kind": "Job", "name": "j", "controller": True}]
-    rich = pod("rich", "b", status={"startTime": "2025-06-01T12:00:00.123456789Z"}, **near(labelSelector={}))
+    rich = pod(
+        "rich", "b", status={"startTime": "2025-06-01T12:00:00.123456789Z"}, **with_pod_affinity(labelSelector={})
+    )
     rich["metadata"]["ownerReferences"] = owner
     images = [{"names": ["app:1", 'quo"ted, image'], "sizeBytes": MIB}]
     return Cluster.from_kubernetes(
@@ -566,9 +584,15 @@ def full_cluster():
             node("a"),
             node("b", status={**node("b")["status"], "images": images}),
             rich,
-            going([{"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}]),
+            terminating_pod([{"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}]),
             pod("plain", "a"),
-            pod("wants", phase="Pending", status={"nominatedNodeName": "b"}, **spreading(), **on_port(hostPort=80)),
+            pod(
+                "wants",
+                phase="Pending",
+                status={"nominatedNodeName": "b"},
+                **with_spread(),
+                **with_port_spec(hostPort=80),
+            ),
             *OBJECTS,
         )
     )
@@ -707,24 +731,24 @@ pod_terms = st.builds(PodTerm, words, st.none() | selectors, tuples, st.none() |
 numbers = st.integers(-(2**63), 2**63 - 1)
 
 
-def some(values):
+def short_tuples(values):
     return st.lists(values, max_size=2).map(tuple)
 
 
 specs = st.builds(
     PodSpec,
     node_name=words,
-    node_selector=some(st.tuples(words, words)),
-    node_required=st.none() | some(node_terms),
-    node_preferred=some(st.tuples(numbers, node_terms)),
-    affinity=some(pod_terms),
-    far_preferred=some(st.tuples(numbers, pod_terms)),
-    spread=some(st.builds(SpreadConstraint, words, numbers, st.booleans(), st.none() | selectors, numbers)),
-    ports=some(st.builds(HostPort, numbers, words, words)),
+    node_selector=short_tuples(st.tuples(words, words)),
+    node_required=st.none() | short_tuples(node_terms),
+    node_preferred=short_tuples(st.tuples(numbers, node_terms)),
+    affinity=short_tuples(pod_terms),
+    far_preferred=short_tuples(st.tuples(numbers, pod_terms)),
+    spread=short_tuples(st.builds(SpreadConstraint, words, numbers, st.booleans(), st.none() | selectors, numbers)),
+    ports=short_tuples(st.builds(HostPort, numbers, words, words)),
     images=tuples,
     may_preempt=st.booleans(),
     owner=st.none() | st.builds(Owner, words, words, words),
-    adjustments=some(st.builds(Adjustment, words, numbers, numbers, numbers)),
+    adjustments=short_tuples(st.builds(Adjustment, words, numbers, numbers, numbers)),
 )
 
 
@@ -762,7 +786,7 @@ def scenario_dump(scenario):
     return dump(*({**item, "kind": kind} for kind, item in named))
 
 
-def check_amounts(twin, pods, row, bound):
+def check_amounts(reference, pods, row, bound):
     """Compare all four request vectors, computed from the request and its adjustments."""
     names = pods.schema.names
     base = dict(zip(names, pods.requests[row].tolist(), strict=True))
@@ -776,28 +800,28 @@ def check_amounts(twin, pods, row, bound):
     def padded(amounts, only=None):
         return {name: amounts.get(name, 0) for name in (only or base)}
 
-    assert base == padded(twin.requested if bound else twin.filter_request), twin.key
-    assert vector("held") == padded(twin.requested), twin.key
-    assert vector("scored") == padded(twin.fit_score_request), twin.key
+    assert base == padded(reference.requested if bound else reference.filter_request), reference.key
+    assert vector("held") == padded(reference.requested), reference.key
+    assert vector("scored") == padded(reference.fit_score_request), reference.key
     nonzero = vector("nonzero")
-    assert {name: nonzero[name] for name in ("cpu", "memory")} == padded(twin.nonzero_requested, ("cpu", "memory"))
-    for amounts in (twin.filter_request, twin.requested, twin.fit_score_request):
-        assert all(name in base for name, amount in amounts.items() if amount), twin.key
+    assert {name: nonzero[name] for name in ("cpu", "memory")} == padded(reference.nonzero_requested, ("cpu", "memory"))
+    for amounts in (reference.filter_request, reference.requested, reference.fit_score_request):
+        assert all(name in base for name, amount in amounts.items() if amount), reference.key
 
 
-def check_selectors(twin, spec, cluster, twins, labels):
+def check_selectors(reference, spec, cluster, references, labels):
     """Compare each selector of a pod by what it matches among the scenario's labels."""
 
     def same(ours, theirs, against=labels):
         assert (ours is None) == (theirs is None)
         for one in against:
-            assert selects(ours, one) == selector_matches(theirs, one), (twin.key, theirs, one)
+            assert selects(ours, one) == selector_matches(theirs, one), (reference.key, theirs, one)
 
     pairs = [
-        (spec.affinity, twin.pod_terms("podAffinity", REQUIRED)),
-        (spec.anti_affinity, twin.pod_terms("podAntiAffinity", REQUIRED)),
-        (spec.near_preferred, twin.pod_terms("podAffinity", PREFERRED)),
-        (spec.far_preferred, twin.pod_terms("podAntiAffinity", PREFERRED)),
+        (spec.affinity, reference.pod_terms("podAffinity", REQUIRED)),
+        (spec.anti_affinity, reference.pod_terms("podAntiAffinity", REQUIRED)),
+        (spec.near_preferred, reference.pod_terms("podAffinity", PREFERRED)),
+        (spec.far_preferred, reference.pod_terms("podAntiAffinity", PREFERRED)),
     ]
     for ours, theirs in pairs:
         for mine, obj in zip(ours, theirs, strict=True):
@@ -805,41 +829,41 @@ def check_selectors(twin, spec, cluster, twins, labels):
             assert weight == obj.get("weight")
             obj = obj.get("podAffinityTerm") or obj
             assert term.topology_key == obj["topologyKey"]
-            own = [] if obj.get("namespaces") or obj.get("namespaceSelector") is not None else [twin.namespace]
+            own = [] if obj.get("namespaces") or obj.get("namespaceSelector") is not None else [reference.namespace]
             assert list(term.namespaces) == sorted(set(obj.get("namespaces") or own))
             same(term.selector, obj.get("labelSelector"))
             same(term.among, obj.get("namespaceSelector"), [*cluster.objects.namespaces.values(), {}])
-    for mine, obj in zip(spec.spread, twin.spec.get("topologySpreadConstraints") or [], strict=True):
-        theirs = Constraint(obj, twin, obj.get("labelSelector"))
-        said = (mine.topology_key, mine.max_skew, mine.min_domains, mine.honor_affinity, mine.honor_taints)
-        assert said == (theirs.key, theirs.max_skew, theirs.min_domains, theirs.honor_affinity, theirs.honor_taints)
+    for mine, obj in zip(spec.spread, reference.spec.get("topologySpreadConstraints") or [], strict=True):
+        theirs = Constraint(obj, reference, obj.get("labelSelector"))
+        actual = (mine.topology_key, mine.max_skew, mine.min_domains, mine.honor_affinity, mine.honor_taints)
+        assert actual == (theirs.key, theirs.max_skew, theirs.min_domains, theirs.honor_affinity, theirs.honor_taints)
         assert mine.hard == (theirs.when == "DoNotSchedule")
         assert bool(mine.selector) == bool(theirs.selector and requirements(theirs.selector))
         same(mine.selector, theirs.selector)
     wanted = node_terms_mask(spec.node_required, cluster.labels, cluster.names).tolist()
-    assert wanted == [node_selector_matches(twin.required_node_affinity, one) for one in twins]
+    assert wanted == [node_selector_matches(reference.required_node_affinity, one) for one in references]
     weights = [
         (weight, node_terms_mask((term,), cluster.labels, cluster.names).sum()) for weight, term in spec.node_preferred
     ]
     assert weights == [
-        (p["weight"], sum(node_selector_matches({"nodeSelectorTerms": [p["preference"]]}, one) for one in twins))
-        for p in twin.preferred_node_affinity
+        (p["weight"], sum(node_selector_matches({"nodeSelectorTerms": [p["preference"]]}, one) for one in references))
+        for p in reference.preferred_node_affinity
     ]
-    assert dict(spec.node_selector) == (twin.spec.get("nodeSelector") or {})
-    assert [(port.ip, port.protocol, port.port) for port in spec.ports] == twin.host_ports
+    assert dict(spec.node_selector) == (reference.spec.get("nodeSelector") or {})
+    assert [(port.ip, port.protocol, port.port) for port in spec.ports] == reference.host_ports
 
 
-def check_pods(pods, twins, cluster, nodes, *, bound):
-    labels = {json.dumps(twin.labels, sort_keys=True): twin.labels for twin in twins}.values()
-    assert list(pods.names) == [twin.key for twin in twins]
-    for row, twin in enumerate(twins):
+def check_pods(pods, references, cluster, nodes, *, bound):
+    labels = {json.dumps(reference.labels, sort_keys=True): reference.labels for reference in references}.values()
+    assert list(pods.names) == [reference.key for reference in references]
+    for row, reference in enumerate(references):
         spec = pods.specs[row] or PLAIN
-        check_amounts(twin, pods, row, bound)
-        check_selectors(twin, spec, cluster, nodes, labels)
-        assert bool(pods.leaving[row]) == twin.terminating
-        assert pods.priority[row] == twin.priority
-        assert spec.node_name == ("" if bound else twin.spec.get("nodeName") or "")
-        assert {key for key in pods.labels if pods.labels[key].codes[row] >= 0} == set(twin.labels)
+        check_amounts(reference, pods, row, bound)
+        check_selectors(reference, spec, cluster, nodes, labels)
+        assert bool(pods.leaving[row]) == reference.terminating
+        assert pods.priority[row] == reference.priority
+        assert spec.node_name == ("" if bound else reference.spec.get("nodeName") or "")
+        assert {key for key in pods.labels if pods.labels[key].codes[row] >= 0} == set(reference.labels)
 
 
 @pytest.mark.long
@@ -850,8 +874,8 @@ def test_recorded_objects_match_the_reference_reader(category):
     with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as lines:
         for scenario in map(json.loads, lines):
             cases += 1
-            cluster, twin = Cluster.from_kubernetes(scenario_dump(scenario)), TwinCluster(scenario)
-            nodes = twin.nodes
+            cluster, reference = Cluster.from_kubernetes(scenario_dump(scenario)), ReferenceCluster(scenario)
+            nodes = reference.nodes
             allocatable = [{**one.allocatable, "pods": one.allowed_pods} for one in nodes]
             assert cluster.allocatable.T.tolist() == [
                 [one.get(r, 0) for r in cluster.schema.names] for one in allocatable
@@ -864,17 +888,17 @@ def test_recorded_objects_match_the_reference_reader(category):
                 assert not any(one.pods for one in nodes)
             else:
                 by_node = sorted(range(len(cluster.bound)), key=lambda row: cluster.bound_node[row])
-                twins = list(itertools.chain.from_iterable(one.pods for one in nodes))
-                check_pods(cluster.bound.take(by_node), twins, cluster, nodes, bound=True)
+                references = list(itertools.chain.from_iterable(one.pods for one in nodes))
+                check_pods(cluster.bound.take(by_node), references, cluster, nodes, bound=True)
             if cluster.nominated is not None:
-                check_pods(cluster.nominated, twin.nominated, cluster, nodes, bound=False)
-            assert (0 if cluster.nominated is None else len(cluster.nominated)) == len(twin.nominated)
+                check_pods(cluster.nominated, reference.nominated, cluster, nodes, bound=False)
+            assert (0 if cluster.nominated is None else len(cluster.nominated)) == len(reference.nominated)
             incoming = scenario["pending"]["items"] if "pending" in scenario else [scenario["pod"]]
             workload = Workload.from_kubernetes({"kind": "PodList", "apiVersion": "v1", "items": incoming}, "given")
-            check_pods(workload, [TwinPod(obj) for obj in incoming], cluster, nodes, bound=False)
-            counts = (len(twin.services), sum(map(len, twin.controllers.values())), len(twin.budgets))
+            check_pods(workload, [ReferencePod(obj) for obj in incoming], cluster, nodes, bound=False)
+            counts = (len(reference.services), sum(map(len, reference.controllers.values())), len(reference.budgets))
             objects = cluster.objects
             assert (len(objects.services), len(objects.controllers), len(objects.budgets)) == counts
-            assert objects.namespaces == twin.namespaces
+            assert objects.namespaces == reference.namespaces
             assert np.array_equal(cluster.new_state().allocatable, cluster.allocatable)
     assert cases > 0

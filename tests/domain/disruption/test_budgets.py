@@ -32,7 +32,7 @@ def pods(ready, unready=0, controller="web"):
     return [BudgetPod(f"p{row}", controller, row < ready) for row in range(ready + unready)]
 
 
-def allowed(spec, matched, scales=None, disrupted=None, now_ns=0):
+def status_of(spec, matched, scales=None, disrupted=None, now_ns=0):
     return budget_status(spec, matched, scales or {}, disrupted or {}, now_ns)
 
 
@@ -52,43 +52,43 @@ def test_value_must_be_integer_or_percentage(value):
 
 
 def test_integer_min_available_counts_matching_pods():
-    status = allowed(WEB, pods(3))
+    status = status_of(WEB, pods(3))
     assert (status.disruptions_allowed, status.current_healthy, status.desired_healthy, status.expected_pods) == (
         1, 3, 2, 3,
     )  # fmt: skip
-    assert allowed(WEB, []).disruptions_allowed == 0
+    assert status_of(WEB, []).disruptions_allowed == 0
 
 
 def test_a_percentage_counts_the_scales_of_distinct_controllers():
     mixed = [*pods(5, 6, "rc"), *(replace(pod, name=f"r{pod.name}", controller="rs") for pod in pods(4))]
-    status = allowed(BudgetSpec(min_available="28%"), mixed, {"rc": 11, "rs": 11})
+    status = status_of(BudgetSpec(min_available="28%"), mixed, {"rc": 11, "rs": 11})
     # 28% of 22 is 6.16, so 7 of the 9 healthy pods must remain.
     assert (status.expected_pods, status.desired_healthy, status.disruptions_allowed) == (22, 7, 2)
     bare = [BudgetPod("p", None, True)]
-    assert allowed(BudgetSpec(max_unavailable=1), bare).disruptions_allowed == 0
+    assert status_of(BudgetSpec(max_unavailable=1), bare).disruptions_allowed == 0
 
 
 def test_max_unavailable_percentage_rounds_up():
-    status = allowed(BudgetSpec(max_unavailable="10%"), pods(7), {"web": 7})
+    status = status_of(BudgetSpec(max_unavailable="10%"), pods(7), {"web": 7})
     assert (status.desired_healthy, status.disruptions_allowed) == (6, 1)
-    assert allowed(BudgetSpec(max_unavailable=9), pods(7), {"web": 7}).desired_healthy == 0
+    assert status_of(BudgetSpec(max_unavailable=9), pods(7), {"web": 7}).desired_healthy == 0
 
 
 def test_budget_without_bound_needs_no_controller_scale():
-    status = allowed(BudgetSpec(), pods(3, controller="gone"))
+    status = status_of(BudgetSpec(), pods(3, controller="gone"))
     assert (status.disruptions_allowed, status.current_healthy, status.expected_pods) == (0, 3, 0)
 
 
 def test_admitted_eviction_counts_against_budget_for_two_minutes():
     assert DISRUPTED_POD_TIMEOUT_NS == 120 * 10**9
     matched = pods(3)
-    held = allowed(WEB, matched, disrupted={"p0": 0, "gone": 0}, now_ns=1)
+    held = status_of(WEB, matched, disrupted={"p0": 0, "gone": 0}, now_ns=1)
     assert (held.current_healthy, held.disruptions_allowed, dict(held.disrupted_pods)) == (2, 0, {"p0": 0})
-    edge = allowed(WEB, matched, disrupted={"p0": 0}, now_ns=DISRUPTED_POD_TIMEOUT_NS)
+    edge = status_of(WEB, matched, disrupted={"p0": 0}, now_ns=DISRUPTED_POD_TIMEOUT_NS)
     assert (edge.current_healthy, list(edge.disrupted_pods)) == (3, ["p0"])
-    over = allowed(WEB, matched, disrupted={"p0": 0}, now_ns=DISRUPTED_POD_TIMEOUT_NS + 1)
+    over = status_of(WEB, matched, disrupted={"p0": 0}, now_ns=DISRUPTED_POD_TIMEOUT_NS + 1)
     assert (over.current_healthy, list(over.disrupted_pods)) == (3, [])
-    seen = allowed(WEB, [replace(matched[0], deleting=True), *matched[1:]], disrupted={"p0": 0}, now_ns=1)
+    seen = status_of(WEB, [replace(matched[0], deleting=True), *matched[1:]], disrupted={"p0": 0}, now_ns=1)
     assert (seen.current_healthy, list(seen.disrupted_pods)) == (2, [])
 
 
@@ -142,7 +142,7 @@ def test_two_budgets_for_one_pod_are_an_error():
 def test_evictions_never_go_below_min_available(healthy, unhealthy, wanted):
     matched = pods(healthy, unhealthy)
     spec = BudgetSpec(min_available=wanted)
-    status = allowed(spec, matched)
+    status = status_of(spec, matched)
     gone = 0
     for pod in matched[:healthy]:
         answer = admit_eviction(EvictedPod(pod.name, ready=True), [(spec, status)], 0)
@@ -159,7 +159,7 @@ def test_evictions_never_go_below_min_available(healthy, unhealthy, wanted):
         (lambda: BudgetSpec("half"), "'half' is neither"),
         (lambda: BudgetSpec(-1), "disruption budget: -1 is negative"),
         (lambda: BudgetSpec(1, None, "Never"), "eviction policy 'Never'; expected"),
-        (lambda: allowed(BudgetSpec("50%"), pods(1)), "no scale for controller 'web'"),
+        (lambda: status_of(BudgetSpec("50%"), pods(1)), "no scale for controller 'web'"),
     ],
 )
 def test_invalid_budget_is_rejected(make, message):

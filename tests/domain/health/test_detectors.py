@@ -27,16 +27,16 @@ def stepped_lease(arrivals: list[int], grace: int, period: int, until: int) -> l
     """Run the controller pass by pass, and return the intervals in which Ready is Unknown."""
     monitor, health, found, unknown = NodeMonitor(grace), None, [], None
     for now in range(period * (arrivals[0] // period), until, period):
-        came = [at for at in arrivals if at <= now]
-        if not came:
+        received = [at for at in arrivals if at <= now]
+        if not received:
             continue
-        if unknown is not None and came[-1] > unknown[1]:
+        if unknown is not None and received[-1] > unknown[1]:
             found.append((unknown[0], next(at for at in arrivals if at > unknown[1])))
             unknown = None
         ready = "True" if unknown is None else "Unknown"
-        health, change = monitor.observe(NodeObservation(0, ready, 0, came[-1]), health, now)
+        health, change = monitor.observe(NodeObservation(0, ready, 0, received[-1]), health, now)
         if change is not None:
-            unknown = (now, came[-1])
+            unknown = (now, received[-1])
     if unknown is not None:
         later = [at for at in arrivals if at > unknown[1]]
         found.append((unknown[0], later[0] if later else until))

@@ -109,33 +109,33 @@ def test_more_unready_nodes_never_improve_zone_state(ready, not_ready):
 MONITOR = NodeMonitor(40 * S, 60 * S)
 
 
-def seen(heartbeat=0, lease=None, ready="True"):
+def observation(heartbeat=0, lease=None, ready="True"):
     return NodeObservation(-(10**6) * S, ready, heartbeat, lease)
 
 
 def test_node_becomes_unknown_strictly_after_grace_period():
-    health, change = MONITOR.observe(seen(-900 * S), None, 0)
+    health, change = MONITOR.observe(observation(-900 * S), None, 0)
     assert change is None  # the grace period starts at the first observation, whatever the heartbeat time
-    assert MONITOR.observe(seen(-900 * S), health, 40 * S)[1] is None
-    _, change = MONITOR.observe(seen(-900 * S), health, 40 * S + 1)
+    assert MONITOR.observe(observation(-900 * S), health, 40 * S)[1] is None
+    _, change = MONITOR.observe(observation(-900 * S), health, 40 * S + 1)
     assert (change.ready, change.reason, change.pods_not_ready) == ("Unknown", "NodeStatusUnknown", True)
-    _, not_ready = MONITOR.observe(seen(-900 * S, ready="False"), health, 41 * S)
+    _, not_ready = MONITOR.observe(observation(-900 * S, ready="False"), health, 41 * S)
     assert (not_ready.reason, not_ready.pods_not_ready) == ("NodeStatusUnknown", False)
-    assert MONITOR.observe(seen(-900 * S, ready="Unknown"), health, 41 * S)[1] is None
+    assert MONITOR.observe(observation(-900 * S, ready="Unknown"), health, 41 * S)[1] is None
 
 
 @pytest.mark.parametrize("news", [{"heartbeat": 1}, {"lease": 2}])
 def test_new_heartbeat_or_lease_counts_from_observation_time(news):
-    health, _ = MONITOR.observe(seen(lease=1), None, 0)
-    health, change = MONITOR.observe(seen(**{"lease": 1, **news}), health, 3600 * S)
+    health, _ = MONITOR.observe(observation(lease=1), None, 0)
+    health, change = MONITOR.observe(observation(**{"lease": 1, **news}), health, 3600 * S)
     assert change is None
     assert health.probe_ns == 3600 * S
 
 
 def test_older_or_equal_lease_does_not_reset_grace_period():
-    health, _ = MONITOR.observe(seen(lease=5), None, 0)
+    health, _ = MONITOR.observe(observation(lease=5), None, 0)
     for lease in (4, 5):
-        assert MONITOR.observe(seen(lease=lease), health, 41 * S)[1].reason == "NodeStatusUnknown"
+        assert MONITOR.observe(observation(lease=lease), health, 41 * S)[1].reason == "NodeStatusUnknown"
 
 
 def test_default_grace_periods_match_kube_controller_manager():
@@ -153,10 +153,10 @@ def test_node_without_status_gets_startup_grace_from_creation():
 
 
 def test_removed_status_does_not_reset_grace_period():
-    health, _ = MONITOR.observe(seen(), None, 0)
-    gone, change = MONITOR.observe(seen(None, ready=None), health, 60 * S)
+    health, _ = MONITOR.observe(observation(), None, 0)
+    gone, change = MONITOR.observe(observation(None, ready=None), health, 60 * S)
     assert (gone.probe_ns, change) == (0, None)
-    assert MONITOR.observe(seen(None, ready=None), gone, 61 * S)[1].reason == "NodeStatusNeverUpdated"
+    assert MONITOR.observe(observation(None, ready=None), gone, 61 * S)[1].reason == "NodeStatusNeverUpdated"
 
 
 def test_condition_without_heartbeat_is_rejected():
@@ -310,17 +310,17 @@ def test_added_and_removed_nodes_update_zone_disruption(history, tainted):
     clock = VirtualClock()
     state, sink = ClusterState(clock=clock), EventLog()
 
-    def come(name: str) -> None:
+    def add_node(name: str) -> None:
         state.add_nodes([name], [[1000], [1000], [10]], labels={ZONE: Codes.of([name[0]])})
 
-    come("a0")
+    add_node("a0")
     lifecycle = NodeLifecycleController(state, sink, Evictor(state, sink))
     calendar = Calendar(clock, [lifecycle])
-    for minute, said in enumerate(history):
+    for minute, event in enumerate(history):
         calendar.run_until(minute * 60 * S)
-        name, what = said.split(maxsplit=1)
+        name, what = event.split(maxsplit=1)
         if what == "comes":
-            come(name)
+            add_node(name)
             continue
         row = list(state.node_names).index(name)
         if what == "goes":

@@ -33,14 +33,14 @@ def stepped(probes: Probes, life: ContainerHistory) -> ProbeOutcome:
                 continue
             well = life.up_ns <= now and not life.unhealthy_ns <= now < life.recovered_ns
             before = workers[kind]
-            sight = ProbeObservation(
+            observation = ProbeObservation(
                 ProbeResult.SUCCESS if well else ProbeResult.FAILURE,
                 new_container=kind not in seen,
                 container_age_seconds=(now - life.started_ns) // SECOND_NS,
                 started=was_started,
             )
             seen.add(kind)
-            after = workers[kind] = step(probe, before, sight)
+            after = workers[kind] = step(probe, before, observation)
             if kind is ProbeKind.STARTUP and after.state is ProbeResult.SUCCESS and not started:
                 started = True
                 if probes.readiness is None:
@@ -65,7 +65,7 @@ def probe(kind: ProbeKind):
 
 
 @st.composite
-def lives(draw):
+def container_histories(draw):
     worker = draw(st.integers(0, 20))
     started = worker + draw(st.integers(0, 20))
     up = started + draw(st.integers(0, 40))
@@ -76,7 +76,10 @@ def lives(draw):
     return ContainerHistory(worker * SECOND_NS, started * SECOND_NS, up * SECOND_NS, ill_ns, well_ns)
 
 
-@given(st.builds(Probes, probe(ProbeKind.STARTUP), probe(ProbeKind.LIVENESS), probe(ProbeKind.READINESS)), lives())
+@given(
+    st.builds(Probes, probe(ProbeKind.STARTUP), probe(ProbeKind.LIVENESS), probe(ProbeKind.READINESS)),
+    container_histories(),
+)
 def test_predicted_outcome_matches_stepped_workers(probes, life):
     assert predict_probe_outcome(probes, life) == stepped(probes, life)
 

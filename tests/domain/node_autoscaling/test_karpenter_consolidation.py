@@ -54,18 +54,20 @@ def test_idle_duration_above_maximum_is_rejected():
 
 @given(st.lists(st.lists(st.tuples(st.integers(0, 5), st.sampled_from(["budget", "no room", "pdb"])), max_size=9)))
 def test_only_changed_reasons_are_reported(looks):
-    reasons, told = KeepReasons(), {}
-    for look in looks:
+    reasons, reported = KeepReasons(), {}
+    for scan in looks:
         reasons.begin()
-        said = {}
-        for row, why in look:
+        recorded = {}
+        for row, why in scan:
             reasons.record(np.array([row]), why)
-            said[row] = why
+            recorded[row] = why
         rows, why = reasons.take_changed()
-        assert list(zip(rows.tolist(), why, strict=True)) == [one for one in said.items() if told.get(one[0]) != one[1]]
-        told |= said
+        assert list(zip(rows.tolist(), why, strict=True)) == [
+            one for one in recorded.items() if reported.get(one[0]) != one[1]
+        ]
+        reported |= recorded
         reasons.forget(3)
-        told.pop(3, None)
+        reported.pop(3, None)
 
 
 @given(
@@ -114,22 +116,22 @@ def test_no_pool_loses_more_than_its_budget(pools, allowed):
 
 @given(st.integers(0, 120), st.integers(0, 130))
 def test_largest_prefix_needs_logarithmic_attempts(count, works):
-    asked = []
+    attempts = []
 
     def attempt(length):
-        asked.append(length)
+        attempts.append(length)
         return length if length <= works else None
 
     assert largest_prefix(count, attempt) == (min(count, works) if count >= 2 and works >= 2 else None)
-    assert len(asked) <= math.ceil(math.log2(max(count, 1) + 1)) + 1
-    assert all(2 <= length <= count for length in asked)
+    assert len(attempts) <= math.ceil(math.log2(max(count, 1) + 1)) + 1
+    assert all(2 <= length <= count for length in attempts)
 
 
 def test_binary_search_order_matches_upstream():
     """With 9 candidates the indices are 1 to 8 and the midpoint is 4, so five nodes are tried first."""
-    asked = []
-    assert largest_prefix(9, lambda length: asked.append(length)) is None
-    assert asked == [5, 3, 2]
+    attempts = []
+    assert largest_prefix(9, lambda length: attempts.append(length)) is None
+    assert attempts == [5, 3, 2]
 
 
 @given(
@@ -199,10 +201,10 @@ def test_preferences_are_relaxed_in_upstream_order():
         node_preferred=((2, node("node 2")), (7, node("node 7")), (8, NodeTerm())), spread=spread,
     )  # fmt: skip
     steps = [
-        [*(term.topology_key for one in wishes.specs for term in (*one.affinity, *one.anti_affinity)),
-         *(one.topology_key for one in wishes.specs[0].spread if one.hard),
-         *(rule.key for term in wishes.terms for rule in term.expressions)]
-        for wishes in relaxations(spec, RelaxationPolicy(preferences=True, taints=False))
+        [*(term.topology_key for one in variant.specs for term in (*one.affinity, *one.anti_affinity)),
+         *(one.topology_key for one in variant.specs[0].spread if one.hard),
+         *(rule.key for term in variant.terms for rule in term.expressions)]
+        for variant in relaxations(spec, RelaxationPolicy(preferences=True, taints=False))
     ]  # fmt: skip
     assert steps == [
         ["far 50", "near 9", "near 1", "s1", "rule", "s2"],
@@ -215,8 +217,8 @@ def test_preferences_are_relaxed_in_upstream_order():
         ["rule", "s2"],
         ["rule"],
     ]
-    for wishes in (True, False):
-        assert relaxations(spec, RelaxationPolicy(preferences=wishes, taints=False))[-1].specs == (spec,)
+    for variant in (True, False):
+        assert relaxations(spec, RelaxationPolicy(preferences=variant, taints=False))[-1].specs == (spec,)
 
 
 def test_controller_and_kernel_constants_agree():

@@ -46,7 +46,7 @@ from k8slab.domain.pod_autoscaling.horizontal.values import (
 )
 from k8slab.errors import InputError, UnknownName
 
-AGO = -(10**6) * S
+LONG_AGO = -(10**6) * S
 CONFIG = HpaConfig()
 READINESS = Readiness(120 * S, 10 * S)
 TOLERANCE = Tolerance()
@@ -54,7 +54,7 @@ TOLERANCE = Tolerance()
 
 def pod(name, request=1000, **more):
     container = ScaledContainer("c", {"cpu": request} if request is not None else {})
-    return ScaledPod(name, **{"ready_since_ns": AGO, "start_ns": AGO, "containers": (container,), **more})
+    return ScaledPod(name, **{"ready_since_ns": LONG_AGO, "start_ns": LONG_AGO, "containers": (container,), **more})
 
 
 def pods(count, request=1000, **more):
@@ -373,10 +373,10 @@ def test_scale_events_are_kept_for_longest_policy_period():
 
 HPA = HorizontalPodAutoscaler(10, 2, (MetricSpec("Resource", "Utilization", 50, "cpu"),))
 BUSY = [samples(1000, 1000, 1000)]
-SEEN = HpaMemory(recommendations=())
+EMPTY_MEMORY = HpaMemory(recommendations=())
 
 
-def decided(hpa=HPA, spec=3, readings=BUSY, memory=SEEN, **more):
+def reconcile(hpa=HPA, spec=3, readings=BUSY, memory=EMPTY_MEMORY, **more):
     target = ScaleTarget(spec, spec, pods(3), **more)
     return decide(hpa, target, readings, memory, CONFIG, 0)
 
@@ -386,7 +386,7 @@ def reasons(decision):
 
 
 def test_reconcile_scales_and_sets_conditions():
-    decision = decided()
+    decision = reconcile()
     assert (decision.desired_replicas, decision.rescale) == (6, True)
     done = record_write(HPA, decision, 3, 0, written=True)
     assert reasons(done) == {
@@ -403,42 +403,42 @@ def test_reconcile_scales_and_sets_conditions():
 
 def test_scale_events_are_stored_with_behavior():
     hpa = replace(HPA, behavior=with_defaults(None, None))
-    done = record_write(hpa, decided(hpa), 3, 7, written=True)
+    done = record_write(hpa, reconcile(hpa), 3, 7, written=True)
     assert done.memory.up_events == (ScaleEvent(3, 7),)
-    idle = decided(hpa, readings=[samples(0, 0, 0)])
+    idle = reconcile(hpa, readings=[samples(0, 0, 0)])
     assert record_write(hpa, idle, 3, 7, written=True).memory.down_events == (ScaleEvent(1, 7),)
 
 
 def test_metrics_are_not_read_outside_replica_bounds():
     unread = [MetricUnavailable("x", "never looked at")]
-    assert decided(spec=12, readings=unread).desired_replicas == 10
-    assert decided(spec=1, readings=unread).desired_replicas == 2
-    assert reasons(decided(spec=12, readings=unread)) == {"AbleToScale": ("True", "SucceededGetScale")}
+    assert reconcile(spec=12, readings=unread).desired_replicas == 10
+    assert reconcile(spec=1, readings=unread).desired_replicas == 2
+    assert reasons(reconcile(spec=12, readings=unread)) == {"AbleToScale": ("True", "SucceededGetScale")}
 
 
 def test_metrics_are_read_at_replica_bounds():
     for spec in (2, 10):
-        assert decided(spec=spec).conditions["ScalingActive"].reason == "ValidMetricFound"
+        assert reconcile(spec=spec).conditions["ScalingActive"].reason == "ValidMetricFound"
 
 
 def test_behavior_windows_are_in_seconds():
     hpa = replace(HPA, behavior=with_defaults(ScalingRules(60), ScalingRules(120)))
     idle, past = [samples(0, 0, 0)], {"up": log((3, -59)), "down": log((3, -119))}
-    held_up = decided(hpa, memory=HpaMemory(past["up"]))
+    held_up = reconcile(hpa, memory=HpaMemory(past["up"]))
     assert (held_up.desired_replicas, held_up.conditions["AbleToScale"].reason) == (3, "ScaleUpStabilized")
-    assert decided(hpa, readings=idle, memory=HpaMemory(past["down"])).desired_replicas == 3
-    assert decided(hpa, memory=HpaMemory(log((3, -60)))).desired_replicas == 6
-    assert decided(hpa, readings=idle, memory=HpaMemory(log((3, -120)))).desired_replicas == 2
+    assert reconcile(hpa, readings=idle, memory=HpaMemory(past["down"])).desired_replicas == 3
+    assert reconcile(hpa, memory=HpaMemory(log((3, -60)))).desired_replicas == 6
+    assert reconcile(hpa, readings=idle, memory=HpaMemory(log((3, -120)))).desired_replicas == 2
 
 
 def test_zero_replicas_disable_scaling():
-    decision = decided(spec=0)
+    decision = reconcile(spec=0)
     assert not decision.rescale
     assert decision.conditions["ScalingActive"] == Condition("False", "ScalingDisabled")
 
 
 def test_new_autoscaler_stabilizes_at_current_replicas():
-    first = decided(spec=3, readings=[samples(0, 0, 0)], memory=HpaMemory())
+    first = reconcile(spec=3, readings=[samples(0, 0, 0)], memory=HpaMemory())
     assert first.desired_replicas == 3
     assert first.conditions["AbleToScale"].reason == "ScaleDownStabilized"
 
@@ -446,42 +446,42 @@ def test_new_autoscaler_stabilizes_at_current_replicas():
 def test_failed_metric_blocks_scale_down_but_not_scale_up():
     two = replace(HPA, metrics=(MetricSpec("External", "Value", 10), *HPA.metrics))
     broken = MetricUnavailable("api_error", "down")
-    assert decided(two, readings=[broken, *BUSY]).desired_replicas == 6
-    blocked = decided(two, readings=[broken, samples(0, 0, 0)])
+    assert reconcile(two, readings=[broken, *BUSY]).desired_replicas == 6
+    blocked = reconcile(two, readings=[broken, samples(0, 0, 0)])
     assert (blocked.rescale, blocked.desired_replicas) == (False, 3)
     assert blocked.conditions["ScalingActive"] == Condition("False", "FailedGetExternalMetric")
-    same = decided(two, readings=[broken, samples(500, 500, 500)])  # proposes the current count
+    same = reconcile(two, readings=[broken, samples(500, 500, 500)])  # proposes the current count
     assert same.conditions["ScalingActive"].reason == "ValidMetricFound"
     none = replace(
         HPA, min_replicas=0, metrics=(MetricSpec("External", "Value", 10), MetricSpec("External", "Value", 9))
     )
-    assert decided(none, spec=0, readings=[broken, broken]).conditions["ScalingActive"].status == "False"
-    odd = decided(replace(HPA, metrics=(MetricSpec("Weather"),)), readings=[()])
+    assert reconcile(none, spec=0, readings=[broken, broken]).conditions["ScalingActive"].status == "False"
+    odd = reconcile(replace(HPA, metrics=(MetricSpec("Weather"),)), readings=[()])
     assert odd.conditions["ScalingActive"] == Condition("False", "InvalidMetricSourceType")
 
 
 def test_the_largest_proposal_wins():
     two = replace(HPA, metrics=(*HPA.metrics, MetricSpec("Object", "Value", 1000)))
-    assert decided(two, readings=[*BUSY, (2500,)]).desired_replicas == 6  # 2.5 * 3 = 8, but a step doubles at most
-    assert [found.replicas for found in decided(two, readings=[*BUSY, (2500,)]).proposals] == [6, 8]
+    assert reconcile(two, readings=[*BUSY, (2500,)]).desired_replicas == 6  # 2.5 * 3 = 8, but a step doubles at most
+    assert [found.replicas for found in reconcile(two, readings=[*BUSY, (2500,)]).proposals] == [6, 8]
 
 
 def test_unreadable_scale_or_selector_sets_condition():
-    assert reasons(decide(HPA, None, [], SEEN, CONFIG, 0)) == {"AbleToScale": ("False", "FailedGetScale")}
-    assert decided(selector_fault="AmbiguousSelector").conditions["ScalingActive"].reason == "AmbiguousSelector"
+    assert reasons(decide(HPA, None, [], EMPTY_MEMORY, CONFIG, 0)) == {"AbleToScale": ("False", "FailedGetScale")}
+    assert reconcile(selector_fault="AmbiguousSelector").conditions["ScalingActive"].reason == "AmbiguousSelector"
 
 
 def test_directional_tolerance_overrides_cluster_tolerance():
     near = [samples(540, 540, 540)]
-    assert decided(readings=near).desired_replicas == 3
+    assert reconcile(readings=near).desired_replicas == 3
     strict = replace(HPA, behavior=with_defaults(ScalingRules(tolerance=0.05), None))
-    assert decided(strict, readings=near).desired_replicas == 4
+    assert reconcile(strict, readings=near).desired_replicas == 4
 
 
 @given(st.integers(0, 15), st.lists(st.integers(0, 4000), min_size=3, max_size=3), st.booleans())
 def test_rescale_stays_within_bounds(spec, used, with_behavior):
     hpa = replace(HPA, behavior=with_defaults(None, None) if with_behavior else None)
-    decision = decided(hpa, spec=spec, readings=[samples(*used)])
+    decision = reconcile(hpa, spec=spec, readings=[samples(*used)])
     if decision.rescale:
         assert 2 <= decision.desired_replicas <= 10
     else:
@@ -515,17 +515,17 @@ def test_invalid_spec_is_rejected(make, error, message):
     ],
 )
 def test_unsupported_target_type_fails_the_metric(metric, reading, reason):
-    decision = decided(replace(HPA, metrics=(metric,)), readings=[reading])
+    decision = reconcile(replace(HPA, metrics=(metric,)), readings=[reading])
     assert decision.conditions["ScalingActive"] == Condition("False", reason)
     assert not decision.rescale
 
 
 def test_pods_metric_is_an_average_for_any_target_type():
-    told = [
-        decided(replace(HPA, metrics=(MetricSpec("Pods", kind, 300),)), readings=[samples(600, 600, 600)])
+    decisions = [
+        reconcile(replace(HPA, metrics=(MetricSpec("Pods", kind, 300),)), readings=[samples(600, 600, 600)])
         for kind in ("AverageValue", "Utilization", "Value")
     ]
-    assert {decision.desired_replicas for decision in told} == {6}
+    assert {decision.desired_replicas for decision in decisions} == {6}
 
 
 def test_negative_value_is_rounded_up():
@@ -536,7 +536,7 @@ def test_negative_value_is_rounded_up():
 
 def test_negative_value_proposes_zero_and_is_clamped_to_minimum():
     hpa = replace(HPA, metrics=(MetricSpec("Object", "Value", 1000),))
-    decision = decided(hpa, readings=[(-5000,)], memory=HpaMemory(()))
+    decision = reconcile(hpa, readings=[(-5000,)], memory=HpaMemory(()))
     assert decision.conditions["ScalingActive"] == Condition("True", "ValidMetricFound")
     assert decision.desired_replicas == 2
     assert [found.replicas for found in decision.proposals] == [0]

@@ -37,15 +37,24 @@ TENTHS = LinearBuckets(10.0, 1.0, 1e-15)
 
 
 def histogram(*samples, half_life=None, buckets=TENTHS):
-    made = DecayingHistogram(buckets, half_life)
+    samples_histogram = DecayingHistogram(buckets, half_life)
     for value, weight, at in samples:
-        made.add(value, weight, at)
-    return made
+        samples_histogram.add(value, weight, at)
+    return samples_histogram
 
 
 def test_a_percentile_is_the_end_of_its_bucket():
-    made = histogram((1, 1, 0), (2, 2, 0), (3, 3, 0))
-    assert [made.percentile(share) for share in (-1, 0, 1 / 6, 0.17, 0.5, 0.51, 1, 2)] == [2, 2, 2, 3, 3, 4, 4, 4]
+    samples_histogram = histogram((1, 1, 0), (2, 2, 0), (3, 3, 0))
+    assert [samples_histogram.percentile(share) for share in (-1, 0, 1 / 6, 0.17, 0.5, 0.51, 1, 2)] == [
+        2,
+        2,
+        2,
+        3,
+        3,
+        4,
+        4,
+        4,
+    ]
     assert histogram((10, 1, 0)).percentile(0.5) == 10.0  # the last bucket is unbounded
     assert histogram().percentile(0.5) == 0.0
 
@@ -65,27 +74,27 @@ def test_shifting_reference_time_preserves_percentiles():
 def test_weights_outside_bucket_range_do_not_decay_on_reference_shift():
     """This matches upstream. A percentile at an exact tie, such as two pods' peaks, depends on these weights."""
     halves = LinearBuckets(10.0, 1.0, 0.5)
-    made = histogram((1, 0.4, 0), (5, 1, 0), (5, 1, 101 * HOUR), half_life=HOUR, buckets=halves)
-    assert made.percentile(0) == 6.0
-    made.add(1, 0.2, 101 * HOUR)
-    assert made.percentile(0) == 2.0
+    samples_histogram = histogram((1, 0.4, 0), (5, 1, 0), (5, 1, 101 * HOUR), half_life=HOUR, buckets=halves)
+    assert samples_histogram.percentile(0) == 6.0
+    samples_histogram.add(1, 0.2, 101 * HOUR)
+    assert samples_histogram.percentile(0) == 2.0
 
 
 def test_subtracting_more_than_bucket_weight_reduces_total_in_full():
-    made = histogram((1, 0.1, 0), (5, 1, 0), (7, 1, 0))
-    made.subtract(1, 0.2, 0)
-    assert made.percentile(0) == 6.0
-    assert made.percentile(0.525) == 6.0  # of 1.9, not of 2
+    samples_histogram = histogram((1, 0.1, 0), (5, 1, 0), (7, 1, 0))
+    samples_histogram.subtract(1, 0.2, 0)
+    assert samples_histogram.percentile(0) == 6.0
+    assert samples_histogram.percentile(0.525) == 6.0  # of 1.9, not of 2
 
 
 def test_subtract_removes_samples():
-    made = histogram((1, 1, 0), (5, 1, 0), half_life=HOUR)
-    made.subtract(1, 1, 0)
-    assert made.percentile(0) == 6.0
-    made.subtract(5, 3, HOUR)
-    assert made.empty
-    made.subtract(5, 3, HOUR)
-    assert made.percentile(1) == 0.0
+    samples_histogram = histogram((1, 1, 0), (5, 1, 0), half_life=HOUR)
+    samples_histogram.subtract(1, 1, 0)
+    assert samples_histogram.percentile(0) == 6.0
+    samples_histogram.subtract(5, 3, HOUR)
+    assert samples_histogram.empty
+    samples_histogram.subtract(5, 3, HOUR)
+    assert samples_histogram.percentile(1) == 0.0
 
 
 def test_exponential_buckets_grow_by_five_percent():
@@ -109,8 +118,8 @@ def test_a_value_lies_in_its_bucket(value, buckets):
 
 @given(st.lists(st.tuples(st.floats(0, 10), st.floats(0.01, 5), st.integers(0, 10**15)), min_size=1, max_size=20))
 def test_percentiles_are_monotonic(samples):
-    made = histogram(*sorted(samples, key=lambda sample: sample[2]), half_life=HOUR)
-    found = [made.percentile(share / 10) for share in range(11)]
+    samples_histogram = histogram(*sorted(samples, key=lambda sample: sample[2]), half_life=HOUR)
+    found = [samples_histogram.percentile(share / 10) for share in range(11)]
     assert found == sorted(found)
 
 

@@ -128,9 +128,9 @@ def test_a_joint_change_swaps_members_and_makes_an_outgoing_voter_a_learner():
     ],
 )
 def test_invalid_membership_change_reports_reason(membership, change, reason):
-    with pytest.raises(MembershipError) as told:
+    with pytest.raises(MembershipError) as caught:
         membership.after(change)
-    assert told.value.reason == reason
+    assert caught.value.reason == reason
 
 
 def test_simple_change_allows_only_one_voter_change():

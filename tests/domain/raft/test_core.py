@@ -30,43 +30,43 @@ class Network:
     def __init__(self, names: str, **switches) -> None:
         config = RaftConfig(**switches)
         self.members = {name: Raft(name, names, config=config) for name in names}
-        self.mail: list[Message] = []
-        self.told: list[str] = []
+        self.messages: list[Message] = []
+        self.transcript: list[str] = []
         self.applied: dict[str, list[Entry]] = {name: [] for name in names}
 
-    def carry_out(self, name: str) -> None:
+    def process_ready(self, name: str) -> None:
         member = self.members[name]
         while member.has_ready:
             ready = member.ready()
-            self.mail += [*ready.messages, *ready.replies]
+            self.messages += [*ready.messages, *ready.replies]
             self.applied[name] += ready.committed
-            self.told += [f"{name} applies {entry.data} of term {entry.term}" for entry in ready.committed]
+            self.transcript += [f"{name} applies {entry.data} of term {entry.term}" for entry in ready.committed]
             before = member.role, member.term
             member.advance(ready)
-            self.note(name, before)
+            self.record_role(name, before)
 
     def do(self, name: str, event: str, *arguments) -> None:
         member = self.members[name]
         before = member.role, member.term
         getattr(member, event)(*arguments)
-        self.note(name, before)
-        self.carry_out(name)
+        self.record_role(name, before)
+        self.process_ready(name)
 
-    def note(self, name: str, before: tuple[str, int]) -> None:
+    def record_role(self, name: str, before: tuple[str, int]) -> None:
         member = self.members[name]
         if (member.role, member.term) != before:
-            self.told.append(f"{name} becomes {member.role} in term {member.term}")
+            self.transcript.append(f"{name} becomes {member.role} in term {member.term}")
 
     def deliver(self, lost=lambda message: False) -> None:
-        while self.mail:
-            message = self.mail.pop(0)
+        while self.messages:
+            message = self.messages.pop(0)
             fate = " (lost)" if lost(message) else ""
-            self.told.append(in_words(message) + fate)
+            self.transcript.append(format_message(message) + fate)
             if not fate:
                 self.do(message.target, "step", message)
 
 
-def in_words(m: Message) -> str:
+def format_message(m: Message) -> str:
     head = f"{m.source} -> {m.target}: {m.kind} t{m.term}"
     if m.kind == "vote":
         return f"{head} last={m.index}/t{m.log_term}"
@@ -91,7 +91,7 @@ def test_election_proposal_and_partition_match_transcript():
     net.deliver()  # b's log is complete: it is elected and catches c up
     net.do("b", "propose", "y")
     net.deliver()
-    assert "\n".join(net.told) == TRANSCRIPT
+    assert "\n".join(net.transcript) == TRANSCRIPT
 
 
 TRANSCRIPT = """\
@@ -176,14 +176,14 @@ def elected(name: str, members: str, **switches) -> Raft:
     return member
 
 
-def drained(member: Raft) -> list[Message]:
+def drain(member: Raft) -> list[Message]:
     """Process every Ready with immediate storage, and return the messages sent."""
-    said: list[Message] = []
+    sent: list[Message] = []
     while member.has_ready:
         ready = member.ready()
-        said += [*ready.messages, *ready.replies]
+        sent += [*ready.messages, *ready.replies]
         member.advance(ready)
-    return said
+    return sent
 
 
 def test_single_member_elects_itself_and_commits():
@@ -213,10 +213,10 @@ def test_candidate_needs_majority_of_distinct_current_votes():
     member = Raft("a", "abcde")
     for _ in range(1000):
         member.tick()
-        drained(member)
+        drain(member)
         assert member.role != "leader"
     member.campaign()
-    drained(member)
+    drain(member)
     member.step(Message("vote_resp", "b", "a", member.term))
     assert member.role == "candidate"  # 2 of 5
     member.step(Message("vote_resp", "b", "a", member.term))
@@ -246,9 +246,9 @@ def test_entries_of_earlier_terms_are_not_committed_by_counting():
     log.append([Entry(1, 1, "old")])
     leader = Raft("a", "abc", log=log, hard_state=HardState(1, "a", 0))
     leader.campaign()
-    drained(leader)
+    drain(leader)
     leader.step(Message("vote_resp", "b", "a", 2))
-    drained(leader)
+    drain(leader)
     leader.step(Message("append_resp", "b", "a", 2, 1))
     assert leader.log.committed == 0
     leader.step(Message("append_resp", "b", "a", 2, 2))  # the entry of its own term
@@ -287,20 +287,20 @@ def test_second_ready_before_advance_is_rejected():
 @given(seed=st.integers(0, 2**32), loss=st.sampled_from([0.0, 0.1, 0.4]), switches=st.booleans())
 def test_safety_holds_under_loss_reordering_and_duplication(members, seed, loss, switches):
     """Election safety, log matching, leader completeness, state machine safety (§5, figure 3)."""
-    dice = np.random.default_rng(seed)
+    rng = np.random.default_rng(seed)
     net = Network(members, seed=seed, pre_vote=switches, check_quorum=switches)
     leaders: dict[int, str] = {}
     for turn in range(150):
-        name = members[dice.integers(len(members))]
+        name = members[rng.integers(len(members))]
         net.do(name, "tick")
-        if dice.random() < 0.2:
+        if rng.random() < 0.2:
             net.do(name, "propose", turn)
-        dice.shuffle(net.mail)
-        for _ in range(min(len(net.mail), 4)):
-            message = net.mail.pop()
-            if dice.random() < 0.1:
-                net.mail.append(message)
-            if dice.random() >= loss:
+        rng.shuffle(net.messages)
+        for _ in range(min(len(net.messages), 4)):
+            message = net.messages.pop()
+            if rng.random() < 0.1:
+                net.messages.append(message)
+            if rng.random() >= loss:
                 net.do(message.target, "step", message)
         for member in net.members.values():
             if member.role == "leader":

@@ -29,23 +29,23 @@ class Machine:
     """A state machine that records applied entries and reads."""
 
     def __init__(self):
-        self.done, self.reads = [], []
+        self.applied, self.reads = [], []
 
     def apply(self, entry):
-        self.done.append(entry.data)
+        self.applied.append(entry.data)
 
     def read(self, context):
         self.reads.append(context)
 
     def restore(self, snapshot):
-        self.done = list(snapshot.data)
+        self.applied = list(snapshot.data)
 
 
 class Network:
     """A transport for all members that delivers messages in order."""
 
     def __init__(self, members, *, cluster="blue", stores=None, **config):
-        self.mail, self.refused = deque(), []
+        self.messages, self.rejected = deque(), []
         self.nodes = {
             name: RaftNode(
                 name, members, cluster=cluster, store=(stores or {}).get(name, MemoryLogStore()), transport=self,
@@ -55,15 +55,15 @@ class Network:
         }  # fmt: skip
 
     def send(self, envelope):
-        self.mail.append(envelope)
+        self.messages.append(envelope)
 
     def settle(self):
-        while self.mail:
-            envelope = self.mail.popleft()
+        while self.messages:
+            envelope = self.messages.popleft()
             try:
                 self.nodes[envelope.message.target].receive(envelope)
             except ForeignMessage as error:
-                self.refused.append(str(error))
+                self.rejected.append(str(error))
 
     def elected(self, name):
         self.nodes[name].campaign()
@@ -82,12 +82,12 @@ def test_three_members_replicate_read_and_change():
     leader.raft.propose_change((Change("remove", "c"),))
     leader.tick()
     network.settle()
-    assert [node._machine.done for node in network.nodes.values()] == [[None, "x", "y", "z"]] * 3
+    assert [node._machine.applied for node in network.nodes.values()] == [[None, "x", "y", "z"]] * 3
     assert leader._machine.reads == ["now"]
     assert leader.raft.tracker.membership.voters == {"a", "b"}
     # The last responses of c arrived after its removal.
-    assert network.refused
-    assert all(text.endswith("_resp from 'c': the sender is not a member (members: a, b)") for text in network.refused)
+    assert network.rejected
+    assert all(text.endswith("_resp from 'c': the sender is not a member (members: a, b)") for text in network.rejected)
 
 
 @given(writes=st.lists(st.text(max_size=3), min_size=1, max_size=8))
@@ -97,7 +97,7 @@ def test_member_restarts_from_stored_log(writes):
     for write in writes:
         one.propose(write)
     again = Network("a", stores={"a": store}).elected("a")
-    assert [data for data in again._machine.done if data is not None] == writes
+    assert [data for data in again._machine.applied if data is not None] == writes
     assert again.raft.term == 2
 
 
@@ -105,24 +105,27 @@ def test_a_member_starts_from_a_stored_snapshot():
     store = MemoryLogStore(Snapshot(5, 2, Membership.of("a"), ["old"]))
     store.hard_state = HardState(2, "a", 5)
     again = Network("a", stores={"a": store}).elected("a")
-    assert again._machine.done == ["old", None]
+    assert again._machine.applied == ["old", None]
 
 
 # -- foreign messages ----------------------------------------------------------------
 
 
-def heard(**parts):
+def make_envelope(**parts):
     return Envelope(parts.pop("cluster", "blue"), Message(**{"source": "b", "target": "a", "term": 1, **parts}))
 
 
 @pytest.mark.parametrize(
     ("envelope", "words"),
     [
-        (heard(kind="append", cluster="green"), "append from 'b' belongs to cluster 'green', but 'a' is in 'blue'"),
-        (heard(kind="append", target="c"), "append from 'b' is addressed to 'c', but was delivered to 'a'"),
-        (heard(kind="vote_resp", source="z"), r"vote_resp from 'z': .* not a member \(members: a, b, c\)"),
-        (heard(kind="propose", source="z", entries=(Entry(0, 0, "x"),)), "propose from 'z': .* not a member"),
-        (heard(kind="read_index", source="z"), "read_index from 'z': the sender is not a member"),
+        (
+            make_envelope(kind="append", cluster="green"),
+            "append from 'b' belongs to cluster 'green', but 'a' is in 'blue'",
+        ),
+        (make_envelope(kind="append", target="c"), "append from 'b' is addressed to 'c', but was delivered to 'a'"),
+        (make_envelope(kind="vote_resp", source="z"), r"vote_resp from 'z': .* not a member \(members: a, b, c\)"),
+        (make_envelope(kind="propose", source="z", entries=(Entry(0, 0, "x"),)), "propose from 'z': .* not a member"),
+        (make_envelope(kind="read_index", source="z"), "read_index from 'z': the sender is not a member"),
     ],
 )
 def test_foreign_message_is_rejected_and_changes_nothing(envelope, words):
@@ -132,26 +135,26 @@ def test_foreign_message_is_rejected_and_changes_nothing(envelope, words):
     with pytest.raises(ForeignMessage, match=words):
         node.receive(envelope)
     assert (node.raft.hard_state, node.raft.role, node.raft.log.last_index) == before
-    assert not network.mail
+    assert not network.messages
     assert node.propose("goes on")
 
 
 def test_member_follows_leader_outside_its_known_membership():
     """The member's log is behind, and so is its membership (thesis §4.1)."""
     node = Network("abc").nodes["a"]
-    assert node.receive(heard(kind="heartbeat", source="z", term=7))
+    assert node.receive(make_envelope(kind="heartbeat", source="z", term=7))
     assert node.raft.leader == "z"
 
 
 # -- failing and inconsistent stores ---------------------------------------------------
 
 
-class Failing(MemoryLogStore):
+class FullStore(MemoryLogStore):
     def save(self, ready):
         raise OSError(28, "No space left on device")
 
 
-class Forgetful(MemoryLogStore):
+class LossyStore(MemoryLogStore):
     """Acknowledges a save, but drops the entries or the vote."""
 
     def __init__(self, what):
@@ -162,7 +165,7 @@ class Forgetful(MemoryLogStore):
         super().save(ready._replace(**({"entries": ()} if self.what == "entries" else {"hard_state": None})))
 
 
-class Old(MemoryLogStore):
+class UnreadableStore(MemoryLogStore):
     """A store that cannot be read back."""
 
     def tail(self):
@@ -172,10 +175,10 @@ class Old(MemoryLogStore):
 @pytest.mark.parametrize(
     ("store", "words"),
     [
-        (Failing(), r"stopped: its store failed: OSError: \[Errno 28\] No space left on device"),
-        (Old(), "stopped: its store failed: ValueError: checksum of block 3 is wrong"),
-        (Forgetful("vote"), "expected term 1 with a vote for 'a', .*; found term 0 with no vote"),
-        (Forgetful("entries"), "entries up to 1 of term 1; found .* entries up to 0 of term 0"),
+        (FullStore(), r"stopped: its store failed: OSError: \[Errno 28\] No space left on device"),
+        (UnreadableStore(), "stopped: its store failed: ValueError: checksum of block 3 is wrong"),
+        (LossyStore("vote"), "expected term 1 with a vote for 'a', .*; found term 0 with no vote"),
+        (LossyStore("entries"), "entries up to 1 of term 1; found .* entries up to 0 of term 0"),
     ],
     ids=["full", "unreadable", "forgets the vote", "forgets entries"],
 )
@@ -186,17 +189,17 @@ def test_failing_or_inconsistent_store_stops_the_member(store, words):
     for ask in (node.tick, node.campaign, lambda: node.propose("x"), lambda: node.read(1)):
         with pytest.raises(MemberStopped, match="'a' has stopped and serves no requests: its store"):
             ask()
-    assert node._machine.done == []
+    assert node._machine.applied == []
 
 
 def test_member_with_failed_store_sends_no_vote():
-    network = Network("abc", stores={"b": Failing()})
+    network = Network("abc", stores={"b": FullStore()})
     network.nodes["a"].campaign()
-    asked = next(envelope for envelope in network.mail if envelope.message.target == "b")
-    network.mail.clear()
+    asked = next(envelope for envelope in network.messages if envelope.message.target == "b")
+    network.messages.clear()
     with pytest.raises(MemberStopped):
         network.nodes["b"].receive(asked)
-    assert not network.mail
+    assert not network.messages
     with pytest.raises(MemberStopped):
         network.nodes["b"].receive(asked)
 
@@ -204,7 +207,7 @@ def test_member_with_failed_store_sends_no_vote():
 def test_a_member_that_lost_committed_entries_stops_when_it_learns_of_them():
     node = Network("abc").nodes["a"]
     with pytest.raises(MemberStopped, match="commit index 7 is beyond the last index, 0"):
-        node.receive(heard(kind="heartbeat", commit=7))
+        node.receive(make_envelope(kind="heartbeat", commit=7))
 
 
 @pytest.mark.parametrize(
@@ -257,7 +260,7 @@ def test_follower_forwards_proposal_only_if_enabled(forward):
     network.elected("a")
     assert network.nodes["b"].propose("x") is forward
     network.settle()
-    assert ("x" in network.nodes["c"]._machine.done) is forward
+    assert ("x" in network.nodes["c"]._machine.applied) is forward
 
 
 # -- snapshots and leadership -------------------------------------------------------------
@@ -269,19 +272,19 @@ def test_lagging_member_catches_up_by_snapshot():
     absent = network.nodes.pop("c")
     for letter in "xyz":
         leader.propose(letter)
-        network.mail = deque(envelope for envelope in network.mail if envelope.message.target != "c")
-        while network.mail:
-            envelope = network.mail.popleft()
+        network.messages = deque(envelope for envelope in network.messages if envelope.message.target != "c")
+        while network.messages:
+            envelope = network.messages.popleft()
             if envelope.message.target != "c":
                 network.nodes[envelope.message.target].receive(envelope)
-    snapshot = leader.compact(list(leader._machine.done))
+    snapshot = leader.compact(list(leader._machine.applied))
     assert (snapshot.index, snapshot.data) == (4, [None, "x", "y", "z"])
     assert leader.compact(["nothing new"]).index == 4
     assert leader.raft.log.entries == []
     network.nodes["c"] = absent
     leader.heartbeat()
     network.settle()
-    assert absent._machine.done == [None, "x", "y", "z"]
+    assert absent._machine.applied == [None, "x", "y", "z"]
     assert network.nodes["c"].raft.log.applied == 4
 
 
@@ -310,8 +313,8 @@ def test_read_waits_until_its_index_is_applied_locally():
     leader, late = network.elected("a"), network.nodes["c"]
 
     def settle(appends_arrive):
-        while network.mail:
-            envelope = network.mail.popleft()
+        while network.messages:
+            envelope = network.messages.popleft()
             if appends_arrive or (envelope.message.kind, envelope.message.target) != ("append", "c"):
                 network.nodes[envelope.message.target].receive(envelope)
 
@@ -319,11 +322,11 @@ def test_read_waits_until_its_index_is_applied_locally():
     settle(appends_arrive=False)
     late.read("r")
     settle(appends_arrive=False)
-    assert ("x" in leader._machine.done, "x" in late._machine.done, late._machine.reads) == (True, False, [])
+    assert ("x" in leader._machine.applied, "x" in late._machine.applied, late._machine.reads) == (True, False, [])
     for _ in range(50):
         leader.tick()
         settle(appends_arrive=True)
-    assert ("x" in late._machine.done, late._machine.reads) == (True, ["r"])
+    assert ("x" in late._machine.applied, late._machine.reads) == (True, ["r"])
 
 
 def test_invalid_membership_change_is_committed_as_empty_entry():
@@ -331,7 +334,7 @@ def test_invalid_membership_change_is_committed_as_empty_entry():
     alone.propose_change([Change("remove", "a")])
     alone.propose("x")
     alone.tick()
-    assert alone._machine.done[-2:] == [None, "x"]
+    assert alone._machine.applied[-2:] == [None, "x"]
     assert list(alone.raft.tracker.progress) == ["a"]
 
 

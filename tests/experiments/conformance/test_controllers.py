@@ -24,7 +24,7 @@ RESTART = {"id": "r-1", "input": {"kind": "restart", "restart_policy": "Never", 
 SUITE = ControllersSuite()
 
 
-def judge(given):
+def check_case(given):
     """Return the outcome of a case given as a dict."""
     return SUITE.judge(Case("few_cases", given["id"], given))
 
@@ -38,11 +38,11 @@ def test_recorded_cases_pass(name):
 
 
 def test_difference_shows_expected_and_actual_values():
-    outcome = judge({**RESTART, "expect": {"restart": True}})
+    outcome = check_case({**RESTART, "expect": {"restart": True}})
     assert not outcome.passed
     assert outcome.actual == {"restart": False}
     assert [*map(str, outcome.differences)] == ["restart: expected true, got false"]
-    assert judge({**RESTART, "expect": {"restart": False}}).passed
+    assert check_case({**RESTART, "expect": {"restart": False}}).passed
 
 
 def test_unknown_kind_exception_or_missing_value_fails_the_case(tmp_path):
@@ -52,15 +52,15 @@ def test_unknown_kind_exception_or_missing_value_fails_the_case(tmp_path):
     path.write_text("".join(f"{json.dumps(case)}\n" for case in given))
     found = conform("controllers", [path], progress=False)
     assert found.lines() == ["few_cases: 0/3", "0 passed, 3 failed"]
-    told = [difference.got for _, difference in found.differences()]
-    assert told[0].startswith("UnknownName: unknown case kind 'weather'")
-    assert told[1].startswith("UnknownName: unknown restart policy 'Often'")
-    assert told[2] == "nothing"
+    reported = [difference.got for _, difference in found.differences()]
+    assert reported[0].startswith("UnknownName: unknown case kind 'weather'")
+    assert reported[1].startswith("UnknownName: unknown restart policy 'Often'")
+    assert reported[2] == "nothing"
 
 
 def test_unexpected_error_is_a_difference():
-    (told,) = differences({}, {"error": "missing_request"}, "x")
-    assert str(told) == "error: expected none, got missing_request"
+    (reported,) = differences({}, {"error": "missing_request"}, "x")
+    assert str(reported) == "error: expected none, got missing_request"
     assert list(differences({"error": "a"}, {"error": "a"}, "x")) == []
 
 
@@ -145,7 +145,7 @@ def test_uncomputable_budget_allows_no_disruptions():
     asked = {"kind": "status", "min_available": "50%", "pods": [{"name": "p", "owner": "gone", "ready": True}]}
     nothing = {"disruptions_allowed": 0, "current_healthy": 0, "desired_healthy": 0, "expected_pods": 0}
     for given in (asked, {**asked, "min_available": "half", "pods": []}):
-        assert judge({"id": "x-1", "input": given, "expect": nothing}).passed
+        assert check_case({"id": "x-1", "input": given, "expect": nothing}).passed
 
 
 def test_zone_with_only_excluded_nodes_keeps_its_initial_eviction_rate():
@@ -166,7 +166,7 @@ def test_late_heartbeat_prevents_unknown_status(heartbeat_after, changed):
         "kind": "node_status", "grace_s": 40, "startup_grace_s": 60, "created": -3600, "then_advance_s": 3600,
         "heartbeat_after": heartbeat_after,
     }  # fmt: skip
-    assert judge({"id": "x-1", "input": asked, "expect": {"changed": changed}}).passed
+    assert check_case({"id": "x-1", "input": asked, "expect": {"changed": changed}}).passed
 
 
 def test_simultaneous_events_are_applied_in_order():
@@ -201,7 +201,7 @@ def test_simultaneous_events_are_applied_in_order():
     ],
 )  # fmt: skip
 def test_omitted_input_fields_are_unset(given, expect):
-    assert judge({"id": "x-1", "input": given, "expect": expect}).passed
+    assert check_case({"id": "x-1", "input": given, "expect": expect}).passed
 
 
 def test_probe_warning_counts_as_success():
@@ -212,7 +212,7 @@ def test_probe_warning_counts_as_success():
     assert KINDS["probe"](asked)["states"] == ["Success", "Failure", "Success"]
 
 
-def reconciled(*metrics):
+def reconcile(*metrics):
     pod = {"name": "p", "ready": "True", "start": -900, "containers": [{"name": "c", "requests": {"cpu": 1000}}]}
     return KINDS["reconcile"](fill_defaults({
         "kind": "reconcile", "spec_replicas": 1, "status_replicas": 1, "min": 1, "max": 5, "metrics": metrics,
@@ -223,26 +223,26 @@ def reconciled(*metrics):
 
 def test_metric_without_a_target_deactivates_scaling():
     for metric in ({"type": "Resource", "resource": "cpu"}, {"type": "External", "target_milli": None}):
-        assert reconciled(metric)["conditions"]["ScalingActive"] == ["False", f"FailedGet{metric['type']}Metric"]
+        assert reconcile(metric)["conditions"]["ScalingActive"] == ["False", f"FailedGet{metric['type']}Metric"]
 
 
 def test_cpu_utilization_comes_from_the_utilization_metric():
     cpu = {"type": "Resource", "resource": "cpu"}
     average = {**cpu, "target_type": "AverageValue", "target_milli": 500}
-    assert reconciled(average, {**cpu, "target": 50})["cpu_utilization_percent"] == 50
+    assert reconcile(average, {**cpu, "target": 50})["cpu_utilization_percent"] == 50
 
 
 def test_limit_admission_does_not_default_requests_from_limits():
     limits, pod = [{"type": "Container", "min": {"cpu": "1"}}], {"containers": [{"limits": {"cpu": "2"}}]}
     asked = {"kind": "limit_admission", "limits": limits, "pod": pod}
-    assert judge({"id": "x-1", "input": asked, "expect": {"admitted": False}}).passed
+    assert check_case({"id": "x-1", "input": asked, "expect": {"admitted": False}}).passed
 
 
 def test_null_input_fields_are_unset():
     lists = dict.fromkeys(("pods", "controllers", "disrupted_pods"))
     asked = {"kind": "status", "min_available": 1, "selector": "empty", **lists}
     nothing = {"disruptions_allowed": 0, "current_healthy": 0, "desired_healthy": 1, "expected_pods": 0}
-    assert judge({"id": "x-1", "input": asked, "expect": nothing}).passed
+    assert check_case({"id": "x-1", "input": asked, "expect": nothing}).passed
 
 
 def test_case_category_is_the_file_stem(tmp_path):

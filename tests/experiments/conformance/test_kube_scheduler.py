@@ -33,35 +33,35 @@ from k8slab.experiments.conformance.runner import (
     suite_names,
 )
 from tests.reference.kube.scenario import differences, expectation
-from tests.support.recorded_scenarios import CATEGORIES, RECORDED, recorded_there
+from tests.support.recorded_scenarios import CATEGORIES, RECORDED, needs_recordings
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 Json = dict[str, Any]
 
 
-@recorded_there
+@needs_recordings
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_every_sixth_recorded_scenario_passes(category: str, tmp_path: Path) -> None:
     with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as file:
         sample = tmp_path / f"{category}.jsonl"
         sample.write_text("".join([*file][::6]), encoding="utf-8")
-    decides_as_recorded(category, sample)
+    assert_scenarios_pass(category, sample)
 
 
 @pytest.mark.long
-@recorded_there
+@needs_recordings
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_all_recorded_scenarios_pass(category: str) -> None:
-    decides_as_recorded(category, RECORDED / f"{category}.jsonl.gz")
+    assert_scenarios_pass(category, RECORDED / f"{category}.jsonl.gz")
 
 
-def decides_as_recorded(category: str, path: Path) -> None:
+def assert_scenarios_pass(category: str, path: Path) -> None:
     result = conform("kube-scheduler", [path], progress=False)
     assert result.ok, "\n".join(f"{case}: {difference}" for case, difference in result.differences(20))
     assert list(result.categories()) == [category]
 
 
-@recorded_there
+@needs_recordings
 def test_informational_fields_match_the_recordings() -> None:
     with gzip.open(RECORDED / "edge.jsonl.gz", "rt", encoding="utf-8") as file:
         scenarios = [json.loads(line) for line in file]
@@ -74,7 +74,7 @@ def test_informational_fields_match_the_recordings() -> None:
 # -- The runner, on a toy suite --------------------------------------------------
 
 
-class Sums:
+class SumSuite:
     """A suite whose cases are {"id", "terms", "expect"}. A non-numeric term raises."""
 
     name = "sums"
@@ -111,7 +111,7 @@ def write(path: Path, *cases: Any) -> Path:
 
 
 def run_sums(*paths: Path) -> Conformance:
-    return conform(Sums(), paths, progress=False)
+    return conform(SumSuite(), paths, progress=False)
 
 
 def test_results_are_counted_by_category(tmp_path: Path) -> None:
@@ -203,7 +203,7 @@ def test_missing_file_is_reported(tmp_path: Path) -> None:
 def test_invalid_line_is_reported_before_any_case_runs(tmp_path: Path) -> None:
     judged = []
     with pytest.raises(InputError, match="line 2"):
-        conform(Sums(), [write(tmp_path / "a.jsonl", sums(1), "{")], on_case=lambda *case: judged.append(case))
+        conform(SumSuite(), [write(tmp_path / "a.jsonl", sums(1), "{")], on_case=lambda *case: judged.append(case))
     assert not judged
 
 
@@ -227,7 +227,7 @@ def test_on_case_receives_each_outcome(tmp_path: Path) -> None:
     def tell(case: Case, outcome: Outcome) -> None:
         told.append((case.id, outcome.actual))
 
-    conform(Sums(), [write(tmp_path / "a.jsonl", sums(1), sums(1), sums(2))], on_case=tell, progress=False)
+    conform(SumSuite(), [write(tmp_path / "a.jsonl", sums(1), sums(1), sums(2))], on_case=tell, progress=False)
     assert told == [("1", {"sum": 1}), ("2", {"sum": 2})]
 
 
@@ -276,7 +276,7 @@ SPREAD = {"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnywa
 ONLY_N4 = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [
     {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n4", "gone"]}]}]}}}  # fmt: skip
 BASE: Json = {"nodes": NODES, "pods": items(pod("old", "1", "n1"), pod("low", "3", "n4"))}
-GIVEN: dict[str, Json] = {
+SCENARIOS: dict[str, Json] = {
     "scores": {"category": "mixed", "pod": pod("new", "1", topologySpreadConstraints=[SPREAD])},
     "narrowed": {"category": "nodeaffinity", "pod": pod("new", "1", affinity=ONLY_N4)},
     "nowhere": {"category": "mixed", "pod": pod("new", "7")},
@@ -308,19 +308,19 @@ GIVEN: dict[str, Json] = {
 
 def recorded(name: str) -> Json:
     """Return a small scenario with the reference implementation's result as its expectation."""
-    scenario = {"id": name, **BASE, **GIVEN[name]}
+    scenario = {"id": name, **BASE, **SCENARIOS[name]}
     return {**scenario, "expect": {**expectation(scenario), "nodeOrder": ["n1", "n2", "n3", "n4"]}}
 
 
-def judged(scenario: Json) -> Outcome:
+def check_scenario(scenario: Json) -> Outcome:
     return KubeScheduler().judge(Case(scenario["category"], scenario["id"], scenario))
 
 
-@pytest.mark.parametrize("name", GIVEN)
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_small_scenarios_match_the_reference(name: str) -> None:
     scenario = recorded(name)
     assert not list(differences(scenario["expect"], run_scenario(scenario)))
-    outcome = judged(scenario)
+    outcome = check_scenario(scenario)
     assert outcome.passed, outcome.differences
     assert outcome.compared == outcome.equal
     assert sum(outcome.compared.values()) > 0
@@ -409,7 +409,7 @@ def change(path: str, value: Any) -> Callable[[Json], None]:
 def test_altered_expectation_fails(name: str, path: str, value: Any, told: str) -> None:
     scenario = recorded(name)
     change(path, value)(scenario["expect"])
-    outcome = judged(scenario)
+    outcome = check_scenario(scenario)
     assert not outcome.passed
     (difference,) = outcome.differences
     assert str(difference).startswith(told), difference
@@ -419,10 +419,10 @@ def test_comparison_checks_types() -> None:
     for value in (100.0, True, "100"):
         scenario = recorded("scores")
         scenario["expect"]["scores"]["n1"]["plugins"]["TaintToleration"]["normalized"] = value
-        assert not judged(scenario).passed, value
+        assert not check_scenario(scenario).passed, value
     scenario = recorded("scores")
     scenario["expect"]["filter"]["n1"]["feasible"] = 1
-    assert not judged(scenario).passed
+    assert not check_scenario(scenario).passed
 
 
 def test_informational_fields_are_not_compared() -> None:
@@ -432,16 +432,16 @@ def test_informational_fields_are_not_compared() -> None:
     assert {"NodePorts", "VolumeBinding"} < set(told["preFilter"]["skipped"])
     scenario["expect"]["nodeOrder"] = ["n4"]
     scenario["expect"]["preFilter"]["skipped"] = ["NodePorts"]
-    assert judged(scenario).passed
+    assert check_scenario(scenario).passed
     scenario["expect"]["preFilter"]["skipped!"] = []
-    assert not judged(scenario).passed
+    assert not check_scenario(scenario).passed
 
 
 def test_agreement_is_counted_by_plugin() -> None:
     scenario = recorded("scores")
     change("scores/n1/plugins/TaintToleration/raw", 3)(scenario["expect"])
     change("filter/n2/code", "Unschedulable")(scenario["expect"])
-    outcome = judged(scenario)
+    outcome = check_scenario(scenario)
     key = "TaintToleration"
     kinds = ("verdicts", "raw scores", "normalized scores", "weighted scores")
     assert [outcome.compared[key, kind] for kind in kinds] == [1, 2, 2, 2]
@@ -453,7 +453,7 @@ def test_exception_fails_the_scenario_and_all_its_comparisons() -> None:
     scenario = recorded("scores")
     scenario["nodes"] = copy.deepcopy(NODES)
     scenario["nodes"]["items"][0]["status"]["allocatable"]["cpu"] = "4 cores"
-    outcome = judged(scenario)
+    outcome = check_scenario(scenario)
     assert not outcome.passed
     assert "QuantityError" in outcome.error
     assert sum(outcome.equal.values()) == 0 < sum(outcome.compared.values())
@@ -523,7 +523,7 @@ def test_actual_option_writes_one_line_per_case(altered: Path, tmp_path: Path) -
     run("kube-scheduler", altered, tmp_path / "broken.jsonl", "--actual", out)
     first, second, third = map(json.loads, out.read_text().splitlines())
     assert [line["id"] for line in (first, second, third)] == ["scores", "nowhere", "open"]
-    assert not list(differences(expectation({"id": "", **BASE, **GIVEN["scores"]}), first["actual"]))
+    assert not list(differences(expectation({"id": "", **BASE, **SCENARIOS["scores"]}), first["actual"]))
     assert set(first) == set(second) == {"id", "actual"}
     assert third["actual"] == {}
     assert "QuantityError" in third["error"]

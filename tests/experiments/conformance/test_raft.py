@@ -36,7 +36,7 @@ CATEGORIES = (
 SUITE = RaftSuite()
 
 
-def judge(given):
+def check_case(given):
     """Return the outcome of a case given as a dict."""
     return SUITE.judge(Case(given["id"].split("/")[0], given["id"], given))
 
@@ -60,7 +60,7 @@ def test_actual_output_is_a_valid_expectation():
     for case in recorded_cases("transition"):
         outcome = SUITE.judge(case)
         parts = {key: value for key, value in case.given.items() if key not in ("after", "out", "out_persist", "error")}
-        assert judge({**parts, **outcome.actual}).passed, case.id
+        assert check_case({**parts, **outcome.actual}).passed, case.id
 
 
 @recorded
@@ -82,7 +82,7 @@ def test_wrong_expectation_fails(category, spoil):
     case = next(case for case in recorded_cases(category) if category != "confchange" or "steps" not in case.given)
     wrong = copy.deepcopy(dict(case.given))
     spoil(wrong)
-    outcome = judge(wrong)
+    outcome = check_case(wrong)
     assert not outcome.passed, case.id
     assert outcome.differences, case.id
 
@@ -93,24 +93,30 @@ def test_existing_read_state_is_kept_when_one_is_added():
     case = copy.deepcopy(dict(read.given))
     case["before"]["read_states"] = [[1, "old"]]
     case["after"]["read_states"].insert(0, [1, "old"])
-    assert judge(case).passed
+    assert check_case(case).passed
 
 
 # Statistical cases that the public recordings lack: the probability that the first two of five election timeouts
 # coincide (23 %: 1 - sum of (j/10)^4 / 2), a bound given as text, variable delays, and a range for a tail quantile.
 CONFLICT = {"role": "candidate", "election_tick": 10, "voters": 5, "rounds": 5000}
-FAR = {"failed": 1, "one_way_ms": [30, 40], "election_timeout_ms": [300, 600], "logs": "identical", "trials": 2500}
+WIDE_AREA_SETUP = {
+    "failed": 1,
+    "one_way_ms": [30, 40],
+    "election_timeout_ms": [300, 600],
+    "logs": "identical",
+    "trials": 2500,
+}
 
 
 def test_rule_is_checked_by_its_request_and_no_reply_grants_no_vote():
     given = {"voters": [1, 2], "term": 3, "log": []}
     old = {"type": "vote", "from": 2, "term": 2, "last_log_term": 1, "last_log_index": 1}
     case = {"id": "paper/Any/00", "rule": "whatever_it_is_called", "given": given, "request": old}
-    assert judge({**case, "expect": {"granted": False, "term": 3}}).passed
-    assert not judge({**case, "expect": {"granted": True, "term": 3}}).passed
+    assert check_case({**case, "expect": {"granted": False, "term": 3}}).passed
+    assert not check_case({**case, "expect": {"granted": True, "term": 3}}).passed
 
 
-TWICE = {"voters": [1, 1, 2], "outgoing": [], "learners": [], "learners_next": [], "auto_leave": False}
+DUPLICATE_VOTER = {"voters": [1, 1, 2], "outgoing": [], "learners": [], "learners_next": [], "auto_leave": False}
 
 
 @pytest.mark.parametrize(
@@ -119,13 +125,15 @@ TWICE = {"voters": [1, 1, 2], "outgoing": [], "learners": [], "learners_next": [
         {"id": "quorum/twice", "op": "committed", "voters": [1, 1, 2], "outgoing": [], "acked": {"1": 5}, "expect": 0},
         {"id": "quorum/vote", "op": "vote", "voters": [1, 1, 2], "outgoing": [], "votes": {"1": True},
          "expect": "pending"},
-        {"id": "confchange/more", "op": "equivalent", "a": TWICE, "b": {**TWICE, "voters": [1, 2]}, "expect": False},
-        {"id": "confchange/same", "op": "equivalent", "a": TWICE, "b": {**TWICE, "voters": [1, 2, 1]}, "expect": True},
+        {"id": "confchange/more", "op": "equivalent", "a": DUPLICATE_VOTER, "b": {**DUPLICATE_VOTER, "voters": [1, 2]},
+            "expect": False},
+        {"id": "confchange/same", "op": "equivalent", "a": DUPLICATE_VOTER, "b": {**DUPLICATE_VOTER, "voters": [1, 2,
+            1]}, "expect": True},
     ],
     ids=lambda case: case["id"],
 )  # fmt: skip
 def test_duplicate_voter_votes_once_but_changes_the_configuration(case):
-    assert judge(case).passed
+    assert check_case(case).passed
 
 
 def test_read_without_context_is_forwarded_and_never_answered():
@@ -170,7 +178,7 @@ def test_log_can_be_compacted_before_apply_is_acknowledged():
     ]
     strict = {"progress": {}, "in_flight": [], "has_ready": []}
     given = [{**step, "expect": {"nodes": {}, "quiet": False}, "strict": strict} for step in steps]
-    outcome = judge({"id": "script/cut-early", "steps": given})
+    outcome = check_case({"id": "script/cut-early", "steps": given})
     assert outcome.passed
     seen = outcome.actual[-1]["expect"]["nodes"]["1"]
     assert (seen["log_base"], seen["disk"]["first_index"]) == ([3, 1], 4)
@@ -190,20 +198,23 @@ def test_log_can_be_compacted_before_apply_is_acknowledged():
           "expect": 0.395, "tolerance_abs": 0.02}, True),
         ({"id": "statistical/split/v", "setup": {"cluster": 5, "failed": 1, "one_way": {"uniform": [0.1, 0.2]}},
           "expect": 0.25, "tolerance_abs": 0.02}, False),
-        ({"id": "statistical/paper/x", "setup": FAR, "expect": {"mean": 468.6}, "range_p999": [None, 1500]}, True),
-        ({"id": "statistical/paper/y", "setup": FAR, "expect": {"mean": 468.6}, "range_p999": [1500, None]}, False),
-        ({"id": "statistical/paper/z", "setup": FAR, "expect": {"mean": 600.0}, "tolerance_mean": 0.05}, False),
+        ({"id": "statistical/paper/x", "setup": WIDE_AREA_SETUP, "expect": {"mean": 468.6}, "range_p999": [None, 1500]},
+            True),
+        ({"id": "statistical/paper/y", "setup": WIDE_AREA_SETUP, "expect": {"mean": 468.6}, "range_p999": [1500, None]},
+            False),
+        ({"id": "statistical/paper/z", "setup": WIDE_AREA_SETUP, "expect": {"mean": 600.0}, "tolerance_mean": 0.05},
+            False),
     ],
     ids=lambda value: value["id"] if isinstance(value, dict) else "",
 )  # fmt: skip
 def test_statistical_cases_pass_or_fail_as_expected(case, passes):
-    outcome = judge(case)
+    outcome = check_case(case)
     assert (outcome.passed, bool(outcome.differences)) == (passes, not passes)
 
 
 def test_unknown_statistical_kind_error_lists_the_known_kinds():
     with pytest.raises(InputError, match="no check for 'weather'; known: past_timeout, randomized"):
-        judge({"id": "statistical/weather/1", "expect": 1})
+        check_case({"id": "statistical/weather/1", "expect": 1})
 
 
 def test_case_category_is_the_id_prefix(tmp_path):
@@ -236,15 +247,15 @@ def test_malformed_case_fails_alone(tmp_path):
     assert (case, difference.got[:18]) == ("schedule/timed/1", "KeyError: 'config'")
 
 
-def perturbed(case, dice, steps):
+def perturbed(case, rng, steps):
     """Return a recorded schedule with random options, extra members, and steps from other schedules."""
     case = copy.deepcopy(case)
-    case["config"]["pre_vote"], case["config"]["check_quorum"] = (dice.random() < 0.5 for _ in range(2))
-    case["nodes"] += dice.randrange(3)
-    for _ in range(dice.randrange(8)):
-        step = {**copy.deepcopy(dice.choice(steps)), "expect": {}}
+    case["config"]["pre_vote"], case["config"]["check_quorum"] = (rng.random() < 0.5 for _ in range(2))
+    case["nodes"] += rng.randrange(3)
+    for _ in range(rng.randrange(8)):
+        step = {**copy.deepcopy(rng.choice(steps)), "expect": {}}
         if step.get("node", 1) <= case["nodes"]:
-            case["steps"].insert(dice.randrange(len(case["steps"]) + 1), step)
+            case["steps"].insert(rng.randrange(len(case["steps"]) + 1), step)
     return case
 
 
@@ -252,14 +263,14 @@ def perturbed(case, dice, steps):
 @pytest.mark.long
 def test_perturbed_schedules_run_to_completion():
     """Parameters beyond the recorded ones must not make the core or the suite raise."""
-    dice, cases = random.Random(0), [copy.deepcopy(dict(case.given)) for case in recorded_cases("schedule")]
+    rng, cases = random.Random(0), [copy.deepcopy(dict(case.given)) for case in recorded_cases("schedule")]
     # Which entries can be compacted depends on the rest of the schedule.
     for case in cases:
         case["steps"] = [step for step in case["steps"] if step["op"] != "compact"]
     steps = [step for case in cases for step in case["steps"]]
     for _ in range(300):
-        case = perturbed(dice.choice(cases), dice, steps)
-        played = judge(case)
+        case = perturbed(rng.choice(cases), rng, steps)
+        played = check_case(case)
         assert isinstance(played.actual, list)
         assert len(played.actual) == len(case["steps"])
 

@@ -289,7 +289,7 @@ def test_published_values_beside_the_traces_are_found(folder, tmp_path):
     assert len(small(folder, tmp_path / "out").differences) == 9
 
 
-KILLED = """
+KILLED_SCRIPT = """
 import sys
 from pathlib import Path
 from k8slab.experiments.fgd import reproduce
@@ -308,7 +308,7 @@ reproduce.reproduce_fgd(Path(sys.argv[1]), Path(sys.argv[2]), traces=["default",
 @pytest.mark.long
 def test_killed_process_loses_only_runs_in_progress(folder, tmp_path, made):
     out = tmp_path / "out"
-    killed = subprocess.run([sys.executable, "-c", KILLED, str(folder), str(out)], timeout=300, check=False)
+    killed = subprocess.run([sys.executable, "-c", KILLED_SCRIPT, str(folder), str(out)], timeout=300, check=False)
     assert killed.returncode == -9
     finished = len((out / JOURNAL).read_text().splitlines())
     assert finished >= 5

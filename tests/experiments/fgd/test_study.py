@@ -119,7 +119,7 @@ def test_final_state_matches_the_authors_example():
     assert round_like_printf(100 * run.fragmented / (6_212_000 - run.used))[-1] == 99.58
 
 
-def differing(tables, trace, policy, seed, table):
+def compare_with_published(tables, trace, policy, seed, table):
     """Return the number of values compared, and those that differ from the published tables."""
     compared, wrong = 0, []
     for name in TABLES:
@@ -138,7 +138,7 @@ def check_runs(tables, trace, seeds):
         for policy in DETERMINISTIC:
             run = run_fgd(read, policy, seed, arrivals)
             table = curves(run)
-            assert differing(tables, trace, policy, seed, table) == (3 * 131, [])
+            assert compare_with_published(tables, trace, policy, seed, table) == (3 * 131, [])
             row = summary(run, table)
             expected = by_seed.loc[(trace, policy, seed)].to_dict()
             assert {key: row[key] for key in expected} == expected
@@ -163,7 +163,7 @@ def test_comparison_detects_a_last_digit_difference(tables):
     trace = read_trace(DATA, "default")
     table = curves(run_fgd(trace, "06-FGD", 42))
     table.frag_amount[100] += 0.01
-    compared, wrong = differing(tables, "default", "06-FGD", 42, table)
+    compared, wrong = compare_with_published(tables, "default", "06-FGD", 42, table)
     assert (compared, [(name, load) for name, load, *_ in wrong]) == (393, [("frag_amount", 100)])
 
 

@@ -45,7 +45,7 @@ def state_of(nodes, pods, **columns):
     return state
 
 
-def naive(nodes, pods):
+def naive_moves(nodes, pods):
     """For each node, move its pods to other nodes by first fit. Return the moves, or None if a pod does not fit."""
     answer = []
     for node in range(len(nodes)):
@@ -63,7 +63,7 @@ def naive(nodes, pods):
 
 
 @st.composite
-def shelves(draw: Any) -> tuple[list[int], list[tuple[int, int]]]:
+def nodes_and_pods(draw: Any) -> tuple[list[int], list[tuple[int, int]]]:
     nodes = draw(st.lists(st.integers(1, 6), min_size=1, max_size=5))
     pods = []
     for node, cores in enumerate(nodes):
@@ -75,11 +75,11 @@ def shelves(draw: Any) -> tuple[list[int], list[tuple[int, int]]]:
 
 
 @settings(max_examples=examples(40), deadline=None)
-@given(shelves())
+@given(nodes_and_pods())
 def test_result_matches_the_reference(case):
     nodes, pods = case
     found = k8slab.removable_nodes(state_of(nodes, pods), progress=False)
-    answer = naive(nodes, pods)
+    answer = naive_moves(nodes, pods)
     assert found.frame["removable"].tolist() == [moves is not None for moves in answer]
     for node, moves in enumerate(answer):
         mine = found.moves[found.moves["node"] == f"n{node}"]
@@ -87,7 +87,7 @@ def test_result_matches_the_reference(case):
 
 
 @settings(max_examples=at_least(10), deadline=None)
-@given(shelves())
+@given(nodes_and_pods())
 def test_inapplicable_anti_affinity_does_not_change_the_result(case):
     nodes, pods = case
     away = PodTerm("rack", (Requirement("app", "In", ("none",)),))  # no node has a rack
@@ -113,8 +113,8 @@ def test_every_blocking_reason_is_reported():
     found = k8slab.removable_nodes(state, progress=False)
     check_frame("removable_nodes", found.frame)
     check_frame("removable_nodes.moves", found.moves)
-    told = found.frame[["held_by", "reason", "pod"]].to_numpy(dtype=object).tolist()
-    assert [row[:2] for row in told] == [
+    rows = found.frame[["held_by", "reason", "pod"]].to_numpy(dtype=object).tolist()
+    assert [row[:2] for row in rows] == [
         ["pod", "NotReplicated"],
         ["local storage", "LocalStorageRequested"],
         ["pod", "NotSafeToEvictAnnotation"],
@@ -124,7 +124,7 @@ def test_every_blocking_reason_is_reported():
         ["", ""],
         ["", ""],
     ]
-    assert [row[2] for row in told[:6]] == ["p0", "p1", "p2", "p3", "p4", "p5"]
+    assert [row[2] for row in rows[:6]] == ["p0", "p1", "p2", "p3", "p4", "p5"]
     assert found.frame["pods"].tolist() == [1, 1, 1, 1, 1, 1, 0, 0]
     assert "2 of 8 nodes are removable" in found._repr_html_()
     assert "1 node blocked by pods without a controller (pass bare_pods_move=True to move them)" in repr(found)

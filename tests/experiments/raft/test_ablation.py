@@ -12,12 +12,12 @@ from k8slab.simulation.raft.elections import ElectionSetup, run_elections
 from k8slab.simulation.raft.faults import MS, SECOND, ClockModel, NetworkModel, Schedule
 from k8slab.simulation.raft.rng import RandomStream
 from k8slab.simulation.raft.world import SimulatedCluster
-from tests.support.distributions import chance_of
+from tests.support.distributions import ks_p_value
 
 SECONDS = 20
 
 
-class _Uneven(SimulatedCluster):
+class _HeterogeneousCluster(SimulatedCluster):
     """A simulated cluster with a loss rate per link and a rate per clock."""
 
     def __init__(self, schedule, config, loss, rates):
@@ -49,7 +49,7 @@ def object_leaders(runs, setup):
         # Adjacent seeds give the same timeouts shifted by one draw, which would correlate the runs.
         seed = 1000 * run
         schedule = Schedule(names, seed, NetworkModel((1 * MS, 5 * MS)), clocks=ClockModel(tick_ns=2 * MS))
-        world = _Uneven(schedule, config, loss, rates)
+        world = _HeterogeneousCluster(schedule, config, loss, rates)
         world.run_until(SECONDS * SECOND)
         yield sum(change.role == "leader" for change in world.record.roles)
 
@@ -82,12 +82,12 @@ def test_leader_counts_match_the_object_core(condition, level, switches, runs):
     }
     slow = list(object_leaders(runs, ElectionSetup(**parts)))
     fast = run_elections(ElectionSetup(**parts), trials=2000, seed=3, until="horizon", horizon=1000 * SECONDS).leaders
-    assert chance_of(slow, fast) > 0.01, (np.mean(slow), fast.mean())
+    assert ks_p_value(slow, fast) > 0.01, (np.mean(slow), fast.mean())
     if (condition, switches) in (("loss", "neither"), ("loss", "both")):
         # The test has enough power to distinguish the configurations.
         others = ElectionSetup(**{**parts, "pre_vote": not pre_vote, "check_quorum": not check_quorum})
         other = run_elections(others, trials=2000, seed=3, until="horizon", horizon=1000 * SECONDS).leaders
-        assert chance_of(slow, other) < 0.01
+        assert ks_p_value(slow, other) < 0.01
 
 
 @pytest.mark.parametrize("condition", CONDITIONS)

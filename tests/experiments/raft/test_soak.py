@@ -26,10 +26,10 @@ def votes_for_any_log(monkeypatch):
 
 def _vote_always(raft, message):
     raft.log.is_up_to_date = lambda index, term: True
-    _ANSWER(raft, message)
+    _HANDLE_VOTE_REQUEST(raft, message)
 
 
-_ANSWER = election.handle_vote_request
+_HANDLE_VOTE_REQUEST = election.handle_vote_request
 
 
 def test_soak_equals_the_sum_of_its_blocks():
@@ -75,9 +75,11 @@ def test_interrupted_soak_keeps_finished_schedules(monkeypatch):
         raise KeyboardInterrupt
 
     monkeypatch.setattr(soak, "run_block", one_then_interrupt)
-    with pytest.raises(Interrupted, match=r"interrupted after 20 of 60 schedules: 20 schedules, 0 violations") as told:
+    with pytest.raises(
+        Interrupted, match=r"interrupted after 20 of 60 schedules: 20 schedules, 0 violations"
+    ) as caught:
         soak_raft(60, workers=1)
-    assert told.value.partial.schedules == 20
+    assert caught.value.partial.schedules == 20
 
 
 @pytest.mark.parametrize("wrong", [{"schedules": 0}, {"seed": -1}, {"workers": 0}])

@@ -56,14 +56,14 @@ requests = { cpu = "50m", memory = "64Mi" }
 """
 
 
-def written(folder: Path, text: str = SCENARIO) -> Path:
+def write_scenario(folder: Path, text: str = SCENARIO) -> Path:
     path = folder / "scenario.toml"
     path.write_text(text, encoding="utf-8")
     return path
 
 
 def test_scenario_is_loaded_and_can_be_overridden(tmp_path):
-    told = load_scenario(written(tmp_path))
+    told = load_scenario(write_scenario(tmp_path))
     setup = told.simulation
     assert (told.until, setup.seed, setup.policy.name, len(setup.cluster)) == ("30m", 4, "most-allocated", 4)
     stream, *rest = setup.parts
@@ -74,7 +74,7 @@ def test_scenario_is_loaded_and_can_be_overridden(tmp_path):
     assert rest[0].tolerations == ("dedicated=web:NoSchedule",)
     run = setup.run(told.until)
     assert set(run.frames.pods["workload"].dropna()) == {"web-0", "web-1", "train", "agent"}
-    other = load_scenario(written(tmp_path), seed=9, policy="best-fit", until="1h")
+    other = load_scenario(write_scenario(tmp_path), seed=9, policy="best-fit", until="1h")
     assert (other.until, other.simulation.seed, other.simulation.policy.name) == ("1h", 9, "best-fit")
 
 
@@ -83,11 +83,11 @@ def test_paths_are_relative_to_the_scenario(tmp_path):
     trace.save(tmp_path / "pods.csv")
     (tmp_path / "log.swf").write_text("1 0 0 60 4 -1 -1 4 -1 -1 1 7 -1 -1 -1 -1 -1 -1\n")
     text = '[cluster]\nnodes = 3\n[[trace]]\nfile = "pods.csv"\n[[trace]]\nswf = "log.swf"\ncores_per_pod = 2\n'
-    run = load_scenario(written(tmp_path, text)).simulation.run("1m")
+    run = load_scenario(write_scenario(tmp_path, text)).simulation.run("1m")
     assert run.frames.pods["ended_s"].dropna().tolist() == [1, 2, 3, 4, 5, 6, 60, 60]
     shapes = '[[stream]]\nname = "s"\narrivals = { kind = "poisson", every = 5 }\nlifetimes = 9\npods = { %s }\n'
     for pods in ('requests = { cpu = 1, memory = "1Gi", "nvidia.com/gpu" = 1 }, priority = 7', 'file = "pods.csv"'):
-        made = load_scenario(written(tmp_path, "[cluster]\nnodes = 3\n" + shapes % pods)).simulation
+        made = load_scenario(write_scenario(tmp_path, "[cluster]\nnodes = 3\n" + shapes % pods)).simulation
         assert made.parts[0].name == "s"
     assert made.parts[0].pods.content_hash() == trace.content_hash()
 
@@ -137,7 +137,7 @@ def test_paths_are_relative_to_the_scenario(tmp_path):
 )
 def test_error_names_file_key_and_value(tmp_path, before, after, message):
     assert before in SCENARIO
-    path = written(tmp_path, SCENARIO.replace(before, after, 1))
+    path = write_scenario(tmp_path, SCENARIO.replace(before, after, 1))
     if message == "cpu=...":
         assert load_scenario(path).simulation.parts[1].name == "web"
         return
@@ -187,7 +187,7 @@ uncordon = "5m"
 
 
 def test_faults_and_health_are_loaded_and_simulated(tmp_path):
-    made = load_scenario(written(tmp_path, FAULTY)).simulation
+    made = load_scenario(write_scenario(tmp_path, FAULTY)).simulation
     assert [fault.name for fault in made.faults] == ["node", "planned", "pod-crash"]
     assert made.health.detector == LeaseMonitor(40 * SECOND_NS)
     assert made.health.compare == {"phi": PhiAccrual(threshold=5, window=20)}
@@ -228,7 +228,7 @@ def test_faults_and_health_are_loaded_and_simulated(tmp_path):
 )  # fmt: skip
 def test_fault_or_health_error_names_file_key_and_value(tmp_path, before, after, message):
     assert before in FAULTY
-    path = written(tmp_path, FAULTY.replace(before, after, 1))
+    path = write_scenario(tmp_path, FAULTY.replace(before, after, 1))
     with pytest.raises(InputError) as caught:
         load_scenario(path)
     assert message in str(caught.value)
@@ -258,7 +258,7 @@ metrics = [{ utilization = 60 }]
 )
 def test_pod_autoscaler_error_names_file_and_cause(tmp_path, before, after, message):
     assert before in AUTOSCALED
-    path = written(tmp_path, AUTOSCALED.replace(before, after, 1))
+    path = write_scenario(tmp_path, AUTOSCALED.replace(before, after, 1))
     with pytest.raises(InputError) as caught:
         load_scenario(path)
     assert message in str(caught.value)
@@ -287,11 +287,11 @@ expander = "price, least-nodes"
 catalogue = "types.csv"
 groups = [{ name = "web", instance_type = "general-4", taints = [] }]
 """
-    assert load_scenario(written(tmp_path, text)).simulation.autoscalers[0].expander == ("price", "least-nodes")
+    assert load_scenario(write_scenario(tmp_path, text)).simulation.autoscalers[0].expander == ("price", "least-nodes")
     wrong = text.replace(before, after, 1)
     wrong = wrong.replace("taints = [] }]", "taints = [] }") if "groups = {" in wrong else wrong
     with pytest.raises(InputError) as caught:
-        load_scenario(written(tmp_path, wrong))
+        load_scenario(write_scenario(tmp_path, wrong))
     assert message in str(caught.value)
     assert "scenario.toml" in str(caught.value)
 
@@ -299,21 +299,21 @@ groups = [{ name = "web", instance_type = "general-4", taints = [] }]
 def test_stream_pods_accept_workload_keys(tmp_path):
     shape = 'pods = { requests = { cpu = 1 }, tolerations = ["gpu:NoSchedule"], namespace = "ml", priority = 3 }'
     text = SCENARIO.replace("pods = { classes = 3, pods = 20 }", shape)
-    pods = load_scenario(written(tmp_path, text)).simulation.parts[0].pods
+    pods = load_scenario(write_scenario(tmp_path, text)).simulation.parts[0].pods
     assert (pods.namespaces[0], pods.priority[0], pods.tolerations[0][0].key) == ("ml", 3, "gpu")
     with pytest.raises(InputError, match=r"\[\[stream\]\] 'batch', pods: .*tolerations, 'gpu:NoShedule'; expected"):
-        load_scenario(written(tmp_path, text.replace("NoSchedule", "NoShedule", 1)))
+        load_scenario(write_scenario(tmp_path, text.replace("NoSchedule", "NoShedule", 1)))
 
 
 def test_spec_key_accepts_manifest_constraints(tmp_path):
     chosen = 'spec = { nodeSelector = { disc = "ssd" } }'
     text = SCENARIO.replace("pods = { classes = 3, pods = 20 }", f"pods = {{ requests = {{ cpu = 1 }}, {chosen} }}")
     text = text.replace("[[deployment]]\n", f"[[deployment]]\n{chosen}\n")
-    stream, web = load_scenario(written(tmp_path, text)).simulation.parts[:2]
+    stream, web = load_scenario(write_scenario(tmp_path, text)).simulation.parts[:2]
     assert stream.pods.specs[0].node_selector == web.pod_spec().node_selector == (("disc", "ssd"),)
     wrong = text.replace("nodeSelector", "nodeSelectr")
     with pytest.raises(InputError, match=r"scenario.toml, \[\[\w+\]\].* spec: unknown key .* 'nodeSelector'"):
-        load_scenario(written(tmp_path, wrong))
+        load_scenario(write_scenario(tmp_path, wrong))
 
 
 def test_stream_can_replay_trace_arrival_times(tmp_path):
@@ -321,22 +321,24 @@ def test_stream_can_replay_trace_arrival_times(tmp_path):
     timed = pods.to_frame().assign(arrival_ns=[9, 5, 7, 60])
     Workload.from_frame(timed).save(tmp_path / "pods.csv")
     replayed = SCENARIO.replace('kind = "diurnal", every = "1m", swing = 0.8', 'kind = "replay", file = "pods.csv"')
-    stream = load_scenario(written(tmp_path, replayed)).simulation.parts[0]
+    stream = load_scenario(write_scenario(tmp_path, replayed)).simulation.parts[0]
     assert stream.arrivals.times(50, None).tolist() == [5, 7, 9]
     pods.save(tmp_path / "pods.csv")
     with pytest.raises(InputError, match=r"'pods.csv' has no arrival_ns column"):
-        load_scenario(written(tmp_path, replayed))
+        load_scenario(write_scenario(tmp_path, replayed))
 
 
 def test_autoscaler_at_max_replicas_reports_too_many_replicas(tmp_path):
-    run = load_scenario(written(tmp_path, AUTOSCALED.replace("utilization = 60", "utilization = 5"))).simulation.run()
+    run = load_scenario(
+        write_scenario(tmp_path, AUTOSCALED.replace("utilization = 60", "utilization = 5"))
+    ).simulation.run()
     last = run.frames.scaling.iloc[-1]
     assert (last["desired"], last["limited"]) == (4, "TooManyReplicas")
 
 
 def test_empty_or_missing_scenario_is_rejected(tmp_path):
     with pytest.raises(InputError, match="nothing to run"):
-        load_scenario(written(tmp_path, "[cluster]\nnodes = 2\n"))
+        load_scenario(write_scenario(tmp_path, "[cluster]\nnodes = 2\n"))
     with pytest.raises(InputError, match=r"cannot read the scenario .*no such file"):
         load_scenario(tmp_path / "missing.toml")
 
@@ -375,7 +377,7 @@ requests = { cpu = "100m", memory = "64Mi" }
 
 
 def test_namespace_quotas_and_limits_are_enforced(tmp_path):
-    told = load_scenario(written(tmp_path, NAMESPACED))
+    told = load_scenario(write_scenario(tmp_path, NAMESPACED))
     run = told.simulation.run(told.until)
     pods = run.frames.pods
     # 2.2 cores allow eight pods of 250m. Two of 100m would also fit, but the priority class's quota allows one.
@@ -405,7 +407,7 @@ def test_namespace_quotas_and_limits_are_enforced(tmp_path):
 def test_namespace_error_names_file_and_cause(tmp_path, before, after, message):
     assert before in NAMESPACED
     with pytest.raises(InputError) as error:
-        load_scenario(written(tmp_path, NAMESPACED.replace(before, after, 1)))
+        load_scenario(write_scenario(tmp_path, NAMESPACED.replace(before, after, 1)))
     assert message in str(error.value)
     assert "scenario.toml" in str(error.value)
 
@@ -419,7 +421,7 @@ def simulate(*arguments: str | Path):
 
 def test_command_writes_tables_and_a_report(tmp_path):
     out = tmp_path / "out"
-    result = simulate(written(tmp_path), "--out", out, "--against", "kube-default")
+    result = simulate(write_scenario(tmp_path), "--out", out, "--against", "kube-default")
     assert result.exit_code == 0, result.output
     assert "Report:" in result.output
     for name in ("pods", "nodes", "utilization", "events", "summary"):
@@ -433,18 +435,18 @@ def test_command_writes_tables_and_a_report(tmp_path):
     manifest = json.loads((out / "manifest.json").read_text(encoding="utf-8"))
     assert manifest["seed"] == 4
     again = tmp_path / "again"
-    assert simulate(written(tmp_path), "--out", again, "--against", "kube-default").exit_code == 0
+    assert simulate(write_scenario(tmp_path), "--out", again, "--against", "kube-default").exit_code == 0
     assert {p.name: p.read_bytes() for p in again.iterdir()} == {p.name: p.read_bytes() for p in out.iterdir()}
 
 
 def test_report_has_sections_only_for_configured_features(tmp_path):
     faulty = (
-        written(tmp_path).read_text()
+        write_scenario(tmp_path).read_text()
         + '[[autoscaler]]\nkind = "horizontal"\ndeployment = "web-0"\nmax_replicas = 9\n'
         + '[[fault]]\nkind = "node"\nmtbf = "10m"\n'
     )
     out = tmp_path / "out"
-    result = simulate(written(tmp_path, faulty), "--out", out, "--against", "kube-default", "--seeds", 2)
+    result = simulate(write_scenario(tmp_path, faulty), "--out", out, "--against", "kube-default", "--seeds", 2)
     assert result.exit_code == 0, result.output
     page = (out / "report.html").read_text(encoding="utf-8")
     for told in ("<h2>Pod autoscaling", "<h2>Failures", "Failure detection delay", "2 pairs of runs (seeds 4 to 5)"):
@@ -477,14 +479,14 @@ def test_command_without_a_scenario_points_to_a_runnable_example(tmp_path):
     told = json.loads(result.stdout)["summary"]
     assert told["pods_arrived"]["value"] > 40
     assert (out / "report.html").is_file()
-    told_of = {line.strip("[]").split(".")[0] for line in example.stdout.splitlines() if line.startswith("[")}
-    assert told_of >= {"cluster", "stream", "deployment", "daemonset", "autoscaler", "fault", "health", "namespace"}
+    tables = {line.strip("[]").split(".")[0] for line in example.stdout.splitlines() if line.startswith("[")}
+    assert tables >= {"cluster", "stream", "deployment", "daemonset", "autoscaler", "fault", "health", "namespace"}
 
 
 @pytest.mark.long
 def test_example_scenario_has_pending_pods_that_bin_packing_schedules_sooner(tmp_path):
     """Check the claims in the example's opening comment."""
-    scenario = load_scenario(written(tmp_path, example_scenario()))
+    scenario = load_scenario(write_scenario(tmp_path, example_scenario()))
     run = scenario.simulation.run(scenario.until)
     pods = run.frames.pods
     assert run.metrics["pending_p95"][0] > 0
@@ -500,14 +502,14 @@ def test_example_scenario_has_pending_pods_that_bin_packing_schedules_sooner(tmp
 
 
 def test_json_is_the_only_output(tmp_path):
-    result = simulate(written(tmp_path), "--out", tmp_path / "out", "--json", "--until", "5m")
+    result = simulate(write_scenario(tmp_path), "--out", tmp_path / "out", "--json", "--until", "5m")
     told = json.loads(result.stdout)
     assert told["summary"]["pods_arrived"]["unit"] == "count"
     assert told["answer"].startswith(f"{told['summary']['pods_arrived']['value']:.0f} pods arrived in 5m; ")
 
 
 def test_scenario_error_exits_with_status_2_and_writes_nothing(tmp_path):
-    result = simulate(written(tmp_path, SCENARIO.replace("replicas", "replcas")), "--out", tmp_path / "out")
+    result = simulate(write_scenario(tmp_path, SCENARIO.replace("replicas", "replcas")), "--out", tmp_path / "out")
     assert result.exit_code == 2
     assert "did you mean 'replicas'" in result.output
     assert not (tmp_path / "out").exists()
@@ -521,18 +523,20 @@ def test_scenario_error_exits_with_status_2_and_writes_nothing(tmp_path):
     ],
 )
 def test_invalid_options_are_rejected_before_the_run(tmp_path, more, message):
-    result = simulate(written(tmp_path), "--out", tmp_path / "out", *more)
+    result = simulate(write_scenario(tmp_path), "--out", tmp_path / "out", *more)
     assert result.exit_code == 2
     assert message in " ".join(result.output.split())
     assert not (tmp_path / "out").exists()
 
 
 def test_files_of_an_earlier_run_are_removed(tmp_path):
-    first = simulate(written(tmp_path), "--out", tmp_path, "--parquet", "--against", "first-fit", "--until", "5m")
+    first = simulate(
+        write_scenario(tmp_path), "--out", tmp_path, "--parquet", "--against", "first-fit", "--until", "5m"
+    )
     assert first.exit_code == 0, first.output
     assert (tmp_path / "differences.csv").exists()
     (tmp_path / "mine.csv").write_text("kept")
-    assert simulate(written(tmp_path), "--out", tmp_path, "--until", "300").exit_code == 0
+    assert simulate(write_scenario(tmp_path), "--out", tmp_path, "--until", "300").exit_code == 0
     assert json.loads((tmp_path / "manifest.json").read_text(encoding="utf-8"))["until_ns"] == 300 * SECOND_NS
     assert not (tmp_path / "differences.csv").exists()
     assert [path.name for path in tmp_path.glob("*.parquet")] == []
@@ -542,7 +546,7 @@ def test_files_of_an_earlier_run_are_removed(tmp_path):
 def test_unrelated_files_are_kept(tmp_path):
     (tmp_path / "pods.csv").write_text("mine")
     for until in ("5m", "6m"):
-        assert simulate(written(tmp_path), "--out", tmp_path, "--parquet", "--until", until).exit_code == 0
+        assert simulate(write_scenario(tmp_path), "--out", tmp_path, "--parquet", "--until", until).exit_code == 0
         assert (tmp_path / "pods.csv").read_text() == "mine"
 
 
@@ -555,7 +559,7 @@ def test_ctrl_c_saves_partial_tables(tmp_path, monkeypatch):
 
     monkeypatch.setattr(Simulation, "run", lambda self, until: run(self, until, progress=press))
     out = tmp_path / "out"
-    result = simulate(written(tmp_path, FAULTY), "--out", out)
+    result = simulate(write_scenario(tmp_path, FAULTY), "--out", out)
     assert result.exit_code == 2
     assert "the tables up to the interruption are saved in" in result.output
     assert "interrupted at 5m" in result.output

@@ -122,8 +122,8 @@ def naive_curve(placement: k8slab.Placement, resource: str, tight: str) -> Itera
 def test_curve_matches_its_placement(comparison: Comparison, resource: str) -> None:
     curves = comparison.curves
     found = curves[(curves["policy"] == "best-fit") & (curves["seed"] == 2)]
-    twin = list(naive_curve(comparison.placement("best-fit", 2), resource, comparison.dominant))
-    points = np.interp(found["arrived_percent"], *zip(*twin, strict=True))
+    reference = list(naive_curve(comparison.placement("best-fit", 2), resource, comparison.dominant))
+    points = np.interp(found["arrived_percent"], *zip(*reference, strict=True))
     assert found[f"{resource}_allocated_percent"].to_numpy() == pytest.approx(points, abs=1e-5)
 
 
@@ -143,18 +143,18 @@ def test_departures_are_relative_to_the_arrival_order(
     for seed in range(3):
         rows = arrival_order(len(workload), seed) if order == "shuffled" else number
         left = {int(row): came + 60 for came, row in enumerate(rows) if leaves[row] and came + 60 < len(workload)}
-        twin = k8slab.schedule(
+        reference = k8slab.schedule(
             cluster, workload, "best-fit", seed=seed, order=rows, departures=[left.get(row, -1) for row in number]
         )
         placement = result.placement("best-fit", seed)
-        assert placement.node_rows.tolist() == twin.node_rows.tolist()
+        assert placement.node_rows.tolist() == reference.node_rows.tolist()
         assert placement.departures is not None
         assert {row: when for row, when in enumerate(placement.departures.tolist()) if when >= 0} == left
         row = result.frame[(result.frame["policy"] == "best-fit") & (result.frame["seed"] == seed)].iloc[0]
-        assert row["placed"] == twin.placed
-        assert row["nodes_used"] == len(set(twin.rows_at_end.tolist()) - {-1})
+        assert row["placed"] == reference.placed
+        assert row["nodes_used"] == len(set(reference.rows_at_end.tolist()) - {-1})
         curve = result.curves[(result.curves["policy"] == "best-fit") & (result.curves["seed"] == seed)]
-        points = np.interp(curve["arrived_percent"], *zip(*naive_curve(twin, "cpu", result.dominant), strict=True))
+        points = np.interp(curve["arrived_percent"], *zip(*naive_curve(reference, "cpu", result.dominant), strict=True))
         assert curve["cpu_allocated_percent"].to_numpy() == pytest.approx(points, abs=1e-5)
     result.save(tmp_path)
     with warnings.catch_warnings():
@@ -373,7 +373,7 @@ def test_rerun_rejects_an_invalid_manifest(comparison: Comparison, tmp_path: Pat
         rerun(tmp_path / "none.json", comparison.cluster, comparison.workload)
 
 
-def own_policy(weight: float = 1) -> k8slab.Policy:
+def custom_policy(weight: float = 1) -> k8slab.Policy:
     @k8slab.score_plugin(weight=weight)
     def prefer_used(requested_cpu_milli: Any, score: Any) -> None:
         score[:] = np.where(requested_cpu_milli > 0, 100.0, 0.0)
@@ -382,17 +382,17 @@ def own_policy(weight: float = 1) -> k8slab.Policy:
 
 
 def test_rerun_requires_the_custom_policy(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
-    first = compare(cluster, workload, ["best-fit", own_policy()], [0], progress=False)
+    first = compare(cluster, workload, ["best-fit", custom_policy()], [0], progress=False)
     with pytest.raises(InputError, match="'mine' in the manifest uses the custom plugin 'prefer_used'"):
         rerun(first.manifest(), cluster, workload)
     with pytest.raises(InputError, match="'mine' does not match the manifest"):
-        rerun(first.manifest(), cluster, workload, policies=[own_policy(weight=2)])
-    again = rerun(first.manifest(), cluster, workload, policies=[own_policy()], progress=False)
+        rerun(first.manifest(), cluster, workload, policies=[custom_policy(weight=2)])
+    again = rerun(first.manifest(), cluster, workload, policies=[custom_policy()], progress=False)
     assert again.content_hash() == first.content_hash()
 
 
 def test_rerun_detects_changed_plugin_code(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
-    first = compare(cluster, workload, [own_policy(), "best-fit"], [0], progress=False)
+    first = compare(cluster, workload, [custom_policy(), "best-fit"], [0], progress=False)
 
     @k8slab.score_plugin
     def prefer_used(requested_cpu_milli: Any, score: Any) -> None:
@@ -434,14 +434,14 @@ def test_seeds_do_not_affect_a_deterministic_policy_in_given_order(
 
 def test_answer_names_the_best_and_indistinguishable_policies() -> None:
     frame = {"gpu": {"a": 90.0, "b": 90.2, "c": 80.0}, "noise": 0.5}
-    result = _made_up(frame["gpu"], noise=0.5)
+    result = _comparison_with_means(frame["gpu"], noise=0.5)
     assert result.answer().startswith("b allocates the most CPU, 90.")
     assert "; a is not distinguishable from it" in result.answer()
     assert "more than c" in result.answer()
 
 
 def test_interrupted_comparison_uses_only_common_seeds() -> None:
-    whole = _made_up({"a": 80.0, "b": 81.0}, noise=0.0)
+    whole = _comparison_with_means({"a": 80.0, "b": 81.0}, noise=0.0)
     frame = whole.frame.copy()
     column = f"{whole.dominant}_allocated_percent"
     frame.loc[frame["seed"] == 9, column] = 99.0
@@ -451,14 +451,14 @@ def test_interrupted_comparison_uses_only_common_seeds() -> None:
     assert set(partial.summary(column)["seeds"]) == {9}
 
 
-def _made_up(means: Mapping[str, float], noise: float) -> Comparison:
+def _comparison_with_means(means: Mapping[str, float], noise: float) -> Comparison:
     """Return a comparison whose allocations are replaced by the given means plus noise."""
-    dice = np.random.default_rng(2)
+    rng = np.random.default_rng(2)
     cluster, workload = k8slab.Cluster.synthetic(3), k8slab.Workload.synthetic(30)
     base = compare(cluster, workload, [k8slab.policy("best-fit").renamed(name) for name in means], range(10),
                    baseline=list(means)[-1], progress=False)
     frame = base.frame.copy()
-    share = frame["policy"].map(means) + dice.normal(0.0, noise, len(frame))
+    share = frame["policy"].map(means) + rng.normal(0.0, noise, len(frame))
     frame[f"{base.dominant}_allocated_percent"] = share
     frame["placed"] = 20
     return replace(base, frame=frame)
@@ -670,7 +670,7 @@ def test_progress_is_shown_on_stderr_in_a_terminal(
 
 def test_open_bar_announces_compilation_once(monkeypatch, capsys):
     monkeypatch.setattr(progress, "in_notebook", lambda: True)
-    monkeypatch.setattr(progress, "_NotebookLine", Spoken)
+    monkeypatch.setattr(progress, "_NotebookLine", MessageOnlyRenderer)
     monkeypatch.setattr(progress, "_compilation_announced", False)
     for _ in range(2):
         with progress.progress_bar("comparing", 3):
@@ -693,7 +693,7 @@ def test_silent_bar_announces_compilation_on_stderr_if_enabled(
     assert capfd.readouterr() == ("", "compiling kernels for the first time (5 to 30 s, once)\n" if told else "")
 
 
-class Spoken:
+class MessageOnlyRenderer:
     """A progress renderer that only prints messages."""
 
     def __init__(self, *_):

@@ -33,7 +33,7 @@ def workload_of(*pods: tuple[int, int], **more) -> Workload:
     return Workload.of([f"p{i}" for i in range(len(pods))], [(*pod, 1) for pod in pods], **more)
 
 
-def lived_in() -> tuple[Cluster, Workload]:
+def mixed_inputs() -> tuple[Cluster, Workload]:
     """Return a cluster with taints, a cordoned node, bound pods, unattributed usage and GPUs, and a workload."""
     rng = np.random.default_rng(3)
     nodes, gpu = 40, (Taint("dedicated", "gpu"),)
@@ -67,7 +67,7 @@ def lived_in() -> tuple[Cluster, Workload]:
 
 @pytest.mark.parametrize("policy", k8slab.policy_names())
 def test_every_path_matches_the_reference(policy):
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     order = np.random.default_rng(1).permutation(len(workload))
     by_path = [schedule(cluster, workload, policy, seed=9, order=order, path=path) for path in PATHS]
     assert [placement.path for placement in by_path] == list(PATHS)
@@ -79,7 +79,7 @@ def test_every_path_matches_the_reference(policy):
 
 
 def test_order_sets_arrivals_and_results_keep_workload_rows():
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     order = np.arange(len(workload))[::-1]
     backwards = schedule(cluster, workload, "best-fit", order=order)
     taken = schedule(cluster, workload.take(order), "best-fit")
@@ -234,7 +234,7 @@ def test_negative_requests_are_rejected():
 
 
 def test_frames_match_their_schemas_on_every_path():
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     for path in PATHS:
         placement = schedule(cluster, workload, path=path)
         check_frame("placement", placement.to_frame())
@@ -268,7 +268,7 @@ def test_unschedulable_groups_equal_requests_most_pods_first():
 
 
 def test_requested_before_every_arrival_adds_up():
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     order = np.random.default_rng(2).permutation(len(workload))
     placement = schedule(cluster, workload, order=order)
     expected = cluster.requested().copy()
@@ -282,7 +282,7 @@ def test_requested_before_every_arrival_adds_up():
 
 
 def test_state_contains_the_placed_pods():
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     placement = schedule(cluster, workload, "worst-fit", order=np.arange(len(workload))[::-1])
     state = placement.state()
     state.check()
@@ -304,7 +304,7 @@ def test_policy_without_resource_filter_overcommits_nodes():
 
 
 def test_manifest_is_json_and_identifies_the_inputs():
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     placement = schedule(cluster, workload, "best-fit", seed=3, order=np.arange(len(workload))[::-1])
     manifest = json.loads(json.dumps(placement.manifest()))
     assert manifest["seed"] == 3
@@ -319,17 +319,17 @@ def test_manifest_is_json_and_identifies_the_inputs():
 
 
 def test_inputs_are_not_modified():
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     hashes = cluster.content_hash(), workload.content_hash()
     for path in PATHS:
         schedule(cluster, workload, path=path).explain(3)
-    again = lived_in()
+    again = mixed_inputs()
     assert hashes == (again[0].content_hash(), again[1].content_hash())
     assert replace(cluster).content_hash() == hashes[0]
 
 
 def test_reprs_summarize_and_escape_names():
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     placement = schedule(cluster, workload, k8slab.policy("best-fit").renamed("<mine>"))
     html = placement._repr_html_()
     assert "&lt;mine&gt;" in html
@@ -346,9 +346,9 @@ def test_reprs_summarize_and_escape_names():
 def test_explanation_matches_a_worked_example():
     cluster = cluster_of((1000, 1000, 5), (2000, 1000, 5), (400, 1000, 5), (2000, 100, 5))
     placement = schedule(cluster, workload_of((500, 250)))
-    told = placement.explain("p0")
-    check_frame("explanation", told.frame)
-    frame = told.frame.set_index("node")
+    result = placement.explain("p0")
+    check_frame("explanation", result.frame)
+    frame = result.frame.set_index("node")
     # n0: floor((50 + 75) / 2) = 62 and trunc(100 (1 - |0.5 - 0.25| / 2)) = 87; n1: 75 and 100. No node has a soft taint
     # (100, weight 3) or an image (0).
     scores = ["TaintToleration:weighted", "NodeResourcesFit:raw", "NodeResourcesBalancedAllocation:raw"]
@@ -362,15 +362,15 @@ def test_explanation_matches_a_worked_example():
     assert frame.loc["n2", ["refused_by", "reason"]].tolist() == ["NodeResourcesFit", "Insufficient cpu"]
     assert frame.loc["n3", "reason"] == "Insufficient memory"
     assert frame["total"].isna().tolist() == [False, False, True, True]
-    assert (told.chosen, told.runner_up, told.tied) == ("n1", "n0", 1)
-    assert told.message == "2/4 nodes are available: 1 Insufficient cpu, 1 Insufficient memory."
-    assert told.text == f"p0 was placed on n1 by kube-default. {told.message} It outscored n0 by 26."
-    assert repr(told) == f"<Explanation {told.text}>"
-    assert told.plot().get_title(loc="left") == "Node scores for p0"
+    assert (result.chosen, result.runner_up, result.tied) == ("n1", "n0", 1)
+    assert result.message == "2/4 nodes are available: 1 Insufficient cpu, 1 Insufficient memory."
+    assert result.text == f"p0 was placed on n1 by kube-default. {result.message} It outscored n0 by 26."
+    assert repr(result) == f"<Explanation {result.text}>"
+    assert result.plot().get_title(loc="left") == "Node scores for p0"
 
 
 def test_total_is_the_sum_of_weighted_scores():
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     policy = k8slab.policy("kube-default").with_weight("NodeResourcesFit", 3)
     placement = schedule(cluster, workload, policy, seed=5)
     for pod in (0, 100, 259):
@@ -385,14 +385,14 @@ def test_total_is_the_sum_of_weighted_scores():
 
 
 def test_explain_reproduces_random_decisions():
-    cluster, workload = lived_in()
+    cluster, workload = mixed_inputs()
     order = np.random.default_rng(8).permutation(260)
     placement = schedule(cluster, workload, "random", seed=2, order=order, path="tree")
     for pod in range(0, 260, 13):
-        told = placement.explain(pod)
+        result = placement.explain(pod)
         node = int(placement.node_rows[pod])
-        assert told.chosen == (cluster.names[node] if node >= 0 else None)
-        assert told.pod == f"p{pod}"
+        assert result.chosen == (cluster.names[node] if node >= 0 else None)
+        assert result.pod == f"p{pod}"
 
 
 def test_rejection_names_the_first_filter_and_all_its_reasons():
@@ -402,44 +402,44 @@ def test_rejection_names_the_first_filter_and_all_its_reasons():
         taints=Codes.of([(), (), gpu, both, gpu]), states=[0, 0, 0, 0, 3],
     )  # fmt: skip
     placement = schedule(cluster, workload_of((20, 20)))
-    told = placement.explain(0)
-    assert told.frame["refused_by"].tolist() == [
+    result = placement.explain(0)
+    assert result.frame["refused_by"].tolist() == [
         "NodeResourcesFit", "NodeResourcesFit", "TaintToleration", "TaintToleration", "NodeUnschedulable",
     ]  # fmt: skip
-    assert told.frame["reason"].tolist() == [
+    assert result.frame["reason"].tolist() == [
         "Insufficient cpu, Insufficient memory",
         "Too many pods, Insufficient cpu, Insufficient memory",
         "node(s) had untolerated taint {dedicated: gpu}",
         "node(s) had untolerated taint {a: x}",  # only the first untolerated hard taint
         "node(s) were unschedulable",
     ]
-    assert told.message == (  # sorted as text, as kube-scheduler does
+    assert result.message == (  # sorted as text, as kube-scheduler does
         "0/5 nodes are available: 1 Too many pods, 1 node(s) had untolerated taint {a: x}, "
         "1 node(s) had untolerated taint {dedicated: gpu}, 1 node(s) were unschedulable, "
         "2 Insufficient cpu, 2 Insufficient memory."
     )
-    assert told.preemption == "preemption: 0/5 nodes are available: 5 Preemption is not helpful for scheduling."
-    assert told.text == f"p0 is unschedulable under kube-default. {told.message} {told.preemption}"
+    assert result.preemption == "preemption: 0/5 nodes are available: 5 Preemption is not helpful for scheduling."
+    assert result.text == f"p0 is unschedulable under kube-default. {result.message} {result.preemption}"
     assert schedule(cluster, workload_of((20, 20)), "best-fit").explain(0).text == (
-        f"p0 is unschedulable under best-fit. {told.message}"
+        f"p0 is unschedulable under best-fit. {result.message}"
     )
-    assert (told.chosen, told.runner_up, told.tied) == (None, None, 0)
+    assert (result.chosen, result.runner_up, result.tied) == (None, None, 0)
 
 
 def test_explanation_reports_a_tie():
     placement = schedule(cluster_of(*[(10, 10, 9)] * 3), workload_of((1, 1)), "first-fit")
-    told = placement.explain(0)
-    assert told.text == (
+    result = placement.explain(0)
+    assert result.text == (
         "p0 was placed on n0 by first-fit. 3/3 nodes are available. "
         "3 nodes tied for the highest score; the tie-breaking rule decided."
     )
-    assert (told.runner_up, told.tied) == ("n1", 3)
+    assert (result.runner_up, result.tied) == ("n1", 3)
     alone = schedule(cluster_of((10, 10, 9)), workload_of((1, 1)), "best-fit").explain(0)
     assert alone.text == "p0 was placed on n0 by best-fit. 1/1 nodes are available."
     assert alone.runner_up is None
 
 
-def crowded() -> k8slab.Placement:
+def preempting_placement() -> k8slab.Placement:
     """Place four pods on two nodes that each fit one pod. A pod with low priority already runs on n0.
 
     "meek" takes n1, "hog" preempts the running pod, "boss" preempts "meek", and "vast" fits nowhere.
@@ -452,7 +452,7 @@ def crowded() -> k8slab.Placement:
 
 
 def test_explanations_name_preemptors_and_victims():
-    placement = crowded()
+    placement = preempting_placement()
     assert placement.node_rows.tolist() == [-1, 0, 1, -1]
     frame = placement.preempted()
     check_frame("preempted", frame)
@@ -475,7 +475,7 @@ def test_explanations_name_preemptors_and_victims():
 
 
 def test_preempted_pod_frees_its_node_and_becomes_pending():
-    placement = crowded()
+    placement = preempting_placement()
     assert placement.requested(before=1).tolist() == [[900, 900], [1, 1], [1, 1]]
     assert placement.requested(before=2).tolist() == [[800, 900], [1, 1], [1, 1]]
     assert placement.requested().tolist() == [[800, 300], [1, 1], [1, 1]]
@@ -489,7 +489,7 @@ def test_preempted_pod_frees_its_node_and_becomes_pending():
 
 
 def test_preemption_follows_arrival_order_not_row_order():
-    straight, back = crowded(), [3, 2, 1, 0]
+    straight, back = preempting_placement(), [3, 2, 1, 0]
     turned = schedule(straight.cluster, straight.workload.take(np.array(back)), straight.policy, order=back)
     assert turned.preempted().to_numpy().tolist() == straight.preempted().to_numpy().tolist()
     assert turned.node_rows.tolist() == straight.node_rows[back].tolist()
@@ -499,7 +499,7 @@ def test_preemption_follows_arrival_order_not_row_order():
 
 
 def test_policy_without_post_filter_does_not_preempt():
-    placement = crowded()
+    placement = preempting_placement()
     without = schedule(placement.cluster, placement.workload, replace(placement.policy, post_filter=None))
     assert (without.evictions, without.node_rows.tolist()) == ((), [1, -1, -1, -1])
     assert without.explain("hog").preemption == ""
@@ -508,7 +508,7 @@ def test_policy_without_post_filter_does_not_preempt():
 
 
 def test_diff_identifies_preemption_as_the_cause():
-    placement = crowded()
+    placement = preempting_placement()
     without = replace(placement.policy, name="polite", post_filter=None)
     difference = placement.diff(schedule(placement.cluster, placement.workload, without))
     assert (difference.first, difference.plugin) == ("meek", None)
@@ -517,13 +517,15 @@ def test_diff_identifies_preemption_as_the_cause():
     low = Workload.of(["low"], [(900, 1, 1)], priority=[-2])
     cluster = cluster_of((1000, 9, 9), (1000, 9, 9), bound=low, bound_node=[1]).with_arrays(closed=[True, False])
     work = workload_of((900, 1))
-    closed = placement.policy.with_filter(k8slab.filter_plugin(closed=k8slab.array("closed"))(opens)).renamed("closed")
-    told = schedule(cluster, work, closed).diff(schedule(cluster, work, placement.policy))
-    assert told.plugin is None
-    assert told.text.endswith("closed put it on n1, kube-default on n0; closed preempted other pods for it.")
+    closed = placement.policy.with_filter(k8slab.filter_plugin(closed=k8slab.array("closed"))(reject_closed)).renamed(
+        "closed"
+    )
+    result = schedule(cluster, work, closed).diff(schedule(cluster, work, placement.policy))
+    assert result.plugin is None
+    assert result.text.endswith("closed put it on n1, kube-default on n0; closed preempted other pods for it.")
 
 
-def opens(closed, feasible):
+def reject_closed(closed, feasible):
     feasible[:] = ~closed
 
 
@@ -621,8 +623,8 @@ def test_diff_requires_the_same_departures():
 
 
 def test_equal_placements_have_no_difference():
-    cluster, workload = lived_in()
-    difference = schedule(cluster, workload, path="tree").diff(schedule(*lived_in(), path="scan"))
+    cluster, workload = mixed_inputs()
+    difference = schedule(cluster, workload, path="tree").diff(schedule(*mixed_inputs(), path="scan"))
     assert (difference.first, difference.plugin, len(difference.frame)) == (None, None, 0)
     assert difference.text == "kube-default and kube-default placed all pods identically."
     assert "<table" not in difference._repr_html_()
@@ -674,10 +676,10 @@ def test_progress_goes_to_a_callback_or_a_bar(monkeypatch: pytest.MonkeyPatch):
     from k8slab.experiments import progress
 
     cluster, workload = Cluster.synthetic(20), Workload.synthetic(300)
-    told: list[int] = []
-    schedule(cluster, workload, progress=told.append)
-    assert told == sorted(told)
-    assert told[-1] == 300
+    result: list[int] = []
+    schedule(cluster, workload, progress=result.append)
+    assert result == sorted(result)
+    assert result[-1] == 300
 
     shown: list[int] = []
 

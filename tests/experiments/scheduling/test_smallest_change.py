@@ -62,13 +62,13 @@ def service(app: str) -> Json:
     return {"kind": "Service", "metadata": metadata, "spec": {"selector": {"app": app}}}
 
 
-def ask(objects: list[Json], asked: Json, policy: Policy | None = None) -> SmallestChange:
+def find_changes(objects: list[Json], asked: Json, policy: Policy | None = None) -> SmallestChange:
     found = smallest_change(policy or k8slab.policy("kube-default"), *inputs(objects, asked), 0)
     check_frame("smallest_change", found.frame)
     return found
 
 
-def told(found: SmallestChange) -> list[tuple[list[tuple[str, str]], list[str]]]:
+def summarize(found: SmallestChange) -> list[tuple[list[tuple[str, str]], list[str]]]:
     return [([(item.kind, item.what) for item in change.constraints], list(change.nodes)) for change in found.changes]
 
 
@@ -148,7 +148,7 @@ def told(found: SmallestChange) -> list[tuple[list[tuple[str, str]], list[str]]]
 def test_single_blocking_constraint_is_found(
     objects: list[Json], asked: Json, kind: str, what: str, nodes: list[str], words: str
 ) -> None:
-    found = ask(objects, asked)
+    found = find_changes(objects, asked)
     small = [change for change in found.changes if [item.kind for item in change.constraints] == [kind]]
     assert [(item.constraints[0].what, list(item.nodes), item.text) for item in small] == [(what, nodes, words)]
     if len(found.changes) == 1:
@@ -160,16 +160,16 @@ def test_constraints_added_by_the_profile_are_found() -> None:
     base = k8slab.policy("kube-default")
     affinity = NodeAffinity(added_required=(NodeTerm((Requirement("disk", "In", ("ssd",)),)),))
     added = replace(base, filters=tuple(affinity if f.name == affinity.name else f for f in base.filters))
-    assert told(ask([node("a")], pod("p"), added)) == [([("added node affinity", "required")], ["a"])]
+    assert summarize(find_changes([node("a")], pod("p"), added)) == [([("added node affinity", "required")], ["a"])]
     default = PodTopologySpread(defaults=(SpreadConstraint(ZONE, 1, True, None),))
     spreading = replace(base, filters=tuple(default if f.name == default.name else f for f in base.filters))
     objects = [node("a", "z1"), node("b", "z2", cpu="0"), pod("q", "a"), service("web")]
-    assert told(ask(objects, pod("p", cpu="1"), spreading)) == [
+    assert summarize(find_changes(objects, pod("p", cpu="1"), spreading)) == [
         ([("request", "cpu")], ["b"]), ([("default spread", f"{ZONE}, max skew 1")], ["a"]),
     ][::-1]  # fmt: skip
     # The default does not apply to a pod with its own spread constraint.
     own = pod("p", cpu="1", topologySpreadConstraints=[spread(HOSTNAME, 5)])
-    assert told(ask(objects, own, spreading)) == [([], ["a"])]
+    assert summarize(find_changes(objects, own, spreading)) == [([], ["a"])]
 
 
 def test_custom_filter_sees_the_reduced_request() -> None:
@@ -183,15 +183,15 @@ def test_custom_filter_sees_the_reduced_request() -> None:
 
     policy = k8slab.policy("kube-default").with_filter(half_empty)
     objects = [node("a", cpu="1")]
-    assert told(ask(objects, pod("p", cpu="700m"), policy)) == [([("filter", "half_empty")], ["a"])]
+    assert summarize(find_changes(objects, pod("p", cpu="700m"), policy)) == [([("filter", "half_empty")], ["a"])]
     # Reduced to what fits, the request still exceeds half of the node.
     asked = pod("p", cpu="3")
     both = [("request", "cpu"), ("filter", "half_empty")]
-    assert told(ask(objects, asked, policy)) == [(both, ["a"])]
+    assert summarize(find_changes(objects, asked, policy)) == [(both, ["a"])]
     # The reduced request is 500m on a and 700m on b.
     policy = k8slab.policy("kube-default").with_filter(not_small)
-    found = ask([node("a", cpu="500m"), node("b", cpu="700m")], pod("p", cpu="1"), policy)
-    assert told(found) == [([("request", "cpu")], ["b"])]
+    found = find_changes([node("a", cpu="500m"), node("b", cpu="700m")], pod("p", cpu="1"), policy)
+    assert summarize(found) == [([("request", "cpu")], ["b"])]
     assert found.changes[0].text == "it requested 300m less cpu"
 
 
@@ -201,7 +201,7 @@ def test_relaxing_existing_anti_affinity_keeps_other_pods_constraints() -> None:
         pod("q", "a", "1", affinity=far(term("web", ZONE))), pod("r", "a", "1"),
         pod("s", "b", affinity=far(term("web", HOSTNAME))),
     ]  # fmt: skip
-    (change,) = ask(objects, pod("p", cpu="1")).changes
+    (change,) = find_changes(objects, pod("p", cpu="1")).changes
     assert [item.what for item in change.constraints] == [f"default/q to pods of app=web over {ZONE}"]
     assert change.nodes == ("a",)
 
@@ -214,8 +214,8 @@ def test_minimal_changes_are_sorted_by_nodes_gained() -> None:
         node("a", taints=[GPU]), node("b", taints=[GPU]), node("c", cpu="500m"), node("d", taints=[SPOT, GPU]),
         node("e", cpu="900m"),
     ]  # fmt: skip
-    found = ask([*objects, node("f", taints=[SPOT], cpu="0")], pod("p", cpu="1"))
-    assert told(found) == [([("taint", "{dedicated: gpu}")], ["a", "b"]), ([("request", "cpu")], ["c", "e"])]
+    found = find_changes([*objects, node("f", taints=[SPOT], cpu="0")], pod("p", cpu="1"))
+    assert summarize(found) == [([("taint", "{dedicated: gpu}")], ["a", "b"]), ([("request", "cpu")], ["c", "e"])]
     assert found.text == (
         "default/p would run on 2 nodes (a, b) if it tolerated {dedicated: gpu}; "
         "or on 2 nodes (e, c) if it requested 100m less cpu (a larger change is needed on 1 of them)."
@@ -232,13 +232,13 @@ def test_mutual_anti_affinity_needs_both_directions_relaxed() -> None:
     objects = [node("a"), node("b"), pod("q", "a", affinity=apart), pod("r", "b", affinity=apart)]
     kinds = [("anti-affinity", f"pods of app=web over {HOSTNAME}"),
              ("existing anti-affinity", f"default/q and default/r to pods of app=web over {HOSTNAME}")]  # fmt: skip
-    assert told(ask(objects, pod("p", affinity=apart))) == [(kinds, ["a", "b"])]
+    assert summarize(find_changes(objects, pod("p", affinity=apart))) == [(kinds, ["a", "b"])]
 
 
 def test_requests_are_reduced_for_the_node_with_most_capacity() -> None:
     asked = pod("p", cpu="4")
     asked["spec"]["containers"][0]["resources"]["requests"]["memory"] = "16Gi"
-    found = ask([node("a", cpu="1"), node("b", cpu="3"), node("c", cpu="2")], asked)
+    found = find_changes([node("a", cpu="1"), node("b", cpu="3"), node("c", cpu="2")], asked)
     (change,) = found.changes
     assert (change.best, change.cuts, change.enough) == ("b", {"cpu": 1000, "memory": 8 * 2**30}, 1)
     words = "it requested 1 core less cpu and it requested 8 GiB less memory (a larger change is needed on 2 of them)"
@@ -252,10 +252,10 @@ def test_tolerating_a_taint_changes_spread_counts() -> None:
         pod("q", "a"), pod("r", "c"), pod("s", "c"),
     ]  # fmt: skip
     asked = pod("p", cpu="1", topologySpreadConstraints=[spread(nodeTaintsPolicy="Honor")])
-    changes = told(ask(objects, asked))
+    changes = summarize(find_changes(objects, asked))
     assert ([("taint", "{dedicated: gpu}")], ["a"]) in changes
     ignoring = pod("p", cpu="1", topologySpreadConstraints=[spread()])
-    assert told(ask(objects, ignoring)) == [([], ["a"])]
+    assert summarize(find_changes(objects, ignoring)) == [([], ["a"])]
 
 
 def test_relaxing_a_selector_can_expose_an_empty_spread_domain() -> None:
@@ -263,7 +263,7 @@ def test_relaxing_a_selector_can_expose_an_empty_spread_domain() -> None:
     objects = [node("a", "z1", cpu="1"), node("b", "z2", cpu="0"), pod("q", "a")]
     asked = pod("p", cpu="1", nodeSelector={"disk": "ssd"}, topologySpreadConstraints=[spread()])
     objects[0]["metadata"]["labels"]["disk"] = "hdd"
-    assert told(ask(objects, asked)) == [
+    assert summarize(find_changes(objects, asked)) == [
         ([("node selector", "disk=ssd"), ("spread", f"{ZONE}, max skew 1")], ["a"]),
         ([("node selector", "disk=ssd"), ("request", "cpu")], ["b"]),
     ]
@@ -272,23 +272,23 @@ def test_relaxing_a_selector_can_expose_an_empty_spread_domain() -> None:
 def test_removing_an_affinity_term_enables_the_first_pod_exception() -> None:
     # The pod matches its first term but not its second. Without the second, it is the first pod of its group.
     asked = pod("p", affinity=near(term("web", HOSTNAME), term("db", HOSTNAME)))
-    assert told(ask([node("a")], asked)) == [([("affinity", f"pods of app=db over {HOSTNAME}")], ["a"])]
+    assert summarize(find_changes([node("a")], asked)) == [([("affinity", f"pods of app=db over {HOSTNAME}")], ["a"])]
 
 
 # -- No change needed or found --------------------------------------------------------
 
 
 def test_schedulable_pod_needs_no_change() -> None:
-    found = ask([node("a"), node("b", cpu="0")], pod("p", cpu="1"))
-    assert told(found) == [([], ["a"])]
+    found = find_changes([node("a"), node("b", cpu="0")], pod("p", cpu="1"))
+    assert summarize(found) == [([], ["a"])]
     assert found.text == "default/p needs no change: it already fits on 1 node (a)."
     assert len(found.frame) == 0
 
 
 def test_search_is_limited_to_max_constraints() -> None:
     labels = {f"l{number}": "x" for number in range(MAX_CONSTRAINTS)}
-    assert ask([node("a")], pod("p", nodeSelector=labels)).size == MAX_CONSTRAINTS
-    found = ask([node("a")], pod("p", cpu="9", nodeSelector=labels))
+    assert find_changes([node("a")], pod("p", nodeSelector=labels)).size == MAX_CONSTRAINTS
+    found = find_changes([node("a")], pod("p", cpu="9", nodeSelector=labels))
     assert (found.size, found.fewest, found.changes) == (-1, MAX_CONSTRAINTS + 1, ())
     assert found.text == (
         "No change of up to 4 constraints would let default/p run. Each node needs at least 5 constraints relaxed."
@@ -299,7 +299,7 @@ def test_search_is_limited_to_max_constraints() -> None:
 def test_truncated_search_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "MAX_EVALUATIONS", 3)
     apps = [term(f"db{number}", HOSTNAME) for number in range(3)]
-    found = ask([node("a")], pod("p", affinity=near(*apps)))
+    found = find_changes([node("a")], pod("p", affinity=near(*apps)))
     assert (found.size, found.complete) == (-1, False)
     assert found.text == ("No change of up to 4 constraints was found that would let default/p run. "
                           "The search stopped after 3 combinations, so other changes may exist.")  # fmt: skip
@@ -313,7 +313,7 @@ def test_cluster_without_nodes_is_reported() -> None:
 
 
 def test_names_are_escaped_and_the_table_is_shown() -> None:
-    found = ask([node("a", taints=[{"key": "<b>", "value": "", "effect": "NoSchedule"}])], pod("p"))
+    found = find_changes([node("a", taints=[{"key": "<b>", "value": "", "effect": "NoSchedule"}])], pod("p"))
     assert "&lt;b&gt;" in found._repr_html_()
     assert "<b>" not in found._repr_html_()
     assert "<table" in found._repr_html_()
@@ -352,7 +352,7 @@ TERMS = st.lists(st.builds(term, st.sampled_from(APPS), st.sampled_from(KEYS)), 
 
 
 @st.composite
-def nodes_drawn(draw: st.DrawFn) -> list[Json]:
+def random_nodes(draw: st.DrawFn) -> list[Json]:
     made = []
     for number in range(draw(st.integers(1, 4))):
         disk = draw(st.sampled_from(["", "ssd", "hdd"]))
@@ -368,7 +368,7 @@ def nodes_drawn(draw: st.DrawFn) -> list[Json]:
 
 
 @st.composite
-def existing_drawn(draw: st.DrawFn, nodes: list[Json]) -> list[Json]:
+def random_bound_pods(draw: st.DrawFn, nodes: list[Json]) -> list[Json]:
     made = []
     for number in range(draw(st.integers(0, 5))):
         where = draw(st.sampled_from(nodes))["metadata"]["name"]
@@ -380,7 +380,7 @@ def existing_drawn(draw: st.DrawFn, nodes: list[Json]) -> list[Json]:
 
 
 @st.composite
-def asked_drawn(draw: st.DrawFn) -> Json:
+def random_pending_pod(draw: st.DrawFn) -> Json:
     spec: Json = {"affinity": {}}
     if draw(st.integers(0, 2)) == 0:
         spec["nodeSelector"] = {"disk": "ssd"}
@@ -409,7 +409,7 @@ def asked_drawn(draw: st.DrawFn) -> Json:
 
 @st.composite
 def scenarios(draw: st.DrawFn) -> tuple[Json, Json]:
-    nodes = draw(nodes_drawn())
+    nodes = draw(random_nodes())
     config = []
     if draw(st.integers(0, 5)) == 0:
         config.append({"name": "NodeAffinity", "args": {"addedAffinity": in_zone("z1", "z2")["nodeAffinity"]}})
@@ -425,10 +425,10 @@ def scenarios(draw: st.DrawFn) -> tuple[Json, Json]:
         spec = {"affinity": far(*terms)} if terms else {}
         nominated.append(pod("w", "", cpu, draw(st.sampled_from(APPS)), port, nominated=where, **spec))
     scenario = {
-        "nodes": {"items": nodes}, "pods": {"items": draw(existing_drawn(nodes))}, "services": {"items": services},
+        "nodes": {"items": nodes}, "pods": {"items": draw(random_bound_pods(nodes))}, "services": {"items": services},
         "nominatedPods": {"items": nominated}, "pluginConfig": config,
     }  # fmt: skip
-    return scenario, draw(asked_drawn())
+    return scenario, draw(random_pending_pod())
 
 
 def profile(config: list[Json]) -> Policy:
@@ -443,7 +443,7 @@ def profile(config: list[Json]) -> Policy:
     return replace(policy, filters=tuple(plugins.get(item.name, item) for item in policy.filters))
 
 
-def atom(item: Constraint) -> tuple[Any, ...]:
+def reference_key(item: Constraint) -> tuple[Any, ...]:
     """Return the reference implementation's key for a constraint."""
     value = item.value
     if item.kind in ("taint", "node selector"):
@@ -466,9 +466,9 @@ def test_result_matches_exhaustive_search(case: tuple[Json, Json]) -> None:
     scenario, asked = case
     kinds = ("nodes", "pods", "services", "nominatedPods")
     objects = [item for kind in kinds for item in scenario[kind]["items"]]
-    found = ask(objects, asked, profile(scenario["pluginConfig"]))
+    found = find_changes(objects, asked, profile(scenario["pluginConfig"]))
     assert found.complete
-    got = {frozenset(map(atom, change.constraints)): set(change.nodes) for change in found.changes}
+    got = {frozenset(map(reference_key, change.constraints)): set(change.nodes) for change in found.changes}
     assert got == naive_smallest_changes(scenario, asked, MAX_CONSTRAINTS)
 
 

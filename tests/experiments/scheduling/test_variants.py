@@ -81,8 +81,8 @@ def test_requests_are_multiplied_exactly() -> None:
 
 def test_numpy_scalars_become_plain_numbers_in_the_manifest() -> None:
     factors = {"a": {"requests": {"cpu": np.int64(2)}}, "b": {"requests": np.float32(0.5)}}
-    told = json.loads(json.dumps(k8slab.what_if(CLUSTER, WORKLOAD, factors).manifest()))["variants"]
-    assert [told[name]["requests"] for name in factors] == [{"cpu": 2}, 0.5]
+    recorded = json.loads(json.dumps(k8slab.what_if(CLUSTER, WORKLOAD, factors).manifest()))["variants"]
+    assert [recorded[name]["requests"] for name in factors] == [{"cpu": 2}, 0.5]
 
 
 def test_departures_match_schedule() -> None:

@@ -85,8 +85,8 @@ def test_webshop_is_deterministic_and_covers_the_scored_features() -> None:
     assert cluster.content_hash() == again.content_hash() != k8slab.datasets.webshop(seed=2)[0].content_hash()
     assert len(more) == 2 * len(workload)
     specs = workload.specs.values
-    for said in ("anti_affinity", "near_preferred", "node_preferred", "spread", "images", "adjustments"):
-        assert any(getattr(spec, said) for spec in specs), said
+    for field in ("anti_affinity", "near_preferred", "node_preferred", "spread", "images", "adjustments"):
+        assert any(getattr(spec, field) for spec in specs), field
     assert cluster.objects.services
     assert any(taints for taints in cluster.taints.values)
     assert any(images for images in cluster.images.values)

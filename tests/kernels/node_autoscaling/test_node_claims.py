@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from k8slab.kernels.node_autoscaling import node_claims
 from k8slab.kernels.node_autoscaling.node_claims import lower_starts
 from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes, ClaimPods, LaunchOptions
-from tests.reference.naive_karpenter import MOVING, Problem, can_hold, scheduled
+from tests.reference.naive_karpenter import MOVING, Problem, can_hold, simulate_scheduling
 from tests.support.refit_cases import fits as has_room_for
-from tests.support.refit_cases import shelves
+from tests.support.refit_cases import refit_cases
 from tests.support.strategies import examples
 
 FAILED = {"STUCK": node_claims.UNSCHEDULABLE, "MANY": node_claims.CLAIM_LIMIT, "UPCOMING": node_claims.UPCOMING}
@@ -34,7 +34,7 @@ def problems(draw, most_pods=9, least_options=0):
     yes = st.sampled_from([True, True, True, False])
     roomy = st.lists(st.integers(-1, 9), min_size=resources, max_size=resources)
     return Problem(
-        duty=some(st.integers(0, 2), pods),
+        pod_role=some(st.integers(0, 2), pods),
         pod_class=some(st.integers(0, classes - 1), pods),
         request=some(amounts, classes),
         allowed=[some(yes, nodes) for _ in range(classes)],
@@ -42,7 +42,7 @@ def problems(draw, most_pods=9, least_options=0):
         is_open=some(yes, nodes),
         ready=draw(st.integers(0, nodes)),
         on_option=[some(yes, options) for _ in range(classes)],
-        room=some(roomy, options),
+        allocatable=some(roomy, options),
         capacity=some(amounts, options),
         pool=some(st.integers(0, pools - 1), options),
         remaining=some(st.lists(st.integers(-1, 20), min_size=resources, max_size=resources), pools),
@@ -56,9 +56,9 @@ def arrays(problem, price=None):
         return np.array(rows, dtype=np.int64).reshape(shape)
 
     allowed = np.array(problem.allowed, dtype=np.bool_).reshape(classes, len(problem.free))
-    count, options = len(problem.free), len(problem.room)
+    count, options = len(problem.free), len(problem.allocatable)
     pods = ClaimPods(
-        np.array(problem.duty, dtype=np.int8), np.array(problem.pod_class, dtype=np.int32),
+        np.array(problem.pod_role, dtype=np.int8), np.array(problem.pod_class, dtype=np.int32),
         whole(problem.request, classes, resources), np.arange(len(problem.pod_class)),
     )  # fmt: skip
     nodes = ClaimNodes(
@@ -67,9 +67,9 @@ def arrays(problem, price=None):
         np.ascontiguousarray(allowed[:, problem.ready :]), np.zeros(classes, dtype=np.int64),
     )  # fmt: skip
     choice = LaunchOptions(
-        np.array(problem.on_option, dtype=np.bool_).reshape(classes, options), whole(problem.room, options, resources),
-        whole(problem.capacity, options, resources), whole(problem.pool, options),
-        np.array(price if price is not None else [0.0] * options, dtype=np.float64),
+        np.array(problem.on_option, dtype=np.bool_).reshape(classes, options),
+        whole(problem.allocatable, options, resources), whole(problem.capacity, options, resources),
+        whole(problem.pool, options), np.array(price if price is not None else [0.0] * options, dtype=np.float64),
         whole(problem.remaining, len(problem.remaining), resources),
     )  # fmt: skip
     return pods, nodes, choice
@@ -82,12 +82,12 @@ def test_schedule_matches_reference(problem, strict, most, with_starts):
     if with_starts:
         node_claims.advance_starts(*given_[:2])
     target = np.full(pods, -1, dtype=np.int64)
-    left = np.zeros((most + 1, len(problem.room)), dtype=np.bool_)
+    left = np.zeros((most + 1, len(problem.allocatable)), dtype=np.bool_)
     used, count = np.zeros((most + 1, len(problem.request[0])), dtype=np.int64), np.zeros(most + 1, dtype=np.int64)
     found = node_claims.schedule(
         np.arange(pods), strict, *given_, most, target, left, used, count
     )  # fmt: skip
-    expected = scheduled(problem, range(pods), strict=strict, most=most)
+    expected = simulate_scheduling(problem, range(pods), strict=strict, max_claims=most)
     if isinstance(expected, str):
         assert found == FAILED[expected]
         return
@@ -105,17 +105,19 @@ def test_schedule_matches_reference(problem, strict, most, with_starts):
 @settings(max_examples=examples(200), deadline=None)
 @given(problems(least_options=1), st.data())
 def test_find_consolidatable_matches_reference(problem, data):
-    pods, options = len(problem.pod_class), len(problem.room)
+    pods, options = len(problem.pod_class), len(problem.allocatable)
     nodes = data.draw(st.permutations(range(problem.ready))) if problem.ready else []
     home = data.draw(st.lists(st.integers(-1, max(len(nodes) - 1, -1)), min_size=pods, max_size=pods))
     price = data.draw(st.lists(st.integers(0, 9), min_size=len(nodes), max_size=len(nodes)))
     option = data.draw(st.lists(st.integers(0, options - 1), min_size=len(nodes), max_size=len(nodes)))
     option_price = data.draw(st.lists(st.integers(0, 9), min_size=options, max_size=options))
-    problem.duty = [MOVING if n >= 0 else duty % 2 for n, duty in zip(home, problem.duty, strict=True)]
+    problem.pod_role = [MOVING if n >= 0 else duty % 2 for n, duty in zip(home, problem.pod_role, strict=True)]
     expected, outcomes = None, []
     for n, node in enumerate(nodes):
         queue = [pod for pod in range(pods) if home[pod] in (-1, n)]
-        answer = scheduled(relieved(problem, option[n]), queue, closed=(node,), strict=True, most=1)
+        answer = simulate_scheduling(
+            release_pool_limit(problem, option[n]), queue, closed=(node,), strict=True, max_claims=1
+        )
         if isinstance(answer, str):
             outcomes.append(
                 {
@@ -156,7 +158,7 @@ def test_find_consolidatable_matches_reference(problem, data):
         assert not opened or np.flatnonzero(left[0]).tolist() == opened[0].options
 
 
-def relieved(problem, option):
+def release_pool_limit(problem, option):
     """Return the problem with one node of this option credited to its pool's limits."""
     remaining = [list(row) for row in problem.remaining]
     pool = problem.pool[option]
@@ -167,17 +169,18 @@ def relieved(problem, option):
 def test_reference_narrows_claim_options_as_pods_are_added():
     """Pods of 3, 3 and 2 on options of 4 and 8: the first opens a claim, the second narrows it, the third fits."""
     problem = Problem(
-        duty=[0, 0, 0], pod_class=[0, 0, 1], request=[[3], [2]], allowed=[[], []], free=[], is_open=[], ready=0,
-        on_option=[[True, True], [True, True]], room=[[4], [8]], capacity=[[4], [8]], pool=[0, 0], remaining=[[100]],
+        pod_role=[0, 0, 0], pod_class=[0, 0, 1], request=[[3], [2]], allowed=[[], []], free=[], is_open=[], ready=0,
+        on_option=[[True, True], [True, True]], allocatable=[[4], [8]], capacity=[[4], [8]], pool=[0, 0],
+        remaining=[[100]],
     )  # fmt: skip
-    where, opened = scheduled(problem, range(3))
+    where, opened = simulate_scheduling(problem, range(3))
     assert where == {}
     assert [(claim.options, claim.pods) for claim in opened] == [([1], [0, 1, 2])]
     problem.remaining = [[7]]
-    assert scheduled(problem, range(3), most=5)[1][0].options == [0]
+    assert simulate_scheduling(problem, range(3), max_claims=5)[1][0].options == [0]
 
 
-@given(shelves(), st.randoms(use_true_random=False))
+@given(refit_cases(), st.randoms(use_true_random=False))
 def test_lower_starts_moves_to_first_node_with_free_capacity(case, random):
     request, free, *_ = case
     place = random.sample(range(len(free)), len(free))

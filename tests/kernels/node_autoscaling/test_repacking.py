@@ -20,11 +20,11 @@ from k8slab.kernels.node_autoscaling.scale_down import (
     apply_reservations,
     update_eligibility,
 )
-from tests.support.refit_cases import fits, shelves
+from tests.support.refit_cases import fits, refit_cases
 from tests.support.strategies import examples
 
 
-def naive_empty(nodes, where, classes, request, allowed, free, is_open):
+def naive_drains(nodes, where, classes, request, allowed, free, is_open):
     """Return each pod's target node and, per node, the first pod that fits nowhere."""
     targets, stuck = [-1] * len(classes), []
     for node in nodes:
@@ -56,27 +56,27 @@ def arrays(request, free, allowed):
     )
 
 
-def lists(where, nodes, pods):
+def linked_pods(where, nodes, pods):
     head = np.full(nodes, -1, dtype=np.int64)
     last, following = head.copy(), np.full(pods, -1, dtype=np.int64)
     link_pods_by_node(np.arange(pods), np.array(where, dtype=np.int64), head, last, following)
     return head, following
 
 
-@given(shelves(), st.randoms(use_true_random=False))
+@given(refit_cases(), st.randoms(use_true_random=False))
 def test_simulate_each_drain_matches_reference(case, random):
     request, free, allowed, classes, where, is_open = case
     nodes = list(range(len(free)))
     random.shuffle(nodes)
     asked, may, room = arrays(request, free, allowed)
-    head, following = lists(where, len(free), len(classes))
+    head, following = linked_pods(where, len(free), len(classes))
     target, stuck = np.full(len(classes), -1, dtype=np.int64), np.empty(len(nodes), dtype=np.int64)
     simulate_each_drain(
         np.array(nodes, dtype=np.int64), head, following, np.array(classes, dtype=np.int32), asked, may, room,
         np.array(is_open, dtype=np.bool_), target, stuck,
     )  # fmt: skip
     assert room.tolist() == free
-    assert (target.tolist(), stuck.tolist()) == naive_empty(nodes, where, classes, request, allowed, free, is_open)
+    assert (target.tolist(), stuck.tolist()) == naive_drains(nodes, where, classes, request, allowed, free, is_open)
 
 
 pod_shapes = st.builds(PodShape, st.integers(0, 1100), st.integers(0, 1100))
@@ -102,8 +102,8 @@ def test_pack_new_matches_estimator(given_groups, limit, pods_a_node):
         np.array([1000, 1000, pods_a_node]), limit or int(counts.sum()) + len(groups), placed, taken,
     )  # fmt: skip
     assert used == found.nodes
-    told = [(n, k) for n, k in zip(order, placed.tolist(), strict=True) if k]
-    assert told == list(found.scheduled)
+    scheduled = [(n, k) for n, k in zip(order, placed.tolist(), strict=True) if k]
+    assert scheduled == list(found.scheduled)
     assert taken[2] == placed.sum()
 
 
@@ -132,7 +132,7 @@ def naive_share(has, used, left_out):
     return Fraction(used, has - left_out) if has != left_out else math.inf
 
 
-def naively_worth_trying(node, unready_enabled, thresholds, gpu_group):
+def naive_is_eligible(node, unready_enabled, thresholds, gpu_group):
     """Resources 0, 1 and 2 are CPU, memory and GPU. State 1 is NotReady and state 2 is Unknown.
 
     `holds` has, per resource, the counted requests and the requests of ignored pods.
@@ -164,7 +164,7 @@ def test_eligibility_matches_reference(nodes, unready_enabled, gpu_group):
     has, rows = np.array(has, dtype=np.int64).reshape(-1, 3), np.arange(len(nodes))
     columns = ScaleDownNodes(condition, np.array(group, dtype=np.int32), has, has - holds.sum(axis=2))
     update_eligibility(rows, columns, left_out, rules, found)
-    assert found.tolist() == [naively_worth_trying(node, unready_enabled, thresholds, gpu_group) for node in nodes]
+    assert found.tolist() == [naive_is_eligible(node, unready_enabled, thresholds, gpu_group) for node in nodes]
     # Reservations give the same result, and never make an ineligible node eligible.
     before, idle = columns._replace(free=has - holds[:, :, 1]), rows > 0
     apply_reservations(rows, rows, holds[:, :, 0].copy(), before, left_out, rules, idle)

@@ -48,24 +48,24 @@ def placed_by_kernel(policy, nodes, shapes, pods, typical, seed=1):
 def test_placement_matches_reference(policy, case):
     rows, (shapes, pods, counts) = case
     nodes = empty_nodes(rows)
-    twins = naive_nodes(nodes)
+    references = naive_nodes(nodes)
     taken = list(zip(shapes, counts, strict=True))
     typical = build_typical(taken, sum(counts) + 3, MODELS)
     weighed = [(weight, pod_of(shape)) for weight, shape in zip(typical.weight.tolist(), shapes, strict=True)]
-    expected = naive.naive_place(policy, twins, [pod_of(shapes[s], memory) for s, memory in pods], weighed)
+    expected = naive.naive_place(policy, references, [pod_of(shapes[s], memory) for s, memory in pods], weighed)
     placed = placed_by_kernel(policy, nodes, shapes, pods, typical)
     assert placed.node.tolist() == [node for node, _, _ in expected]
     assert placed.devices.tolist() == [sum(1 << j for j in devices) for _, devices, _ in expected]
     assert placed.fragmented / typical.total == pytest.approx([amount for *_, amount in expected], abs=1e-6)
-    check_nodes(nodes, twins)
+    check_nodes(nodes, references)
 
 
-def check_nodes(nodes, twins):
+def check_nodes(nodes, references):
     """Assert that the cached per-node totals match the devices."""
     assert nodes.milli.min() >= 0
-    assert nodes.cpu.tolist() == [node.cpu for node in twins]
-    assert nodes.memory.tolist() == [node.memory for node in twins]
-    for i, node in enumerate(twins):
+    assert nodes.cpu.tolist() == [node.cpu for node in references]
+    assert nodes.memory.tolist() == [node.memory for node in references]
+    for i, node in enumerate(references):
         assert nodes.milli[i, : nodes.devices[i]].tolist() == node.gpus
         assert not nodes.milli[i, nodes.devices[i] :].any()
         assert (nodes.idle[i], nodes.whole[i]) == (sum(node.gpus), node.gpus.count(1000))
@@ -78,18 +78,18 @@ def check_nodes(nodes, twins):
 def test_random_placement_respects_capacity_and_fails_only_if_nothing_fits(case, seed):
     rows, (shapes, pods, counts) = case
     nodes = empty_nodes(rows)
-    twins = naive_nodes(nodes)
+    references = naive_nodes(nodes)
     typical = build_typical(list(zip(shapes, counts, strict=True)), sum(counts), MODELS)
     placed = placed_by_kernel("01-Random", nodes, shapes, pods, typical, seed)
     for (s, memory), node, bits in zip(pods, placed.node.tolist(), placed.devices.tolist(), strict=True):
         pod = pod_of(shapes[s], memory)
-        feasible = [i for i, twin in enumerate(twins) if naive.naive_fits(twin, pod)]
+        feasible = [i for i, reference in enumerate(references) if naive.naive_fits(reference, pod)]
         assert node in (feasible or [-1])
         if node >= 0:
             devices = [j for j in range(8) if bits >> j & 1]
             assert len(devices) == pod.count
-            naive.naive_take(twins[node], pod, devices)
-    check_nodes(nodes, twins)
+            naive.naive_bind(references[node], pod, devices)
+    check_nodes(nodes, references)
 
 
 def test_random_placement_is_uniform_over_nodes_and_devices():

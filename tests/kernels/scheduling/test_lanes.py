@@ -38,24 +38,24 @@ from tests.support.strategies import examples
 
 
 @no_refcount_kernel
-def _raise(rows, child, row, held, counts, was, had):
+def _recompute(rows, child, row, held, counts, was, had):
     if held is None:
         return recompute_parent(rows, child, row, None, 0, counts, 0, was, had)
     return recompute_parent(rows, child, row, held, 1, counts, 0, was, had)
 
 
-def _family(dtype, held, seed, values):
+def _random_rows(dtype, held, seed, values):
     """Draw twelve rows, where 2 to 9 are siblings and 11 is their parent, and the tie count of each sibling."""
     draw = np.random.default_rng(seed)
     rows = (draw.integers(0, values, (12, LANES)) + np.iinfo(dtype).max - values).astype(dtype)
-    there = np.ones((9, LANES), "u1") if held is None else draw.integers(1, 32, (9, LANES)).astype(held)
-    return draw, rows, there
+    child_counts = np.ones((9, LANES), "u1") if held is None else draw.integers(1, 32, (9, LANES)).astype(held)
+    return draw, rows, child_counts
 
 
-def _most(rows, there):
+def _expected_parent(rows, child_counts):
     """Return the expected maxima and tie counts of row 11."""
     most = rows[2:10].max(axis=0)
-    return most.tolist(), (there[1:] * (rows[2:10] == most).astype("u2")).sum(axis=0).tolist()
+    return most.tolist(), (child_counts[1:] * (rows[2:10] == most).astype("u2")).sum(axis=0).tolist()
 
 
 COUNTED = pytest.mark.parametrize(("held", "counts"), [(None, "u1"), ("u1", "u1"), ("u1", "u2"), ("u2", "u2")])
@@ -65,19 +65,19 @@ COUNTED = pytest.mark.parametrize(("held", "counts"), [(None, "u1"), ("u1", "u1"
 @settings(max_examples=examples(40))
 @given(dtype=st.sampled_from(["u1", "u2", "u4"]), seed=st.integers(0, 2**32), values=st.integers(1, 9))
 def test_recompute_parent_gives_maxima_and_tie_counts(held, counts, dtype, seed, values):
-    _, rows, there = _family(dtype, held, seed, values)
+    _, rows, child_counts = _random_rows(dtype, held, seed, values)
     found, before = np.full((1, LANES), 3, counts), rows[11].tolist()
     was, had = np.zeros((1, LANES), dtype), np.zeros((1, LANES), counts)
-    given_held = None if held is None else there
-    most, many = _most(rows, there)
-    assert _raise(rows, 2, 11, given_held, found, was, had) == (before != most or found[0].tolist() != [3] * LANES)
+    given_held = None if held is None else child_counts
+    most, many = _expected_parent(rows, child_counts)
+    assert _recompute(rows, 2, 11, given_held, found, was, had) == (before != most or found[0].tolist() != [3] * LANES)
     assert (rows[11].tolist(), found[0].tolist()) == (most, many)
     assert (was[0].tolist(), had[0].tolist()) == (before, [3] * LANES)
-    assert not _raise(rows, 2, 11, given_held, found, None, None)
+    assert not _recompute(rows, 2, 11, given_held, found, None, None)
 
 
 @no_refcount_kernel
-def _carry(rows, was, held, had, counts, kept):
+def _update(rows, was, held, had, counts, kept):
     return update_parent(rows, 4, 11, was, held, 3, had, counts, 0, kept)
 
 
@@ -86,22 +86,22 @@ def _carry(rows, was, held, had, counts, kept):
 @given(dtype=st.sampled_from(["u1", "u2", "u4"]), seed=st.integers(0, 2**32), values=st.integers(1, 9))
 def test_update_parent_matches_full_recompute(held, counts, dtype, seed, values):
     held = held or "u1"
-    draw, rows, there = _family(dtype, held, seed, values)
+    draw, rows, child_counts = _random_rows(dtype, held, seed, values)
     found = np.zeros((1, LANES), counts)
-    _raise(rows, 2, 11, there, found, None, None)
-    was, had, kept = rows[4:5].copy(), there[3:4].copy(), np.zeros_like(found)
+    _recompute(rows, 2, 11, child_counts, found, None, None)
+    was, had, kept = rows[4:5].copy(), child_counts[3:4].copy(), np.zeros_like(found)
     before, many_before = rows[11].tolist(), found[0].tolist()
     some = draw.random(LANES) < draw.choice([0, 0.02, 0.5])
     rows[4] = np.where(some, (draw.integers(0, values + 1, LANES) + np.iinfo(dtype).max - values), rows[4])
-    there[3] = np.where(some, draw.integers(1, 32, LANES), there[3])
-    most, many = _most(rows, there)
-    told = _carry(rows, was, there, had, found, kept)
+    child_counts[3] = np.where(some, draw.integers(1, 32, LANES), child_counts[3])
+    most, many = _expected_parent(rows, child_counts)
+    status = _update(rows, was, child_counts, had, found, kept)
     assert (was[0].tolist(), kept[0].tolist()) == (before, many_before)
-    if told == UNRESOLVED:
+    if status == UNRESOLVED:
         assert (np.array(most) < before).any()
-        _raise(rows, 2, 11, there, found, None, None)
+        _recompute(rows, 2, 11, child_counts, found, None, None)
     else:
-        assert told == (SAME if (most, many) == (before, many_before) else CHANGED)
+        assert status == (SAME if (most, many) == (before, many_before) else CHANGED)
     assert (rows[11].tolist(), found[0].tolist()) == (most, many)
 
 

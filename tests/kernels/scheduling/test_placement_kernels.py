@@ -13,13 +13,13 @@ from k8slab.kernels import choice, groups
 from k8slab.kernels.scheduling import scores as fast
 from k8slab.kernels.scheduling.scan import NORMALIZED
 from tests.reference import naive
-from tests.support.strategies import Pairs, contests, pairs, shapes
+from tests.support.strategies import Pairs, pairs, shapes, tied_scores
 
 GIB = 2**30
 SEEDS = st.integers(0, 2**63 - 1)
 
 
-def filled(kernel: Callable[..., None], *arguments: np.ndarray) -> list[float]:
+def kernel_scores(kernel: Callable[..., None], *arguments: np.ndarray) -> list[float]:
     """Return the scores that a kernel writes into an array prefilled with an invalid value."""
     score = np.full(arguments[0].shape[1], -7.0)
     kernel(*arguments, score)
@@ -35,7 +35,7 @@ def fits(case: Pairs) -> list[bool]:
 def balanced(used: np.ndarray, allocatable: np.ndarray, request: np.ndarray, resources: int) -> list[float]:
     """BalancedAllocation by the first resources, none of them a scalar one."""
     scalar = np.zeros(resources, dtype=np.bool_)
-    return filled(fast.balanced_allocation, used, allocatable, request, np.arange(resources), scalar)
+    return kernel_scores(fast.balanced_allocation, used, allocatable, request, np.arange(resources), scalar)
 
 
 def column(*amounts: float) -> np.ndarray:
@@ -60,40 +60,40 @@ def test_resource_fit_equals_naive(case):
 @pytest.mark.parametrize("name", ["least_allocated", "most_allocated"])
 @given(case=pairs())
 def test_allocation_scores_equal_naive(name, case):
-    assert filled(getattr(fast, name), *case.of_use) == getattr(naive, name)(*case.of_use)
+    assert kernel_scores(getattr(fast, name), *case.of_use) == getattr(naive, name)(*case.of_use)
 
 
 @given(case=pairs(), data=st.data())
 def test_balanced_allocation_equals_naive(case, data):
     rows = data.draw(st.permutations(np.flatnonzero(case.weight).tolist()))
     arguments = (case.used, case.allocatable, case.request, np.array(rows, dtype=np.int64), case.scalar)
-    assert filled(fast.balanced_allocation, *arguments) == naive.balanced_allocation(*arguments)
+    assert kernel_scores(fast.balanced_allocation, *arguments) == naive.balanced_allocation(*arguments)
 
 
 @given(pairs(), shapes())
 def test_requested_to_capacity_equals_naive(case, shape):
     arguments = (*case.of_use, *shape)
-    assert filled(fast.requested_to_capacity, *arguments) == naive.requested_to_capacity(*arguments)
+    assert kernel_scores(fast.requested_to_capacity, *arguments) == naive.requested_to_capacity(*arguments)
 
 
 @pytest.mark.parametrize("name", ["best_fit", "worst_fit"])
 @given(case=pairs())
 def test_packing_scores_equal_naive(name, case):
-    assert filled(getattr(fast, name), *case.of_rest) == getattr(naive, name)(*case.of_rest)
+    assert kernel_scores(getattr(fast, name), *case.of_rest) == getattr(naive, name)(*case.of_rest)
 
 
 @given(pairs())
 def test_dot_product_equals_naive(case):
     arguments = (case.used, case.allocatable, case.weight, case.request, case.largest)
-    assert filled(fast.dot_product, *arguments) == naive.dot_product(*arguments)
+    assert kernel_scores(fast.dot_product, *arguments) == naive.dot_product(*arguments)
 
 
-@given(contests())
+@given(tied_scores())
 def test_select_lowest_equals_naive(contest):
     assert choice.select_lowest(*contest) == naive.select_lowest(*contest)
 
 
-@given(contests(), SEEDS, st.integers(0, 2**40))
+@given(tied_scores(), SEEDS, st.integers(0, 2**40))
 def test_select_random_equals_naive(contest, seed, pod_row):
     found = choice.select_random(*contest, np.uint64(seed), np.int64(pod_row))
     assert found == naive.select_random(*contest, seed, pod_row)
@@ -124,7 +124,7 @@ def test_score_pairs_is_the_weighted_sum(case, data, shape, plugin_weights):
     asked = fast.ScoreInputs(case.used, case.request, held.used, held.request, scored.used, scored.request)
     fast.score_pairs(asked, case.allocatable, scoring, part, total)
     use = (scored.used, case.allocatable, scored.request, case.weight, case.scalar)
-    twins = {
+    references = {
         fast.LEAST_ALLOCATED: naive.least_allocated(*use),
         fast.MOST_ALLOCATED: naive.most_allocated(*use),
         fast.REQUESTED_TO_CAPACITY: naive.requested_to_capacity(*use, *shape),
@@ -135,7 +135,7 @@ def test_score_pairs_is_the_weighted_sum(case, data, shape, plugin_weights):
         fast.WORST_FIT: naive.worst_fit(*case.of_rest),
         fast.DOT_PRODUCT: naive.dot_product(case.used, case.allocatable, case.weight, case.request, case.largest),
     }
-    sums = [sum(w * twins[p][i] for p, w in enumerate(plugin_weights)) for i in range(len(total))]
+    sums = [sum(w * references[p][i] for p, w in enumerate(plugin_weights)) for i in range(len(total))]
     assert total.tolist() == sums
 
 
@@ -164,11 +164,11 @@ def test_group_rows_grows_its_table():
 @given(pairs())
 def test_scores_stay_within_their_range(case):
     for name in ("least_allocated", "most_allocated"):
-        assert all(0 <= s <= 100 for s in filled(getattr(fast, name), *case.of_use))
+        assert all(0 <= s <= 100 for s in kernel_scores(getattr(fast, name), *case.of_use))
     assert all(0 <= s <= 100 for s in balanced(case.used, case.allocatable, case.request, len(case.weight)))
     for name in ("best_fit", "worst_fit"):
-        assert all(0 <= s <= 10_000 for s in filled(getattr(fast, name), *case.of_rest))
-    aligned = filled(fast.dot_product, case.used, case.allocatable, case.weight, case.request, case.largest)
+        assert all(0 <= s <= 10_000 for s in kernel_scores(getattr(fast, name), *case.of_rest))
+    aligned = kernel_scores(fast.dot_product, case.used, case.allocatable, case.weight, case.request, case.largest)
     assert all(0 <= s <= 10_000 for s in aligned)
 
 
@@ -189,7 +189,7 @@ def test_resource_fit_never_makes_node_feasible(case):
 @given(pairs())
 def test_least_and_most_allocated_sum_to_100_up_to_rounding(case):
     assume(case.weight.any())
-    least, most = filled(fast.least_allocated, *case.of_use), filled(fast.most_allocated, *case.of_use)
+    least, most = kernel_scores(fast.least_allocated, *case.of_use), kernel_scores(fast.most_allocated, *case.of_use)
     counted = (case.weight > 0)[:, None] & (case.allocatable > 0) & (~case.scalar[:, None] | (case.request > 0))
     for i in range(len(least)):
         if counted[:, i].any():
@@ -198,11 +198,11 @@ def test_least_and_most_allocated_sum_to_100_up_to_rounding(case):
 
 @given(pairs())
 def test_best_fit_is_complement_of_worst_fit(case):
-    best, worst = filled(fast.best_fit, *case.of_rest), filled(fast.worst_fit, *case.of_rest)
+    best, worst = kernel_scores(fast.best_fit, *case.of_rest), kernel_scores(fast.worst_fit, *case.of_rest)
     assert [b + w for b, w in zip(best, worst, strict=True)] == [10_000] * len(best)
 
 
-@given(contests(), SEEDS)
+@given(tied_scores(), SEEDS)
 def test_selected_node_is_feasible_with_highest_score(contest, seed):
     score, feasible = contest
     for row in (choice.select_lowest(*contest), choice.select_random(*contest, np.uint64(seed), np.int64(0))):
@@ -224,42 +224,42 @@ def test_random_tie_breaking_is_uniform():
 # -- worked examples -----------------------------------------------------------
 # A node of 4 cores and 8 GiB that would hold 1 core and 4 GiB: 25 % and 50 % full.
 
-USED, CAN, BOTH, ASKED = column(1000, 4 * GIB), column(4000, 8 * GIB), vector(1, 1), column(500, GIB)
-NEVER = np.array([False, False])
-USE = (USED, CAN, ASKED, BOTH, NEVER)
+USED, ALLOCATABLE, BOTH, REQUEST = column(1000, 4 * GIB), column(4000, 8 * GIB), vector(1, 1), column(500, GIB)
+NO_SCALARS = np.array([False, False])
+USE = (USED, ALLOCATABLE, REQUEST, BOTH, NO_SCALARS)
 
 
 def test_resource_fit_matches_examples():
     def fit(used: np.ndarray, asked: np.ndarray) -> list[bool]:
-        return fits(Pairs(used, CAN, asked, BOTH, NEVER, vector(1, 1)))
+        return fits(Pairs(used, ALLOCATABLE, asked, BOTH, NO_SCALARS, vector(1, 1)))
 
     assert fit(USED, column(500, 0)) == [True]
     assert fit(column(4001, 0), column(500, 0)) == [False]
     # Memory is overcommitted, but the pod requests none.
     assert fit(column(500, 9 * GIB), column(500, 0)) == [True]
     feasible = np.array([True])
-    fast.resource_fit(column(4001, 0), CAN, column(500, 0), np.array([False, True]), feasible)
+    fast.resource_fit(column(4001, 0), ALLOCATABLE, column(500, 0), np.array([False, True]), feasible)
     assert feasible.tolist() == [True]  # cpu is not checked
 
 
 def test_kube_scores_match_examples():
-    assert filled(fast.least_allocated, *USE) == [62]  # (75 + 50) / 2 = 62.5
-    assert filled(fast.most_allocated, *USE) == [37]  # (25 + 50) / 2 = 37.5
-    assert filled(fast.most_allocated, *USE[:3], vector(3, 1), NEVER) == [31]  # (3 * 25 + 50) / 4 = 31.25
-    assert balanced(USED, CAN, ASKED, 2) == [87]  # 1 - |0.25 - 0.5| / 2 = 0.875
+    assert kernel_scores(fast.least_allocated, *USE) == [62]  # (75 + 50) / 2 = 62.5
+    assert kernel_scores(fast.most_allocated, *USE) == [37]  # (25 + 50) / 2 = 37.5
+    assert kernel_scores(fast.most_allocated, *USE[:3], vector(3, 1), NO_SCALARS) == [31]  # (3 * 25 + 50) / 4 = 31.25
+    assert balanced(USED, ALLOCATABLE, REQUEST, 2) == [87]  # 1 - |0.25 - 0.5| / 2 = 0.875
 
 
 def test_scalar_resource_is_scored_only_if_requested():
     scalar = np.array([False, True])
-    assert filled(fast.least_allocated, USED, CAN, column(500, 0), BOTH, scalar) == [75]
-    assert filled(fast.most_allocated, USED, CAN, column(500, 0), BOTH, scalar) == [25]
-    assert filled(fast.least_allocated, USED, CAN, column(0, GIB), BOTH, scalar) == [62]
-    assert filled(fast.balanced_allocation, USED, CAN, column(500, 0), np.arange(2), scalar) == [100]
+    assert kernel_scores(fast.least_allocated, USED, ALLOCATABLE, column(500, 0), BOTH, scalar) == [75]
+    assert kernel_scores(fast.most_allocated, USED, ALLOCATABLE, column(500, 0), BOTH, scalar) == [25]
+    assert kernel_scores(fast.least_allocated, USED, ALLOCATABLE, column(0, GIB), BOTH, scalar) == [62]
+    assert kernel_scores(fast.balanced_allocation, USED, ALLOCATABLE, column(500, 0), np.arange(2), scalar) == [100]
 
 
 def test_balanced_allocation_is_zero_for_pod_without_requests():
-    assert balanced(USED, CAN, column(0, 0), 2) == [0]
-    assert balanced(USED, CAN, column(0, 1), 2) == [87]
+    assert balanced(USED, ALLOCATABLE, column(0, 0), 2) == [0]
+    assert balanced(USED, ALLOCATABLE, column(0, 1), 2) == [87]
 
 
 def test_balanced_allocation_of_three_resources_matches_example():
@@ -271,25 +271,25 @@ def test_balanced_allocation_of_three_resources_matches_example():
 
 def test_requested_to_capacity_matches_examples():
     rising, falling = (vector(0, 100), vector(0, 100)), (vector(0, 100), vector(100, 0))
-    assert filled(fast.requested_to_capacity, *USE, *rising) == [38]  # (25 + 50) / 2 = 37.5, rounded
-    assert filled(fast.requested_to_capacity, *USE, *falling) == [63]  # (75 + 50) / 2 = 62.5
+    assert kernel_scores(fast.requested_to_capacity, *USE, *rising) == [38]  # (25 + 50) / 2 = 37.5, rounded
+    assert kernel_scores(fast.requested_to_capacity, *USE, *falling) == [63]  # (75 + 50) / 2 = 62.5
     # A falling line truncates towards its left point: 100 - 100 * 10 / 30 = 100 - 33.
-    one = (column(10), column(100), column(1), vector(1), NEVER[:1])
-    assert filled(fast.requested_to_capacity, *one, vector(0, 30), vector(100, 0)) == [67]
+    one = (column(10), column(100), column(1), vector(1), NO_SCALARS[:1])
+    assert kernel_scores(fast.requested_to_capacity, *one, vector(0, 30), vector(100, 0)) == [67]
 
 
 def test_packing_scores_match_examples():
     largest = vector(8000, 8 * GIB)
     # 3 of 8 cores and 4 of 8 GiB left: (3750 + 5000) / 2.
-    assert filled(fast.worst_fit, USED, CAN, BOTH, largest) == [4375]
-    assert filled(fast.best_fit, USED, CAN, BOTH, largest) == [5625]
+    assert kernel_scores(fast.worst_fit, USED, ALLOCATABLE, BOTH, largest) == [4375]
+    assert kernel_scores(fast.best_fit, USED, ALLOCATABLE, BOTH, largest) == [5625]
 
 
 def test_dot_product_matches_example():
     largest, request = vector(4000, 8 * GIB), column(1000, 1 * GIB)
     # Free before the pod: 4 of 4 cores, 5 of 8 GiB. Asked: 2500 and 1250 parts of 10,000.
     # (2500 * 10000 + 1250 * 6250) / 3750 = 8750.
-    assert filled(fast.dot_product, USED, CAN, BOTH, request, largest) == [8750]
+    assert kernel_scores(fast.dot_product, USED, ALLOCATABLE, BOTH, request, largest) == [8750]
 
 
 def test_splitmix64_matches_published_value():

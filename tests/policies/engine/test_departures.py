@@ -19,7 +19,7 @@ from k8slab.policies.engine import tree
 from tests.support.departures import departures
 from tests.support.scenarios import cluster_of, policy_of, sequences, workload_of
 from tests.support.strategies import EXACT, examples, problems
-from tests.support.taints import dislikes
+from tests.support.taints import has_prefer_no_schedule
 
 SEEDS = st.integers(0, 2**63 - 1)
 TIES = st.sampled_from(["lowest", "random"])
@@ -50,7 +50,7 @@ def test_every_path_matches_reference_loop(name, problem, seed, ties, look, data
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(tree, "FEW_CLASSES", 0)
         patch.setattr(tree, "_SEARCH_NS", look)
-        compares = name == "kube-default" and dislikes(nodes)
+        compares = name == "kube-default" and has_prefer_no_schedule(nodes)
         for path in ("stepwise", "scan") if compares else ("stepwise", "scan", "tree"):
             found = policy.place(nodes, pods, seed=seed, ties=ties, path=path, departures=leave)
             assert found.path == path

@@ -21,7 +21,7 @@ from k8slab.policies.engine import dispatch, grouping, scan
 from k8slab.policies.profile import policy_from_configuration
 from tests.reference.kube.scenario import expectation
 from tests.support.constrained_pods import APART, APP, EVEN, KUBE, inputs_of, node, placed, pod
-from tests.support.group_mutants import MUTANTS, Mutant, planted
+from tests.support.group_mutants import MUTANTS, Mutant, load_mutant
 from tests.support.scenarios import HOSTNAME, PREFERRED, REQUIRED, ZONE, cluster_of, policy_of, sequences, workload_of
 from tests.support.strategies import examples
 
@@ -53,43 +53,43 @@ def repeated(scenario: Any, times: int) -> tuple[NodeColumns, PodColumns]:
 
 # Constraints between pods of one app.
 NEAR = {"podAffinity": {REQUIRED: [{"topologyKey": HOSTNAME, "labelSelector": APP}]}}
-LIKING = {
+PREFER_NEAR = {
     "podAffinity": {PREFERRED: [{"weight": 9, "podAffinityTerm": {"topologyKey": HOSTNAME, "labelSelector": APP}}]}
 }
-NOBODY = {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "nobody"}}}
-INDIFFERENT = {"podAffinity": {PREFERRED: [{"weight": 1, "podAffinityTerm": NOBODY}]}}
+UNMATCHED_TERM = {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "nobody"}}}
+INDIFFERENT = {"podAffinity": {PREFERRED: [{"weight": 1, "podAffinityTerm": UNMATCHED_TERM}]}}
 BY_HOST = [{**EVEN[0], "topologyKey": HOSTNAME}]
-RATHER_BY_HOST = [{**BY_HOST[0], "whenUnsatisfiable": "ScheduleAnyway"}]
-SAYINGS = [
+SOFT_BY_HOST = [{**BY_HOST[0], "whenUnsatisfiable": "ScheduleAnyway"}]
+POD_SPECS = [
     {},
     {"affinity": APART},
     {"affinity": NEAR},
-    {"affinity": LIKING},
+    {"affinity": PREFER_NEAR},
     {"affinity": INDIFFERENT},
     {"topologySpreadConstraints": EVEN},
     {"topologySpreadConstraints": BY_HOST},
-    {"topologySpreadConstraints": RATHER_BY_HOST},
-    {"topologySpreadConstraints": [*EVEN, *RATHER_BY_HOST], "affinity": LIKING},
-    {"topologySpreadConstraints": [*RATHER_BY_HOST, {**EVEN[0], "whenUnsatisfiable": "ScheduleAnyway"}]},
+    {"topologySpreadConstraints": SOFT_BY_HOST},
+    {"topologySpreadConstraints": [*EVEN, *SOFT_BY_HOST], "affinity": PREFER_NEAR},
+    {"topologySpreadConstraints": [*SOFT_BY_HOST, {**EVEN[0], "whenUnsatisfiable": "ScheduleAnyway"}]},
 ]
 
 
 @st.composite
-def crowds(draw: st.DrawFn) -> tuple[NodeColumns, PodColumns]:
+def single_app_inputs(draw: st.DrawFn) -> tuple[NodeColumns, PodColumns]:
     """Draw nodes and many pods of one app, with up to three distinct specs.
 
     Thirty nodes give trees of more than one level.
     """
     count = draw(st.sampled_from([2, 3, 5, 9, 30, 30]))
     sizes = draw(st.lists(st.sampled_from(["300m", "1", "4"]), min_size=count, max_size=count))
-    there = [node(f"n{i}", "abc"[i * 2 % 3], cpu=size) for i, size in enumerate(sizes)]
-    said = draw(st.lists(st.sampled_from(SAYINGS), min_size=1, max_size=3))
-    turns = draw(st.lists(st.integers(0, len(said) - 1), min_size=4, max_size=24))
+    existing = [node(f"n{i}", "abc"[i * 2 % 3], cpu=size) for i, size in enumerate(sizes)]
+    specs = draw(st.lists(st.sampled_from(POD_SPECS), min_size=1, max_size=3))
+    turns = draw(st.lists(st.integers(0, len(specs) - 1), min_size=4, max_size=24))
     port = draw(st.sampled_from([0, 0, 80]))
-    waiting = [pod(f"p{i}", cpu="100m", **said[turn]) for i, turn in enumerate(turns)]
+    waiting = [pod(f"p{i}", cpu="100m", **specs[turn]) for i, turn in enumerate(turns)]
     for item in waiting[::2] if port else ():
         item["spec"]["containers"][0]["ports"] = [{"containerPort": port, "hostPort": port}]
-    return inputs_of(there, *waiting)
+    return inputs_of(existing, *waiting)
 
 
 # -- random clusters -----------------------------------------------------------------
@@ -102,7 +102,7 @@ def test_groups_match_scan_with_preemption(scenario, seed, ties, part, times):
 
 
 @settings(max_examples=examples(25))
-@given(crowds(), SEEDS, TIES, PARTS)
+@given(single_app_inputs(), SEEDS, TIES, PARTS)
 def test_groups_match_scan_for_single_app(inputs, seed, ties, part):
     grouped(KUBE, *inputs, part, seed=seed, ties=ties)
 
@@ -153,10 +153,10 @@ def test_groups_match_scan_for_other_policies(scenario, part, name):
 
 @settings(max_examples=examples(10))
 @given(sequences(), PARTS, st.integers(-9, 700), st.integers(-9, 9))
-def test_groups_match_scan_with_user_score(scenario, part, here, there):
+def test_groups_match_scan_with_user_score(scenario, part, here, existing):
     @score_plugin(inside=label(ZONE) == "a")
     def taste(inside: Any, score: Any) -> None:
-        score[:] = np.where(inside, here, there)
+        score[:] = np.where(inside, here, existing)
 
     grouped(policy_of(scenario).with_score(taste), *repeated(scenario, 2), part)
 
@@ -164,7 +164,7 @@ def test_groups_match_scan_with_user_score(scenario, part, here, there):
 # -- mutation tests -------------------------------------------------------------------
 
 
-def search(place_by_groups, examples: int) -> None:
+def run_properties_on(place_by_groups, examples: int) -> None:
     """Run the first two properties above with another implementation of `place_by_groups`."""
 
     @settings(max_examples=examples, derandomize=True, database=None, deadline=None, phases=[Phase.generate])
@@ -173,7 +173,7 @@ def search(place_by_groups, examples: int) -> None:
         grouped(policy_of(scenario), *repeated(scenario, times), part, seed=seed, ties=ties)
 
     @settings(max_examples=examples, derandomize=True, database=None, deadline=None, phases=[Phase.generate])
-    @given(crowds(), SEEDS, TIES, PARTS)
+    @given(single_app_inputs(), SEEDS, TIES, PARTS)
     def crowded(inputs, seed, ties, part):
         grouped(KUBE, *inputs, part, seed=seed, ties=ties)
 
@@ -188,16 +188,16 @@ def search(place_by_groups, examples: int) -> None:
 
 @pytest.mark.long
 def test_unmutated_kernels_pass_in_plain_python() -> None:
-    search(planted(Mutant("none", "group_forest", "FANOUT = 8", "FANOUT = 8")), 50)
+    run_properties_on(load_mutant(Mutant("none", "group_forest", "FANOUT = 8", "FANOUT = 8")), 50)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name.replace(" ", "-"))
 def test_properties_catch_each_mutant(mutant: Mutant) -> None:
     # Outside of `raises`, so that a mutant that does not match the source fails the test.
-    place_by_groups = planted(mutant)
+    place_by_groups = load_mutant(mutant)
     with pytest.raises((AssertionError, IndexError)):
-        search(place_by_groups, 400)
+        run_properties_on(place_by_groups, 400)
 
 
 # -- examples ------------------------------------------------------------------------
@@ -221,19 +221,19 @@ def test_host_affinity_places_all_pods_with_the_first() -> None:
 
 @pytest.mark.parametrize("path", ["stepwise", "scan", "groups"])
 def test_preferred_terms_of_existing_pods_can_be_ignored(path: Any) -> None:
-    there = [*nodes_of(3), pod("drawing", on="n2", affinity=LIKING)]
+    existing = [*nodes_of(3), pod("drawing", on="n2", affinity=PREFER_NEAR)]
     for ignoring, row in ((False, 2), (True, 0)):
         args = {"ignorePreferredTermsOfExistingPods": ignoring}
         config = {"profiles": [{"pluginConfig": [{"name": "InterPodAffinity", "args": args}]}]}
         policy = policy_from_configuration(config).with_ties("lowest")
         # Existing pods' preferences always count for a pod that has preferences of its own.
         for spec, wanted in (({}, row), ({"affinity": INDIFFERENT}, 2)):
-            inputs = inputs_of(there, pod("p", cpu="100m", **spec))
+            inputs = inputs_of(existing, pod("p", cpu="100m", **spec))
             assert placed(policy, *inputs, path).node_rows.tolist() == [wanted], (ignoring, spec)
 
 
 def test_preferred_affinity_fills_one_host_at_a_time() -> None:
-    rows = grouped(KUBE, *inputs_of(nodes_of(9, cpu="300m"), *many(7, affinity=LIKING)))
+    rows = grouped(KUBE, *inputs_of(nodes_of(9, cpu="300m"), *many(7, affinity=PREFER_NEAR)))
     assert sorted(np.bincount(rows).tolist()) == [0, 1, 3, 3] or rows == [0, 0, 0, 1, 1, 1, 2]
 
 
@@ -245,8 +245,8 @@ def test_hard_host_spread_fills_hosts_evenly() -> None:
 def test_scores_tie_when_every_node_is_marked() -> None:
     # Every node starts with a matching pod, so all nodes are in one cell.
     nodes = nodes_of(9)
-    there = [pod(f"old{i}", f"n{i}", cpu="100m") for i in range(9)]
-    rows = grouped(KUBE, *inputs_of([*nodes, *there], *many(18, topologySpreadConstraints=RATHER_BY_HOST)))
+    existing = [pod(f"old{i}", f"n{i}", cpu="100m") for i in range(9)]
+    rows = grouped(KUBE, *inputs_of([*nodes, *existing], *many(18, topologySpreadConstraints=SOFT_BY_HOST)))
     assert sorted(rows[:9]) == sorted(rows[9:]) == list(range(9))
 
 
@@ -255,12 +255,12 @@ def test_spread_avoids_nodes_without_topology_label() -> None:
     for item in nodes[:2]:
         item["metadata"]["labels"] = {}
     assert grouped(KUBE, *inputs_of(nodes, *many(4, topologySpreadConstraints=BY_HOST))) == [2, 3, 2, 3]
-    assert set(grouped(KUBE, *inputs_of(nodes, *many(4, topologySpreadConstraints=RATHER_BY_HOST)))) == {2, 3}
+    assert set(grouped(KUBE, *inputs_of(nodes, *many(4, topologySpreadConstraints=SOFT_BY_HOST)))) == {2, 3}
 
 
 @pytest.mark.parametrize("part", [0.0, 2.0])
 def test_random_ties_vary_with_seed(part: float) -> None:
-    inputs = inputs_of(nodes_of(30), *many(60, topologySpreadConstraints=RATHER_BY_HOST, affinity=LIKING))
+    inputs = inputs_of(nodes_of(30), *many(60, topologySpreadConstraints=SOFT_BY_HOST, affinity=PREFER_NEAR))
     rows = {tuple(grouped(KUBE, *inputs, part, ties="random", seed=seed)) for seed in range(5)}
     assert len(rows) == 5
 
@@ -278,16 +278,16 @@ def test_preempting_anti_affinity_target_makes_node_feasible() -> None:
 
 def test_node_score_includes_preemptor() -> None:
     nodes = [node("n0"), node("n1")]
-    there = [pod("light", "n0", cpu="2"), pod("kept", "n1", cpu="3", priority=100)]
+    existing = [pod("light", "n0", cpu="2"), pod("kept", "n1", cpu="3", priority=100)]
     # n0 has more free capacity than n1 before the preemption, and less after it.
     waiting = [pod("first", cpu="3500m", priority=10), pod("late", cpu="300m")]
-    assert grouped(KUBE, *inputs_of([*nodes, *there], *waiting)) == [0, 1]
+    assert grouped(KUBE, *inputs_of([*nodes, *existing], *waiting)) == [0, 1]
 
 
 @pytest.mark.long  # compiles everything for wider integers
 def test_large_weights_do_not_overflow() -> None:
     heavy = KUBE.with_weight("NodeResourcesFit", 1_000_000)
-    grouped(heavy, *inputs_of(nodes_of(9), *many(30, topologySpreadConstraints=RATHER_BY_HOST)), ties="random")
+    grouped(heavy, *inputs_of(nodes_of(9), *many(30, topologySpreadConstraints=SOFT_BY_HOST)), ties="random")
 
 
 # -- path selection ------------------------------------------------------------------

@@ -15,7 +15,7 @@ from k8slab.errors import InputError
 from k8slab.experiments.conformance import kube_scheduler as suite
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.profile import policy_from_configuration
-from tests.support.recorded_scenarios import CATEGORIES, RECORDED, recorded_there
+from tests.support.recorded_scenarios import CATEGORIES, RECORDED, needs_recordings
 
 Json = Mapping[str, Any]
 
@@ -23,14 +23,14 @@ Json = Mapping[str, Any]
 pytestmark = pytest.mark.filterwarnings(r"ignore:Kept \d+ existing pods? despite")
 
 
-@recorded_there
+@needs_recordings
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_groups_choose_as_recorded_in_every_eighth_scenario(category: str) -> None:
     chooses_as_recorded(category, 8)
 
 
 @pytest.mark.long
-@recorded_there
+@needs_recordings
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_groups_choose_as_recorded(category: str) -> None:
     chooses_as_recorded(category, 1)

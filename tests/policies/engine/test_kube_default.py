@@ -150,7 +150,7 @@ def test_fastest_supported_path_is_chosen(monkeypatch) -> None:
     assert KUBE.place(*inputs_of([*nodes, promised], plain)).path == "stepwise"
 
 
-def nothing_asked() -> dict[str, Any]:
+def pod_without_requests() -> dict[str, Any]:
     made = copy.deepcopy(pod("p"))
     made["spec"]["containers"][0]["resources"] = {}
     return made
@@ -161,7 +161,7 @@ def nothing_asked() -> dict[str, Any]:
     [
         (pod("p", affinity=APART), "filter 'InterPodAffinity' depends on other pods"),
         (pod("p", topologySpreadConstraints=EVEN), "filter 'PodTopologySpread' depends on other pods"),
-        (nothing_asked(), "a pod is charged or scored with amounts other than its requests"),
+        (pod_without_requests(), "a pod is charged or scored with amounts other than its requests"),
     ],
 )
 def test_unsupported_tree_path_reports_reason(waiting: dict[str, Any], reason: str) -> None:

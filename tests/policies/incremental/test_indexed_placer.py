@@ -100,7 +100,7 @@ ACTIONS = st.one_of(
 @given(st.lists(ACTIONS, max_size=14), st.sampled_from(POLICIES))
 def test_indexed_placer_matches_placer_after_any_history(actions, name):
     state = NODES.new_state()
-    player = IndexedPlacer(policy(name), state)
+    indexed = IndexedPlacer(policy(name), state)
     count = 0
     for act, what in [*actions, ("place", [(300, None), (100, None)])]:
         if act == "place":
@@ -108,10 +108,10 @@ def test_indexed_placer_matches_placer_after_any_history(actions, name):
                 [pod(state, f"p{count + k}", cpu, specs=Codes.of([spec])) for k, (cpu, spec) in enumerate(what)]
             )
             count += len(what)
-            asked = Placer(policy(name), state).place(rows)
-            told = player.place(rows)
-            assert told.tolist() == asked.tolist()
-            state.bind(rows[told >= 0], told[told >= 0])
+            expected = Placer(policy(name), state).place(rows)
+            actual = indexed.place(rows)
+            assert actual.tolist() == expected.tolist()
+            state.bind(rows[actual >= 0], actual[actual >= 0])
         elif act == "end":
             bound = np.flatnonzero(state.pod_node >= 0)
             if len(bound):
@@ -129,7 +129,7 @@ def test_indexed_placer_matches_placer_after_any_history(actions, name):
 # Pods with inter-pod constraints, images or node preferences.
 WEB = (Requirement("app", "In", ("web",)),)
 NEAR_WEB = PodTerm(ZONE, WEB, ("default",))
-SOCIAL = (
+CONSTRAINED_SPECS = (
     None,
     None,
     PodSpec(ports=(HostPort(80),)),
@@ -144,23 +144,23 @@ SOCIAL = (
 )
 A_WEB = (100, None, "web", "default", ())
 SPOT, SLOW = Taint("spot", effect="PreferNoSchedule"), Taint("slow", effect="PreferNoSchedule")
-ANYBODY = st.tuples(
-    st.sampled_from([0, 100, 300, 700]), st.sampled_from(SOCIAL), st.sampled_from(["", "web", "db"]),
+ANY_POD = st.tuples(
+    st.sampled_from([0, 100, 300, 700]), st.sampled_from(CONSTRAINED_SPECS), st.sampled_from(["", "web", "db"]),
     st.sampled_from(["default", "other"]), st.sampled_from([(), (Toleration("spot", "Exists"),)]),
 )  # fmt: skip
 HISTORY = st.one_of(
-    st.tuples(st.just("place"), st.lists(ANYBODY, min_size=1, max_size=3)),
+    st.tuples(st.just("place"), st.lists(ANY_POD, min_size=1, max_size=3)),
     # Bound externally, so the IndexedPlacer has not seen them.
-    st.tuples(st.just("bound"), st.tuples(ANYBODY, st.integers(0, 3))),
+    st.tuples(st.just("bound"), st.tuples(ANY_POD, st.integers(0, 3))),
     st.tuples(st.just("end"), st.integers(0, 50)),
     st.tuples(st.just("evict"), st.integers(0, 50)),
-    st.tuples(st.just("say"), st.tuples(st.integers(0, 50), st.sampled_from(SOCIAL[2:]))),
+    st.tuples(st.just("say"), st.tuples(st.integers(0, 50), st.sampled_from(CONSTRAINED_SPECS[2:]))),
     st.tuples(st.just("taint"), st.tuples(st.integers(0, 3), st.sampled_from([(), (SPOT,), (SLOW,), (SPOT, SLOW)]))),
     st.tuples(st.just("node"), st.integers(1, 3)),
 )
 
 
-def of(state: ClusterState, first: int, pods: list[Any]) -> np.ndarray:
+def add_pods(state: ClusterState, first: int, pods: list[Any]) -> np.ndarray:
     """Add pods from (cpu, spec, app, namespace, tolerations) and return their rows."""
     rows = [
         pod(state, f"p{first + k}", cpu, specs=Codes.of([spec]), labels={"app": Codes.of([app or None])},
@@ -172,7 +172,7 @@ def of(state: ClusterState, first: int, pods: list[Any]) -> np.ndarray:
 
 @settings(max_examples=examples(60), deadline=None)
 @example([("taint", (3, (SPOT,))), ("place", [A_WEB]), ("taint", (1, (SPOT, SLOW)))], 0)
-@example([("place", [A_WEB]), ("bound", ((0, SOCIAL[3], "db", "other", ()), 3))], 1)
+@example([("place", [A_WEB]), ("bound", ((0, CONSTRAINED_SPECS[3], "db", "other", ()), 3))], 1)
 @given(st.lists(HISTORY, max_size=14), st.integers(0, 2))
 def test_constrained_pods_match_placer_and_index_stays_in_use(history, services):
     state = NODES.new_state()
@@ -182,14 +182,14 @@ def test_constrained_pods_match_placer_and_index_stays_in_use(history, services)
     if services:
         state.add_nodes(["i"], [[1000], [1000], [5]], images=Codes.of([(Image(("app:1",), 2**29),)]))
     rule, plain = policy("kube-default").with_ties("random"), (100, None, "", "other", ())
-    player = IndexedPlacer(rule, state, seed=3)
+    indexed = IndexedPlacer(rule, state, seed=3)
     for act, what in [*history, ("place", [plain]), ("place", [A_WEB]), ("place", [plain, A_WEB])]:
         bound = np.flatnonzero(state.pod_node >= 0)
         rows = np.zeros(0, dtype=np.int64)
         if act == "place":
-            rows = of(state, state.pod_count, what)
+            rows = add_pods(state, state.pod_count, what)
         elif act == "bound":
-            state.bind(of(state, state.pod_count, what[:1]), np.array([what[1]]), force=True)
+            state.bind(add_pods(state, state.pod_count, what[:1]), np.array([what[1]]), force=True)
         elif act == "taint":
             state.update_node(what[0], taints=what[1])
         elif act == "node":
@@ -202,21 +202,25 @@ def test_constrained_pods_match_placer_and_index_stays_in_use(history, services)
         elif len(bound):
             rows = bound[[what % len(bound)]].astype(np.int64)
             state.unbind(rows)
-        asked, told = Placer(rule, state, seed=3).place(rows), player.place(rows)
-        assert told.tolist() == asked.tolist()
-        state.bind(rows[told >= 0], told[told >= 0])
-    assert player.path == "tree"
+        expected, actual = Placer(rule, state, seed=3).place(rows), indexed.place(rows)
+        assert actual.tolist() == expected.tolist()
+        state.bind(rows[actual >= 0], actual[actual >= 0])
+    assert indexed.path == "tree"
 
 
 def test_added_anti_affinity_applies_to_previously_seen_pods():
     state = NODES.new_state()
     for node in range(4):
         state.update_node(node, labels={ZONE: str(node % 2)})
-    player, there, web = IndexedPlacer(policy("kube-default"), state), of(state, 0, [A_WEB]), of(state, 1, [A_WEB])
+    indexed, there, web = (
+        IndexedPlacer(policy("kube-default"), state),
+        add_pods(state, 0, [A_WEB]),
+        add_pods(state, 1, [A_WEB]),
+    )
     state.bind(there, np.array([1]))
-    assert player.place(web).tolist() == [3]
+    assert indexed.place(web).tolist() == [3]
     state.update_pod(int(there[0]), spec=PodSpec(anti_affinity=(NEAR_WEB,)))
-    assert player.place(web).tolist() == Placer(policy("kube-default"), state).place(web).tolist() != [3]
+    assert indexed.place(web).tolist() == Placer(policy("kube-default"), state).place(web).tolist() != [3]
 
 
 ZONES = Cluster.synthetic(nodes=11, zones=3, seed=2)
@@ -238,15 +242,15 @@ def test_soft_spread_needs_no_fallback_placer(history, by_default, seed):
             Service("default", app, (Requirement("app", "In", (app,)),)) for app in "ab"
         )))  # fmt: skip
     rule = policy("kube-default")
-    player = IndexedPlacer(rule, state, seed=seed)
+    indexed = IndexedPlacer(rule, state, seed=seed)
     for pods, gone in history:
-        rows = of(state, state.pod_count, [(cpu, own.get(app), app, "default", ()) for app, cpu in pods])
-        asked = Placer(rule, state, seed=seed).place(rows)
+        rows = add_pods(state, state.pod_count, [(cpu, own.get(app), app, "default", ()) for app, cpu in pods])
+        expected = Placer(rule, state, seed=seed).place(rows)
         with pytest.MonkeyPatch.context() as patch:
             patch.delattr(Placer, "place")
-            told = player.place(rows)
-        assert told.tolist() == asked.tolist()
-        state.bind(rows[told >= 0], told[told >= 0])
+            actual = indexed.place(rows)
+        assert actual.tolist() == expected.tolist()
+        state.bind(rows[actual >= 0], actual[actual >= 0])
         bound = np.flatnonzero(state.pod_node >= 0)
         if len(bound):
             # One pod ends. Another is terminating: it keeps its capacity but does not count for spreading.
@@ -254,42 +258,46 @@ def test_soft_spread_needs_no_fallback_placer(history, by_default, seed):
             state.set_leaving(bound[-1:], 1)
 
 
-PROMISED = st.tuples(st.sampled_from([0, 300, 700, 900]), st.integers(0, 3), st.integers(-1, 3), st.sampled_from(SPECS))
+NOMINATED_POD = st.tuples(
+    st.sampled_from([0, 300, 700, 900]), st.integers(0, 3), st.integers(-1, 3), st.sampled_from(SPECS)
+)
 
 
 @settings(max_examples=examples(60), deadline=None)
-@given(st.lists(st.lists(PROMISED, min_size=1, max_size=5), min_size=1, max_size=5), st.booleans(), st.integers(0, 9))
+@given(
+    st.lists(st.lists(NOMINATED_POD, min_size=1, max_size=5), min_size=1, max_size=5), st.booleans(), st.integers(0, 9)
+)
 def test_nominated_pods_reserve_capacity_without_fallback_placer(rounds, spread, seed):
     """Pending pods are retried with new ones in random order, and nominations are changed or cleared."""
-    state, rule, dice = NODES.new_state(), policy("kube-default"), np.random.default_rng(seed)
+    state, rule, rng = NODES.new_state(), policy("kube-default"), np.random.default_rng(seed)
     state.set_objects(ApiObjects(services=(Service("default", "all", (Requirement("app", "Exists"),)),) * spread))
-    player = IndexedPlacer(rule, state, seed=seed)
+    indexed = IndexedPlacer(rule, state, seed=seed)
     for pods in rounds:
         for cpu, priority, node, spec in pods:
             new = pod(state, f"p{state.pod_count}", cpu, priority=priority, specs=Codes.of([spec]),
                       labels={"app": Codes.of(["a" if cpu % 200 else None])})  # fmt: skip
             state.nominate(new, node)
-        rows = dice.permutation(state.pending_rows())[:4]
-        asked = Placer(rule, state, seed=seed).place(rows)
+        rows = rng.permutation(state.pending_rows())[:4]
+        expected = Placer(rule, state, seed=seed).place(rows)
         with pytest.MonkeyPatch.context() as patch:
             patch.delattr(Placer, "place")
-            told = player.place(rows)
-        assert told.tolist() == asked.tolist()
-        state.bind(rows[told >= 0], told[told >= 0], force=True)
+            actual = indexed.place(rows)
+        assert actual.tolist() == expected.tolist()
+        state.bind(rows[actual >= 0], actual[actual >= 0], force=True)
         waiting = state.pending_rows()
         if len(waiting):
-            state.nominate(waiting[:1], int(dice.integers(-1, 4)))
+            state.nominate(waiting[:1], int(rng.integers(-1, 4)))
 
 
 def test_fallback_pod_ends_fast_forward():
     state = NODES.new_state()
-    player = IndexedPlacer(policy("kube-default"), state)
+    indexed = IndexedPlacer(policy("kube-default"), state)
     spread = PodSpec(spread=(SpreadConstraint("zone", 1, False, ()),))
     odd, plain = pod(state, "odd", 100, specs=Codes.constant(spread, 1)), pod(state, "plain", 100)
-    assert player.place(odd).tolist() == Placer(policy("kube-default"), state).place(odd).tolist()
-    told = player.fast_forward(course([(1, plain[0], 10), (2, odd[0], 10)]))
-    assert told is not None
-    assert (told.before_ns, told.events.pod.tolist(), told.events.event_type.tolist()) == (
+    assert indexed.place(odd).tolist() == Placer(policy("kube-default"), state).place(odd).tolist()
+    actual = indexed.fast_forward(make_interval([(1, plain[0], 10), (2, odd[0], 10)]))
+    assert actual is not None
+    assert (actual.before_ns, actual.events.pod.tolist(), actual.events.event_type.tolist()) == (
         2,
         [plain[0]] * 2,
         [ADDED, BOUND],
@@ -299,13 +307,13 @@ def test_fallback_pod_ends_fast_forward():
 def test_sampling_policy_always_uses_fallback_placer():
     state = NODES.new_state()
     sampling = policy("kube-default").sampled(10, at_least=1)
-    player, rows = IndexedPlacer(sampling, state), pod(state, "p", 100)
-    assert player.place(rows).tolist() == Placer(sampling, state).place(rows).tolist()
-    assert player.path == "stepwise"
-    assert player.fast_forward(course([(0, rows[0], 10)])) is None
+    indexed, rows = IndexedPlacer(sampling, state), pod(state, "p", 100)
+    assert indexed.place(rows).tolist() == Placer(sampling, state).place(rows).tolist()
+    assert indexed.path == "stepwise"
+    assert indexed.fast_forward(make_interval([(0, rows[0], 10)])) is None
 
 
-def course(come: list[tuple[int, int, int]], **pods: Any) -> FastForwardInput:
+def make_interval(come: list[tuple[int, int, int]], **pods: Any) -> FastForwardInput:
     """Build an interval from (time, row, lifetime) of arrivals, with no pending or running pods."""
     at, rows, lasting = (np.array(column, dtype=np.int64) for column in zip(*come, strict=True))
     numbers = {name: np.zeros(len(come), dtype=np.int64) for name in IntervalPods._fields}
@@ -318,55 +326,70 @@ def course(come: list[tuple[int, int, int]], **pods: Any) -> FastForwardInput:
 
 def test_fast_forward_stops_before_pod_that_may_not_wait():
     state = NODES.new_state()
-    player = IndexedPlacer(policy("most-allocated"), state)
+    indexed = IndexedPlacer(policy("most-allocated"), state)
     work = Workload.of(["a", "b", "c", "d"], [[1900, 10, 1], [1900, 10, 1], [100, 10, 1], [100, 10, 1]])
     a, b, c = work.add_to(state)[:3].tolist()
     come = [(1, a, 50), (2, b, 50), (2, c, 50)]
-    told = player.fast_forward(course(come, may_wait=np.zeros(3, bool)))
+    actual = indexed.fast_forward(make_interval(come, may_wait=np.zeros(3, bool)))
     # The second pod fits nowhere, so its whole time step is rolled back.
-    assert told is not None
-    assert (told.before_ns, told.events.pod.tolist(), told.events.event_type.tolist()) == (2, [a, a], [ADDED, BOUND])
-    assert (player._built.index.requested * player._built.units.T).sum(axis=0).tolist() == [1900, 10, 1]
+    assert actual is not None
+    assert (actual.before_ns, actual.events.pod.tolist(), actual.events.event_type.tolist()) == (
+        2,
+        [a, a],
+        [ADDED, BOUND],
+    )
+    assert (indexed._built.index.requested * indexed._built.units.T).sum(axis=0).tolist() == [1900, 10, 1]
 
 
 def test_fast_forward_retries_pending_pods_on_completion():
     state = NODES.new_state()
-    player = IndexedPlacer(policy("most-allocated"), state)
+    indexed = IndexedPlacer(policy("most-allocated"), state)
     work = Workload.of(["a", "b", "c"], [[1900, 10, 1], [1900, 10, 1], [100, 10, 1]])
     a, b, c = work.add_to(state).tolist()
-    told = player.fast_forward(course([(1, a, 50), (2, b, 50), (3, c, 10)]))
-    assert told is not None
-    assert told.before_ns == 100
-    happened = zip(told.events.at_ns.tolist(), told.events.event_type.tolist(), told.events.pod.tolist(), strict=True)
+    actual = indexed.fast_forward(make_interval([(1, a, 50), (2, b, 50), (3, c, 10)]))
+    assert actual is not None
+    assert actual.before_ns == 100
+    happened = zip(
+        actual.events.at_ns.tolist(), actual.events.event_type.tolist(), actual.events.pod.tolist(), strict=True
+    )
     assert list(happened) == [
         (1, ADDED, a), (1, BOUND, a), (2, ADDED, b), (3, ADDED, c), (3, BOUND, c), (13, ENDED, c),
         (51, ENDED, a), (51, BOUND, b),
     ]  # fmt: skip
-    assert (told.queue.tolist(), told.attempts, told.failed_ns.tolist(), told.failed.tolist()) == ([], 5, [2], [1])
+    assert (actual.queue.tolist(), actual.attempts, actual.failed_ns.tolist(), actual.failed.tolist()) == (
+        [],
+        5,
+        [2],
+        [1],
+    )
 
 
 def test_fast_forward_opens_joined_nodes_and_drops_later_ones():
     state = NODES.new_state()
-    player = IndexedPlacer(policy("most-allocated"), state)
+    indexed = IndexedPlacer(policy("most-allocated"), state)
     work = Workload.of(["a", "b", "c"], [[1900, 10, 1], [1900, 10, 1], [1900, 10, 1]])
     a, b, c = work.add_to(state).tolist()
     like = NodeTemplate("big", np.array([2000, 1000, 5]), np.zeros(3, dtype=np.int64))
     small, there = NodeTemplate("small", np.array([100, 10, 5]), np.zeros(3, dtype=np.int64)), state.node_count
     joins = NodeJoins(np.array([3, 5, 9]), np.arange(there, there + 3), np.arange(3), np.full(3, -1), NO_JOINS.allowed)
-    come = course([(1, a, 50), (2, b, 50), (6, c, 50)], may_wait=np.array([True, True, False]))._replace(joins=joins)
-    told = player.fast_forward(come, [small, like, like])
-    assert told is not None
+    come = make_interval([(1, a, 50), (2, b, 50), (6, c, 50)], may_wait=np.array([True, True, False]))._replace(
+        joins=joins
+    )
+    actual = indexed.fast_forward(come, [small, like, like])
+    assert actual is not None
     # b is pending until a large node joins. c fits nowhere at time 6, which ends the interval.
-    happened = zip(told.events.at_ns.tolist(), told.events.event_type.tolist(), told.events.node.tolist(), strict=True)
+    happened = zip(
+        actual.events.at_ns.tolist(), actual.events.event_type.tolist(), actual.events.node.tolist(), strict=True
+    )
     assert list(happened) == [
-        (1, ADDED, -1), (1, BOUND, told.events.node[1]), (2, ADDED, -1), (3, JOINED, there), (5, JOINED, there + 1),
+        (1, ADDED, -1), (1, BOUND, actual.events.node[1]), (2, ADDED, -1), (3, JOINED, there), (5, JOINED, there + 1),
         (5, BOUND, there + 1),
     ]  # fmt: skip
-    assert (told.before_ns, player._built.rows.tolist()[-2:]) == (6, [there, there + 1])
-    assert not player._built.index.allowed[len(player._built.rows) :].any()
+    assert (actual.before_ns, indexed._built.rows.tolist()[-2:]) == (6, [there, there + 1])
+    assert not indexed._built.index.allowed[len(indexed._built.rows) :].any()
 
 
-def naively_all_have_room(pods: list[Any], groups: list[tuple[int, int]]) -> bool:
+def naive_all_fit(pods: list[Any], groups: list[tuple[int, int]]) -> bool:
     """First fit by descending priority. pods : (request, priority, excluded group); groups : (nodes, capacity)"""
     nodes = [[group, room] for group, (count, room) in enumerate(groups) for _ in range(count)]
     for request, _, shunned in sorted(pods, key=lambda one: -one[1]):
@@ -389,24 +412,26 @@ def test_fast_forward_stops_at_scan_unless_pending_pods_fit_upcoming_nodes(pods,
     (request, priority, shunned), (nodes, room) = np.array(pods).T.copy(), np.array(groups).T.copy()
     allowed = shunned[:, None] != np.arange(len(groups))
     upcoming = UpcomingNodes(nodes, room[:, None], np.arange(len(pods), dtype=np.int32), request[:, None], allowed)
-    come = course([(1 + row, row, 50) for row in rows], priority=priority, may_wait=np.ones(len(rows), dtype=np.bool_))
+    come = make_interval(
+        [(1 + row, row, 50) for row in rows], priority=priority, may_wait=np.ones(len(rows), dtype=np.bool_)
+    )
     come = come._replace(before_ns=25, scans=NO_SCANS._replace(next_ns=10, period_ns=10, upcoming=upcoming))
-    told = IndexedPlacer(policy("most-allocated"), state).fast_forward(come)
-    assert told is not None
-    assert told.before_ns == (25 if naively_all_have_room(pods, groups) else 10)
+    actual = IndexedPlacer(policy("most-allocated"), state).fast_forward(come)
+    assert actual is not None
+    assert actual.before_ns == (25 if naive_all_fit(pods, groups) else 10)
 
 
-def naively_put_off(came: list[int], others: int, boots: list[int]) -> tuple[int, list[list[int]]]:
+def naive_deferred_scans(arrivals: list[int], others: int, boots: list[int]) -> tuple[int, list[list[int]]]:
     """Scan every 10 ns until 95 with pods that never fit. Return the interval's end and each scan's pending pods."""
-    stop, asked, waited = 95, 0, []
-    for look in range(10, 95, 10):
-        rows = [row for row, at in enumerate(came) if at < look]
-        asked += len(rows) + others
-        if asked > len(boots):
-            stop = min(stop, look)
-        elif asked:
-            stop = min(stop, look + boots[asked - 1])
-        waited += [[look, row] for row in rows if look < stop]
+    stop, requested, waited = 95, 0, []
+    for scan_ns in range(10, 95, 10):
+        rows = [row for row, at in enumerate(arrivals) if at < scan_ns]
+        requested += len(rows) + others
+        if requested > len(boots):
+            stop = min(stop, scan_ns)
+        elif requested:
+            stop = min(stop, scan_ns + boots[requested - 1])
+        waited += [[scan_ns, row] for row in rows if scan_ns < stop]
     return stop, waited
 
 
@@ -418,42 +443,42 @@ def naively_put_off(came: list[int], others: int, boots: list[int]) -> tuple[int
 def test_fast_forward_defers_scans_until_requested_node_could_join(came, others, boots):
     state = NODES.new_state()
     pods = [(at, pod(state, f"p{at}", 10**6).item(), 50) for at in came]
-    arrears = DeferredScans(np.array(boots, dtype=np.int64), others, np.zeros((2, len(boots)), dtype=np.int64))
-    come = course(pods, may_wait=np.ones(len(pods), dtype=np.bool_))
-    come = come._replace(before_ns=95, scans=NO_SCANS._replace(next_ns=10, period_ns=10, deferred=arrears))
-    told = IndexedPlacer(policy("most-allocated"), state).fast_forward(come)
-    assert told is not None
-    waited = [[at, row] for at, row in arrears.pending.T.tolist() if 0 < at < told.before_ns]
-    assert (told.before_ns, waited) == naively_put_off(came, others, boots)
+    deferred = DeferredScans(np.array(boots, dtype=np.int64), others, np.zeros((2, len(boots)), dtype=np.int64))
+    come = make_interval(pods, may_wait=np.ones(len(pods), dtype=np.bool_))
+    come = come._replace(before_ns=95, scans=NO_SCANS._replace(next_ns=10, period_ns=10, deferred=deferred))
+    actual = IndexedPlacer(policy("most-allocated"), state).fast_forward(come)
+    assert actual is not None
+    waited = [[at, row] for at, row in deferred.pending.T.tolist() if 0 < at < actual.before_ns]
+    assert (actual.before_ns, waited) == naive_deferred_scans(came, others, boots)
 
 
 def test_index_follows_added_and_removed_nodes():
     state = NODES.new_state()
-    player = IndexedPlacer(policy("kube-default"), state)
+    indexed = IndexedPlacer(policy("kube-default"), state)
     for step in range(200):
         rows = pod(state, f"p{step}", 300)
-        asked, told = Placer(policy("kube-default"), state).place(rows), player.place(rows)
-        assert told.tolist() == asked.tolist()
-        state.bind(rows[told >= 0], told[told >= 0])
+        expected, actual = Placer(policy("kube-default"), state).place(rows), indexed.place(rows)
+        assert actual.tolist() == expected.tolist()
+        state.bind(rows[actual >= 0], actual[actual >= 0])
         state.add_nodes([f"new-{step}"], [[1000 + 100 * (step % 5)], [1000], [5]])
         if step % 3 == 0 and step:
             gone = int(np.flatnonzero(state.node_alive)[step % 4])
             state.finish(state.pods_on(gone))
             state.remove_node(gone)
-    assert len(player._built.rows) < state.node_count
+    assert len(indexed._built.rows) < state.node_count
     with pytest.raises(AssertionError, match="score index has not been built"):
         IndexedPlacer(policy("kube-default"), state)._place(*[np.zeros(0, dtype=np.int64)] * 2)
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.sampled_from([0, 4, 8, 9]), st.integers(0, 2)), max_size=4))
-def test_put_amounts_rejects_fractional_units(told):
+def test_put_amounts_rejects_fractional_units(actual):
     naive, changed = [[1, 1] for _ in range(3)], 0
-    for node, cpu, pods in told:
+    for node, cpu, pods in actual:
         changed += (naive[node][0] != cpu / 4) + (naive[node][1] != pods)
         naive[node] = [cpu / 4, pods]
-    rows, column = np.array(told, dtype=np.int64).reshape(-1, 3), np.ones((3, 2))
+    rows, column = np.array(actual, dtype=np.int64).reshape(-1, 3), np.ones((3, 2))
     found = put_amounts(rows[:, 0].copy(), rows[:, 1:].copy(), np.array([[4], [1]]), column)
-    if any(cpu % 4 for _, cpu, _ in told):
+    if any(cpu % 4 for _, cpu, _ in actual):
         assert found == -1
     else:
         assert (found, column.tolist()) == (changed, naive)
@@ -463,8 +488,8 @@ def test_put_amounts_rejects_fractional_units(told):
 def test_in_place_resize_updates_free_capacity(cpu, resized, node):
     state = Cluster.of(["a"], [[1000], [1000], [9]]).new_state()
     rows = Workload.of(["x", "y", "z"], [[cpu, 1, 1]] * 3).add_to(state)
-    player = IndexedPlacer(policy("kube-default"), state)
-    state.bind(rows[:2], player.place(rows[:2]))
-    player.place(rows[:0])
+    indexed = IndexedPlacer(policy("kube-default"), state)
+    state.bind(rows[:2], indexed.place(rows[:2]))
+    indexed.place(rows[:0])
     state.update_pod(1, request=[resized, 1, 1])
-    assert player.place(rows[2:]).tolist() == [node]
+    assert indexed.place(rows[2:]).tolist() == [node]

@@ -24,7 +24,7 @@ ACTS = st.sampled_from(["add", "add", "bind", "finish", "leave", "unbind", "remo
 @given(st.lists(st.tuples(ACTS, st.integers(0, 99)), max_size=40))
 def test_match_counts_equal_full_recount(history):
     state = NODES.new_state()
-    crowding = MatchCounts(state)
+    match_counts = MatchCounts(state)
     asked = GROUPS[:2]
     for act, what in [*history, ("ask", 4)]:
         pods = np.flatnonzero(state.pod_alive & (state.pod_phase == 0) & (state.pod_node < 0))
@@ -39,10 +39,10 @@ def test_match_counts_equal_full_recount(history):
             state.add_nodes([f"n{state.node_count}"], [[10**6], [10**6], [99]])
         elif act == "ask":
             asked = [*dict.fromkeys([*asked, GROUPS[what % 5]])]
-            numbers = crowding.register(asked)
-            crowding.catch_up()
+            numbers = match_counts.register(asked)
+            match_counts.catch_up()
             for group, number in zip(asked, numbers.tolist(), strict=True):
-                assert crowding.counts[number, : state.node_count].tolist() == counted(state, *group)
+                assert match_counts.counts[number, : state.node_count].tolist() == counted(state, *group)
         elif act == "bind" and len(pods):
             state.bind(pods[[what % len(pods)]], np.array([what % state.node_count]))
         elif len(bound):

@@ -23,13 +23,13 @@ from tests.support.strategies import examples
 
 ZONE = "topology.kubernetes.io/zone"
 SPOT = (Taint("spot", "", "NoExecute"),)
-ASKS = [(100, 1), (100, 1), (250, 4), (900, 2), (0, 0), (333, 7)]
+REQUESTS = [(100, 1), (100, 1), (250, 4), (900, 2), (0, 0), (333, 7)]
 SIZES = [(1000, 8), (2000, 16), (4000, 8), (0, 0)]
 EVENT_TYPES = ["unbind", "finish", "remove", "node", "capacity", "labels", "foreign", "join", "leave", "ask"]
 SPECS = [None, None, None, PodSpec(node_selector=((ZONE, "a"),))]
 
 
-def a_state() -> ClusterState:
+def empty_state() -> ClusterState:
     return ClusterState(ResourceSchema())
 
 
@@ -37,7 +37,7 @@ class History:
     """Random valid mutations of a state, drawn by Hypothesis."""
 
     def __init__(self, data: st.DataObject) -> None:
-        self.state = a_state()
+        self.state = empty_state()
         self._draw = data.draw
         self._names = 0
 
@@ -58,7 +58,7 @@ class History:
     def add_pods(self) -> np.ndarray:
         rows = []
         for _ in range(self.pick([1, 3, 8])):
-            asks = np.array([[*self.pick(ASKS), 1]])
+            asks = np.array([[*self.pick(REQUESTS), 1]])
             specs, rank = Codes.of([self.pick(SPECS)]), self.pick([0, 10])
             rows.append(self.state.add_pods(self._named("p"), asks, specs=specs, priority=rank))
         return np.concatenate(rows)
@@ -87,7 +87,7 @@ class History:
                 state.remove_pods(state.pods_on(node))
             state.remove_node(node)
         elif verb == "ask" and len(bound):
-            state.update_pod(int(self.pick(bound)), request=np.array([*self.pick(ASKS), 1]), force=True)
+            state.update_pod(int(self.pick(bound)), request=np.array([*self.pick(REQUESTS), 1]), force=True)
 
 
 def expected(policy: Policy, state: ClusterState, rows: np.ndarray, seed: int, ties: Any) -> list[int]:
@@ -107,60 +107,60 @@ def large(request, monkeypatch) -> bool:
     return request.param
 
 
-SAME_FOR_ALL = settings(max_examples=examples(30), suppress_health_check=[HealthCheck.function_scoped_fixture])
+SHARED_SETTINGS = settings(max_examples=examples(30), suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 
-@SAME_FOR_ALL
+@SHARED_SETTINGS
 @given(st.data(), st.sampled_from(NAMES), st.integers(0, 5), st.sampled_from(["lowest", "random"]))
 def test_placer_matches_fresh_policy_after_any_history(large, data, name, seed, ties):
     history, policy = History(data), policies.policy(name)
     history.add_nodes()
-    decider = Placer(policy, history.state, seed=seed, ties=ties)
+    placer = Placer(policy, history.state, seed=seed, ties=ties)
     for _ in range(data.draw(st.integers(1, 6))):
         for _ in range(data.draw(st.integers(0, 3))):
             history.change()
         history.add_pods()
         waiting = history.state.pending_rows()
         wanted = expected(policy, history.state, waiting, seed, ties)
-        found = decider.place(waiting)
+        found = placer.place(waiting)
         assert found.tolist() == wanted
         placed = found >= 0
         history.state.bind(waiting[placed], found[placed])
     history.state.check()
 
 
-@SAME_FOR_ALL
+@SHARED_SETTINGS
 @given(st.data(), st.sampled_from(NAMES), st.sampled_from(["lowest", "random"]))
 def test_placed_but_unbound_pods_are_counted(large, data, name, ties):
     history, policy = History(data), policies.policy(name)
     history.add_nodes()
-    decider = Placer(policy, history.state, ties=ties)
+    placer = Placer(policy, history.state, ties=ties)
     history.add_pods()
     waiting = history.state.pending_rows()
     wanted = expected(policy, history.state, waiting, 0, ties)
-    assert [int(decider.place(row)[0]) for row in waiting] == wanted
-    decider.forget(waiting)
-    assert decider.place(waiting).tolist() == wanted
+    assert [int(placer.place(row)[0]) for row in waiting] == wanted
+    placer.forget(waiting)
+    assert placer.place(waiting).tolist() == wanted
 
 
 def test_forget_rewinds_sampling_position():
     state = ClusterState()
     state.add_nodes([f"n{k}" for k in range(5)], [[4000] * 5, [4000] * 5, [9] * 5])
     pods = state.add_pods(["a", "b", "c", "d"], [[500, 500, 1]] * 4)
-    decider = Placer(policies.policy("kube-default").sampled(1, at_least=2), state)
-    first = decider.place(pods)
+    placer = Placer(policies.policy("kube-default").sampled(1, at_least=2), state)
+    first = placer.place(pods)
     state.bind(pods[:1], first[:1])
-    decider.forget(pods[1:])
-    assert decider.place(pods[1:]).tolist() == first[1:].tolist()
+    placer.forget(pods[1:])
+    assert placer.place(pods[1:]).tolist() == first[1:].tolist()
 
 
-@SAME_FOR_ALL
+@SHARED_SETTINGS
 @given(st.data(), st.sampled_from([1, 40, 70]), st.integers(1, 3), st.sampled_from(["lowest", "random"]))
 def test_sampling_position_persists_across_calls(large, data, percentage, at_least, ties):
     history = History(data)
     policy = policies.policy("kube-default").sampled(percentage, at_least=at_least)
     history.add_nodes()
-    decider, start = Placer(policy, history.state, ties=ties), 0
+    placer, start = Placer(policy, history.state, ties=ties), 0
     for _ in range(data.draw(st.integers(1, 5))):
         history.change()
         history.add_pods()
@@ -169,7 +169,7 @@ def test_sampling_position_persists_across_calls(large, data, percentage, at_lea
         alone = replace(policy, post_filter=None)
         wanted = alone.place(nodes, pods, ties=ties, path="stepwise", search_start=start)
         start = wanted.next_start
-        found = decider.place(waiting)
+        found = placer.place(waiting)
         assert found.tolist() == wanted.node_rows.tolist()
         placed = found >= 0
         history.state.bind(waiting[placed], found[placed])
@@ -177,42 +177,42 @@ def test_sampling_position_persists_across_calls(large, data, percentage, at_lea
 
 def test_sampling_resumes_after_previous_pod() -> None:
     """Each search stops at two of four equal nodes, so the searches alternate between the pairs."""
-    state = a_state()
+    state = empty_state()
     state.add_nodes([f"n{i}" for i in range(4)], [[9000] * 4, [9000] * 4, [9] * 4])
-    decider = Placer(policies.policy("first-fit").sampled(1, at_least=2), state)
+    placer = Placer(policies.policy("first-fit").sampled(1, at_least=2), state)
     rows = []
     for name in ("a", "b", "c"):
         pod = state.add_pods([name], [[100, 100, 1]])
-        rows += decider.place(pod).tolist()
+        rows += placer.place(pod).tolist()
     # None of the pods is bound yet.
     assert rows == [0, 2, 0]
-    assert decider.path == "stepwise"
+    assert placer.path == "stepwise"
 
 
 def two_nodes() -> tuple[ClusterState, Placer]:
-    state = a_state()
+    state = empty_state()
     state.add_nodes(["n0", "n1"], [[1000, 4000], [4000, 4000], [5, 5]])
     return state, Placer(policies.policy("first-fit"), state)
 
 
 def test_first_fit_reuses_released_capacity() -> None:
-    state, decider = two_nodes()
+    state, placer = two_nodes()
     pods = state.add_pods([f"p{i}" for i in range(3)], [[600, 1000, 1]] * 3)
-    rows = decider.place(pods)
+    rows = placer.place(pods)
     assert rows.tolist() == [0, 1, 1]
     state.bind(pods, rows)
     state.finish(pods[:1])
-    assert decider.place(state.add_pods(["late"], [[600, 1000, 1]])).tolist() == [0]
+    assert placer.place(state.add_pods(["late"], [[600, 1000, 1]])).tolist() == [0]
 
 
 def test_not_ready_node_is_skipped() -> None:
-    state, decider = two_nodes()
+    state, placer = two_nodes()
     state.set_node_state(0, 1)
-    assert decider.place(state.add_pods(["p"], [[600, 1000, 1]])).tolist() == [1]
+    assert placer.place(state.add_pods(["p"], [[600, 1000, 1]])).tolist() == [1]
 
 
 def test_placer_never_preempts() -> None:
-    state = a_state()
+    state = empty_state()
     state.add_nodes(["n0"], [[1000], [4000], [5]])
     low = state.add_pods(["low"], [[1000, 1000, 1]])
     state.bind(low, 0)
@@ -227,24 +227,24 @@ def test_user_plugin_receives_node_arrays() -> None:
     def cool(heat, score):
         score[:] = -heat
 
-    decider = Placer(
+    placer = Placer(
         policies.policy("first-fit").with_score(cool), state, arrays={"heat": np.array([5.0, 1.0])}, ties="lowest"
     )
-    assert decider.place(state.add_pods(["p"], [[600, 1000, 1]])).tolist() == [1]
+    assert placer.place(state.add_pods(["p"], [[600, 1000, 1]])).tolist() == [1]
 
 
 def test_placing_assigned_or_removed_pod_raises() -> None:
-    state, decider = two_nodes()
+    state, placer = two_nodes()
     pod = state.add_pods(["p"], [[600, 1000, 1]])
-    decider.place(pod)
+    placer.place(pod)
     with pytest.raises(StateConflict, match="cannot place pod row 0: it is already assigned to node 'n0'"):
-        decider.place(pod)
+        placer.place(pod)
     state.bind(pod, 0)
     with pytest.raises(StateConflict, match="it is already assigned to node 'n0'"):
-        decider.place(pod)
+        placer.place(pod)
     state.remove_pods(pod)
     with pytest.raises(StateConflict, match="cannot place pod row 0: it was removed"):
-        decider.place(pod)
+        placer.place(pod)
 
 
 def test_equal_unschedulable_pods_are_evaluated_once_until_a_pod_is_placed(monkeypatch) -> None:

@@ -33,7 +33,7 @@ NEVER = PodSpec(may_preempt=False)
 PICKY = PodSpec(node_selector=(("disk", "ssd"),))
 
 
-class Story:
+class RandomCluster:
     """A full cluster under random mutations. Pods draw their spec from `specs`."""
 
     def __init__(self, seed: int, specs: tuple[PodSpec | None, ...], budgets: int) -> None:
@@ -42,7 +42,7 @@ class Story:
         self.state = ClusterState(clock=self.clock)
         self.specs = specs
         self.join(int(self.rng.integers(1, 7)))
-        self.come(int(self.rng.integers(5, 40)))
+        self.add_pods(int(self.rng.integers(5, 40)))
         every = [
             Budget("few", BudgetSpec(min_available=2), selector=APP_A),
             Budget("none", BudgetSpec(min_available="100%"), selector=(Requirement("app", "Exists"),)),
@@ -57,7 +57,7 @@ class Story:
         labels = {"disk": Codes.of([["ssd", None][one] for one in self.rng.integers(0, 2, count)])}
         self.state.add_nodes(names, [cpu, np.full(count, 9000), np.full(count, 9)], taints=taints, labels=labels)
 
-    def come(self, count: int) -> None:
+    def add_pods(self, count: int) -> None:
         """Add pending pods with few distinct priorities."""
         rng, first = self.rng, self.state.pod_count
         requests = np.stack([rng.choice([0, 500, 700, 2500], count), rng.choice([0, 1000, 3000], count),
@@ -69,7 +69,7 @@ class Story:
             specs=Codes.of([self.specs[one] for one in rng.integers(0, len(self.specs), count)]),
         )  # fmt: skip
 
-    def go_on(self) -> None:
+    def mutate(self) -> None:
         """Apply one random mutation."""
         rng, state = self.rng, self.state
         self.clock.sleep_until(self.clock.now() + int(rng.integers(0, 3)))
@@ -78,7 +78,7 @@ class Story:
         node = int(rng.integers(state.node_count))
         match int(rng.integers(0, 12)):
             case 0:
-                self.come(3)
+                self.add_pods(3)
             case 1:
                 self.join(1)
             case 2:
@@ -112,12 +112,12 @@ class Story:
                 state.bind(pod, int(self.rng.choice(np.flatnonzero(fits))))
 
 
-def searching(story: Story, by: Policy, *, compiled: bool) -> Preemptor:
-    state, sink = story.state, EventLog()
-    return Preemptor(state, by, Evictor(state, sink), story.budgets, sink, seed=7, compiled=compiled)
+def make_preemptor(cluster: RandomCluster, by: Policy, *, compiled: bool) -> Preemptor:
+    state, sink = cluster.state, EventLog()
+    return Preemptor(state, by, Evictor(state, sink), cluster.budgets, sink, seed=7, compiled=compiled)
 
 
-def said(preemptor: Preemptor, state: ClusterState, pod: int, now_ns: int) -> Any:
+def search_victims(preemptor: Preemptor, state: ClusterState, pod: int, now_ns: int) -> Any:
     found = preemptor._search(state.pod_columns(np.array([pod])), now_ns, int(state.pod_nominated[pod]))
     return found if found is None else (found.node_row, found.victims.tolist())
 
@@ -130,14 +130,16 @@ def test_compiled_victims_match_policy(seed: int) -> None:
     rule, ties = RULES[seed % 3]
     by = replace(KUBE, post_filter=rule, ties=ties)
     specs = ((None,), (None, NEVER, PICKY), (None, APART, WEB), (None, NEAR, EVEN))[seed // 3 % 4]
-    story = Story(seed, specs, budgets=seed // 12 % 3)
-    quick, slow = searching(story, by, compiled=True), searching(story, by, compiled=False)
-    story.fill()
+    cluster = RandomCluster(seed, specs, budgets=seed // 12 % 3)
+    quick, slow = make_preemptor(cluster, by, compiled=True), make_preemptor(cluster, by, compiled=False)
+    cluster.fill()
     for _ in range(12):
-        story.go_on()
-        now_ns = story.clock.now()
-        for pod in story.state.pending_rows()[:12].tolist():
-            assert said(quick, story.state, pod, now_ns) == said(slow, story.state, pod, now_ns), pod
+        cluster.mutate()
+        now_ns = cluster.clock.now()
+        for pod in cluster.state.pending_rows()[:12].tolist():
+            assert search_victims(quick, cluster.state, pod, now_ns) == search_victims(
+                slow, cluster.state, pod, now_ns
+            ), pod
 
 
 @pytest.mark.parametrize("compiled", [False, True])
@@ -150,13 +152,13 @@ def test_cached_search_is_invalidated_by_budget_change_on_other_node(compiled: b
     budgets = DisruptionBudgets(state, [Budget("one", BudgetSpec(min_available=1), selector=APP_A)])
     (waits,) = state.add_pods(["vip"], [[1000, 0, 1]], priority=5).tolist()
     preemptor = Preemptor(state, KUBE, Evictor(state, EventLog()), budgets, EventLog(), compiled=compiled)
-    assert said(preemptor, state, waits, 0) == (0, [0])
+    assert search_victims(preemptor, state, waits, 0) == (0, [0])
     state.set_ready(there[2:], 10**9)
-    assert said(preemptor, state, waits, 0) == (1, [1])
-    assert said(preemptor, state, waits, 10**9) == (0, [0])
-    assert said(preemptor, state, waits, 0) == (1, [1])
+    assert search_victims(preemptor, state, waits, 0) == (1, [1])
+    assert search_victims(preemptor, state, waits, 10**9) == (0, [0])
+    assert search_victims(preemptor, state, waits, 0) == (1, [1])
     state.update_pod(int(there[0]), labels={"app": "b"})
-    assert said(preemptor, state, waits, 0) == (0, [0])
+    assert search_victims(preemptor, state, waits, 0) == (0, [0])
 
 
 @pytest.mark.parametrize("compiled", [False, True])
@@ -186,11 +188,11 @@ def test_policy_fallback_is_used_only_if_victim_affects_constraints(monkeypatch,
     preemptor = Preemptor(
         state, KUBE, Evictor(state, EventLog()), DisruptionBudgets(state), EventLog(), compiled=True
     )
-    assert said(preemptor, state, waits, 0) == (0, [0])
+    assert search_victims(preemptor, state, waits, 0) == (0, [0])
     assert len(calls) == asked
 
 
-class Fussy:
+class CustomFilter:
     """A user-defined filter."""
 
     name = "Fussy"
@@ -205,4 +207,4 @@ def test_victim_finder_does_not_support_custom_filters() -> None:
     state.add_nodes(["n"], [[1000], [1000], [5]])
     pods = state.pod_columns(state.add_pods(["p"], [[1000, 0, 1]], priority=1))
     assert VictimFinder(KUBE, state).supports(pods)
-    assert not VictimFinder(KUBE.with_filter(Fussy()), state).supports(pods)
+    assert not VictimFinder(KUBE.with_filter(CustomFilter()), state).supports(pods)

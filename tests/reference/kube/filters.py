@@ -48,7 +48,7 @@ class Plugin(ABC):
     def filter(self, node: Node) -> Status | None:
         """Return the reason for rejecting the node, or None if it is feasible."""
 
-    def update(self, pod: Pod, node: Node, by: int) -> None:  # noqa: B027  (optional hook)
+    def update(self, pod: Pod, node: Node, delta: int) -> None:  # noqa: B027  (optional hook)
         """Account for an added (+1) or removed (-1) pod. Most plugins read the node directly instead."""
 
     def copy(self) -> Plugin:
@@ -58,7 +58,7 @@ class Plugin(ABC):
         """Return a rejection that preemption might resolve."""
         return Status(UNSCHEDULABLE, self.name, list(reasons))
 
-    def final(self, *reasons: str) -> Status:
+    def unresolvable(self, *reasons: str) -> Status:
         """Return a rejection that preemption cannot resolve."""
         return Status(UNRESOLVABLE, self.name, list(reasons))
 
@@ -67,21 +67,21 @@ class NodeUnschedulable(Plugin):
     def filter(self, node: Node) -> Status | None:
         taint = {"key": "node.kubernetes.io/unschedulable", "value": "", "effect": "NoSchedule"}
         if node.unschedulable and not any(tolerates(t, taint) for t in self.pod.tolerations):
-            return self.final("node(s) were unschedulable")
+            return self.unresolvable("node(s) were unschedulable")
         return None
 
 
 class NodeName(Plugin):
     def filter(self, node: Node) -> Status | None:
         if self.pod.spec.get("nodeName") and self.pod.spec["nodeName"] != node.name:
-            return self.final("node(s) didn't match the requested node name")
+            return self.unresolvable("node(s) didn't match the requested node name")
         return None
 
 
 class TaintToleration(Plugin):
     def filter(self, node: Node) -> Status | None:
         for taint in untolerated(node.taints, self.pod.tolerations, HARD_EFFECTS):
-            return self.final(f"node(s) had untolerated taint {{{taint['key']}: {taint.get('value') or ''}}}")
+            return self.unresolvable(f"node(s) had untolerated taint {{{taint['key']}: {taint.get('value') or ''}}}")
         return None
 
 
@@ -91,17 +91,17 @@ class NodeAffinity(Plugin):
         self.added = (cluster.args(self.name).get("addedAffinity") or {}).get(REQUIRED)
 
     def skipped(self) -> bool:
-        asks = self.added or self.pod.spec.get("nodeSelector") or self.pod.required_node_affinity is not None
-        return not asks
+        has_constraints = self.added or self.pod.spec.get("nodeSelector") or self.pod.required_node_affinity is not None
+        return not has_constraints
 
     def filter(self, node: Node) -> Status | None:
         if not node_selector_matches(self.added, node):
-            return self.final("node(s) didn't match scheduler-enforced node affinity")
+            return self.unresolvable("node(s) didn't match scheduler-enforced node affinity")
         if not self.pod.may_run_on(node):
-            return self.final("node(s) didn't match Pod's node affinity/selector")
+            return self.unresolvable("node(s) didn't match Pod's node affinity/selector")
         return None
 
-    def narrowed(self) -> set[str] | None:
+    def allowed_node_names(self) -> set[str] | None:
         """Return the node names that the required terms allow, or None unless every term lists names."""
         names: set[str] = set()
         terms = (self.pod.required_node_affinity or {}).get("nodeSelectorTerms") or []
@@ -129,7 +129,7 @@ class NodePorts(Plugin):
 
 class NodeResourcesFit(Plugin):
     def filter(self, node: Node) -> Status | None:
-        request, reasons, hopeless = self.pod.filter_request, [], False
+        request, reasons, exceeds_allocatable = self.pod.filter_request, [], False
         if len(node.pods) + 1 > node.allowed_pods:
             reasons.append("Too many pods")
         for name in self.checked(request):
@@ -137,10 +137,10 @@ class NodeResourcesFit(Plugin):
             # An overcommitted node still accepts a pod that does not request the exhausted resource.
             if request[name] and request[name] > allocatable - node.requested(name):
                 reasons.append(f"Insufficient {name}")
-                hopeless = hopeless or request[name] > allocatable
+                exceeds_allocatable = exceeds_allocatable or request[name] > allocatable
         if not reasons:
             return None
-        return self.final(*reasons) if hopeless else self.resolvable(*reasons)
+        return self.unresolvable(*reasons) if exceeds_allocatable else self.resolvable(*reasons)
 
     def checked(self, request: Object) -> list[str]:
         native = ["cpu", "memory", "ephemeral-storage"]
@@ -190,9 +190,9 @@ class Constraint:
 
 def spread_constraints(cluster: Cluster, pod: Pod, when: str) -> list[Constraint]:
     """Return the pod's constraints of one kind, or the defaults if it has no constraints at all."""
-    own = pod.spec.get("topologySpreadConstraints") or []
-    if own:
-        found = [Constraint(obj, pod, obj.get("labelSelector")) for obj in own]
+    explicit = pod.spec.get("topologySpreadConstraints") or []
+    if explicit:
+        found = [Constraint(obj, pod, obj.get("labelSelector")) for obj in explicit]
     else:
         selector = default_selector(cluster, pod)
         found = [Constraint(obj, pod, selector) for obj in default_constraints(cluster) if requirements(selector)]
@@ -216,10 +216,14 @@ def default_selector(cluster: Cluster, pod: Pod) -> Object:
     """Combine (AND) the selectors of the pod's services and of its controller."""
     labels: dict[str, str] = {}
     for service in cluster.services:
-        wanted = service["spec"].get("selector")
-        here = (service["metadata"].get("namespace") or "default") == pod.namespace
-        if here and wanted is not None and all(pod.labels.get(k) == v for k, v in wanted.items()):
-            labels.update(wanted)
+        service_selector = service["spec"].get("selector")
+        same_namespace = (service["metadata"].get("namespace") or "default") == pod.namespace
+        if (
+            same_namespace
+            and service_selector is not None
+            and all(pod.labels.get(k) == v for k, v in service_selector.items())
+        ):
+            labels.update(service_selector)
     expressions = []
     for owner in pod.metadata.get("ownerReferences") or []:
         if not owner.get("controller"):
@@ -261,26 +265,26 @@ class PodTopologySpread(Plugin):
         problem = "node(s) didn't match pod topology spread constraints"
         for constraint, counts in zip(self.constraints, self.counts, strict=True):
             if constraint.key not in node.labels:
-                return self.final(f"{problem} (missing required label)")
-            least = min(counts.values(), default=2**31 - 1)
+                return self.unresolvable(f"{problem} (missing required label)")
+            min_count = min(counts.values(), default=2**31 - 1)
             if len(counts) < constraint.min_domains:
-                least = 0
-            itself = int(selector_matches(constraint.selector, self.pod.labels))
-            if counts.get(node.labels[constraint.key], 0) + itself - least > constraint.max_skew:
+                min_count = 0
+            self_match = int(selector_matches(constraint.selector, self.pod.labels))
+            if counts.get(node.labels[constraint.key], 0) + self_match - min_count > constraint.max_skew:
                 return self.resolvable(problem)
         return None
 
-    def update(self, pod: Pod, node: Node, by: int) -> None:
+    def update(self, pod: Pod, node: Node, delta: int) -> None:
         # Terminating pods and empty selectors are not checked here (§5), so removing a pod that was never counted still
         # lowers the count.
         for constraint, counts in self.countable(node):
             if constraint.matches(pod):
-                counts[node.labels[constraint.key]] += by
+                counts[node.labels[constraint.key]] += delta
 
     def copy(self) -> Plugin:
-        twin = copy.copy(self)
-        twin.counts = [Counter(counts) for counts in self.counts]
-        return twin
+        clone = copy.copy(self)
+        clone.counts = [Counter(counts) for counts in self.counts]
+        return clone
 
 
 # -- inter-pod affinity ----------------------------------------------------------
@@ -300,12 +304,12 @@ class Term:
 
     def resolved(self, cluster: Cluster) -> Term:
         """Return a copy with the namespace selector resolved to known namespaces, for the incoming pod."""
-        twin = copy.copy(self)
+        clone = copy.copy(self)
         if self.namespace_selector and requirements(self.namespace_selector):
             for name, labels in cluster.namespaces.items():
                 if selector_matches(self.namespace_selector, labels):
-                    twin.namespaces = twin.namespaces | {name}
-        return twin
+                    clone.namespaces = clone.namespaces | {name}
+        return clone
 
     def matches(self, pod: Pod, namespace_labels: Object) -> bool:
         """Return whether the term selects the pod.
@@ -313,8 +317,10 @@ class Term:
         For terms of existing pods, `namespace_labels` holds the labels of the pod's namespace. For terms of the
         incoming pod, v1.34 passes empty labels and still evaluates the namespace selector.
         """
-        there = pod.namespace in self.namespaces or selector_matches(self.namespace_selector, namespace_labels)
-        return there and selector_matches(self.selector, pod.labels)
+        namespace_matches = pod.namespace in self.namespaces or selector_matches(
+            self.namespace_selector, namespace_labels
+        )
+        return namespace_matches and selector_matches(self.selector, pod.labels)
 
 
 def required_terms(pod: Pod, kind: str) -> list[Term]:
@@ -331,59 +337,62 @@ class InterPodAffinity(Plugin):
         self.affinity = [term.resolved(cluster) for term in required_terms(pod, "podAffinity")]
         self.anti_affinity = [term.resolved(cluster) for term in required_terms(pod, "podAntiAffinity")]
         # E, A and N of §4: matches per (key, value).
-        self.existing: Counter[tuple[str, str]] = Counter()
-        self.wanted: Counter[tuple[str, str]] = Counter()
-        self.unwanted: Counter[tuple[str, str]] = Counter()
+        self.existing_anti_affinity_counts: Counter[tuple[str, str]] = Counter()
+        self.affinity_counts: Counter[tuple[str, str]] = Counter()
+        self.anti_affinity_counts: Counter[tuple[str, str]] = Counter()
         for node in cluster.nodes:
             for other in node.pods:
                 self.update(other, node, 1)
 
-    def update(self, pod: Pod, node: Node, by: int) -> None:
+    def update(self, pod: Pod, node: Node, delta: int) -> None:
         namespace_labels = self.cluster.namespace_labels(self.pod.namespace)
         for term in required_terms(pod, "podAntiAffinity"):
             if term.matches(self.pod, namespace_labels):
-                self.count(self.existing, term, node, by)
+                self.count(self.existing_anti_affinity_counts, term, node, delta)
         if self.affinity and all(term.matches(pod, {}) for term in self.affinity):
             for term in self.affinity:
-                self.count(self.wanted, term, node, by)
+                self.count(self.affinity_counts, term, node, delta)
         for term in self.anti_affinity:
             if term.matches(pod, {}):
-                self.count(self.unwanted, term, node, by)
+                self.count(self.anti_affinity_counts, term, node, delta)
 
     @staticmethod
-    def count(counts: Counter[tuple[str, str]], term: Term, node: Node, by: int) -> None:
+    def count(counts: Counter[tuple[str, str]], term: Term, node: Node, delta: int) -> None:
         if term.key in node.labels:
             pair = (term.key, node.labels[term.key])
-            counts[pair] += by
+            counts[pair] += delta
             if not counts[pair]:
                 del counts[pair]  # an empty counter must mean no match anywhere
 
     def skipped(self) -> bool:
-        return not (self.existing or self.affinity or self.anti_affinity)
+        return not (self.existing_anti_affinity_counts or self.affinity or self.anti_affinity)
 
     def filter(self, node: Node) -> Status | None:
         if not self.affinity_satisfied(node):
-            return self.final("node(s) didn't match pod affinity rules")
-        here = [(term.key, node.labels[term.key]) for term in self.anti_affinity if term.key in node.labels]
-        if any(self.unwanted[pair] > 0 for pair in here):
+            return self.unresolvable("node(s) didn't match pod affinity rules")
+        domains = [(term.key, node.labels[term.key]) for term in self.anti_affinity if term.key in node.labels]
+        if any(self.anti_affinity_counts[pair] > 0 for pair in domains):
             return self.resolvable("node(s) didn't match pod anti-affinity rules")
-        if any(self.existing[pair] > 0 for pair in node.labels.items()):
+        if any(self.existing_anti_affinity_counts[pair] > 0 for pair in node.labels.items()):
             return self.resolvable("node(s) didn't satisfy existing pods anti-affinity rules")
         return None
 
     def affinity_satisfied(self, node: Node) -> bool:
         if any(term.key not in node.labels for term in self.affinity):
             return False
-        if all(self.wanted[term.key, node.labels[term.key]] > 0 for term in self.affinity):
+        if all(self.affinity_counts[term.key, node.labels[term.key]] > 0 for term in self.affinity):
             return True
         # The first pod of a group with affinity to itself may be placed anywhere.
-        return not self.wanted and all(term.matches(self.pod, {}) for term in self.affinity)
+        return not self.affinity_counts and all(term.matches(self.pod, {}) for term in self.affinity)
 
     def copy(self) -> Plugin:
-        twin = copy.copy(self)
-        twin.existing, twin.wanted = Counter(self.existing), Counter(self.wanted)
-        twin.unwanted = Counter(self.unwanted)
-        return twin
+        clone = copy.copy(self)
+        clone.existing_anti_affinity_counts, clone.affinity_counts = (
+            Counter(self.existing_anti_affinity_counts),
+            Counter(self.affinity_counts),
+        )
+        clone.anti_affinity_counts = Counter(self.anti_affinity_counts)
+        return clone
 
 
 # -- running the filters ---------------------------------------------------------
@@ -401,9 +410,9 @@ FILTERS: list[type[Plugin]] = [
 ]
 
 
-def prepare(cluster: Cluster, pod: Pod) -> list[Plugin]:
+def run_prefilters(cluster: Cluster, pod: Pod) -> list[Plugin]:
     """Run PreFilter and return the plugins that are not skipped. Nominated pods do not undo a skip (§2)."""
-    return [plugin for plugin in (make(cluster, pod) for make in FILTERS) if not plugin.skipped()]
+    return [plugin for plugin in (plugin_class(cluster, pod) for plugin_class in FILTERS) if not plugin.skipped()]
 
 
 def first_failure(plugins: list[Plugin], node: Node) -> Status | None:
@@ -414,7 +423,7 @@ def first_failure(plugins: list[Plugin], node: Node) -> Status | None:
     return None
 
 
-def check(cluster: Cluster, plugins: list[Plugin], pod: Pod, node: Node) -> Status | None:
+def run_filters(cluster: Cluster, plugins: list[Plugin], pod: Pod, node: Node) -> Status | None:
     """Run all filters with the node's nominated pods, then without them. Both runs must pass (§2)."""
     nominated = [
         other
@@ -424,12 +433,12 @@ def check(cluster: Cluster, plugins: list[Plugin], pod: Pod, node: Node) -> Stat
         and other.key != pod.key
     ]
     if nominated:
-        crowded, told = node.copy(), [plugin.copy() for plugin in plugins]
+        with_nominated, plugin_copies = node.copy(), [plugin.copy() for plugin in plugins]
         for other in nominated:
-            crowded.add(other)
-            for plugin in told:
+            with_nominated.add(other)
+            for plugin in plugin_copies:
                 plugin.update(other, node, 1)
-        status = first_failure(told, crowded)
+        status = first_failure(plugin_copies, with_nominated)
         if status is not None:
             return status
     return first_failure(plugins, node)

@@ -45,7 +45,7 @@ FEATURES = (
 )  # fmt: skip
 
 
-class Maker:
+class ScenarioBuilder:
     """Build objects from integer choices. The first option is always the simplest, so examples shrink to it.
 
     number : returns an integer between two inclusive bounds, from Hypothesis or a random generator
@@ -68,10 +68,10 @@ class Maker:
     def pick(self, *options: T) -> T:
         return options[self.number(0, len(options) - 1)]
 
-    def some(self, options: Iterable[T], most: int, least: int = 0) -> list[T]:
+    def sample(self, options: Iterable[T], max_count: int, min_count: int = 0) -> list[T]:
         """Return distinct options in random order."""
         left, taken = list(dict.fromkeys(options)), []
-        for _ in range(min(self.number(least, most), len(left))):
+        for _ in range(min(self.number(min_count, max_count), len(left))):
             taken.append(left.pop(self.number(0, len(left) - 1)))
         return taken
 
@@ -82,13 +82,13 @@ class Maker:
         milli = exact * 1000
         assert milli.denominator <= 10, exact
         decimal = Decimal(int(exact * 10_000)) / 10_000
-        spellings: list[Any] = [f"{decimal:f}", f"+0{decimal:f}", f"{int(exact * 10**6)}u", f"{int(exact * 10**9)}n"]
-        spellings += [f"{decimal * 1000:f}e-3", f"{decimal * 1000:f}m", f"{decimal / 1000:f}k", float(decimal)]
+        notations: list[Any] = [f"{decimal:f}", f"+0{decimal:f}", f"{int(exact * 10**6)}u", f"{int(exact * 10**9)}n"]
+        notations += [f"{decimal * 1000:f}e-3", f"{decimal * 1000:f}m", f"{decimal / 1000:f}k", float(decimal)]
         if exact.denominator == 1:
             number = int(exact)
-            spellings += [number, f"{number}.", f"{number}.0E0", f"{Decimal(number) / 1024:f}Ki"]
-            spellings += [f"{number // MIB}Mi"] * (number % MIB == 0)
-        return self.pick(*spellings)
+            notations += [number, f"{number}.", f"{number}.0E0", f"{Decimal(number) / 1024:f}Ki"]
+            notations += [f"{number // MIB}Mi"] * (number % MIB == 0)
+        return self.pick(*notations)
 
     def amounts(self, names: Iterable[str], missing: int = 35) -> Json:
         """Return a resource list that omits each name with a probability of `missing` percent."""
@@ -131,24 +131,24 @@ class Maker:
 
     def make_unready(self, spec: Json, status: Json) -> None:
         """Set the Ready condition to False or Unknown, and usually add the corresponding taints."""
-        said, key = self.pick(("False", "not-ready"), ("Unknown", "unreachable"))
-        status["conditions"] = [{"type": "Ready", "status": said}]
+        ready, key = self.pick(("False", "not-ready"), ("Unknown", "unreachable"))
+        status["conditions"] = [{"type": "Ready", "status": ready}]
         effects = self.pick(("NoSchedule", "NoExecute"), ("NoExecute",), ("PreferNoSchedule",), ())
         spec["taints"] = spec["taints"] + [{"key": f"node.kubernetes.io/{key}", "effect": effect} for effect in effects]
 
     def allocatable(self) -> Json:
-        least, most = (3, 5) if self._tight else (0 if self.has("amounts") else 2, 5)
-        cpu, memory = self.number(least, most), self.number(least, most)
+        low, high = (3, 5) if self._tight else (0 if self.has("amounts") else 2, 5)
+        cpu, memory = self.number(low, high), self.number(low, high)
         amounts: Json = {"cpu": self.quantity(Fraction(cpu, 2)), "memory": self.quantity(Fraction(memory * 400 * MIB))}
         amounts["pods"] = self.pick("110", 3, "2", "0.003k") if self._tight else self.pick("110", 110, "5", "3", "2")
         if self.has("amounts"):
             amounts |= self.amounts(("ephemeral-storage", *SCALARS, *UNCOUNTED), missing=60)
-            for gone in self.some(amounts, 1) if self.chance(10) else ():
-                del amounts[gone]
+            for removed in self.sample(amounts, 1) if self.chance(10) else ():
+                del amounts[removed]
         return amounts
 
     def image(self) -> Json:
-        names = self.some(IMAGES[1:-1], 3, least=1)
+        names = self.sample(IMAGES[1:-1], 3, min_count=1)
         return {"names": names, "sizeBytes": self.pick(0, 10 * MIB, 60 * MIB, 400 * MIB, 900 * MIB, 2500 * MIB + 1)}
 
     # -- pods ------------------------------------------------------------------
@@ -189,8 +189,8 @@ class Maker:
         if self.chance(15):
             pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
             target = self.pick("PreemptionByScheduler", "PreemptionByScheduler", "EvictionByEvictionAPI")
-            said = {"type": "DisruptionTarget", "status": self.pick("True", "True", "False"), "reason": target}
-            pod["status"].setdefault("conditions", []).append(said)
+            condition = {"type": "DisruptionTarget", "status": self.pick("True", "True", "False"), "reason": target}
+            pod["status"].setdefault("conditions", []).append(condition)
         # Always set a start time. Without one, kube-scheduler uses the current time, which is not reproducible.
         pod["status"]["startTime"] = f"2026-01-01T00:00:0{self.number(0, 2)}Z"
         return pod
@@ -234,17 +234,19 @@ class Maker:
 
     def resize_status(self, spec: Json) -> Json:
         """Return the pod status that the kubelet reports during an in-place resize."""
-        reasons = self.some(("Infeasible", "Deferred"), 2)
+        reasons = self.sample(("Infeasible", "Deferred"), 2)
         status: Json = {"conditions": [{"type": "PodResizePending", "reason": reason} for reason in reasons]}
         for field, containers in (("containerStatuses", "containers"), ("initContainerStatuses", "initContainers")):
             status[field] = []
             for container in spec.get(containers) or []:
-                said: Json = {"name": container["name"]}
+                container_status: Json = {"name": container["name"]}
                 if self.chance(70):
-                    said["resources"] = self.pick({}, {"requests": self.amounts(("cpu", "memory", "example.com/gpu"))})
+                    container_status["resources"] = self.pick(
+                        {}, {"requests": self.amounts(("cpu", "memory", "example.com/gpu"))}
+                    )
                 if self.chance(40):
-                    said["allocatedResources"] = self.amounts(("cpu", "memory", "hugepages-2Mi"))
-                status[field].append(said)
+                    container_status["allocatedResources"] = self.amounts(("cpu", "memory", "hugepages-2Mi"))
+                status[field].append(container_status)
         return status
 
     def labels(self) -> Json:
@@ -289,11 +291,13 @@ class Maker:
     def expression(self, key: str, values: tuple[str, ...]) -> Json:
         operator = self.pick("In", "NotIn", "Exists", "DoesNotExist")
         rule = {"key": key, "operator": operator}
-        return rule if operator in ("Exists", "DoesNotExist") else {**rule, "values": self.some(values, 2, least=1)}
+        return (
+            rule if operator in ("Exists", "DoesNotExist") else {**rule, "values": self.sample(values, 2, min_count=1)}
+        )
 
-    def node_rule(self, *, sound: bool) -> Json:
+    def node_rule(self, *, valid: bool) -> Json:
         """Return a node selector requirement. Unless `valid` is set, it may fail to parse."""
-        if not sound and self.chance(12):
+        if not valid and self.chance(12):
             operator = self.pick("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt", "Near")
             values = self.pick([], ["7"], ["1", "7"], ["x9"], ["9223372036854775808"], ["0x1"], [" 7"], [""])
             return {"key": self.pick("size", "disk"), "operator": operator, "values": values}
@@ -302,23 +306,23 @@ class Maker:
             return {"key": self.pick("size", "size", "none"), "operator": self.pick("Gt", "Lt"), "values": [bound]}
         return self.expression(*self.pick(("disk", ("ssd", "hdd", "")), (ZONE, ("z1", "z2")), ("none", ("1",))))
 
-    def node_field(self, *, sound: bool) -> Json:
-        names = self.some(NODES[:4], 2, least=0) if not sound and self.chance(30) else [self.pick(*NODES[:4])]
-        key = "metadata.name" if sound or not self.chance(6) else "metadata.namespace"
+    def node_field(self, *, valid: bool) -> Json:
+        names = self.sample(NODES[:4], 2, min_count=0) if not valid and self.chance(30) else [self.pick(*NODES[:4])]
+        key = "metadata.name" if valid or not self.chance(6) else "metadata.namespace"
         return {"key": key, "operator": self.pick("In", "In", "NotIn"), "values": names}
 
-    def node_term(self, *, sound: bool = False) -> Json:
+    def node_term(self, *, valid: bool = False) -> Json:
         term: Json = {}
         if self.chance(80):
-            term["matchExpressions"] = [self.node_rule(sound=sound) for _ in range(self.pick(1, 1, 2, 0))]
+            term["matchExpressions"] = [self.node_rule(valid=valid) for _ in range(self.pick(1, 1, 2, 0))]
         if self.chance(30):
-            term["matchFields"] = [self.node_field(sound=sound) for _ in range(self.pick(1, 1, 2, 0))]
+            term["matchFields"] = [self.node_field(valid=valid) for _ in range(self.pick(1, 1, 2, 0))]
         return term
 
     def preferred_nodes(self) -> list[Json]:
         # kube-scheduler returns an error for an invalid preferred term, so there is no result to compare with.
         return [
-            {"weight": self.pick(1, 2, 50, 100, 0), "preference": self.node_term(sound=True)}
+            {"weight": self.pick(1, 2, 50, 100, 0), "preference": self.node_term(valid=True)}
             for _ in range(self.number(1, 3))
         ]
 
@@ -349,10 +353,10 @@ class Maker:
         if selector is not None:
             term["labelSelector"] = selector
         if self.chance(30):
-            term["namespaces"] = self.some((*NAMESPACES, "gone"), 2)
+            term["namespaces"] = self.sample((*NAMESPACES, "gone"), 2)
         if self.chance(35):
-            among = self.selector_of((("team", ("a", "b")), ("env", ("live",)), ("none", ("1",))))
-            term |= {} if among is None else {"namespaceSelector": among}
+            namespace_selector = self.selector_of((("team", ("a", "b")), ("env", ("live",)), ("none", ("1",))))
+            term |= {} if namespace_selector is None else {"namespaceSelector": namespace_selector}
         return term
 
     def constraint(self) -> Json:
@@ -370,14 +374,14 @@ class Maker:
         if self.chance(30):
             constraint["nodeTaintsPolicy"] = self.pick("Honor", "Ignore")
         if self.chance(25):
-            constraint["matchLabelKeys"] = self.some(("v", "app", "none"), 2)
+            constraint["matchLabelKeys"] = self.sample(("v", "app", "none"), 2)
         return constraint
 
     # -- other objects -----------------------------------------------------------
 
     def namespaces(self) -> list[Json]:
         """Return a possibly empty subset of the namespaces."""
-        known = self.some(("default", "prod", "dev", "empty"), 4)
+        known = self.sample(("default", "prod", "dev", "empty"), 4)
         return [{"metadata": {"name": name, "labels": self.namespace_labels(name)}} for name in known]
 
     def namespace_labels(self, name: str) -> Json:
@@ -395,7 +399,7 @@ class Maker:
             ("services", True), ("replicationControllers", True), ("replicaSets", False), ("statefulSets", False),
         ):  # fmt: skip
             lists[kind] = []
-            for name in self.some(("o1", "o2"), 2):
+            for name in self.sample(("o1", "o2"), 2):
                 selector = self.plain_selector() if plain else self.label_selector()
                 metadata = {"name": name, "namespace": self.pick(*NAMESPACES)}
                 spec = {} if selector is None else {"selector": selector}
@@ -405,7 +409,7 @@ class Maker:
     def budget(self, name: str) -> Json:
         status: Json = {"disruptionsAllowed": self.pick(0, 0, 1, 2)}
         if self.chance(30):
-            status["disruptedPods"] = dict.fromkeys(self.some(("q0", "q1", "q2", "q3"), 2), "2026-01-01T00:00:00Z")
+            status["disruptedPods"] = dict.fromkeys(self.sample(("q0", "q1", "q2", "q3"), 2), "2026-01-01T00:00:00Z")
         selector = self.label_selector()
         spec = {} if selector is None else {"selector": selector}
         return {"metadata": {"name": name, "namespace": self.namespace()}, "spec": spec, "status": status}
@@ -424,14 +428,14 @@ class Maker:
     def node_affinity_arguments(self) -> Json:
         added: Json = {}
         if self.chance(10 if self._tight else 25):
-            added[REQUIRED] = {"nodeSelectorTerms": [self.node_term(sound=True) for _ in range(self.number(1, 2))]}
+            added[REQUIRED] = {"nodeSelectorTerms": [self.node_term(valid=True) for _ in range(self.number(1, 2))]}
         if self.chance(50):
             added[PREFERRED] = self.preferred_nodes()
         return {"addedAffinity": added}
 
     def resources(self, weights: tuple[int | None, ...]) -> list[Json]:
         """Return resource names in random order, with optional weights."""
-        names = self.some(("cpu", "memory", "ephemeral-storage", *SCALARS, "pods"), 4)
+        names = self.sample(("cpu", "memory", "ephemeral-storage", *SCALARS, "pods"), 4)
         weighted = [(name, self.pick(*weights)) for name in names]
         return [{"name": name} | ({} if weight is None else {"weight": weight}) for name, weight in weighted]
 
@@ -439,14 +443,14 @@ class Maker:
         kind = self.pick("LeastAllocated", "MostAllocated", "RequestedToCapacityRatio")
         strategy: Json = {"type": kind, "resources": self.resources((1, 2, 3, 100, None))}
         if kind == "RequestedToCapacityRatio":
-            points = sorted(self.some(range(0, 101, 10), 4, least=1))
+            points = sorted(self.sample(range(0, 101, 10), 4, min_count=1))
             shape = [{"utilization": x, "score": self.number(0, 10)} for x in points]
             strategy["requestedToCapacityRatio"] = {"shape": shape}
         args: Json = {"scoringStrategy": strategy}
         if self.chance(40):
-            args["ignoredResources"] = self.some((*EXTENDED, "hugepages-2Mi"), 2)
+            args["ignoredResources"] = self.sample((*EXTENDED, "hugepages-2Mi"), 2)
         if self.chance(40):
-            args["ignoredResourceGroups"] = self.some(("example.com", "kubernetes.io", "other"), 2)
+            args["ignoredResourceGroups"] = self.sample(("example.com", "kubernetes.io", "other"), 2)
         return args
 
     def pod_affinity_arguments(self) -> Json:
@@ -468,7 +472,7 @@ class Maker:
 
     def scenario(self, category: str) -> Json:
         self._tight = category == "preemption"
-        names = self.some(NODES, 3 if self._tight else 6, least=1 if self.chance(10) else 2)
+        names = self.sample(NODES, 3 if self._tight else 6, min_count=1 if self.chance(10) else 2)
         count = self.number(4, 12) if self._tight else self.number(0, 8)
         case: Json = {"category": category, "nodes": {"items": [self.node(name) for name in names]}}
         case["pods"] = {"items": [self.bound(f"q{i}", names) for i in range(count)]}
@@ -491,7 +495,7 @@ class Maker:
     def incoming(self, category: str, nodes: list[str]) -> Json:
         pod = self.pod("p")
         if category == "gates" and self.chance(50):
-            pod["spec"]["schedulingGates"] = [{"name": name} for name in self.some(("quota", "a", "b"), 3)]
+            pod["spec"]["schedulingGates"] = [{"name": name} for name in self.sample(("quota", "a", "b"), 3)]
         if self.chance(1 if self._tight else 3):
             pod["spec"]["nodeName"] = self.pick(*nodes)
         if category == "preemption":
@@ -514,19 +518,19 @@ def _amounts_of(name: str) -> tuple[Fraction, ...]:
 @st.composite
 def scenarios(draw: st.DrawFn, *features: str, category: str = "mixed") -> Json:
     """Generate scenarios with the given features."""
-    return Maker(_drawn(draw), features).scenario(category)
+    return ScenarioBuilder(_integer_source(draw), features).scenario(category)
 
 
 @st.composite
 def mixed_scenarios(draw: st.DrawFn, category: str = "mixed") -> Json:
     """Generate scenarios with a random subset of the features."""
-    return _mixed(_drawn(draw), category)
+    return _mixed(_integer_source(draw), category)
 
 
 @st.composite
 def nodes(draw: st.DrawFn, name: str) -> Json:
     """Generate a node with all features enabled."""
-    return Maker(_drawn(draw), FEATURES).node(name)
+    return ScenarioBuilder(_integer_source(draw), FEATURES).node(name)
 
 
 def random_scenario(seed: int, category: str = "mixed") -> Json:
@@ -534,7 +538,7 @@ def random_scenario(seed: int, category: str = "mixed") -> Json:
     return _mixed(random.Random(seed).randint, category)
 
 
-def _drawn(draw: st.DrawFn) -> Callable[[int, int], int]:
+def _integer_source(draw: st.DrawFn) -> Callable[[int, int], int]:
     return lambda low, high: draw(st.integers(low, high))
 
 
@@ -543,7 +547,7 @@ def _mixed(number: Callable[[int, int], int], category: str) -> Json:
     features = [feature for feature in FEATURES if number(0, 2) == 2]
     if category == "preemption" and number(0, 2):
         features = [feature for feature in features if feature not in ("taints", "node affinity")]
-    return Maker(number, features).scenario(category)
+    return ScenarioBuilder(number, features).scenario(category)
 
 
 # Plugin, or pair of related plugins -> the features that it depends on.

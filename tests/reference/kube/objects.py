@@ -73,7 +73,7 @@ def maximum(*parts: Amounts) -> Amounts:
     return {name: max(part[name] for part in parts if name in part) for name in names}
 
 
-def whole(exact: Amounts) -> Vector:
+def to_vector(exact: Amounts) -> Vector:
     """Round up to milli-CPU or whole units, and drop the resources that the scheduler does not count."""
     counted = {name for name in exact if name in ("cpu", "memory", "ephemeral-storage") or is_scalar(name)}
     return {name: round_up(exact[name] * (1000 if name == "cpu" else 1)) for name in counted}
@@ -207,8 +207,8 @@ class Pod:
 
     def may_run_on(self, node: Node) -> bool:
         """Return whether the node matches both nodeSelector and the required node affinity."""
-        wanted = self.spec.get("nodeSelector") or {}
-        return all(node.labels.get(k) == v for k, v in wanted.items()) and node_selector_matches(
+        node_selector = self.spec.get("nodeSelector") or {}
+        return all(node.labels.get(k) == v for k, v in node_selector.items()) and node_selector_matches(
             self.required_node_affinity, node
         )
 
@@ -227,11 +227,11 @@ class Pod:
 
     @cached_property
     def filter_request(self) -> Vector:
-        return whole(self.total(use_status=False))
+        return to_vector(self.total(use_status=False))
 
     @cached_property
     def requested(self) -> Vector:
-        return whole(self.total(use_status=True))
+        return to_vector(self.total(use_status=True))
 
     @cached_property
     def nonzero_requested(self) -> Vector:
@@ -240,12 +240,12 @@ class Pod:
         if self.pod_level:
             # Defaults apply only to resources that neither the pod nor any container requests.
             defaults = {name: amount for name, amount in DEFAULTS.items() if name not in plain}
-        return whole(self.total(use_status=True, defaults=defaults))
+        return to_vector(self.total(use_status=True, defaults=defaults))
 
     @cached_property
     def fit_score_request(self) -> Vector:
         # v1.34 ignores pod-level requests here, and only here.
-        return whole(self.total(use_status=False, defaults=DEFAULTS, use_pod_level=False))
+        return to_vector(self.total(use_status=False, defaults=DEFAULTS, use_pod_level=False))
 
     @property
     def pod_level(self) -> Amounts:
@@ -257,17 +257,17 @@ class Pod:
         total: Amounts = {}
         for container in self.containers:
             total = plus(total, self.container_request(container, use_status, defaults))
-        side: Amounts = {}
+        sidecars: Amounts = {}
         init: Amounts = {}
         for container in self.init_containers:
             restartable = container.get("restartPolicy") == "Always"
             request = self.container_request(container, use_status and restartable, defaults)
             if restartable:
                 total = plus(total, request)
-                side = plus(side, request)
-                level = side
+                sidecars = plus(sidecars, request)
+                level = sidecars
             else:
-                level = plus(request, side)
+                level = plus(request, sidecars)
             init = maximum(init, level)
         total = maximum(total, init)
         if use_pod_level:
@@ -304,7 +304,7 @@ class Node:
         self.unschedulable = bool((obj.get("spec") or {}).get("unschedulable"))
         self.images: list[Object] = (obj.get("status") or {}).get("images") or []
         exact = amounts((obj.get("status") or {}).get("allocatable"))
-        self.allocatable = whole(exact)
+        self.allocatable = to_vector(exact)
         self.allowed_pods = round_up(exact.get("pods", Fraction(0)))
         self.pods: list[Pod] = []
         # A set (§4 NodePorts): if two pods use the same port, removing either one frees it.
@@ -321,9 +321,9 @@ class Node:
         self.used_ports.difference_update(pod.host_ports)
 
     def copy(self) -> Node:
-        twin = Node(self.object, self.pods)
-        twin.used_ports = set(self.used_ports)
-        return twin
+        clone = Node(self.object, self.pods)
+        clone.used_ports = set(self.used_ports)
+        return clone
 
     def requested(self, name: str) -> int:
         return int64(sum(pod.requested.get(name, 0) for pod in self.pods))

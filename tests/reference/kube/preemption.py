@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.reference.kube.filters import Plugin, check
+from tests.reference.kube.filters import Plugin, run_filters
 from tests.reference.kube.objects import (
     UNRESOLVABLE,
     UNSCHEDULABLE,
@@ -32,34 +32,34 @@ def preempt(
     `limit` is (percentage of nodes, minimum number): the search may stop after finding the larger of the two numbers of
     candidates. It starts at the first node, whereas kube-scheduler starts at a random one.
     """
-    nobody: dict[str, Any] = {"nominatedNode": "", "nominatedTies": [], "victims": [], "candidates": {}}
-    result = {"ran": True, "code": UNSCHEDULABLE, **nobody}
-    problem = not_eligible(cluster, pod, rejected)
+    no_candidates: dict[str, Any] = {"nominatedNode": "", "nominatedTies": [], "victims": [], "candidates": {}}
+    result = {"ran": True, "code": UNSCHEDULABLE, **no_candidates}
+    problem = ineligibility_reason(cluster, pod, rejected)
     if problem:
         return {**result, "message": post_filter_message(problem)}
     potential = [node for node in cluster.nodes if rejected[node.name].code == UNSCHEDULABLE]
-    found: dict[str, tuple[list[Pod], int]] = {}
+    candidates: dict[str, tuple[list[Pod], int]] = {}
     failed: dict[str, Status] = {}
-    enough = min(max(len(potential) * limit[0] // 100, limit[1]), len(potential))
+    max_candidates = min(max(len(potential) * limit[0] // 100, limit[1]), len(potential))
     for node in potential:
-        if len(found) >= enough and any(violations == 0 for _, violations in found.values()):
+        if len(candidates) >= max_candidates and any(violations == 0 for _, violations in candidates.values()):
             break
         outcome = dry_run(cluster, plugins, pod, node)
         if isinstance(outcome, Status):
             failed[node.name] = outcome
-        elif outcome[1] == 0 or sum(violations > 0 for _, violations in found.values()) < enough:
-            found[node.name] = outcome  # the list of candidates that violate budgets is bounded
+        elif outcome[1] == 0 or sum(violations > 0 for _, violations in candidates.values()) < max_candidates:
+            candidates[node.name] = outcome  # the list of candidates that violate budgets is bounded
     if failed:
         result["nonCandidates"] = {name: not_a_candidate(status) for name, status in failed.items()}
-    if not found:
+    if not candidates:
         unhelpful = ["Preemption is not helpful for scheduling"] * (len(cluster.nodes) - len(failed))
         reasons = [reason for status in failed.values() for reason in status.reasons]
         return {**result, "message": post_filter_message(fit_message(len(cluster.nodes), reasons + unhelpful))}
     result["candidates"] = {
         name: {"victims": [victim.key for victim in victims], "numPDBViolations": violations}
-        for name, (victims, violations) in found.items()
+        for name, (victims, violations) in candidates.items()
     }
-    ties = choose(found)
+    ties = best_candidates(candidates)
     chosen = ties[0]
     victims = result["candidates"][chosen]["victims"]
     return {**result, "code": "Success", "nominatedNode": chosen, "nominatedTies": ties, "victims": victims}
@@ -81,19 +81,19 @@ def not_a_candidate(status: Status) -> dict[str, Any]:
     return {"feasible": False, "code": status.code, **plugin, "reasons": status.reasons}
 
 
-def not_eligible(cluster: Cluster, pod: Pod, rejected: dict[str, Status]) -> str:
+def ineligibility_reason(cluster: Cluster, pod: Pod, rejected: dict[str, Status]) -> str:
     if pod.spec.get("preemptionPolicy") == "Never":
         return "not eligible due to preemptionPolicy=Never."
     nominated = pod.status.get("nominatedNodeName")
     for node in cluster.nodes:
         if node.name == nominated and rejected[node.name].code != UNRESOLVABLE:
             for other in node.pods:
-                if other.priority < pod.priority and goes_by_preemption(other):
+                if other.priority < pod.priority and is_terminating_by_preemption(other):
                     return "not eligible due to a terminating pod on the nominated node."
     return ""
 
 
-def goes_by_preemption(pod: Pod) -> bool:
+def is_terminating_by_preemption(pod: Pod) -> bool:
     targets = [c for c in pod.status.get("conditions") or [] if c["type"] == "DisruptionTarget"]
     if not pod.terminating or not targets:
         return False
@@ -112,29 +112,29 @@ def importance(pod: Pod) -> tuple[int, str]:
 
 def dry_run(cluster: Cluster, plugins: list[Plugin], pod: Pod, node: Node) -> tuple[list[Pod], int] | Status:
     """Return a node's victims, most important first, and the number that violate a disruption budget."""
-    trial, told = node.copy(), [plugin.copy() for plugin in plugins]
+    trial, plugin_copies = node.copy(), [plugin.copy() for plugin in plugins]
 
-    def move(other: Pod, by: int) -> None:
-        if by > 0:
+    def move(other: Pod, delta: int) -> None:
+        if delta > 0:
             trial.add(other)
         else:
             trial.remove(other)
-        for plugin in told:
-            plugin.update(other, node, by)
+        for plugin in plugin_copies:
+            plugin.update(other, node, delta)
 
     lower = sorted((other for other in node.pods if other.priority < pod.priority), key=importance)
     if not lower:
         return Status(UNRESOLVABLE, "", ["No preemption victims found for incoming pod"])
     for other in lower:
         move(other, -1)
-    status = check(cluster, told, pod, trial)
+    status = run_filters(cluster, plugin_copies, pod, trial)
     if status is not None:
         return status
-    violating = breaking_budgets(cluster.budgets, lower)
+    violating = pods_violating_budgets(cluster.budgets, lower)
     victims, violations = [], 0
     for other in [p for p in lower if p in violating] + [p for p in lower if p not in violating]:
         move(other, 1)
-        if check(cluster, told, pod, trial) is not None:
+        if run_filters(cluster, plugin_copies, pod, trial) is not None:
             move(other, -1)
             victims.append(other)
             violations += other in violating
@@ -143,7 +143,7 @@ def dry_run(cluster: Cluster, plugins: list[Plugin], pod: Pod, node: Node) -> tu
     return sorted(victims, key=importance), violations
 
 
-def breaking_budgets(budgets: list[Object], pods: list[Pod]) -> list[Pod]:
+def pods_violating_budgets(budgets: list[Object], pods: list[Pod]) -> list[Pod]:
     """Return the pods whose eviction, in order, violates a budget. Each pod uses all matching budgets."""
     allowed = [budget["status"].get("disruptionsAllowed", 0) for budget in budgets]
     violating = []
@@ -176,7 +176,7 @@ def protects(budget: Object, pod: Pod) -> bool:
     )
 
 
-def choose(found: dict[str, tuple[list[Pod], int]]) -> list[str]:
+def best_candidates(candidates: dict[str, tuple[list[Pod], int]]) -> list[str]:
     """Return the sorted names of the nodes that tie on all criteria. The scheduler may pick any of them."""
     criteria = [
         lambda victims, violations: violations,
@@ -184,12 +184,12 @@ def choose(found: dict[str, tuple[list[Pod], int]]) -> list[str]:
         lambda victims, violations: sum(victim.priority + 2**31 for victim in victims),
         lambda victims, violations: len(victims),
     ]
-    names = sorted(found)
+    names = sorted(candidates)
     for criterion in criteria:
-        lowest = min(criterion(*found[name]) for name in names)
-        names = [name for name in names if criterion(*found[name]) == lowest]
-    latest = max(earliest_start(found[name][0]) for name in names)
-    return [name for name in names if earliest_start(found[name][0]) == latest]
+        lowest = min(criterion(*candidates[name]) for name in names)
+        names = [name for name in names if criterion(*candidates[name]) == lowest]
+    latest = max(earliest_start(candidates[name][0]) for name in names)
+    return [name for name in names if earliest_start(candidates[name][0]) == latest]
 
 
 def earliest_start(victims: list[Pod]) -> str:

@@ -16,39 +16,39 @@ class Search:
 
     nodes: int
     percentage: int
-    at_least: int
+    min_nodes: int
     start: int = 0
 
-    def __call__(self, nodes: list[Node], will_do: set[str]) -> list[Node]:
-        order, wanted = zone_by_zone(nodes), self.wanted(len(nodes))
-        come_to: list[Node] = []
-        for place in range(len(order)):
-            node = order[(self.start + place) % len(order)]
-            if node.name in will_do and sum(other.name in will_do for other in come_to) == wanted:
+    def __call__(self, nodes: list[Node], feasible: set[str]) -> list[Node]:
+        order, target = interleave_zones(nodes), self.num_nodes_to_find(len(nodes))
+        visited: list[Node] = []
+        for offset in range(len(order)):
+            node = order[(self.start + offset) % len(order)]
+            if node.name in feasible and sum(other.name in feasible for other in visited) == target:
                 break  # the next search starts at this surplus feasible node
-            come_to.append(node)
-        self.start = (self.start + len(come_to)) % self.nodes
-        return come_to
+            visited.append(node)
+        self.start = (self.start + len(visited)) % self.nodes
+        return visited
 
-    def wanted(self, nodes: int) -> int:
-        if nodes < self.at_least:
+    def num_nodes_to_find(self, nodes: int) -> int:
+        if nodes < self.min_nodes:
             return nodes
         percent = self.percentage
         if percent == 0:
             percent = 50 - nodes // 125
             if percent < 5:
                 percent = 5
-        wanted = nodes * percent // 100
-        return self.at_least if wanted < self.at_least else wanted
+        target = nodes * percent // 100
+        return self.min_nodes if target < self.min_nodes else target
 
 
-def zone_by_zone(nodes: list[Node]) -> list[Node]:
-    waiting: dict[tuple[str, str], list[Node]] = {}
+def interleave_zones(nodes: list[Node]) -> list[Node]:
+    by_zone: dict[tuple[str, str], list[Node]] = {}
     for node in nodes:
-        waiting.setdefault((value(node, REGIONS), value(node, ZONES)), []).append(node)
+        by_zone.setdefault((value(node, REGIONS), value(node, ZONES)), []).append(node)
     order = []
-    while any(waiting.values()):
-        for zone in waiting.values():
+    while any(by_zone.values()):
+        for zone in by_zone.values():
             if zone:
                 order.append(zone.pop(0))
     return order

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from tests.reference.kube.filters import NodeAffinity, Plugin, check, prepare
+from tests.reference.kube.filters import NodeAffinity, Plugin, run_filters, run_prefilters
 from tests.reference.kube.objects import UNRESOLVABLE, Cluster, Node, Object, Pod, Status
 from tests.reference.kube.preemption import budgets_after, fit_message, preempt
 from tests.reference.kube.scores import SCORES
@@ -36,8 +36,8 @@ Search = Callable[[list[Node], set[str]], list[Node]]
 
 def cycle(cluster: Cluster, pod: Pod, search: Search = lambda nodes, will_do: nodes) -> Expectation:
     """Filter all nodes, and score the feasible ones among those that `search` visits."""
-    plugins = prepare(cluster, pod)
-    prefilter, rejected = turned_down(cluster, plugins, pod)
+    plugins = run_prefilters(cluster, pod)
+    prefilter, rejected = filter_nodes(cluster, plugins, pod)
     out: Expectation = {"preFilter": prefilter, "filter": {}}
     for node in cluster.nodes:
         out["filter"][node.name] = {"feasible": True}
@@ -45,9 +45,9 @@ def cycle(cluster: Cluster, pod: Pod, search: Search = lambda nodes, will_do: no
             stage, status = rejected[node.name]
             out["filter"][node.name] = {"feasible": False, "stage": stage, **status._asdict()}
     names = prefilter.get("nodeNames")
-    among = [node for node in cluster.nodes if names is None or node.name in names]
-    come_to = search(among, {node.name for node in among} - set(rejected))
-    feasible = [node for node in cluster.nodes if node in come_to and node.name not in rejected]
+    candidates = [node for node in cluster.nodes if names is None or node.name in names]
+    visited = search(candidates, {node.name for node in candidates} - set(rejected))
+    feasible = [node for node in cluster.nodes if node in visited and node.name not in rejected]
     if not feasible:
         reasons = [reason for _, status in rejected.values() for reason in status.reasons]
         out["message"] = fit_message(len(cluster.nodes), reasons, ", ".join(prefilter.get("reasons", [])))
@@ -64,14 +64,16 @@ def cycle(cluster: Cluster, pod: Pod, search: Search = lambda nodes, will_do: no
                 parts[name] = {"raw": raw, "normalized": normalized, "weighted": normalized * SCORES[name][0]}
         total = sum(part["weighted"] for part in parts.values())
         out["scores"][node.name] = {"plugins": parts, "total": total}
-    most = max(entry["total"] for entry in out["scores"].values())
-    out["best"] = sorted(name for name, entry in out["scores"].items() if entry["total"] == most)
+    best_total = max(entry["total"] for entry in out["scores"].values())
+    out["best"] = sorted(name for name, entry in out["scores"].items() if entry["total"] == best_total)
     return out
 
 
-def turned_down(cluster: Cluster, plugins: list[Plugin], pod: Pod) -> tuple[Expectation, dict[str, tuple[str, Status]]]:
+def filter_nodes(
+    cluster: Cluster, plugins: list[Plugin], pod: Pod
+) -> tuple[Expectation, dict[str, tuple[str, Status]]]:
     """Return the PreFilter result, and the stage and status of each rejected node."""
-    names = NodeAffinity(cluster, pod).narrowed()
+    names = NodeAffinity(cluster, pod).allowed_node_names()
     if names is not None and not names:
         status = Status(UNRESOLVABLE, "NodeAffinity", ["pod affinity terms conflict"])
         return status._asdict(), {node.name: ("PreFilter", status) for node in cluster.nodes}
@@ -81,7 +83,7 @@ def turned_down(cluster: Cluster, plugins: list[Plugin], pod: Pod) -> tuple[Expe
         if names is not None and node.name not in names:
             rejected[node.name] = ("PreFilter", outside)
             continue
-        status = check(cluster, plugins, pod, node)
+        status = run_filters(cluster, plugins, pod, node)
         if status is not None:
             rejected[node.name] = ("Filter", status)
     prefilter: Expectation = {"code": "Success"}
@@ -92,8 +94,8 @@ def turned_down(cluster: Cluster, plugins: list[Plugin], pod: Pod) -> tuple[Expe
 
 def preemption(cluster: Cluster, pod: Pod, limit: tuple[int, int] = (100, 0)) -> Expectation:
     """Run PostFilter if no node is feasible (§5)."""
-    plugins = prepare(cluster, pod)
-    _, rejected = turned_down(cluster, plugins, pod)
+    plugins = run_prefilters(cluster, pod)
+    _, rejected = filter_nodes(cluster, plugins, pod)
     if len(rejected) < len(cluster.nodes):
         return {"ran": False}
     return preempt(cluster, plugins, pod, {name: status for name, (_, status) in rejected.items()}, limit)
@@ -119,9 +121,9 @@ def step(cluster: Cluster, pod: Pod, search: Search = lambda nodes, will_do: nod
     }
 
 
-def placed_in_turn(cluster: Cluster, pods: list[Pod], limit: tuple[int, int]) -> list[tuple[str, list[str]]]:
+def schedule_with_preemption(cluster: Cluster, pods: list[Pod], limit: tuple[int, int]) -> list[tuple[str, list[str]]]:
     """Schedule pods in order and return (node or "", victims) for each. Victims are removed immediately."""
-    told = []
+    results = []
     for pod in pods:
         chosen, victims = step(cluster, pod).get("chosen", ""), []
         if not chosen:
@@ -133,17 +135,17 @@ def placed_in_turn(cluster: Cluster, pods: list[Pod], limit: tuple[int, int]) ->
                         node.remove(other)
                         cluster.budgets = budgets_after(cluster.budgets, other)
                     node.add(pod)
-        told.append((chosen, victims))
-    return told
+        results.append((chosen, victims))
+    return results
 
 
 def differences(expected: Any, actual: Any, path: str = "") -> Iterator[str]:
     """Yield the differences between two expectations, ignoring `nodeOrder` and `preFilter.skipped`."""
     if isinstance(expected, dict) and isinstance(actual, dict):
         for key in sorted(set(expected) | set(actual)):
-            here = f"{path}/{key}"
-            if here not in ("/nodeOrder", "/preFilter/skipped"):
-                yield from differences(expected.get(key, "nothing"), actual.get(key, "nothing"), here)
+            child_path = f"{path}/{key}"
+            if child_path not in ("/nodeOrder", "/preFilter/skipped"):
+                yield from differences(expected.get(key, "nothing"), actual.get(key, "nothing"), child_path)
     elif isinstance(expected, list) and isinstance(actual, list) and len(expected) == len(actual):
         for i, (a, b) in enumerate(zip(expected, actual, strict=True)):
             yield from differences(a, b, f"{path}/{i}")

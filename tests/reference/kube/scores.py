@@ -32,7 +32,7 @@ MIB = 1024 * 1024
 CPU_MEMORY = [{"name": "cpu", "weight": 1}, {"name": "memory", "weight": 1}]
 
 
-def as_they_are(raw: list[int]) -> Scores:
+def without_normalization(raw: list[int]) -> Scores:
     return raw, raw
 
 
@@ -40,8 +40,8 @@ def taint_toleration(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores:
     """Fewer PreferNoSchedule taints are better."""
     soft = [t for t in pod.tolerations if (t.get("effect") or "") in ("", "PreferNoSchedule")]
     raw = [len(untolerated(node.taints, soft, ("PreferNoSchedule",))) for node in nodes]
-    most = max(raw)
-    return raw, [100 - divide(100 * r, most) if most else 100 for r in raw]
+    highest = max(raw)
+    return raw, [100 - divide(100 * r, highest) if highest else 100 for r in raw]
 
 
 def node_affinity(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores | None:
@@ -50,8 +50,8 @@ def node_affinity(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores | Non
     if not terms:
         return None
     raw = [sum(t["weight"] for t in terms if node_term_matches(t["preference"], node)) for node in nodes]
-    most = max(raw)
-    return raw, [divide(100 * r, most) if most else r for r in raw]
+    highest = max(raw)
+    return raw, [divide(100 * r, highest) if highest else r for r in raw]
 
 
 # -- resources -------------------------------------------------------------------
@@ -65,7 +65,7 @@ def resources_of(args: Object | None) -> list[tuple[str, int]]:
 def node_resources_fit(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores:
     strategy = cluster.args("NodeResourcesFit").get("scoringStrategy") or {}
     kind = strategy.get("type") or "LeastAllocated"
-    return as_they_are([fit_score(pod, node, kind, strategy) for node in nodes])
+    return without_normalization([fit_score(pod, node, kind, strategy) for node in nodes])
 
 
 def fit_score(pod: Pod, node: Node, kind: str, strategy: Object) -> int:
@@ -74,8 +74,8 @@ def fit_score(pod: Pod, node: Node, kind: str, strategy: Object) -> int:
         request, allocatable = pod.fit_score_request.get(name, 0), node.allocatable.get(name, 0)
         if allocatable == 0 or (is_scalar(name) and request == 0):
             continue
-        there = node.nonzero_requested(name) if name in ("cpu", "memory") else node.requested(name)
-        requested = int64(there + request)
+        existing = node.nonzero_requested(name) if name in ("cpu", "memory") else node.requested(name)
+        requested = int64(existing + request)
         if kind == "LeastAllocated":
             score = 0 if requested > allocatable else divide(int64((allocatable - requested) * 100), allocatable)
         elif kind == "MostAllocated":
@@ -109,7 +109,7 @@ def balanced_allocation(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores
     resources = resources_of(cluster.args("NodeResourcesBalancedAllocation"))
     if not any(pod.requested.get(name, 0) for name, _ in resources):
         return None
-    return as_they_are([balance(pod, node, [name for name, _ in resources]) for node in nodes])
+    return without_normalization([balance(pod, node, [name for name, _ in resources]) for node in nodes])
 
 
 def balance(pod: Pod, node: Node, names: list[str]) -> int:
@@ -142,9 +142,9 @@ def image_locality(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores:
     raw = []
     for node in nodes:
         local = {name for image in node.images for name in image.get("names") or []}
-        total = sum(spread_size(cluster, name) for name in names if name in local)
+        total = sum(scaled_image_size(cluster, name) for name in names if name in local)
         raw.append(divide(100 * (max(low, min(total, high)) - low), high - low))
-    return as_they_are(raw)
+    return without_normalization(raw)
 
 
 def image_name(name: str) -> str:
@@ -152,12 +152,12 @@ def image_name(name: str) -> str:
     return name if name.rfind(":") > name.rfind("/") else name + ":latest"
 
 
-def spread_size(cluster: Cluster, name: str) -> int:
+def scaled_image_size(cluster: Cluster, name: str) -> int:
     """Return an image's size on the first node that has it, scaled by the fraction of nodes that have it."""
     sizes = []
     for node in cluster.nodes:
-        here = [image.get("sizeBytes") or 0 for image in node.images if name in (image.get("names") or [])]
-        sizes += here[:1]
+        node_sizes = [image.get("sizeBytes") or 0 for image in node.images if name in (image.get("names") or [])]
+        sizes += node_sizes[:1]
     return math.trunc(float(sizes[0]) * (float(len(sizes)) / float(len(cluster.nodes))))
 
 
@@ -168,8 +168,8 @@ def pod_topology_spread(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores
     constraints = spread_constraints(cluster, pod, "ScheduleAnyway")
     if not constraints:
         return None
-    own = bool(pod.spec.get("topologySpreadConstraints"))
-    require_all = own or uses_list_defaulting(cluster)
+    has_constraints = bool(pod.spec.get("topologySpreadConstraints"))
+    require_all = has_constraints or uses_list_defaulting(cluster)
 
     def usable(node: Node) -> bool:
         return not require_all or all(constraint.key in node.labels for constraint in constraints)
@@ -190,12 +190,14 @@ def pod_topology_spread(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores
         weight = math.log(size + 2)
         for node in candidates:
             if constraint.key in node.labels:
-                own_count = constraint.key == HOSTNAME
-                count = constraint.count(node) if own_count else counts[node.labels[constraint.key]]
+                per_node = constraint.key == HOSTNAME
+                count = constraint.count(node) if per_node else counts[node.labels[constraint.key]]
                 sums[node.name] += float(count) * weight + float(constraint.max_skew - 1)
     rounded = {name: round_half_away(total) for name, total in sums.items()}
-    least, most = min(rounded.values(), default=0), max(rounded.values(), default=0)
-    normalized = {name: divide(100 * (most + least - r), most) if most else 100 for name, r in rounded.items()}
+    lowest, highest = min(rounded.values(), default=0), max(rounded.values(), default=0)
+    normalized = {
+        name: divide(100 * (highest + lowest - r), highest) if highest else 100 for name, r in rounded.items()
+    }
     return [rounded.get(node.name, 0) for node in nodes], [normalized.get(node.name, 0) for node in nodes]
 
 
@@ -205,32 +207,32 @@ def pod_topology_spread(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores
 def inter_pod_affinity(cluster: Cluster, pod: Pod, nodes: list[Node]) -> Scores | None:
     args = cluster.args("InterPodAffinity")
     hard_weight = args.get("hardPodAffinityWeight", 1)
-    wanted = [term.resolved(cluster) for term in preferred_terms(pod, "podAffinity")]
-    unwanted = [term.resolved(cluster) for term in preferred_terms(pod, "podAntiAffinity")]
-    if args.get("ignorePreferredTermsOfExistingPods") and not (wanted or unwanted):
+    affinity = [term.resolved(cluster) for term in preferred_terms(pod, "podAffinity")]
+    anti_affinity = [term.resolved(cluster) for term in preferred_terms(pod, "podAntiAffinity")]
+    if args.get("ignorePreferredTermsOfExistingPods") and not (affinity or anti_affinity):
         return None
     namespace_labels = cluster.namespace_labels(pod.namespace)
     amounts: dict[tuple[str, str], int] = defaultdict(int)
     for node in cluster.nodes:
         for other in node.pods:
             # If the incoming pod has no preferred terms, only existing pods with affinity terms contribute.
-            for terms, sign in ((wanted, 1), (unwanted, -1)):
+            for terms, sign in ((affinity, 1), (anti_affinity, -1)):
                 for term in terms:
                     if term.key in node.labels and term.matches(other, {}):
                         amounts[term.key, node.labels[term.key]] += sign * term.weight
-            theirs = [(term, hard_weight) for term in required_terms(other, "podAffinity") if hard_weight > 0]
-            theirs += [(term, term.weight) for term in preferred_terms(other, "podAffinity")]
-            theirs += [(term, -term.weight) for term in preferred_terms(other, "podAntiAffinity")]
-            for term, weight in theirs:
+            existing_terms = [(term, hard_weight) for term in required_terms(other, "podAffinity") if hard_weight > 0]
+            existing_terms += [(term, term.weight) for term in preferred_terms(other, "podAffinity")]
+            existing_terms += [(term, -term.weight) for term in preferred_terms(other, "podAntiAffinity")]
+            for term, weight in existing_terms:
                 if term.key in node.labels and term.matches(pod, namespace_labels):
                     amounts[term.key, node.labels[term.key]] += weight
     if not amounts:
         return None
     raw = [sum(amounts.get(pair, 0) for pair in node.labels.items()) for node in nodes]
-    least, most = min(raw), max(raw)
-    if most == least:
+    lowest, highest = min(raw), max(raw)
+    if highest == lowest:
         return raw, [0 for _ in raw]
-    return raw, [math.trunc(100.0 * (float(r - least) / float(most - least))) for r in raw]
+    return raw, [math.trunc(100.0 * (float(r - lowest) / float(highest - lowest))) for r in raw]
 
 
 # Weights from §2. VolumeBinding is always skipped, because scenarios have no volumes.

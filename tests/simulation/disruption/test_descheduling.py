@@ -140,10 +140,10 @@ def test_spread_evicts_from_domains_above_mean_and_never_increases_skew(sizes, m
     assert max(left) - min(left) <= max(sizes) - min(sizes)
 
 
-shelves = st.lists(st.lists(st.integers(1, 5), max_size=5), min_size=1, max_size=5)
+requests_by_node = st.lists(st.lists(st.integers(1, 5), max_size=5), min_size=1, max_size=5)
 
 
-@given(shelves, st.integers(0, 40), st.integers(40, 100))
+@given(requests_by_node, st.integers(0, 40), st.integers(40, 100))
 def test_low_utilization_evicts_no_more_than_destinations_can_hold(nodes, low, high):
     uses = [node(k, *[((k, n), r) for n, r in enumerate(pods)], has=25) for k, pods in enumerate(nodes)]
     gone = low_node_utilization(uses, [low], [high])
@@ -158,7 +158,7 @@ def test_low_utilization_evicts_no_more_than_destinations_can_hold(nodes, low, h
 # -- in a simulated cluster --------------------------------------------------------
 
 
-def simulated(parts, cluster, until="1h", health=None, policy="kube-default", faults=(), **options):
+def simulate(parts, cluster, until="1h", health=None, policy="kube-default", faults=(), **options):
     run = k8slab.Simulation(
         cluster, parts, autoscalers=[Descheduler(**options)], health=health, policy=policy, faults=faults
     ).run(until)
@@ -169,15 +169,15 @@ def simulated(parts, cluster, until="1h", health=None, policy="kube-default", fa
 def test_bin_packing_scheduler_undoes_remove_duplicates():
     cluster = k8slab.Cluster.of(["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]])
     web = Deployment("web", {"cpu": "1", "memory": "1Gi"}, replicas=4)
-    fights = simulated(web, cluster, policy="most-allocated", strategies=["RemoveDuplicates"])
+    fights = simulate(web, cluster, policy="most-allocated", strategies=["RemoveDuplicates"])
     assert fights.metrics["pods_descheduled"][0] >= 10  # repeats every five minutes
     assert fights.metrics["pods_moved_back"][0] == pytest.approx(fights.metrics["pods_descheduled"][0], abs=2)
     back = fights.frames.descheduled
     assert (back["node"] == "a").all()
     vital = Deployment("web", {"cpu": "1", "memory": "1Gi"}, replicas=4, priority=2_000_000_000)
-    kept = simulated(vital, cluster, policy="most-allocated", strategies=["RemoveDuplicates"])
+    kept = simulate(vital, cluster, policy="most-allocated", strategies=["RemoveDuplicates"])
     assert "pods_descheduled" not in kept.metrics
-    agrees = simulated(web, cluster, policy="least-allocated", strategies=["RemoveDuplicates"])
+    agrees = simulate(web, cluster, policy="least-allocated", strategies=["RemoveDuplicates"])
     assert "pods_descheduled" not in agrees.metrics
 
 
@@ -187,11 +187,11 @@ def test_low_utilization_moves_pods_to_empty_nodes_once():
         ["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]], bound=bound, bound_node=[0] * 6
     )
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"})
-    run = simulated(app, cluster, policy="least-allocated", evict_bare_pods=True)
+    run = simulate(app, cluster, policy="least-allocated", evict_bare_pods=True)
     assert run.metrics["pods_descheduled"][0] == 2
     assert run.metrics["pods_moved_back"][0] == 0
-    assert simulated(app, cluster, policy="least-allocated").metrics.get("pods_descheduled") is None
-    limited = simulated(app, cluster, policy="least-allocated", evict_bare_pods=True, max_total=1, until="6m")
+    assert simulate(app, cluster, policy="least-allocated").metrics.get("pods_descheduled") is None
+    limited = simulate(app, cluster, policy="least-allocated", evict_bare_pods=True, max_total=1, until="6m")
     assert limited.metrics["pods_descheduled"][0] == 1
 
 
@@ -207,7 +207,7 @@ def test_pods_violating_spread_move_to_other_zone():
         labels={ZONE: Codes.of(["x", "y"])},
     )  # fmt: skip
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"})
-    run = simulated(
+    run = simulate(
         app, cluster, strategies=["RemovePodsViolatingTopologySpreadConstraint"], evict_bare_pods=True
     )
     assert run.frames.descheduled["target"].tolist() == ["b", "b"]
@@ -225,11 +225,11 @@ def test_pod_violating_spread_stays_if_only_own_zone_has_capacity():
         labels={ZONE: Codes.of(["x", "x", "y"])},
     )  # fmt: skip
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"})
-    run = simulated(app, cluster, strategies=["RemovePodsViolatingTopologySpreadConstraint"], evict_bare_pods=True)
+    run = simulate(app, cluster, strategies=["RemovePodsViolatingTopologySpreadConstraint"], evict_bare_pods=True)
     assert "pods_descheduled" not in run.metrics
 
 
-def of_three_zones(pods, spec, **columns):
+def count_spread_evictions(pods, spec, **columns):
     """Place these pod counts on nodes x, y and z, one per zone, and return the number of evictions."""
     web = PodSpec(spread=(SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),)),), **spec)
     count = sum(pods)
@@ -244,19 +244,19 @@ def of_three_zones(pods, spec, **columns):
     )  # fmt: skip
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"}, replicas=0)
     by_zone = ["RemovePodsViolatingTopologySpreadConstraint"]
-    run = simulated(app, cluster, "6m", strategies=by_zone, evict_bare_pods=True)
+    run = simulate(app, cluster, "6m", strategies=by_zone, evict_bare_pods=True)
     return len(run.frames.descheduling)
 
 
 def test_spread_ignores_zones_excluded_by_node_selector():
     """Otherwise z, which no pod may use, would be the only zone below the mean."""
-    assert of_three_zones([5, 3, 0], {"node_selector": (("pool", "web"),)}) == 1
+    assert count_spread_evictions([5, 3, 0], {"node_selector": (("pool", "web"),)}) == 1
 
 
 def test_spread_counts_cordoned_zone_as_scheduler_does():
     """The scheduler would reject y, which has 3 more pods than z, so an evicted pod would stay pending."""
     cordoned = np.array([0, 0, NODE_STATES.index(NodeState.CORDONED)], dtype=np.int8)
-    assert of_three_zones([5, 3, 0], {}, states=cordoned) == 0
+    assert count_spread_evictions([5, 3, 0], {}, states=cordoned) == 0
 
 
 @pytest.mark.parametrize(
@@ -280,7 +280,7 @@ def test_spread_prefers_evicting_pods_without_node_affinity(spec, goes):
     )  # fmt: skip
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"}, replicas=0)
     by_zone = ["RemovePodsViolatingTopologySpreadConstraint"]
-    run = simulated(app, cluster, "6m", strategies=by_zone, evict_bare_pods=True)
+    run = simulate(app, cluster, "6m", strategies=by_zone, evict_bare_pods=True)
     assert run.frames.descheduling["pod"].tolist() == [goes]
 
 
@@ -289,7 +289,7 @@ def test_duplicates_stay_on_their_only_feasible_node():
         ["a", "b", "c"], [[8000] * 3, [2**34] * 3, [20] * 3], labels={"pool": Codes.of(["gpu", "web", "web"])}
     )
     web = Deployment("web", {"cpu": "1", "memory": "1Gi"}, replicas=4, spec={"nodeSelector": {"pool": "gpu"}})
-    assert "pods_descheduled" not in simulated(web, cluster, strategies=["RemoveDuplicates"]).metrics
+    assert "pods_descheduled" not in simulate(web, cluster, strategies=["RemoveDuplicates"]).metrics
 
 
 def test_best_effort_pod_is_evicted_first():
@@ -300,14 +300,14 @@ def test_best_effort_pod_is_evicted_first():
         ["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]], bound=bound, bound_node=[0] * 3
     )
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"})
-    run = simulated(app, cluster, evict_bare_pods=True, max_total=1, until="6m")
+    run = simulate(app, cluster, evict_bare_pods=True, max_total=1, until="6m")
     assert run.frames.descheduling["pod"].tolist() == ["nothing"]
 
 
-CPU_ALONE = {"thresholds": {"cpu": 20}, "targets": {"cpu": 50}}
+CPU_ONLY = {"thresholds": {"cpu": 20}, "targets": {"cpu": 50}}
 
 
-def alike(nodes, **columns):
+def uniform_cluster(nodes, **columns):
     names = [f"n{k}" for k in range(nodes)]
     return k8slab.Cluster.from_frame({"node": names, "cpu": [10] * nodes, "memory": ["10Gi"] * nodes, **columns})
 
@@ -319,37 +319,37 @@ def prefers(pool):
 
 
 def test_untolerated_node_is_not_a_destination():
-    cluster = alike(3, taints=["", "", "dedicated=gpu:NoSchedule"])
-    run = simulated(Deployment("web", {"cpu": 1}, replicas=14), cluster, **CPU_ALONE)
+    cluster = uniform_cluster(3, taints=["", "", "dedicated=gpu:NoSchedule"])
+    run = simulate(Deployment("web", {"cpu": 1}, replicas=14), cluster, **CPU_ONLY)
     assert "pods_descheduled" not in run.metrics
 
 
 def test_node_without_free_memory_is_not_a_destination():
-    cluster = alike(2, **{"label:pool": ["x", "y"]})
+    cluster = uniform_cluster(2, **{"label:pool": ["x", "y"]})
     big = Deployment("big", {"cpu": "500m", "memory": "10Gi"}, spec={"nodeSelector": {"pool": "y"}})
     web = Deployment("web", {"cpu": 1, "memory": "1Gi"}, replicas=9)
-    assert "pods_descheduled" not in simulated([big, web], cluster, **CPU_ALONE).metrics
+    assert "pods_descheduled" not in simulate([big, web], cluster, **CPU_ONLY).metrics
 
 
 def test_next_pod_is_tried_if_budget_blocks_eviction():
-    cluster = alike(2, **{"label:pool": ["x", "y"]})
+    cluster = uniform_cluster(2, **{"label:pool": ["x", "y"]})
     db = Deployment("db", {"cpu": 1}, replicas=4, spec={"nodeSelector": {"pool": "x"}})
     web = Deployment("web", {"cpu": 1}, replicas=4, spec=prefers("x"))
     held = Health(budgets=[DisruptionBudget(name="db", workload="db", min_available="100%")])
-    run = simulated([db, web], cluster, "6m", held, **CPU_ALONE)
+    run = simulate([db, web], cluster, "6m", held, **CPU_ONLY)
     # One web pod starts on y, because a Deployment's pods are spread.
     assert run.frames.descheduling["pod"].tolist() == ["web-0", "web-1"]
 
 
 def test_no_pod_is_evicted_from_failed_node():
-    cluster = alike(4, **{"label:pool": ["x", "y", "y", "y"]})
+    cluster = uniform_cluster(4, **{"label:pool": ["x", "y", "y", "y"]})
     web = Deployment("web", {"cpu": 1}, replicas=8, spec=prefers("x"))
     dies = [ListedFailures(events=[{"node": "n0", "at": "200s", "duration": "2h"}])]
-    assert "pods_descheduled" not in simulated(web, cluster, "6m", faults=dies, **CPU_ALONE).metrics
+    assert "pods_descheduled" not in simulate(web, cluster, "6m", faults=dies, **CPU_ONLY).metrics
 
 
 def test_spread_ignores_terminating_pods():
-    cluster = alike(4, **{f"label:{ZONE}": ["x", "x", "y", "y"]})
+    cluster = uniform_cluster(4, **{f"label:{ZONE}": ["x", "x", "y", "y"]})
     rule = {
         "maxSkew": 1, "topologyKey": ZONE, "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": {"matchLabels": {"app": "web"}},
@@ -358,7 +358,7 @@ def test_spread_ignores_terminating_pods():
     dies = [ListedFailures(events=[{"node": "n0", "at": "1m", "duration": "2h"}])]
     by_zone = ["RemovePodsViolatingTopologySpreadConstraint"]
     # The first round runs after the failed node's pods have been replaced.
-    run = simulated(web, cluster, faults=dies, strategies=by_zone, period="10m")
+    run = simulate(web, cluster, faults=dies, strategies=by_zone, period="10m")
     assert "pods_descheduled" not in run.metrics
 
 
@@ -375,7 +375,7 @@ def test_burstable_pods_are_evicted_before_guaranteed():
         for qos in ("Guaranteed", "Burstable")
     ]  # fmt: skip
     cluster = k8slab.Cluster.from_kubernetes({"kind": "List", "items": [*nodes, *pods]})
-    run = simulated(Deployment("web", {}, replicas=0), cluster, "6m", evict_bare_pods=True, **CPU_ALONE)
+    run = simulate(Deployment("web", {}, replicas=0), cluster, "6m", evict_bare_pods=True, **CPU_ONLY)
     assert run.frames.descheduling["pod"].tolist() == ["default/burstable"]
 
 
@@ -383,7 +383,7 @@ def test_descheduler_respects_disruption_budgets():
     cluster = k8slab.Cluster.of(["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]])
     web = Deployment("web", {"cpu": "1", "memory": "1Gi"}, replicas=4)
     held = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=0)])
-    run = simulated(web, cluster, policy="most-allocated", strategies=["RemoveDuplicates"], health=held)
+    run = simulate(web, cluster, policy="most-allocated", strategies=["RemoveDuplicates"], health=held)
     assert "pods_descheduled" not in run.metrics
 
 

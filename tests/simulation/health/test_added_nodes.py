@@ -43,7 +43,7 @@ def simulation(faults, replicas=14, health=None, seed=0, **options):
     )
 
 
-ALL = [
+ALL_FAULTS = [
     NodeFailures(mtbf="2h", repair="20m"), FlappingHeartbeats(mtbf="6h"), LostHeartbeats(probability=0.01),
     LateHeartbeats(probability=0.01), SlowNodes(mtbf="6h"),
     CorrelatedFailures(mtbf="12h", label="node-group", probability=0.5),
@@ -52,17 +52,17 @@ ALL = [
 
 @pytest.mark.long
 def test_added_nodes_fail_at_same_rate_and_are_detected():
-    run = simulation(ALL, seed=3).run("12h")
+    run = simulation(ALL_FAULTS, seed=3).run("12h")
     run._world.state.check()
-    faults, lived = run.frames.faults, run.frames.node_intervals.set_index("node")
+    faults, intervals = run.frames.faults, run.frames.node_intervals.set_index("node")
     by_node = faults[faults["fault"] == "node"].groupby("node").size()
     assert (by_node.drop("web-0", errors="ignore") > 0).sum() >= 4
     # About five nodes for 12 h, each down once per 140 minutes.
-    hours = (lived["ended_s"] - lived["joined_s"]).sum() / 3600
+    hours = (intervals["ended_s"] - intervals["joined_s"]).sum() / 3600
     assert 0.5 < by_node.sum() / (hours / (2 + 1 / 3)) < 1.6
     for row in faults.itertuples():
-        spell = lived.loc[row.node]
-        assert spell["joined_s"] * S <= row.start_ns < row.end_ns <= spell["ended_s"] * S + 1, row
+        interval = intervals.loc[row.node]
+        assert interval["joined_s"] * S <= row.start_ns < row.end_ns <= interval["ended_s"] * S + 1, row
     found = run.frames.detections
     long = found[found["up_s"] - found["down_s"] > 61]
     assert set(long["node"]) - {"web-0"}
@@ -70,27 +70,29 @@ def test_added_nodes_fail_at_same_rate_and_are_detected():
     assert long["delay_s"].between(0, 60).all(), long
     # The conditions set during the run match the suspicions computed afterward.
     health = run.frames.health
-    told = health[health["condition"] == "Unknown"].groupby("node").size()
-    said = run._world.parts["lives"].heartbeats.suspicions(Health().detector)
-    names = [run._world.state.node_name(row) for row in said.node_rows.tolist()]
-    alive = [n for n, at in zip(names, said.start_ns.tolist(), strict=True) if at < lived.loc[n, "ended_s"] * S]
-    assert told.to_dict() == {name: alive.count(name) for name in set(alive)}
-    assert (run.frames.healing["node"].isin(set(lived.index) - {"web-0"})).any()
+    unknown_counts = health[health["condition"] == "Unknown"].groupby("node").size()
+    suspicions = run._world.parts["lives"].heartbeats.suspicions(Health().detector)
+    names = [run._world.state.node_name(row) for row in suspicions.node_rows.tolist()]
+    alive = [
+        n for n, at in zip(names, suspicions.start_ns.tolist(), strict=True) if at < intervals.loc[n, "ended_s"] * S
+    ]
+    assert unknown_counts.to_dict() == {name: alive.count(name) for name in set(alive)}
+    assert (run.frames.healing["node"].isin(set(intervals.index) - {"web-0"})).any()
 
 
 def test_the_same_seed_gives_the_same_bytes(tmp_path):
-    files = [simulation(ALL, seed=3).run("3h").save(tmp_path / name) for name in ("one", "two")]
+    files = [simulation(ALL_FAULTS, seed=3).run("3h").save(tmp_path / name) for name in ("one", "two")]
     for name, path in files[0].items():
         assert path.read_bytes() == files[1][name].read_bytes(), name
 
 
 @pytest.mark.long
 def test_faults_of_initial_nodes_do_not_depend_on_added_nodes():
-    def of_the_first(replicas):
-        faults = simulation(ALL[:-1], replicas, seed=5, scale_down=False).run("6h").frames.faults
+    def first_node_faults(replicas):
+        faults = simulation(ALL_FAULTS[:-1], replicas, seed=5, scale_down=False).run("6h").frames.faults
         return faults[faults["node"] == "web-0"].reset_index(drop=True)
 
-    few, many = of_the_first(3), of_the_first(30)
+    few, many = first_node_faults(3), first_node_faults(30)
     assert len(few)
     assert few.equals(many)
 
@@ -126,18 +128,18 @@ def test_removed_node_has_no_further_faults():
         cluster_of([GROUP]), jobs, autoscalers=[ClusterAutoscaler(groups=[GROUP])],
         faults=[NodeFailures(mtbf="1h", repair="5m")], seed=1,
     ).run("12h")  # fmt: skip
-    lived, faults = run.frames.node_intervals.set_index("node"), run.frames.faults
-    assert (lived["end"] == "removed").sum() == 4
+    intervals, faults = run.frames.node_intervals.set_index("node"), run.frames.faults
+    assert (intervals["end"] == "removed").sum() == 4
     assert len(faults) == run.metrics["faults_told"][0] < run._world.sink.count("faults")
     assert len(run.frames.detections) == (faults["fault"] == "node").sum()
     for row in faults.itertuples():
-        assert row.end_ns <= lived.loc[row.node, "ended_s"] * S + 1
+        assert row.end_ns <= intervals.loc[row.node, "ended_s"] * S + 1
 
 
 # -- draws ----------------------------------------------------------------------------
 
 
-def beginning(fault, racks=("a", "a", "b"), seed=1):
+def initial_faults(fault, racks=("a", "a", "b"), seed=1):
     rows = [f"n-{row}" for row in range(len(racks))]
     targets = FaultTargets(Names(rows), {"rack": Codes.of(racks)})
     streams = Streams(seed)
@@ -145,7 +147,7 @@ def beginning(fault, racks=("a", "a", "b"), seed=1):
     return InitialFaults(targets, drawn, 100 * DAY, streams)
 
 
-def newcomer(name, row, rack="a", at=DAY, neighbours=()):
+def added_node(name, row, rack="a", at=DAY, neighbours=()):
     return AddedNode(row, name, {"rack": rack}, at, lambda label: list(neighbours))
 
 
@@ -153,56 +155,59 @@ def lists(times):
     return [column.tolist() for column in times]
 
 
-@pytest.mark.parametrize("fault", [*ALL[:5], CorrelatedFailures(mtbf="5d")], ids=lambda fault: fault.kind)
+@pytest.mark.parametrize("fault", [*ALL_FAULTS[:5], CorrelatedFailures(mtbf="5d")], ids=lambda fault: fault.kind)
 def test_draws_depend_only_on_seed_and_node_name(fault):
-    begun = beginning(fault)
-    one = make_fault_sampler(fault, begun)(newcomer("x", 3))
+    initial = initial_faults(fault)
+    one = make_fault_sampler(fault, initial)(added_node("x", 3))
     assert len(one.start_ns)
     assert (one.start_ns >= DAY).all()
     assert set(one.node_row.tolist()) == {3}
-    others = make_fault_sampler(fault, begun)
-    others(newcomer("y", 3, rack="b"))
-    again = others(newcomer("x", 4))
+    others = make_fault_sampler(fault, initial)
+    others(added_node("y", 3, rack="b"))
+    again = others(added_node("x", 4))
     assert lists(one._replace(node_row=one.node_row + 1)) == lists(again)
-    other_name, other_seed = make_fault_sampler(fault, begun), make_fault_sampler(fault, beginning(fault, seed=2))
-    assert lists(other_name(newcomer("z", 3)))[0] != lists(one)[0] != lists(other_seed(newcomer("x", 3)))[0]
+    other_name, other_seed = (
+        make_fault_sampler(fault, initial),
+        make_fault_sampler(fault, initial_faults(fault, seed=2)),
+    )
+    assert lists(other_name(added_node("z", 3)))[0] != lists(one)[0] != lists(other_seed(added_node("x", 3)))[0]
 
 
 def test_named_node_faults_and_pod_faults_skip_added_nodes():
     named = NodeFailures(mtbf="1h", nodes=["n-0"])
     crash = k8slab.simulation.PodCrashes(mtbf="1h")
     for fault in (named, crash):
-        assert not len(make_fault_sampler(fault, beginning(fault))(newcomer("x", 3)).start_ns)
+        assert not len(make_fault_sampler(fault, initial_faults(fault))(added_node("x", 3)).start_ns)
 
 
 def test_nodes_of_new_rack_share_its_outages():
     fault = RackFailures(mtbf="5d", repair="1h")
-    draw = make_fault_sampler(fault, beginning(fault))
-    known = draw(newcomer("x", 3, rack="a"))
-    mine = beginning(fault).drawn
+    draw = make_fault_sampler(fault, initial_faults(fault))
+    known = draw(added_node("x", 3, rack="a"))
+    mine = initial_faults(fault).drawn
     expected = mine.take((mine.node_row == 0) & (mine.end_ns > DAY))
     assert known.end_ns.tolist() == expected.end_ns.tolist()
-    first, late = draw(newcomer("y", 4, rack="c")), draw(newcomer("z", 5, rack="c", at=50 * DAY))
+    first, late = draw(added_node("y", 4, rack="c")), draw(added_node("z", 5, rack="c", at=50 * DAY))
     assert len(first.start_ns) > 5
     assert first.start_ns.tolist() != known.start_ns.tolist()
     assert late.end_ns.tolist() == [end for end in first.end_ns.tolist() if end > 50 * DAY]
     only = RackFailures(mtbf="5d", values=["b"])
-    assert not len(make_fault_sampler(only, beginning(only))(newcomer("x", 3)).start_ns)
+    assert not len(make_fault_sampler(only, initial_faults(only))(added_node("x", 3)).start_ns)
 
 
 def test_correlated_failures_spread_to_and_from_added_nodes():
     fault = CorrelatedFailures(mtbf="5d", probability=1.0, lag="30s")
-    begun = beginning(fault)
-    draw = make_fault_sampler(fault, begun)
-    found = draw(newcomer("x", 3, neighbours=[(0, "n-0"), (1, "n-1")]))
+    initial = initial_faults(fault)
+    draw = make_fault_sampler(fault, initial)
+    found = draw(added_node("x", 3, neighbours=[(0, "n-0"), (1, "n-1")]))
     own, taken = found.take(found.node_row == 3), found.take(found.node_row != 3)
-    at, struck = fault.strikes(begun.targets, 100 * DAY, begun.streams.generator(f"faults/{fault.name}"))
+    at, struck = fault.strikes(initial.targets, 100 * DAY, initial.streams.generator(f"faults/{fault.name}"))
     followed = at[(struck < 2) & (at >= DAY)]
     strikes = [s for s in own.start_ns.tolist() if not _soon_after(s, followed)]
     assert len(own.start_ns) == len(strikes) + len(followed)
     assert np.bincount(taken.node_row).tolist() == [len(strikes)] * 2
     # A node that joins later follows the failures of all three nodes.
-    later = draw(newcomer("y", 4, at=50 * DAY))
+    later = draw(added_node("y", 4, at=50 * DAY))
     before = [s for s in [*strikes, *followed.tolist()] if s >= 50 * DAY]
     assert sum(_soon_after(s, np.array(before)) for s in later.start_ns.tolist()) == len(before)
 

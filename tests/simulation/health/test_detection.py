@@ -24,14 +24,14 @@ from tests.support.detection_runs import small_run
 spans = st.lists(st.tuples(st.integers(0, 2), st.integers(0, 30), st.integers(1, 9)), max_size=10)
 
 
-def apart(given_spans):
+def disjoint_intervals(given_spans):
     node, start, length = (np.array([row[c] for row in given_spans], dtype=np.int64) for c in range(3))
     return merge_intervals(node, start * SECOND_NS, (start + length) * SECOND_NS)
 
 
 @given(spans, spans)
 def test_scores_equal_those_counted_second_by_second(down_spans, suspected_spans):
-    down, suspected = apart(down_spans), Suspicions(*apart(suspected_spans))
+    down, suspected = disjoint_intervals(down_spans), Suspicions(*disjoint_intervals(suspected_spans))
     found = match_suspicions(*down, suspected)
     scores = found.scores()
 
@@ -54,7 +54,7 @@ def test_scores_equal_those_counted_second_by_second(down_spans, suspected_spans
 
 
 def test_precision_and_recall_are_nan_without_events():
-    scores = match_suspicions(*apart([]), Suspicions(*apart([]))).scores()
+    scores = match_suspicions(*disjoint_intervals([]), Suspicions(*disjoint_intervals([]))).scores()
     assert np.isnan(scores["precision"])
     assert np.isnan(scores["recall"])
     assert scores["wrong_s"] == 0

@@ -111,11 +111,11 @@ def test_correlated_failure_spreads_only_within_rack():
     fault = CorrelatedFailures(mtbf="100d", probability=0.5, lag="20s")
     found = combine_faults([fault.draw(targets(600, racks=20), WEEK, rng())])
     firsts = found.start_ns[np.append(True, np.diff(found.start_ns) > 600 * SECOND_NS)]
-    spells = np.searchsorted(firsts, found.start_ns, side="right")
+    bursts = np.searchsorted(firsts, found.start_ns, side="right")
     assert len(firsts) == pytest.approx(600 / 100 * 7, rel=0.4)
     sizes = []
-    for spell in range(1, len(firsts) + 1):
-        racks = found.node_row[spells == spell] % 20
+    for burst in range(1, len(firsts) + 1):
+        racks = found.node_row[bursts == burst] % 20
         sizes.append(len(racks))
         assert (racks == racks[0]).all()
     # The first node, and half of the other 29 in its rack.
@@ -253,10 +253,10 @@ def test_search_near_faults_matches_exhaustive_search(beats, detector):
 @given(schedules())
 def test_heartbeat_arrivals_match_loop_reference(beats):
     for row in range(3):
-        assert beats.arrivals(row).tolist() == _looped(beats, row)
+        assert beats.arrivals(row).tolist() == reference_arrivals(beats, row)
 
 
-def _looped(beats: Heartbeats, row: int) -> list[int]:
+def reference_arrivals(beats: Heartbeats, row: int) -> list[int]:
     """Return the heartbeat arrivals of one node by simulating its kubelet in a loop."""
     faults = [f for f in zip(*(c.tolist() for c in beats.faults), strict=True) if f[2] == row]
 

@@ -52,7 +52,7 @@ def cluster(nodes: int = 6, zones: int = 3, cores: int = 8) -> Cluster:
     return Cluster.of(Names(prefix="node-", count=nodes), room, labels={ZONE: zone})
 
 
-def lived(parts, faults=(), health=None, hours: float = 1, nodes=None, seed: int = 0, each=None) -> World:
+def simulate(parts, faults=(), health=None, hours: float = 1, nodes=None, seed: int = 0, each=None) -> World:
     world = new_world(nodes or cluster(), parts, as_policy("least-allocated"), seed, int(hours * HOUR))
     build_health(world, faults, health)
     world.calendar.run_until(world.until_ns, None if each is None else lambda at: each(world, at))
@@ -74,7 +74,7 @@ def down(node: str, at: str, duration: str, **more) -> ListedFailures:
 
 
 WEB = Deployment("web", SMALL, replicas=12, startup="20s")
-BRIEFLY = Codes.of([(Toleration("maint", "Exists", "", "NoExecute", 60),)])
+BRIEF_TOLERATION = Codes.of([(Toleration("maint", "Exists", "", "NoExecute", 60),)])
 AGENT = DaemonSet("agent", {"cpu": "100m", "memory": "64Mi"})
 
 
@@ -82,7 +82,7 @@ AGENT = DaemonSet("agent", {"cpu": "100m", "memory": "64Mi"})
 
 
 def test_failed_node_is_marked_tainted_and_evicted_on_schedule():
-    world = lived([WEB, AGENT], [down("node-2", "10m", "20m")])
+    world = simulate([WEB, AGENT], [down("node-2", "10m", "20m")])
     (unknown,), (ready,) = (seconds(rows(world, "health", "time_ns", condition=c)) for c in ("Unknown", "Ready"))
     assert 600 + 45 <= unknown <= 600 + 60
     assert unknown % 5 == 0
@@ -106,18 +106,18 @@ def test_failed_node_is_marked_tainted_and_evicted_on_schedule():
 
 def test_cordoning_failed_node_emits_no_taint_removed_event():
     faults = [down("node-2", "10m", "20m"), replace(down("node-3", "15m", "5m"), name="other")]
-    world = lived([WEB], faults, Health(drains=[Drain(node="node-2", at="13m")]))
+    world = simulate([WEB], faults, Health(drains=[Drain(node="node-2", at="13m")]))
     assert seconds(rows(world, "events", "time_ns", event="TaintRemoved", node_row=2)) == [1800]
 
 
 def test_pods_of_a_lost_node_are_not_ready_until_it_returns():
     seen = {}
 
-    def look(world, at):
+    def record(world, at):
         pods = world.state.pods_on(2)
         seen[at // SECOND_NS] = int((world.state.pod_ready_ns[pods] <= at).sum()), len(pods)
 
-    lived([WEB], [down("node-2", "10m", "3m")], each=look)
+    simulate([WEB], [down("node-2", "10m", "3m")], each=record)
     times = sorted(seen)
     unknown = next(t for t in times if t > 600 and seen[t] == (0, 2))
     assert 645 <= unknown <= 660
@@ -127,7 +127,7 @@ def test_pods_of_a_lost_node_are_not_ready_until_it_returns():
 
 
 def test_false_alarm_restores_readiness_and_evicts_nothing():
-    world = lived([WEB], [down("node-2", "10m", "2m", effect="silent")])
+    world = simulate([WEB], [down("node-2", "10m", "2m", effect="silent")])
     assert [condition for _, condition in rows(world, "health", "time_ns", "condition")] == ["Unknown", "Ready"]
     assert [truth for (truth,) in rows(world, "health", "truth")] == ["up", "up"]
     assert rows(world, "healing", "action") == []
@@ -139,7 +139,7 @@ def test_false_alarm_restores_readiness_and_evicts_nothing():
 
 
 def test_short_outage_is_undetected_but_restarts_containers():
-    world = lived([WEB], [down("node-2", "10m", "20s")])
+    world = simulate([WEB], [down("node-2", "10m", "20s")])
     assert rows(world, "health", "condition") == []
     pods = world.state.pods_on(2)
     assert (world.state.pod_restarts[pods] == 1).all()
@@ -148,7 +148,7 @@ def test_short_outage_is_undetected_but_restarts_containers():
 
 def test_no_pod_finishes_on_failed_node():
     job = Job("batch", SMALL, completions=6, parallelism=6, durations="15m")
-    world = lived([job], [down("node-1", "10m", "30m")], Health(detector=FixedTimeout(10 * HOUR)))
+    world = simulate([job], [down("node-1", "10m", "30m")], Health(detector=FixedTimeout(10 * HOUR)))
     ends = [t // SECOND_NS for t in world.state.journal.to_frame().query("verb == 'FINISHED'").time_ns]
     assert ends[:5] == [900] * 5
     # The pod restarts at 40 minutes and runs for 15.
@@ -158,18 +158,18 @@ def test_no_pod_finishes_on_failed_node():
 def test_no_pod_becomes_ready_on_failed_node():
     db, job = StatefulSet("db", SMALL, replicas=4, startup="8s"), Job("batch", SMALL, at="20s", durations="2h")
     faults = [down("node-0", "10s", "30s")]
-    state = lived([db, job], faults, nodes=cluster(1), hours=0.01).state
+    state = simulate([db, job], faults, nodes=cluster(1), hours=0.01).state
     # Each StatefulSet pod waits for its predecessor. The Job's pod is bound before the failure is detected.
     assert [state.pod_name(row) for row in state.pods_on(0)] == ["db-0", "db-1", "batch-0"]
     assert state.pod_ready_ns.tolist() == [8 * SECOND_NS, NEVER, NEVER]
-    again = lived([db, job], faults, nodes=cluster(1)).state
+    again = simulate([db, job], faults, nodes=cluster(1)).state
     assert again.pod_ready_ns.tolist() == [at * SECOND_NS for at in (48, 48, 40, 56, 64)]
 
 
 def test_no_probe_runs_on_failed_node():
     one = Deployment("one", SMALL, replicas=1)
-    health = Health(probes={"one": Probes(liveness=LIVE, readiness=SERVES)})
-    world = lived([one], [PodHangs(mtbf="61s", shape=0), down("node-0", "65s", "1h")], health, 0.1, cluster(1))
+    health = Health(probes={"one": Probes(liveness=LIVENESS, readiness=READINESS)})
+    world = simulate([one], [PodHangs(mtbf="61s", shape=0), down("node-0", "65s", "1h")], health, 0.1, cluster(1))
     assert rows(world, "healing", "action", reason="liveness probe failed") == []
     assert rows(world, "health", "condition", detector="readiness") == []
 
@@ -177,7 +177,7 @@ def test_no_probe_runs_on_failed_node():
 def test_toleration_seconds_delay_eviction():
     patient = Deployment("patient", SMALL, replicas=6, tolerations=(f"{UNREACHABLE}:NoExecute@30",))
     for_ever = Deployment("forever", SMALL, replicas=6, tolerations=("*:NoExecute",))
-    world = lived([patient, for_ever], [down("node-0", "10m", "1h")])
+    world = simulate([patient, for_ever], [down("node-0", "10m", "1h")])
     (unknown,) = seconds(rows(world, "health", "time_ns", condition="Unknown"))
     evicted = rows(world, "healing", "time_ns", "pod_row", action="evict")
     assert {t / SECOND_NS - unknown for t, _ in evicted} == {30}
@@ -193,7 +193,7 @@ def zone_event(zone: str, **more):
 
 def test_nodes_are_tainted_at_zone_eviction_rate():
     events = [{"node": f"node-{row}", "at": "10m", "duration": "2h"} for row in (0, 3, 6)]
-    world = lived([WEB], [ListedFailures(events=events)], nodes=cluster(60, cores=4))
+    world = simulate([WEB], [ListedFailures(events=events)], nodes=cluster(60, cores=4))
     added = seconds(rows(world, "events", "time_ns", event="TaintAdded"))
     # Three of twenty nodes failed, so the zone is normal and taints one node every 10 s.
     assert np.diff(added).tolist() == [10, 10]
@@ -202,7 +202,7 @@ def test_nodes_are_tainted_at_zone_eviction_rate():
 @pytest.mark.parametrize(("nodes", "share", "gap"), [(30, 6, None), (300, 60, 100)])
 def test_partial_disruption_slows_or_stops_tainting(nodes, share, gap):
     events = [{"node": f"node-{row}", "at": "10m", "duration": "3h"} for row in range(0, 3 * share, 3)]
-    world = lived([WEB], [ListedFailures(events=events)], nodes=cluster(nodes, cores=4))
+    world = simulate([WEB], [ListedFailures(events=events)], nodes=cluster(nodes, cores=4))
     added = seconds(rows(world, "events", "time_ns", event="TaintAdded"))
     (state, *_) = [detail for (detail,) in rows(world, "events", "detail", event="ZoneState") if "Partial" in detail]
     assert state == f":zone-0: PartialDisruption, {0 if gap is None else 0.01:g} nodes/s"
@@ -214,7 +214,7 @@ def test_partial_disruption_slows_or_stops_tainting(nodes, share, gap):
 
 
 def test_fully_disrupted_zone_is_tainted_at_normal_rate():
-    world = lived([WEB], [ListedFailures(events=[zone_event("zone-1")])])
+    world = simulate([WEB], [ListedFailures(events=[zone_event("zone-1")])])
     added = seconds(rows(world, "events", "time_ns", event="TaintAdded"))
     assert np.diff(added).tolist() == [10]
     assert rows(world, "events", "detail", event="ZoneState")[0] == (":zone-1: FullDisruption, 0.1 nodes/s",)
@@ -222,7 +222,7 @@ def test_fully_disrupted_zone_is_tainted_at_normal_rate():
 
 def test_no_pod_is_evicted_if_all_zones_are_silent():
     all_zones = ListedFailures(events=[zone_event(f"zone-{z}", effect="silent", duration="30m") for z in range(3)])
-    world = lived([WEB], [all_zones], hours=2)
+    world = simulate([WEB], [all_zones], hours=2)
     assert rows(world, "healing", "action") == []
     final = world.state.node_columns()
     assert (final.state == 0).all()
@@ -231,7 +231,7 @@ def test_no_pod_is_evicted_if_all_zones_are_silent():
 
 
 def test_custom_detector_replaces_lease_monitor():
-    world = lived([WEB], [down("node-2", "10m", "20m")], Health(detector=FixedTimeout(12 * SECOND_NS)))
+    world = simulate([WEB], [down("node-2", "10m", "20m")], Health(detector=FixedTimeout(12 * SECOND_NS)))
     (unknown,) = seconds(rows(world, "health", "time_ns", condition="Unknown"))
     assert 602 <= unknown <= 612
     assert rows(world, "health", "detector")[0] == ("FixedTimeout",)
@@ -243,7 +243,7 @@ def test_custom_detector_replaces_lease_monitor():
 def test_drain_retries_until_budget_allows_eviction():
     budget = DisruptionBudget(name="web", workload="web", max_unavailable=1)
     health = Health(budgets=[budget], drains=[Drain(node="node-2", at="10m", uncordon="20m")], pod_grace="30s")
-    world = lived([WEB, AGENT], (), health)
+    world = simulate([WEB, AGENT], (), health)
     evicted = seconds(rows(world, "healing", "time_ns", action="evict"))
     # The second eviction waits 20 s for the first replacement to become ready. Retries are 5 s apart.
     assert evicted == [600, 620]
@@ -258,7 +258,7 @@ def test_drain_retries_until_budget_allows_eviction():
 
 
 def test_drain_without_budget_evicts_all_pods_with_grace_period():
-    world = lived([WEB], (), Health(drains=[Drain(node="node-2", at="10m")], pod_grace="45s"))
+    world = simulate([WEB], (), Health(drains=[Drain(node="node-2", at="10m")], pod_grace="45s"))
     assert seconds(rows(world, "healing", "time_ns", action="evict")) == [600, 600]
     removed = world.state.journal.to_frame().query("verb == 'POD_REMOVED'").time_ns // SECOND_NS
     assert removed.tolist() == [645, 645]
@@ -268,7 +268,7 @@ def test_drain_without_budget_evicts_all_pods_with_grace_period():
 def test_label_budget_protects_only_matching_pods():
     own = Deployment("db", SMALL, replicas=6, labels={"app": "db"})
     budget = DisruptionBudget(name="db", labels={"app": "db"}, min_available="100%")
-    world = lived([own, WEB], (), Health(budgets=[budget], drains=[Drain(node="node-2", at="10m")]))
+    world = simulate([own, WEB], (), Health(budgets=[budget], drains=[Drain(node="node-2", at="10m")]))
     gone = {world.state.pod_name(row).split("-")[0] for (row,) in rows(world, "healing", "pod_row", action="evict")}
     assert gone == {"web"}
     kept = {world.state.pod_name(int(row)).split("-")[0] for row in world.state.pods_on(2)}
@@ -277,7 +277,7 @@ def test_label_budget_protects_only_matching_pods():
 
 def test_overlapping_budgets_reject_eviction_with_error():
     budgets = [DisruptionBudget(name=n, workload="web", max_unavailable=5) for n in ("one", "two")]
-    world = lived([WEB], (), Health(budgets=budgets, drains=[Drain(node="node-2", at="10m")]), hours=0.2)
+    world = simulate([WEB], (), Health(budgets=budgets, drains=[Drain(node="node-2", at="10m")]), hours=0.2)
     assert rows(world, "healing", "detail", action="refuse")[0] == (
         "500: budgets one, two all cover the pod; eviction supports only one",
     )
@@ -288,16 +288,16 @@ def test_overlapping_budgets_reject_eviction_with_error():
 
 def test_crash_backoff_doubles_and_resets_after_ten_minutes():
     one = Deployment("one", SMALL, replicas=1)
-    world = lived([one], [PodCrashes(mtbf="2s", shape=0)], hours=0.4)
+    world = simulate([one], [PodCrashes(mtbf="2s", shape=0)], hours=0.4)
     details = [detail for (detail,) in rows(world, "healing", "detail", action="restart")]
     assert details[:8] == ["", *(f"CrashLoopBackOff, {wait} s" for wait in (10, 20, 40, 80, 160, 300, 300))]
-    calm = lived([one], [PodCrashes(mtbf="11m", shape=0)], hours=2)
+    calm = simulate([one], [PodCrashes(mtbf="11m", shape=0)], hours=2)
     assert {detail for (detail,) in rows(calm, "healing", "detail", action="restart")} == {""}
 
 
 def test_job_replaces_failed_pods_up_to_backoff_limit():
     job = Job("batch", SMALL, completions=3, parallelism=1, durations="1h", backoff_limit=2)
-    world = lived([job], [PodCrashes(mtbf="1m", shape=0)])
+    world = simulate([job], [PodCrashes(mtbf="1m", shape=0)])
     ends = rows(world, "healing", "time_ns", "detail", action="end")
     # The next pod starts 10 s after the first failure, and 20 s after the second.
     assert [t // SECOND_NS for t, _ in ends] == [60, 130, 210]
@@ -309,12 +309,12 @@ def bound_s(world: World) -> list[int]:
 
 
 def test_job_backoff_grows_until_a_pod_succeeds():
-    world = lived([Job("batch", SMALL, durations="1h", backoff_limit=8)], [PodCrashes(mtbf="1s", shape=0)])
+    world = simulate([Job("batch", SMALL, durations="1h", backoff_limit=8)], [PodCrashes(mtbf="1s", shape=0)])
     assert np.diff(bound_s(world)).tolist() == [1 + pause for pause in (10, 20, 40, 80, 160, 320, 600, 600)]
     # The first and third pods are evicted, and the second succeeds between them.
     drains = [Drain(node="node-0", at=at, uncordon="5s") for at in ("20s", "100s")]
     job = Job("batch", SMALL, completions=2, durations="50s")
-    assert bound_s(lived([job], health=Health(drains=drains), nodes=cluster(1))) == [0, 30, 80, 110]
+    assert bound_s(simulate([job], health=Health(drains=drains), nodes=cluster(1))) == [0, 30, 80, 110]
 
 
 def test_evicted_pods_count_against_job_backoff_limit():
@@ -322,14 +322,14 @@ def test_evicted_pods_count_against_job_backoff_limit():
     health = Health(drains=[Drain(node="node-0", at="1m", uncordon="5s")])
     for limit, bound in ((0, [0]), (1, [0, 70])):
         job = Job("batch", SMALL, durations="80s", backoff_limit=limit)
-        world = lived([job], health=health, nodes=cluster(1))
+        world = simulate([job], health=health, nodes=cluster(1))
         assert bound_s(world) == bound
         assert (world.state.pod_phase == POD_PHASES.index(PodPhase.SUCCEEDED)).all()
 
 
 def test_job_pod_lost_with_its_node_is_replaced_without_delay():
     """The backoff counts from the node failure, which is 5 minutes before the eviction."""
-    world = lived([Job("batch", SMALL, durations="1h")], [down("node-0", "1m", "1h")], nodes=cluster(2))
+    world = simulate([Job("batch", SMALL, durations="1h")], [down("node-0", "1m", "1h")], nodes=cluster(2))
     (evicted,) = seconds(rows(world, "healing", "time_ns", action="evict"))
     assert bound_s(world) == [0, evicted]
 
@@ -340,7 +340,7 @@ def test_pod_crashes_do_not_depend_on_other_workloads():
     others = Deployment("others", SMALL, replicas=3)
 
     def crashes(*parts):
-        world = lived(parts, [PodCrashes(mtbf="20m")])
+        world = simulate(parts, [PodCrashes(mtbf="20m")])
         struck = [(world.state.pod_name(row), at) for row, at in rows(world, "faults", "pod_row", "start_ns")]
         return [(name, at) for name, at in struck if name.startswith(("web-", "batch-"))]
 
@@ -351,7 +351,7 @@ def test_pod_crashes_do_not_depend_on_other_workloads():
 
 def test_only_pods_that_use_more_than_their_limit_are_killed():
     greedy = Deployment("greedy", SMALL, replicas=3, usage=Usage(memory=2.0))
-    world = lived([greedy, WEB], [OomKills(limit_factor=1.5, ramp="10m")], hours=0.4)
+    world = simulate([greedy, WEB], [OomKills(limit_factor=1.5, ramp="10m")], hours=0.4)
     killed = rows(world, "healing", "time_ns", "pod_row", reason="OOMKilled")
     assert {world.state.pod_name(row).split("-")[0] for _, row in killed} == {"greedy"}
     # Three quarters of the way to twice the request.
@@ -360,19 +360,19 @@ def test_only_pods_that_use_more_than_their_limit_are_killed():
 
 def test_move_after_evicts_repeatedly_crashing_pod():
     one = Deployment("one", SMALL, replicas=1)
-    world = lived([one], [PodCrashes(mtbf="30s", shape=0)], Health(move_after=2), hours=0.1)
+    world = simulate([one], [PodCrashes(mtbf="30s", shape=0)], Health(move_after=2), hours=0.1)
     actions = [action for (action,) in rows(world, "healing", "action")][:4]
     assert actions == ["restart", "restart", "evict", "restart"]
 
 
-LIVE = Probe(ProbeKind.LIVENESS, period_seconds=10, failure_threshold=3)
-SERVES = Probe(ProbeKind.READINESS, period_seconds=5, failure_threshold=2)
+LIVENESS = Probe(ProbeKind.LIVENESS, period_seconds=10, failure_threshold=3)
+READINESS = Probe(ProbeKind.READINESS, period_seconds=5, failure_threshold=2)
 
 
 def test_hung_pod_fails_readiness_then_liveness():
     one = Deployment("one", SMALL, replicas=1, startup="12s")
-    health = Health(probes={"one": Probes(liveness=LIVE, readiness=SERVES)})
-    world = lived([one], [PodHangs(mtbf="61s", shape=0)], health, hours=0.03)
+    health = Health(probes={"one": Probes(liveness=LIVENESS, readiness=READINESS)})
+    world = simulate([one], [PodHangs(mtbf="61s", shape=0)], health, hours=0.03)
     # The pod hangs at 61 s. Readiness fails at 70 s and liveness at 90 s.
     assert seconds(rows(world, "health", "time_ns", condition="NotReady")) == [70]
     assert rows(world, "healing", "time_ns", "reason") == [(90 * SECOND_NS, "liveness probe failed")]
@@ -380,11 +380,11 @@ def test_hung_pod_fails_readiness_then_liveness():
 
 def test_probe_results_on_silent_node_apply_when_heartbeats_resume():
     one = Deployment("one", SMALL, replicas=1)
-    health = Health(probes={"one": Probes(readiness=SERVES)})
+    health = Health(probes={"one": Probes(readiness=READINESS)})
     silent = down("node-0", "80s", "4m", effect="silent")
 
     def ready(hangs):
-        world = lived([one], [PodHangs(mtbf="150s", shape=0, duration=hangs), silent], health, nodes=cluster(1))
+        world = simulate([one], [PodHangs(mtbf="150s", shape=0, duration=hangs), silent], health, nodes=cluster(1))
         frame = availability_frame(world, None)
         return list(zip(frame["time_s"].round().tolist(), frame["ready"], strict=True))
 
@@ -396,43 +396,43 @@ def test_probe_results_on_silent_node_apply_when_heartbeats_resume():
 def test_pod_restarted_on_silent_node_is_ready_when_heartbeats_resume():
     one = Deployment("one", SMALL, replicas=1, startup="8s")
     silent = down("node-0", "80s", "4m", effect="silent")
-    world = lived([one], [PodCrashes(mtbf="150s", shape=0), silent], hours=0.1, nodes=cluster(1))
+    world = simulate([one], [PodCrashes(mtbf="150s", shape=0), silent], hours=0.1, nodes=cluster(1))
     frame = availability_frame(world, None)
     # The node is Unknown from 130 s to 325 s. The pod crashes at 150 s and at 300 s, then with a 10 s backoff.
     assert list(zip(frame["time_s"].round().tolist(), frame["ready"], strict=True)) == [(8, 1), (130, 0), (325, 1)]
 
 
 def test_a_slow_node_fails_probes_that_time_out():
-    health = Health(probes={"web": Probes(readiness=SERVES, latency_seconds=0.4, timeout_seconds=1)})
+    health = Health(probes={"web": Probes(readiness=READINESS, latency_seconds=0.4, timeout_seconds=1)})
     slow = down("node-2", "10m", "10m", effect="slow", amount=5)
-    world = lived([WEB], [slow], health, hours=0.5)
+    world = simulate([WEB], [slow], health, hours=0.5)
     changes = rows(world, "health", "time_ns", "condition", "node_row", detector="readiness")
     assert [(t // SECOND_NS, c, n) for t, c, n in changes] == [(605, "NotReady", 2)] * 2 + [(1200, "Ready", 2)] * 2
     # A node that is twice as slow responds in 0.8 s, within the timeout.
     fine = down("node-2", "10m", "10m", effect="slow", amount=2)
-    assert rows(lived([WEB], [fine], health, hours=0.5), "health", "condition") == []
+    assert rows(simulate([WEB], [fine], health, hours=0.5), "health", "condition") == []
 
 
 # -- random fault histories ------------------------------------------------------------------
 
 
-class Watch:
+class InvariantChecker:
     """Checks the invariants after every time step."""
 
     def __init__(self, budgets) -> None:
         self.budgets = budgets
-        self.told = 0
+        self.checked_rows = 0
 
     def __call__(self, world: World, at: int) -> None:
         state = world.state
         state.check()
         assert (state.requested <= state.allocatable).all()
         assert (state.pod_node[state.pod_alive & (state.pod_phase == 1)] >= 0).all()
-        if world.sink.count("healing") == self.told:
+        if world.sink.count("healing") == self.checked_rows:
             return
         columns = world.sink.columns("healing")
-        new = range(self.told, len(columns["action"]))
-        self.told = len(columns["action"])
+        new = range(self.checked_rows, len(columns["action"]))
+        self.checked_rows = len(columns["action"])
         # Only drains respect budgets, so check only the workloads whose pods a drain evicted.
         drained = [k for k in new if columns["action"][k] == "evict" and columns["reason"][k] == "maintenance"]
         touched = {int(state.pod_owner[columns["pod_row"][k]]) for k in drained}
@@ -475,43 +475,43 @@ PARTS = [
     Job("batch", SMALL, completions=20, parallelism=4, durations="10m"),
     AGENT,
 ]
-PROBED = {"web": Probes(None, LIVE, SERVES, latency_seconds=0.2)}
+PROBED = {"web": Probes(None, LIVENESS, READINESS, latency_seconds=0.2)}
 DETECTORS = [LeaseMonitor(), LeaseMonitor(40 * SECOND_NS), FixedTimeout(15 * SECOND_NS)]
 
 
-def live_through(case, hours: float) -> None:
+def check_history(case, hours: float) -> None:
     faults, planned, detector, seed = case
     budgets = [
         DisruptionBudget(name="web", workload="web", max_unavailable="25%"),
         DisruptionBudget(name="db", workload="db", min_available=3),
     ]
     health = Health(detector=detector, budgets=budgets, drains=planned, probes=PROBED)
-    lived(PARTS, list(faults.values()), health, hours=hours, seed=seed, each=Watch({"web": 9, "db": 3}))
+    simulate(PARTS, list(faults.values()), health, hours=hours, seed=seed, each=InvariantChecker({"web": 9, "db": 3}))
 
 
 CASES = st.tuples(histories(), drains(), st.sampled_from(DETECTORS), st.integers(0, 2**31))
 # Skip shrinking: the printed case reproduces the history.
-PLAIN = (Phase.explicit, Phase.reuse, Phase.generate)
+NO_SHRINKING = (Phase.explicit, Phase.reuse, Phase.generate)
 
 
-@settings(max_examples=at_least(3), phases=PLAIN)
+@settings(max_examples=at_least(3), phases=NO_SHRINKING)
 @given(CASES)
 def test_invariants_hold_under_random_faults(case):
-    live_through(case, hours=0.4)
+    check_history(case, hours=0.4)
 
 
 @pytest.mark.long
-@settings(max_examples=at_least(8), phases=PLAIN)
+@settings(max_examples=at_least(8), phases=NO_SHRINKING)
 @given(CASES)
 def test_invariants_hold_under_random_faults_in_long_runs(case):
-    live_through(case, hours=3)
+    check_history(case, hours=3)
 
 
-def told(world: World, *tables: str):
+def table_rows(world: World, *tables: str):
     return {table: {k: v.tolist() for k, v in world.sink.columns(table).items()} for table in tables}
 
 
-ALL = [
+ALL_FAULTS = [
     NodeFailures(mtbf="1h", repair="3m"),
     FlappingHeartbeats(mtbf="2h"),
     PodCrashes(mtbf="1h"),
@@ -520,30 +520,32 @@ ALL = [
 
 
 def test_the_same_seed_gives_the_same_history():
-    one, other = lived(PARTS, ALL), lived(PARTS, ALL)
-    assert told(one, "events", "healing", "health", "faults") == told(other, "events", "healing", "health", "faults")
+    one, other = simulate(PARTS, ALL_FAULTS), simulate(PARTS, ALL_FAULTS)
+    assert table_rows(one, "events", "healing", "health", "faults") == table_rows(
+        other, "events", "healing", "health", "faults"
+    )
     a, b = one.state.journal.columns(), other.state.journal.columns()
     assert all((a[key] == b[key]).all() for key in a)
     assert len(a["verb"]) > 150
-    third = lived(PARTS, ALL, seed=1)
-    assert told(one, "faults") != told(third, "faults")
+    third = simulate(PARTS, ALL_FAULTS, seed=1)
+    assert table_rows(one, "faults") != table_rows(third, "faults")
 
 
 def test_disabling_a_fault_does_not_change_other_draws():
     def drawn(faults, kind):
-        return rows(lived(PARTS, faults), "faults", "start_ns", "end_ns", "node_row", fault=kind)
+        return rows(simulate(PARTS, faults), "faults", "start_ns", "end_ns", "node_row", fault=kind)
 
-    without = [fault for fault in ALL if fault.kind != "flapping"]
+    without = [fault for fault in ALL_FAULTS if fault.kind != "flapping"]
     off = [*without, FlappingHeartbeats(mtbf="2h", enabled=False)]
     for kind in ("node", "lost-heartbeats"):
-        assert drawn(ALL, kind) == drawn(without, kind) == drawn(off, kind)
+        assert drawn(ALL_FAULTS, kind) == drawn(without, kind) == drawn(off, kind)
     assert drawn(off, "flapping") == []
 
 
 def test_comparison_detector_does_not_affect_run():
-    alone = lived(PARTS, ALL)
-    watched = lived(PARTS, ALL, Health(compare={"quick": FixedTimeout(15 * SECOND_NS)}))
-    assert told(alone, "events", "healing", "health") == told(watched, "events", "healing", "health")
+    alone = simulate(PARTS, ALL_FAULTS)
+    watched = simulate(PARTS, ALL_FAULTS, Health(compare={"quick": FixedTimeout(15 * SECOND_NS)}))
+    assert table_rows(alone, "events", "healing", "health") == table_rows(watched, "events", "healing", "health")
     assert NEVER not in alone.sink.columns("faults")["end_ns"]
 
 
@@ -558,9 +560,9 @@ def test_availability_frame_matches_count_at_every_step():
             found[name] = len(pods), int((~world.kubelets.down(state.pod_node[pods])).sum())
         seen[at] = found
 
-    faults = [*ALL, ZoneFailures(mtbf="1h", repair="12m")]
+    faults = [*ALL_FAULTS, ZoneFailures(mtbf="1h", repair="12m")]
     health = Health(drains=[Drain(node="node-1", at="20m", uncordon="10m")], probes=PROBED)
-    world = lived(PARTS, faults, health, hours=1.5, each=count)
+    world = simulate(PARTS, faults, health, hours=1.5, each=count)
     frame = availability_frame(world, None)
     assert (frame["serving"] < frame["ready"]).any()
     for name in world.workloads.names:
@@ -625,12 +627,12 @@ def test_invalid_references_are_rejected_before_the_run(faults, health, error, m
 
 @pytest.mark.parametrize("parts", [
     [Deployment("web", SMALL, tolerations=["maint:NoExecute@60"])],
-    [PodStream("batch", Workload.of(["a"], [[1000, 2**30, 1]], tolerations=BRIEFLY), Poisson("10m"), "1h")],
+    [PodStream("batch", Workload.of(["a"], [[1000, 2**30, 1]], tolerations=BRIEF_TOLERATION), Poisson("10m"), "1h")],
 ])  # fmt: skip
 def test_pods_stay_on_tainted_node_for_toleration_seconds(parts):
     room = np.array([[40_000], [2**40], [500]], dtype=np.int64)
     nodes = Cluster.of(["node-0"], room, taints=Codes.of([(Taint("maint", "", "NoExecute"),)]))
-    world = lived(parts, nodes=nodes)
+    world = simulate(parts, nodes=nodes)
     journal = world.state.journal.to_frame()
     bound, told = (journal[journal.verb == verb].groupby("pod_row").time_ns.first() for verb in ("BOUND", "LEAVING"))
     assert len(told) >= 3

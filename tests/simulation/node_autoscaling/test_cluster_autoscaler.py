@@ -50,7 +50,7 @@ ONE_CORE = {"cpu": "1", "memory": "1Gi"}
 LOWEST = k8slab.policy("kube-default").with_ties("lowest")
 
 
-def simulated(groups, parts, until="1h", health=None, seed=0, **options):
+def simulate(groups, parts, until="1h", health=None, seed=0, **options):
     autoscaler = ClusterAutoscaler(groups=groups, **options)
     simulation = k8slab.Simulation(
         cluster_of(groups), parts, policy=LOWEST, autoscalers=[autoscaler], health=health, seed=seed
@@ -87,14 +87,14 @@ def steps(run, *columns):
 
 def test_pending_pods_are_scheduled_after_new_nodes_boot():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=5)]
-    run = simulated(groups, Deployment("app", ONE_CORE, replicas=10), until="10m")
+    run = simulate(groups, Deployment("app", ONE_CORE, replicas=10), until="10m")
     assert steps(run, "time_ns", "action", "nodes", "pods") == [
         (10 * S, "scale-up", 2, 6),
         (100 * S, "joined", 1, 0),
         (100 * S, "joined", 1, 0),
     ]
     assert steps(run, "reason")[0] == ("6 pending pods; the best of 1 group",)
-    alone = simulated(groups, Deployment("app", ONE_CORE, replicas=5), until="1m")
+    alone = simulate(groups, Deployment("app", ONE_CORE, replicas=5), until="1m")
     assert steps(alone, "reason") == [("1 pending pod; the best of 1 group",)]
     pods = run.frames.pods
     assert pods["pending_s"].tolist() == [0.0] * 4 + [100.0] * 6
@@ -106,7 +106,7 @@ def test_pending_pods_are_scheduled_after_new_nodes_boot():
 def test_node_join_and_new_pod_class_between_scans_cause_no_extra_scale_up():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=5)]
     late = Job("late", {"cpu": "700m", "memory": "1Gi"}, durations="5m", at="95s")
-    run = simulated(groups, [Deployment("app", ONE_CORE, replicas=10), late], until="3m")
+    run = simulate(groups, [Deployment("app", ONE_CORE, replicas=10), late], until="3m")
     # Two nodes join at 100 s, with capacity for this pod and the six pending ones.
     assert steps(run, "action") == [("scale-up",), ("joined",), ("joined",)]
 
@@ -114,10 +114,10 @@ def test_node_join_and_new_pod_class_between_scans_cause_no_extra_scale_up():
 def test_unneeded_nodes_are_removed_after_ten_minutes_down_to_minimum():
     groups = [NodeGroup(name="batch", instance_type=FOUR, min_size=1, initial=1, max_size=9)]
     jobs = Job("crunch", ONE_CORE, completions=12, parallelism=12, durations="5m")
-    run = simulated(groups, jobs, until="1h")
-    told = run.frames.node_scaling
-    gone = told[told["action"] == "removed"]
-    assert len(told[told["action"] == "joined"]) == 2
+    run = simulate(groups, jobs, until="1h")
+    recorded = run.frames.node_scaling
+    gone = recorded[recorded["action"] == "removed"]
+    assert len(recorded[recorded["action"] == "joined"]) == 2
     assert len(gone) == 2
     # A node is unneeded from the first scan after its jobs end. After ten minutes it is tainted, and removed 5 s later.
     assert (gone["time_ns"] // S).tolist() == [300 + 610 + 5, 400 + 610 + 5]
@@ -132,7 +132,7 @@ def test_group_at_minimum_receives_pods_from_removable_nodes(scoring):
         NodeGroup(name="base", instance_type=FOUR, min_size=1, initial=1, max_size=1),
         NodeGroup(name="more", instance_type=FOUR, initial=1),
     ]
-    run = simulated(groups, Deployment("app", ONE_CORE, replicas=2), scoring=scoring)  # one a node
+    run = simulate(groups, Deployment("app", ONE_CORE, replicas=2), scoring=scoring)  # one a node
     assert steps(run, "time_ns", "action", "node")[0] == (620 * S, "scale-down", "more-0")
 
 
@@ -144,7 +144,7 @@ def test_node_can_become_unneeded_when_its_group_grows_above_minimum():
     pods = k8slab.Workload.from_frame(
         {"pod": ["base", "app", "late"], "cpu": [2.5, 1, 3.5], "memory": ["1Gi"] * 3, "arrival_ns": [0, 0, 995 * S]}
     )
-    run = simulated(groups, pods, until="30m", evict_bare_pods=True, new_pod_delay="1m")
+    run = simulate(groups, pods, until="30m", evict_bare_pods=True, new_pod_delay="1m")
     # The home node had capacity for "app" throughout.
     assert steps(run, "time_ns", "action", "group")[:3] == [
         (1060 * S, "scale-up", "web"), (1150 * S, "joined", "web"), (1680 * S, "scale-down", "web"),
@@ -157,7 +157,7 @@ def test_empty_node_is_removed_before_node_whose_pods_would_move_there(scoring):
     pods = k8slab.Workload.from_frame(
         {"pod": ["stays", "ends"], "cpu": [1, 2.5], "memory": ["1Gi"] * 2, "duration_ns": [NEVER, 100 * S]}
     )
-    run = simulated(groups, pods, until="20m", evict_bare_pods=True, scoring=scoring)
+    run = simulate(groups, pods, until="20m", evict_bare_pods=True, scoring=scoring)
     # web-0 is unneeded from 10 s, because its pod fits on web-1. web-1 is unneeded from 100 s.
     assert steps(run, "time_ns", "action", "node") == [
         (710 * S, "scale-down-empty", "web-1"), (715 * S, "removed", "web-1"),
@@ -169,7 +169,7 @@ def test_expendable_pods_do_not_block_scale_down(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=4, max_size=5)]
     spare = Deployment("spare", {"cpu": 3}, replicas=3, priority=-20)
     app = Job("app", {"cpu": 3}, at="5m", durations="1h")
-    run = simulated(groups, [spare, app], "25m", scoring=scoring)
+    run = simulate(groups, [spare, app], "25m", scoring=scoring)
     assert steps(run, "action", "node") == [("scale-down-empty", f"web-{n}") for n in range(3)] + [
         ("removed", f"web-{n}") for n in range(3)]  # fmt: skip
     # The expendable pods are recreated, but trigger no scale-up.
@@ -179,7 +179,7 @@ def test_expendable_pods_do_not_block_scale_down(scoring):
 def test_bare_expendable_pods_are_rescheduled_after_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, max_size=5)]
     shape = k8slab.Workload.from_frame({"pod": ["a"], "cpu": [3], "memory": ["1Gi"], "priority": [-20]})
-    run = simulated(groups, PodStream("spare", shape, Replay([S, 2 * S]), "15m"), "1h")
+    run = simulate(groups, PodStream("spare", shape, Replay([S, 2 * S]), "15m"), "1h")
     pods = run.frames.pods
     assert pods["evictions"].tolist() == [1, 0]
     assert (pods["outcome"] == "succeeded").all()
@@ -189,7 +189,7 @@ def test_terminating_bare_pods_are_rescheduled_after_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, max_size=5)]
     shape = k8slab.Workload.from_frame({"pod": ["a"], "cpu": [3], "memory": ["1Gi"], "priority": [-20]})
     patient = Health(drains=[Drain(node="web-0", at="605s")], pod_grace="3m")
-    run = simulated(groups, PodStream("spare", shape, Replay([S]), "15m"), "1h", health=patient)
+    run = simulate(groups, PodStream("spare", shape, Replay([S]), "15m"), "1h", health=patient)
     # The node is deleted a minute after it was tainted, before the pod's grace period ends.
     assert run.frames.node_intervals["ended_s"][0] == 680
     assert run.frames.pods[["outcome", "node"]].to_numpy().tolist() == [["succeeded", "web-1"]]
@@ -198,7 +198,7 @@ def test_terminating_bare_pods_are_rescheduled_after_scale_down():
 def test_expendable_pods_are_deleted_with_node_without_eviction():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=2, max_size=5)]
     parts = [Deployment("app", ONE_CORE, replicas=2), Deployment("spare", ONE_CORE, replicas=2, priority=-20)]
-    run = simulated(groups, parts, "25m")
+    run = simulate(groups, parts, "25m")
     assert run.frames.node_intervals["end"].tolist() == ["removed", "still there"]
     assert run.frames.healing.query("action == 'evict'")["pod"].tolist() == ["app-0"]
     ended_s = run.frames.pods.set_index("pod")["ended_s"]
@@ -208,7 +208,7 @@ def test_expendable_pods_are_deleted_with_node_without_eviction():
 def test_delay_after_delete_postpones_next_scale_down():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=6, max_size=6)]
     job = Job("job", {"cpu": 3}, completions=4, parallelism=4, durations="25s")
-    run = simulated(groups, [job, Deployment("app", {"cpu": "1600m"}, replicas=2)], "25m", delay_after_delete="10m")
+    run = simulate(groups, [job, Deployment("app", {"cpu": "1600m"}, replicas=2)], "25m", delay_after_delete="10m")
     began = [at // S for at, action in steps(run, "time_ns", "action") if action.startswith("scale-down")]
     # The Job's four nodes become removable while the first node is draining.
     assert began == [620, 1220, 1220, 1220, 1220]
@@ -217,11 +217,11 @@ def test_delay_after_delete_postpones_next_scale_down():
 def test_oversized_pod_is_reported_once_and_triggers_no_scale_up():
     groups = [NodeGroup(name="web", instance_type=FOUR, min_size=1, initial=1, max_size=5)]
     huge = Deployment("huge", {"cpu": "64", "memory": "1Gi"}, replicas=1)
-    run = simulated(groups, huge, until="2h")
+    run = simulate(groups, huge, until="2h")
     assert steps(run, "action") == []
     events = run.frames.events
-    told = events[events["event"] == "NotTriggerScaleUp"]
-    assert told["detail"].tolist() == ["pod didn't trigger scale-up: 1 Insufficient cpu"]
+    recorded = events[events["event"] == "NotTriggerScaleUp"]
+    assert recorded["detail"].tolist() == ["pod didn't trigger scale-up: 1 Insufficient cpu"]
     assert run.metrics["pods_never_placed"][0] == 1
 
 
@@ -230,7 +230,7 @@ def test_preemptor_triggers_no_scale_up(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2, max_size=5)]
     important = Job("important", {"cpu": 3}, at="5m", durations="1h", priority=1000)
     small = Job("small", {"cpu": 1}, at="6m", durations="1h")
-    run = simulated(groups, [Deployment("app", {"cpu": 3}, replicas=2), important, small], "15m", scoring=scoring)
+    run = simulate(groups, [Deployment("app", {"cpu": 3}, replicas=2), important, small], "15m", scoring=scoring)
     # One node is added for the preempted pod. The small pod fits on an existing node.
     assert steps(run, "action", "nodes", "pods") == [("scale-up", 1, 1), ("joined", 1, 0)]
     assert run.frames.pods.set_index("pod").loc["important-0", "pending_s"] == 30
@@ -240,7 +240,7 @@ def test_nominated_capacity_is_unavailable_to_other_pods():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=5)]
     important = Job("important", {"cpu": 4}, at="5m", durations="1h", priority=1000)
     small = Job("small", {"cpu": 1}, at="5m", durations="1h")
-    run = simulated(groups, [Deployment("app", {"cpu": 3}), important, small], "15m")
+    run = simulate(groups, [Deployment("app", {"cpu": 3}), important, small], "15m")
     assert steps(run, "action", "nodes", "pods")[0] == ("scale-up", 1, 2)
 
 
@@ -260,23 +260,23 @@ def test_scale_up_waits_while_all_pending_pods_are_new(at, resources, delay, ask
     groups = [NodeGroup(name="web", instance_type=kind, initial=1, max_size=5)]
     job = Job("job", resources, durations="1h", at=at)
     busy = Deployment("app", {"cpu": 1, "nvidia.com/gpu": 1})
-    run = simulated(groups, [busy, job], "1m", new_pod_delay=delay)
+    run = simulate(groups, [busy, job], "1m", new_pod_delay=delay)
     assert steps(run, "time_ns", "action") == [(asked * S, "scale-up")]
 
 
 def test_scale_down_waits_while_all_pending_pods_are_new():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2, max_size=2)]
     for at, gone in (("618s", 620), ("619s", 630)):
-        run = simulated(groups, Job("large", {"cpu": 8}, at=at), "15m")
+        run = simulate(groups, Job("large", {"cpu": 8}, at=at), "15m")
         assert steps(run, "time_ns", "action")[0] == (gone * S, "scale-down-empty")
 
 
 def test_group_at_maximum_emits_event():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=2)]
-    run = simulated(groups, Deployment("app", ONE_CORE, replicas=12), until="20m")
+    run = simulate(groups, Deployment("app", ONE_CORE, replicas=12), until="20m")
     events = run.frames.events
-    told = events[events["event"] == "NotTriggerScaleUp"]["detail"]
-    assert told.tolist() == ["pod didn't trigger scale-up: 1 max node group size reached"] * 4
+    recorded = events[events["event"] == "NotTriggerScaleUp"]["detail"]
+    assert recorded.tolist() == ["pod didn't trigger scale-up: 1 max node group size reached"] * 4
     assert len(run.frames.node_intervals) == 2
 
 
@@ -296,7 +296,7 @@ def test_expander_selects_expected_group(expander, options, chosen):
         NodeGroup(name="large", instance_type=EIGHT, max_size=5),
     ]
     parts = [Deployment("app", {"cpu": "4", "memory": "16Gi"}, replicas=4)]
-    run = simulated(groups, parts, until="5m", expander=expander, **options)
+    run = simulate(groups, parts, until="5m", expander=expander, **options)
     ups = [group for action, group in steps(run, "action", "group") if action == "scale-up"]
     assert ups[0] == chosen
 
@@ -305,7 +305,7 @@ def test_random_expander_is_deterministic_for_a_seed():
     groups = [NodeGroup(name=name, instance_type=FOUR, initial=int(name == "a"), max_size=5) for name in "abcd"]
     parts = Deployment("app", ONE_CORE, replicas=9)
     chosen = [
-        next(g for a, g in steps(simulated(groups, parts, "2m", seed=s, expander="random"), "action", "group"))
+        next(g for a, g in steps(simulate(groups, parts, "2m", seed=s, expander="random"), "action", "group"))
         for s in (0, 0, 1, 2, 3, 4, 5)
     ]
     assert chosen[0] == chosen[1]
@@ -320,7 +320,7 @@ def test_launch_failure_backs_off_the_group():
         NodeGroup(name="home", instance_type=FOUR, initial=1, max_size=1),
         NodeGroup(name="rare", instance_type=never, max_size=5),
     ]
-    run = simulated(groups, Deployment("app", ONE_CORE, replicas=6), until="70m")
+    run = simulate(groups, Deployment("app", ONE_CORE, replicas=6), until="70m")
     failed = [at // S for at, action in steps(run, "time_ns", "action") if action == "scale-up-failed"]
     # Backoffs of 5, 10, 20 and 30 minutes. Each failure is observed at the next scan.
     assert failed == [20, 340, 960, 2180, 4000]
@@ -329,8 +329,8 @@ def test_launch_failure_backs_off_the_group():
 
 
 def test_successful_launch_resets_backoff():
-    moody = replace(FOUR, launch_failure=0.5, boot="2m")
-    groups = [NodeGroup(name="web", instance_type=moody, initial=1, max_size=30)]
+    unreliable = replace(FOUR, launch_failure=0.5, boot="2m")
+    groups = [NodeGroup(name="web", instance_type=unreliable, initial=1, max_size=30)]
     queue = Metric(kind="External", name="jobs", average=1, source=lambda now_ns: 3 + now_ns / (600 * S))
     growing = HorizontalAutoscaler("app", 3, 80, [queue])
     run = k8slab.Simulation(
@@ -355,7 +355,7 @@ def test_launch_fails_after_max_provision_time():
         NodeGroup(name="home", instance_type=FOUR, initial=1, max_size=1),
         NodeGroup(name="slow", instance_type=slow, max_size=5),
     ]
-    run = simulated(groups, Deployment("app", ONE_CORE, replicas=6), until="20m")
+    run = simulate(groups, Deployment("app", ONE_CORE, replicas=6), until="20m")
     assert [(at // S, action) for at, action in steps(run, "time_ns", "action")] == [
         (10, "scale-up"), (920, "scale-up-failed"),
     ]  # fmt: skip
@@ -382,14 +382,14 @@ def test_group_backoff_doubles_and_resets():
 def test_drain_respects_disruption_budget():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=4, max_size=4)]
     parts = Deployment("app", ONE_CORE, replicas=4, startup="60s")  # one a node, by kube-default's spreading
-    free = simulated(groups, parts, until="1h")
+    free = simulate(groups, parts, until="1h")
     assert free.metrics["nodes_removed"][0] == 3
     assert free.metrics["pods_evicted"][0] >= 3
     held = Health(budgets=[DisruptionBudget(name="app", workload="app", max_unavailable=0)])
-    kept = simulated(groups, parts, until="1h", health=held)
+    kept = simulate(groups, parts, until="1h", health=held)
     assert kept.metrics["nodes_removed"][0] == 0
     one = Health(budgets=[DisruptionBudget(name="app", workload="app", max_unavailable=1)])
-    slow = simulated(groups, parts, until="2h", health=one)
+    slow = simulate(groups, parts, until="2h", health=one)
     assert slow.metrics["nodes_removed"][0] == 3
     ready = slow.frames.availability.query("workload == 'app' and time_s > 61")["ready"]
     assert ready.min() >= 3
@@ -398,7 +398,7 @@ def test_drain_respects_disruption_budget():
 def test_scale_down_fails_if_eviction_is_blocked_for_two_minutes():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
     one = Health(budgets=[DisruptionBudget(name="app", workload="app", max_unavailable=1)])
-    run = simulated(groups, Deployment("app", ONE_CORE, replicas=4, startup="3m"), until="20m", health=one)
+    run = simulate(groups, Deployment("app", ONE_CORE, replicas=4, startup="3m"), until="20m", health=one)
     # Each node has two pods. The second can be evicted only when the first one's replacement is ready, after 3 minutes.
     assert steps(run, "time_ns", "action") == [(920 * S, "scale-down"), (1045 * S, "scale-down-failed")]
 
@@ -418,16 +418,16 @@ STATIC = k8slab.Workload.of(
 def test_daemon_set_and_mirror_pod_utilization_can_be_ignored(agents, key):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
     parts = [agents, Deployment("app", ONE_CORE, replicas=2)]  # one a node, by kube-default's spreading
-    assert steps(simulated(groups, parts), "action") == []  # 2.5 cores of 4 are more than a half
+    assert steps(simulate(groups, parts), "action") == []  # 2.5 cores of 4 are more than a half
     others = {"ignore_daemonsets_utilization": True, "ignore_mirror_pods_utilization": True, key: False}
-    assert steps(simulated(groups, parts, **others), "action") == []
-    gone = steps(simulated(groups, parts, **{key: True}), "action", "reason")[0]
+    assert steps(simulate(groups, parts, **others), "action") == []
+    gone = steps(simulate(groups, parts, **{key: True}), "action", "reason")[0]
     assert gone == ("scale-down", "unneeded for 610 s, utilization 0.40")  # 1 of the 2.5 that are left
 
 
 def test_zero_unneeded_time_removes_node_immediately():
     groups, app = [NodeGroup(name="web", instance_type=FOUR, initial=2)], Deployment("app", ONE_CORE, replicas=1)
-    run = simulated(groups, app, until="2m", unneeded_time="0s")
+    run = simulate(groups, app, until="2m", unneeded_time="0s")
     assert steps(run, "action", "reason")[0] == ("scale-down-empty", "unneeded for 0 s, utilization 0.00")
 
 
@@ -440,9 +440,9 @@ def test_fast_forward_matches_stepped_run_when_daemon_sets_are_ignored(monkeypat
         PodStream("batch", shapes, Poisson("60s"), Exponential("6m")),
     ]
     options = {"evict_bare_pods": True, "ignore_daemonsets_utilization": True}
-    found = steps(simulated(groups, parts, "2h", **options), "time_ns", "action", "node", "reason")
+    found = steps(simulate(groups, parts, "2h", **options), "time_ns", "action", "node", "reason")
     monkeypatch.setattr(Calendar, "_try_fast_forward", lambda *_: False)
-    assert found == steps(simulated(groups, parts, "2h", **options), "time_ns", "action", "node", "reason")
+    assert found == steps(simulate(groups, parts, "2h", **options), "time_ns", "action", "node", "reason")
     assert len(found) > 10
 
 
@@ -459,8 +459,8 @@ def test_recovered_unneeded_node_is_removed_at_next_scan_during_pod_stream():
 def test_bare_pods_block_scale_down_unless_evictable():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3, max_size=3)]
     pods = k8slab.Workload.from_frame({"pod": ["a", "b", "c"], "cpu": [1, 1, 1], "memory": ["1Gi"] * 3})
-    assert simulated(groups, pods).metrics["nodes_removed"][0] == 0
-    assert simulated(groups, pods, evict_bare_pods=True).metrics["nodes_removed"][0] == 2
+    assert simulate(groups, pods).metrics["nodes_removed"][0] == 0
+    assert simulate(groups, pods, evict_bare_pods=True).metrics["nodes_removed"][0] == 2
 
 
 @pytest.mark.parametrize("scoring", [False, True])
@@ -468,7 +468,7 @@ def test_planned_removal_consumes_disruption_budget(scoring):
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=3)]
     one = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=1)])
     web = Deployment("web", ONE_CORE, replicas=3)
-    run = simulated(groups, web, until="40m", health=one, scoring=scoring)
+    run = simulate(groups, web, until="40m", health=one, scoring=scoring)
     # The second is tried again at 910 s, and must be unneeded for ten minutes from then on.
     assert steps(run, "time_ns", "action") == [
         (620 * S, "scale-down"), (655 * S, "removed"), (1520 * S, "scale-down"), (1560 * S, "removed"),
@@ -483,7 +483,7 @@ def test_budget_allows_eviction_of_late_system_pods():
     )  # fmt: skip
     held = Health(budgets=[DisruptionBudget(name="dns", labels={}, namespace="kube-system", min_available=1)])
     for health, left in ((held, 1), (None, 2)):
-        run = simulated(groups, dns, until="20m", health=health, evict_bare_pods=True)
+        run = simulate(groups, dns, until="20m", health=health, evict_bare_pods=True)
         assert int(run.frames.node_intervals["end"].eq("still there").sum()) == left
 
 
@@ -507,7 +507,7 @@ def test_capacity_for_evicted_pod_is_reserved(scoring):
     # b. At 640 s, a's node has been unneeded for long enough.
     pods = pods_of(("base", 3, 0, 0), ("a", 1, 0, 0), ("b", 1, 0, 0), ("busy", 1.5, 0, 25), ("late", 3.5, 622, 0))
     options = {"evict_bare_pods": True, "max_drain_parallelism": 2, "scoring": scoring}
-    run = simulated(SMALL_AND_LARGE, pods, "15m", **options)
+    run = simulate(SMALL_AND_LARGE, pods, "15m", **options)
     assert steps(run, "time_ns", "action", "node") == [
         (620 * S, "scale-down", "small-1"), (655 * S, "removed", "small-1"),
     ]  # fmt: skip
@@ -517,7 +517,7 @@ def test_capacity_for_evicted_pod_is_reserved(scoring):
 def test_evicted_pod_that_lost_its_capacity_triggers_early_scale_up(scoring):
     groups = [NodeGroup(name="small", instance_type=FOUR, initial=1), SMALL_AND_LARGE[1]]
     pods = pods_of(("base", 3, 0, 0), ("a", 1, 0, 0), ("late", 4.5, 622, 0))
-    run = simulated(groups, pods, "15m", evict_bare_pods=True, scoring=scoring)
+    run = simulate(groups, pods, "15m", evict_bare_pods=True, scoring=scoring)
     assert steps(run, "time_ns", "action", "nodes")[:3] == [
         (620 * S, "scale-down", 1), (630 * S, "scale-up", 1), (655 * S, "removed", 1),
     ]  # fmt: skip
@@ -527,7 +527,7 @@ def test_evicted_pod_that_lost_its_capacity_triggers_early_scale_up(scoring):
 def test_recreated_pod_triggers_only_one_scale_up():
     groups = [NodeGroup(name="small", instance_type=FOUR, initial=1), SMALL_AND_LARGE[1]]
     parts = [pods_of(("base", 3, 0, 0), ("late", 4.5, 605, 0)), Deployment("app", {"cpu": 3, "memory": "1Gi"})]
-    run = simulated(groups, parts, "15m", scan_interval="2s", utilization_threshold=0.8)
+    run = simulate(groups, parts, "15m", scan_interval="2s", utilization_threshold=0.8)
     # The pod is evicted at 609 s. Before that the evicted pod needs a node, and afterward its replacement.
     assert steps(run, "time_ns", "action", "nodes")[:2] == [(604 * S, "scale-down", 1), (606 * S, "scale-up", 1)]
     assert run.metrics["nodes_launched"][0] == 1
@@ -539,7 +539,7 @@ def test_late_bare_pod_aborts_scale_down():
     late = k8slab.Workload.from_frame(
         {"pod": ["late"], "cpu": [3], "memory": ["1Gi"], "tolerations": ["*"], "arrival_ns": [622 * S]}
     )
-    run = simulated(groups, [late, Deployment("app", {"cpu": 3, "memory": "1Gi"})], until="12m")
+    run = simulate(groups, [late, Deployment("app", {"cpu": 3, "memory": "1Gi"})], until="12m")
     assert steps(run, "action", "node") == [("scale-down-empty", "web-1"), ("scale-down-failed", "web-1")]
     assert run.frames.pods["outcome"].tolist() == ["running", "running"]
 
@@ -550,7 +550,7 @@ def test_all_or_nothing_group_scales_as_a_whole():
         NodeGroup(name="slice", instance_type=EIGHT, max_size=4, all_or_nothing=True),
     ]
     parts = Job("train", {"cpu": "6", "memory": "8Gi"}, completions=2, parallelism=2, durations="5m")
-    run = simulated(groups, parts, until="1h")
+    run = simulate(groups, parts, until="1h")
     ups = [nodes for action, nodes in steps(run, "action", "nodes") if action == "scale-up"]
     assert ups == [4]
     gone = [at for at, action in steps(run, "time_ns", "action") if action == "scale-down-empty"]
@@ -571,14 +571,14 @@ def test_node_template_includes_taints_labels_and_daemon_sets():
     learns = Deployment(
         "learns", {"cpu": "7500m", "memory": "1Gi", "nvidia.com/gpu": 1}, replicas=2, tolerations=("gpu",)
     )
-    run = simulated(groups, [agent, plain, learns], until="10m")
+    run = simulate(groups, [agent, plain, learns], until="10m")
     assert [(g, n) for a, g, n in steps(run, "action", "group", "nodes") if a == "scale-up"] == [("ml", 2)]
     pods = run.frames.pods.set_index("pod")
     assert pods.loc[["learns-0", "learns-1"], "node"].tolist() == ["ml-0", "ml-1"]
     assert pods["node"].isna().sum() == 1  # plain, which tolerates nothing
     big = DaemonSet("big", {"cpu": "5", "memory": "1Gi"})
     with pytest.raises(InputError, match=r"node group 'home': instance type 'four' is too small for DaemonSet 'big'"):
-        simulated(groups, [big])
+        simulate(groups, [big])
 
 
 @pytest.mark.parametrize(("tolerations", "nodes"), [((), ["home-0"]), (("dedicated",), ["home-0", "ml-0"])])
@@ -589,7 +589,7 @@ def test_daemon_set_skips_nodes_with_untolerated_taints(tolerations, nodes):
     ]
     agent = DaemonSet("agent", {"cpu": "1", "memory": "1Gi"}, tolerations=tolerations)
     learns = Deployment("learns", {"cpu": 4, "memory": "1Gi"}, replicas=2, tolerations=("dedicated",))
-    pods = simulated(groups, [agent, learns], until="10m").frames.pods
+    pods = simulate(groups, [agent, learns], until="10m").frames.pods
     assert pods.loc[pods["workload"] == "agent", "node"].tolist()[:2] == nodes
     # A 4-core pod fits on a node of the second group only if no agent runs there.
     assert pods.loc[pods["workload"] == "learns", "node"].notna().sum() == (0 if tolerations else 2)
@@ -611,7 +611,7 @@ def test_hostname_anti_affinity_adds_one_node_per_pod_in_one_scale_up():
         [f"web-{n}" for n in range(4)], [[500, 2**30, 1]] * 4, labels={"app": Codes.constant("web", 4)},
         specs=Codes.constant(apart, 4),
     )  # fmt: skip
-    run = simulated([NodeGroup(name="a", instance_type=FOUR, initial=1, max_size=9)], pods)
+    run = simulate([NodeGroup(name="a", instance_type=FOUR, initial=1, max_size=9)], pods)
     assert steps(run, "action", "nodes")[0] == ("scale-up", 3)
     assert run.frames.pods["node"].nunique() == 4
 
@@ -619,7 +619,7 @@ def test_hostname_anti_affinity_adds_one_node_per_pod_in_one_scale_up():
 def test_scoring_gives_same_cost_as_first_fit():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=1, max_size=9)]
     parts = Deployment("app", ONE_CORE, replicas=10)
-    first_fit, scored = (simulated(groups, parts, until="10m", scoring=scoring) for scoring in (False, True))
+    first_fit, scored = (simulate(groups, parts, until="10m", scoring=scoring) for scoring in (False, True))
     assert first_fit.metrics["cost"] == scored.metrics["cost"]
 
 
@@ -631,10 +631,10 @@ def test_min_boot_times_match_earliest_joins():
         200 * S
     )
     cloud = world.parts["cloud"]
-    foretold = cloud.min_boot_times()[:100].tolist()
+    predicted = cloud.min_boot_times()[:100].tolist()
     leases = [cloud.launch(group, 100, 0) for group in (0, 1)]
     world.calendar.run_until(200 * S)
-    assert foretold == [min(one.joined_ns for each in leases for one in each[: k + 1]) for k in range(100)]
+    assert predicted == [min(one.joined_ns for each in leases for one in each[: k + 1]) for k in range(100)]
 
 
 def test_pod_stream_scales_up_and_down_deterministically():
@@ -646,7 +646,7 @@ def test_pod_stream_scales_up_and_down_deterministically():
     ]  # fmt: skip
     shapes = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": ["500m", 2], "memory": ["1Gi", "2Gi"]})
     stream = PodStream("batch", shapes, Poisson("20s"), Exponential("10m"))
-    runs = [simulated(groups, stream, until="6h", evict_bare_pods=True, seed=3) for _ in range(2)]
+    runs = [simulate(groups, stream, until="6h", evict_bare_pods=True, seed=3) for _ in range(2)]
     first, again = (run.frames.node_intervals for run in runs)
     assert first.equals(again)
     assert runs[0].metrics["nodes_removed"][0] > 0
@@ -679,24 +679,24 @@ def test_fast_forwarded_joins_and_scans_match_stepped_run(monkeypatch, every, le
     ]  # fmt: skip
     shapes = k8slab.Workload.from_frame({"pod": list("abc"), "cpu": ["900m", 2, 5], "memory": ["1Gi", "2Gi", "3Gi"]})
     stream = PodStream("batch", shapes, Poisson(every), Exponential("6m"))
-    found, joined, looked = [], Counter(), []
+    found, joined, scan_counts = [], Counter(), []
     ahead, scan = Cloud.join_ahead, Loop._scan
     monkeypatch.setattr(Cloud, "join_ahead", lambda cloud, n: joined.update(ahead=n) or ahead(cloud, n))
     monkeypatch.setattr(Loop, "_scan", lambda loop, now_ns: joined.update(scans=1) or scan(loop, now_ns))
-    for leaps in (True, False):
-        if not leaps:
+    for fast_forward in (True, False):
+        if not fast_forward:
             monkeypatch.setattr(Calendar, "_try_fast_forward", lambda *_: False)
-        run = simulated(groups, stream, until="90m", evict_bare_pods=True, seed=3, unneeded_time="2m")
+        run = simulate(groups, stream, until="90m", evict_bare_pods=True, seed=3, unneeded_time="2m")
         world = run._world
         columns = {name: column.tolist() for name, column in world.state.journal.columns().items()}
         tables = {name: {k: v.tolist() for k, v in world.sink.columns(name).items()} for name in TABLES}
         (loop,) = (one for one in world.calendar.controllers if isinstance(one, Loop))
         found.append((columns, tables, world.scheduler.attempts, run.frames.node_intervals.to_csv(), loop.unneeded))
-        looked.append(joined.pop("scans"))
+        scan_counts.append(joined.pop("scans"))
     assert found[0] == found[1]
     assert joined["ahead"] >= joins
     assert run.metrics["nodes_removed"][0] >= joins / 10
-    assert looked[0] <= scans * looked[1], looked
+    assert scan_counts[0] <= scans * scan_counts[1], scan_counts
 
 
 @pytest.mark.parametrize(
@@ -838,7 +838,7 @@ def test_nodes_that_are_not_ready_stay_if_scaling_them_down_is_disabled():
 
 def test_node_group_plot_merges_smallest_groups():
     groups = [NodeGroup(name=f"g{n}", instance_type=FOUR, initial=n, max_size=12) for n in range(11)]
-    run = simulated(groups, Deployment("app", ONE_CORE), until="1m")
+    run = simulate(groups, Deployment("app", ONE_CORE), until="1m")
     ax = run.plot.node_groups()
     names = [text.get_text() for text in ax.get_legend().get_texts()]
     # g0 never has a node.

@@ -45,10 +45,10 @@ def kind(cores, price, name="", **options):
 
 TWO, FOUR, EIGHT = kind(2, 0.1), kind(4, 0.2), kind(8, 0.39)
 ONE_CORE = {"cpu": "1", "memory": "1Gi"}
-FREE = (NodeBudget(nodes="100%"),)
+UNLIMITED_BUDGET = (NodeBudget(nodes="100%"),)
 
 
-def simulated(pools, parts, until="30m", health=None, seed=0, faults=(), policy="kube-default", **options):
+def simulate(pools, parts, until="30m", health=None, seed=0, faults=(), policy="kube-default", **options):
     pools = [pools] if isinstance(pools, dict) else pools
     pools = [
         NodePool(**{"instance_types": [TWO, FOUR, EIGHT], "initial": {"two": 1}, **pool})
@@ -75,9 +75,9 @@ def check(run, autoscaler):
     hours = (nodes["ended_s"] - nodes["launched_s"]) / 3600
     np.testing.assert_allclose(nodes["cost"], hours * nodes["price_per_hour"])
     assert run.metrics["cost"][0] == pytest.approx(nodes["cost"].sum())
-    told = run.frames.disruptions
-    going = told[told["decision"].isin(["delete", "replace"])].groupby("node")["time_ns"].min() / S
-    stays = (told["detail"] == "its replacement did not register in time").any()
+    recorded = run.frames.disruptions
+    going = recorded[recorded["decision"].isin(["delete", "replace"])].groupby("node")["time_ns"].min() / S
+    stays = (recorded["detail"] == "its replacement did not register in time").any()
     for pool in autoscaler.node_pools:
         mine = nodes[nodes["group"].str.startswith(f"{pool.name}.")]
         types = {group.instance_type.name: group.instance_type for group in autoscaler.groups}
@@ -99,15 +99,15 @@ def peak(start, end, weight):
 
 def within_budget(run, pool, nodes, budgets):
     """Check that, at each command, ongoing and new disruptions together stay within every budget."""
-    told = run.frames.disruptions
-    told = told[told["decision"].isin(["delete", "replace"]) & (told["reason"] != "Expired")]
-    told = told[told["node"].isin(nodes["node"])]
+    recorded = run.frames.disruptions
+    recorded = recorded[recorded["decision"].isin(["delete", "replace"]) & (recorded["reason"] != "Expired")]
+    recorded = recorded[recorded["node"].isin(nodes["node"])]
     failed = run.frames.disruptions.query("decision == 'failed'")
     ended = dict(zip(nodes["node"], nodes["ended_s"], strict=True))
     undone = dict(zip(failed["node"], failed["time_ns"] / S, strict=True))
-    begun = told[["node", "time_ns"]].itertuples(index=False)
+    begun = recorded[["node", "time_ns"]].itertuples(index=False)
     spans = [(at / S, min(ended[node], undone.get(node, np.inf)), node) for node, at in begun]
-    for at_ns, command in told.groupby("time_ns"):
+    for at_ns, command in recorded.groupby("time_ns"):
         at, taken = at_ns / S, set(command["node"])
         there = int(((nodes["joined_s"] <= at) & ((nodes["ended_s"] > at) | nodes["node"].isin(taken))).sum())
         going = {node for start, end, node in spans if start < at < end or node in taken}
@@ -121,7 +121,7 @@ def steps(run, *columns, actions=None):
     return [tuple(row) for row in frame[list(columns)].itertuples(index=False)]
 
 
-def decided(run, *columns):
+def decisions(run, *columns):
     frame = run.frames.disruptions
     return [tuple(row) for row in frame[frame["decision"] != "keep"][list(columns)].itertuples(index=False)]
 
@@ -130,7 +130,7 @@ def decided(run, *columns):
 
 
 def test_a_batch_gets_the_cheapest_type_that_holds_all_its_pods():
-    run = simulated({"consolidate_after": "Never"}, Deployment("app", ONE_CORE, replicas=8), until="5m")
+    run = simulate({"consolidate_after": "Never"}, Deployment("app", ONE_CORE, replicas=8), until="5m")
     # Two pods run. The other six are pending immediately, and their batch closes a second later.
     assert steps(run, "time_ns", "action", "group", "pods") == [
         (1 * S, "scale-up", "default.eight", 6),
@@ -145,7 +145,7 @@ def test_batch_stays_open_while_pods_arrive_up_to_ten_seconds():
         {"pod": [f"p{n}" for n in range(60)], "cpu": ["500m"] * 60, "memory": ["1Gi"] * 60,
          "arrival_ns": [n * S // 2 for n in range(60)]}
     )  # fmt: skip
-    run = simulated({"budgets": ()}, pods, until="90s")
+    run = simulate({"budgets": ()}, pods, until="90s")
     ups = sorted({at for at, in steps(run, "time_ns", actions=["scale-up"])})
     # The first unschedulable pod arrives at 2 s, followed by one every 0.5 s until 29.5 s.
     assert ups == [12 * S, 22 * S, 30_500_000_000]
@@ -153,19 +153,19 @@ def test_batch_stays_open_while_pods_arrive_up_to_ten_seconds():
 
 def test_oversized_pod_is_reported_once_and_launches_nothing():
     huge = Deployment("huge", {"cpu": "64", "memory": "1Gi"}, replicas=2)
-    run = simulated({"initial": {"two": 1}, "consolidation_policy": "WhenEmpty", "budgets": [{"nodes": "0"}]}, huge)
+    run = simulate({"initial": {"two": 1}, "consolidation_policy": "WhenEmpty", "budgets": [{"nodes": "0"}]}, huge)
     assert steps(run, "action") == []
-    told = run.frames.events.query("event == 'FailedScheduling' and controller == 'karpenter'")
-    assert told["detail"].tolist() == ["no instance type fits: 3 Insufficient cpu"] * 2
+    recorded = run.frames.events.query("event == 'FailedScheduling' and controller == 'karpenter'")
+    assert recorded["detail"].tolist() == ["no instance type fits: 3 Insufficient cpu"] * 2
     assert run.metrics["pods_never_placed"][0] == 2
 
 
 def test_pool_at_limits_emits_event():
-    run = simulated({"limits": {"cpu": 10}}, Deployment("app", ONE_CORE, replicas=14), until="10m")
+    run = simulate({"limits": {"cpu": 10}}, Deployment("app", ONE_CORE, replicas=14), until="10m")
     assert run.metrics["nodes_launched"][0] == 1
-    told = run.frames.events.query("event == 'FailedScheduling' and controller == 'karpenter'")
-    assert set(told["detail"]) == {"no instance type fits: 3 would exceed the pool's limits"}
-    assert len(told) == 4
+    recorded = run.frames.events.query("event == 'FailedScheduling' and controller == 'karpenter'")
+    assert set(recorded["detail"]) == {"no instance type fits: 3 would exceed the pool's limits"}
+    assert len(recorded) == 4
 
 
 def test_pools_are_selected_by_weight_and_taints():
@@ -177,18 +177,18 @@ def test_pools_are_selected_by_weight_and_taints():
         Deployment("anyone", {"cpu": "2", "memory": "1Gi"}, replicas=2),
         Deployment("theirs", {"cpu": "4", "memory": "1Gi"}, replicas=1, tolerations=("team=a",)),
     ]
-    run = simulated(pools, parts, until="5m")
+    run = simulate(pools, parts, until="5m")
     assert sorted(steps(run, "group", "pods", actions=["scale-up"])) == [("first.four", 1), ("plain.two", 1)]
 
 
 def test_launch_failure_falls_back_to_next_cheapest_type():
     rare = kind(4, 0.15, "rare", launch_failure=1.0)
     pool = {"instance_types": [TWO, rare, EIGHT], "budgets": ()}
-    run = simulated(pool, Deployment("app", {"cpu": "3", "memory": "1Gi"}, replicas=1), until="3m")
+    run = simulate(pool, Deployment("app", {"cpu": "3", "memory": "1Gi"}, replicas=1), until="3m")
     assert steps(run, "time_ns", "action", "group", actions=["scale-up", "scale-up-failed"]) == [
         (S, "scale-up-failed", "default.rare"), (S, "scale-up", "default.eight"),
     ]  # fmt: skip
-    alone = simulated({**pool, "instance_types": [TWO, rare]}, Deployment("app", {"cpu": "3", "memory": "1Gi"}), "11m")
+    alone = simulate({**pool, "instance_types": [TWO, rare]}, Deployment("app", {"cpu": "3", "memory": "1Gi"}), "11m")
     failed = [at // S for at, in steps(alone, "time_ns", actions=["scale-up-failed"])]
     # The type is not retried for three minutes, however often the pod is considered.
     assert failed == [1, 181, 361, 541] or all(b - a >= 180 for a, b in pairwise(failed))
@@ -198,18 +198,18 @@ def test_launch_failure_falls_back_to_next_cheapest_type():
 def test_types_at_their_limit_are_skipped():
     few = kind(4, 0.2, limit=1)
     pool = {"instance_types": [TWO, few, EIGHT], "budgets": ()}
-    run = simulated(pool, Deployment("app", {"cpu": "3", "memory": "1Gi"}, replicas=3), until="5m")
+    run = simulate(pool, Deployment("app", {"cpu": "3", "memory": "1Gi"}, replicas=3), until="5m")
     launched = [group for group, in steps(run, "group", actions=["scale-up"])]
     assert sorted(launched) in (["default.eight", "default.eight"], ["default.eight", "default.four"])
 
 
 def test_daemon_sets_count_as_overhead_and_must_fit():
     agent = DaemonSet("agent", {"cpu": "500m", "memory": "100Mi"})
-    run = simulated({"initial": {"four": 1}}, [agent, Deployment("app", {"cpu": "4", "memory": "1Gi"})], until="5m")
+    run = simulate({"initial": {"four": 1}}, [agent, Deployment("app", {"cpu": "4", "memory": "1Gi"})], until="5m")
     assert [group for group, in steps(run, "group", actions=["scale-up"])] == ["default.eight"]
     big = DaemonSet("big", {"cpu": "3", "memory": "1Gi"})
     with pytest.raises(InputError, match=r"'default.two': instance type 'two' is too small for DaemonSet 'big'"):
-        simulated({}, [big])
+        simulate({}, [big])
 
 
 @pytest.mark.parametrize("after", ["Never", "4m"])
@@ -217,7 +217,7 @@ def test_preemptor_gets_no_new_node_and_keeps_nominated_node(after):
     web = Deployment("web", {"cpu": 3}, replicas=2)
     high = Job("high", {"cpu": 3}, at="5m", durations="3h", priority=1000)
     pool = {"instance_types": [FOUR], "initial": {"four": 2}, "consolidate_after": after}
-    run = simulated(pool, [web, high], until="9m")
+    run = simulate(pool, [web, high], until="9m")
     # One node is launched for the victim. The nominated node is not disrupted while it is empty.
     assert run.metrics["nodes_launched"][0] == 1
     pods = run.frames.pods.set_index("pod")
@@ -231,9 +231,9 @@ def test_preemptor_gets_no_new_node_and_keeps_nominated_node(after):
 def test_empty_node_is_deleted_after_validation():
     job = Job("crunch", ONE_CORE, completions=6, parallelism=6, durations="5m")
     stays = Deployment("stays", ONE_CORE, replicas=2)
-    run = simulated({"consolidation_policy": "WhenEmpty"}, [stays, job], until="20m")
+    run = simulate({"consolidation_policy": "WhenEmpty"}, [stays, job], until="20m")
     # Its pods run from 31 s to 331 s. The next poll is at 340 s, and validation follows 15 s later.
-    assert decided(run, "time_ns", "method", "reason", "decision", "node") == [
+    assert decisions(run, "time_ns", "method", "reason", "decision", "node") == [
         (355 * S, "emptiness", "Empty", "delete", "default.eight-0"),
     ]  # fmt: skip
     assert run.frames.node_intervals["ended_s"].tolist() == [1200.0, 355.0]
@@ -243,22 +243,22 @@ def test_consolidate_after_counts_from_the_last_pod():
     job = Job("crunch", ONE_CORE, completions=6, parallelism=6, durations="5m")
     stays = Deployment("stays", ONE_CORE, replicas=2)
     pool = {"consolidation_policy": "WhenEmpty", "consolidate_after": "2m"}
-    run = simulated(pool, [stays, job], until="20m")
-    assert [at // S for at, in decided(run, "time_ns")] == [460 + 15]
-    never = simulated({"consolidate_after": "Never"}, [stays, job], until="20m")
-    assert decided(never, "time_ns") == []
+    run = simulate(pool, [stays, job], until="20m")
+    assert [at // S for at, in decisions(run, "time_ns")] == [460 + 15]
+    never = simulate({"consolidate_after": "Never"}, [stays, job], until="20m")
+    assert decisions(never, "time_ns") == []
 
 
-def shrinking(**pool):
+def oversized_pool(**pool):
     """Return a pool of two large nodes, and workloads that need less capacity after five minutes."""
     jobs = Job("crunch", {"cpu": "5", "memory": "1Gi"}, completions=2, parallelism=2, durations="5m")
     web = Deployment("web", ONE_CORE, replicas=4)
-    return {"initial": {"eight": 2}, "budgets": FREE, **pool}, [jobs, web]
+    return {"initial": {"eight": 2}, "budgets": UNLIMITED_BUDGET, **pool}, [jobs, web]
 
 
 def test_consolidation_replaces_or_removes_underutilized_nodes():
-    run = simulated(*shrinking(), until="1h")
-    methods = {method for method, in decided(run, "method")}
+    run = simulate(*oversized_pool(), until="1h")
+    methods = {method for method, in decisions(run, "method")}
     assert methods & {"multi-node consolidation", "single-node consolidation"}
     left = run.frames.node_intervals.query("end == 'still there'")
     assert left["instance_type"].tolist() == ["four"]
@@ -276,9 +276,9 @@ def test_replacement_is_allowed_at_pool_limits_but_not_above(limits, apart):
     pool = {"initial": {"eight": 1}, "instance_types": [TWO, EIGHT], "limits": limits, "budgets": ()}
     rules = {"anti_affinity": (PodTerm(HOSTNAME, WEB, ("default",)),)} if apart else {}
     autoscaler = Karpenter(node_pools=[NodePool(**pool)])
-    cluster, web = cluster_of(autoscaler.groups), owned(1, 1000, **rules)
+    cluster, web = cluster_of(autoscaler.groups), web_pods(1, 1000, **rules)
     run = k8slab.Simulation(cluster, web, autoscalers=[autoscaler]).run("3m")
-    first = decided(run, "time_ns", "decision", "detail")[0]
+    first = decisions(run, "time_ns", "decision", "detail")[0]
     if limits == {"cpu": 7}:
         assert first == (25 * S, "failed", "the pool has more than its limits allow already")
     else:
@@ -288,36 +288,36 @@ def test_replacement_is_allowed_at_pool_limits_but_not_above(limits, apart):
 
 def test_expired_node_is_replaced_immediately_at_pool_limits():
     pool = {"expire_after": "10m", "initial": {"four": 1}, "instance_types": [FOUR], "limits": {"cpu": 4}}
-    run = simulated(pool, Deployment("web", ONE_CORE, replicas=3), until="12m")
+    run = simulate(pool, Deployment("web", ONE_CORE, replicas=3), until="12m")
     assert run.frames.node_intervals["launched_s"].tolist() == [0.0, 601.0]
 
 
 def test_when_empty_and_balanced_policies_restrict_consolidation():
-    pool, parts = shrinking(consolidation_policy="WhenEmpty")
-    assert decided(simulated(pool, parts, until="1h"), "method") == []
-    pool, parts = shrinking(consolidation_policy="Balanced")
-    assert len(decided(simulated(pool, parts, until="1h"), "method"))
+    pool, parts = oversized_pool(consolidation_policy="WhenEmpty")
+    assert decisions(simulate(pool, parts, until="1h"), "method") == []
+    pool, parts = oversized_pool(consolidation_policy="Balanced")
+    assert len(decisions(simulate(pool, parts, until="1h"), "method"))
     # Four pods run on an 8-core node at 0.39. The smaller type saves too little to justify the disruption.
-    pool = {"initial": {"eight": 1}, "budgets": FREE, "consolidation_policy": "Balanced", "balanced_k": 0.5,
+    pool = {"initial": {"eight": 1}, "budgets": UNLIMITED_BUDGET, "consolidation_policy": "Balanced", "balanced_k": 0.5,
             "instance_types": [kind(8, 0.39), kind(4, 0.36)]}  # fmt: skip
-    kept = simulated(pool, Deployment("web", ONE_CORE, replicas=4), until="20m")
-    assert decided(kept, "method") == []
+    kept = simulate(pool, Deployment("web", ONE_CORE, replicas=4), until="20m")
+    assert decisions(kept, "method") == []
     assert kept.frames.disruptions["detail"].str.contains("Balanced: score").any()
 
 
 def test_node_budgets_block_consolidation_by_schedule_and_reason():
-    pool, parts = shrinking(budgets=[{"nodes": "0"}])
-    none = simulated(pool, parts, until="30m")
-    assert decided(none, "method") == []
+    pool, parts = oversized_pool(budgets=[{"nodes": "0"}])
+    none = simulate(pool, parts, until="30m")
+    assert decisions(none, "method") == []
     assert "the pool's disruption budget is exhausted" in set(none.frames.disruptions["detail"])
     # No disruption in the first half of each hour.
     shut = NodeBudget(nodes="0", schedule="0 * * * *", duration="30m")
-    pool, parts = shrinking(budgets=[shut, *FREE])
-    later = simulated(pool, parts, until="50m")
-    assert min(at for at, in decided(later, "time_ns")) >= 30 * 60 * S
+    pool, parts = oversized_pool(budgets=[shut, *UNLIMITED_BUDGET])
+    later = simulate(pool, parts, until="50m")
+    assert min(at for at, in decisions(later, "time_ns")) >= 30 * 60 * S
     only_empty = NodeBudget(nodes="0", reasons=["Underutilized"])
-    pool, parts = shrinking(budgets=[only_empty, *FREE])
-    assert decided(simulated(pool, parts, until="30m"), "method") == []
+    pool, parts = oversized_pool(budgets=[only_empty, *UNLIMITED_BUDGET])
+    assert decisions(simulate(pool, parts, until="30m"), "method") == []
 
 
 def test_cordoned_node_does_not_consume_budget():
@@ -327,17 +327,17 @@ def test_cordoned_node_does_not_consume_budget():
         drains=[Drain(node="default.eight-0", at="1s")],
     )
     pool = {"initial": {"eight": 3}, "budgets": [{"nodes": "1"}]}
-    run = simulated(pool, Deployment("web", ONE_CORE, replicas=1), until="10m", health=held, policy="first-fit")
+    run = simulate(pool, Deployment("web", ONE_CORE, replicas=1), until="10m", health=held, policy="first-fit")
     assert run.frames.node_intervals["end"].tolist() == ["still there", "removed", "removed"]
 
 
 def test_cordoned_and_failed_nodes_are_removed():
-    pool = {"instance_types": [TWO], "initial": {"two": 3}, "budgets": FREE}
+    pool = {"instance_types": [TWO], "initial": {"two": 3}, "budgets": UNLIMITED_BUDGET}
     web = Deployment("web", ONE_CORE, replicas=4)
-    drained = simulated(pool, web, until="5m", health=Health(drains=[Drain(node="default.two-0", at="1s")]))
+    drained = simulate(pool, web, until="5m", health=Health(drains=[Drain(node="default.two-0", at="1s")]))
     assert drained.frames.node_intervals.set_index("node")["ended_s"]["default.two-0"] == 35.0
     broken = [ListedFailures(events=[{"node": "default.two-0", "at": "10m", "duration": "2h"}])]
-    run = simulated({**pool, "consolidate_after": "2m"}, Deployment("web", ONE_CORE, replicas=5), "30m", faults=broken)
+    run = simulate({**pool, "consolidate_after": "2m"}, Deployment("web", ONE_CORE, replicas=5), "30m", faults=broken)
     # The pods are evicted five minutes after the node becomes unready, and then replaced.
     assert run.frames.node_intervals["end"].tolist() == ["removed", "still there", "still there", "still there"]
 
@@ -346,39 +346,39 @@ def test_cordoned_and_failed_nodes_are_removed():
 def test_capacity_is_reserved_for_pods_recreated_after_termination(kind):
     four = {"pod": list("abcd"), "cpu": [1] * 4, "memory": ["1Gi"] * 4}
     pods = k8slab.Workload.from_frame(four) if kind is None else kind("db", ONE_CORE, replicas=4)
-    run = simulated({"instance_types": [TWO, FOUR], "initial": {"four": 4}, "budgets": ()}, pods, until="5m")
+    run = simulate({"instance_types": [TWO, FOUR], "initial": {"four": 4}, "budgets": ()}, pods, until="5m")
     # Three nodes are removed. The last one is not replaced by a smaller one while their pods are moving to it.
-    assert [method for method, in decided(run, "method")] == ["multi-node consolidation"] * 3
+    assert [method for method, in decisions(run, "method")] == ["multi-node consolidation"] * 3
     assert run.metrics["nodes_launched"][0] == 0
 
 
 def test_evictions_respect_disruption_budgets():
-    pool, parts = shrinking()
+    pool, parts = oversized_pool()
     held = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=0)])
-    kept = simulated(pool, parts, until="30m", health=held)
+    kept = simulate(pool, parts, until="30m", health=held)
     assert kept.metrics["pods_evicted"][0] == 0
     assert kept.frames.disruptions["detail"].str.contains("pdb web prevents pod evictions").any()
     one = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=1)])
-    slow = simulated(pool, parts, until="1h", health=one)
+    slow = simulate(pool, parts, until="1h", health=one)
     assert slow.metrics["pods_evicted"][0] >= 2
     ready = slow.frames.availability.query("workload == 'web' and time_s > 1")["ready"]
     assert ready.min() >= 3
 
 
 def test_pod_with_two_budgets_is_never_evicted():
-    pool, parts = shrinking()
+    pool, parts = oversized_pool()
     budgets = [DisruptionBudget(name=name, workload="web", max_unavailable=2) for name in ("one", "other")]
-    run = simulated(pool, parts, until="30m", health=Health(budgets=budgets))
-    told = [f"several pdbs prevent pod evictions: {pod}" for pod in ("web-0", "web-1")]
-    assert run.frames.disruptions["detail"].tolist() == told
+    run = simulate(pool, parts, until="30m", health=Health(budgets=budgets))
+    recorded = [f"several pdbs prevent pod evictions: {pod}" for pod in ("web-0", "web-1")]
+    assert run.frames.disruptions["detail"].tolist() == recorded
 
 
 def test_always_allow_policy_permits_evicting_unready_pods():
     def gone(policy):
         budget = DisruptionBudget(name="web", workload="web", max_unavailable=0, unhealthy_pod_eviction_policy=policy)
         web = Deployment("web", ONE_CORE, replicas=2, startup="2h")
-        pool = {"initial": {"eight": 2}, "budgets": FREE}
-        run = simulated(pool, web, until="10m", health=Health(budgets=[budget]))
+        pool = {"initial": {"eight": 2}, "budgets": UNLIMITED_BUDGET}
+        run = simulate(pool, web, until="10m", health=Health(budgets=[budget]))
         return run.frames.node_intervals["end"].tolist().count("removed")
 
     assert (gone("AlwaysAllow"), gone(None)) == (2, 0)
@@ -387,36 +387,36 @@ def test_always_allow_policy_permits_evicting_unready_pods():
 def test_nodes_are_reconsidered_when_budgeted_pods_become_ready():
     one = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=1)])
     web = Deployment("web", ONE_CORE, replicas=2, startup="6m")
-    run = simulated({"initial": {"eight": 2}, "budgets": FREE}, web, until="10m", health=one)
+    run = simulate({"initial": {"eight": 2}, "budgets": UNLIMITED_BUDGET}, web, until="10m", health=one)
     # The only event is that the pods become ready at 360 s. Validation takes another 15 s.
-    assert min(at for at, in decided(run, "time_ns")) == 375 * S
+    assert min(at for at, in decisions(run, "time_ns")) == 375 * S
 
 
 def test_do_not_disrupt_protects_pods_and_nodes():
     pods = k8slab.Workload.from_frame(
         {"pod": ["a", "b"], "cpu": [1, 1], "memory": ["1Gi"] * 2, f"label:{DO_NOT_DISRUPT}": ["true", None]}
     )
-    pool = {"initial": {"eight": 2}, "budgets": FREE}
-    run = simulated(pool, pods, policy="first-fit")
-    gone = {node for node, in decided(run, "node")}
+    pool = {"initial": {"eight": 2}, "budgets": UNLIMITED_BUDGET}
+    run = simulate(pool, pods, policy="first-fit")
+    gone = {node for node, in decisions(run, "node")}
     home = run.frames.pods.set_index("pod").loc["a", "node"]
     assert home not in gone
     assert run.frames.disruptions.query("node == @home")["detail"].str.contains("do-not-disrupt: a").any()
-    kept = simulated({**pool, "labels": {DO_NOT_DISRUPT: "true"}}, pods)
-    assert decided(kept, "node") == []
-    bare = simulated(pool, pods, evict_bare_pods=False)
+    kept = simulate({**pool, "labels": {DO_NOT_DISRUPT: "true"}}, pods)
+    assert decisions(kept, "node") == []
+    bare = simulate(pool, pods, evict_bare_pods=False)
     assert bare.metrics["pods_evicted"][0] == 0
     agent = DaemonSet("agent", {"cpu": "100m", "memory": "1Mi"}, labels={DO_NOT_DISRUPT: "true"})
-    assert decided(simulated(pool, [agent], until="5m"), "node") == []
+    assert decisions(simulate(pool, [agent], until="5m"), "node") == []
     # Expiration ignores the label.
-    expired = simulated({**pool, "expire_after": "2m"}, [agent], until="5m")
+    expired = simulate({**pool, "expire_after": "2m"}, [agent], until="5m")
     assert expired.frames.node_intervals["end"].tolist() == ["removed"] * 2
 
 
 def test_expiration_ignores_node_budgets_and_reschedules_pods():
     pool = {"expire_after": "10m", "budgets": [{"nodes": "0"}], "initial": {"four": 1}}
-    run = simulated(pool, Deployment("web", ONE_CORE, replicas=3), until="16m")
-    expired = decided(run, "time_ns", "method", "reason")
+    run = simulate(pool, Deployment("web", ONE_CORE, replicas=3), until="16m")
+    expired = decisions(run, "time_ns", "method", "reason")
     assert expired[0] == (600 * S, "expiration", "Expired")
     assert run.frames.node_intervals["end"].value_counts().to_dict() == {"removed": 1, "still there": 1}
     # The new node is requested as soon as the old one expires.
@@ -428,9 +428,9 @@ def test_blocked_node_is_removed_after_termination_grace_period():
     held = Health(budgets=[DisruptionBudget(name="web", workload="web", max_unavailable=0)])
     pool = {"expire_after": "10m", "initial": {"four": 1}, "budgets": [{"nodes": "0"}]}
     web = Deployment("web", ONE_CORE, replicas=2)
-    stuck = simulated(pool, web, until="30m", health=held)
+    stuck = simulate(pool, web, until="30m", health=held)
     assert stuck.frames.node_intervals["end"].iloc[0] == "still there"
-    forced = simulated({**pool, "termination_grace_period": "5m"}, web, until="16m", health=held)
+    forced = simulate({**pool, "termination_grace_period": "5m"}, web, until="16m", health=held)
     ended = forced.frames.node_intervals.query("end == 'removed'")["ended_s"].tolist()
     assert ended
     assert 900 <= ended[0] <= 910
@@ -447,7 +447,7 @@ def test_blocked_node_is_removed_after_termination_grace_period():
 def test_blocked_drain_launches_no_duplicate_nodes(budgets, launched):
     held = Health(budgets=[DisruptionBudget(name=f"{n}", workload="web", **one) for n, one in enumerate(budgets)])
     pool = {"instance_types": [TWO], "expire_after": "10m", "initial": {"two": 2}, "budgets": ()}
-    run = simulated(pool, Deployment("web", ONE_CORE, replicas=4), until="20m", health=held)
+    run = simulate(pool, Deployment("web", ONE_CORE, replicas=4), until="20m", health=held)
     assert run.metrics["nodes_launched"][0] == launched
     assert run.frames.node_intervals["end"].tolist() == ["still there"] * (2 + launched)
 
@@ -455,16 +455,16 @@ def test_blocked_drain_launches_no_duplicate_nodes(budgets, launched):
 def test_expired_node_is_removed_despite_failed_kubelet():
     pool = {"expire_after": "10m", "initial": {"four": 1}}
     dead = ListedFailures(events=[{"node": "default.four-0", "at": "9m50s", "duration": "6h"}])
-    run = simulated(pool, Deployment("web", ONE_CORE, replicas=3), until="15m", faults=[dead])
+    run = simulate(pool, Deployment("web", ONE_CORE, replicas=3), until="15m", faults=[dead])
     # The pods are evicted at 600 s, and abandoned a minute after their 30 s grace period.
     assert run.frames.node_intervals["ended_s"].iloc[0] == 700.0
 
 
 def test_node_is_kept_if_replacement_never_registers():
-    pool, parts = shrinking(instance_types=[kind(4, 0.2, boot="1h"), EIGHT])
-    run = simulated(pool, parts, until="40m", registration="5m")
-    assert ("failed", "its replacement did not register in time") in decided(run, "decision", "detail")
-    assert run.metrics["pods_evicted"][0] == 0 or "delete" in {d for d, in decided(run, "decision")}
+    pool, parts = oversized_pool(instance_types=[kind(4, 0.2, boot="1h"), EIGHT])
+    run = simulate(pool, parts, until="40m", registration="5m")
+    assert ("failed", "its replacement did not register in time") in decisions(run, "decision", "detail")
+    assert run.metrics["pods_evicted"][0] == 0 or "delete" in {d for d, in decisions(run, "decision")}
     assert not [t for t in run._world.state.node_taints(0) if t.key == "karpenter.sh/disrupted"] or (
         run.frames.disruptions["decision"].iloc[-1] == "replace"
     )
@@ -472,7 +472,7 @@ def test_node_is_kept_if_replacement_never_registers():
 
 def test_launch_is_retried_after_registration_timeout():
     slow = kind(2, 0.1, boot="1h")
-    run = simulated({"instance_types": [slow]}, Deployment("web", ONE_CORE, replicas=3), "12m", registration="5m")
+    run = simulate({"instance_types": [slow]}, Deployment("web", ONE_CORE, replicas=3), "12m", registration="5m")
     ups = steps(run, "time_ns", "action", actions=["scale-up", "scale-up-failed"])
     assert [(at // S, what) for at, what in ups] == [
         (1, "scale-up"), (310, "scale-up-failed"), (311, "scale-up"), (620, "scale-up-failed"), (621, "scale-up"),
@@ -482,7 +482,7 @@ def test_launch_is_retried_after_registration_timeout():
 # -- inter-pod constraints ---------------------------------------------------------------------------------------
 
 
-def owned(count, cpu, **rules):
+def web_pods(count, cpu, **rules):
     """Return pods of app web with these inter-pod constraints."""
     app = {"app": Codes.constant("web", count)}
     amounts = [[cpu, 2**30, 1]] * count
@@ -494,46 +494,46 @@ WEB = (Requirement("app", "In", ("web",)),)
 
 
 def test_hostname_anti_affinity_gets_and_keeps_one_node_per_pod():
-    apart = owned(4, 500, anti_affinity=(PodTerm(HOSTNAME, WEB, ("default",)),))
-    run = simulated({"budgets": FREE}, apart, until="10m")
+    apart = web_pods(4, 500, anti_affinity=(PodTerm(HOSTNAME, WEB, ("default",)),))
+    run = simulate({"budgets": UNLIMITED_BUDGET}, apart, until="10m")
     placed = run.frames.pods["node"]
     assert placed.notna().all()
     assert placed.nunique() == 4
     assert set(run.frames.node_intervals["instance_type"]) == {"two"}
-    assert decided(run, "decision") == []
+    assert decisions(run, "decision") == []
 
 
 def test_nodes_are_launched_in_zones_required_by_spread_and_affinity():
-    even = owned(7, 1500, spread=(SpreadConstraint(ZONE, 1, True, WEB),))
-    run = simulated({"zones": ["a", "b", "c"], "consolidate_after": "Never"}, even, until="5m")
+    even = web_pods(7, 1500, spread=(SpreadConstraint(ZONE, 1, True, WEB),))
+    run = simulate({"zones": ["a", "b", "c"], "consolidate_after": "Never"}, even, until="5m")
     zone = run.frames.pods["node"].str.split(".").str[2].str[0]
     assert sorted(zone.value_counts()) == [2, 2, 3]
-    near = owned(5, 1500, affinity=(PodTerm(ZONE, WEB, ("default",)),))
-    together = simulated({"zones": ["a", "b", "c"], "consolidate_after": "Never"}, near, until="5m")
+    near = web_pods(5, 1500, affinity=(PodTerm(ZONE, WEB, ("default",)),))
+    together = simulate({"zones": ["a", "b", "c"], "consolidate_after": "Never"}, near, until="5m")
     assert together.frames.pods["node"].notna().all()
     assert together.frames.pods["node"].str.split(".").str[2].str[0].nunique() == 1
 
 
 def test_preferences_launch_nodes_and_keep_them():
-    even = owned(6, 1500, spread=(SpreadConstraint(ZONE, 1, False, WEB),))
-    run = simulated({"zones": ["a", "b", "c"], "consolidate_after": "Never"}, even, until="5m")
+    even = web_pods(6, 1500, spread=(SpreadConstraint(ZONE, 1, False, WEB),))
+    run = simulate({"zones": ["a", "b", "c"], "consolidate_after": "Never"}, even, until="5m")
     assert sorted(run.frames.pods["node"].str.split(".").str[2].str[0].value_counts()) == [2, 2, 2]
-    one_zone = simulated({"zones": ["a"], "consolidate_after": "Never"}, even, until="5m")
+    one_zone = simulate({"zones": ["a"], "consolidate_after": "Never"}, even, until="5m")
     assert one_zone.frames.pods["node"].notna().all()
     # Two nodes half empty: one would do, were it not for the preference.
-    pool = {"initial": {"two": 2}, "budgets": FREE}
-    apart = owned(2, 500, far_preferred=((1, PodTerm(HOSTNAME, WEB, ("default",))),))
-    assert decided(simulated(pool, apart, until="5m"), "decision") == []
-    assert decided(simulated(pool, owned(2, 500), until="5m"), "decision") == [("delete",)]
-    assert decided(simulated(pool, apart, until="5m", preference_policy="Ignore"), "decision") == [("delete",)]
+    pool = {"initial": {"two": 2}, "budgets": UNLIMITED_BUDGET}
+    apart = web_pods(2, 500, far_preferred=((1, PodTerm(HOSTNAME, WEB, ("default",))),))
+    assert decisions(simulate(pool, apart, until="5m"), "decision") == []
+    assert decisions(simulate(pool, web_pods(2, 500), until="5m"), "decision") == [("delete",)]
+    assert decisions(simulate(pool, apart, until="5m", preference_policy="Ignore"), "decision") == [("delete",)]
 
 
 @pytest.mark.parametrize("seed", range(2))
 def test_plugin_simulation_matches_kernel_simulation(monkeypatch, seed):
-    quick = breathing(seed, until="20m", budgets=FREE, limits={"cpu": 40})
+    quick = simulate_stream(seed, until="20m", budgets=UNLIMITED_BUDGET, limits={"cpu": 40})
     monkeypatch.setattr(FeasibilityCache, "any_relational", lambda self, classes: True)
-    slow = breathing(seed, until="20m", budgets=FREE, limits={"cpu": 40})
-    assert len(decided(quick, "method")) > 1
+    slow = simulate_stream(seed, until="20m", budgets=UNLIMITED_BUDGET, limits={"cpu": 40})
+    assert len(decisions(quick, "method")) > 1
     assert quick.frames.node_scaling.equals(slow.frames.node_scaling)
     assert quick.frames.disruptions.equals(slow.frames.disruptions)
 
@@ -541,20 +541,20 @@ def test_plugin_simulation_matches_kernel_simulation(monkeypatch, seed):
 # -- pod streams ---------------------------------------------------------------------------------------------------
 
 
-def breathing(seed, until="1h", every="30s", extra=(), karpenter=None, **pool):
+def simulate_stream(seed, until="1h", every="30s", extra=(), karpenter=None, **pool):
     shapes = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": ["500m", 3], "memory": ["1Gi", "2Gi"]})
     stream = PodStream("batch", shapes, Poisson(every), Exponential("6m"))
     types = [TWO, kind(4, 0.2, launch_failure=0.2), EIGHT, kind(16, 0.75), *extra]
     pool = {"instance_types": types, "initial": {"two": 1}, **pool}
-    return simulated(pool, stream, until=until, seed=seed, **(karpenter or {}))
+    return simulate(pool, stream, until=until, seed=seed, **(karpenter or {}))
 
 
 def test_pod_stream_scales_up_and_down_deterministically():
-    first, again = breathing(3), breathing(3)
+    first, again = simulate_stream(3), simulate_stream(3)
     assert first.frames.node_intervals.equals(again.frames.node_intervals)
     assert first.frames.disruptions.equals(again.frames.disruptions)
     assert first.metrics["nodes_removed"][0] > 3
-    assert {"emptiness"} <= {method for method, in decided(first, "method")}
+    assert {"emptiness"} <= {method for method, in decisions(first, "method")}
     assert first.frames.node_scaling["reason"].str.contains("cheapest that can be had of").any()
 
 
@@ -568,10 +568,10 @@ def test_pod_stream_scales_up_and_down_deterministically():
 def test_fast_forward_matches_stepped_run(seed, batch, poll, boot):
     slow_to_come = kind(2, 0.09, "slow", boot=boot, launch_failure=0.3)
     frames = []
-    for leaps in (True, False):
+    for fast_forward in (True, False):
         with pytest.MonkeyPatch.context() as patch:
-            steps = counted(patch, leaps=leaps)
-            run = breathing(
+            steps = count_steps(patch, fast_forward=fast_forward)
+            run = simulate_stream(
                 seed, "30m", every="9s", extra=[slow_to_come], expire_after="22m", consolidate_after="1m",
                 karpenter={"batch_idle": batch[0], "batch_max": batch[1], "poll": poll},
             )  # fmt: skip
@@ -581,11 +581,11 @@ def test_fast_forward_matches_stepped_run(seed, batch, poll, boot):
     assert frames[0][1:] == frames[1][1:]
 
 
-def counted(patch, *, leaps):
+def count_steps(patch, *, fast_forward):
     """Return a list that grows with each single calendar step, and optionally disable fast-forwarding."""
     steps, step = [], Calendar.step
     patch.setattr(Calendar, "step", lambda self: steps.append(1) or step(self))
-    if not leaps:
+    if not fast_forward:
         patch.setattr(Calendar, "_try_fast_forward", lambda *_: False)
     return steps
 
@@ -600,13 +600,13 @@ def counted(patch, *, leaps):
 )
 def test_limits_budgets_and_costs_hold_in_random_runs(seed, nodes, policy, cores):
     """The assertions are in `check`, which runs after every simulation."""
-    breathing(seed, budgets=[NodeBudget(nodes=nodes)], consolidation_policy=policy, limits={"cpu": cores})
+    simulate_stream(seed, budgets=[NodeBudget(nodes=nodes)], consolidation_policy=policy, limits={"cpu": cores})
 
 
 def test_karpenter_works_with_node_failures():
     parts = [Deployment("app", ONE_CORE, replicas=14), DaemonSet("agent", {"cpu": "100m", "memory": "1Mi"})]
     faults = [NodeFailures(name="crash", mtbf="2h", repair="20m")]
-    run = simulated({}, parts, until="6h", faults=faults, seed=2)
+    run = simulate({}, parts, until="6h", faults=faults, seed=2)
     assert len(run.frames.faults)
     for name in run.frames:
         assert run.frames[name] is not None
@@ -680,7 +680,7 @@ def test_invalid_karpenter_options_are_rejected(given, error, message):
 
 def test_limit_on_unknown_resource_is_rejected():
     with pytest.raises(UnknownName, match=r"unknown resource 'nvidia.com/gpu'.*node pool 'default', limits"):
-        simulated({"limits": {"nvidia.com/gpu": 4}}, Deployment("app", ONE_CORE), until="1m")
+        simulate({"limits": {"nvidia.com/gpu": 4}}, Deployment("app", ONE_CORE), until="1m")
 
 
 def test_scenario_configures_karpenter():

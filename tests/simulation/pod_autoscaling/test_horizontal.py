@@ -132,20 +132,23 @@ def test_autoscaling_plot_has_one_panel_per_metric():
 # -- determinism and independence ----------------------------------------------------------
 
 
-def busy():
+def mixed_workloads():
     shapes = k8slab.Workload.synthetic(pods=20, classes=5, seed=1, cluster=CLUSTER)
     return [PodStream("jobs", shapes, Poisson("5m"), "30m"), deployment(), deployment("api", load=None)]
 
 
 def test_same_seed_gives_same_frames():
     autoscalers = [HorizontalAutoscaler("web", 1, 9), ThresholdAutoscaler("api")]
-    one, two = (run(autoscalers, busy(), "2h", seed=3) for _ in range(2))
+    one, two = (run(autoscalers, mixed_workloads(), "2h", seed=3) for _ in range(2))
     for name in one.frames:
         assert one.frames[name].equals(two.frames[name]), name
 
 
 def test_adding_autoscaler_does_not_change_pod_streams():
-    without, with_one = run((), busy(), "2h"), run([HorizontalAutoscaler("web", 1, 9)], busy(), "2h")
+    without, with_one = (
+        run((), mixed_workloads(), "2h"),
+        run([HorizontalAutoscaler("web", 1, 9)], mixed_workloads(), "2h"),
+    )
 
     def stream(done):
         pods = done.frames.pods

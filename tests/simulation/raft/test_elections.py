@@ -24,7 +24,7 @@ from k8slab.simulation.raft.elections import (
 from k8slab.simulation.raft.faults import MS, ClockModel, NetworkModel, Schedule
 from k8slab.simulation.raft.world import SimulatedCluster
 from tests.reference import naive
-from tests.support.distributions import chance_of
+from tests.support.distributions import ks_p_value
 
 # Thesis fig. 9.8 (figure 16 of the extended Raft paper), ms: timeout -> median, 99th percentile, mean.
 MEASURED = {
@@ -39,12 +39,12 @@ MEASURED = {
 
 
 def test_random_generator_is_splitmix64():
-    dice = np.array([12345], dtype=np.uint64)
+    rng_state = np.array([12345], dtype=np.uint64)
     state = 12345
     for _ in range(100):
         state = (state + naive.GOLDEN) % naive.WORD
-        assert uniform(dice) == (naive.splitmix64(state) >> 11) * 2.0**-53
-        assert int(dice[0]) == state
+        assert uniform(rng_state) == (naive.splitmix64(state) >> 11) * 2.0**-53
+        assert int(rng_state[0]) == state
 
 
 @pytest.mark.parametrize("timeout", MEASURED)
@@ -221,7 +221,7 @@ def test_invalid_run_options_are_rejected():
         run_elections(ElectionSetup(), crash=True)
 
 
-def object_elections(seeds, members, delay_ms, loss):
+def core_election_times(seeds, members, delay_ms, loss):
     """Yield the time of the Raft core's first election in ms, simulated with ticks of 5 ms."""
     names = tuple(f"n{number}" for number in range(members))
     network = NetworkModel((delay_ms[0] * MS, delay_ms[1] * MS), loss)
@@ -238,9 +238,9 @@ def object_elections(seeds, members, delay_ms, loss):
 )
 def test_compiled_model_matches_core_distribution(members, delay_ms, loss):
     """Two-sample Kolmogorov-Smirnov; 30 to 59 ticks of 5 ms, the first of them cut short, are 145 to 295 ms."""
-    slow = list(object_elections(range(300), members, delay_ms, loss))
+    slow = list(core_election_times(range(300), members, delay_ms, loss))
     setup = ElectionSetup(members=members, timeout=(145, 295), delay=delay_ms, loss=loss, patient_on_new_term=True)
     fast = run_elections(setup, trials=10_000, seed=9).time
-    assert chance_of(slow, fast) > 0.01
+    assert ks_p_value(slow, fast) > 0.01
     # The test is sensitive enough to reject a 10% difference.
-    assert chance_of(slow, fast * 1.1) < 0.01
+    assert ks_p_value(slow, fast * 1.1) < 0.01

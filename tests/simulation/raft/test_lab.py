@@ -123,13 +123,13 @@ def test_network_tail_latency_delays_messages_without_violation():
 
 
 # A proposal that a follower forwards can arrive twice.
-TWICE = NetworkModel(duplicate=0.5)
+DUPLICATING = NetworkModel(duplicate=0.5)
 
 
 def test_duplicate_write_without_sessions_violates_linearizability():
-    verdicts = [RaftLab(3, seed, network=TWICE, sessions=False).run(*writes(20)).violation for seed in range(5)]
+    verdicts = [RaftLab(3, seed, network=DUPLICATING, sessions=False).run(*writes(20)).violation for seed in range(5)]
     assert "linearizability" in {violation.rule for violation in verdicts if violation is not None}
-    assert [RaftLab(3, seed, network=TWICE).run(*writes(20)).violation for seed in range(5)] == [None] * 5
+    assert [RaftLab(3, seed, network=DUPLICATING).run(*writes(20)).violation for seed in range(5)] == [None] * 5
 
 
 def test_membership_changes_lose_no_concurrent_write():
@@ -166,7 +166,7 @@ def test_lease_reads_are_stale_under_clock_drift_but_read_index_is_not():
 
 
 def test_shrink_reduces_violation_to_minimal_schedule():
-    labs = [RaftLab(3, seed, network=TWICE, sessions=False) for seed in range(5)]
+    labs = [RaftLab(3, seed, network=DUPLICATING, sessions=False) for seed in range(5)]
     lab, run = next((lab, run) for lab in labs if (run := lab.run(*writes(20))).violation is not None)
     short = lab.shrink(run)
     assert short.violation.rule == run.violation.rule

@@ -74,19 +74,19 @@ def test_checker_matches_brute_force_for_register(history):
 
 def good_history(seed, operations_=30):
     """Return operations that each took effect at one point within their interval. Some never returned."""
-    dice = RandomStream(seed, "history")
+    rng = RandomStream(seed, "history")
     states, history, now = {"x": (), "y": ()}, [], 0
     for number in range(operations_):
-        now += dice.between(1, 10)
-        kind, key = dice.pick(("put", "append", "get", "cas")), dice.pick(("x", "y"))
+        now += rng.between(1, 10)
+        kind, key = rng.pick(("put", "append", "get", "cas")), rng.pick(("x", "y"))
         # Half of the swaps find what they expect.
-        expected = states[key][0] if len(states[key]) == 1 and dice.chance(0.5) else -1
+        expected = states[key][0] if len(states[key]) == 1 and rng.chance(0.5) else -1
         argument = (expected, number) if kind == "cas" else number
         asked = Operation(number, kind, key, argument, None, 0, None)
         states[key], answer = key_value_model(states[key], asked)
-        invoked, returned = now - dice.between(0, 15), now + dice.between(0, 15)
+        invoked, returned = now - rng.between(0, 15), now + rng.between(0, 15)
         history.append(asked._replace(answer=answer, invoked=invoked, returned=returned))
-        if dice.chance(0.1):
+        if rng.chance(0.1):
             history[-1] = history[-1]._replace(answer=None, returned=None)
     return history
 

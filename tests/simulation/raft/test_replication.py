@@ -12,7 +12,7 @@ from k8slab.errors import InputError
 from k8slab.simulation.raft.faults import MS, SECOND, ClockModel, DiskModel, NetworkModel, Request, Schedule
 from k8slab.simulation.raft.replication import ReplicationSetup, log_cabin, run_replication
 from k8slab.simulation.raft.world import SimulatedCluster
-from tests.support.distributions import chance_of
+from tests.support.distributions import ks_p_value
 from tests.support.strategies import examples
 
 
@@ -58,7 +58,7 @@ def test_latency_includes_client_delay_and_cpu_time():
 # -- against the Raft core -------------------------------------------------------
 
 
-class _Steady(SimulatedCluster):
+class KnownLeaderCluster(SimulatedCluster):
     """A simulated cluster whose clients always know the leader, as in the compiled model."""
 
     def _send_request(self, client, serial):
@@ -66,7 +66,7 @@ class _Steady(SimulatedCluster):
         super()._send_request(client, serial)
 
 
-def object_latencies(seeds, setup, each=60):
+def core_latencies(seeds, setup, each=60):
     """Yield the steady-state write latencies of the Raft core, in ms."""
     names = tuple(f"n{number}" for number in range(setup.members))
     network = NetworkModel(tuple(round(ms * MS) for ms in setup.delay), setup.loss)
@@ -79,7 +79,7 @@ def object_latencies(seeds, setup, each=60):
     for seed in seeds:
         clocks = ClockModel(tick_ns=round(setup.heartbeat * MS))
         schedule = Schedule(names, seed, network, disk, clocks, requests)
-        world = _Steady(
+        world = KnownLeaderCluster(
             schedule, RaftConfig(election_ticks=25, check_quorum=True, pre_vote=True), check_invariants=False
         )
         world.run_until(4 * SECOND)
@@ -102,11 +102,11 @@ SETUPS = {
 def test_compiled_model_matches_core_distribution(name):
     """Two-sample Kolmogorov-Smirnov over writes far enough apart to be independent."""
     setup = SETUPS[name]
-    slow = list(object_latencies(range(60 // setup.clients + 5), setup))
+    slow = list(core_latencies(range(60 // setup.clients + 5), setup))
     fast = np.concatenate([run_replication(setup, writes=2000, seed=seed).latency[100::7] for seed in range(20)])
-    assert chance_of(slow, fast) > 0.01
+    assert ks_p_value(slow, fast) > 0.01
     # The test is sensitive enough to reject a 10% difference.
-    assert chance_of(slow, fast * 1.1) < 0.01
+    assert ks_p_value(slow, fast * 1.1) < 0.01
 
 
 # -- the thesis' figure (ch. 10) ---------------------------------------------------

@@ -17,14 +17,14 @@ from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.simulation import Store
 from k8slab.simulation.health.faults import ListedFailures
 from k8slab.simulation.raft.store import StoreRun, commit_latencies
-from tests.support.distributions import chance_of
+from tests.support.distributions import ks_p_value
 from tests.support.store_runs import simulation, stored_run
 from tests.support.strategies import at_least, examples
 
 MS, SECOND = 1_000_000, 1_000_000_000
 
 
-def a_run_of(store, until_ns=3600 * SECOND, seed=0):
+def store_run(store, until_ns=3600 * SECOND, seed=0):
     return StoreRun(store, until_ns, np.random.default_rng(seed), np.random.default_rng(seed + 1))
 
 
@@ -68,7 +68,7 @@ def test_latencies_match_raft_core(members):
     store = Store(members=members, fsync=("2ms", "6ms"), network=("1ms", "3ms"))
     drawn = commit_latencies(store, members, 4000, np.random.default_rng(1)) / MS
     assert len(measured) > 400
-    assert chance_of(measured, drawn) > 0.001, (np.mean(measured), drawn.mean())
+    assert ks_p_value(measured, drawn) > 0.001, (np.mean(measured), drawn.mean())
 
 
 # -- leaders -------------------------------------------------------------------------
@@ -76,7 +76,7 @@ def test_latencies_match_raft_core(members):
 
 def test_leader_loss_lasts_one_election_and_quorum_loss_until_recovery():
     store = Store(losses=[{"at": "10m", "duration": "5m"}, {"at": "30m", "duration": "5m", "members": 2}])
-    run = a_run_of(store)
+    run = store_run(store)
     first, second = run.leaderless
     assert (first.start_ns, first.cause) == (600 * SECOND, "leader lost")
     assert 0.5 * SECOND < first.end_ns - first.start_ns < 10 * SECOND
@@ -86,7 +86,7 @@ def test_leader_loss_lasts_one_election_and_quorum_loss_until_recovery():
 
 
 def test_permanent_loss_of_only_member_blocks_all_commits():
-    run = a_run_of(Store(members=1, losses=[{"at": "10m", "duration": "9999d"}]), until_ns=600 * SECOND + 1)
+    run = store_run(Store(members=1, losses=[{"at": "10m", "duration": "9999d"}]), until_ns=600 * SECOND + 1)
     assert [(one.start_ns, one.end_ns > 10**17) for one in run.leaderless] == [(600 * SECOND, True)]
     assert run.commit_ns(599 * SECOND)[0] < 600 * SECOND
     assert run.commit_ns(600 * SECOND)[0] > 10**17
@@ -96,7 +96,7 @@ def test_permanent_loss_of_only_member_blocks_all_commits():
 @settings(max_examples=at_least(30), deadline=None)
 def test_leaderless_intervals_cover_quorum_loss_and_block_commits(members, mtbf, repair, seed):
     store = Store(members=members, mtbf=f"{mtbf}s", repair=f"{repair}s")
-    run = a_run_of(store, seed=seed)
+    run = store_run(store, seed=seed)
     for one, following in pairwise(run.leaderless):
         assert one.start_ns < one.end_ns < following.start_ns
     for (at_ns, up), (until_ns, _) in pairwise([*run.up, (NEVER, 0)]):
@@ -114,7 +114,7 @@ def test_leaderless_intervals_cover_quorum_loss_and_block_commits(members, mtbf,
 
 def test_random_leader_losses_match_mtbf():
     store = Store(members=3, mtbf="1h", repair="1m")
-    run = a_run_of(store, until_ns=2000 * 3600 * SECOND, seed=7)
+    run = store_run(store, until_ns=2000 * 3600 * SECOND, seed=7)
     # Each member fails once per 61 minutes, and a third of the failures hit the leader.
     losses = len(run.leaderless)
     assert losses == pytest.approx(2000 * 60 / 61, rel=0.08)

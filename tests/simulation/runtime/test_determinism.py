@@ -53,9 +53,9 @@ SCALERS = [HorizontalAutoscaler("web", 2, 20, [Metric(utilization=60)])]
 SIMULATION = Simulation(CLUSTER, PARTS, autoscalers=SCALERS, faults=FAULTS, health=HEALTH, seed=11)
 
 
-def saved(folder: Path, *, suffix: str = ".csv", look: bool = False) -> dict[str, bytes]:
-    run = SIMULATION.run("2h", progress=(lambda at_ns: None) if look else None)
-    if look:
+def saved(folder: Path, *, suffix: str = ".csv", observe: bool = False) -> dict[str, bytes]:
+    run = SIMULATION.run("2h", progress=(lambda at_ns: None) if observe else None)
+    if observe:
         # Use every kind of output: plots, events and the summaries.
         run.plot.timeline(), run.plot.failures(), run.plot.detectors(), run.plot.autoscaling()
         run.healing_events(), run.summary(), run._repr_html_()
@@ -63,7 +63,7 @@ def saved(folder: Path, *, suffix: str = ".csv", look: bool = False) -> dict[str
 
 
 def test_saved_run_is_byte_identical_with_and_without_observers(tmp_path):
-    one, two = saved(tmp_path / "one"), saved(tmp_path / "two", look=True)
+    one, two = saved(tmp_path / "one"), saved(tmp_path / "two", observe=True)
     assert one == two
     for name in ("healing", "health", "faults", "scaling", "detections"):
         assert one[name].count(b"\n") > 5, name
@@ -94,11 +94,11 @@ def test_extra_controller_or_fault_does_not_change_other_random_streams():
         if extra:
             world.calendar.add(Counts())
         world.calendar.run_until(world.until_ns)
-        told = world.parts["lives"].faults
-        mine = told.take(told.source < 2)
+        all_faults = world.parts["lives"].faults
+        mine = all_faults.take(all_faults.source < 2)
         journal = world.state.journal.columns()
-        came = journal["time_ns"][(journal["verb"] == 4) & (world.state.pod_owner[journal["pod_row"]] < 0)]
-        return [column.tolist() for column in mine[:5]], came.tolist(), journal
+        arrivals = journal["time_ns"][(journal["verb"] == 4) & (world.state.pod_owner[journal["pod_row"]] < 0)]
+        return [column.tolist() for column in mine[:5]], arrivals.tolist(), journal
 
     base = drawn(FAULTS, HEALTH)
     fewer = drawn(FAULTS[:2], replace(HEALTH, compare={}))

@@ -65,7 +65,7 @@ def test_pod_is_bound_if_missing_resource_is_ignored(ignoring):
 # -- terminating pods ------------------------------------------------------------------
 
 
-def lives(run) -> Json:
+def pod_outcomes(run) -> Json:
     """Map each pod to (node, outcome, bound_s, ended_s)."""
     pods = run.frames.pods.set_index("pod")[["node", "outcome", "bound_s", "ended_s"]].astype(object)
     return {name.removeprefix("default/"): tuple(row) for name, row in pods.where(pods.notna(), None).T.items()}
@@ -74,7 +74,7 @@ def lives(run) -> Json:
 @pytest.mark.parametrize("how", [{}, {"policy": "least-allocated"}, {"health": Health(pod_grace="10s")}])
 def test_terminating_pod_frees_capacity_after_grace_period(how):
     cluster, pods = read(node("a"), pod("v", "4", "a", leaving=True), pod("r", "4"))
-    found = lives(Simulation(cluster, pods, **how).run("1h"))
+    found = pod_outcomes(Simulation(cluster, pods, **how).run("1h"))
     grace = 10 if "health" in how else 30
     assert found == {"v": ("a", "removed", 0, grace), "r": ("a", "running", grace, None)}
 
@@ -82,7 +82,7 @@ def test_terminating_pod_frees_capacity_after_grace_period(how):
 def test_terminating_pod_on_failed_node_ends_when_node_recovers():
     cluster, pods = read(node("a"), pod("v", "4", "a", leaving=True), pod("r", "4"))
     lost = ListedFailures(events=[{"node": "a", "at": "10s", "duration": "2m"}])
-    found = lives(Simulation(cluster, pods, faults=[lost]).run("1h"))
+    found = pod_outcomes(Simulation(cluster, pods, faults=[lost]).run("1h"))
     assert found["v"] == ("a", "removed", 0, 130)
 
 
@@ -92,7 +92,7 @@ def test_nominated_pod_does_not_preempt_again_while_victim_terminates():
     waiting = pod("q", "4", priority=9, nominatedNodeName="a")
     cluster, _ = read(node("a"), node("b"), leaving, pod("w", "4", "b", -1), waiting)
     run = Simulation(cluster, []).run("1h")
-    assert lives(run)["q"] == ("a", "running", 30, None)
+    assert pod_outcomes(run)["q"] == ("a", "running", 30, None)
     assert not len(run.frames.healing)
 
 
@@ -102,7 +102,7 @@ def test_nominated_pod_does_not_preempt_again_while_victim_terminates():
 def test_nominated_pod_in_dump_and_workload_is_added_once():
     cluster, pods = read(node("a"), pod("p", "1"), pod("q", "1", nominatedNodeName="a"), pod("r", "1"))
     run = Simulation(cluster, pods.with_times([0, 0, 0], [60 * 10**9] * 3)).run("1h")
-    assert lives(run) == dict.fromkeys("pqr", ("a", "succeeded", 0, 60))
+    assert pod_outcomes(run) == dict.fromkeys("pqr", ("a", "succeeded", 0, 60))
     assert run.metrics["pods_arrived"] == (3, "count")
 
 
@@ -118,8 +118,8 @@ def test_nominated_pod_in_two_workloads_is_rejected():
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)])
 def test_youngest_pod_is_preempted_first_as_in_schedule(order):
     days = {"old": "2026-01-01", "young": "2026-01-02"}
-    there = [pod(name, "2", "a", startTime=f"{day}T00:00:00Z") for name, day in days.items()]
-    cluster, pods = read(node("a"), *(there[k] for k in order), pod("p", "2", priority=9))
+    bound_pods = [pod(name, "2", "a", startTime=f"{day}T00:00:00Z") for name, day in days.items()]
+    cluster, pods = read(node("a"), *(bound_pods[k] for k in order), pod("p", "2", priority=9))
     assert schedule(cluster, pods, progress=False).preempted()["pod"].tolist() == ["default/young"]
     run = Simulation(cluster, pods).run("1m")
     assert run.frames.healing["pod"].tolist() == ["default/young"]
@@ -127,8 +127,8 @@ def test_youngest_pod_is_preempted_first_as_in_schedule(order):
 
 def test_start_times_are_kept_if_clock_is_later():
     # w has no start time yet.
-    there = pod("v", "1", "a", startTime="2026-01-01T00:00:00Z"), pod("w", "1", "a")
-    cluster, _ = read(node("a"), *there, pod("p", "1"))
+    bound_pods = pod("v", "1", "a", startTime="2026-01-01T00:00:00Z"), pod("w", "1", "a")
+    cluster, _ = read(node("a"), *bound_pods, pod("p", "1"))
     began_ns = int(cluster.bound.started_ns[0])
-    for now_ns, told_ns in (began_ns + 5, began_ns), (began_ns, began_ns - 1), (0, -1):
-        assert cluster.new_state(clock=VirtualClock(now_ns)).pod_started.tolist() == [told_ns, now_ns]
+    for now_ns, expected_ns in (began_ns + 5, began_ns), (began_ns, began_ns - 1), (0, -1):
+        assert cluster.new_state(clock=VirtualClock(now_ns)).pod_started.tolist() == [expected_ns, now_ns]

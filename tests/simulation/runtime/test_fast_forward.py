@@ -36,7 +36,7 @@ from k8slab.simulation.workloads.arrivals import Poisson
 from k8slab.simulation.workloads.specs import Deployment, Job, Part, PodStream
 from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.state import EVENT_TYPES, ClusterState
-from tests.support.simple_placer import MostFree, MostFreePlayer
+from tests.support.simple_placer import FastForwardMostFree, MostFree
 from tests.support.strategies import examples
 from tests.support.traces import PODS, columns, trace
 
@@ -44,7 +44,7 @@ KUBE = policy("kube-default")
 NODES = Cluster.of(["a", "b", "c"], [[1000, 1000, 600], [1000, 1000, 1000], [5, 5, 5]])
 
 
-def lived(parts: list[Part], until_ns: int, placer: Any, cluster: Cluster = NODES) -> World:
+def simulate(parts: list[Part], until_ns: int, placer: Any, cluster: Cluster = NODES) -> World:
     world = new_world(cluster, parts, KUBE, 0, until_ns, placer)
     world.calendar.run_until(until_ns)
     world.state.check()
@@ -57,8 +57,8 @@ def test_fast_forward_matches_stepped_run(rows, with_job, scale):
     parts: list[Part] = [trace([(at * scale, lasting * scale, *others) for at, lasting, *others in rows])]
     if with_job:
         parts.append(Job("job", {"cpu": "200m"}, completions=4, parallelism=2, durations=7e-9 * scale))
-    slow = lived(parts, 60 * scale, MostFree)
-    fast = lived(parts, 60 * scale, MostFreePlayer)
+    slow = simulate(parts, 60 * scale, MostFree)
+    fast = simulate(parts, 60 * scale, FastForwardMostFree)
     assert slow.calendar.fast_forwarder is None
     assert columns(fast.state) == columns(slow.state)
     assert fast.scheduler.attempts == slow.scheduler.attempts
@@ -71,7 +71,7 @@ def test_uneventful_interval_takes_few_steps():
     at, lasting = rng.integers(0, 10**6, 500), rng.integers(1, 9000, 500)
     rows = [(a, b, 100, 0) for a, b in zip(at.tolist(), lasting.tolist(), strict=True)]
     steps: list[int] = []
-    world = new_world(NODES, [trace(rows)], KUBE, 0, 10**6, MostFreePlayer)
+    world = new_world(NODES, [trace(rows)], KUBE, 0, 10**6, FastForwardMostFree)
     world.calendar.run_until(10**6, on_step=steps.append)
     assert len(steps) < 20
     assert steps == sorted(steps)
@@ -91,7 +91,7 @@ def test_controller_that_watches_pods_runs_at_every_step():
         def run_once(self, now_ns: int) -> None:
             self.seen, self.times = world.state.version, self.times + 1
 
-    world = new_world(NODES, [trace([(n, 1, 100, 0) for n in range(10)])], KUBE, 0, 30, MostFreePlayer)
+    world = new_world(NODES, [trace([(n, 1, 100, 0) for n in range(10)])], KUBE, 0, 30, FastForwardMostFree)
     counts = Counts()
     world.calendar.add(counts)
     world.calendar.run_until(30)
@@ -100,7 +100,7 @@ def test_controller_that_watches_pods_runs_at_every_step():
 
 def fast_forward_calls(**watches):
     """Run with an idle controller that declares `watches`, and return the keywords of each fast-forward call."""
-    world = new_world(NODES, [trace([(n, 1, 100, 0) for n in range(10)])], KUBE, 0, 30, MostFreePlayer)
+    world = new_world(NODES, [trace([(n, 1, 100, 0) for n in range(10)])], KUBE, 0, 30, FastForwardMostFree)
     world.calendar.add(SimpleNamespace(name="idle", rank=45, next_ns=lambda now_ns: None, **watches))
     forwarder, calls = world.calendar.fast_forwarder, []
 
@@ -154,17 +154,17 @@ def test_fast_forward_matches_stepped_run_under_faults(seed):
     ]  # fmt: skip
     health = Health(probes={"web": Probes(liveness=Probe(ProbeKind.LIVENESS))})
     found = []
-    for leaps in (True, False):
+    for fast_forward in (True, False):
         world = new_world(NODES, parts, KUBE, seed, 7200 * SECOND_NS)
         build_health(world, faults, health)
         steps: list[int] = []
-        if not leaps:
+        if not fast_forward:
             world.calendar.fast_forwarder = None
         world.calendar.run_until(world.until_ns, on_step=steps.append)
         world.state.check()
         tables = {name: {k: v.tolist() for k, v in world.sink.columns(name).items()} for name in TABLES}
         found.append((columns(world.state), tables))
-        if leaps:
+        if fast_forward:
             quick = len(steps)
     assert found[0] == found[1]
     assert quick < len(steps)
@@ -174,16 +174,16 @@ def test_fast_forward_matches_stepped_run_under_faults(seed):
 def test_only_pods_bound_to_no_execute_node_need_single_steps():
     nodes = replace(NODES, taints=Codes.of([(Taint("mine", "", "NoExecute"),), (), ()]))
     shape = Workload.of(["s"], [[100, 100, 1]])
-    guest = replace(shape, tolerations=Codes.of([(Toleration("mine", "Exists", "", "NoExecute", 60),)]))
+    tolerating = replace(shape, tolerations=Codes.of([(Toleration("mine", "Exists", "", "NoExecute", 60),)]))
     parts = [
         PodStream("plain", shape, Poisson("5s"), Exponential("30s")),
-        PodStream("guest", guest, Poisson("5m"), Exponential("1m")),
+        PodStream("guest", tolerating, Poisson("5m"), Exponential("1m")),
     ]
     found, instants = [], []
-    for leaps in (True, False):
+    for fast_forward in (True, False):
         world = new_world(nodes, parts, KUBE, 0, 3600 * SECOND_NS)
         build_health(world)
-        world.calendar.fast_forwarder = world.calendar.fast_forwarder if leaps else None
+        world.calendar.fast_forwarder = world.calendar.fast_forwarder if fast_forward else None
         instants.append([])
         world.calendar.run_until(world.until_ns, on_step=instants[-1].append)
         found.append(columns(world.state))
@@ -203,18 +203,18 @@ def test_hpa_lookahead_matches_stepped_run(seed, load):
     scaler = HorizontalAutoscaler("web", 1, 5, [Metric(utilization=60)], scale_down=ScalingBehavior(window="2m"))
     faults = [NodeFailures(mtbf="1h", repair="5m"), PodCrashes(mtbf="40m")]
     found = []
-    for leaps in (True, False):
+    for fast_forward in (True, False):
         world = new_world(NODES, [crowded, web], KUBE, seed, 7200 * SECOND_NS)
         build_health(world, faults, None)
         build_autoscalers([scaler], world)
         steps: list[int] = []
-        if not leaps:
+        if not fast_forward:
             world.calendar.fast_forwarder = None
         world.calendar.run_until(world.until_ns, on_step=steps.append)
         tables = {name: {k: v.tolist() for k, v in world.sink.columns(name).items()} for name in TABLES}
         record = {k: v.tolist() for k, v in world.parts["scaling"][0].columns().items()}
         found.append((columns(world.state), repr(tables), repr(record)))
-        if leaps:
+        if fast_forward:
             quick = len(steps)
     assert found[0] == found[1]
     assert quick < len(steps)
@@ -250,15 +250,15 @@ def test_incremental_hpa_metrics_match_full_recount(seed, monkeypatch):
 # -- ClusterState.play -----------------------------------------------------------------
 
 
-def waiting_state() -> ClusterState:
+def pending_state() -> ClusterState:
     state = NODES.new_state()
     trace([(0, 1, 600, 0), (0, 1, 600, 0), (0, 1, 100, 0)]).add_to(state)
     return state
 
 
-def play(state: ClusterState, *told: tuple[int, str, int, int], force: bool = False) -> None:
-    at, verbs, pods, nodes = zip(*told, strict=True)
-    codes = np.array([EVENT_TYPES.index(verb) for verb in verbs], dtype=np.int8)
+def play(state: ClusterState, *events: tuple[int, str, int, int], force: bool = False) -> None:
+    at, event_types, pods, nodes = zip(*events, strict=True)
+    codes = np.array([EVENT_TYPES.index(verb) for verb in event_types], dtype=np.int8)
     state.play(np.array(at), codes, np.array(pods), np.array(nodes), force=force)
 
 
@@ -275,7 +275,7 @@ def test_find_runs_groups_adjacent_events_of_equal_time_and_type(told, in_order)
 
 
 def test_play_matches_individual_mutations():
-    played, called = waiting_state(), waiting_state()
+    played, called = pending_state(), pending_state()
     play(played, (3, "BOUND", 0, 0), (5, "BOUND", 2, 0), (5, "FINISHED", 0, 0), (6, "BOUND", 1, 0))
     for step in (lambda: called.bind(0, 0), lambda: called.bind(2, 0), lambda: called.finish(0),
                  lambda: called.bind(1, 0)):  # fmt: skip
@@ -302,7 +302,7 @@ def test_play_matches_individual_mutations():
     ],
 )
 def test_invalid_event_is_rejected_and_changes_nothing(wrong, message):
-    state = waiting_state()
+    state = pending_state()
     before = columns(state)
     with pytest.raises(StateConflict, match=message):
         play(state, (3, "BOUND", 0, 0), (4, "BOUND", 2, 1), (5, "FINISHED", 2, 1), wrong)
@@ -311,11 +311,11 @@ def test_invalid_event_is_rejected_and_changes_nothing(wrong, message):
 
 
 def test_forced_play_can_overcommit_node():
-    state = waiting_state()
+    state = pending_state()
     play(state, (1, "BOUND", 0, 0), (1, "BOUND", 1, 0), force=True)
     assert state.requested[0, 0] == 1200
 
 
 def test_journal_times_are_exact_after_fast_forward():
-    world = lived([trace([(SECOND_NS, 2 * SECOND_NS, 100, 0)])], 10 * SECOND_NS, MostFreePlayer)
+    world = simulate([trace([(SECOND_NS, 2 * SECOND_NS, 100, 0)])], 10 * SECOND_NS, FastForwardMostFree)
     assert world.state.journal.columns()["time_ns"].tolist()[-3:] == [SECOND_NS, SECOND_NS, 3 * SECOND_NS]

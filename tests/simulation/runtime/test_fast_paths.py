@@ -44,7 +44,7 @@ def some(random: Random, things: list[Any], share: float = 0.5) -> list[Any]:
     return [one for one in things if random.random() < share]
 
 
-def of_nodes(random: Random) -> sim.ClusterAutoscaler | sim.Karpenter:
+def random_node_autoscaler(random: Random) -> sim.ClusterAutoscaler | sim.Karpenter:
     if random.random() < 0.4:
         after = random.choice(["0s", "2m"])
         pool = sim.NodePool(instance_types=KINDS, zones=["a", "b"], initial={"x4": 4}, consolidate_after=after)
@@ -66,7 +66,7 @@ def of_nodes(random: Random) -> sim.ClusterAutoscaler | sim.Karpenter:
     )  # fmt: skip
 
 
-def mixture(seed: int) -> Simulation:
+def random_simulation(seed: int) -> Simulation:
     random = Random(seed)
     priority = random.choice([[0, 0, 0], [0, 0, 0], [0, 0, 5], [-20, 0, 0]])
     shapes = Workload.from_frame({"pod": [*"abc"], "cpu": ["700m", 2, 3], "memory": ["2Gi"] * 3, "priority": priority})
@@ -87,26 +87,29 @@ def mixture(seed: int) -> Simulation:
     health = sim.Health(budgets=some(random, budgets, 0.7), probes={"web": Probes(liveness=Probe(ProbeKind.LIVENESS))})
     detectors = [LeaseMonitor(), LeaseMonitor(), FixedTimeout(25 * 10**9), PhiAccrual()]
     health = replace(health, detector=random.choice(detectors))
-    nodes, sizes = of_nodes(random), sim.VerticalAutoscaler("api", random.choice(["in-place", "recreate"]))
+    nodes, sizes = (
+        random_node_autoscaler(random),
+        sim.VerticalAutoscaler("api", random.choice(["in-place", "recreate"])),
+    )
     scalers = [nodes, *some(random, [sim.HorizontalAutoscaler("web", 2, 12), sizes, sim.Descheduler()], 0.4)]
     faults = some(random, FAULTS) + some(random, RARE_FAULTS, 0.2)
     return Simulation(sim.cluster_of(nodes.groups), parts, autoscalers=scalers, faults=faults, health=health, seed=seed)
 
 
-def without_shortcuts(patch: pytest.MonkeyPatch) -> None:
+def disable_fast_paths(patch: pytest.MonkeyPatch) -> None:
     """Disable fast-forwarding and the caches of budgets, node costs, zones and heartbeats."""
-    burden = DisruptionClassifier.node_costs
+    node_costs = DisruptionClassifier.node_costs
     patch.setattr(
-        DisruptionClassifier, "node_costs", lambda pods: setattr(pods, "_costs_version", None) or burden(pods)
+        DisruptionClassifier, "node_costs", lambda pods: setattr(pods, "_costs_version", None) or node_costs(pods)
     )
     patch.setattr("k8slab.simulation.runtime.placement.PlacementService", Placer)
-    patch.setattr(DisruptionBudgets, "status", lambda budgets, *asked: budgets._compute_status(*asked).status)
+    patch.setattr(DisruptionBudgets, "status", lambda budgets, *args: budgets._compute_status(*args).status)
     patch.setattr(NodeLifecycleController, "_matches_last_pass", lambda _: False)
     patch.setattr(NodeLifecycleController, "watches_node", lambda *_: True)
     patch.setattr(Heartbeats, "cause_no_suspicion", lambda *_: False)
 
 
-def told(simulation: Simulation) -> dict[str, list[str]]:
+def run_tables(simulation: Simulation) -> dict[str, list[str]]:
     """Run the simulation, and return the rows of the journal and of all tables."""
     run = simulation.run("1h", progress=False)
     world = run._world
@@ -124,9 +127,9 @@ def told(simulation: Simulation) -> dict[str, list[str]]:
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 16))])
 def test_run_is_identical_without_fast_paths(seed, monkeypatch):
-    quick = told(mixture(seed))
-    without_shortcuts(monkeypatch)
-    assert quick == told(mixture(seed))
+    quick = run_tables(random_simulation(seed))
+    disable_fast_paths(monkeypatch)
+    assert quick == run_tables(random_simulation(seed))
     assert quick["node_scaling"]
 
 
@@ -138,11 +141,11 @@ def test_a_growing_cluster_with_faults_does_not_stop_for_each_join_and_scan(monk
         autoscalers=[sim.ClusterAutoscaler(groups=groups)], faults=[sim.NodeFailures(mtbf="3h", repair="2m")],
     )  # fmt: skip
     stops, join, scan = Counter(), Cloud.run_once, ClusterAutoscaler._scan
-    monkeypatch.setattr(Cloud, "run_once", lambda *asked: stops.update(joins=1) or join(*asked))
-    monkeypatch.setattr(ClusterAutoscaler, "_scan", lambda *asked: stops.update(scans=1) or scan(*asked))
-    quick, few = told(growing), stops.copy()
+    monkeypatch.setattr(Cloud, "run_once", lambda *args: stops.update(joins=1) or join(*args))
+    monkeypatch.setattr(ClusterAutoscaler, "_scan", lambda *args: stops.update(scans=1) or scan(*args))
+    quick, few = run_tables(growing), stops.copy()
     stops.clear()
-    without_shortcuts(monkeypatch)
-    assert quick == told(growing)
+    disable_fast_paths(monkeypatch)
+    assert quick == run_tables(growing)
     assert few["joins"] < stops["joins"] / 10
     assert few["scans"] < stops["scans"] / 5

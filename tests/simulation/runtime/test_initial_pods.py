@@ -40,7 +40,7 @@ def pod(name: str, node: str, kind: str) -> dict[str, object]:
     }
 
 
-def running(**budget: object) -> Cluster:
+def dumped_cluster(**budget: object) -> Cluster:
     """Three nodes with an agent and a static pod each, and four web pods on two of them, which a budget may protect."""
     has = {"cpu": "8", "memory": "32Gi", "pods": "110"}
     nodes = [{"kind": "Node", "metadata": {"name": f"n{k}"}, "status": {"allocatable": has}} for k in range(3)]
@@ -58,14 +58,14 @@ def nodes_of(run, name):
     return pods["node"][pods["pod"].str.startswith(f"default/{name}-")].tolist()
 
 
-def refusals(run):
+def eviction_rejections(run):
     healing = run.frames.healing
     return healing["detail"][healing["action"] == "refuse"].tolist()
 
 
 def test_daemon_sets_and_static_pods_stay_with_their_nodes():
-    drained = Simulation(running(), NEW, health=Health(drains=DRAIN)).run("10m")
-    failed = Simulation(running(), NEW, faults=[NodeFailures(mtbf="20m", repair="1h", nodes=["n1"])]).run("2h")
+    drained = Simulation(dumped_cluster(), NEW, health=Health(drains=DRAIN)).run("10m")
+    failed = Simulation(dumped_cluster(), NEW, faults=[NodeFailures(mtbf="20m", repair="1h", nodes=["n1"])]).run("2h")
     assert "n0" not in nodes_of(drained, "web")
     assert (failed.frames.healing["action"] == "evict").any()
     for run in drained, failed:
@@ -74,31 +74,31 @@ def test_daemon_sets_and_static_pods_stay_with_their_nodes():
 
 def test_budget_uses_scale_of_owners_named_in_dump():
     one = DisruptionBudget(name="web", labels={"app": "web"}, max_unavailable="25%")
-    run = Simulation(running(), NEW, health=Health(drains=DRAIN, budgets=[one])).run("10m")
+    run = Simulation(dumped_cluster(), NEW, health=Health(drains=DRAIN, budgets=[one])).run("10m")
     # Two of four pods must be evicted and three must stay healthy, so the evictions are sequential.
-    assert refusals(run) == ["429: budget web needs 3 healthy pods and has 3"]
+    assert eviction_rejections(run) == ["429: budget web needs 3 healthy pods and has 3"]
     assert "n0" not in nodes_of(run, "web")
 
 
 def test_budgets_in_dump_protect_its_pods():
-    run = Simulation(running(minAvailable=4), NEW, health=Health(drains=DRAIN)).run("10m")
-    assert refusals(run) == ["429: budget default/web needs 4 healthy pods and has 4"] * 2
+    run = Simulation(dumped_cluster(minAvailable=4), NEW, health=Health(drains=DRAIN)).run("10m")
+    assert eviction_rejections(run) == ["429: budget default/web needs 4 healthy pods and has 4"] * 2
     assert nodes_of(run, "web") == ["n0", "n1", "n0", "n1"]
-    half = Simulation(running(minAvailable="50%"), NEW, health=Health(drains=DRAIN)).run("10m")
-    assert not refusals(half)
+    half = Simulation(dumped_cluster(minAvailable="50%"), NEW, health=Health(drains=DRAIN)).run("10m")
+    assert not eviction_rejections(half)
     assert "n0" not in nodes_of(half, "web")
 
 
 def test_explicit_budget_replaces_dump_budget_of_same_name():
     less = DisruptionBudget(name="web", labels={"app": "web"}, min_available=1)
-    run = Simulation(running(minAvailable=4), NEW, health=Health(drains=DRAIN, budgets=[less])).run("10m")
-    assert not refusals(run)
+    run = Simulation(dumped_cluster(minAvailable=4), NEW, health=Health(drains=DRAIN, budgets=[less])).run("10m")
+    assert not eviction_rejections(run)
     assert "n0" not in nodes_of(run, "web")
 
 
 def test_quota_counts_initial_pods():
     quota = [Namespace(quotas=[Quota(hard={"pods": 12})])]
-    run = Simulation(running(), NEW, namespaces=quota).run("10m")
+    run = Simulation(dumped_cluster(), NEW, namespaces=quota).run("10m")
     # There are ten initial pods.
     assert len(run.frames.pods) == 12
     assert "exceeded quota" in run.frames.events["detail"].iloc[0]
@@ -109,7 +109,7 @@ GROUP = NodeGroup(name="three", instance_type=THREE, min_size=1, max_size=9)
 
 
 def test_backtest_moves_initial_pods_to_new_nodes():
-    run = Simulation(running(), NEW).run("1h", progress=False)
+    run = Simulation(dumped_cluster(), NEW).run("1h", progress=False)
     found = backtest(run, [ClusterAutoscaler(groups=[GROUP])], seeds=[0], workers=1, progress=False).frame.iloc[0]
     # Each node fits the agent and two of the eight other pods: four nodes, of which three are launched.
     assert found["nodes_launched"] == 3
@@ -119,17 +119,18 @@ def test_backtest_moves_initial_pods_to_new_nodes():
 
 def test_backtest_reports_pods_that_were_never_scheduled():
     few = replace(GROUP, max_size=2)
-    found = backtest(Simulation(running(), NEW), [ClusterAutoscaler(groups=[few])], seeds=[0], until="1h", workers=1,
+    found = backtest(Simulation(dumped_cluster(), NEW), [ClusterAutoscaler(groups=[few])], seeds=[0], until="1h",
+        workers=1,
                      progress=False)  # fmt: skip
     assert found.answer().endswith("With cluster-autoscaler, 4.0 pods were never scheduled.")
 
 
 def test_relocation_preserves_pods_owners_and_objects():
-    dumped = running(minAvailable=4)
-    promised = dumped.bound.take([0], Names(["default/late"]))
-    cluster = replace(dumped, nominated=promised, nominated_node=[0])
-    there, parts = relocate_workloads(cluster, cluster_of([GROUP]))
-    assert there.objects == cluster.objects
+    dumped = dumped_cluster(minAvailable=4)
+    nominated = dumped.bound.take([0], Names(["default/late"]))
+    cluster = replace(dumped, nominated=nominated, nominated_node=[0])
+    relocated, parts = relocate_workloads(cluster, cluster_of([GROUP]))
+    assert relocated.objects == cluster.objects
     agents, web, late = parts
     assert (agents.namespace, agents.requests, agents.labels) == ("default", {"cpu": "1000m"}, {"app": "agent"})
     assert list(web.names) == [f"default/web-{k}" for k in range(4)]
@@ -138,10 +139,10 @@ def test_relocation_preserves_pods_owners_and_objects():
     # A DaemonSet that runs on only some nodes is not extended to the others.
     few = replace(cluster, bound=cluster.bound.take([0, 4]), bound_node=[0, 0], nominated=None, nominated_node=[])
     assert [len(part) for part in relocate_workloads(few, cluster_of([GROUP]))[1]] == [1]
-    assert relocate_workloads(cluster_of([GROUP]), there)[1] == ()
+    assert relocate_workloads(cluster_of([GROUP]), relocated)[1] == ()
 
 
 def test_backtest_rejects_unattributed_usage():
-    cluster = replace(running(), foreign=np.ones_like(running().foreign))
+    cluster = replace(dumped_cluster(), foreign=np.ones_like(dumped_cluster().foreign))
     with pytest.raises(InputError, match=r"cannot start on the run's cluster .* usage that is not attributed to a pod"):
         backtest(Simulation(cluster, NEW), [ClusterAutoscaler(groups=[GROUP])], until="1h", progress=False)

@@ -27,7 +27,7 @@ PARTS = [
 ]
 
 
-class LivingCluster(RuleBasedStateMachine):
+class SimulationMachine(RuleBasedStateMachine):
     """Advances time, evicts and crashes pods, fails and restores nodes, and scales a Deployment."""
 
     def __init__(self) -> None:
@@ -91,26 +91,26 @@ class LivingCluster(RuleBasedStateMachine):
     def journal_replay_gives_current_placement(self):
         state = self.state
         where = np.full(state.pod_count, -1)
-        there = np.zeros(state.pod_count, dtype=bool)
+        alive = np.zeros(state.pod_count, dtype=bool)
         journal = state.journal.columns()
         assert (np.diff(journal["time_ns"]) >= 0).all()
         for verb, pod, node in zip(journal["verb"], journal["pod_row"], journal["node_row"], strict=True):
             name = EVENT_TYPES[verb]
             if name == "POD_ADDED":
-                there[pod] = True
+                alive[pod] = True
             elif name == "BOUND":
                 assert where[pod] == -1, "bound twice"
                 where[pod] = node
             elif name in ("UNBOUND", "FINISHED", "POD_REMOVED"):
                 assert where[pod] == node, "released from the wrong node"
                 where[pod] = -1
-                there[pod] &= name != "POD_REMOVED"
+                alive[pod] &= name != "POD_REMOVED"
         assert where.tolist() == state.pod_node.tolist()
-        assert there.tolist() == state.pod_alive.tolist()
+        assert alive.tolist() == state.pod_alive.tolist()
 
 
-LivingCluster.TestCase.settings = settings(max_examples=at_least(15), stateful_step_count=20, deadline=None)
-TestLivingCluster = LivingCluster.TestCase
+SimulationMachine.TestCase.settings = settings(max_examples=at_least(15), stateful_step_count=20, deadline=None)
+TestSimulationMachine = SimulationMachine.TestCase
 
 
 def test_resuming_node_twice_finishes_its_pods_once():

@@ -70,8 +70,8 @@ def test_hard_spread_keeps_pods_pending_after_zone_failure():
     # The failed zone still counts as a domain with no pods, so zone y accepts none of the four replacements.
     assert pods_of(web, faults=[dark], until="1h")[1] == 4
     soft = {**EVEN, "whenUnsatisfiable": "ScheduleAnyway"}
-    rather = Deployment("web", ONE, replicas=8, labels={"app": "web"}, spec={"topologySpreadConstraints": [soft]})
-    assert pods_of(rather, faults=[dark], until="1h")[1] == 0
+    soft_web = Deployment("web", ONE, replicas=8, labels={"app": "web"}, spec={"topologySpreadConstraints": [soft]})
+    assert pods_of(soft_web, faults=[dark], until="1h")[1] == 0
 
 
 @pytest.mark.parametrize(("key", "waiting"), [("matchLabelKeys", [0, 1]), ("mismatchLabelKeys", [0, 0])])
