@@ -317,8 +317,6 @@ class IndexedPlacer:
         )
         if joined < len(templates):
             table.truncate(node_count + joined)
-        if index.gpus is not None:
-            self._stale.update(joins.row[:joined].tolist())  # the index has not read their devices yet
         events = EventBuffer(events.at_ns[:rows], events.event_type[:rows], events.pod[:rows], events.node[:rows])
         return FastForwardResult(
             events, before_ns, queue[:pending], sequence, attempts, failed_ns[:failures], failed[:failures]

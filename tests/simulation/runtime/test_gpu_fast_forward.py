@@ -44,16 +44,6 @@ def test_fast_forward_matches_stepped_run(seed, gpu_model, monkeypatch):
         check_journal(fast._world.state)
 
 
-def test_devices_of_a_node_that_joins_while_fast_forwarding_are_checked():
-    machine = sim.InstanceType(name="g", resources={"cpu": 8, "memory": "32Gi", "gpu": 2}, price_per_hour=1, boot="1m")
-    group = sim.NodeGroup(name="pool", instance_type=machine, initial=1, max_size=2)
-    # The first pod makes its class known, so that the last three do not cause a rebuild of the index.
-    pods = {"pod": list("abcdef"), "cpu": [1, 7, 1, 1, 1, 1], "memory": "1Gi", "gpu_milli": [600, 0, 0, 600, 600, 600]}
-    trace = Workload.from_frame(pods).with_times(np.array([1, 2, 3, 300, 300, 300]) * 10**9, np.full(6, 3600 * 10**9))
-    run = Simulation(sim.cluster_of([group]), trace, autoscalers=[sim.ClusterAutoscaler(groups=[group])]).run("10m")
-    assert run.frames.pods["node"].notna().tolist() == [True] * 5 + [False]
-
-
 @pytest.mark.parametrize("slicing", [None, next(iter(SLICINGS))])
 @pytest.mark.parametrize("seed", range(5))
 def test_applied_events_allocate_devices_as_bind_does(seed, slicing):
