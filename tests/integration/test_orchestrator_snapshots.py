@@ -193,10 +193,10 @@ def test_snapshots_include_all_controller_state():
     parts = leader._intents._take_snapshot()["parts"]
     assert parts["state"].keys() == vars(leader.pods.state).keys() - {"_clock", "_intents", "lock", "schema"}
     assert parts["records"].keys() == {"pods", "nodes", "claims", "stranded"}
-    # Collaborators, and caches that a new leader rebuilds from the state. No VPA runs in a live cluster.
+    # Collaborators, settings, and caches that a new leader rebuilds from the state. No VPA runs in a live cluster.
     assert vars(live.workloads).keys() - parts["workloads"].keys() == {
         "_state", "_sink", "_intents", "_requeue_ns", "_on_create", "_dirty", "_members", "_removed", "_rejections",
-        "_retry_ns", "_seen", "_failure_streaks", "_request_overrides", "daemon_filter",
+        "_retry_ns", "_seen", "_failure_streaks", "_request_overrides", "daemon_filter", "default_spread",
     }  # fmt: skip
 
 

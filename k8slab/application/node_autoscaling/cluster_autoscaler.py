@@ -319,7 +319,7 @@ class ClusterAutoscaler:
         self._requested[plan.group] = self._requested.get(plan.group, 0) + plan.count
         self._is_unneeded_current = False  # The group may now be above its minimum.
         self._start_cooldown(self._config.delay_after_add_ns, now_ns)
-        reason = f"{counted(len(plan.helped), 'pending pod')}; the best of {counted(plan.options, 'group')}"
+        reason = f"{counted(len(plan.helped), 'waiting pod')}; the best of {counted(plan.options, 'group')}"
         self._record("scale-up", group.name, plan.count, len(plan.helped), reason, now_ns)
         return True
 

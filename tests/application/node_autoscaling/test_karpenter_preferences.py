@@ -211,7 +211,7 @@ def test_placement_with_preferences_matches_reference(case, heeded):
         queue = [pod for pod in pods.tolist() if problem.current_node[pod] in (-1, node)]
         found = trials.simulate_removal(scene, np.array([node]), np.array(queue, dtype=np.int64))
         assert as_reference_result(found) == expected(
-            problem, queue, closed=(node,), strict=True, most=1, among=pods.tolist()
+            problem, queue, closed=(node,), strict=True, max_claims=1, among=pods.tolist()
         )
 
 

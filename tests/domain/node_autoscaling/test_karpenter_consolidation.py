@@ -174,7 +174,7 @@ def spot_case(spot_types, nodes=1, gate=True, mixed=False):
 
 def test_spot_to_spot_requires_feature_gate():
     assert not spot_case(20, gate=False)[0].any()
-    assert "is off" in spot_case(20, gate=False)[1]
+    assert "is disabled" in spot_case(20, gate=False)[1]
     assert spot_case(20, gate=False, mixed=True)[0].all()
     assert spot_case(0, gate=False)[0].tolist() == [True]
 
@@ -182,7 +182,7 @@ def test_spot_to_spot_requires_feature_gate():
 def test_single_spot_node_needs_fifteen_cheaper_types():
     few, why = spot_case(MIN_SPOT_TYPES - 1)
     assert not few.any()
-    assert why == "14 cheaper spot types; replacing a single spot node requires 15 for a single spot node"
+    assert why == "14 cheaper spot types; replacing a single spot node requires 15"
     many, _ = spot_case(MIN_SPOT_TYPES + 3)
     assert np.flatnonzero(many).tolist() == list(range(3, MIN_SPOT_TYPES + 3))
     assert spot_case(3, nodes=2)[0].tolist() == [True] * 3 + [False]

@@ -203,7 +203,7 @@ def test_scoring_uses_the_policy_to_choose_targets():
 def test_invalid_input_is_rejected():
     with pytest.raises(InputError, match="has no bound pods"):
         k8slab.removable_nodes(k8slab.Cluster.synthetic(2))
-    with pytest.raises(InputError, match="a str; expected a Cluster, a Placement or a ClusterState"):
+    with pytest.raises(InputError, match="type str; expected a Cluster, a Placement or a ClusterState"):
         k8slab.removable_nodes("cluster")
 
 

@@ -93,9 +93,9 @@ def test_pending_pods_are_scheduled_after_new_nodes_boot():
         (100 * S, "joined", 1, 0),
         (100 * S, "joined", 1, 0),
     ]
-    assert steps(run, "reason")[0] == ("6 pending pods; the best of 1 group",)
+    assert steps(run, "reason")[0] == ("6 waiting pods; the best of 1 group",)
     alone = simulate(groups, Deployment("app", ONE_CORE, replicas=5), until="1m")
-    assert steps(alone, "reason") == [("1 pending pod; the best of 1 group",)]
+    assert steps(alone, "reason") == [("1 waiting pod; the best of 1 group",)]
     pods = run.frames.pods
     assert pods["pending_s"].tolist() == [0.0] * 4 + [100.0] * 6
     assert pods["node"].tolist()[4:] == ["web-1", "web-2"] * 3

@@ -309,7 +309,7 @@ def test_node_budgets_block_consolidation_by_schedule_and_reason():
     pool, parts = oversized_pool(budgets=[{"nodes": "0"}])
     none = simulate(pool, parts, until="30m")
     assert decisions(none, "method") == []
-    assert "the pool's disruption budget is exhausted" in set(none.frames.disruptions["detail"])
+    assert "the pool's disruption budget allows none now" in set(none.frames.disruptions["detail"])
     # No disruption in the first half of each hour.
     shut = NodeBudget(nodes="0", schedule="0 * * * *", duration="30m")
     pool, parts = oversized_pool(budgets=[shut, *UNLIMITED_BUDGET])

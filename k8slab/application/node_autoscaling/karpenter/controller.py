@@ -296,7 +296,7 @@ class Karpenter:
             command, loop.command = loop.command, None
             validated = self._disruption.validate(command, self._launcher.usable(now_ns), now_ns)
             if validated is None:
-                self._recorder.command(-1, command, "invalid", "the command failed validation", now_ns)
+                self._recorder.command(-1, command, "invalid", "not so any more when looked at again", now_ns)
             # As upstream: restart from the first method after executing a command, else try the next method.
             loop.method = 0 if validated is not None and self._execute(validated, now_ns) else loop.method + 1
         loop.command = self._next_command(now_ns)

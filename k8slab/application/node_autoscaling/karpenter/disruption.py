@@ -46,10 +46,10 @@ METHOD_REASONS: Final = {EMPTINESS: "Empty", MULTI: "Underutilized", SINGLE: "Un
 _KEEP_REASONS: Final = {
     NO_CAPACITY: "not all pods would find a node",
     MULTIPLE_CLAIMS: "can't be removed without launching more than one node",
-    NEEDS_UPCOMING: "its pods would need a node that has not joined yet",
+    NEEDS_UPCOMING: "its pods would need a node that isn't there yet",
     TOO_EXPENSIVE: "can't be replaced with a cheaper node",
 }
-_BUDGET_EXHAUSTED: Final = "the pool's disruption budget is exhausted"
+_BUDGET_EXHAUSTED: Final = "the pool's disruption budget allows none now"
 
 
 @dataclass(frozen=True, eq=False)

@@ -72,7 +72,7 @@ class Provisioner:
             if launched is None:
                 self._recorder.claim_failed(claim, now_ns)
             else:
-                reason = f"the cheapest available of {self._offerings.format_types(claim.options)}"
+                reason = f"the cheapest that can be had of {self._offerings.format_types(claim.options)}"
                 self._recorder.launched(option, len(claim.pods), reason, now_ns)
         self._report_unschedulable(result.pods[(result.node == UNPLACED) & (result.role == PENDING)], usable, now_ns)
 
