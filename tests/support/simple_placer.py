@@ -88,7 +88,7 @@ class _IntervalRun:
         self._decide, self._requests = placer._decide, placer._state.pod_request
         self._interval, self._free = interval, placer._free()
         self._ends = list(zip(interval.completions.at_ns.tolist(), interval.completions.row.tolist(),
-            interval.completions.node.tolist(),
+                              interval.completions.node.tolist(),
                               strict=True))  # fmt: skip
         self._arrivals = list(enumerate(interval.at_ns.tolist()))
         self.queue, self.sequence, self.tried, self.bound = interval.queue.tolist(), interval.sequence, 0, 0

@@ -239,7 +239,7 @@ def _draw_roles(ax: Axes, run: LabRun, lanes: Mapping[str, float], from_ns: int,
                 continue
             ax.add_patch(
                 Rectangle((start, lane - _BAR_HEIGHT / 2), stop - start, _BAR_HEIGHT,
-                    facecolor=ROLE_COLORS[change.role],
+                          facecolor=ROLE_COLORS[change.role],
                           edgecolor="#8a8a8a", linewidth=0.5, hatch="////" * (change.role == "down"), zorder=2)
             )  # fmt: skip
             # Omit the term label if the bar is too narrow or the label would repeat the previous one.

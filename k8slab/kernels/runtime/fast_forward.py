@@ -57,19 +57,7 @@ MAX = np.int64(2**63 - 1)
 # pods attempted in this step, pending pods, the next sequence number, total attempts, first failures, nodes joined,
 # underutilized nodes, and the next scan time. For deferred scans: the maximum number of nodes requested, the pods
 # recorded, and the earliest time at which a requested node can join.
-EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, FIRST_FAILURES, NODES = (
-    0,
-    1,
-    2,
-    3,
-    4,
-    5,
-    6,
-    7,
-    8,
-    9,
-    10,
-)
+EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, FIRST_FAILURES, NODES = range(11)
 UNDERUTILIZED, SCAN_NS, NODES_REQUESTED, RECORDED, JOIN_NS, COUNTERS = 11, 12, 13, 14, 15, 16
 # With more pending pods, leave the scan to the autoscaler, which tests nodes once per class instead of once per pod.
 MAX_PENDING = 256

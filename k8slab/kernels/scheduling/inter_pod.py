@@ -15,16 +15,7 @@ from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 
 # Rows of InterPodTables.start.
-HARD_SPREAD, SOFT_SPREAD, ANTI_AFFINITY, AFFINITY, PREFERRED, INCREMENTS, CONFLICTING_PORTS, USED_PORTS = (
-    0,
-    1,
-    2,
-    3,
-    4,
-    5,
-    6,
-    7,
-)
+HARD_SPREAD, SOFT_SPREAD, ANTI_AFFINITY, AFFINITY, PREFERRED, INCREMENTS, CONFLICTING_PORTS, USED_PORTS = range(8)
 TABLES = 8
 
 
