@@ -1,0 +1,52 @@
+"""Ports: the small interfaces through which services reach storage, time, metrics and each other.
+
+Each docstring is the contract for adapters. `k8slab.infrastructure.contract` checks repository adapters against it.
+"""
+
+from k8slab.domain.ports.clocks import ClockPort, TimePort
+from k8slab.domain.ports.commands import IntentPort
+from k8slab.domain.ports.controllers import ControllerPort, EventSinkPort, ScalePort
+from k8slab.domain.ports.health import HealthSourcePort, HeartbeatPort
+from k8slab.domain.ports.journal import EVENT_TYPES, OF_CONTAINERS, VERBS, Change, Record
+from k8slab.domain.ports.metrics import MetricsPort, UsagePort
+from k8slab.domain.ports.queue import SchedulingQueuePort
+from k8slab.domain.ports.repositories import NodeRepositoryPort, PodRepositoryPort
+from k8slab.domain.ports.services import (
+    AutoScalerPort,
+    ConsensusPort,
+    HealthMonitorPort,
+    SchedulerPort,
+    SelfHealingPort,
+)
+from k8slab.domain.ports.state import ClusterStatePort, NodeWritePort, PodWritePort, StateJournalPort, StateReadPort
+
+__all__ = [
+    "EVENT_TYPES",
+    "OF_CONTAINERS",
+    "VERBS",
+    "AutoScalerPort",
+    "Change",
+    "ClockPort",
+    "ClusterStatePort",
+    "ConsensusPort",
+    "ControllerPort",
+    "EventSinkPort",
+    "HealthMonitorPort",
+    "HealthSourcePort",
+    "HeartbeatPort",
+    "IntentPort",
+    "MetricsPort",
+    "NodeRepositoryPort",
+    "NodeWritePort",
+    "PodRepositoryPort",
+    "PodWritePort",
+    "Record",
+    "ScalePort",
+    "SchedulerPort",
+    "SchedulingQueuePort",
+    "SelfHealingPort",
+    "StateJournalPort",
+    "StateReadPort",
+    "TimePort",
+    "UsagePort",
+]
