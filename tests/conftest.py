@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
+from tests.servers.control_plane import ControlPlane
+
 # Use a headless backend. This must be set before matplotlib is imported.
 os.environ["MPLBACKEND"] = "Agg"
 # Other pytest workers use the remaining cores, so experiments run in one process by default.
@@ -68,6 +70,13 @@ def _close_figures() -> Iterator[None]:
     yield
     if "matplotlib.pyplot" in sys.modules:
         sys.modules["matplotlib.pyplot"].close("all")
+
+
+@pytest.fixture(scope="module")
+def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
+    """A real Kubernetes control plane that the tests of one file share. They need the marker `servers`."""
+    with ControlPlane(tmp_path_factory.mktemp("control-plane")) as started:
+        yield started
 
 
 @pytest.fixture
