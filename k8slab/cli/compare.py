@@ -37,6 +37,7 @@ def compare_command(
         typer.Option(
             "--policy", "-p", metavar="NAME", autocompletion=complete_policy,
             help="A name from `k8slab policies`, or a KubeSchedulerConfiguration file. Repeat for each policy. "
+            "Add a Kubernetes version after @, as in kube-default@1.36. "
             "Default: the general policies, plus fgd if pods share GPUs.",
         ),
     ] = None,

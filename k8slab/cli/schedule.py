@@ -26,7 +26,8 @@ def schedule_command(
         str,
         typer.Option(
             "--policy", "-p", metavar="NAME", autocompletion=complete_policy,
-            help="A name from `k8slab policies`, or a KubeSchedulerConfiguration file.",
+            help="A name from `k8slab policies`, or a KubeSchedulerConfiguration file. Add a Kubernetes version "
+            "after @, as in kube-default@1.36.",
         ),
     ] = "kube-default",
     seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, help="Seed for shuffling and random ties.")] = 0,

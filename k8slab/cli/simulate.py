@@ -40,7 +40,8 @@ def simulate_command(
         str | None,
         typer.Option(
             "--policy", "-p", metavar="NAME",
-            help="A policy name or a KubeSchedulerConfiguration file. Default: the scenario's.",
+            help="A policy name or a KubeSchedulerConfiguration file. Add a Kubernetes version after @, as in "
+            "kube-default@1.36. Default: the scenario's.",
         ),
     ] = None,
     seed: Annotated[

@@ -141,7 +141,7 @@ def _rebuild_policy(entry: Mapping[str, Any]) -> Policy:
             f"the policy {entry['name']!r} in the manifest uses the custom plugin {custom[0]!r}: "
             f"pass the policy itself, as in rerun(..., policies=[...])"
         )
-    return Policy(
+    rebuilt = Policy(
         entry["name"],
         entry.get("summary", ""),
         tuple(_build_plugin(plugin, builtin) for plugin in entry["filters"]),
@@ -150,6 +150,9 @@ def _rebuild_policy(entry: Mapping[str, Any]) -> Policy:
         _build_plugin(entry["post_filter"], builtin) if entry["post_filter"] else None,
         Sampling(**entry["sampling"]) if "sampling" in entry else None,
     )
+    if "kubernetes_version" in entry:
+        return rebuilt.for_kubernetes(entry["kubernetes_version"]).renamed(entry["name"])
+    return rebuilt
 
 
 def _builtin_plugins() -> dict[str, Any]:

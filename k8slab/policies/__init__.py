@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from os import PathLike
+from os import PathLike, fspath
 from os.path import isfile
 from pathlib import Path as FilePath
 from typing import Any, Final
@@ -20,6 +20,7 @@ from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.results import Decisions, Evaluation, Path
 from k8slab.policies.ties import Ties
 from k8slab.policies.user import array, filter_plugin, kernel, label, score_plugin, taint
+from k8slab.policies.versions import split_version
 
 __all__ = [
     "Decisions",
@@ -222,13 +223,16 @@ def plugin_policy_names() -> tuple[str, ...]:
     return tuple(_BUILT_IN_PLUGIN)
 
 
-def policy(name: str, **arguments: Any) -> Policy:
+def policy(name: str, *, kubernetes_version: str | None = None, **arguments: Any) -> Policy:
     """Return a built-in policy by name.
 
     Parameters
     ----------
     name : str
-        A name from `policy_names()`, `gpu_policy_names()` or `plugin_policy_names()`.
+        A name from `policy_names()`, `gpu_policy_names()` or `plugin_policy_names()`. It may end in a Kubernetes
+        version, as in "kube-default@1.36".
+    kubernetes_version : str, optional
+        The Kubernetes release to follow; see `Policy.for_kubernetes`. By default 1.34.1.
     **arguments
         Options of the policy:
 
@@ -256,6 +260,7 @@ def policy(name: str, **arguments: Any) -> Policy:
     >>> policy("best-fit").scores
     ((BestFit(resources=None), 1),)
     """
+    name, named_version = split_version(name) if isinstance(name, str) else (name, None)
     if name not in _FACTORIES:
         raise UnknownName("policy", name, _FACTORIES)
     make = _FACTORIES[name]
@@ -263,7 +268,17 @@ def policy(name: str, **arguments: Any) -> Policy:
     for argument in arguments:
         if argument not in parameters:
             raise InputError(f"policy {name!r} takes {', '.join(parameters) or 'no arguments'}, not {argument!r}")
-    return make(**arguments)
+    return _with_version(_with_version(make(**arguments), named_version), kubernetes_version)
+
+
+def _with_version(chosen: Policy, version: str | None) -> Policy:
+    """Apply a Kubernetes version, if one is given. Raise InputError if the policy already has another."""
+    if version is None:
+        return chosen
+    versioned = chosen.for_kubernetes(version)
+    if chosen.kubernetes_version not in (None, versioned.kubernetes_version):
+        raise InputError(f"policy {chosen.name!r} cannot also follow Kubernetes {version}. Give only one version")
+    return versioned
 
 
 def is_policy_file(text: str, folder: FilePath | None = None) -> bool:
@@ -280,6 +295,7 @@ def is_policy_file(text: str, folder: FilePath | None = None) -> bool:
     -------
     bool
     """
+    text = split_version(text)[0]
     if text in _FACTORIES:
         return False
     suffixes = (".yaml", ".yml", ".json", ".gz")
@@ -293,6 +309,7 @@ def as_policy(given: str | PathLike[str] | Policy) -> Policy:
     ----------
     given : str, path or Policy
         A built-in policy's name, the path of a KubeSchedulerConfiguration, or a policy, which is returned unchanged.
+        A name or a path may end in a Kubernetes version, such as "@1.36".
 
     Returns
     -------
@@ -311,7 +328,8 @@ def as_policy(given: str | PathLike[str] | Policy) -> Policy:
     if isinstance(given, PathLike) or (isinstance(given, str) and is_policy_file(given)):
         from k8slab.policies.profile import policy_from_configuration
 
-        return policy_from_configuration(FilePath(given), name=FilePath(given).stem, route=True)
+        file, version = (fspath(given), None) if isfile(given) else split_version(fspath(given))
+        return _with_version(policy_from_configuration(FilePath(file), name=FilePath(file).stem, route=True), version)
     if isinstance(given, str):
         return policy(given)
     raise InputError(f"policy={given!r} is invalid; expected a policy name, a path or a k8slab.Policy")

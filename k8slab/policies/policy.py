@@ -26,7 +26,7 @@ from k8slab.policies.plugins import (
     Score,
     shipped_score,
 )
-from k8slab.policies.plugins.base import call_optional
+from k8slab.policies.plugins.base import Rejection, call_optional
 from k8slab.policies.preemption import DefaultPreemption, Preemption
 from k8slab.policies.results import Decisions, Evaluation, Path
 from k8slab.policies.sampling import Sampling
@@ -34,6 +34,7 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.source_code import code_hash
 from k8slab.policies.ties import Ties, check_ties, draw01
 from k8slab.policies.user import UserFilter, UserScore, _check_weight
+from k8slab.policies.versions import KubernetesVersion
 from k8slab.validation import check_seed
 
 if not TYPE_CHECKING:
@@ -66,6 +67,8 @@ class Policy:
         Stops the search once enough feasible nodes are found; see `sampled`. By default all nodes are scored.
     scheduler_name : str, default ""
         The spec.schedulerName that selects this policy, if it is a profile of a configuration.
+    kubernetes_version : KubernetesVersion, optional
+        The release that the policy follows; see `for_kubernetes`. By default 1.34.1.
     """
 
     name: str
@@ -77,6 +80,7 @@ class Policy:
     sampling: Sampling | None = None
     # Set on a profile that is selected by pods' spec.schedulerName.
     scheduler_name: str = ""
+    kubernetes_version: KubernetesVersion | None = None
 
     # -- profiles: see routing.RoutedPolicy ------------------------------------
 
@@ -175,6 +179,7 @@ class Policy:
         """
         plugin = shipped_score(plugin) if isinstance(plugin, str) else plugin
         _check_plugin(plugin, "score", "raw")
+        plugin = plugin if self.kubernetes_version is None else self.kubernetes_version.score_plugin(plugin)
         weight = (plugin.weight if isinstance(plugin, UserScore | NodeScore) else 1) if weight is None else weight
         _check_weight(plugin.name, weight)
         others = tuple(pair for pair in self.scores if pair[0].name != plugin.name)
@@ -308,6 +313,36 @@ class Policy:
         sampling = Sampling(percentage, at_least)
         return self._variant(f"+sampled({percentage}%)" if percentage else "+sampled", sampling=sampling)
 
+    def for_kubernetes(self, version: str) -> Policy:
+        """Return a copy with the event text and the BalancedAllocation formula of a Kubernetes release.
+
+        Parameters
+        ----------
+        version : str
+            A release from 1.34 to 1.37, such as "1.34.3" or "1.36". Without a patch number, the newest patch.
+
+        Returns
+        -------
+        Policy
+            Its name ends in "@" and the version.
+
+        Raises
+        ------
+        InputError
+            If the version is not supported.
+        """
+        release = KubernetesVersion.parse(version)
+
+        def change(profile: Policy) -> Policy:
+            scores = tuple((release.score_plugin(score), weight) for score, weight in profile.scores)
+            name = profile.name.replace(f"@{profile.kubernetes_version}", "")
+            summary = profile.summary.replace("kube-scheduler 1.34,", f"kube-scheduler {release},")
+            return replace(
+                profile, name=f"{name}@{release}", summary=summary, scores=scores, kubernetes_version=release
+            )
+
+        return self.map_profiles(change)
+
     def with_ties(self, ties: Ties) -> Policy:
         """Return a copy with a different tie-breaking rule.
 
@@ -375,6 +410,7 @@ class Policy:
             "post_filter": None if self.post_filter is None else _describe_plugin(self.post_filter),
             "ties": self.ties,
             **({} if self.sampling is None else {"sampling": self.sampling.arguments()}),
+            **({} if self.kubernetes_version is None else {"kubernetes_version": str(self.kubernetes_version)}),
         }
 
     def __repr__(self) -> str:
@@ -522,7 +558,7 @@ class Policy:
             prefilter=filtered.prefilter,
             feasible=feasible,
             refused_by=filtered.rejected_by if visited is None else np.where(visited, filtered.rejected_by, -1),
-            refusals=filtered.rejections,
+            refusals=self._reworded(filtered.rejections),
             active=filtered.active,
             code=(code if visited is None else np.where(visited, code, UNRESOLVABLE)).astype(np.int8),
             took_part=scored,
@@ -535,6 +571,11 @@ class Policy:
             next_start=next_start,
             promised=use_nominated,
         )
+
+    def _reworded(self, rejections: tuple[tuple[int, Rejection], ...]) -> tuple[tuple[int, Rejection], ...]:
+        if self.kubernetes_version is None:
+            return rejections
+        return tuple((index, self.kubernetes_version.rejection(rejection)) for index, rejection in rejections)
 
     def _sample_nodes(
         self, snapshot: SchedulingSnapshot, filtered: FilterResult, feasible: Mask, gated: bool

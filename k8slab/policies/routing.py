@@ -67,6 +67,7 @@ class RoutedPolicy(Policy):
             post_filter=next((profile.post_filter for profile in routes if profile.post_filter is not None), None),
             sampling=next((profile.sampling for profile in routes if profile.sampling is not None), None),
             scheduler_name=first.scheduler_name,
+            kubernetes_version=first.kubernetes_version,
             routes=routes,
         )
 

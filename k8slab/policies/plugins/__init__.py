@@ -36,6 +36,7 @@ from k8slab.policies.plugins.node_affinity import NodeAffinity
 from k8slab.policies.plugins.node_ports import NodePorts
 from k8slab.policies.plugins.node_resources import (
     BalancedAllocation,
+    BalanceImprovement,
     LeastAllocated,
     MostAllocated,
     NodeResourcesFit,
@@ -54,6 +55,7 @@ __all__ = [
     "SUCCESS",
     "UNRESOLVABLE",
     "UNSCHEDULABLE",
+    "BalanceImprovement",
     "BalancedAllocation",
     "BestFit",
     "Decision",

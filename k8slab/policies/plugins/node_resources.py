@@ -321,12 +321,16 @@ class BalancedAllocation(ResourceScore):
         return not any(decision.held[row] for row, _ in self.weighted(decision.schema))
 
     def raw(self, decision: Decision) -> Floats:
-        """Return trunc(100 * (1 - standard deviation of the utilization fractions))."""
+        """Return the balance of each node with the pod on it."""
+        return self._balance(decision, decision.held_used)
+
+    def _balance(self, decision: Decision, used: Ints) -> Floats:
+        """Return trunc(100 * (1 - standard deviation of the utilization fractions)). used : int64[R, N]"""
         rows = [row for row, _ in self.weighted(decision.schema)]
         rows = [row for row in rows if decision.held[row] or not is_scalar(decision.schema.names[row])]
         allocatable = decision.nodes.allocatable[rows]
         has_resource = allocatable > 0
-        fractions = np.minimum(1.0, decision.held_used[rows] / np.maximum(allocatable, 1))
+        fractions = np.minimum(1.0, used[rows] / np.maximum(allocatable, 1))
         count = has_resource.sum(axis=0)
         total, squares, difference = (np.zeros(count.shape) for _ in range(3))
         # row by row, since float sums depend on the order
@@ -339,3 +343,22 @@ class BalancedAllocation(ResourceScore):
         deviation = np.sqrt(squares / np.maximum(count, 1))
         deviation = np.where(count == 2, np.abs(difference / 2.0), np.where(count < 2, 0.0, deviation))
         return np.asarray(np.trunc((1.0 - deviation) * 100.0), dtype=np.float64)
+
+
+@dataclass(frozen=True)
+class BalanceImprovement(BalancedAllocation):
+    """NodeResourcesBalancedAllocation as of Kubernetes 1.36: prefers nodes whose balance the pod improves.
+
+    The score is 75 if the pod leaves the balance unchanged, and always lies between 50 and 100.
+
+    Parameters
+    ----------
+    resources : mapping of str to int, optional
+        The resources to balance: those with a nonzero weight. By default cpu and memory.
+    """
+
+    def raw(self, decision: Decision) -> Floats:
+        """Return 50 + (50 + balance with the pod - balance without it) / 2, rounded down."""
+        with_pod = self._balance(decision, decision.held_used)
+        without_pod = self._balance(decision, decision.held_used - decision.held[:, np.newaxis])
+        return np.asarray(50.0 + np.trunc((50.0 + with_pod - without_pod) / 2.0))
