@@ -33,6 +33,10 @@ class AccessDenied(StoreError):
     """The store rejected the credentials, or they do not permit the request."""
 
 
+class Unauthenticated(AccessDenied):
+    """The caller or the store could not prove its identity, so no request can succeed."""
+
+
 class UnknownKind(StoreError):
     """The store does not serve this kind of object."""
 
