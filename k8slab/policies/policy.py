@@ -620,7 +620,10 @@ class Policy:
         if self.post_filter is None:
             raise InputError(f"policy {self.name!r} has no post_filter; call with_post_filter() to enable preemption")
         number = draw01(seed, int(snapshot.pods.rows[pod])) if (ties or self.ties) == "random" else 0.0
-        return self.post_filter.preempt(self.filters, snapshot, pod, judged, lambda count: int(number * count))
+        result = self.post_filter.preempt(self.filters, snapshot, pod, judged, lambda count: int(number * count))
+        if self.kubernetes_version is None:
+            return result
+        return replace(result, message=self.kubernetes_version.preemption_message(result.message, judged))
 
     @staticmethod
     def _choose(total: Floats, feasible: Mask, seed: int, pod_row: int, ties: Ties) -> int:

@@ -9,10 +9,13 @@ from typing import Final, NamedTuple
 from k8slab.errors import InputError
 from k8slab.policies.plugins import BalancedAllocation, BalanceImprovement, Score
 from k8slab.policies.plugins.base import Rejection
+from k8slab.policies.results import Evaluation
 
 _FORMAT: Final = re.compile(r"v?1\.(\d{1,3})(?:\.(\d{1,3})(?:[-+][\w.+-]+)?)?", re.ASCII)
 _MINORS: Final = range(34, 38)
 _NEWEST_PATCH: Final = 999
+_NEW_EVENT_TEXT: Final = (34, 2)  # kubernetes/kubernetes#134740 and #135023
+_CLAIMS_PLUGIN: Final = "DynamicResources"
 _NAMED_TAINT: Final = "node(s) had untolerated taint {"
 
 
@@ -49,10 +52,20 @@ class KubernetesVersion(NamedTuple):
 
     def rejection(self, rejection: Rejection) -> Rejection:
         """Return a rejection with this release's wording."""
-        hides_taints = self >= (34, 2)  # kubernetes/kubernetes#134740 and #135023
-        if hides_taints and rejection.reason.startswith(_NAMED_TAINT):
+        if self >= _NEW_EVENT_TEXT and rejection.reason.startswith(_NAMED_TAINT):
             return replace(rejection, reason="node(s) had untolerated taint(s)")
         return rejection
+
+    def preemption_message(self, message: str, evaluation: Evaluation) -> str:
+        """Return the message of a failed preemption, after that of the DynamicResources plugin, which runs first."""
+        if not message or self < _NEW_EVENT_TEXT:
+            return message
+        prefilter = evaluation.prefilter
+        if prefilter is not None and prefilter.reason:
+            # After another plugin's rejection, DynamicResources has no state to read, and it reports that error.
+            return f"no new claims to deallocate, {message}" if prefilter.plugin == _CLAIMS_PLUGIN else "not found"
+        has_claims = any(evaluation.filters[index] == _CLAIMS_PLUGIN for index in evaluation.active)
+        return f"{'still not schedulable' if has_claims else 'no new claims to deallocate'}, {message}"
 
 
 def split_version(name: str) -> tuple[str, str | None]:

@@ -66,6 +66,12 @@ def test_newer_releases_do_not_name_taints(policy, reasons):
     assert explain(policy, *nodes, pod("new", 1, 1)).message == f"0/2 nodes are available: {reasons}."
 
 
+def test_newer_releases_report_the_claims_plugin_before_preemption():
+    objects = node("a"), pod("new", 200, 1)
+    assert explain("kube-default", *objects).preemption.startswith("preemption: 0/1 nodes")
+    assert explain("kube-default@1.34.3", *objects).preemption.startswith("no new claims to deallocate, preemption: ")
+
+
 def test_all_ways_to_give_a_version_agree():
     expected = k8slab.policy("kube-default@1.36").arguments()
     assert expected["name"] == "kube-default@1.36"

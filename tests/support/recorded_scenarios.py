@@ -1,12 +1,13 @@
-"""The optional scenarios recorded from kube-scheduler."""
+"""Scenarios recorded from kube-scheduler 1.34.1: the optional full set, and every sixth as a committed sample."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.support.paths import SHARED
+from tests.support.paths import ROOT, SHARED
 
 RECORDED = SHARED / "conformance" / "kube-scheduler"
+SAMPLE = ROOT / "tests" / "recorded" / "kube-scheduler"
 CATEGORIES = (
     "edge", "gates", "images", "interpod", "mixed", "nodeaffinity", "ports", "preemption", "resources", "sequence",
     "spread", "strategy", "taints")  # fmt: skip

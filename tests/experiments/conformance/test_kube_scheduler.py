@@ -33,19 +33,15 @@ from k8slab.experiments.conformance.runner import (
     suite_names,
 )
 from tests.reference.kube.scenario import differences, expectation
-from tests.support.recorded_scenarios import CATEGORIES, RECORDED, needs_recordings
+from tests.support.recorded_scenarios import CATEGORIES, RECORDED, SAMPLE, needs_recordings
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 Json = dict[str, Any]
 
 
-@needs_recordings
 @pytest.mark.parametrize("category", CATEGORIES)
-def test_every_sixth_recorded_scenario_passes(category: str, tmp_path: Path) -> None:
-    with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as file:
-        sample = tmp_path / f"{category}.jsonl"
-        sample.write_text("".join([*file][::6]), encoding="utf-8")
-    assert_scenarios_pass(category, sample)
+def test_committed_sample_of_recorded_scenarios_passes(category: str) -> None:
+    assert_scenarios_pass(category, SAMPLE / f"{category}.jsonl.gz")
 
 
 @pytest.mark.long
