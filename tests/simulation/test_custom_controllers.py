@@ -12,7 +12,7 @@ from pandas.testing import assert_frame_equal
 import k8slab
 from k8slab import simulation as sim
 from k8slab.application.runtime import calendar
-from k8slab.errors import InputError, PluginError
+from k8slab.errors import InputError, InputWarning, PluginError
 from k8slab.simulation.runtime.fast_forward import FastForwarder
 from tests.support.custom_controllers import MACHINE, POOL, Script, wait
 
@@ -208,3 +208,10 @@ def test_conflicts_with_node_autoscalers_are_rejected():
     script.node_groups = ()
     with pytest.raises(PluginError, match="Karpenter launches all nodes"):
         k8slab.Simulation(sim.cluster_of(KARPENTER.groups), WEB, autoscalers=[KARPENTER], controllers=[script]).run(90)
+
+
+@pytest.mark.parametrize(("written", "meant"), [("watch", "watches"), ("nodegroups", "node_groups")])
+def test_misspelled_setting_is_reported(written, meant):
+    controller = counter(**{written: ["node_added"]})
+    with pytest.warns(InputWarning, match=f"attribute '{written}', which is not a setting. Did you mean '{meant}'"):
+        k8slab.Simulation(sim.cluster_of([POOL]), WEB, controllers=[controller]).check()

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import inspect
+import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol
+from difflib import get_close_matches
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from k8slab.application.custom_controllers.events import WATCHABLE_EVENTS
 from k8slab.domain.api_parsing import expect_list
-from k8slab.errors import InputError, UnknownName
+from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
     from k8slab.application.custom_controllers.actions import ClusterActions
     from k8slab.application.custom_controllers.view import ClusterView
+
+_SETTINGS: Final = ("period", "watches", "node_groups", "metric_sources")
 
 
 class Controller(Protocol):
@@ -88,6 +92,7 @@ def read_settings(controller: object) -> ControllerSettings:
         raise InputError(f"controller {type(controller).__name__}: name={name!r}; expected a non-empty string")
     where = f"controller {name!r}"
     _check_reconcile(controller, where)
+    _check_spelling(controller, where)
     period, declared = getattr(controller, "period", None), getattr(controller, "watches", None) or ()
     watches = (declared,) if isinstance(declared, str) else expect_list(declared, f"{where}: watches", "events", str)
     for event in watches:
@@ -114,6 +119,17 @@ def _check_reconcile(controller: object, where: str) -> None:
         signature.bind(None, None)
     except TypeError:
         raise InputError(f"{where}: reconcile takes {signature}; expected (cluster, actions) after self") from None
+
+
+def _check_spelling(controller: object, where: str) -> None:
+    """Warn about an attribute that looks like a misspelled setting, which would otherwise have no effect."""
+    others = [name for name in dir(controller) if not name.startswith("_") and name not in _SETTINGS]
+    for setting in _SETTINGS:
+        similar = [] if hasattr(controller, setting) else get_close_matches(setting, others, cutoff=0.8)
+        for name in similar:
+            if not callable(inspect.getattr_static(controller, name, None)):
+                message = f"{where} has the attribute {name!r}, which is not a setting. Did you mean {setting!r}?"
+                warnings.warn(message, InputWarning, stacklevel=4)
 
 
 def _node_groups(controller: object, where: str) -> tuple[Any, ...]:

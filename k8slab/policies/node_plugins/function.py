@@ -77,9 +77,9 @@ class NodeFunction:
         return float(value)
 
     def location(self, line: int | None = None, file: str | None = None) -> str:
-        """Format a line of the function's file as a traceback does. By default its first line."""
+        """Format a line of the function's file as a traceback does. By default its `def` line."""
         code = self.function.__code__
-        file, line = file or code.co_filename, line or code.co_firstlineno
+        file, line = file or code.co_filename, line or _definition_line(code)
         source = linecache.getline(file, line).strip()
         return f'  File "{file}", line {line}' + (f"\n    {source}" if source else "")
 
@@ -123,3 +123,11 @@ def _attribute_names(function: types.FunctionType, seen: set[types.FunctionType]
         helper = getattr(value, "py_func", None)
         if isinstance(helper, types.FunctionType) and helper not in seen:
             yield from _attribute_names(helper, seen)
+
+
+def _definition_line(code: types.CodeType) -> int:
+    """Return the line of a function's `def`. Its first line is that of its first decorator."""
+    lines = linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :]
+    if not lines or not lines[0].lstrip().startswith("@"):
+        return code.co_firstlineno
+    return code.co_firstlineno + next((n for n, text in enumerate(lines) if text.lstrip().startswith("def ")), 0)
