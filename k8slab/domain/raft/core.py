@@ -267,7 +267,7 @@ class Raft:
         Returns
         -------
         bool
-            False if this member is a follower that knows no leader.
+            False if this member knows no leader, as during an election.
         """
         return self.step(Message("read_index", self.member_id, context=context))
 
@@ -282,7 +282,7 @@ class Raft:
         Returns
         -------
         bool
-            False if a follower knows no leader, or the leader does not know `target`.
+            False if this member knows no leader, or the leader does not know `target`.
         """
         return self.step(Message("transfer_leader", target))
 

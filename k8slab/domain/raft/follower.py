@@ -130,5 +130,7 @@ CANDIDATE_HANDLERS: Final[Mapping[str, Handler]] = {
     **COMMON_HANDLERS,
     "pre_vote_resp": election.handle_vote_response,
     "propose": _reject,
+    "read_index": _reject,
+    "transfer_leader": _reject,
     "vote_resp": election.handle_vote_response,
 }

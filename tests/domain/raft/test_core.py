@@ -396,3 +396,12 @@ def test_manual_heartbeat_does_not_delay_the_next():
     sent = len(leader.messages)
     leader.tick()
     assert len(leader.messages) == 2 * sent
+
+
+@pytest.mark.parametrize("pre_vote", [False, True])
+def test_candidate_rejects_reads_and_leadership_transfers(pre_vote):
+    candidate = Raft("a", "abc", config=RaftConfig(pre_vote=pre_vote))
+    candidate.campaign()
+    assert candidate.role == ("pre_candidate" if pre_vote else "candidate")
+    assert not candidate.read("context")
+    assert not candidate.transfer_leadership("b")
