@@ -9,8 +9,30 @@ import subprocess
 import sys
 from importlib.util import find_spec
 
+from k8slab.errors import InputError
+
 # The extras of pyproject.toml that the package imports.
-REQUIREMENTS = {"parquet": ("pyarrow>=18",)}
+REQUIREMENTS = {
+    "parquet": ("pyarrow>=18",),
+    "prometheus": ("prometheus-client>=0.20",),
+    "raft": ("pyzmq>=26",),
+}
+
+
+def require(module: str, extra: str, feature: str) -> None:
+    """Raise InputError with an installation command unless a package of an extra is installed.
+
+    Parameters
+    ----------
+    module : str
+        The name under which the package is imported.
+    extra : str
+        A key of `REQUIREMENTS`.
+    feature : str
+        The feature that needs the package, for the message.
+    """
+    if find_spec(module) is None:
+        raise InputError(f"{feature} needs the extra {extra!r}. Install it with: {install_hint(extra)}")
 
 
 def install_hint(extra: str) -> str:

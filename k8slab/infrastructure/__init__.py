@@ -1,4 +1,6 @@
-"""Adapters for the ports: in-memory repositories, clocks, health sources and a local network."""
+"""Adapters for the ports: repositories, clocks, health sources, and storage and networks for Raft."""
+
+from typing import TYPE_CHECKING
 
 from k8slab._lazy import lazy_getattr
 from k8slab.infrastructure.clocks import VirtualClock, WallClock
@@ -7,13 +9,24 @@ from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeReposito
 from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
 from k8slab.infrastructure.local_network import LocalNetwork
 
+if TYPE_CHECKING:
+    from k8slab.infrastructure.raft.sqlite_log_store import SqliteLogStore
+    from k8slab.infrastructure.raft.zmq_network import ZmqNetwork
+
+# These adapters are loaded on first use.
+_EXPORTS = {
+    "k8slab.infrastructure.raft.sqlite_log_store": ["SqliteLogStore"],
+    "k8slab.infrastructure.raft.zmq_network": ["ZmqNetwork"],
+}
 __all__ = [
     "FaultModel",
     "InMemoryNodeRepository",
     "InMemoryPodRepository",
     "LocalNetwork",
     "ReportedHealth",
+    "SqliteLogStore",
     "VirtualClock",
     "WallClock",
+    "ZmqNetwork",
 ]
-__getattr__ = lazy_getattr(__name__)
+__getattr__ = lazy_getattr(__name__, _EXPORTS)

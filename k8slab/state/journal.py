@@ -124,7 +124,8 @@ class Journal:
         if self._length > len(self._data[0]):
             capacity = max(self._length, 2 * len(self._data[0]), 64)
             for k, column in enumerate(self._data):
-                self._data[k] = np.empty(capacity, dtype=column.dtype)
+                # Zeros, because Raft snapshots include the spare rows and must not contain old memory.
+                self._data[k] = np.zeros(capacity, dtype=column.dtype)
                 self._data[k][:start] = column[:start]
         return start
 

@@ -58,7 +58,9 @@ WITHIN_FUNCTIONS = {"yaml", "filelock", "numba", "pandas", "scipy", "matplotlib"
 PURE = {"kernels", "domain"}
 # Optional dependencies may be imported only inside a function, and never in the core or the facade. `policies` is
 # listed because it reads scheduler profiles.
-EXTRAS = {"pyarrow", "ipywidgets"}
+EXTRAS = {"pyarrow", "ipywidgets", "prometheus_client", "zmq"}
+# Modules that may import an extra at module level, because they are loaded only after `extras.require`.
+EXTRA_MODULES = ("infrastructure/prometheus/metrics.py", "infrastructure/raft/zmq_connection.py")
 EXTRAS_IN = {"infrastructure", "datasets", "policies", "experiments", "analysis", "cli"}
 
 CLOCKS = {"infrastructure/clocks.py"}
@@ -118,7 +120,7 @@ def test_third_party_imports_are_limited_to_allowed_layers():
         if found.ours is not None or found.top in sys.stdlib_module_names | {"numpy"} or found.place == "types":
             return True
         if found.top in EXTRAS:
-            return found.place == "function" and found.layer in EXTRAS_IN
+            return found.file.startswith(EXTRA_MODULES) or (found.place == "function" and found.layer in EXTRAS_IN)
         if found.top in THIRD_PARTY.get(found.layer, set()):
             return True
         return found.place == "function" and found.top in WITHIN_FUNCTIONS and found.layer not in PURE

@@ -28,6 +28,7 @@ from k8slab.domain.raft import (
 )
 from k8slab.domain.raft.errors import MemberStopped
 from k8slab.domain.raft.messages import NO_MEMBER
+from k8slab.domain.raft.store import ClaimableStorePort, SerializingPort
 from k8slab.errors import InputError
 from k8slab.validation import check_integer
 
@@ -172,10 +173,15 @@ class ConsensusManager:
             election_ticks=ELECTION_TICKS, election_entry=False, forward_proposals=False, seed=seed
         )
         self._outbox = _Outbox(transport, send)
+        # `peers` may include this member. Any other duplicate is an error.
+        voters = [node_id, *(peer for peer in peers if peer != node_id)]
+        if isinstance(store, ClaimableStorePort):
+            store.claim(node_id, voters)
+        # Copying through the adapter rejects an entry that it cannot carry before the entry is in the log.
+        self._copy: Callable[[Any], Any] = store.round_trip if isinstance(store, SerializingPort) else deepcopy
         self._node = RaftNode(
             node_id,
-            # `peers` may include this member. Any other duplicate is an error.
-            [node_id, *(peer for peer in peers if peer != node_id)],
+            voters,
             cluster=cluster,
             store=store if store is not None else MemoryLogStore(),
             transport=self._outbox,
@@ -281,7 +287,7 @@ class ConsensusManager:
 
         def propose() -> int:
             leads = raft.role == "leader" and raft.term == term
-            return raft.log.last_index if leads and self._node.propose(deepcopy(entry)) else 0
+            return raft.log.last_index if leads and self._node.propose(self._copy(entry)) else 0
 
         index = self._run_locked(propose)
         if not index:
@@ -304,7 +310,7 @@ class ConsensusManager:
             True if the entry is in the leader's log, and False if this member is not the leader. The entry is committed
             when `commit_index` reaches it: at once in a single-member cluster, and otherwise once a majority has it.
         """
-        return self._run_locked(lambda: self._node.propose(deepcopy(entry)))
+        return self._run_locked(lambda: self._node.propose(self._copy(entry)))
 
     def send_heartbeats(self) -> None:
         """Send heartbeats if leader. Followers that respond receive any missing entries."""
@@ -376,6 +382,8 @@ class ConsensusManager:
         network : NetworkPort
             The network that connects the members.
         """
+        if isinstance(network, SerializingPort):
+            self._copy = network.round_trip
         self._line = self._outbox.transport = network.join(self.member_id, self.receive)
 
     def start_consensus_protocol(self) -> None:

@@ -7,6 +7,7 @@ InputError
 StateConflict
 ├── LogConflict        an operation contradicts committed entries, so the member must stop
 ├── StoreLies          the stored state is inconsistent, so the member cannot start
+├── PeerUnreachable    another member is not connected
 ├── MemberStopped      the member has stopped to preserve safety
 └── NotLeader          the operation requires the leader
     └── NotCommitted   a proposal was not committed in time
@@ -52,6 +53,10 @@ class StoreCorrupted(StateConflict):
 
 class MemberStopped(StateConflict):
     """The member has stopped and serves no further requests."""
+
+
+class PeerUnreachable(StateConflict):
+    """Another member is not connected. The message gives its address and the cause."""
 
 
 class LogConflict(StateConflict):

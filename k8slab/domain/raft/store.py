@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Protocol
+from collections.abc import Iterable, Sequence
+from typing import Any, Protocol, runtime_checkable
 
 from k8slab.domain.raft.errors import LogConflict
 from k8slab.domain.raft.log import Log
@@ -70,6 +70,36 @@ class LogStorePort(Protocol):
             The stored term, vote and commit index.
         index, term : int
             The index and term of the last stored entry.
+        """
+
+
+@runtime_checkable
+class ClaimableStorePort(Protocol):
+    """An optional addition to `LogStorePort`, for a store that outlives its process."""
+
+    def claim(self, member: str, voters: Iterable[str]) -> None:
+        """Record the owner of a new store. Raise InputError if it belongs to another member or cluster.
+
+        Parameters
+        ----------
+        member : str
+            The ID of the member that starts from the store.
+        voters : iterable of str
+            The IDs of all members of its cluster.
+        """
+
+
+@runtime_checkable
+class SerializingPort(Protocol):
+    """An optional addition to `LogStorePort` and `NetworkPort`, for adapters that support only some types of data."""
+
+    def round_trip(self, value: Any) -> Any:
+        """Return a copy of a value as it would be read back. Raise InputError if the value is not supported.
+
+        Parameters
+        ----------
+        value : object
+            The data of an entry, before it is proposed.
         """
 
 
