@@ -1,0 +1,1 @@
+"""Job traces of several formats, read into one table of jobs. `loading.load_trace` is the entry point."""

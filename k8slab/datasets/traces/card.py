@@ -1,0 +1,67 @@
+"""`TraceCard`: where a trace comes from, and what reading it changed."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from k8slab.domain.notices import Notice
+
+DROPPED: Final = "skipped-rows"
+IMPUTED: Final = "imputed-rows"
+
+
+@dataclass(frozen=True)
+class TraceCard:
+    """The origin of a trace, and the rows that were dropped or imputed. `print(card)` shows all of it.
+
+    Attributes
+    ----------
+    file : str
+        The name of the file.
+    format : str
+        The name of the format.
+    source : str
+        Who published the data, and where.
+    citation : str
+        What to cite or acknowledge; "" if unknown.
+    sha256 : str
+        The checksum of the uncompressed content; "" for a frame.
+    rows : int
+        The number of data rows in the input.
+    notices : tuple of Notice
+        Everything that was dropped, imputed or is not modeled.
+    """
+
+    file: str
+    format: str
+    source: str
+    citation: str
+    sha256: str
+    rows: int
+    notices: tuple[Notice, ...]
+
+    @property
+    def dropped(self) -> tuple[Notice, ...]:
+        """One notice for each cause of dropped rows, with their count."""
+        return tuple(notice for notice in self.notices if notice.code == DROPPED)
+
+    @property
+    def imputed(self) -> tuple[Notice, ...]:
+        """One notice for each kind of assumed or changed value, with the count of rows."""
+        return tuple(notice for notice in self.notices if notice.code == IMPUTED)
+
+    @property
+    def credit(self) -> str:
+        """The file, format, source and citation, one per line."""
+        lines = [f"{self.file}, {self.format}", f"Source: {self.source}"]
+        if self.citation:
+            lines.append(f"Please cite: {self.citation}")
+        return "\n".join(lines)
+
+    def __str__(self) -> str:
+        lines = [self.credit, f"Rows: {self.rows:,}"]
+        if self.sha256:
+            lines.append(f"SHA-256: {self.sha256}")
+        lines += [f"- {notice}" for notice in self.notices]
+        return "\n".join(lines)

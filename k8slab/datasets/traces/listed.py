@@ -1,0 +1,74 @@
+"""Read a workload table, which has one row per pod, as a trace."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from k8slab.datasets.openb import OPENB_CITATION, OPENB_SOURCE
+from k8slab.datasets.tables.headings import GPU_SPEC, OPENB_PODS
+from k8slab.datasets.tables.frames import read_workload
+from k8slab.datasets.tables.reader import FrameReader
+from k8slab.datasets.tables.table import Table
+from k8slab.datasets.traces.pods import ListedPods
+from k8slab.datasets.traces.rows import JobRows, Numbers
+from k8slab.datasets.traces.trace import Trace
+from k8slab.datasets.workload import Workload
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.job_columns import ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY
+from k8slab.domain.resources import CPU, GPU, MEMORY
+from k8slab.errors import InputError
+
+
+def read_listed(table: Table, content: bytes) -> Trace:
+    """Group the pods into jobs: each gang is one, and so is each other pod. A job's requests are its pods' means."""
+    pods = read_workload(Workload, FrameReader(table))
+    if pods.arrival_ns is None:
+        raise InputError(f"{table.origin}: no column of arrival times. Add submit_s or arrival_ns.")
+    if pods.duration_ns is None:
+        pods = pods.with_times(pods.arrival_ns)
+    assert pods.arrival_ns is not None and pods.duration_ns is not None
+    first, job, sizes = _group(pods)
+
+    def label(key: str) -> list[str | None]:
+        values: list[str | None] = pods.labels.get(key, Codes.none(len(pods))).take(first).to_array().tolist()
+        return values
+
+    def mean(resource: str) -> Numbers:
+        amounts = pods.with_schema(pods.schema.of([resource])).requests[:, pods.schema.of([resource]).index(resource)]
+        return np.ceil(np.bincount(job, amounts) / sizes)
+
+    duration = np.zeros(len(first))
+    np.maximum.at(duration, job, np.where(pods.duration_ns == NEVER, np.inf, pods.duration_ns / SECOND_NS))
+    names = zip(label(GANG), label(JOB), pods.names.take(first), strict=True)
+    columns = {
+        "job": [gang or identifier or name for gang, identifier, name in names],
+        "submit_s": pods.arrival_ns[first] / SECOND_NS,
+        "duration_s": duration,
+        "pods": sizes,
+        "cpu_milli": mean(CPU),
+        "memory_bytes": mean(MEMORY),
+        "gpu_milli": mean(GPU),
+        "gpu_model": label(GPU_SPEC),
+        "tenant": [tenant or pods.namespaces[row] for tenant, row in zip(label(TENANT), first, strict=True)],
+        "priority": pods.priority[first],
+        "topology_key": label(TOPOLOGY_KEY),
+        **{name: pods.arrays[name][first] for name in (ESTIMATE_S, MIN_COUNT) if name in pods.arrays},
+    }
+    rows = JobRows(table.origin, first, "pod", content, list(pods.notices))
+    credit = (OPENB_SOURCE, OPENB_CITATION) if table.layout is OPENB_PODS else ("not stated in the file", "")
+    trace = rows.finish(columns, "table of pods", *credit)
+    pods = replace(pods, arrival_ns=pods.arrival_ns - pods.arrival_ns.min(), source=trace.card.credit)
+    return replace(trace, listed_pods=ListedPods(pods, first[job]))
+
+
+def _group(pods: Workload) -> tuple[Ints, Ints, Ints]:
+    """Return the first pod of each job in row order, the job of each pod, and the size of each job."""
+    gangs = pods.labels.get(GANG, Codes.none(len(pods))).codes.astype(np.int64)
+    keys = np.where(gangs < 0, -1 - np.arange(len(pods)), gangs * len(pods.namespaces.values) + pods.namespaces.codes)
+    _, first, group = np.unique(keys, return_index=True, return_inverse=True)
+    first, job, sizes = np.unique(first[group], return_inverse=True, return_counts=True)
+    return first, job, sizes

@@ -1,0 +1,121 @@
+"""Parse job logs of parallel machines in the Standard Workload Format.
+
+See cs.huji.ac.il/labs/parallel/workload/swf.html. Each line describes one job with 18 numbers, where -1 means unknown.
+Lines that start with ";" are the header.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+
+from k8slab.datasets.traces.rows import JobRows, Mask, Numbers
+from k8slab.datasets.traces.trace import Trace
+from k8slab.errors import InputError
+from k8slab.files.text import decode
+
+FIELDS: Final = 18
+_NUMBER, _SUBMIT, _RUN, _USED_CPUS = 0, 1, 3, 4
+_USED_KIB, _REQUESTED_CPUS, _ESTIMATE, _REQUESTED_KIB, _STATUS, _USER = range(6, 12)
+_PRECEDING_JOB: Final = 16
+_UNKNOWN: Final = -1
+# statuses of a partial execution: to be continued, last and completed, last and failed
+_PARTIAL_STATUSES: Final = (2, 3, 4)
+_HEADER_FIELD: Final = re.compile(r"\s*;\s*(\w+)\s*:\s*(\S.*)")
+_CITATION: Final = (
+    "Feitelson, Tsafrir, Krakov: Experience with using the Parallel Workloads Archive. "
+    "Journal of Parallel and Distributed Computing, 2014."
+)
+
+
+def read_swf(content: bytes, file: str) -> Trace:
+    """Read a log. Jobs with an unknown run time or processor count are dropped; a run time of 0 is kept."""
+    header, fields, rows = _parse(content, file)
+    rows.drop(_repeats_summary(fields), "of partial executions, whose jobs have a summary line", "line")
+    submit, run, estimate = fields[:, _SUBMIT], fields[:, _RUN], fields[:, _ESTIMATE]
+    for name, seconds in ("the submit time", submit), ("the run time", run), ("the requested time", estimate):
+        rows.check_seconds(name, np.where(seconds == _UNKNOWN, 0, seconds))
+    processors = _first_known(fields[:, _USED_CPUS], fields[:, _REQUESTED_CPUS])
+    rows.reject(processors % 1 > 0, "the number of processors", processors, "a whole number")
+    rows.drop((run == _UNKNOWN) | np.isnan(processors), "without run time or processors")
+    rows.check_seconds("the submit time", submit)
+    rows.impute(fields[:, _USED_CPUS] <= 0, "used the requested processors for {} without allocated ones")
+    rows.note(fields[:, _PRECEDING_JOB] > 0, "the dependency of {} on a preceding job is not modeled")
+    columns = {
+        "job": [str(number) for number in fields[:, _NUMBER].astype(np.int64).tolist()],
+        "submit_s": submit,
+        "duration_s": run,
+        "estimate_s": np.where(estimate > 0, estimate, np.nan),
+        "pods": processors,
+        "memory_bytes": np.ceil(_first_known(fields[:, _REQUESTED_KIB], fields[:, _USED_KIB]) * 1024),
+        "tenant": [f"user-{user}" for user in fields[:, _USER].astype(np.int64).tolist()],
+    }
+    trace = rows.finish(columns, "Standard Workload Format", *_credit(header))
+    return replace(trace, processors=_machine_size(header), counts_processors=True)
+
+
+def _parse(content: bytes, file: str) -> tuple[dict[str, str], Numbers, JobRows]:
+    """Return the header fields by lowercase name, and the jobs as float64[rows, 18]."""
+    header: dict[str, str] = {}
+    texts, lines = [], []
+    text = decode(content, file, errors="replace")  # comments may be in any encoding
+    for number, line in enumerate(re.split(r"\r\n?|\n", text), start=1):
+        data = line.partition(";")[0]
+        if data.strip():
+            texts.append(data)
+            lines.append(number)
+        elif match := _HEADER_FIELD.match(line):
+            header.setdefault(match[1].lower(), match[2].strip())
+    if not texts:
+        raise InputError(f"{file}: no jobs found; expected lines of {FIELDS} numbers")
+    rows = JobRows(file, np.array(lines), content=content)
+    try:
+        fields = np.loadtxt(texts, ndmin=2, comments=None)
+    except ValueError:
+        fields = np.empty((0, 0))
+    if fields.shape[1] != FIELDS or not (np.abs(fields) < 2**63).all():
+        fields = np.array([_parse_line(line, rows.locate(row)) for row, line in enumerate(texts)])
+    return header, fields, rows
+
+
+def _parse_line(line: str, where: str) -> list[float]:
+    """Parse one line. This is slower than parsing all at once, but locates an error."""
+    try:
+        numbers = [float(word) for word in line.split()]
+    except ValueError:
+        numbers = [np.nan]
+    if not np.isfinite(numbers).all():
+        raise InputError(f"{where}: {line.strip()[:80]!r} has non-numeric fields")
+    if len(numbers) != FIELDS:
+        raise InputError(f"{where}: {len(numbers)} fields; expected {FIELDS}")
+    if max(map(abs, numbers)) >= 2**63:
+        raise InputError(f"{where}: a number is too large; times are in seconds")
+    return numbers
+
+
+def _repeats_summary(fields: Numbers) -> Mask:
+    """An interrupted job has a summary line and a line per partial execution. Select the latter."""
+    is_part = np.isin(fields[:, _STATUS], _PARTIAL_STATUSES)
+    return is_part & np.isin(fields[:, _NUMBER], fields[~is_part, _NUMBER])
+
+
+def _first_known(preferred: Numbers, other: Numbers) -> Numbers:
+    return np.where(preferred > 0, preferred, np.where(other > 0, other, np.nan))
+
+
+def _machine_size(header: dict[str, str]) -> int | None:
+    for key in ("maxprocs", "maxnodes"):
+        # The sizes of partitions may follow in parentheses.
+        if match := re.match(r"[1-9][0-9,]{0,11}", header.get(key, "")):
+            return int(match[0].replace(",", ""))
+    return None
+
+
+def _credit(header: dict[str, str]) -> tuple[str, str]:
+    """Return the source and the citation that the header implies."""
+    source = "; ".join(header[key] for key in ("installation", "computer", "information") if key in header)
+    thanks = f" Acknowledge {header['acknowledge']}, who provided the log." if "acknowledge" in header else ""
+    return source or "not stated in the header", _CITATION + thanks

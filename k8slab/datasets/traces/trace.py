@@ -1,0 +1,160 @@
+"""`Trace`: the jobs of a trace, in the schema that all formats share."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.datasets.traces import pods as conversion
+from k8slab.datasets.traces.card import DROPPED, IMPUTED, TraceCard
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.units import Quantity, counted, format_duration, memory_bytes
+from k8slab.validation import check_integer
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+    from k8slab.datasets.cluster import Cluster
+    from k8slab.datasets.workload import Workload
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Trace:
+    """The jobs of a trace, as returned by `load_trace`.
+
+    Attributes
+    ----------
+    jobs : DataFrame
+        One row per job, by submit time and then in file order. Unknown values are missing. The columns are:
+
+        - `job`: the identifier in the trace, as a string.
+        - `submit_s`, `duration_s`, `estimate_s`: seconds. The duration is infinite if the job outlives the trace.
+        - `pods`, and the requests of each: `cpu_milli`, `memory_bytes`, `gpu_milli` and `gpu_model`.
+        - `tenant`, `priority`, `min_count`, `topology_key` and `max_per_node`.
+        - `imputed`: whether a value of the row was assumed or changed.
+        - `line`: the line in a text file, or else the position from 0.
+    card : TraceCard
+        The source, the citation, and the rows that were dropped or imputed.
+    origin_s : float, default 0
+        The time of the first submission in the file, which was subtracted from `submit_s`.
+    processors : int, optional
+        The size of the machine, if the file states it.
+    counts_processors : bool, default False
+        Whether `pods` counts processors, which `workload` combines into larger pods.
+    listed_pods : ListedPods, optional
+        The pods, if the file is a workload table that lists them one by one.
+    """
+
+    jobs: pd.DataFrame
+    card: TraceCard
+    origin_s: float = 0.0
+    processors: int | None = None
+    counts_processors: bool = False
+    listed_pods: conversion.ListedPods | None = None
+
+    def __len__(self) -> int:
+        return len(self.jobs)
+
+    def __repr__(self) -> str:
+        span = format_duration(round(self.jobs["submit_s"].max()) * 10**9)
+        return f"Trace({counted(len(self), 'job')} submitted in {span}, {self.card.file}, {self.card.format})"
+
+    def workload(self, *, cores_per_pod: int = 16, memory_per_core: Quantity = "1Gi") -> Workload:
+        """Return the pods of the jobs. A job with several pods is a gang, and its tenant is the namespace.
+
+        Parameters
+        ----------
+        cores_per_pod : int, default 16
+            If the trace counts processors, a larger job is split into pods of this size and one for the remainder.
+        memory_per_core : str or number, default "1Gi"
+            The memory request per core, as a Kubernetes quantity, for jobs without memory data.
+
+        Returns
+        -------
+        Workload
+            The pods in arrival order, with arrival times, run times and runtime estimates.
+        """
+        cores = check_integer(cores_per_pod, "cores_per_pod", 1)
+        default_bytes = memory_bytes(memory_per_core, "memory_per_core")
+        if self.listed_pods is not None:
+            return self.listed_pods.of_jobs(self.jobs, self.card)
+        return conversion.split_jobs(self.jobs, self.card, cores if self.counts_processors else 1, default_bytes)
+
+    def pool(self, processors: int | None = None) -> tuple[Cluster, Workload]:
+        """Return one pool of identical processors as a single node, and one pod for each job.
+
+        Only processors and GPUs are limited. The pool has as many GPUs as the largest job requests.
+
+        Parameters
+        ----------
+        processors : int, optional
+            The size of the pool. By default the size that the file states, or else that of the largest job.
+
+        Returns
+        -------
+        cluster : Cluster
+            The pool.
+        workload : Workload
+            The jobs, without memory requests or placement constraints.
+
+        Warns
+        -----
+        InputWarning
+            If a size is taken from the largest job.
+        """
+        size = self.processors if processors is None else check_integer(processors, "processors", 1, 2**40)
+        return conversion.pool_jobs(self.jobs, self.card, size)
+
+    def select(self, mask: npt.ArrayLike) -> Trace:
+        """Keep some of the jobs. Their submit times do not change.
+
+        Parameters
+        ----------
+        mask : array-like of bool, shape (jobs,)
+            The jobs to keep, such as `trace.jobs.submit_s < 86_400`.
+
+        Returns
+        -------
+        Trace
+            The selected jobs.
+        """
+        keep = np.asarray(mask)
+        if keep.dtype != np.bool_ or keep.shape != (len(self),):
+            raise InputError(f"mask is {keep.dtype} of shape {keep.shape}; expected one bool for each job")
+        if not keep.any():
+            raise InputError(f"{self.card.file}: the selection has no jobs")
+        return replace(self, jobs=self.jobs[keep].reset_index(drop=True))
+
+    def cleaned(self) -> Trace:
+        """Apply the usual cleaning of backfilling studies, so that 0 < run time <= estimate.
+
+        Jobs with no run time are dropped, a missing estimate becomes the run time, and a job ends at its estimate.
+
+        Returns
+        -------
+        Trace
+            The remaining jobs. Its card lists the changes.
+        """
+        jobs = self.select(self.jobs["duration_s"] > 0).jobs
+        missing = jobs["estimate_s"].isna() & np.isfinite(jobs["duration_s"])
+        too_long = jobs["duration_s"] > jobs["estimate_s"]
+        jobs = jobs.assign(
+            estimate_s=jobs["estimate_s"].mask(missing, jobs["duration_s"]),
+            duration_s=jobs["duration_s"].mask(too_long, jobs["estimate_s"]),
+            imputed=jobs["imputed"] | missing | too_long,
+        )
+        changes = (
+            (DROPPED, "skipped {} with a run time of 0", len(self) - len(jobs)),
+            (IMPUTED, "the run time is the estimate of {} without one", int(missing.sum())),
+            (IMPUTED, "cut the run time of {} to the estimate", int(too_long.sum())),
+        )
+        notices = tuple(
+            Notice(code, f"{self.card.file}: {text.format(counted(count, 'job'))}", count)
+            for code, text, count in changes
+            if count
+        )
+        return replace(self, jobs=jobs, card=replace(self.card, notices=self.card.notices + notices))

@@ -1,0 +1,18 @@
+"""The labels and arrays that describe the job of a pod. Every one of them is optional."""
+
+from __future__ import annotations
+
+from typing import Final
+
+# Label: the job's identifier in its trace. It does not make the job a gang.
+JOB: Final = "job"
+# Label: the pods of a namespace that have the same value form a gang.
+GANG: Final = "k8slab.io/gang"
+# Label: the key of a node label. All pods of the gang run on nodes that have the same value of it.
+TOPOLOGY_KEY: Final = "k8slab.io/gang-topology-key"
+# Label: the owner of the job for fair sharing. Without it, the namespace is the tenant.
+TENANT: Final = "k8slab.io/tenant"
+# Array of float64: the number of pods that the gang needs to start. NaN means all of them.
+MIN_COUNT: Final = "min_count"
+# Array of float64: the run time in seconds that the scheduler expects. NaN means unknown.
+ESTIMATE_S: Final = "estimate_s"
