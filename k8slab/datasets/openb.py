@@ -26,6 +26,11 @@ from k8slab.errors import InputError, UnknownName
 
 ARRIVAL_SEED: Final = 2023
 
+OPENB_SOURCE: Final = "github.com/alibaba/clusterdata, folder cluster-trace-gpu-v2023"
+OPENB_CITATION: Final = (
+    "Weng et al.: Beware of Fragmentation: Scheduling GPU-Sharing Workloads with Fragmentation Gradient Descent. "
+    "USENIX ATC 2023."
+)
 OPENB_CARD: Final = """\
 openb, from Alibaba's cluster-trace-gpu-v2023: a production cluster that runs machine learning jobs.
 It has 1,213 GPU nodes with 6,212 GPUs of seven models. The 8,152 pods of the default list together

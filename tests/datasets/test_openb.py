@@ -143,4 +143,5 @@ def test_unknown_list_folder_or_file_is_reported(folder):
 
 
 def test_datasets_exports_only_its_public_names():
-    assert set(datasets.__all__) == {"OPENB_CARD", "ZONE", "Cluster", "Workload", "openb", "swf", "webshop"}
+    traces = {"TRACE_FORMATS", "Trace", "TraceCard", "load_trace", "swf"}
+    assert set(datasets.__all__) == {"OPENB_CARD", "ZONE", "Cluster", "Workload", "openb", "webshop", *traces}

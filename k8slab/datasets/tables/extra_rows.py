@@ -68,11 +68,7 @@ def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[
     if labels.hasnans or labels.dtype.kind != "O":
         labels = labels.astype(object).where(labels.notna(), first_column.astype(object)).map(_label)
     candidates = labels.iloc[1:][labels.iloc[1:].str.contains(_TOTAL_STEMS, case=False)]
-    totals = [
-        (line, text)
-        for line, text in candidates.items()
-        if line in typed and _TOTAL.fullmatch(text) and not _KUBERNETES_NAME.fullmatch(text)
-    ]
+    totals = [(line, text) for line, text in candidates.items() if line in typed and is_total_label(text)]
     if not totals and labels.index[-1] in typed:
         line, text = labels.index[-1], labels.iloc[-1]
         has_sums = _last_row_holds_sums(table)
@@ -84,6 +80,11 @@ def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[
     if totals:
         table.frame = table.frame.drop(index=[line for line, _ in totals])
         table.report_skipped("total", totals)
+
+
+def is_total_label(text: str) -> bool:
+    """Whether a cell says that its row holds totals. A valid Kubernetes name, such as "sum", does not."""
+    return bool(_TOTAL.fullmatch(text)) and not _KUBERNETES_NAME.fullmatch(text)
 
 
 def _label(cell: object) -> str:

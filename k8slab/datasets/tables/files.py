@@ -119,7 +119,8 @@ def encode_table(frame: pd.DataFrame, name: str, stamp: Stamp) -> bytes:
     return csv_bytes(frame, compress=name.lower().endswith(".gz"))
 
 
-def _parse_parquet(content: bytes, layout: Layout, name: str, what: str) -> Table:
+def parquet_frame(content: bytes, name: str, what: str) -> pd.DataFrame:
+    """Parse a Parquet file. `what` describes it in messages."""
     import pandas as pd
 
     _require_pyarrow(name)
@@ -127,11 +128,15 @@ def _parse_parquet(content: bytes, layout: Layout, name: str, what: str) -> Tabl
 
     try:
         PODS.check(pyarrow.parquet.read_metadata(io.BytesIO(content)).num_rows, name)
-        frame = pd.read_parquet(pyarrow.BufferReader(content))
+        return pd.read_parquet(pyarrow.BufferReader(content))
     except InputError:
         raise
     except (OSError, ValueError, pyarrow.ArrowException) as error:
         raise InputError(f"cannot read {what} from {name!r}: the file is truncated, corrupt or not Parquet") from error
+
+
+def _parse_parquet(content: bytes, layout: Layout, name: str, what: str) -> Table:
+    frame = parquet_frame(content, name, what)
     table = Table(frame, layout, name)
     table.stamp = Stamp.parse(frame.attrs.get(STAMP_KEY))
     return table

@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.datasets import _parts
 from k8slab.datasets.json_values import to_json
-from k8slab.datasets.tables import openb_columns
+from k8slab.datasets.tables import job_cells, openb_columns, spot_columns
 from k8slab.datasets.tables.headings import ARRAY, FOREIGN, LABEL, OPENB_NODES, OPENB_PODS, resource_named_by, squash
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.taints import (
@@ -66,7 +66,8 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
         leaving = np.array(column.values, dtype=np.int8)[column.codes]
     if "started_ns" in reader:
         started = reader.timestamps("started_ns")
-    arrays = _read_arrays(reader)
+    labels = reader.labels() | job_cells.read_job_labels(reader)
+    arrays = _read_arrays(reader) | job_cells.read_job_arrays(reader, labels)
     workload = workload_type.of(
         names,
         _parts.freeze(requests),
@@ -74,7 +75,7 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
         namespaces=namespaces,
         tolerations=tolerations,
         priority=priority,
-        labels=reader.labels(),
+        labels=labels,
         specs=specs,
         leaving=leaving,
         started_ns=started,
@@ -93,13 +94,19 @@ def _read_arrays(reader: FrameReader) -> dict[str, Any]:
 def _read_times(reader: FrameReader) -> tuple[Ints | None, Ints | None]:
     if "creation_time" in reader and "deletion_time" in reader:
         return openb_columns.read_times(reader)
-    arrival, duration = (reader.durations(name) if name in reader else None for name in ("arrival_ns", "duration_ns"))
-    return arrival, duration
+    return _read_time(reader, "arrival"), _read_time(reader, "duration")
+
+
+def _read_time(reader: FrameReader, name: str) -> Ints | None:
+    if f"{name}_ns" in reader:
+        return reader.durations(f"{name}_ns")
+    return job_cells.nanoseconds(job_cells.read_seconds(reader, f"{name}_s")) if f"{name}_s" in reader else None
 
 
 def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
     """See `Cluster.from_frame`."""
     names = reader.names
+    source = spot_columns.complete_spot_table(reader) if spot_columns.is_spot_table(reader) else reader.origin
     is_openb = reader.table.layout is OPENB_NODES
     schema, amounts = reader.resources(max_pods=openb_columns.PODS_PER_NODE if is_openb else DEFAULT_PODS)
     foreign = {column: reader.amounts(column, 0) for column in reader.columns if column.startswith(FOREIGN)}
@@ -125,7 +132,7 @@ def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
         labels=labels,
         foreign=np.stack([foreign.get(FOREIGN + column, zeros) for column in schema.columns]),
         images=images,
-        source=reader.origin,
+        source=source,
         notices=reader.finish(),
     )
     return cluster.with_arrays(**arrays)

@@ -111,6 +111,10 @@ class Layout:
                 candidate = self._rank(heading, column), position, column
                 groups.setdefault(resource_of(column.name) or column.name, []).append(candidate)
         chosen = {}
+        names = sorted(groups.get(self.key, []))
+        if "job" in self.fields and "job" not in groups:
+            # The job column names the pods only if no better column does.
+            chosen = {at: Column("job") for _, at, _ in names[1:] if squash(headings[at]) == "job"}
         for group in groups.values():
             (rank, position, column), *others = sorted(group)
             if others and others[0][0] == rank:
@@ -180,6 +184,13 @@ PODS: Final = Layout(
         "namespace": "ns",
         "tolerations": "toleration",
         **dict.fromkeys(("node", "priority", "spec", "leaving", "started_ns", "arrival_ns", "duration_ns"), ""),
+        "arrival_s": "submits",
+        "duration_s": "runtimes",
+        "job": "jobid",
+        "gang": "podgroup",
+        "min_count": "minmember|minavailable",
+        "estimate_s": "estimate|runtimeestimates?|walltimes?",
+        **dict.fromkeys(("estimate_ns", "topology_key", "tenant"), ""),
         LABEL + GPU_SPEC: "gpuspec|gpumodel|gputype",
     },
     ("namespace", "priority", "tolerations"),

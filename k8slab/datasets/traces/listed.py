@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Final
 
 import numpy as np
 
 from k8slab.datasets.openb import OPENB_CITATION, OPENB_SOURCE
-from k8slab.datasets.tables.headings import GPU_SPEC, OPENB_PODS
 from k8slab.datasets.tables.frames import read_workload
+from k8slab.datasets.tables.headings import GPU_SPEC, OPENB_PODS, PODS
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.traces.pods import ListedPods
@@ -22,15 +23,29 @@ from k8slab.domain.job_columns import ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, 
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 
+# In a trace, times without a unit in their heading are seconds.
+TIMED_PODS: Final = replace(
+    PODS,
+    fields={
+        **PODS.fields,
+        "arrival_s": "(?:submit|submission|arrival)(?:time)?s?",
+        "duration_s": "duration|runtimes?",
+        "tenant": "user",
+    },
+)
+
 
 def read_listed(table: Table, content: bytes) -> Trace:
     """Group the pods into jobs: each gang is one, and so is each other pod. A job's requests are its pods' means."""
     pods = read_workload(Workload, FrameReader(table))
     if pods.arrival_ns is None:
         raise InputError(f"{table.origin}: no column of arrival times. Add submit_s or arrival_ns.")
+    for pod in np.flatnonzero(pods.arrival_ns == NEVER)[:1].tolist():
+        raise InputError(f"{table.origin}, {table.locate(pod)}: the arrival time is missing")
     if pods.duration_ns is None:
         pods = pods.with_times(pods.arrival_ns)
-    assert pods.arrival_ns is not None and pods.duration_ns is not None
+    assert pods.arrival_ns is not None
+    assert pods.duration_ns is not None
     first, job, sizes = _group(pods)
 
     def label(key: str) -> list[str | None]:
@@ -38,8 +53,9 @@ def read_listed(table: Table, content: bytes) -> Trace:
         return values
 
     def mean(resource: str) -> Numbers:
-        amounts = pods.with_schema(pods.schema.of([resource])).requests[:, pods.schema.of([resource]).index(resource)]
-        return np.ceil(np.bincount(job, amounts) / sizes)
+        if resource not in pods.schema.names:
+            return np.zeros(len(sizes))
+        return np.ceil(np.bincount(job, pods.requests[:, pods.schema.index(resource)]) / sizes)
 
     duration = np.zeros(len(first))
     np.maximum.at(duration, job, np.where(pods.duration_ns == NEVER, np.inf, pods.duration_ns / SECOND_NS))

@@ -17,7 +17,7 @@ from k8slab.datasets.tables.spot_columns import SPOT_NODE_COLUMNS
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.traces import published
 from k8slab.datasets.traces.batsim import read_batsim
-from k8slab.datasets.traces.listed import read_listed
+from k8slab.datasets.traces.listed import TIMED_PODS, read_listed
 from k8slab.datasets.traces.mapping import match_heading, read_mapped
 from k8slab.datasets.traces.rows import JobRows
 from k8slab.datasets.traces.swf_log import read_swf
@@ -120,11 +120,12 @@ def _read(
         table = TraceTable.parse(content, file, lambda heading: _is_heading(heading, columns))
     format = format or _table_format(table)
     if format == "workload":
+        layout = PODS if table.has("num_gpu", "gpu_milli") else TIMED_PODS  # openb has its own time columns
         if isinstance(source, pd.DataFrame):
-            return read_listed(Table(source, PODS, file), content)
+            return read_listed(Table(source, layout, file), content)
         stream = io.BytesIO(content)
         stream.name = file
-        return read_listed(read_table(stream, PODS, "a trace"), content)
+        return read_listed(read_table(stream, layout, "a trace"), content)
     return read_mapped(table, columns, units) if format == "table" else _PUBLISHED[format][1](table)
 
 

@@ -12,7 +12,7 @@ from k8slab import limits
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.tables.headings import GPU_SPEC
 from k8slab.datasets.tables.job_cells import nanoseconds
-from k8slab.datasets.traces.card import TraceCard
+from k8slab.datasets.traces.card import IMPUTED, TraceCard
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names
@@ -20,7 +20,7 @@ from k8slab.domain.job_columns import ESTIMATE_S, GANG, JOB, MIN_COUNT, TOPOLOGY
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec, Requirement, SpreadConstraint
 from k8slab.domain.resources import GPU, ResourceSchema
-from k8slab.units import counted
+from k8slab.units import counted, format_bytes
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -63,6 +63,10 @@ def split_jobs(jobs: pd.DataFrame, card: TraceCard, merge: int, default_bytes_pe
 
     cpu, gpu = jobs["cpu_milli"].to_numpy(), jobs["gpu_milli"].to_numpy()
     memory = jobs["memory_bytes"].to_numpy()
+    if unknown := int(np.isnan(memory).sum()):
+        amount = f"{format_bytes(default_bytes_per_core)} of memory per core"
+        notice = Notice(IMPUTED, f"{card.file}: assumed {amount} for {counted(unknown, 'job')}", unknown)
+        card = replace(card, notices=(*card.notices, notice))
     memory = np.where(np.isnan(memory), np.ceil(cpu / 1000 * default_bytes_per_core), memory).astype(np.int64)
     identifiers = jobs["job"].tolist()
     names = [f"job-{identifiers[row]}-{part}" for row, part in zip(job.tolist(), nth.tolist(), strict=True)]

@@ -350,7 +350,7 @@ def test_swf_jobs_are_read_and_invalid_lines_are_rejected(tmp_path):
 
     log = tmp_path / "log.swf"
     fields = "-1 -1 -1 -1 -1 -1"
-    lines = ("; a header", f" 1 10 5 60 20 -1 1024 20 -1 -1 1 7 {fields}", f" 2 12.5 0 0 1 -1 -1 1 -1 -1 0 7 {fields}",
+    lines = ("; a header", f" 1 10 5 60 20 -1 1024 20 -1 -1 1 7 {fields}", f" 2 12.5 0 -1 1 -1 -1 1 -1 -1 0 7 {fields}",
              f" 3 40 0 9 1 -1 -1 1 -1 2048 1 8 {fields}")  # fmt: skip
     log.write_text("\n".join(lines))
     with pytest.warns(UserWarning, match="skipped 1 job without run time"):
@@ -375,7 +375,8 @@ def test_swf_job_with_partial_executions_is_read_once(tmp_path):
     rest = "4 -1 -1 4 -1 -1 {} 7 -1 -1 -1 -1 -1 -1"
     lines = [("1 100 5 60", 1), ("1 100 5 20", 2), ("1 -1 5 40", 3), ("2 130 0 30", 0), ("3 140 0 10", 2)]
     (tmp_path / "log.swf").write_text("\n".join(f"{times} {rest.format(status)}" for times, status in lines))
-    jobs = datasets.swf(tmp_path / "log.swf")
+    with pytest.warns(UserWarning, match="skipped 2 lines of partial executions"):
+        jobs = datasets.swf(tmp_path / "log.swf")
     assert list(jobs.names) == ["job-1-0", "job-2-0", "job-3-0"]
     assert (jobs.arrival_ns // SECOND_NS).tolist() == [0, 30, 40]
     assert (jobs.duration_ns // SECOND_NS).tolist() == [60, 30, 10]

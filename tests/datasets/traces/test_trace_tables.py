@@ -1,0 +1,112 @@
+"""Users' own tables: the column mapping for traces, and the job columns of a workload."""
+
+import io
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from k8slab.datasets import ZONE, Workload, load_trace
+from k8slab.domain.job_columns import ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY
+from k8slab.errors import InputError, InputWarning
+
+GANGS = """job,count,cpu,memory,gang,min_count,topology_key,tenant,submit_s,duration_s,estimate_s
+solo,1,500m,1Gi,no,,,b,12.5,0,
+train,3,2,1Gi,yes,2,zone,a,10,1m,90
+"""
+
+
+def named(text):
+    stream = io.StringIO(text)
+    stream.name = "t.csv"
+    return stream
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "job,submit,duration,cpu,memory\n007,10,90,1.5,2Gi\nb,70.5,30,4,512Mi",
+        "Job ID;Submit time (ms);Runtime (min);CPUs;Memory (GiB)\n007;10000;1,5;1,5;2\nb;70500;0,5;4;0,5",
+        "Report\n\nid\tsubmit\telapsed\tcpu_milli\tmem_mib\nb\t70.5\t00:00:30\t4000\t512\n007\t10\t1m30s\t1500\t2048",
+        "name,submit_time,start_time,end_time,cores,memory\n"
+        "007,2024-01-31 23:59:00,2024-02-01 00:00:00,2024-02-01 00:01:30,1500m,2 GiB\n"
+        "b,2024-02-01T01:00:00.5+01:00,2024-02-01 00:05:00,2024-02-01 00:05:30,4,536870912",
+    ],
+)
+@pytest.mark.filterwarnings("ignore:.*title row")
+def test_usual_headings_and_units_need_no_mapping(text):
+    jobs = load_trace(named(text)).jobs
+    assert jobs[["job", "submit_s", "duration_s", "cpu_milli", "memory_bytes"]].values.tolist() == [
+        ["007", 0, 90, 1500, 2**31], ["b", 60.5, 30, 4000, 2**29],
+    ]  # fmt: skip
+
+
+def test_mapping_names_columns_and_units_and_reports_the_rest():
+    frame = pd.DataFrame({"t0": [0, 2e6, 3e6], "len": [1, 2, None], "plan_cpu": 250, "n": 2, "color": "red"})
+    columns = {"submit": "t0", "duration": "len", "cpu": "plan_cpu", "pods": "n"}
+    with pytest.warns(InputWarning) as caught:
+        trace = load_trace(frame, columns=columns, units={"submit": "us", "duration": "h", "cpu": "percent"})
+    assert trace.jobs[["submit_s", "duration_s", "cpu_milli", "pods"]].values.tolist() == [
+        [0, 3600, 2500, 2], [2, 7200, 2500, 2],
+    ]  # fmt: skip
+    assert "skipped 1 job without a run time (first in row 2)" in str(caught[0].message)
+    assert "skipped 1 column: color" in str(caught[1].message)
+
+
+def test_processors_are_split_into_pods_and_share_the_memory():
+    pods = load_trace(named("submit,runtime,procs,memory\n0,5,20,20Gi")).workload(cores_per_pod=8)
+    assert pods.requests[:, :2].tolist() == [[8000, 2**33], [8000, 2**33], [4000, 2**32]]
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "message"),
+    [
+        ("submit,duration\n0,1\n-4,1", {}, "t.csv, line 3: submit is -4"),
+        ("submit,duration\n0,1\n4,soon", {}, "t.csv, line 3: duration is 'soon'"),
+        ("submit,duration\n0,1\n,1", {}, "t.csv, line 3: submit is missing"),
+        ("submit,duration\n0,1\n4,1,9", {}, "t.csv, line 3: the row has 3 cells"),
+        ("submit,duration\n1700000000000,1", {}, "line 2: .*check its unit"),
+        ("submit,start,end\n0,5,4", {}, "line 2: end is '4'"),
+        ("submit,duration,cpu\n0,1,-2", {}, "line 2: cpu is -2"),
+        ("submit,duration,memory\n0,1,16", {}, "line 2: memory is 16; expected a unit"),
+        ("submit,duration,pods,min_count\n0,1,2,3", {}, "line 2: min_count is 3"),
+        ("submit,duration,runtime\n0,1,1", {}, "both 'duration' and 'runtime'"),
+        ("t0,duration\n0,1", {}, "no column of submit times.*--column submit=HEADING.*Found: t0, duration"),
+        ("t0,duration\n0,1", {"columns": {"submit": "t1"}}, "unknown column 't1'; did you mean 't0'"),
+        ("t0,duration\n0,1", {"columns": {"sumbit": "t0"}}, "did you mean 'submit'"),
+        ("submit,duration\n0,1", {"units": {"submit": "GiB"}}, "unknown unit of submit"),
+        ("submit,duration\n0,1", {"format": "swf", "units": {"submit": "s"}}, "fixed columns"),
+        ("submit,duration\n", {}, "no rows"),
+    ],
+)
+def test_invalid_table_is_rejected_with_its_cause(text, options, message):
+    with pytest.raises(InputError, match=message):
+        load_trace(named(text), **options)
+
+
+def test_workload_table_has_job_columns():
+    pods = Workload.load(named(GANGS))
+    assert pods.labels[GANG].to_array().tolist() == [None, "train", "train", "train"]
+    assert (pods.labels[TOPOLOGY_KEY][1], pods.labels[TENANT][0]) == (ZONE, "b")
+    np.testing.assert_array_equal(pods.arrays[MIN_COUNT], [np.nan, 2, 2, 2])
+    np.testing.assert_array_equal(pods.arrays[ESTIMATE_S], [np.nan, 90, 90, 90])
+    assert (pods.arrival_ns[0], pods.duration_ns[1]) == (12_500_000_000, 60 * 10**9)
+
+
+def test_job_column_is_a_label_if_the_pods_have_names():
+    pods = Workload.from_frame({"pod": ["a", "b"], "job": 7, "gang": "g", "cpu": 1, "memory": "1Gi"})
+    assert (list(pods.names), pods.labels[JOB][0], pods.labels[GANG][1]) == (["a", "b"], "7", "g")
+
+
+def test_gang_settings_without_a_gang_are_rejected():
+    with pytest.raises(InputError, match="min_count is '2'; expected a gang column"):
+        Workload.from_frame({"pod": ["a"], "min_count": 2, "cpu": 1, "memory": "1Gi"})
+
+
+def test_workload_table_is_a_trace_with_one_job_per_gang():
+    trace = load_trace(named(GANGS))
+    assert trace.jobs[["job", "submit_s", "pods", "tenant"]].values.tolist() == [
+        ["train", 0, 3, "a"], ["solo", 2.5, 1, "b"],
+    ]  # fmt: skip
+    assert list(trace.workload().names) == ["train-0", "train-1", "train-2", "solo"]
+    assert list(trace.cleaned().workload().names) == ["train-0", "train-1", "train-2"]
