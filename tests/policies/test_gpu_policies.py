@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import random
 from unittest import mock
 
 import numpy as np
@@ -21,6 +23,7 @@ from k8slab.policies.gpu_shapes import build_typical
 from tests.reference import naive_gpu as naive
 from tests.support.gpu_cases import CASES, MODELS, pod_of
 from tests.support.gpu_inputs import cluster_of, workload_of
+from tests.support.random_manifests import GPU, random_node, random_pod
 from tests.support.strategies import examples
 
 SCORED = {label: name for label, name in POLICIES.items() if label != "01-Random"}
@@ -246,12 +249,41 @@ def test_gpu_policies_without_gpus_match_first_fit_or_random(name):
     assert k8slab.schedule(cluster, workload, name).node_rows.tolist() == expected.tolist()
 
 
-def test_pod_count_limit_falls_back_to_stepwise():
-    """The compiled loop does not count pods per node."""
+def test_pod_count_limit_is_respected():
     frame = cluster_of([(64_000, 9, 2, 0)]).to_frame().assign(pods=3)
     workload = workload_of([(0, 1, 1, "")], [(0, 0)] * 5)
-    placement = k8slab.schedule(Cluster.from_frame(frame), workload, "fgd")
-    assert (placement.placed, placement.path) == (3, "stepwise")
+    placement = k8slab.schedule(Cluster.from_frame(frame), workload, "fgd", path="scan")
+    assert placement.placed == 3
+
+
+@k8slab.node_score
+def few_pods(node, pod):
+    return -node.pod_count / 4
+
+
+def constrained_inputs(seed):
+    """Return random nodes and pods with taints, affinity and spread. The pods share GPUs."""
+    rng = random.Random(seed)
+    nodes, pods = [random_node(rng, f"node-{n}") for n in range(10)], [random_pod(rng, f"pod-{n}") for n in range(40)]
+    for node in nodes:
+        node["status"]["allocatable"]["alibabacloud.com/gpu-count"] = rng.choice("0244")
+    for pod in pods:
+        pod["metadata"]["annotations"] = {"alibabacloud.com/gpu-milli": rng.choice(["100", "300", "450", "1000"])}
+    dump = json.loads(json.dumps({"kind": "List", "items": nodes + pods}).replace(GPU, "example.com/other"))
+    return Cluster.from_kubernetes(dump), Workload.from_kubernetes(dump)
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("name", gpu_policy_names())
+def test_scan_equals_stepwise_with_other_constraints(name, seed):
+    variants = policy(name), policy(name).with_ties("random"), policy(name).sampled(50, at_least=2)
+    chosen = (*variants, policy(name).with_score(few_pods).with_score("TaintToleration"))[seed]
+    cluster, workload = constrained_inputs(seed)
+    stepwise, scan = (k8slab.schedule(cluster, workload, chosen, path=path) for path in ("stepwise", "scan"))
+    assert scan.path == "scan"
+    assert scan.node_rows.tolist() == stepwise.node_rows.tolist()
+    assert scan.devices.tolist() == stepwise.devices.tolist()
+    assert stepwise.devices.any()
 
 
 def test_gpu_policy_comparison_reruns_from_manifest():

@@ -24,6 +24,7 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.scheduling.orders import order_nodes
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
+from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.preemption import charge_budgets
 from k8slab.policies.results import Eviction
@@ -168,8 +169,9 @@ def place_columns(
     nodes, pods = inputs
     by_arrival = departs_at if departs_at is None or arrival is None else departs_at[arrival]
     started = time.perf_counter()
-    decisions = effective_policy(policy, gpu_model, cluster, workload).place(
-        nodes, pods, seed=seed, ties=ties, path=path, progress=progress, departures=by_arrival, beside=other_pods
+    service = PlacementService(effective_policy(policy, gpu_model, cluster, workload).with_ties(ties), None, seed=seed)
+    decisions = service.place_batch(
+        nodes, pods, path=path, progress=progress, departures=by_arrival, other_pods=other_pods
     )
     seconds = time.perf_counter() - started
     node_rows, evictions, devices = decisions.node_rows, decisions.evictions, decisions.devices

@@ -30,6 +30,7 @@ from k8slab.policies.engine.compiled import (
     is_idle,
     is_static,
 )
+from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices, scan_inputs, split_device_plugins
 from k8slab.policies.engine.gpu import place_by_devices
 from k8slab.policies.engine.groups import GroupedScan
 from k8slab.policies.engine.index import IndexedBatch, index_fits
@@ -96,13 +97,11 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
     policy, departures = run.policy, run.departures
     if len(policy.profiles) > 1:
         return _place_routed(run, path, report)
+    if path in (None, "scan") and (by_devices := _place_with_device_scores(run, report)) is not None:
+        return by_devices, "The policy scores GPU devices, which needs a scan of the nodes."
     if (built_in := without_node_plugins(policy)) is not policy:
         return _place_with_node_plugins(run, built_in, path, report)
     all_nodes = policy.sampling is None
-    try_devices = path in (None, "scan") and all_nodes and departures is None
-    by_devices = place_by_devices(run, report) if try_devices else None
-    if by_devices is not None:
-        return by_devices, "The policy scores GPU devices, which needs a scan of the nodes."
     reason = _cannot_scan(policy, run.snapshot) or _cannot_apply_departures(run)
     problem = None if reason else EncodedProblem.from_snapshot(policy, run.snapshot)
     if problem is None:
@@ -128,6 +127,30 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
     if path == "groups" or (path is None and not no_groups and groups.pays_off()):
         return groups.place_by_groups(report), why
     return groups.place_all(report), why
+
+
+def _place_with_device_scores(run: PlacementRun, report: Callable[[int], None]) -> Decisions | None:
+    """Place the pods of an FGD policy by a scan. Return None if the policy is of another kind, or if none applies."""
+    nodes, pods = run.snapshot.nodes, run.snapshot.pods
+    _, device_filter, device_scores = split_device_plugins(run.policy, nodes)
+    if device_filter is None or run.departures is not None or not len(pods):
+        return None
+    if run.policy.sampling is None and (unconstrained := place_by_devices(run, report)) is not None:
+        return unconstrained
+    if is_compiled_device_filter(device_filter, run.policy, run.snapshot) and not device_scores:
+        return None  # the other compiled paths apply
+    if cannot_score_devices(nodes, device_scores) or may_preempt(run).any():
+        return None
+    policy, snapshot, devices = scan_inputs(run.policy, nodes, pods)
+    built_in, snapshot.search_start = without_node_plugins(policy), run.snapshot.search_start
+    if _cannot_scan(built_in, snapshot) or (built_in is not policy and policy.sampling is not None):
+        return None
+    if (problem := EncodedProblem.from_snapshot(built_in, snapshot)) is None:
+        return None
+    encoded = None if built_in is policy else PluginEncoder(policy, snapshot).encode(problem)
+    scan = DeviceScan(problem, PlacementRun(policy, snapshot, run.seed, run.ties), devices, encoded)
+    decisions = scan.place_all(report)
+    return decisions if decisions.node_rows.min() >= -1 else None  # NumPy reports a failed per-node plugin in detail
 
 
 def _place_from_python(run: PlacementRun, report: Callable[[int], None]) -> Decisions:

@@ -18,16 +18,13 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SLICING_LABEL, milli_units, tracked_devices
+from k8slab.domain.devices import tracked_devices
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
-from k8slab.domain.resources import CPU
-from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import EncodedProblem, tie_break_args
+from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices, scan_inputs, split_device_plugins
 from k8slab.policies.engine.dispatch import _cannot_scan
 from k8slab.policies.engine.node_plugins import PluginEncoder, node_plugins_of, without_node_plugins
-from k8slab.policies.engine.scan import Scan
 from k8slab.policies.engine.stepwise import PlacementRun
-from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.incremental.pod_classes import PodClassTable
 from k8slab.policies.node_plugins.inputs import reads_usage
 from k8slab.policies.policy import Policy
@@ -36,16 +33,13 @@ from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 from k8slab.policies.ties import Ties
 
 if TYPE_CHECKING:
-    from k8slab.kernels.scheduling.gpu_fit import Gpus
-    from k8slab.policies.incremental.resident_devices import ResidentDevices
+    from k8slab.policies.engine.device_scores import ScoredDevices
 
-DeviceScores = Sequence[tuple[plugins.GpuScore, float]]
 _IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
-_UNLIMITED: Final = np.iinfo(np.int64).max
 _CHANGES_CLASS: Final = np.array([name in ("POD_UPDATED", "LEAVING") for name in EVENT_TYPES])
 
 
-class ResidentScan(Scan):
+class ResidentScan(DeviceScan):
     """Places pods of known classes on the current state. Create one with `build`."""
 
     def __init__(
@@ -54,14 +48,14 @@ class ResidentScan(Scan):
         run: PlacementRun,
         state: ClusterStatePort,
         label_keys: Sequence[str],
-        devices: ResidentDevices | None,
+        devices: ScoredDevices | None,
     ) -> None:
         snapshot, node_plugins = run.snapshot, node_plugins_of(run.policy)
         self._plugin_encoder = PluginEncoder(run.policy, snapshot) if node_plugins else None
         self._reads_usage = any(reads_usage(item.source) for item in node_plugins)
-        super().__init__(problem, run, None if self._plugin_encoder is None else self._plugin_encoder.encode(problem))
+        encoded = None if self._plugin_encoder is None else self._plugin_encoder.encode(problem)
+        super().__init__(problem, run, devices, encoded)
         self._state = state
-        self._devices = devices
         self._table = PodClassTable(snapshot.pods, label_keys)
         self._class_of_sample = problem.pod_class
         self._objects = state.objects
@@ -80,13 +74,7 @@ class ResidentScan(Scan):
         label_keys: Sequence[str], seed: int, ties: Ties,
     ) -> ResidentScan | str:  # fmt: skip
         """Return the scan for pods like `samples`, or why there is none. Call `cannot_keep_scan` first."""
-        policy, device_filter, device_scores = _split_device_plugins(policy.for_nodes(nodes), nodes)
-        snapshot = policy.snapshot(nodes, samples)
-        devices = None
-        if device_filter is not None:
-            from k8slab.policies.incremental.resident_devices import ResidentDevices
-
-            snapshot.devices = devices = ResidentDevices(snapshot, device_filter, device_scores)
+        policy, snapshot, devices = scan_inputs(policy.for_nodes(nodes), nodes, samples)
         problem = EncodedProblem.from_snapshot(without_node_plugins(policy), snapshot)
         if problem is None:
             return "its scores or amounts are not exact in float64"
@@ -168,7 +156,7 @@ class ResidentScan(Scan):
             free = [total - units for total, units in zip_longest(capacity, used, fillvalue=0)]
             if len(free) < width or any(free[width:]):
                 return False
-            self._set_devices(usage.gpus, node, free[:width])
+            self._set_devices(node, free[:width])
         return not np.count_nonzero(remainder)
 
     @cached_property
@@ -176,14 +164,6 @@ class ResidentScan(Scan):
         """int64[N, D]: the capacity of each device. The tables expire before it can change."""
         nodes = self._snapshot.nodes
         return tracked_devices(nodes.schema.names, nodes.allocatable)[0]
-
-    def _set_devices(self, gpus: Gpus, node: int, free: list[int]) -> None:
-        """Set the free units of each device of a node whose requested amounts are current."""
-        if self._devices is not None:
-            free, cpu = [max(units, 0) for units in free], self._state.schema.index(CPU)
-            free_cpu = self._problem.allocatable.item(cpu, node) - self._usage.requested.item(cpu, node)
-            self._devices.set_free(node, free, int(free_cpu) * self._problem.units.item(cpu, 0))
-        gpus.free[node], gpus.limit[node] = free, _request_limit(free, gpus.size.item(node))
 
     # -- Placement ---------------------------------------------------------------------
 
@@ -213,10 +193,10 @@ class ResidentScan(Scan):
             counts=usage.counts.copy(), totals=usage.totals.copy(), gpus=gpus,
         )  # fmt: skip
         try:
-            if self._devices is None or gpus is None:
+            if self._devices is None:
                 self._advance(0, count)
             else:
-                self._place_with_device_scores(self._devices, gpus, samples, pods.rows)
+                self._place_with_device_scores(self._devices, samples, pods.rows)
         finally:
             self._usage = usage
         if self._node_plugins is not None and run.chosen.min() < -1:
@@ -237,62 +217,25 @@ class ResidentScan(Scan):
         self._node_plugins = inputs._replace(nodes=values, pods=encoder.layout.pod_values(pods), part=part, total=total)
         return True
 
-    def _place_with_device_scores(self, devices: ResidentDevices, gpus: Gpus, samples: Ints, pod_rows: Ints) -> None:
+    def _place_with_device_scores(self, devices: ScoredDevices, samples: Ints, pod_rows: Ints) -> None:
         """Run the kernel pod by pod, with the GPU scores added to the static scores."""
-        static, nodes, chosen = self._static, devices.nodes, self._run.chosen
+        nodes = devices.nodes
         devices.start_batch(samples)
         if len(samples) > 1:
             devices.nodes = type(nodes)(*(array.copy() for array in nodes))
         try:
             for pod, sample in enumerate(samples.tolist()):
-                bonus = devices.weighted_scores(sample) if len(samples) > 1 else devices.weighted_scores_alone(sample)
-                self._static = static._replace(bonus=static.bonus + bonus)
-                self._advance(pod, pod + 1)
-                node = chosen.item(pod)
-                if node >= 0:
-                    gpus.held[pod] = devices.allocation(sample, node, self._run.seed, pod_rows.item(pod))
-                if node >= 0 and pod + 1 < len(samples):
-                    self._set_devices(gpus, node, (devices.nodes.milli[node] - gpus.held[pod]).tolist())
-                    devices.count_request(self._snapshot.incoming, sample, node, 1)
+                scores = devices.weighted_scores(sample) if len(samples) > 1 else devices.cached_scores(sample)
+                if self._place_scored(pod, sample, pod_rows.item(pod), scores) and pod + 1 < len(samples):
+                    self._charge_devices(pod, sample)
         finally:
-            self._static, devices.nodes = static, nodes
-
-
-def _request_limit(free: list[int], size: int) -> int:
-    """Return `domain.devices.request_limits` of one node, without the overhead of NumPy."""
-    return _UNLIMITED if size < 0 else max(free.count(size) * size, *free, 0)
+            devices.nodes = nodes
 
 
 def cannot_keep_scan(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> str:
     """Return the reason why a policy does not support a `ResidentScan` for these pods, or "". Loads no kernel."""
-    policy, device_filter, device_scores = _split_device_plugins(policy.for_nodes(nodes), nodes)
-    reason = "" if device_filter is None else _cannot_score_devices(nodes, device_scores)
+    policy, device_filter, device_scores = split_device_plugins(policy.for_nodes(nodes), nodes)
+    reason = "" if device_filter is None else cannot_score_devices(nodes, device_scores)
     if policy.sampling is not None and node_plugins_of(policy):
         return "it samples nodes and has per-node plugins"
     return reason or _cannot_scan(without_node_plugins(policy), SchedulingSnapshot(nodes, pods))
-
-
-def _cannot_score_devices(nodes: NodeColumns, scores: DeviceScores) -> str:
-    """Return the reason why `ResidentDevices` does not support these nodes and scores, or ""."""
-    if SLICING_LABEL in nodes.labels or GPU_MEMORY in nodes.schema.names:
-        return "it scores GPU devices that are sliced or shared by memory"
-    size, milli = free_devices(nodes)[1], milli_units(nodes.schema.names) @ nodes.allocatable
-    if not np.isin(size, (0, MILLI_PER_GPU)).all() or (milli % MILLI_PER_GPU).any():
-        return "it scores GPU devices, and a node has a partial one"
-    for score, weight in scores:
-        if type(score) not in plugins.GPU_SCORES or weight != int(weight):
-            return f"score {score.name!r} has no kernel for weight {weight}"
-    return ""
-
-
-def _split_device_plugins(policy: Policy, nodes: NodeColumns) -> tuple[Policy, plugins.GpuDevices | None, DeviceScores]:
-    """Separate GpuDevices and the GPU scores from a policy, which gets the plain GPU filters instead."""
-    tracking = [item for item in policy.filters if isinstance(item, plugins.GpuDeviceFit)]
-    device_filter = tracking[0] if len(tracking) == 1 else None
-    if type(device_filter) is not plugins.GpuDevices or not milli_units(nodes.schema.names).any():
-        return policy, None, ()
-    others = [item for item in policy.filters if item is not device_filter]
-    device_scores = [(item, weight) for item, weight in policy.scores if isinstance(item, plugins.GpuScore)]
-    scores = tuple(pair for pair in policy.scores if not isinstance(pair[0], plugins.GpuScore))
-    filters = (*others, plugins.GpuModelFit(), plugins.GpuDeviceFit())
-    return replace(policy, filters=filters, scores=scores), device_filter, device_scores

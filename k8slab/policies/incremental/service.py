@@ -1,13 +1,14 @@
-"""The placement service, through which simulations and the orchestrator place pods on a changing cluster state.
+"""The placement service, through which `schedule()`, simulations and the orchestrator place pods.
 
-For each batch it uses the fastest path that applies: the score index (`IndexedPlacer`), the compiled scan
-(`ResidentScan`), or NumPy on a snapshot. All paths make the same decisions as `Policy.place`.
+For each batch it uses the fastest path that applies. The score index (`IndexedPlacer`) and the compiled scan
+(`ResidentScan`) follow a changing cluster state. Other batches get tables of their own from `Policy.place`. All paths
+make the same decisions.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from k8slab.domain.ports import ClusterStatePort
     from k8slab.kernels.runtime.fast_forward_columns import FastForwardInput, FastForwardResult
     from k8slab.policies.policy import Policy
-    from k8slab.policies.results import Decisions
+    from k8slab.policies.results import Decisions, Path
     from k8slab.policies.snapshot import SchedulingSnapshot
 
 _FAST_FORWARD: Final = "Only pod arrivals and completions occurred, so the compiled event loop ran on the score index."
@@ -58,9 +59,9 @@ class PlacementService:
     Parameters
     ----------
     policy : Policy
-        The policy. Its `post_filter` is ignored, because the caller handles preemption.
+        The policy. Only `place_batch` applies its `post_filter`; otherwise the caller handles preemption.
     state : ClusterStatePort or None
-        The state, which the service reads and never writes. Without one, only `choose` is available.
+        The state, which the service reads and never writes. Without one, pods cannot be placed by row.
     seed : int, default 0
         The seed for random choices.
     numpy_decisions : int, default 1
@@ -81,6 +82,7 @@ class PlacementService:
     def __init__(
         self, policy: Policy, state: ClusterStatePort | None, *, seed: int = 0, numpy_decisions: int = 1
     ) -> None:
+        self._preempting_policy = policy
         self._policy = policy.map_profiles(lambda profile: replace(profile, post_filter=None))
         self._state = state
         self._seed = seed
@@ -227,7 +229,40 @@ class PlacementService:
             if decisions is not None:
                 return self._record(decisions, _NOT_STORED)
             reason = self._scans[profile].reason or _MIXED
-        return self.choose_on(self._policy.snapshot(nodes, pods), search_start, reason)
+        decisions = self._policy.place(nodes, pods, seed=self._seed, search_start=search_start)
+        return self._record(decisions, reason if decisions.path == "stepwise" else decisions.path_reason)
+
+    def place_batch(
+        self,
+        nodes: NodeColumns,
+        pods: PodColumns,
+        *,
+        path: Path | None = None,
+        progress: Callable[[int], None] | None = None,
+        departures: Ints | None = None,
+        other_pods: int = 0,
+    ) -> Decisions:
+        """Like `choose`, but for a whole run on fixed columns, in which pods can depart and be preempted.
+
+        Parameters
+        ----------
+        nodes : NodeColumns
+            The nodes, with the pods that run on them.
+        pods : PodColumns
+            The pods to place, in order.
+        path, progress, departures : optional
+            As in `Policy.place`.
+        other_pods : int, default 0
+            The number of pods in similar runs, which share the cost of loading the compiled kernels.
+
+        Returns
+        -------
+        Decisions
+        """
+        decisions = self._preempting_policy.place(
+            nodes, pods, seed=self._seed, path=path, progress=progress, departures=departures, beside=other_pods
+        )
+        return self._record(decisions, decisions.path_reason)
 
     def choose_on(self, snapshot: SchedulingSnapshot, search_start: int = 0, reason: str = _MOVED) -> Decisions:
         """Like `choose`, but in NumPy on a snapshot that can differ from the state.

@@ -1,4 +1,4 @@
-"""The device table of the FGD policies, kept between placements."""
+"""The device table of the FGD policies, in the form that the compiled scan needs."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from k8slab.policies.ties import draw01
 _CACHED_SHAPES: Final = 64
 
 
-class ResidentDevices(DeviceTable):
-    """Scores nodes and chooses devices for a `ResidentScan`, whose snapshot has one pod of each class."""
+class ScoredDevices(DeviceTable):
+    """Scores nodes and chooses devices for a `DeviceScan`."""
 
     def __init__(
         self, snapshot: SchedulingSnapshot, plugin: GpuDevices, scores: Sequence[tuple[GpuScore, float]]
@@ -51,11 +51,10 @@ class ResidentDevices(DeviceTable):
         """Return the weighted GPU scores, float64[N], of a pod of the snapshot."""
         return self._score(self.nodes, self.incoming_shapes.item(pod))
 
-    def weighted_scores_alone(self, pod: int) -> Floats:
-        """Return `weighted_scores` of the only pod of a batch. Do not write to the result.
+    def cached_scores(self, pod: int) -> Floats:
+        """Like `weighted_scores`, but only score the nodes that changed since the last pod of the same shape.
 
-        The target workload then depends only on the pod's shape, so only nodes that changed since the last pod of
-        that shape are scored again.
+        The target workload must be fixed, or depend only on the pod's shape. Do not write to the result.
         """
         shape = self.incoming_shapes.item(pod)
         if shape in self._cached:

@@ -1,0 +1,136 @@
+"""The compiled scan for the FGD policies, with any other constraints.
+
+The scan kernel knows only whether a pod fits on a node's devices. It therefore runs pod by pod, with the GPU scores
+added to the static scores, and the policy's rule then chooses the devices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats
+from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SLICING_LABEL, milli_units
+from k8slab.domain.resources import CPU
+from k8slab.policies import plugins
+from k8slab.policies.engine.compiled import EncodedProblem
+from k8slab.policies.engine.scan import Scan
+from k8slab.policies.engine.stepwise import PlacementRun
+from k8slab.policies.gpu_allocation import free_devices
+from k8slab.policies.snapshot import SchedulingSnapshot
+
+if TYPE_CHECKING:
+    from k8slab.kernels.scheduling.gpu_fit import Gpus
+    from k8slab.kernels.scheduling.node_plugins import NodePlugins
+    from k8slab.policies.engine.device_scores import ScoredDevices
+    from k8slab.policies.policy import Policy
+
+DeviceScores = Sequence[tuple[plugins.GpuScore, float]]
+_UNLIMITED: Final = np.iinfo(np.int64).max
+
+
+class DeviceScan(Scan):
+    """A scan that adds GPU scores, if it has `devices`. With them, it supports neither preemption nor departures."""
+
+    def __init__(
+        self,
+        problem: EncodedProblem,
+        run: PlacementRun,
+        devices: ScoredDevices | None,
+        node_plugins: NodePlugins | None = None,
+    ) -> None:
+        super().__init__(problem, run, node_plugins)
+        self._devices = devices
+
+    def place(self, span: tuple[int, int]) -> None:
+        """Place the pods in the range (start, stop)."""
+        if self._devices is None:
+            return super().place(span)
+        rows = self._snapshot.pods.rows
+        for pod in range(*span):
+            if self._place_scored(pod, pod, int(rows[pod]), self._devices.cached_scores(pod)):
+                self._charge_devices(pod, pod)
+
+    @property
+    def _gpus(self) -> Gpus:
+        assert self._usage.gpus is not None, "the policy does not track devices"
+        return self._usage.gpus
+
+    def _place_scored(self, pod: int, sample: int, pod_row: int, scores: Floats) -> bool:
+        """Choose a pod's node and devices, and return whether it fits. sample : an equal pod of the snapshot"""
+        assert self._devices is not None
+        static = self._static
+        self._static = static._replace(bonus=static.bonus + scores)
+        try:
+            self._advance(pod, pod + 1)
+        finally:
+            self._static = static
+        node = self._run.chosen.item(pod)
+        if node >= 0:
+            self._gpus.held[pod] = self._devices.allocation(sample, node, self._run.seed, pod_row)
+        return bool(node >= 0)
+
+    def _charge_devices(self, pod: int, sample: int) -> None:
+        """Take the devices that `_place_scored` chose, instead of those that the kernel took."""
+        assert self._devices is not None
+        node = self._run.chosen.item(pod)
+        self._set_devices(node, (self._devices.nodes.milli[node] - self._gpus.held[pod]).tolist())
+        self._devices.count_request(self._snapshot.incoming, sample, node, 1)
+
+    def _set_devices(self, node: int, free: list[int]) -> None:
+        """Set the free units of each device of a node whose requested amounts are current."""
+        if self._devices is not None:
+            free, cpu = [max(units, 0) for units in free], self._snapshot.nodes.schema.index(CPU)
+            free_cpu = self._problem.allocatable.item(cpu, node) - self._usage.requested.item(cpu, node)
+            self._devices.set_free(node, free, int(free_cpu) * self._problem.units.item(cpu, 0))
+        gpus = self._gpus
+        gpus.free[node], gpus.limit[node] = free, _request_limit(free, gpus.size.item(node))
+
+
+def _request_limit(free: list[int], size: int) -> int:
+    """Return `domain.devices.request_limits` of one node, without the overhead of NumPy."""
+    return _UNLIMITED if size < 0 else max(free.count(size) * size, *free, 0)
+
+
+def scan_inputs(
+    policy: Policy, nodes: NodeColumns, pods: PodColumns
+) -> tuple[Policy, SchedulingSnapshot, ScoredDevices | None]:
+    """Return the policy without its GPU scores, its snapshot, and the device table that computes these scores."""
+    policy, device_filter, device_scores = split_device_plugins(policy, nodes)
+    snapshot = policy.snapshot(nodes, pods)
+    if device_filter is None:
+        return policy, snapshot, None
+    from k8slab.policies.engine.device_scores import ScoredDevices
+
+    snapshot.devices = devices = ScoredDevices(snapshot, device_filter, device_scores)
+    return policy, snapshot, devices
+
+
+def cannot_score_devices(nodes: NodeColumns, scores: DeviceScores) -> str:
+    """Return the reason why `ScoredDevices` does not support these nodes and scores, or ""."""
+    if SLICING_LABEL in nodes.labels or GPU_MEMORY in nodes.schema.names:
+        return "it scores GPU devices that are sliced or shared by memory"
+    size, milli = free_devices(nodes)[1], milli_units(nodes.schema.names) @ nodes.allocatable
+    if not np.isin(size, (0, MILLI_PER_GPU)).all() or (milli % MILLI_PER_GPU).any():
+        return "it scores GPU devices, and a node has a partial one"
+    for score, weight in scores:
+        if type(score) not in plugins.GPU_SCORES or weight != int(weight):
+            return f"score {score.name!r} has no kernel for weight {weight}"
+    return ""
+
+
+def split_device_plugins(policy: Policy, nodes: NodeColumns) -> tuple[Policy, plugins.GpuDevices | None, DeviceScores]:
+    """Separate GpuDevices and the GPU scores from a policy, which gets the plain GPU filters instead."""
+    tracking = [item for item in policy.filters if isinstance(item, plugins.GpuDeviceFit)]
+    device_filter = tracking[0] if len(tracking) == 1 else None
+    if type(device_filter) is not plugins.GpuDevices or not milli_units(nodes.schema.names).any():
+        return policy, None, ()
+    others = [item for item in policy.filters if item is not device_filter]
+    device_scores = [(item, weight) for item, weight in policy.scores if isinstance(item, plugins.GpuScore)]
+    scores = tuple(pair for pair in policy.scores if not isinstance(pair[0], plugins.GpuScore))
+    filters = (*others, plugins.GpuModelFit(), plugins.GpuDeviceFit())
+    return replace(policy, filters=filters, scores=scores), device_filter, device_scores
