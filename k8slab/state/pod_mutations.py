@@ -318,6 +318,19 @@ class PodMutations(ResourceAccounting):
         with self.lock:
             self._objects = objects
 
+    def set_owners(self, pod_rows: PodRows, owners: npt.ArrayLike) -> None:
+        """Assign existing pods to workloads. This is not journaled, so call it before any controller runs.
+
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods.
+        owners : int or int32[n]
+            The index of the workload that owns each pod; -1 for none.
+        """
+        with self.lock:
+            self._pod_owner.view[self._alive_pods(pod_rows)] = owners
+
     def set_phase(self, pod_rows: PodRows, code: int) -> None:
         """Set the phase of pods without releasing their resources.
 

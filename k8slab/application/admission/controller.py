@@ -241,7 +241,8 @@ class AdmissionController:
             namespace = pods.namespaces[index] or ""
             if namespace not in self._rules:
                 continue
-            result = self.check_create(namespace, pods.requests[index], int(pods.priority[index]), 1)
+            limits = self._limits_from_spec(row)
+            result = self.check_create(namespace, pods.requests[index], int(pods.priority[index]), 1, limits)
             admitted[index] = result.admitted == 1
             if result.admitted:
                 self.charge_pods(pod_rows[index : index + 1])

@@ -54,7 +54,8 @@ class Evictor:
 
     A workload's pod is terminating during the grace period and is then removed; the workload replaces it
     immediately. A bare pod is unbound after the grace period and becomes pending. On a node whose kubelet is
-    unreachable, workload pods stay terminating until it recovers, and bare pods are unbound immediately.
+    unreachable, workload pods and the pods of any StatefulSet stay terminating until it recovers, and other bare pods
+    are unbound immediately.
     """
 
     name = "evictor"
@@ -113,6 +114,10 @@ class Evictor:
         if len(rows):
             self._adopted = rows
             self._schedule_finish(rows, now_ns + self.grace_ns)
+
+    def never_requeue(self, pod_rows: Ints) -> None:
+        """Remove these bare pods when they are terminated, instead of making them pending. Call after `take_over`."""
+        self._adopted = np.union1d(self._adopted, pod_rows)
 
     def preempt(self, pod_rows: Ints, reason: str, now_ns: int) -> None:
         """Terminate these pods gracefully to free capacity for a pod of higher priority."""
@@ -241,12 +246,18 @@ class Evictor:
     def _begin_termination(self, rows: Ints, now_ns: int, grace_ns: int, cause: int = DELETED) -> None:
         state = self._state
         if self._unreachable:
-            abandoned = self._on_unreachable_node(rows) & (state.pod_owner[rows] < 0)
+            abandoned = self._on_unreachable_node(rows) & (state.pod_owner[rows] < 0) & ~self._is_stateful(rows)
             self._finish(rows[abandoned])
             rows = rows[~abandoned]
         if len(rows):
             state.set_leaving(rows, cause)
             self._schedule_finish(rows, now_ns + grace_ns)
+
+    def _is_stateful(self, rows: Ints) -> Mask:
+        """Return which pods name a StatefulSet as their controller. Two pods of one name must never run at once."""
+        specs = self._state.pod_specs(rows)
+        stateful = [spec.owner is not None and spec.owner.kind == "StatefulSet" for spec in specs.values]
+        return np.array([*stateful, False], dtype=np.bool_)[specs.codes]
 
     def _on_unreachable_node(self, rows: Ints) -> Mask:
         return np.array([node in self._unreachable for node in self._state.pod_node[rows].tolist()], dtype=np.bool_)

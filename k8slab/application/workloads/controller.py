@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from array import array
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from typing import Final, Literal
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from typing import Final
 
 import numpy as np
 import numpy.typing as npt
@@ -14,10 +14,14 @@ import numpy.typing as npt
 from k8slab.application.admission.controller import AdmissionController, AdmissionResult
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.runtime.labels import WORKLOAD
+from k8slab.application.workloads.daemon_sets import pinned_node, pinned_to
+from k8slab.application.workloads.imported import ImportedSpec
+from k8slab.application.workloads.spec import Kind as Kind
+from k8slab.application.workloads.spec import WorkloadSpec as WorkloadSpec
 from k8slab.application.workloads.stateful_sets import Member, next_step
 from k8slab.domain.api_objects import Service
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, Codes, Codes32, Names, Taints, Toleration, Tolerations
+from k8slab.domain.columns import NEVER, Codes, Codes32
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PLAIN, PodSpec, Requirement
@@ -26,7 +30,6 @@ from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import REPLICAS
 
-Kind = Literal["Deployment", "StatefulSet", "Job", "DaemonSet"]
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
@@ -39,47 +42,6 @@ RETRY_NS: Final = 60 * SECOND_NS
 # Initial and maximum delay before a failed Job pod is replaced. The delay doubles with each failure until a pod
 # succeeds (DefaultJobPodFailureBackOff, MaxJobPodFailureBackOff).
 JOB_BACKOFF_NS: Final = (10 * SECOND_NS, 600 * SECOND_NS)
-# Node taints that every DaemonSet pod tolerates (AddOrUpdateDaemonPodTolerations).
-_DAEMON_TAINTS: Final = (
-    *(("not-ready", "NoExecute"), ("unreachable", "NoExecute"), ("unschedulable", "NoSchedule")),
-    *((f"{what}-pressure", "NoSchedule") for what in ("disk", "memory", "pid")),
-)
-_DAEMON_TOLERATIONS: Final = tuple(
-    Toleration(f"node.kubernetes.io/{what}", "Exists", effect=effect) for what, effect in _DAEMON_TAINTS
-)
-
-
-@dataclass(frozen=True, eq=False)
-class WorkloadSpec:
-    """A workload and its pod template.
-
-    request       : int64[R]
-    replicas      : replicas of a Deployment or StatefulSet, or parallelism of a Job. Unused for a DaemonSet
-    completions   : number of a Job's pods that must succeed
-    backoff_limit : number of a Job's pods that may fail or be terminated
-    start_ns      : no pods are created before this time
-    parallel      : a StatefulSet's pods do not wait for each other
-    """
-
-    name: str
-    kind: Kind
-    request: Ints
-    replicas: int = 1
-    namespace: str = "default"
-    labels: Mapping[str, str] = field(default_factory=dict)
-    tolerations: Tolerations = ()
-    priority: int = 0
-    spec: PodSpec = PLAIN
-    startup_ns: int = 0
-    completions: int = 1
-    backoff_limit: int = 6
-    start_ns: int = 0
-    parallel: bool = False
-
-    def covers(self, taints: Taints) -> bool:
-        """Return whether a DaemonSet runs a pod on a node with these taints."""
-        tolerations = (*self.tolerations, *_DAEMON_TOLERATIONS)
-        return all(any(toleration.tolerates(taint) for toleration in tolerations) for taint in taints if taint.hard)
 
 
 class WorkloadController:
@@ -148,7 +110,7 @@ class WorkloadController:
         """Add a workload and return its index. Raises InputError if its name is taken."""
         if spec.name in self._numbers:
             raise InputError(f"two workloads are named {spec.name!r}; expected unique names")
-        if self.default_spread and spec.kind in ("Deployment", "StatefulSet"):
+        if self.default_spread and not spec.imported and spec.kind in ("Deployment", "StatefulSet"):
             spec = self._with_default_spread(spec)
         owner = len(self._specs)
         self._numbers[spec.name] = owner
@@ -254,9 +216,13 @@ class WorkloadController:
         owner_of = state.pod_owner
         rows = np.flatnonzero(state.pod_alive & (owner_of >= 0))
         count = len(self._specs)
-        self._pods = [rows[owner_of[rows] == owner].tolist() for owner in range(count)]
+        self._pods = [[] for _ in range(count)]
+        for row, owner in zip(rows.tolist(), owner_of[rows].tolist(), strict=True):
+            if owner < count:
+                self._pods[owner].append(row)
         for owner in self._numbered:
-            self._numbered[owner] = {row: _ordinal_of(state.pod_name(row)) for row in self._pods[owner]}
+            number_of = self._specs[owner].number_of
+            self._numbered[owner] = {row: number_of(state.pod_name(row)) for row in self._pods[owner]}
         created = self._dropped + Counter(owner_of.tolist())
         self._made = [created[owner] for owner in range(count)]
         self._members, self._removed = (rows, owner_of[rows].copy()), []
@@ -399,6 +365,11 @@ class WorkloadController:
         ]
         return -np.array([key[-1] for key in sorted(keys)], dtype=np.int64)
 
+    def rejection(self, owner: int) -> str:
+        """Return why admission rejected the workload's latest pod, or ""."""
+        spec = self._specs[owner]
+        return (spec.rejection if isinstance(spec, ImportedSpec) else "") or self._rejections.get(owner, "")
+
     def retry_rejected(self) -> None:
         """Reconcile the workloads whose pods were rejected, because quota has become available."""
         self._dirty.update(self._rejections)
@@ -406,9 +377,11 @@ class WorkloadController:
 
     def _admit(self, owner: int, count: int, now_ns: int) -> int:
         """Return how many of `count` new pods admission allows."""
+        spec = self._specs[owner]
+        if isinstance(spec, ImportedSpec) and spec.rejection:
+            return 0
         if self.gate is None:
             return count
-        spec = self._specs[owner]
         verdict = self._request_admission(self.gate, owner, count)
         if verdict.admitted == count:
             self._rejections.pop(owner, None)
@@ -425,19 +398,24 @@ class WorkloadController:
             self._specs[owner] = replace(self._with_explicit_requests(spec, verdict.request), request=verdict.request)
         return verdict
 
-    def _create_pods(self, owner: int, count: int, numbers: Sequence[int] | None = None) -> Ints:
+    def _create_pods(
+        self, owner: int, count: int, numbers: Sequence[int] | None = None, specs: Codes[PodSpec] | None = None
+    ) -> Ints:
         """Create `count` pods. `numbers` gives their name suffixes; the default is the next unused ones."""
         spec, request = self._specs[owner], self.request(owner)
         first = self._made[owner]
         self._made[owner] += count
+        numbers = numbers or range(first, first + count)
+        if specs is None and spec.spec != PLAIN:
+            specs = Codes.constant(spec.spec, count)
         rows = self._state.add_pods(
-            Names([f"{spec.name}-{number}" for number in numbers or range(first, first + count)]),
+            spec.pod_names(numbers),
             request[None].repeat(count, axis=0),
             namespaces=Codes.constant(spec.namespace, count),
             tolerations=Codes.constant(spec.tolerations, count),
             priority=spec.priority,
-            labels={key: Codes.constant(value, count) for key, value in spec.labels.items()},
-            specs=None if spec.spec == PLAIN else Codes.constant(spec.spec, count),
+            labels=spec.pod_labels(numbers),
+            specs=specs,
             owner=owner,
             startup_ns=spec.startup_ns,
         )
@@ -487,23 +465,40 @@ class WorkloadController:
         state, spec = self._state, self._specs[owner]
         # Include namespace defaults, because the pod is bound immediately after admission.
         request = self.request(owner) if self.gate is None else self._request_admission(self.gate, owner, 0).request
-        covered = np.zeros(state.node_count, dtype=np.bool_)
-        # A terminating pod still covers its node. It is replaced once it is gone.
-        nodes = state.pod_node[self.pods(owner)]
-        covered[nodes[nodes >= 0]] = True
-        uncovered = np.flatnonzero(state.node_alive & ~covered)
-        uncovered = uncovered[[spec.covers(state.node_taints(node)) for node in uncovered.tolist()]]
+        uncovered = self._uncovered_nodes(owner, active)
         free = self._free(uncovered, spec.priority)
         fits = ((request[:, None] <= free) | (request[:, None] == 0)).all(axis=0)
         if self.daemon_filter is not None and fits.any():
             fits &= self.daemon_filter(replace(spec, request=request))[uncovered]
-        self._remove(owner, active[state.pod_node[active] < 0])
         if fits.any():
             targets = uncovered[fits]
             count = self._admit(owner, len(targets), now_ns)
             state.bind(self._create_pods(owner, count), targets[:count])
-        if not fits.all():
+        if fits.all():
+            return
+        if not spec.imported:
             self._retry_ns = now_ns + RETRY_NS
+        elif count := self._admit(owner, int(np.count_nonzero(~fits)), now_ns):
+            # As in Kubernetes, these pods wait for the scheduler, which may preempt for them.
+            pinned = [pinned_to(spec.spec, state.node_name(node)) for node in uncovered[~fits][:count].tolist()]
+            self._create_pods(owner, count, specs=Codes.of(pinned))
+
+    def _uncovered_nodes(self, owner: int, active: Ints) -> Ints:
+        """Return the nodes that lack a pod of a DaemonSet, and delete its pending pods that have no node to go to."""
+        state, spec = self._state, self._specs[owner]
+        pending = active[state.pod_node[active] < 0]
+        specs = state.pod_specs(pending)
+        pinned = np.array([state.node_row(pinned_node(specs[k])) for k in range(len(pending))], dtype=np.int64)
+        self._remove(owner, pending[pinned < 0])
+        # A terminating pod still covers its node. It is replaced once it is gone.
+        nodes = np.concatenate([state.pod_node[self.pods(owner)], pinned])
+        uncovered = state.node_alive.copy()
+        uncovered[nodes[nodes >= 0]] = False
+        if spec.imported and uncovered.any():
+            columns = state.node_columns()
+            uncovered &= spec.selects_nodes(columns.labels, columns.names)
+        rows = np.flatnonzero(uncovered)
+        return np.asarray(rows[[spec.covers(state.node_taints(node)) for node in rows.tolist()]])
 
     def _free(self, node_rows: Ints, priority: int) -> Ints:
         """Return int64[R, n]: free capacity, excluding the requests of nominated pods of equal or higher priority."""
@@ -515,7 +510,3 @@ class WorkloadController:
             np.add.at(reserved.T, nominated.node_rows[outranks], nominated.pods.requests[outranks])
             free -= reserved[:, node_rows]
         return free
-
-
-def _ordinal_of(name: str) -> int:
-    return int(name.rpartition("-")[2])

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from fractions import Fraction
 from typing import Any
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
-from k8slab.datasets.kubernetes.requests import as_stored, effective_requests, is_sidecar
+from k8slab.datasets.kubernetes.requests import as_stored, effective_requests, integer_amount, is_sidecar
 from k8slab.domain.admission.limit_range import LIMIT_TYPES, LimitRangeItem, admit_pod
-from k8slab.domain.admission.pods import AdmittedPod, ContainerResources
+from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_limits
 from k8slab.domain.admission.resource_lists import exceeded
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 
@@ -50,6 +51,15 @@ class Admission:
                 self._dump.report.add("rejected", f"{pod.title} ({reason})", pod.count)
                 continue
             yield replace(pod, content={**pod.content, "spec": {**pod.spec.content, **changes}}) if changes else pod
+
+    def rejection(self, pod: ApiObject) -> str:
+        """Return why the API server would reject a new pod, or ""."""
+        try:
+            self._runtime_class(pod)
+            self._limit_ranges(pod)
+        except _Rejected as reason:
+            return str(reason)
+        return ""
 
     def _priority(self, pod: ApiObject) -> dict[str, Any]:
         if pod.spec.get("priority") is not None:
@@ -100,6 +110,18 @@ class Admission:
             "containers": list(map(_with_resources, main, admitted.containers)),
             "initContainers": list(map(_with_resources, init, admitted.init_containers)),
         }
+
+
+def limits_of(pod: ApiObject) -> tuple[tuple[str, int], ...]:
+    """Return the total limits of a pod as (resource, amount) pairs, which is what quotas count."""
+    admitted = AdmittedPod(
+        containers=tuple(map(_resources, pod.spec.items("containers"))),
+        init_containers=tuple(map(_resources, pod.spec.items("initContainers"))),
+        limits=pod.spec.inside("resources").quantities("limits"),
+        overhead=pod.spec.quantities("overhead"),
+    )
+    limits = sorted(pod_limits(admitted).items())
+    return tuple((name, integer_amount(pod, name, Fraction(value))) for name, value in limits)
 
 
 def _priority_classes(dump: Dump) -> dict[str, dict[str, Any]]:

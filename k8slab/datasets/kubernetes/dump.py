@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from copy import deepcopy
 from dataclasses import replace
 from itertools import count
 from typing import Final
@@ -31,11 +32,13 @@ API_VERSIONS: Final = {
     "RuntimeClass": "node.k8s.io/v1",
     "LimitRange": "v1",
     "ResourceQuota": "v1",
+    "NodePool": "karpenter.sh/v1",
 }
 # Earlier versions that agree with the current one in the fields that are read.
 _EARLIER_VERSIONS: Final = {
     "apps/v1": ("apps/v1beta1", "apps/v1beta2", "extensions/v1beta1"),
     "autoscaling/v2": ("autoscaling/v1", "autoscaling/v2beta1", "autoscaling/v2beta2"),
+    "karpenter.sh/v1": ("karpenter.sh/v1beta1",),
     "node.k8s.io/v1": ("node.k8s.io/v1beta1",),
 }
 # Built-in kinds that create no pods. Volumes and claims are also reported with the pods that use them.
@@ -73,6 +76,14 @@ class Dump:
         for part in split_sources(source):
             dump.add_source(part)
         return dump
+
+    def copy(self) -> Dump:
+        """Return a dump with the same objects and report, which can be changed without changing this one."""
+        other = Dump()
+        other.others, other.report = self.others.copy(), deepcopy(self.report)
+        other._objects = {kind: dict(objects) for kind, objects in self._objects.items()}
+        other._names, other._numbers = list(self._names), count(next(self._numbers))
+        return other
 
     @property
     def origin(self) -> str:

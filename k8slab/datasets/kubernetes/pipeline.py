@@ -9,7 +9,14 @@ from typing import Final, Literal, Never
 
 from k8slab.datasets import _parts
 from k8slab.datasets.kubernetes.admission import Admission
-from k8slab.datasets.kubernetes.columns import Columns, NodeSource, assigned_pod_columns, node_table, pod_columns
+from k8slab.datasets.kubernetes.columns import (
+    Columns,
+    NodeSource,
+    NodeTable,
+    assigned_pod_columns,
+    node_table,
+    pod_columns,
+)
 from k8slab.datasets.kubernetes.controllers import expand_controllers
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
@@ -88,7 +95,12 @@ def cluster_columns(source: Source) -> Columns:
     if not dump.of("Node"):
         raise_no_nodes(dump)
     nodes = node_table(dump.of("Node"))
-    columns = assign_pods(dump, nodes, resolve_pods(dump, nodes))
+    return cluster_columns_of(dump, nodes, resolve_pods(dump, nodes))
+
+
+def cluster_columns_of(dump: Dump, nodes: NodeTable, pods: list[ApiObject]) -> Columns:
+    """Return the columns of the cluster with these nodes and pods."""
+    columns = assign_pods(dump, nodes, pods)
     allocatable = _parts.widen(nodes.allocatable, nodes.schema, columns["schema"])
     return {**vars(nodes), **columns, "allocatable": allocatable, "notices": dump.report.notices()}
 

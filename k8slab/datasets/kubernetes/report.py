@@ -39,6 +39,17 @@ _MESSAGES: Final = {
     "resource-claims": ("pod", "Resource claims are not modeled, which affects {0}: {1}."),
     "numeric-toleration": ("pod", "Tolerations with the operators Lt and Gt are not modeled, which affects {0}: {1}."),
     "quota": ("new pod", "ResourceQuotas are not enforced for {0} in these namespaces: {1}."),
+    "no-controller": (
+        "pod", "The controllers of {0} are not in the input or not simulated: {1}. Such a pod is scheduled again "
+        "after an eviction, but nothing scales it or adds it to new nodes."
+    ),
+    "not-ready": ("pod", "Assumed that {0} will stay not ready: {1}."),
+    "no-target": ("HorizontalPodAutoscaler", "Skipped {0} whose target is not a simulated workload: {1}."),
+    "steady-metric": ("autoscaler metric", "Assumed that {0} without a current value will start on target: {1}."),
+    "container-metric": ("ContainerResource metric", "Applied {0} to the whole pod: {1}."),
+    "node-pool-setting": ("NodePool setting", "Ignored {0} that no known instance type or resource models: {1}."),
+    "estimated-price": ("instance type", "Estimated the prices of {0} of the nodes. Give a catalog for real prices."),
+    "unmanaged-node": ("node", "Karpenter does not manage {0} whose NodePool or instance type is unknown: {1}."),
     "kustomization": ("kustomization", "Did not apply {0}: {1}. Use the output of `kubectl kustomize` instead."),
     "finished": ("finished or deleted pod", "Skipped {0}."),
     "unused-kind": ("object", "Skipped {0} that placement does not use: {1}."),

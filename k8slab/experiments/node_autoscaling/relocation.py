@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.datasets import Cluster, Workload
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
@@ -30,6 +31,7 @@ def relocate_workloads(cluster: Cluster, nodes: Cluster) -> tuple[Cluster, tuple
             "or run on cluster.without_pods()."
         )
     parts: list[Workload | DaemonSet] = []
+    cluster = _without_owned_pods(cluster)
     if cluster.bound is not None:
         owners = _owners(cluster.bound)
         parts += _daemon_sets(cluster, cluster.bound, owners)
@@ -43,6 +45,14 @@ def relocate_workloads(cluster: Cluster, nodes: Cluster) -> tuple[Cluster, tuple
         parts.append(replace(nominated, specs=specs))
     workloads = tuple(part for part in parts if isinstance(part, DaemonSet) or len(part))
     return replace(nodes, objects=cluster.objects), workloads
+
+
+def _without_owned_pods(cluster: Cluster) -> Cluster:
+    """Drop the running pods of imported workloads, which create them again on the new nodes."""
+    if cluster.bound is None or WORKLOAD not in cluster.bound.labels:
+        return cluster
+    kept = cluster.bound.labels[WORKLOAD].codes < 0
+    return replace(cluster, bound=cluster.bound.take(kept), bound_node=cluster.bound_node[kept])
 
 
 def _owners(pods: Workload) -> list[Owner | None]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import signal
 import threading
 import time
@@ -24,10 +25,13 @@ from k8slab.units import counted, duration_ns, format_duration
 if TYPE_CHECKING:
     from k8slab.application.custom_controllers.protocol import Controller
     from k8slab.datasets import Cluster
+    from k8slab.datasets.kubernetes import Source
     from k8slab.experiments.runtime.run import Run
+    from k8slab.simulation.distributions import Distribution, Duration
     from k8slab.simulation.health.fault_base import Fault
     from k8slab.simulation.health.specs import Health
     from k8slab.simulation.namespaces import Namespace
+    from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
     from k8slab.simulation.raft.store import Store
     from k8slab.simulation.workloads.specs import Part
 
@@ -50,6 +54,7 @@ class Simulation:
         `duration_ns` (by default, indefinitely).
     autoscalers : sequence, default ()
         Pod autoscalers, node autoscalers and deschedulers, such as `HorizontalAutoscaler` or `ClusterAutoscaler`.
+        HorizontalPodAutoscaler and Karpenter NodePool manifests are accepted too, as paths or parsed objects.
     controllers : sequence of Controller, default ()
         Custom controllers; see `k8slab.simulation.Controller`. Each run starts from a deep copy of them as they are
         now. ``run.controllers[name]`` is that copy at the end of the run.
@@ -92,6 +97,8 @@ class Simulation:
     # Simulations that were pickled without this attribute used the pooled model.
     gpu_model: GpuModel = "pooled"
     controllers: tuple[Controller, ...] = ()
+    # Whether `from_kubernetes` created the simulation.
+    _continues_dump = False
 
     def __init__(
         self,
@@ -118,6 +125,10 @@ class Simulation:
         self.parts = _workload_parts(workload)
         _check_resources(self.parts, cluster)
         self.autoscalers = expect_list(autoscalers, "autoscalers", "autoscalers")
+        if any(isinstance(item, str | os.PathLike | Mapping) for item in self.autoscalers):
+            from k8slab.simulation.adoption.inputs import read_autoscalers
+
+            self.autoscalers, self.cluster = read_autoscalers(self.autoscalers, cluster, self.parts)
         if not isinstance(controllers, tuple | list) or controllers:
             from k8slab.simulation.custom_controllers import checked_controllers
 
@@ -137,6 +148,62 @@ class Simulation:
         self.priority_classes = dict(priority_classes or {})
         self.seed = Streams(seed).seed
         self.gpu_model = check_gpu_model(gpu_model)
+
+    @classmethod
+    def from_kubernetes(
+        cls,
+        source: Source,
+        *,
+        workload: Part | Sequence[Part] = (),
+        job_duration: Distribution | Duration = "10m",
+        catalogue: InstanceCatalogue | str | None = None,
+        **settings: Any,
+    ) -> Simulation:
+        """Continue a cluster dump, with its controllers and their running pods.
+
+        Deployments, ReplicaSets, StatefulSets, DaemonSets and Jobs become workloads named NAMESPACE/NAME.
+        HorizontalPodAutoscalers, Karpenter NodePools, PodDisruptionBudgets and ResourceQuotas take effect.
+
+        Parameters
+        ----------
+        source : path, open file, parsed objects, or a list of these
+            The dump, as written by `k8slab snapshot` or `kubectl get -o json`, followed by any manifests to apply.
+        workload : Workload, PodStream, Deployment, StatefulSet, Job or DaemonSet, or a sequence of these, default ()
+            Sources of pods in addition to those of the dump.
+        job_duration : Distribution, str or float, default "10m"
+            How long the pods of Jobs run. Those that are running start again at time 0.
+        catalogue : InstanceCatalogue or str, optional
+            The instance types of NodePools. By default, those of the nodes, with estimated prices.
+        **settings
+            Other arguments of `Simulation`, such as `faults` or `policy`. `autoscalers`, `namespaces` and
+            `priority_classes` add to those of the dump, and replace those for the same workload or with the same name.
+            A node autoscaler replaces the NodePools.
+
+        Returns
+        -------
+        Simulation
+            A simulation that starts in the state of the dump.
+
+        Raises
+        ------
+        InputError
+            If an object is invalid, or there are no nodes. The message names the file, the object and the field.
+
+        Warns
+        -----
+        InputWarning
+            For input that is skipped or not modeled, and for each assumption. `Run.notices` holds the same messages.
+        """
+        from k8slab.simulation.adoption.inputs import simulation_arguments
+
+        extra = _workload_parts(workload)
+        return cls._continuing(**simulation_arguments(source, extra, job_duration, catalogue, settings))
+
+    @classmethod
+    def _continuing(cls, cluster: Cluster, workload: Sequence[Part], **settings: Any) -> Simulation:
+        simulation = cls(cluster, workload, **settings)
+        simulation._continues_dump = True
+        return simulation
 
     def run(self, until: str | int | float = "1d", *, progress: Progress = True) -> Run:
         """Simulate the cluster from time 0 to `until`.
@@ -219,7 +286,8 @@ class Simulation:
         }  # fmt: skip
         overrides = {name: value for name, value in changes.items() if value is not None}
         cluster, workload = overrides.pop("cluster", self.cluster), overrides.pop("workload", self.parts)
-        return Simulation(cluster, workload, **{**arguments, **overrides})
+        create = Simulation._continuing if self._continues_dump else Simulation
+        return create(cluster, workload, **{**arguments, **overrides})
 
     def manifest(self) -> dict[str, Any]:
         """Return the versions, inputs and settings that determine the result.
@@ -296,6 +364,10 @@ class Simulation:
             from k8slab.simulation.raft.commit_delay import build_store
 
             build_store(world, self.store)
+        if self._continues_dump:
+            from k8slab.simulation.adoption.start import continue_dump
+
+            continue_dump(world)
         return world
 
     def __repr__(self) -> str:

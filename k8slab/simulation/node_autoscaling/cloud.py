@@ -317,9 +317,10 @@ def _overhead(group: NodeGroup, world: World) -> Ints:
     allocatable = group.instance_type.vector(schema)
     total: Ints = np.zeros(len(schema), dtype=np.int64)
     admitted = np.zeros_like(total)
+    labels = {key: Codes.constant(value, 1) for key, value in group.node_labels().items()}
     for owner, name in enumerate(workloads.names):
         spec = workloads.spec(owner)
-        if spec.kind != "DaemonSet" or not spec.covers(taints):
+        if spec.kind != "DaemonSet" or not spec.covers(taints) or not spec.selects_nodes(labels, Names([""]))[0]:
             continue
         total = total + spec.request
         admitted += _admitted_request(spec, workloads.gate)

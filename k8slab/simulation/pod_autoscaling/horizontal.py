@@ -576,8 +576,10 @@ def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, n
 
 
 def _check_deployment(scaler: HorizontalAutoscaler | ThresholdAutoscaler, world: World) -> None:
-    workloads = world.workloads
-    deployments = [name for n, name in enumerate(workloads.names) if workloads.spec(n).kind == "Deployment"]
+    specs = map(world.workloads.spec, range(len(world.workloads.names)))
+    deployments = [
+        spec.name for spec in specs if spec.kind == "Deployment" or (spec.imported and spec.kind == "StatefulSet")
+    ]
     if scaler.deployment not in deployments:
         raise UnknownName("deployment", scaler.deployment, deployments, f"In {scaler}.")
 

@@ -26,14 +26,18 @@ from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.limits import PODS as POD_LIMIT
 from k8slab.policies import Policy
 from k8slab.policies.engine.node_plugins import node_plugins_of
-from k8slab.policies.feasibility import gpu_feasible, gpu_filters
+from k8slab.policies.feasibility import gpu_filters
+from k8slab.policies.filtering import FilterResult
 from k8slab.policies.node_plugins.plugin import NodeFilter
-from k8slab.policies.plugins import PodTopologySpread
+from k8slab.policies.plugins import Decision, NodePorts, PodTopologySpread
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.simulation.distributions import as_distribution
 from k8slab.simulation.runtime.fast_forward import FastForwarder, FastForwardPlacerPort
 from k8slab.simulation.runtime.placement import placer_for_run
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
+from k8slab.simulation.workloads.existing_pods import add_existing_pods, assign_owners
+from k8slab.simulation.workloads.imported import Imported, ImportedStatefulSet
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.specs import (
     DaemonSet,
@@ -63,13 +67,13 @@ def new_world(
     clock = VirtualClock()
     streams = Streams(seed)
     state = cluster.with_host_names().new_state(_schema(cluster, parts), clock=clock)
+    add_existing_pods(state, parts)
     sink = EventLog()
     kubelets = Kubelets(state)
     initializer = _PodInitializer(streams, kubelets)
     workloads = WorkloadController(state, sink, on_create=initializer)
     initializer.workloads = workloads
-    if gpu_filters(policy):
-        workloads.daemon_filter = partial(_has_gpus_for, policy, state)
+    workloads.daemon_filter = partial(_admits_daemon, policy, state)
     initializer.usage = usage = PodUsage(state, workloads)
     if node_plugins_of(policy):
         state.set_measurements(_Measurements(clock, kubelets, usage))
@@ -79,6 +83,7 @@ def new_world(
             bare.add(part, kubelets, usage)
         else:
             initializer.add(workloads.add(_spec(part, state.schema)), part)
+    assign_owners(state, workloads, parts, initializer)
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force, arrivals = policy.may_overfill, bare.arrivals()
     capacity_based = all(_is_capacity_based(profile, cluster.objects) for profile in policy.profiles)
@@ -103,11 +108,17 @@ def pod_templates(part: Part) -> Workload:
 
 def _one_pod(spec: WorkloadSpec, schema: ResourceSchema) -> Workload:
     labels = {key: Codes.constant(value, 1) for key, value in spec.labels.items()}
-    return Workload.of([spec.name], spec.request, schema, labels=labels, priority=[spec.priority])
+    specs = Codes.constant(spec.spec, 1) if spec.imported else None
+    return Workload.of([spec.name], spec.request, schema, labels=labels, priority=[spec.priority], specs=specs)
 
 
-def _has_gpus_for(policy: Policy, state: ClusterState, spec: WorkloadSpec) -> Mask:
-    return gpu_feasible(policy, state.node_columns(), _one_pod(spec, state.schema).columns(state.schema))
+def _admits_daemon(policy: Policy, state: ClusterState, spec: WorkloadSpec) -> Mask:
+    """Return which nodes, bool[N], have the GPUs and the host ports for the pod of a DaemonSet."""
+    filters = [*gpu_filters(policy), *([NodePorts()] if spec.spec.ports else [])]
+    if not filters:
+        return np.ones(state.node_count, dtype=np.bool_)
+    snapshot = SchedulingSnapshot(state.node_columns(), _one_pod(spec, state.schema).columns(state.schema), filters)
+    return FilterResult.compute(filters, Decision.on(snapshot, 0)).feasible
 
 
 def _is_capacity_based(policy: Policy, objects: ApiObjects) -> bool:
@@ -243,7 +254,7 @@ class _PodInitializer:
             self._streams.generator(f"lifetimes/{part.name}"),
             self._streams.generator(f"usage/{part.name}"),
         )
-        if isinstance(part, Deployment) and part.load is not None:
+        if isinstance(part, Deployment | ImportedStatefulSet) and part.load is not None:
             self.usage.set_load(owner, part.load)
 
     def __call__(self, rows: Ints, owner: int) -> None:
@@ -269,6 +280,8 @@ def _spec(part: Deployment | StatefulSet | Job | DaemonSet, schema: ResourceSche
         spec=part.pod_spec(),
         startup_ns=duration_ns(part.startup),
     )
+    if isinstance(part, Imported):
+        spec = part.extend(spec)
     if isinstance(part, Deployment):
         return replace(spec, kind="Deployment", replicas=part.replicas)
     if isinstance(part, StatefulSet):

@@ -1,0 +1,49 @@
+"""Workloads that come from Kubernetes objects, and so have the constraints of a real pod template."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import ClassVar, Final
+
+from k8slab.application.workloads.spec import WorkloadSpec
+from k8slab.domain.arrays import Mask
+from k8slab.domain.columns import Codes, Names
+from k8slab.domain.pod_spec import Requirement
+from k8slab.domain.selectors import node_terms_mask, selector_mask
+
+POD_NAME_LABEL: Final = "statefulset.kubernetes.io/pod-name"
+POD_INDEX_LABEL: Final = "apps.kubernetes.io/pod-index"
+
+
+@dataclass(frozen=True, eq=False)
+class ImportedSpec(WorkloadSpec):
+    """A workload that was read from a manifest or a cluster dump.
+
+    first_ordinal : spec.ordinals.start of a StatefulSet
+    rejection     : why the API server rejects the template; "" if it does not
+    """
+
+    imported: ClassVar[bool] = True
+    first_ordinal: int = 0
+    rejection: str = ""
+
+    def selects_nodes(self, labels: Mapping[str, Codes[str]], names: Names) -> Mask:
+        selector = tuple(Requirement(key, "In", (value,)) for key, value in self.spec.node_selector)
+        return selector_mask(selector, labels, len(names)) & node_terms_mask(self.spec.node_required, labels, names)
+
+    def pod_names(self, numbers: Sequence[int]) -> Names:
+        if self.kind == "StatefulSet":
+            return super().pod_names([self.first_ordinal + number for number in numbers])
+        # The infix keeps the names apart from those of existing pods.
+        return Names([f"{self.name}-new-{number}" for number in numbers])
+
+    def pod_labels(self, numbers: Sequence[int]) -> dict[str, Codes[str]]:
+        labels = super().pod_labels(numbers)
+        if self.kind == "StatefulSet":
+            labels[POD_NAME_LABEL] = Codes.of(name.rpartition("/")[2] for name in self.pod_names(numbers))
+            labels[POD_INDEX_LABEL] = Codes.of(str(self.first_ordinal + number) for number in numbers)
+        return labels
+
+    def number_of(self, pod_name: str) -> int:
+        return super().number_of(pod_name) - self.first_ordinal

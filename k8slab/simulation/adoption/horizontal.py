@@ -1,0 +1,130 @@
+"""Convert HorizontalPodAutoscaler objects, and give their targets the load that the autoscalers last observed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from fractions import Fraction
+from typing import Any, Final
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.errors import InputError
+from k8slab.simulation.adoption.workloads import AdoptedWorkload
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
+from k8slab.simulation.workloads.imported import ImportedDeployment, ImportedStatefulSet
+from k8slab.simulation.workloads.usage import Load
+from k8slab.units import parse_quantity
+
+Scalable = ImportedDeployment | ImportedStatefulSet
+
+_INT32: Final = 2**31 - 1
+_DEFAULT_UTILIZATION: Final = 80
+# Metric type -> the field that describes the metric.
+_SOURCES: Final = {
+    "Resource": "resource", "ContainerResource": "containerResource", "Pods": "pods", "Object": "object",
+    "External": "external",
+}  # fmt: skip
+_AMOUNTS: Final = ("averageUtilization", "averageValue", "value")
+
+
+def adopt_autoscalers(
+    dump: Dump, workloads: list[AdoptedWorkload]
+) -> tuple[list[HorizontalAutoscaler], list[AdoptedWorkload]]:
+    """Return the autoscalers of a dump, and the workloads with the load of those that are autoscaled."""
+    by_target = {(item.controller.kind, item.controller.full_name): item for item in workloads}
+    autoscalers = []
+    for hpa in dump.of("HorizontalPodAutoscaler"):
+        reference = hpa.spec.inside("scaleTargetRef")
+        key = reference.required_text("kind"), f"{hpa.namespace}/{reference.required_text('name')}"
+        target = by_target.get(key)
+        if target is None or not isinstance(target.part, Scalable):
+            dump.report.add("no-target", f"{hpa.full_name} ({' '.join(key)})")
+            continue
+        autoscalers.append(read_autoscaler(hpa, target.part.name, target.part.replicas, dump.report))
+        by_target[key] = target._replace(part=_with_usage(target.part, hpa))
+    return autoscalers, list(by_target.values())
+
+
+def read_autoscaler(
+    hpa: ApiObject, workload: str, replicas: int, report: Report, *, has_usage: bool = False
+) -> HorizontalAutoscaler:
+    """Convert an object of autoscaling/v1 or v2 for a workload that has this many replicas now.
+
+    Custom metrics keep the value in the status, or else the value that meets their target. `has_usage` means
+    that the workload models its own usage of resources.
+    """
+    metrics = [_metric(hpa, entry, replicas, report, has_usage) for entry in _metric_entries(hpa)]
+    minimum, maximum = hpa.spec.integer("minReplicas", 0, _INT32, 1), hpa.spec.integer("maxReplicas", 1, _INT32)
+    try:
+        return HorizontalAutoscaler(
+            workload, minimum, maximum, metrics, name=hpa.full_name, behavior=hpa.spec.get("behavior")
+        )
+    except InputError as error:
+        raise InputError(f"{hpa}: {error}") from error
+
+
+def _metric_entries(hpa: ApiObject) -> list[Fields]:
+    if entries := hpa.spec.items("metrics"):
+        return entries
+    percent = hpa.spec.integer("targetCPUUtilizationPercentage", 1, _INT32, _DEFAULT_UTILIZATION)
+    resource = {"name": CPU, "target": {"type": "Utilization", "averageUtilization": percent}}
+    return [Fields(hpa, {"type": "Resource", "resource": resource}, "spec.metrics[0]")]
+
+
+def _metric(hpa: ApiObject, entry: Fields, replicas: int, report: Report, has_usage: bool) -> Mapping[str, Any]:
+    kind = entry.choice("type", tuple(_SOURCES))
+    source = entry.inside(_SOURCES[kind])
+    observed = _observed(hpa, kind, source)
+    if observed is None and not (has_usage and kind.endswith("Resource")):
+        report.add("steady-metric", f"{_metric_name(source)} of {hpa.full_name}")
+    if kind == "ContainerResource":
+        report.add("container-metric", hpa.full_name)
+        return {"type": "Resource", "resource": {"name": source.get("name"), "target": source.get("target")}}
+    if kind == "Resource":
+        return entry.content
+    key, value = observed or _first_amount(source.inside("target")) or ("value", Fraction(0))
+    return {**entry.content, "source": float(value * replicas if key == "averageValue" else value)}
+
+
+def _metric_name(source: Fields) -> str:
+    return source.text("name") or source.inside("metric").text("name")
+
+
+def _observed(hpa: ApiObject, kind: str, source: Fields) -> tuple[str, Fraction] | None:
+    """Return the field name and the value of a metric in the autoscaler's status, if it has one."""
+    status = (hpa.previous or hpa).status
+    for entry in status.items("currentMetrics"):
+        current = entry.inside(_SOURCES[kind])
+        if _metric_name(current) == _metric_name(source):
+            return _first_amount(current.inside("current"))
+    if _metric_name(source) == CPU and status.get("currentCPUUtilizationPercentage") is not None:
+        return "averageUtilization", status.quantity("currentCPUUtilizationPercentage")
+    return None
+
+
+def _first_amount(values: Fields) -> tuple[str, Fraction] | None:
+    return next(((key, values.quantity(key)) for key in _AMOUNTS if values.get(key) is not None), None)
+
+
+def _with_usage(part: Scalable, hpa: ApiObject) -> Scalable:
+    """Give a workload the observed usage of each resource that it is scaled on, or else the target usage.
+
+    The CPU usage is a total that the pods share, so that adding pods lowers their utilization.
+    """
+    for entry in _metric_entries(hpa):
+        kind = entry.text("type")
+        source = entry.inside(_SOURCES[kind])
+        resource = source.text("name")
+        request = parse_quantity(part.requests.get(resource, 0))
+        found = _observed(hpa, kind, source) or _first_amount(source.inside("target"))
+        if found is None:
+            continue
+        per_pod = request * found[1] / 100 if found[0] == "averageUtilization" else found[1]
+        if resource == CPU:
+            part = replace(part, load=Load(f"{int(per_pod * part.replicas * 1000)}m"))
+        elif resource == MEMORY and request:
+            part = replace(part, usage=replace(part.usage, memory=float(per_pod / request)))
+    return part

@@ -1,0 +1,219 @@
+"""Build the cluster, workloads, autoscalers and namespaces of a simulation from Kubernetes objects."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final, TypeVar
+
+import numpy as np
+
+from k8slab.application.admission.namespaces import Namespace
+from k8slab.application.runtime.labels import WORKLOAD
+from k8slab.datasets import Cluster, Workload
+from k8slab.datasets.kubernetes import Source, pipeline, selection
+from k8slab.datasets.kubernetes.admission import limits_of
+from k8slab.datasets.kubernetes.columns import node_table, pod_columns
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.pods import PodReader, is_finished, node_of, nominated_node, owner_of
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.columns import Codes
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.pod_spec import PLAIN
+from k8slab.errors import InputError
+from k8slab.simulation.adoption.horizontal import adopt_autoscalers, read_autoscaler
+from k8slab.simulation.adoption.node_pools import adopt_node_pools
+from k8slab.simulation.adoption.quotas import adopt_quotas, priority_classes
+from k8slab.simulation.adoption.workloads import AdoptedWorkload, adopt_workloads
+from k8slab.simulation.distributions import Distribution, Duration
+from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
+from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, ThresholdAutoscaler
+from k8slab.simulation.workloads.imported import NOT_READY, ExistingPods
+from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
+
+Pods = TypeVar("Pods", bound=Workload)
+
+DEFAULT_JOB_DURATION: Final = "10m"
+# Notices of the reader that do not apply: quotas are enforced, and missing pods are left to the controllers.
+_SUPERSEDED: Final = ("quota", "missing-replicas")
+
+
+@dataclass(frozen=True)
+class Adoption:
+    """The arguments of a simulation that continues a dump. The cluster carries the notices."""
+
+    cluster: Cluster
+    parts: tuple[Part, ...]
+    autoscalers: tuple[Any, ...]
+    namespaces: tuple[Namespace, ...]
+    priority_classes: Mapping[str, int]
+
+
+@pipeline.gc_paused()
+def adopt(
+    dump: Dump,
+    *,
+    job_duration: Distribution | Duration = DEFAULT_JOB_DURATION,
+    catalogue: InstanceCatalogue | None = None,
+    pod_autoscalers: bool = True,
+    node_pools: bool = True,
+) -> Adoption:
+    """Convert a dump, which is changed in the process. Raises InputError if an object is invalid or no node exists."""
+    if not dump.of("Node"):
+        pipeline.raise_no_nodes(dump)
+    nodes = node_table(dump.of("Node"))
+    resolved = pipeline.resolve_pods(dump, nodes)
+    workloads = adopt_workloads(dump, resolved, job_duration)
+    # The simulated controllers create the pods that are missing.
+    pods = [pod for pod in resolved if pod.controller is None]
+    namespaces = adopt_quotas(dump)
+    marker = _PodMarker(pods, workloads, namespaces)
+    cluster = _cluster(pipeline.cluster_columns_of(dump, nodes, pods), marker)
+    unfinished = [pod for pod in pods if not is_finished(pod)]
+    waiting = [pod for pod in unfinished if not node_of(pod) and cluster.names.row(nominated_node(pod)) < 0]
+    _report_pods(unfinished, marker, dump.report)
+    selection.report_unmodeled(waiting, nodes, dump.report)
+    autoscalers: list[Any] = []
+    if pod_autoscalers:
+        autoscalers, workloads = adopt_autoscalers(dump, workloads)
+    if node_pools and dump.of("NodePool"):
+        karpenter, cluster = adopt_node_pools(dump.of("NodePool"), cluster, catalogue, dump.report)
+        autoscalers.append(karpenter)
+    parts = (*_waiting_parts(waiting, marker, dump.origin), *(item.part for item in workloads))
+    notices: list[Notice] = [notice for notice in dump.report.notices() if notice.code not in _SUPERSEDED]
+    cluster = replace(cluster, notices=tuple(notices))
+    return Adoption(cluster, parts, tuple(autoscalers), tuple(namespaces), priority_classes(dump))
+
+
+def simulation_arguments(
+    source: Source,
+    extra_parts: Sequence[Part],
+    job_duration: Distribution | Duration,
+    catalogue: InstanceCatalogue | str | None,
+    settings: Mapping[str, Any],
+) -> dict[str, Any]:
+    """Read a dump, issue its warnings, and merge it with the caller's settings. See `Simulation.from_kubernetes`."""
+    autoscalers = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
+    namespaces = expect_list(settings.get("namespaces", ()), "namespaces", "Namespaces", Namespace)
+    with pipeline.gc_paused():
+        dump = Dump.read(source)
+    for manifest in filter(_is_manifest, autoscalers):
+        dump.add_source(manifest)
+    own = [item for item in autoscalers if not _is_manifest(item)]
+    adoption = adopt(
+        dump,
+        job_duration=job_duration,
+        catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue"),
+        node_pools=not any(isinstance(item, ClusterAutoscaler | Karpenter) for item in own),
+    )
+    emit_warnings(adoption.cluster.notices)
+    scaled = {item.deployment for item in own if isinstance(item, HorizontalAutoscaler | ThresholdAutoscaler)}
+    adopted = [item for item in adoption.autoscalers if getattr(item, "deployment", None) not in scaled]
+    replaced = {namespace.name for namespace in namespaces}
+    return {
+        **settings,
+        "cluster": adoption.cluster,
+        "workload": (*adoption.parts, *extra_parts),
+        "autoscalers": (*adopted, *own),
+        "namespaces": (*(item for item in adoption.namespaces if item.name not in replaced), *namespaces),
+        "priority_classes": {**adoption.priority_classes, **(settings.get("priority_classes") or {})},
+    }
+
+
+def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Part]) -> tuple[tuple[Any, ...], Cluster]:
+    """Replace the HorizontalPodAutoscaler and NodePool manifests among `items`, given as paths or parsed objects.
+
+    Returns the autoscalers, and the cluster with the nodes of the pools labeled.
+    """
+    dump, autoscalers = Dump(), [item for item in items if not _is_manifest(item)]
+    for source in filter(_is_manifest, items):
+        dump.add_source(source)
+    if not dump.of("HorizontalPodAutoscaler") and not dump.of("NodePool"):
+        raise InputError(f"autoscalers: no HorizontalPodAutoscaler or NodePool in {dump.origin}")
+    replicas = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
+    for hpa in dump.of("HorizontalPodAutoscaler"):
+        name = hpa.spec.inside("scaleTargetRef").required_text("name")
+        name = f"{hpa.namespace}/{name}" if f"{hpa.namespace}/{name}" in replicas else name
+        autoscalers.append(read_autoscaler(hpa, name, replicas.get(name, 1), dump.report, has_usage=True))
+    if dump.of("NodePool"):
+        karpenter, cluster = adopt_node_pools(dump.of("NodePool"), cluster, None, dump.report)
+        autoscalers.append(karpenter)
+    emit_warnings(dump.report.notices())
+    return tuple(autoscalers), cluster
+
+
+def _is_manifest(item: object) -> bool:
+    """Return whether an item of `autoscalers` is a path or a parsed Kubernetes object."""
+    return isinstance(item, str | os.PathLike | Mapping)
+
+
+class _PodMarker:
+    """Adds to pod columns what only a simulation needs: the owning workload, readiness, and the limits for quotas."""
+
+    def __init__(self, pods: list[ApiObject], workloads: list[AdoptedWorkload], namespaces: list[Namespace]) -> None:
+        self._pods = {pod.full_name: pod for pod in pods}
+        self.workload_of = {
+            pod.full_name: item.part.name for item in workloads for pod in item.pods if _may_own(item.controller, pod)
+        }
+        self._with_limits = {
+            namespace.name
+            for namespace in namespaces
+            if any(name.startswith("limits.") for quota in namespace.quotas for name in quota.hard)
+        }
+
+    def mark(self, columns: Pods) -> Pods:
+        """Return the pods with the WORKLOAD and NOT_READY labels, and with limits in their specs."""
+        pods = [self._pods[name] for name in columns.names]
+        added = {
+            WORKLOAD: Codes.of(self.workload_of.get(pod.full_name) for pod in pods),
+            NOT_READY: Codes.of("true" if _is_not_ready(pod) else None for pod in pods),
+        }
+        labels = {**columns.labels, **{key: column for key, column in added.items() if column.values}}
+        specs = [columns.specs[row] for row in range(len(pods))]
+        for row, pod in enumerate(pods):
+            if pod.namespace in self._with_limits:
+                specs[row] = replace(specs[row] or PLAIN, limits=limits_of(pod))
+        return replace(columns, labels=labels, specs=Codes.of(specs))
+
+
+def _may_own(controller: ApiObject, pod: ApiObject) -> bool:
+    prefix, _, ordinal = pod.name.rpartition("-")
+    return controller.kind != "StatefulSet" or (prefix == controller.name and ordinal.isdecimal())
+
+
+def _is_not_ready(pod: ApiObject) -> bool:
+    if not node_of(pod):
+        return False
+    ready = [entry.get("status") for entry in pod.status.items("conditions") if entry.get("type") == "Ready"]
+    return bool(ready) and ready[0] not in ("True", True)
+
+
+def _cluster(columns: dict[str, Any], marker: _PodMarker) -> Cluster:
+    for key in ("bound", "nominated"):
+        columns[key] = columns[key] and marker.mark(Workload.of(**columns[key]))
+    return Cluster.of(**columns)
+
+
+def _waiting_parts(pods: list[ApiObject], marker: _PodMarker, source: str) -> list[Workload]:
+    """Return the pods without a node: those that exist, and those of Pod manifests, which must pass admission."""
+    pods = selection.in_arrival_order(pod for pod in pods if not pod.metadata.get("deletionTimestamp"))
+    is_new = np.array([not pod.is_live and pod.full_name not in marker.workload_of for pod in pods], dtype=np.bool_)
+    parts: list[Workload] = []
+    for kind, selected in ((ExistingPods, ~is_new), (Workload, is_new)):
+        if chosen := [pods[index] for index in np.flatnonzero(selected)]:
+            parts.append(marker.mark(kind.of(**pod_columns(chosen, PodReader(), source))))
+    return parts
+
+
+def _report_pods(pods: list[ApiObject], marker: _PodMarker, report: Report) -> None:
+    for pod in pods:
+        owner = owner_of(pod)
+        if owner is not None and owner.kind != "Node" and pod.full_name not in marker.workload_of:
+            report.add("no-controller", owner.kind)
+        if _is_not_ready(pod) and not pod.metadata.get("deletionTimestamp"):
+            report.add("not-ready", pod.full_name)

@@ -1,0 +1,66 @@
+"""Convert the ResourceQuotas and PriorityClasses of a dump."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, replace
+from typing import Final
+
+from k8slab.application.admission.namespaces import Namespace, Quota
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.domain.admission.quota import ResourceQuota
+from k8slab.domain.admission.scopes import OPERATORS, SCOPES, ScopeSelector
+from k8slab.errors import InputError
+
+# Quotas with this scope count only PersistentVolumeClaims.
+_CLAIM_SCOPE: Final = "VolumeAttributesClass"
+
+
+@dataclass(frozen=True, kw_only=True)
+class SelectingQuota(Quota):
+    """A quota with the match expressions of spec.scopeSelector."""
+
+    selectors: tuple[ScopeSelector, ...] = ()
+
+    def rule(self) -> ResourceQuota:
+        """Validate the quota and convert it to the form that admission uses."""
+        quota = super().rule()
+        return replace(quota, scopes=(*quota.scopes, *self.selectors))
+
+
+def adopt_quotas(dump: Dump) -> list[Namespace]:
+    """Return the namespaces that have quotas. LimitRanges are left out, because the reader applies them to pods."""
+    quotas: defaultdict[str, list[Quota]] = defaultdict(list)
+    for item in dump.of("ResourceQuota"):
+        if quota := _quota(item):
+            quotas[item.namespace].append(quota)
+    return [Namespace(name=name, quotas=tuple(entries)) for name, entries in quotas.items()]
+
+
+def priority_classes(dump: Dump) -> dict[str, int]:
+    """Return the value of each PriorityClass."""
+    return {item.name: item.root.integer("value", -(2**31), 2**31 - 1, 0) for item in dump.of("PriorityClass")}
+
+
+def _quota(item: ApiObject) -> Quota | None:
+    scopes, expressions = item.spec.texts("scopes"), item.spec.inside("scopeSelector").items("matchExpressions")
+    if _CLAIM_SCOPE in (*scopes, *(entry.text("scopeName") for entry in expressions)):
+        return None
+    written = item.spec.inside("hard")
+    hard = {name: written.get(name) for name in item.spec.quantities("hard") if _may_count_pods(name)}
+    selectors = tuple(
+        ScopeSelector(entry.choice("scopeName", SCOPES), entry.choice("operator", OPERATORS), entry.texts("values"))
+        for entry in expressions
+    )
+    try:
+        quota = SelectingQuota(name=item.name, hard=hard, scopes=scopes, selectors=selectors)
+        quota.rule()
+    except InputError as error:
+        raise InputError(f"{item}: {error}") from error
+    return quota
+
+
+def _may_count_pods(resource: str) -> bool:
+    """Return False for qualified names that pod admission ignores, such as limits.nvidia.com/gpu."""
+    return "/" not in resource or resource.startswith(("requests.", "count/"))

@@ -1,0 +1,70 @@
+"""Workloads that were read from Kubernetes objects. They own the pods that already exist in the cluster."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, fields
+from typing import Final
+
+from k8slab.application.workloads.imported import ImportedSpec
+from k8slab.application.workloads.spec import WorkloadSpec
+from k8slab.datasets.workload import Workload
+from k8slab.domain.pod_spec import PodSpec
+from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, StatefulSet
+from k8slab.simulation.workloads.usage import Load
+
+# "true" on a pod whose Ready condition was not True in the dump.
+NOT_READY: Final = "k8slab.io/not-ready"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Imported:
+    """The fields that a workload from a Kubernetes object adds.
+
+    Its existing pods are those whose WORKLOAD label is its name.
+
+    constraints   : the scheduling constraints of new pods
+    first_ordinal : spec.ordinals.start of a StatefulSet
+    rejection     : why the API server rejects the template; "" if it does not
+    """
+
+    constraints: PodSpec = field(repr=False)
+    first_ordinal: int = field(default=0, repr=False)
+    rejection: str = field(default="", repr=False)
+
+    def pod_spec(self) -> PodSpec:
+        """Return the scheduling constraints of new pods."""
+        return self.constraints
+
+    def extend(self, spec: WorkloadSpec) -> ImportedSpec:
+        """Return the controller's spec with the fields of this class added."""
+        common = {item.name: getattr(spec, item.name) for item in fields(spec)}
+        return ImportedSpec(**common, first_ordinal=self.first_ordinal, rejection=self.rejection)
+
+
+@dataclass(frozen=True)
+class ImportedDeployment(Imported, Deployment):
+    """A Deployment, ReplicaSet or ReplicationController object."""
+
+
+@dataclass(frozen=True)
+class ImportedStatefulSet(Imported, StatefulSet):
+    """A StatefulSet object. `load` is as in `Deployment`."""
+
+    load: Load | None = None
+
+
+@dataclass(frozen=True)
+class ImportedJob(Imported, Job):
+    """A Job object. Its counts exclude the pods that have already succeeded or failed."""
+
+
+@dataclass(frozen=True)
+class ImportedDaemonSet(Imported, DaemonSet):
+    """A DaemonSet object. It respects node selectors, and leaves a pod that does not fit to the scheduler."""
+
+
+ImportedWorkload = ImportedDeployment | ImportedStatefulSet | ImportedJob | ImportedDaemonSet
+
+
+class ExistingPods(Workload):
+    """Pods that are already pending at the start, and so do not pass admission again."""
