@@ -12,6 +12,7 @@ import pytest
 from hypothesis import settings
 
 from tests.servers.control_plane import ControlPlane
+from tests.servers.databases import Postgres, Redis
 
 # Use a headless backend. This must be set before matplotlib is imported.
 os.environ["MPLBACKEND"] = "Agg"
@@ -77,6 +78,32 @@ def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlP
     """A real Kubernetes control plane that the tests of one file share. They need the marker `servers`."""
     with ControlPlane(tmp_path_factory.mktemp("control-plane")) as started:
         yield started
+
+
+@pytest.fixture(scope="session")
+def postgres() -> Iterator[Postgres]:
+    """A real PostgreSQL server. A test that stops it starts it again."""
+    with Postgres() as started:
+        yield started
+
+
+@pytest.fixture
+def postgres_url(postgres: Postgres) -> str:
+    """The URL of an empty PostgreSQL database."""
+    return postgres.new_database()
+
+
+@pytest.fixture
+def redis_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Redis]:
+    """A real, empty Redis server without persistence."""
+    with Redis(tmp_path_factory.mktemp("redis")) as started:
+        yield started
+
+
+@pytest.fixture
+def redis_url(redis_server: Redis) -> str:
+    """The URL of `redis_server`."""
+    return redis_server.url()
 
 
 @pytest.fixture

@@ -8,8 +8,6 @@ from __future__ import annotations
 import re
 from dataclasses import fields
 from importlib import import_module
-from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
@@ -22,50 +20,16 @@ from k8slab.experiments.runtime.scenario_health import DETECTORS
 from k8slab.simulation.distributions import DISTRIBUTIONS
 from k8slab.simulation.health.faults import KINDS as FAULTS
 from k8slab.simulation.workloads.arrivals import ARRIVALS
+from tests.support.documentation import ADAPTERS_PAGE, FENCE, Block, blocks, read, run_examples, write_files
 from tests.support.paths import ROOT
 
 PAGES = ["README.md", *sorted(f"docs/{file.name}" for file in ROOT.glob("docs/*.md"))]
 # Pages whose examples take more than about 3 s with compiled kernels.
 LONG_PAGES: set[str] = set()
-FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-FILE_NAME = re.compile(r"# ([\w-]+\.\w+)\n")
-
-
-class Block(NamedTuple):
-    """A fenced code block. `output` is the text block that directly follows it, if any."""
-
-    language: str
-    code: str
-    line: int
-    output: str | None
-
-
-def read(page: str) -> str:
-    return (ROOT / page).read_text(encoding="utf-8")
-
-
-def blocks(text: str) -> list[Block]:
-    found = []
-    for match in FENCE.finditer(text):
-        following = FENCE.match(text[match.end() :].lstrip())
-        output = following[2] if following and following[1] == "text" else None
-        found.append(Block(match[1], match[2], text.count("\n", 0, match.start(2)), output))
-    return found
 
 
 def pages_with(language: str) -> list[str]:
     return [page for page in PAGES if any(block.language == language for block in blocks(read(page)))]
-
-
-def write_files(page: str, folder: Path) -> None:
-    """Save each block whose first line is a comment with a file name."""
-    for block in blocks(read(page)):
-        if name := FILE_NAME.match(block.code):
-            (folder / name[1]).write_text(block.code, encoding="utf-8")
-
-
-def stripped_lines(text: str) -> list[str]:
-    return [line.rstrip() for line in text.splitlines()]
 
 
 def sections(page: str) -> dict[str, str]:
@@ -87,26 +51,20 @@ def test_output_is_only_a_text_block_that_follows_directly():
 
 @pytest.mark.parametrize(
     "page",
-    [pytest.param(page, marks=[pytest.mark.long] if page in LONG_PAGES else []) for page in pages_with("python")],
+    [
+        pytest.param(page, marks=[pytest.mark.long] if page in LONG_PAGES else [])
+        for page in pages_with("python")
+        if page != ADAPTERS_PAGE
+    ],
 )
 def test_python_examples_print_the_output_shown(page, tmp_path, monkeypatch, capsys):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.syspath_prepend(tmp_path)
-    write_files(page, tmp_path)
-    namespace = {"__name__": "__main__"}
-    for block in blocks(read(page)):
-        if block.language == "python":
-            # The padding makes tracebacks show the line numbers of the page.
-            exec(compile("\n" * block.line + block.code, ROOT / page, "exec", dont_inherit=True), namespace)
-            printed = capsys.readouterr().out
-            if block.output is not None:
-                assert stripped_lines(printed) == stripped_lines(block.output), f"{page}, line {block.line}"
+    run_examples(page, blocks(read(page)), tmp_path, monkeypatch, capsys)
 
 
 @pytest.mark.parametrize("page", pages_with("toml"))
 def test_toml_examples_are_valid_scenarios(page, tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(tmp_path)
-    write_files(page, tmp_path)
+    write_files(blocks(read(page)), tmp_path)
     for block in blocks(read(page)):
         if block.language == "toml":
             assert parse_scenario(block.code, f"{page}, line {block.line}", folder=tmp_path).simulation.parts
