@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, Final, Protocol
 
 from k8slab.kernels._numba import compile_notice
@@ -15,6 +16,7 @@ SHOW_DELAY_S: Final = 2.0
 REDRAW_S: Final = 0.25
 _WIDTH: Final = 30
 _compilation_announced = False
+_hidden = ContextVar("hidden", default=False)
 
 
 class _Renderer(Protocol):
@@ -167,6 +169,8 @@ def progress_bar(
 
     announce : whether a silent bar reports kernel compilation on stderr; by default the value of `show`
     """
+    if _hidden.get():
+        show = announce = False
     silent = not (show and (sys.stderr.isatty() or in_notebook()))
     bar = ProgressBar(label, total, silent=silent, announce=show if announce is None else announce)
     compile_notice.add_listener(bar.announce_compilation)
@@ -175,6 +179,16 @@ def progress_bar(
     finally:
         compile_notice.remove_listener(bar.announce_compilation)
         bar.close()
+
+
+@contextmanager
+def hidden_progress() -> Iterator[None]:
+    """Silence the bars that this thread opens in the block, for work that is one step of another bar."""
+    token = _hidden.set(True)
+    try:
+        yield
+    finally:
+        _hidden.reset(token)
 
 
 def in_notebook() -> bool:

@@ -4,17 +4,34 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from os import PathLike
 
 # Device and inode identify a file under any name or link. Size and modification time guard against reused inodes.
 _Identity = tuple[int, int, int, int]
 _inputs: dict[_Identity, str] = {}
+_observed: ContextVar[set[str] | None] = ContextVar("observed", default=None)
 
 
 def record_input(source: str | PathLike[str] | int) -> None:
     """Protect a file, given by path or by the descriptor of stdin. Pipes and missing files are ignored."""
     if identity := _identify(source):
         _inputs[identity] = "stdin" if isinstance(source, int) else os.fspath(source)
+        if (observed := _observed.get()) is not None and not isinstance(source, int):
+            observed.add(os.fspath(source))
+
+
+@contextmanager
+def observed_inputs() -> Iterator[set[str]]:
+    """Yield a set that receives the paths of the files that this thread reads in the block."""
+    observed: set[str] = set()
+    token = _observed.set(observed)
+    try:
+        yield observed
+    finally:
+        _observed.reset(token)
 
 
 def forget_input(path: str | PathLike[str]) -> None:

@@ -3,25 +3,28 @@
 from __future__ import annotations
 
 import json
-import threading
 from collections.abc import Iterable
 from contextlib import nullcontext
+from functools import partial
 from operator import length_hint
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from k8slab import __version__
 from k8slab.errors import InputError, Interrupted, UnknownName
+from k8slab.experiments.execution.executor import check_workers, execute
+from k8slab.experiments.execution.pools import checkpoint
 from k8slab.experiments.fgd.reproduction import CURVES, Reproduction
 from k8slab.experiments.fgd.run import POLICIES, curves, run_fgd, summary
 from k8slab.experiments.fgd.trace import TRACES, Trace, read_trace
 from k8slab.experiments.progress import ProgressBar, progress_bar
-from k8slab.experiments.threads import Checkpoint, run_in_threads
 from k8slab.files.documents import parse_json
 from k8slab.files.output import AppendLog, OutputFolder
 from k8slab.limits import SEEDS as SEED_LIMIT
-from k8slab.limits import WORKERS
 from k8slab.validation import check_seed
+
+if TYPE_CHECKING:
+    from distributed import Client
 
 SEEDS: Final = tuple(range(42, 52))
 JOURNAL: Final = "runs.jsonl"
@@ -46,6 +49,7 @@ def reproduce_fgd(
     published: Path | None = None,
     workers: int | None = None,
     progress: bool = True,
+    client: Client | None = None,
 ) -> Reproduction:
     """Reproduce the study "Beware of Fragmentation" (USENIX ATC 2023).
 
@@ -72,6 +76,8 @@ def reproduce_fgd(
         The number of parallel runs. By default, one per core.
     progress : bool, default True
         Whether to show a progress bar.
+    client : distributed.Client, optional
+        Make the runs on this Dask cluster instead of on local workers. It does not affect the result.
 
     Returns
     -------
@@ -87,9 +93,7 @@ def reproduce_fgd(
     """
     loaded = {name: read_trace(folder, name) for name in _traces(folder, traces)}
     keys = [Key(trace, policy, seed) for trace in loaded for seed in _seeds(seeds) for policy in _policies(policies)]
-    if workers is not None and workers < 1:
-        raise InputError(f"workers={workers}: expected at least 1, or None for one per core")
-    WORKERS.check(workers, "workers")
+    check_workers(workers, client)
     if published is None and folder is not None and all((folder / f"{name}.csv.gz").is_file() for name in CURVES):
         published = folder
     result = Reproduction.reading(published, {name: trace.source for name, trace in loaded.items()})
@@ -99,7 +103,7 @@ def reproduce_fgd(
         missing = [key for key in keys if key not in journal.finished]
         bar.set_completed(len(keys) - len(missing))
         try:
-            _run_all(missing, loaded, journal, workers, bar)
+            _run_all(missing, loaded, journal, workers, client, bar)
         except KeyboardInterrupt:
             done = sum(key in journal.finished for key in keys)
             raise Interrupted(f"interrupted after {done:,} of {len(keys):,} runs; run it again to resume") from None
@@ -107,38 +111,41 @@ def reproduce_fgd(
 
 
 def _run_all(
-    keys: list[Key], loaded: dict[str, Trace], journal: Journal, workers: int | None, bar: ProgressBar
+    keys: list[Key],
+    loaded: dict[str, Trace],
+    journal: Journal,
+    workers: int | None,
+    client: Client | None,
+    bar: ProgressBar,
 ) -> None:
     """Execute the runs in groups by trace and seed, because each group shares one arrival order."""
-    groups: dict[tuple[str, int], list[Key]] = {}
+    by_arrivals: dict[tuple[str, int], list[Key]] = {}
     for key in keys:
-        groups.setdefault((key.trace, key.seed), []).append(key)
-    shown = len(journal.finished)
-
-    def show_progress() -> None:
-        nonlocal shown
-        finished = len(journal.finished)
-        bar.advance(finished - shown)
-        shown = finished
-
-    def run_group(group: list[Key], checkpoint: Checkpoint) -> None:
-        trace = loaded[group[0].trace]
-        arrivals = trace.arrivals(group[0].seed)
-        for key in group:
-            checkpoint()
-            run = run_fgd(trace, key.policy, key.seed, arrivals)
-            table = curves(run)
-            finished: Finished = {"row": summary(run, table)}
-            finished |= {name: getattr(table, name).tolist() for name in CURVES}
-            finished["failed"] = [[*shape, count] for shape, count in run.failed_by_shape()]
+        by_arrivals.setdefault((key.trace, key.seed), []).append(key)
+    groups = list(by_arrivals.values())
+    for index, runs in execute(partial(_run_group, loaded), groups, workers, bar.tick, client=client, local="threads"):
+        for key, finished in zip(groups[index], runs, strict=True):
             journal.append(key, finished)
+        bar.advance(len(runs))
 
-    # No thread may append to the journal after the output folder is unlocked.
-    list(run_in_threads(run_group, groups.values(), workers, show_progress, join=True))
+
+def _run_group(loaded: dict[str, Trace], group: list[Key]) -> list[Finished]:
+    trace = loaded[group[0].trace]
+    arrivals = trace.arrivals(group[0].seed)
+    runs = []
+    for key in group:
+        checkpoint()
+        run = run_fgd(trace, key.policy, key.seed, arrivals)
+        table = curves(run)
+        finished: Finished = {"row": summary(run, table)}
+        finished |= {name: getattr(table, name).tolist() for name in CURVES}
+        finished["failed"] = [[*shape, count] for shape, count in run.failed_by_shape()]
+        runs.append(finished)
+    return runs
 
 
 class Journal:
-    """A thread-safe log of finished runs, one JSON line each. Killing the process loses only running work.
+    """A log of finished runs, one JSON line each. Killing the process loses only running work.
 
     `finished` holds the runs that match the current inputs and version. Stale and truncated lines are dropped.
     """
@@ -146,16 +153,14 @@ class Journal:
     def __init__(self, folder: Path, read: dict[str, Trace]) -> None:
         self._path = folder / JOURNAL
         self._inputs = {name: f"{__version__} {trace.digest}" for name, trace in read.items()}
-        self._lock = threading.Lock()
         self.finished: dict[Key, Finished] = {}
         self._log = AppendLog(self._path, "".join(self._load_valid_lines()))
 
     def append(self, key: Key, finished: Finished) -> None:
         """Record a finished run."""
         line = json.dumps({"inputs": self._inputs[key.trace], **finished})
-        with self._lock:
-            self._log.append(f"{line}\n")
-            self.finished[key] = finished
+        self._log.append(f"{line}\n")
+        self.finished[key] = finished
 
     def _load_valid_lines(self) -> list[str]:
         """Load and return the complete lines that match the current inputs or belong to other traces."""

@@ -16,8 +16,8 @@ from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments import statistics
+from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.node_autoscaling.relocation import relocate_workloads
-from k8slab.experiments.parallel import run_in_processes
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.simulation import Simulation
@@ -26,6 +26,7 @@ from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, clust
 from k8slab.units import counted, duration_ns, format_duration, joined
 
 if TYPE_CHECKING:
+    from distributed import Client
     from matplotlib.axes import Axes
 
     from k8slab.datasets import Cluster
@@ -42,6 +43,7 @@ def backtest(
     slo: str | int | float = "60s",
     workers: int | None = None,
     progress: bool = True,
+    client: Client | None = None,
 ) -> Backtest:
     """Replay a simulation under each of several autoscalers, once per seed, and compare the results.
 
@@ -68,6 +70,8 @@ def backtest(
         result does not depend on it.
     progress : bool, default True
         Whether to show a progress bar.
+    client : distributed.Client, optional
+        Make the runs on this Dask cluster instead of on local workers. It does not affect the result.
 
     Returns
     -------
@@ -112,7 +116,7 @@ def backtest(
     label = f"{counted(len(setups), 'autoscaler')} x {counted(len(chosen), 'seed')}"
     with progress_bar(label, len(tasks), show=progress) as bar:
         try:
-            for number, row in run_in_processes(run_task, tasks, workers, bar.tick):
+            for number, row in execute(run_task, tasks, workers, bar.tick, client=client):
                 rows[number] = row
                 bar.advance()
         except KeyboardInterrupt:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from k8slab._aliases import alias_of
 from k8slab.errors import InputError, Interrupted
-from k8slab.experiments.parallel import run_in_processes
+from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.progress import progress_bar
 from k8slab.limits import TRIALS
 from k8slab.simulation.raft.lab import RaftLab
@@ -138,7 +138,7 @@ def soak_raft(schedules: int = 10_000, *, seed: int = 0, workers: int | None = N
     total = Soak(seed, 0, 0, 0, 0, 0, 0, ())
     with progress_bar("fault schedules", schedules, show=progress) as bar:
         try:
-            for _, part in run_in_processes(run_block, blocks, workers, bar.tick):
+            for _, part in execute(run_block, blocks, workers, bar.tick):
                 total += part
                 bar.advance(part.schedules)
         except KeyboardInterrupt:

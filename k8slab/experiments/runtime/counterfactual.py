@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats
 from k8slab.errors import Interrupted
-from k8slab.experiments.parallel import run_in_processes
+from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.statistics import identical_runs, paired_differences
 from k8slab.files.csv_writer import csv_text
@@ -56,7 +56,7 @@ def run_counterfactual(
             return [(base.metrics, other.metrics), *((results[offset], results[offset + 1]) for offset in complete)]
 
         try:
-            for number, metrics in run_in_processes(run_task, tasks, workers, bar.tick):
+            for number, metrics in execute(run_task, tasks, workers, bar.tick):
                 results[number] = metrics
                 bar.set_completed((1 + len(results)) * until_ns)
         except KeyboardInterrupt as error:

@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy.typing as npt
 import pandas as pd
 
-from k8slab import limits
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
 from k8slab.experiments import manifest as manifests
+from k8slab.experiments.execution.executor import check_workers
+from k8slab.experiments.execution.job import Product
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.scheduling.comparison import Comparison
 from k8slab.experiments.scheduling.comparison_runs import Runner, Task
@@ -36,6 +37,8 @@ from k8slab.policies.feasibility import GpuModel, check_gpu_model, suits_fgd
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
 
 if TYPE_CHECKING:
+    from distributed import Client
+
     from k8slab.datasets import Cluster, Workload
 
 _BASELINE: Final = "kube-default"
@@ -57,6 +60,7 @@ def compare(
     workers: int | None = None,
     metrics: Metrics | None = None,
     on_run: Callable[[Mapping[str, Any]], None] | None = None,
+    client: Client | None = None,
 ) -> Comparison:
     """Run each policy once per seed, and compare the results.
 
@@ -93,6 +97,8 @@ def compare(
         Additional metrics. Each function takes a `Placement` and returns a number.
     on_run : callable, optional
         Called in the caller's thread with the row of each finished run, in order of completion.
+    client : distributed.Client, optional
+        Make the runs on this Dask cluster instead of on local workers. It does not affect the result.
 
     Returns
     -------
@@ -121,7 +127,8 @@ def compare(
     chosen = _checked_policies(_default_policies(cluster, workload, gpu_model) if policies is None else policies)
     emit_warnings(notice for item in chosen for notice in missing_profile_notices(item, count_schedulers(workload)))
     all_seeds, reference = checked_seeds(seeds), _choose_baseline(baseline, chosen)
-    _check_runnable(cluster, workload, workers)
+    check_workers(workers, client)
+    _check_runnable(cluster, workload)
     total = len(chosen) * len(all_seeds)
     runner = Runner(
         cluster, workload, _checked_order(order), daemons_first, departs_at, gpu_model, dict(metrics or {}), total
@@ -142,10 +149,10 @@ def compare(
         )  # fmt: skip
 
     # Seed by seed, so that an interrupted comparison still has paired runs.
-    tasks = (Task(policy, seed, node_order) for seed in all_seeds for policy in chosen)
+    tasks = Product(all_seeds, chosen, [node_order])
     try:
         with progress_bar("comparing", total, show=progress) as bar:
-            for task, run in runner.execute(tasks, workers, bar):
+            for task, run in runner.execute(tasks, workers, bar, client):
                 runs[task] = run
                 if on_run is not None:
                     on_run(run.row)
@@ -234,10 +241,7 @@ def _current_metrics(runner: Runner) -> dict[str, float] | None:
     return {name: value for name, value in row.items() if name not in ("policy", "seed", "pods", "path")}
 
 
-def _check_runnable(cluster: Cluster, workload: Workload, workers: int | None) -> None:
-    if workers is not None and workers < 1:
-        raise InputError(f"workers={workers}: expected 1 or more, or None for one per core")
-    limits.WORKERS.check(workers, "workers")
+def _check_runnable(cluster: Cluster, workload: Workload) -> None:
     if len(cluster) == 0 or len(workload) == 0:
         cause = "the cluster has no nodes" if len(cluster) == 0 else "the workload has no pods"
         raise InputError(f"nothing to compare: {cause}")

@@ -1,30 +1,32 @@
-"""Execution of the runs of a comparison on a thread pool."""
+"""Execution of the runs of a comparison. Kernels release the GIL, so local runs use threads and share the inputs."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from k8slab.domain.arrays import Ints
+from k8slab.experiments.execution.executor import execute
+from k8slab.experiments.execution.pools import checkpoint
 from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.scheduling.orders import order_nodes, order_pods, reorder_departures
 from k8slab.experiments.scheduling.placement import build_columns, place_columns
 from k8slab.experiments.scheduling.placement_metrics import Measurement, Metrics, measure
-from k8slab.experiments.threads import Checkpoint, run_in_threads
 from k8slab.policies import Policy
 from k8slab.policies.feasibility import GpuModel
 
 if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
+    from distributed import Client
 
+    from k8slab.datasets import Cluster, Workload
 
 
 class Task(NamedTuple):
     """The settings that differ between runs."""
 
-    policy: Policy
     seed: int
+    policy: Policy
     node_order: str
 
 
@@ -45,14 +47,15 @@ class Runner:
     run_count: int
 
     def execute(
-        self, tasks: Iterable[Task], workers: int | None, bar: ProgressBar
+        self, tasks: Sequence[tuple[int, Policy, str]], workers: int | None, bar: ProgressBar, client: Client | None = None
     ) -> Iterator[tuple[Task, Measurement]]:
         """Yield the runs as they finish."""
-        for finished in run_in_threads(self._run, tasks, workers, bar.tick):
+        for index, run in execute(self._run, tasks, workers, bar.tick, client=client, local="threads"):
             bar.advance()
-            yield finished
+            yield Task(*tasks[index]), run
 
-    def _run(self, task: Task, checkpoint: Checkpoint) -> Measurement:
+    def _run(self, settings: tuple[int, Policy, str]) -> Measurement:
+        task = Task(*settings)
         cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload
         order = order_pods(workload, self.order, task.seed, self.daemons_first)
         placement = place_columns(

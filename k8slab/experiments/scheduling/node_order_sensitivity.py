@@ -33,7 +33,7 @@ def measure_sensitivity(comparison: Comparison, workers: int | None, progress: b
         if policy.name in first.index and uses_node_order(policy, len(comparison.cluster))
     ]
     tasks = [
-        Task(policy, int(first.loc[policy.name, "seed"]), order)
+        Task(int(first.loc[policy.name, "seed"]), policy, order)
         for policy in policies
         for order in _ORDERS
         if order != comparison.node_order

@@ -19,6 +19,8 @@ from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments import manifest as manifests
+from k8slab.experiments.execution.executor import execute
+from k8slab.experiments.execution.pools import checkpoint
 from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.experiments.scheduling.placement import (
     Placement,
@@ -29,7 +31,6 @@ from k8slab.experiments.scheduling.placement import (
     place_columns,
 )
 from k8slab.experiments.scheduling.placement_metrics import measured_row
-from k8slab.experiments.threads import Checkpoint, run_in_threads
 from k8slab.limits import WORKERS
 from k8slab.policies import Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
@@ -304,11 +305,12 @@ class _VariantPlan:
 
     def execute(self, workers: int, bar: ProgressBar, done: dict[str, _VariantResult]) -> None:
         """Add each variant to `done` when it finishes."""
-        for name, result in run_in_threads(self._run, self.cases, workers, bar.tick):
-            done[name] = result
+        names = list(self.cases)
+        for index, result in execute(self._run, names, workers, bar.tick, local="threads"):
+            done[names[index]] = result
             bar.advance()
 
-    def _run(self, name: str, checkpoint: Checkpoint) -> _VariantResult:
+    def _run(self, name: str) -> _VariantResult:
         checkpoint()
         case = self.cases[name]
         placement = place_columns(

@@ -138,7 +138,7 @@ def test_ctrl_c_explains_how_to_resume(folder, tmp_path, monkeypatch):
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patched:
-        patched.setattr("k8slab.experiments.threads.wait", interrupted)
+        patched.setattr("k8slab.experiments.execution.executor.wait", interrupted)
         with pytest.raises(Interrupted, match=r"interrupted after \d+ of 12 runs; run it again to resume"):
             small(folder, tmp_path / "out")
     assert len(small(folder, tmp_path / "out").results) == 12
@@ -201,7 +201,7 @@ def test_missing_or_invalid_published_values_are_rejected(folder, tmp_path):
         ({"seeds": [-1]}, InputError, f"seed=-1; expected an integer from 0 to {2**63 - 1}"),
         ({"policies": ["06-FDG"]}, UnknownName, r"unknown FGD study policy '06-FDG'; did you mean '06-FGD'\?"),
         ({"traces": ["gpushare"]}, UnknownName, r"unknown pod list 'gpushare'; did you mean 'gpushare40'\?"),
-        ({"workers": 0}, InputError, "workers=0: expected at least 1"),
+        ({"workers": 0}, InputError, "workers=0: expected 1 or more"),
     ],
 )
 def test_invalid_arguments_are_rejected_before_writing(folder, tmp_path, changes, error, message):

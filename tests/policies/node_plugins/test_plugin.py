@@ -13,7 +13,7 @@ from numba.core import event
 import k8slab
 from k8slab import simulation as sim
 from k8slab.errors import InputError, PluginError, UnknownName
-from k8slab.experiments.parallel import run_in_processes
+from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies import plugin_policy_names
 from k8slab.policies.node_plugins import shipped
@@ -204,7 +204,7 @@ def test_plugin_without_a_source_file_runs_in_worker_processes():
     cell = {"k8slab": k8slab, "__name__": "__main__"}
     exec("@k8slab.node_score\ndef sized(node, pod, sign=1):\n    return sign * node.free_cpu_milli", cell)
     policies = [FIRST_FIT.with_score(cell["sized"].with_parameters(sign=sign)) for sign in (1, -1)]
-    assert dict(run_in_processes(_schedule_rows, policies, workers=2)) == {0: [1, 1], 1: [0, 0]}
+    assert dict(execute(_schedule_rows, policies, workers=2)) == {0: [1, 1], 1: [0, 0]}
 
 
 def test_rerun_rebuilds_shipped_policies_and_checks_custom_ones():

@@ -1,4 +1,4 @@
-"""`run_in_processes`: results, errors, cancellation and cleanup of worker processes."""
+"""`execute`: results, errors, cancellation and cleanup of worker processes."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ import pytest
 
 from k8slab import errors
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
-from k8slab.experiments import parallel as module
-from k8slab.experiments.parallel import run_in_processes
+from k8slab.experiments.execution import executor as module
+from k8slab.experiments.execution.executor import execute
 
 
 def square_with_pid(number):
@@ -25,7 +25,7 @@ def square_with_pid(number):
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_each_task_runs_once(workers):
-    found = dict(run_in_processes(square_with_pid, range(5), workers))
+    found = dict(execute(square_with_pid, range(5), workers))
     assert {number: square for number, (square, _) in found.items()} == {number: number**2 for number in range(5)}
     assert (os.getpid() in {process for _, process in found.values()}) == (workers == 1)
 
@@ -39,7 +39,7 @@ def test_pool_starts_after_the_delay(monkeypatch):
         time.sleep(0.5 if os.getpid() == here else 0)
         return os.getpid()
 
-    found = dict(run_in_processes(slow, range(4)))
+    found = dict(execute(slow, range(4)))
     assert sorted(found) == [0, 1, 2, 3]
     assert found[0] == here
     assert here not in {found[number] for number in (1, 2, 3)}
@@ -47,7 +47,7 @@ def test_pool_starts_after_the_delay(monkeypatch):
 
 def test_unpicklable_tasks_run_in_the_calling_process():
     locks = [threading.Lock(), threading.Lock()]
-    assert dict(run_in_processes(lambda lock: lock.locked(), locks, 2)) == {0: False, 1: False}
+    assert dict(execute(lambda lock: lock.locked(), locks, 2)) == {0: False, 1: False}
 
 
 def test_task_and_worker_errors_propagate():
@@ -55,11 +55,11 @@ def test_task_and_worker_errors_propagate():
         raise UnknownName("policy", "best-fitt", ["best-fit"])
 
     with pytest.raises(UnknownName, match="did you mean 'best-fit'"):
-        list(run_in_processes(fails, range(2), 2))
+        list(execute(fails, range(2), 2))
     with pytest.raises(K8slabError, match="a worker process ran out of memory or was killed"):
-        list(run_in_processes(os._exit, range(1, 3), 2))
+        list(execute(os._exit, range(1, 3), 2))
     with pytest.raises(InputError, match="workers=0: expected 1 or more"):
-        list(run_in_processes(square_with_pid, range(2), 0))
+        list(execute(square_with_pid, range(2), 0))
 
 
 def test_closing_the_iterator_cancels_running_tasks(tmp_path):
@@ -68,7 +68,7 @@ def test_closing_the_iterator_cancels_running_tasks(tmp_path):
         (tmp_path / str(seconds)).touch()
         return os.getpid()
 
-    results = run_in_processes(finish_after, [0, 60, 60], 2)
+    results = execute(finish_after, [0, 60, 60], 2)
     _, worker = next(results)
     results.close()
     for process in multiprocessing.active_children():
@@ -78,13 +78,13 @@ def test_closing_the_iterator_cancels_running_tasks(tmp_path):
 
 
 SCRIPT = """
-from k8slab.experiments.parallel import run_in_processes
+from k8slab.experiments.execution.executor import execute
 
 class Mine:
     def __call__(self, number):
         return 10 * number
 
-print(sorted(run_in_processes(Mine(), range(3), 2)))
+print(sorted(execute(Mine(), range(3), 2)))
 """
 
 
@@ -103,11 +103,11 @@ def test_errors_survive_pickling():
 
 INTERRUPTED_SCRIPT = """
 import time
-from k8slab.experiments.parallel import run_in_processes
+from k8slab.experiments.execution.executor import execute
 
 print("begins", flush=True)
 try:
-    list(run_in_processes(time.sleep, [60, 60, 60], 2))
+    list(execute(time.sleep, [60, 60, 60], 2))
 except KeyboardInterrupt:
     print("stopped")
 """
@@ -129,14 +129,14 @@ def test_ctrl_c_stops_workers_silently(after_s, tmp_path):
 
 BUSY_WORKERS = """
 import os
-from k8slab.experiments.parallel import run_in_processes
+from k8slab.experiments.execution.executor import execute
 
 def work(_):
     os.write(1, b"working\\n")
     while True:
         pass
 
-list(run_in_processes(work, range(2), 2))
+list(execute(work, range(2), 2))
 """
 
 

@@ -1,0 +1,132 @@
+"""The `Pool` adapter for a `dask.distributed` client.
+
+The job travels as a worker plugin. The scheduler sends a plugin once to each worker, including workers that join or
+restart later. Scattered data would instead be lost with the workers that hold it.
+"""
+
+from __future__ import annotations
+
+import time
+import uuid
+from concurrent.futures import CancelledError, Future
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from k8slab.errors import InputError, K8slabError
+from k8slab.experiments.execution.job import Job, ReceivedJob
+from k8slab.extras import install_hint
+
+if TYPE_CHECKING:
+    from distributed import Client
+
+# An adaptive cluster grows with its queue, so some tasks are queued even if there are no workers yet.
+_MIN_QUEUED_TASKS: Final = 64
+_RECOUNT_THREADS_S: Final = 5.0
+_CONNECT_TIMEOUT_S: Final = 10
+
+
+def connect(address: str) -> Client:
+    """Return a client of the scheduler at this address. Raises InputError if it cannot be reached."""
+    try:
+        return _client_type()(address, timeout=_CONNECT_TIMEOUT_S, set_as_default=False)  # type: ignore[no-any-return]
+    except InputError:
+        raise
+    except (OSError, ValueError) as error:
+        raise InputError(f"cannot connect to the Dask scheduler at {address!r}: {error}") from error
+
+
+def check_client(client: Any) -> None:
+    """Raise InputError unless the argument is a connected, synchronous Dask client."""
+    if not isinstance(client, _client_type()):
+        raise InputError(
+            f"client has type {type(client).__name__}; expected a dask.distributed.Client, such as "
+            "Client(cluster) or Client(address)"
+        )
+    if client.asynchronous or client.status != "running":
+        state = "asynchronous" if client.asynchronous else client.status
+        raise InputError(f"the Dask client is {state}; expected a running, synchronous client")
+
+
+def _client_type() -> Any:
+    try:
+        from distributed import Client
+    except ImportError as error:
+        raise InputError(f"running on Dask needs dask.distributed. Run: {install_hint('dask')}") from error
+    return Client
+
+
+class DaskPool:
+    """The workers of a Dask cluster. The scheduler repeats the tasks of a worker that dies."""
+
+    def __init__(self, job: Job, client: Any) -> None:
+        try:
+            payload = job.serialize_with_user_modules()
+        except Exception as error:
+            raise InputError(
+                f"cannot send the function and its inputs to the Dask workers: {error}. Create open files, locks and "
+                "connections inside the function"
+            ) from error
+        self._client = client
+        self._name = f"k8slab-{uuid.uuid4().hex}"
+        self._unfinished: set[Any] = set()
+        self._threads = 0
+        self._recount_at = 0.0
+        client.register_plugin(_job_plugin(payload), name=self._name)
+
+    def capacity(self) -> int:
+        if self._client.status != "running":
+            raise K8slabError("the connection to the Dask scheduler was lost")
+        if time.monotonic() >= self._recount_at:
+            with suppress(OSError):  # the status reports a lost connection
+                self._threads = sum(self._client.nthreads().values())
+            self._recount_at = time.monotonic() + _RECOUNT_THREADS_S
+        return max(_MIN_QUEUED_TASKS, 3 * self._threads)
+
+    def submit(self, index: int) -> Future[Any]:
+        # Client.get_executor() does the same, but can fail if a worker dies just after delivering a result.
+        remote = self._client.submit(k8slab_task, self._name, index, pure=False)
+        local: Future[Any] = Future()
+        self._unfinished.add(remote)
+        self._client.loop.add_callback(self._forward, remote, local)
+        return local
+
+    async def _forward(self, remote: Any, local: Future[Any]) -> None:
+        try:
+            local.set_result(await remote)
+        except BaseException as error:
+            local.set_exception(error)
+        self._unfinished.discard(remote)
+
+    def lost_worker(self, future: Future[Any]) -> bool:
+        from distributed import KilledWorker
+
+        if isinstance(future.exception(), CancelledError):
+            raise K8slabError("the Dask scheduler canceled the runs: it was stopped or restarted, or the client closed")
+        return isinstance(future.exception(), KilledWorker)
+
+    def close(self) -> None:
+        if self._client.status == "running":
+            with suppress(OSError):
+                self._client.cancel(list(self._unfinished))
+                self._client.unregister_worker_plugin(self._name)
+
+
+def _job_plugin(payload: bytes) -> Any:
+    from distributed import WorkerPlugin
+
+    class JobPlugin(WorkerPlugin):
+        def __init__(self, payload: bytes) -> None:
+            self.payload = payload
+
+        def setup(self, worker: object) -> None:
+            self.job, self.payload = ReceivedJob(self.payload), b""
+
+    return JobPlugin(payload)
+
+
+def k8slab_task(plugin: str, index: int) -> Any:
+    """Run one task on a worker. Dask's dashboard and logs show the name of this function."""
+    from distributed import get_worker
+
+    received: Any = get_worker().plugins[plugin]
+    return received.job.run(index)

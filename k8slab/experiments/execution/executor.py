@@ -1,0 +1,171 @@
+"""`execute`, the one loop that distributes tasks to a pool and collects their results."""
+
+from __future__ import annotations
+
+import os
+import warnings
+from collections.abc import Callable, Generator, Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from itertools import islice
+from threading import Timer
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
+
+from k8slab.errors import InputError, K8slabError
+from k8slab.experiments.execution.dask_pool import DaskPool, check_client
+from k8slab.experiments.execution.job import Job
+from k8slab.experiments.execution.pools import Pool, ProcessPool, ThreadPool
+from k8slab.limits import WORKERS
+from k8slab.validation import is_integer
+
+if TYPE_CHECKING:
+    from distributed import Client
+
+Task = TypeVar("Task")
+Result = TypeVar("Result")
+LocalMode = Literal["threads", "processes", "delayed-processes"]
+
+# Starting a worker takes about this long, so shorter work is faster in the calling process.
+POOL_START_DELAY_S: Final = 4.0
+_POLL_S: Final = 0.2  # keeps Ctrl-C and the progress bar responsive
+
+
+def check_workers(workers: int | None, client: Client | None = None) -> None:
+    """Raise InputError unless the arguments select valid local workers or a Dask client."""
+    if workers is not None and (not is_integer(workers) or workers < 1):
+        raise InputError(f"workers={workers}: expected 1 or more, or None for one per core")
+    WORKERS.check(workers, "workers")
+    if client is not None:
+        if workers is not None:
+            raise InputError("workers sets the number of local workers, so it cannot be combined with a Dask client")
+        check_client(client)
+
+
+def execute(
+    call: Callable[[Task], Result],
+    tasks: Sequence[Task],
+    workers: int | None = None,
+    tick: Callable[[], None] = lambda: None,
+    *,
+    client: Client | None = None,
+    local: LocalMode = "delayed-processes",
+    if_lost: Result | None = None,
+) -> Generator[tuple[int, Result], None, None]:
+    """Yield the index and the result of each task, in order of completion.
+
+    Only a few tasks are submitted at a time, so memory does not grow with their number. An exception from a task
+    propagates. Closing the iterator abandons the running tasks.
+
+    Parameters
+    ----------
+    call : callable
+        The function of one task. Each worker receives it and `tasks` once.
+    tasks : sequence
+        The arguments of `call`.
+    workers : int, optional
+        The number of local workers; by default one per core. Instead of one process, the caller runs the tasks.
+    tick : callable, optional
+        Called several times per second while waiting for the workers.
+    client : distributed.Client, optional
+        Run the tasks on this Dask cluster instead of locally.
+    local : {"threads", "processes", "delayed-processes"}, default "delayed-processes"
+        The local workers. Threads suit tasks that release the GIL. With "delayed-processes" and the default `workers`,
+        the caller runs the tasks for the first few seconds.
+    if_lost : object, optional
+        The result of a task whose worker dies, and dies again when the task is repeated alone. By default a dead
+        worker raises K8slabError.
+    """
+    check_workers(workers, client)
+    job, dispatcher = Job(call, tasks), _Dispatcher(len(tasks), tick)
+    may_run_here = local == "delayed-processes" and client is None
+    delayed, worth_a_pool = may_run_here and workers is None, len(tasks) > (1 if may_run_here else 0)
+
+    def start() -> None:
+        dispatcher.start(_open_pool(job, workers, client, local))
+
+    timer = Timer(POOL_START_DELAY_S, start)
+    try:
+        if worth_a_pool and delayed:
+            timer.start()
+        elif worth_a_pool:
+            start()
+        while dispatcher.pool is None and (index := next(dispatcher.pending, None)) is not None:
+            yield index, job.run(index)
+        _cancel(timer)
+        yield from dispatcher.results(if_lost)
+    finally:
+        _cancel(timer)
+        if dispatcher.pool is not None:
+            dispatcher.pool.close()
+
+
+def _open_pool(job: Job, workers: int | None, client: Client | None, local: LocalMode) -> Pool | None:
+    """Return the pool, or None if the caller should run the tasks."""
+    if client is not None:
+        return DaskPool(job, client)
+    if local == "threads":
+        return ThreadPool(job, workers or os.cpu_count() or 1)
+    from loky import cpu_count
+
+    count = workers or cpu_count()
+    if count == 1:
+        return None
+    try:
+        return ProcessPool(job, min(count, len(job.tasks)))
+    except Exception as error:  # the job cannot be pickled, or the system cannot start processes
+        if local == "processes":
+            message = f"cannot use worker processes ({error}), so the runs are made one at a time in this process"
+            warnings.warn(message, RuntimeWarning, stacklevel=2)
+        return None
+
+
+def _cancel(timer: Timer) -> None:
+    timer.cancel()
+    if timer.is_alive():
+        timer.join()
+
+
+class _Dispatcher:
+    """Keeps a pool supplied with the tasks that have not started."""
+
+    def __init__(self, count: int, tick: Callable[[], None]) -> None:
+        self.pool: Pool | None = None
+        self.pending: Iterator[int] = iter(range(count))
+        self._tick = tick
+        self._running: dict[Future[Any], int] = {}
+
+    def start(self, pool: Pool | None) -> None:
+        """Submit the first tasks. This may run in another thread while the caller takes tasks from `pending`."""
+        self.pool = pool
+        if pool is not None:
+            self._fill(pool)
+
+    def results(self, if_lost: Any) -> Iterator[tuple[int, Any]]:
+        """Yield the index and the result of each submitted or pending task."""
+        pool, lost = self.pool, []
+        if pool is None:
+            return
+        for index, future in self._finished(pool):
+            if not pool.lost_worker(future):
+                yield index, future.result()
+            elif if_lost is None:
+                raise K8slabError("a worker process ran out of memory or was killed; try fewer workers")
+            else:
+                lost.append(index)
+        # Another task may have caused the death, for example by using up the memory.
+        for index in lost:
+            self.pending = iter([index])
+            for _, future in self._finished(pool):
+                yield index, if_lost if pool.lost_worker(future) else future.result()
+
+    def _finished(self, pool: Pool) -> Iterator[tuple[int, Future[Any]]]:
+        self._fill(pool)
+        while self._running:
+            wait(self._running, timeout=_POLL_S, return_when=FIRST_COMPLETED)
+            for future in [future for future in self._running if future.done()]:
+                yield self._running.pop(future), future
+            self._fill(pool)
+            self._tick()
+
+    def _fill(self, pool: Pool) -> None:
+        for index in islice(self.pending, max(pool.capacity() - len(self._running), 0)):
+            self._running[pool.submit(index)] = index

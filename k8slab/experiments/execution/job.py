@@ -1,0 +1,109 @@
+"""A job is a function with all of its tasks. Each worker receives it once, and then only task indices."""
+
+from __future__ import annotations
+
+import math
+import pickle
+import sys
+import sysconfig
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from k8slab.errors import K8slabError
+
+_STANDARD_LIBRARY: Final = Path(sysconfig.get_path("stdlib"))
+
+
+@dataclass(frozen=True, eq=False)
+class Job:
+    """A function and the tasks to call it with."""
+
+    call: Callable[[Any], Any]
+    tasks: Sequence[Any]
+
+    def run(self, index: int) -> Any:
+        """Run one task."""
+        return self.call(self.tasks[index])
+
+    def serialize(self) -> bytes:
+        """Pickle the job. Code from a notebook or script is included; code from modules is imported by the worker."""
+        import cloudpickle
+
+        return bytes(cloudpickle.dumps(self))
+
+    def serialize_with_user_modules(self) -> bytes:
+        """Pickle the job for another machine, which lacks the user's own modules."""
+        import cloudpickle
+
+        modules = set(filter(is_user_module, list(sys.modules))) - cloudpickle.list_registry_pickle_by_value()
+        # A module can hold values that cannot be pickled. The workers must then import it.
+        with suppress(TypeError, pickle.PicklingError), ExitStack() as cleanup:
+            for module in (sys.modules[name] for name in modules if sys.modules[name].__name__ == name):
+                cloudpickle.register_pickle_by_value(module)
+                cleanup.callback(cloudpickle.unregister_pickle_by_value, module)
+            return self.serialize()
+        return self.serialize()
+
+
+class ReceivedJob:
+    """A job on a worker. The first task unpickles it, so that a failure reaches the caller as an error."""
+
+    def __init__(self, payload: bytes) -> None:
+        self._payload = payload
+        self._job: Job | None = None
+        self._lock = threading.Lock()
+
+    def run(self, index: int) -> Any:
+        """Run one task."""
+        with self._lock:
+            if self._job is None:
+                self._job, self._payload = self._unpickle(), b""
+        return self._job.run(index)
+
+    def _unpickle(self) -> Job:
+        try:
+            job: Job = pickle.loads(self._payload)
+        except Exception as error:
+            raise K8slabError(
+                f"a worker cannot load the function and its inputs: {type(error).__name__}: {error}. "
+                "Install the same Python and package versions on every worker"
+            ) from error
+        return job
+
+
+class Product(Sequence[Any]):
+    """The tuples of `itertools.product`, computed on demand, so that millions of tasks need no memory.
+
+    >>> list(Product([0, 1], "ab"))
+    [(0, 'a'), (0, 'b'), (1, 'a'), (1, 'b')]
+    """
+
+    def __init__(self, *factors: Sequence[Any]) -> None:
+        self._factors = factors
+
+    def __len__(self) -> int:
+        return math.prod(map(len, self._factors))
+
+    def __getitem__(self, index: Any) -> tuple[Any, ...]:
+        index = range(len(self))[index]
+        items = []
+        for factor in reversed(self._factors):
+            index, position = divmod(index, len(factor))
+            items.append(factor[position])
+        return tuple(reversed(items))
+
+
+def is_user_module(name: str | None) -> bool:
+    """Return whether a module is the user's own code, and not k8slab, an installed package or the standard library."""
+    if name is None or name == "__main__" or name not in sys.modules:
+        return True
+    file = getattr(sys.modules[name], "__dict__", {}).get("__file__")
+    if not isinstance(file, str) or not file.endswith(".py") or name.partition(".")[0] == "k8slab":
+        return False
+    if "site-packages" in file or "dist-packages" in file:
+        return False
+    return not Path(file).is_relative_to(_STANDARD_LIBRARY)
