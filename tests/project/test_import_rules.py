@@ -48,7 +48,7 @@ FOR_TYPES = {("analysis", "experiments")}
 # Layer -> the third-party packages that it may import at module level. NumPy is always allowed.
 THIRD_PARTY: dict[str, set[str]] = {
     "kernels": {"numba", "llvmlite"},  # numba's backend, for explicit SIMD where LLVM does not vectorize
-    "experiments": {"pandas", "scipy", "matplotlib", "rich", "loky"},
+    "experiments": {"pandas", "scipy", "matplotlib", "rich", "loky", "cloudpickle"},
     "analysis": {"pandas", "scipy", "matplotlib", "jinja2"},
     "cli": {"typer", "rich"},
     "files": {"yaml", "filelock"},
@@ -58,7 +58,7 @@ WITHIN_FUNCTIONS = {"yaml", "filelock", "numba", "pandas", "scipy", "matplotlib"
 PURE = {"kernels", "domain"}
 # Optional dependencies may be imported only inside a function, and never in the core or the facade. `policies` is
 # listed because it reads scheduler profiles.
-EXTRAS = {"pyarrow", "ipywidgets", "prometheus_client", "zmq"}
+EXTRAS = {"distributed", "pyarrow", "ipywidgets", "prometheus_client", "zmq"}
 # Modules that may import an extra at module level, because they are loaded only after `extras.require`.
 EXTRA_MODULES = ("infrastructure/prometheus/metrics.py", "infrastructure/raft/zmq_connection.py")
 EXTRAS_IN = {"infrastructure", "datasets", "policies", "experiments", "analysis", "cli"}

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
     from k8slab.datasets import Cluster, Workload
 
+Settings = tuple[int, Policy, str]  # the fields of a Task
+
 
 class Task(NamedTuple):
     """The settings that differ between runs."""
@@ -47,14 +49,14 @@ class Runner:
     run_count: int
 
     def execute(
-        self, tasks: Sequence[tuple[int, Policy, str]], workers: int | None, bar: ProgressBar, client: Client | None = None
+        self, tasks: Sequence[Settings], workers: int | None, bar: ProgressBar, client: Client | None = None
     ) -> Iterator[tuple[Task, Measurement]]:
         """Yield the runs as they finish."""
         for index, run in execute(self._run, tasks, workers, bar.tick, client=client, local="threads"):
             bar.advance()
             yield Task(*tasks[index]), run
 
-    def _run(self, settings: tuple[int, Policy, str]) -> Measurement:
+    def _run(self, settings: Settings) -> Measurement:
         task = Task(*settings)
         cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload
         order = order_pods(workload, self.order, task.seed, self.daemons_first)
