@@ -256,7 +256,12 @@ def _parse_duration(quantity: object) -> int | None:
         return int(quantity) * _NANO
     if isinstance(quantity, float):
         return round(quantity * _NANO) if math.isfinite(quantity) else None
-    match = _DURATION.fullmatch(quantity) if isinstance(quantity, str) else None
+    return _parse_duration_text(quantity) if isinstance(quantity, str) else None
+
+
+@lru_cache(maxsize=256)  # distributions parse their parameters for every draw
+def _parse_duration_text(text: str) -> int | None:
+    match = _DURATION.fullmatch(text)
     if match is None:
         return None
     total = sum(Fraction(number) * _DURATION_UNITS[unit] for number, unit in _DURATION_PART.findall(match[2]))

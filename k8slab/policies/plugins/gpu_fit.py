@@ -78,7 +78,7 @@ def model_codes(pods: PodColumns) -> Codes32:
     """Return a code, int32[P], for the GPU models that each pod accepts; -1 for pods without the constraint."""
     specs = pods.labels.get(SPEC_LABEL)
     if specs is None:
-        return np.broadcast_to(np.int32(-1), len(pods))
+        return np.full(len(pods), -1, dtype=np.int32)
     return np.where(device_requests(pods.schema.names, pods.requests) > 0, specs.codes, np.int32(-1))
 
 

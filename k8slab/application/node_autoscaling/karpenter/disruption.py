@@ -122,10 +122,12 @@ class DisruptionPlanner:
 
     def propose(self, method: str, candidates: Candidates, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command that a method proposes for these candidates, or None."""
+        indices = candidates.empty.nonzero()[0] if method == EMPTINESS else self._finder.consolidatable(candidates)
+        if not len(indices):
+            return None
         allowed = self._finder.allowed(METHOD_REASONS[method], now_ns)
         if method == EMPTINESS:
             return self._emptiness(candidates, allowed)
-        indices = self._finder.consolidatable(candidates)
         if method == SINGLE:
             indices = indices[interleave_pools(candidates.pool[indices])]
             open_pools = np.array([allowed[number] > 0 for number in range(len(self._pools))], dtype=np.bool_)
