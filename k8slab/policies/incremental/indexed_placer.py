@@ -482,12 +482,15 @@ class IndexedPlacer:
         requested = self._state.requested[:, nodes]
         if not len(self._built.index.nonzero):
             return requested, requested
-        extras = np.array([self._extras(self._state.pods_on(node)) for node in nodes.tolist()])
-        return requested + extras[:, 0].T, requested + extras[:, 1].T
+        usage = np.array([requested, requested])
+        for column, node in enumerate(nodes.tolist()):
+            if len(rows := self._state.pods_on(node)):
+                usage[:, :, column] += self._extras(rows)
+        return usage[0], usage[1]
 
     def _extras(self, rows: Ints) -> Ints:
         """Return the sum of `_IndexState.extras` over these pods (ascending rows), int64[2, R]."""
-        if not len(rows) or rows.item(-1) < len(self._class_of):
+        if rows.item(-1) < len(self._class_of):
             classes = self._class_of[rows]
             if -1 not in classes.tolist():
                 return np.asarray(self._built.extras.take(classes, axis=0).sum(axis=0))
