@@ -50,8 +50,8 @@ def parse_documents(text: str, origin: str) -> list[Any]:
     if not _JSON_START.match(text):
         return _parse_yaml(text, origin)
     try:
-        with _parse_errors(origin, "JSON"):
-            return [_check_depth(document) for document in _json_values(text) if document is not None]
+        with parse_errors(origin, "JSON"):
+            return [check_depth(document) for document in _json_values(text) if document is not None]
     except InputError as json_error:
         if len(text) > _MAX_YAML_RETRY_CHARS:
             raise
@@ -71,8 +71,8 @@ def parse_json(text: str | bytes, origin: str) -> Any:
     origin : str
         The name of the source, for error messages.
     """
-    with _parse_errors(origin, "JSON"):
-        return _check_depth(json.loads(text))
+    with parse_errors(origin, "JSON"):
+        return check_depth(json.loads(text))
 
 
 def parse_toml(text: str, origin: str) -> dict[str, Any]:
@@ -85,17 +85,17 @@ def parse_toml(text: str, origin: str) -> dict[str, Any]:
     origin : str
         The name of the source, for error messages.
     """
-    with _parse_errors(origin, "TOML"):
+    with parse_errors(origin, "TOML"):
         if _LONG_DOTTED_KEY.search(text):
             raise RecursionError
-        table: dict[str, Any] = _check_depth(tomllib.loads(text))
+        table: dict[str, Any] = check_depth(tomllib.loads(text))
         return table
 
 
 def _parse_yaml(text: str, origin: str) -> list[Any]:
     from k8slab.files.yaml_loader import load_yaml  # Most runs never need PyYAML, which is slow to import.
 
-    with _parse_errors(origin, "YAML"):
+    with parse_errors(origin, "YAML"):
         return load_yaml(text, origin)
 
 
@@ -106,7 +106,7 @@ def _json_values(text: str) -> Iterator[Any]:
         yield value
 
 
-def _check_depth(document: Any) -> Any:
+def check_depth(document: Any) -> Any:
     """Return a tree of dicts and lists, or raise RecursionError if it is nested too deeply."""
     level = [document]
     for _ in range(MAX_NESTING):
@@ -117,8 +117,15 @@ def _check_depth(document: Any) -> Any:
     raise RecursionError
 
 
+def json_error_text(message: str, line: int, column: int, at_end: bool) -> str:
+    """Word a message of the JSON decoder for users."""
+    problem = message.removesuffix(" at").removesuffix(" starting")
+    hint = ". The file may be truncated." if at_end or problem.startswith("Unterminated") else ""
+    return f"not JSON: {problem} (at line {line}, column {column}){hint}"
+
+
 @contextmanager
-def _parse_errors(origin: str, language: str) -> Iterator[None]:
+def parse_errors(origin: str, language: str) -> Iterator[None]:
     """Convert a parser's exception to InputError, unchained because the original may quote the text."""
     try:
         yield
@@ -127,11 +134,8 @@ def _parse_errors(origin: str, language: str) -> Iterator[None]:
     except RecursionError:
         raise InputError(f"{origin}: nesting exceeds the limit of {MAX_NESTING} levels") from None
     except json.JSONDecodeError as error:
-        problem = error.msg.removesuffix(" at").removesuffix(" starting")
-        at_end = error.pos >= len(error.doc) or problem.startswith("Unterminated")
-        hint = ". The file may be truncated." if at_end else ""
-        position = f"(at line {error.lineno}, column {error.colno})"
-        raise InputError(f"{origin}: not JSON: {problem} {position}{hint}") from None
+        text = json_error_text(error.msg, error.lineno, error.colno, error.pos >= len(error.doc))
+        raise InputError(f"{origin}: {text}") from None
     except tomllib.TOMLDecodeError as error:
         raise InputError(f"{origin}: not TOML: {error}") from None
     except UnicodeError:

@@ -7,11 +7,15 @@ import gzip
 import io
 import sys
 import zlib
+from collections.abc import Generator, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from itertools import chain
 from os import PathLike
 from pathlib import Path
 from typing import IO, Any, Final, TypeAlias
 
 from k8slab.errors import InputError
+from k8slab.files.chunks import ChunkStream, join, peek
 from k8slab.files.inputs import record_input
 from k8slab.units import format_bytes
 
@@ -62,15 +66,28 @@ def read_text(source: TextSource, what: str = "text") -> str:
 
 def read_bytes(source: TextSource, what: str = "text") -> bytes:
     """Read an input as `read_text` does, but do not decode it. gzip is recognized by content."""
+    with _read_errors(source, what):
+        return join(read_chunks(source, what))
+
+
+def read_chunks(source: TextSource, what: str = "text") -> Generator[bytes, None, None]:
+    """Like `read_bytes`, but yield the content piece by piece."""
     name = source_name(source)
+    with _read_errors(source, what), _open_source(source, name) as file:
+        start, chunks = peek(_limited_chunks(file, name), len(_GZIP_MAGIC))
+        if not start.startswith(_GZIP_MAGIC):
+            yield from chunks
+            return
+        with ChunkStream(chunks, name) as raw, io.BufferedReader(raw) as compressed:
+            yield from _limited_chunks(gzip.GzipFile(fileobj=compressed), name, compressed)
+
+
+@contextmanager
+def _read_errors(source: TextSource, what: str) -> Iterator[None]:
     is_path = isinstance(source, str | PathLike) and str(source) != STDIN
-    failure = f"cannot read {what} from {repr(str(source)) if is_path else name}"
+    failure = f"cannot read {what} from {repr(str(source)) if is_path else source_name(source)}"
     try:
-        content = _read_source(source, name)
-        if content.startswith(_GZIP_MAGIC):
-            with io.BytesIO(content) as compressed, gzip.GzipFile(fileobj=compressed) as stream:
-                return read_limited(stream, name, compressed)
-        return content
+        yield
     except FileNotFoundError as error:
         raise InputError(f"{failure}: there is no such file") from error
     except IsADirectoryError as error:
@@ -95,13 +112,20 @@ def read_limited(stream: IO[Any] | io.BufferedIOBase, name: str, compressed: IO[
 
     If the stream decompresses `compressed`, the limit depends on how much of that has been consumed.
     """
-    content = io.BytesIO()
+    return join(_limited_chunks(stream, name, compressed))
+
+
+def _limited_chunks(
+    stream: IO[Any] | io.BufferedIOBase, name: str, compressed: IO[bytes] | None = None
+) -> Iterator[bytes]:
+    total = 0
     while chunk := stream.read(_CHUNK_BYTES):
-        content.write(chunk.encode() if isinstance(chunk, str) else chunk)
+        chunk = chunk.encode() if isinstance(chunk, str) else chunk
+        total += len(chunk)
         limit = MAX_INPUT_BYTES if compressed is None else _expansion_limit(compressed.tell())
-        if content.tell() > limit:
+        if total > limit:
             raise _too_large(name, limit)
-    return content.getvalue()
+        yield chunk
 
 
 def decode(content: bytes, name: str, errors: str = "strict") -> str:
@@ -122,7 +146,28 @@ def decode(content: bytes, name: str, errors: str = "strict") -> str:
             raise InputError(f"{name}: it does not fit in memory") from None
         if "\x00" not in text:
             return text.lstrip("\ufeff")
-    raise InputError(f"{name}: the content is binary or damaged, not {encodings[0]} text. Save it as UTF-8 text.")
+    raise _not_text(name, encodings[0])
+
+
+def decode_chunks(chunks: Iterator[bytes], name: str) -> Iterator[str]:
+    """Like `decode`, but piece by piece. Windows-1252 applies from the first chunk that is not UTF-8."""
+    start, chunks = peek(chunks, 4)
+    encodings = _candidate_encodings(start)
+    decoders = [codecs.getincrementaldecoder(encoding)() for encoding in encodings]
+    for number, chunk in enumerate(chain(chunks, [b""])):
+        while True:
+            try:
+                text = decoders[0].decode(chunk, final=not chunk)
+                break
+            except UnicodeDecodeError:
+                chunk = decoders.pop(0).getstate()[0] + chunk
+                if not decoders:
+                    raise _not_text(name, encodings[0]) from None
+        yield text if number else text.lstrip("\ufeff")
+
+
+def _not_text(name: str, encoding: str) -> InputError:
+    return InputError(f"{name}: the content is binary or damaged, not {encoding} text. Save it as UTF-8 text.")
 
 
 def _candidate_encodings(content: bytes) -> tuple[str, ...]:
@@ -138,19 +183,18 @@ def _candidate_encodings(content: bytes) -> tuple[str, ...]:
     return "UTF-8", "Windows-1252"
 
 
-def _read_source(source: TextSource, name: str) -> bytes:
+def _open_source(source: TextSource, name: str) -> AbstractContextManager[IO[Any]]:
     if not isinstance(source, str | PathLike):
-        return read_limited(source, name)
+        return nullcontext(source)
     if str(source) == STDIN:
         if sys.stdin is None or sys.stdin.isatty():
             raise InputError('"-" means standard input, but nothing is piped in. Pipe the data in, or name a file.')
         record_input(0)
-        return read_limited(getattr(sys.stdin, "buffer", sys.stdin), name)
+        return nullcontext(getattr(sys.stdin, "buffer", sys.stdin))
     if Path(source).stat().st_size > MAX_INPUT_BYTES:
         raise _too_large(name, MAX_INPUT_BYTES)
     record_input(source)
-    with Path(source).open("rb") as stream:
-        return read_limited(stream, name)
+    return Path(source).open("rb")
 
 
 def _too_large(name: str, limit: int) -> InputError:

@@ -5,23 +5,33 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple, Never, TypeAlias
 
 from k8slab.datasets.kubernetes.fields import is_object
+from k8slab.datasets.kubernetes.pruning import ObjectShrinker
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.api_parsing import reject_field
 from k8slab.errors import InputError
+from k8slab.files.chunks import join, peek
 from k8slab.files.documents import parse_documents
-from k8slab.files.text import STDIN, read_text, source_name
+from k8slab.files.json_stream import stream_documents
+from k8slab.files.text import STDIN, decode, decode_chunks, read_chunks, source_name
 
 Source: TypeAlias = str | os.PathLike[str] | Mapping[str, Any] | Sequence[Any] | IO[str] | IO[bytes]
 
 UNNAMED: Final = "a dump"
+# JSON of at least this size is parsed object by object, without the fields that scheduling does not need.
+STREAM_BYTES: Final = 8 * 2**20
+# The annotations of the list that `k8slab snapshot` writes.
+SNAPSHOT_FORMAT: Final = "k8slab.io/snapshot-format"
+SNAPSHOT_VERSION: Final = "1"
+FORBIDDEN_KINDS: Final = "k8slab.io/forbidden-kinds"
 _SUFFIXES: Final = (".json", ".jsonl", ".yaml", ".yml")
 _KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 _LOG_START: Final = "==== START logs for "
-_LOG_END: Final = re.compile(r"==== END logs for .*")
+_LOG_END: Final = "==== END logs for "
 _GO_TEMPLATE: Final = re.compile(r"\{\{-?\s*(?:\.Values|\.Release|\.Chart|include )")
 _RENDER: Final = "Render it first: helm template CHART > rendered.yaml"
 
@@ -53,6 +63,12 @@ def name_of(source: Source) -> str:
 def has_manifest_suffix(path: str | os.PathLike[str]) -> bool:
     """Return whether a file is named as JSON or YAML, compressed or not."""
     return str(path).lower().removesuffix(".gz").endswith(_SUFFIXES)
+
+
+def is_large_json(start: bytes) -> bool:
+    """Return whether an input is streamed, given its first `STREAM_BYTES` bytes."""
+    # The stripped bytes cover white space and byte order marks in every Unicode encoding.
+    return len(start) >= STREAM_BYTES and start.lstrip(b" \t\r\n\0\xef\xbb\xbf\xfe\xff").startswith((b"{", b"["))
 
 
 def read_source(source: Any, report: Report) -> Iterator[tuple[str, Iterable[Item]]]:
@@ -104,7 +120,11 @@ def _check_kustomization(path: Path, origin: str) -> None:
 
 
 def _parse(source: Any, origin: str) -> list[Any]:
-    text = _without_logs(read_text(source, "a dump"))
+    with closing(read_chunks(source, "a dump")) as file:
+        start, chunks = peek(file, STREAM_BYTES)
+        if is_large_json(start):
+            return stream_documents(decode_chunks(chunks, origin), origin, ObjectShrinker(), (_LOG_START, _LOG_END))
+        text = _without_logs(decode(join(chunks), source_name(source)))
     try:
         return parse_documents(text, origin)
     except InputError as error:
@@ -118,7 +138,7 @@ def _without_logs(text: str) -> str:
     first, *sections = text.split("\n" + _LOG_START)
     kept = [first]
     for section in sections:
-        end = match.end() if (match := _LOG_END.search(section)) else len(section)
+        end = match.end() if (match := re.search(f"{_LOG_END}.*", section)) else len(section)
         kept.append("\n" * section.count("\n", 0, end) + section[end:])
     return "\n---".join(kept)
 

@@ -1,0 +1,201 @@
+"""Drop the parts of Kubernetes objects that scheduling does not need, to save memory and to leave out secrets.
+
+The rules are functions from a JSON value to a smaller one. They never modify their argument, and they pass on a value
+of an unexpected type, so that the reader can report it.
+"""
+
+from __future__ import annotations
+
+import marshal
+import sys
+from collections.abc import Callable
+from typing import Any, Final
+
+from k8slab.domain.object_store import Body
+
+Rule = Callable[[Any], Any]
+
+# Volumes of these types affect neither placement nor eviction.
+_CONFIGURATION_VOLUMES: Final = frozenset({"projected", "configMap", "secret", "downwardAPI", "gitRepo"})
+_ROUTINE_CONDITIONS: Final = ("PodReadyToStartContainers", "Initialized", "ContainersReady")
+_LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+_MAX_SHARED_VALUES: Final = 100_000
+# The annotations that a snapshot keeps.
+_SCHEDULING_ANNOTATIONS: Final = (
+    "ALIYUN_COM_GPU_MEM_IDX",
+    "alibabacloud.com/gpu-",
+    "batch.kubernetes.io/job-completion-index",
+    "cluster-autoscaler.kubernetes.io/",
+    "controller.kubernetes.io/pod-deletion-cost",
+    "k8slab.io/",
+    "karpenter.sh/do-not-",
+    "kubernetes.io/config.mirror",
+    "kubernetes.io/config.source",
+    "pod-group.scheduling.sigs.k8s.io",
+    "pv.kubernetes.io/",
+    "resource.kubernetes.io/",
+    "scheduling.k8s.io/",
+    "scheduling.volcano.sh/",
+    "scheduling.x-k8s.io/",
+    "storage.alpha.kubernetes.io/migrated-plugins",
+    "storageclass.beta.kubernetes.io/is-default-class",
+    "storageclass.kubernetes.io/is-default-class",
+    "volume.beta.kubernetes.io/storage-",
+    "volume.kubernetes.io/",
+)
+
+
+def _for_objects(rule: Callable[[dict[str, Any]], dict[str, Any]]) -> Rule:
+    """Extend a rule for one object to lists of objects and to other values."""
+
+    def apply(value: Any) -> Any:
+        if type(value) is list:
+            return [rule(item) if type(item) is dict else item for item in value]
+        return rule(value) if type(value) is dict else value
+
+    return apply
+
+
+def _only(names: str = "", /, **inner: Rule) -> Rule:
+    """Return a rule that keeps only the named fields, and applies further rules to those in `inner`."""
+    kept = (*names.split(), *inner)
+    return _for_objects(lambda value: _apply({name: value[name] for name in kept if name in value}, inner))
+
+
+def _without(names: str = "", /, **inner: Rule) -> Rule:
+    """Return a rule that drops the named fields, and applies further rules to those in `inner`."""
+    dropped = frozenset(names.split())
+    return _for_objects(lambda value: _apply({name: value[name] for name in value if name not in dropped}, inner))
+
+
+def _apply(fields: dict[str, Any], rules: dict[str, Rule]) -> dict[str, Any]:
+    for name, rule in rules.items():
+        if name in fields:
+            fields[name] = rule(fields[name])
+    return fields
+
+
+def _unless(is_dropped: Callable[[dict[str, Any]], bool], rule: Rule) -> Rule:
+    """Return a rule that drops some objects of a list, and applies `rule` to the others."""
+
+    def apply(value: Any) -> Any:
+        if type(value) is not list:
+            return value
+        return rule([item for item in value if type(item) is not dict or not is_dropped(item)])
+
+    return apply
+
+
+_METADATA: Final = _without("managedFields", annotations=_without(_LAST_APPLIED))
+_PROBE: Final = _without("exec httpGet tcpSocket grpc")
+_CONTAINER: Final = _without(
+    "env envFrom command args workingDir lifecycle volumeMounts volumeDevices securityContext imagePullPolicy "
+    "resizePolicy terminationMessagePath terminationMessagePolicy stdin stdinOnce tty",
+    livenessProbe=_PROBE,
+    readinessProbe=_PROBE,
+    startupProbe=_PROBE,
+)
+_VOLUME_SOURCES: Final = {"csi": _without("volumeAttributes"), "flexVolume": _without("options")}
+_POD_SPEC: Final = _without(
+    "ephemeralContainers securityContext imagePullSecrets hostAliases dnsConfig",
+    containers=_CONTAINER,
+    initContainers=_CONTAINER,
+    volumes=_unless(lambda volume: not _CONFIGURATION_VOLUMES.isdisjoint(volume), _without(**_VOLUME_SOURCES)),
+)
+_CONTAINER_STATUS: Final = _only("name resources allocatedResources ready restartCount")
+_CONDITION: Final = _only("type status reason lastTransitionTime")
+_POD_STATUS: Final = _without(
+    "message hostIP hostIPs podIP podIPs ephemeralContainerStatuses",
+    conditions=_unless(lambda condition: condition.get("type") in _ROUTINE_CONDITIONS, _CONDITION),
+    containerStatuses=_CONTAINER_STATUS,
+    initContainerStatuses=_CONTAINER_STATUS,
+)
+_CONTROLLER: Final = _without(
+    metadata=_METADATA,
+    spec=_without(template=_without(metadata=_METADATA, spec=_POD_SPEC)),
+    status=_without(conditions=_CONDITION),
+)
+_CLAIM_SPEC: Final = _without(devices=_without("config"))
+_RULES: Final = {
+    "Pod": _without(metadata=_METADATA, spec=_POD_SPEC, status=_POD_STATUS),
+    "Node": _without(metadata=_METADATA, status=_without("addresses daemonEndpoints", conditions=_CONDITION)),
+    **dict.fromkeys(
+        ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job"), _CONTROLLER
+    ),
+    "Service": _without("status", metadata=_METADATA, spec=_only("selector")),
+    "PersistentVolume": _without(metadata=_METADATA, spec=_without(**_VOLUME_SOURCES)),
+    "StorageClass": _without("parameters mountOptions", metadata=_METADATA),
+    "VolumeAttachment": _without(metadata=_METADATA, status=_only("attached")),
+    "DeviceClass": _without(metadata=_METADATA, spec=_without("config")),
+    "ResourceClaim": _without(metadata=_METADATA, spec=_CLAIM_SPEC, status=_without("devices", allocation=_CLAIM_SPEC)),
+    "ResourceClaimTemplate": _without(metadata=_METADATA, spec=_without(spec=_CLAIM_SPEC)),
+}
+_OTHER: Final = _without(metadata=_METADATA)
+
+
+def prune(body: Body, kind: str = "") -> dict[str, Any]:
+    """Return an object without environment, commands, mounts, messages and managed fields.
+
+    `kind` applies if the object has none.
+
+    >>> prune({"kind": "Pod", "spec": {"containers": [{"name": "web", "env": [{"name": "KEY", "value": "1"}]}]}})
+    {'kind': 'Pod', 'spec': {'containers': [{'name': 'web'}]}}
+    """
+    pruned: dict[str, Any] = _RULES.get(str(body.get("kind") or kind), _OTHER)(body)
+    return pruned
+
+
+def redact(body: Body) -> dict[str, Any]:
+    """Like `prune`, but also drop every annotation that scheduling does not use, including those of templates."""
+    redacted: dict[str, Any] = _filter_annotations(prune(body))
+    return redacted
+
+
+def _filter_annotations(value: Any) -> Any:
+    if type(value) is list:
+        return [_filter_annotations(item) for item in value]
+    if type(value) is not dict:
+        return value
+    fields = {name: _filter_annotations(child) for name, child in value.items()}
+    if type(annotations := fields.get("annotations")) is dict:
+        del fields["annotations"]
+        if kept := {name: text for name, text in annotations.items() if name.startswith(_SCHEDULING_ANNOTATIONS)}:
+            fields["annotations"] = kept
+    return fields
+
+
+class ObjectShrinker:
+    """Prunes the objects of a large input, and lets equal parts of them share memory.
+
+    The pods of a controller differ in little more than name, node and timestamps. The results must not be modified.
+    """
+
+    def __init__(self) -> None:
+        self._shared: dict[bytes, Any] = {}
+
+    def __call__(self, item: Any, document: Body) -> Any:
+        """Return an element of the list `document` in compact form."""
+        if type(item) is not dict:
+            return item
+        if len(self._shared) > _MAX_SHARED_VALUES:
+            self._shared.clear()
+        pruned = prune(item, str(document.get("kind", "")).removesuffix("List"))
+        # Metadata, spec and status as a whole are rarely equal, so sharing starts one level below.
+        return {
+            sys.intern(name): self._share_fields(part) if type(part) is dict else part for name, part in pruned.items()
+        }
+
+    def _share_fields(self, fields: dict[str, Any]) -> dict[str, Any]:
+        return {sys.intern(name): self._share(value) for name, value in fields.items()}
+
+    def _share(self, value: Any) -> Any:
+        if type(value) is str:
+            return sys.intern(value)
+        if type(value) is not dict and type(value) is not list:
+            return value
+        key = marshal.dumps(value, 2)  # Later formats depend on reference counts.
+        shared = self._shared.get(key)
+        if shared is None:
+            shared = self._share_fields(value) if type(value) is dict else [self._share(item) for item in value]
+            self._shared[key] = shared
+        return shared
