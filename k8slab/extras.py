@@ -14,6 +14,7 @@ from k8slab.errors import InputError
 # The extras of pyproject.toml that the package imports.
 REQUIREMENTS = {
     "dask": ("distributed>=2024.1",),
+    "kubernetes": ("kubernetes>=37", "urllib3>=2.3"),
     "parquet": ("pyarrow>=18",),
     "prometheus": ("prometheus-client>=0.20",),
     "raft": ("pyzmq>=26",),

@@ -16,7 +16,9 @@ from k8slab.cli.policies import policies_command
 from k8slab.cli.raft import raft_app, soak_command
 from k8slab.cli.reproduce import reproduce_command
 from k8slab.cli.schedule import schedule_command
+from k8slab.cli.scheduler import scheduler_command
 from k8slab.cli.simulate import simulate_command
+from k8slab.cli.snapshot import snapshot_command
 
 app = typer.Typer(
     name="k8slab",
@@ -69,6 +71,7 @@ def _k8slab(
       k8slab conform --help     check k8slab against recorded decisions
       k8slab reproduce --help   reproduce a published study
       k8slab simulate --help    simulate a cluster over days or weeks
+      k8slab snapshot --help    save a running cluster to a file
 
     [bold]From Python[/bold]
 
@@ -86,3 +89,5 @@ app.command("reproduce")(errors_in_one_line(reproduce_command))
 raft_app.command("soak")(errors_in_one_line(soak_command))
 app.add_typer(raft_app)
 app.command("simulate")(errors_in_one_line(simulate_command))
+app.command("snapshot")(errors_in_one_line(snapshot_command))
+app.command("scheduler")(errors_in_one_line(scheduler_command))

@@ -145,8 +145,9 @@ class NodeMutations(StateQueries):
         allocatable: npt.ArrayLike | None = None,
         taints: Taints | None = None,
         labels: Mapping[str, str] | None = None,
+        images: Images | None = None,
     ) -> None:
-        """Replace a node's allocatable resources, taints or labels.
+        """Replace a node's allocatable resources, taints, labels or images.
 
         As in Kubernetes, allocatable may shrink below the requested amount; the pods stay on the node.
 
@@ -160,6 +161,8 @@ class NodeMutations(StateQueries):
             The complete new taints. By default unchanged.
         labels : mapping of str to str, optional
             The complete new labels. By default unchanged.
+        images : tuple of Image, optional
+            The complete new container images. By default unchanged.
 
         Raises
         ------
@@ -178,6 +181,8 @@ class NodeMutations(StateQueries):
                 self._node_taints.set(node_row, taints)
             if labels is not None:
                 self._node_labels.set(node_row, labels)
+            if images is not None:
+                self._node_images.set(node_row, images or None)
             self._log("NODE_UPDATED", node_rows=node_row)
 
     def set_foreign(self, node_row: int, foreign: npt.ArrayLike) -> None:

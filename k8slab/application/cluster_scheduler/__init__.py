@@ -1,0 +1,5 @@
+"""A scheduler for a running Kubernetes cluster.
+
+`feed` lists and watches objects in threads. One thread, in `loop`, applies the changes to a cache, places the pods that
+`queue` says are due, and passes the decisions to `binder`. `scheduler` runs that loop while `election` holds the Lease.
+"""

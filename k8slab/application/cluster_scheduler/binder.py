@@ -1,0 +1,171 @@
+"""Send bindings, Events and pod conditions from background threads, so that placement never waits for a request."""
+
+from __future__ import annotations
+
+import logging
+import queue
+import threading
+from collections.abc import Callable
+from functools import partial
+from typing import Final, NamedTuple
+
+from k8slab.application.cluster_scheduler.ports import ApiServer
+from k8slab.application.cluster_scheduler.timestamps import micro_time, second_time
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.object_store import (
+    Bind,
+    Create,
+    ObjectKey,
+    StoredObject,
+    StoreError,
+    StoreUnavailable,
+    VersionConflict,
+)
+from k8slab.domain.ports import TimePort
+
+_LOG: Final = logging.getLogger("k8slab")
+_BIND_THREADS: Final = 16
+_REPORT_THREADS: Final = 2
+_MAX_QUEUED_REPORTS: Final = 50_000
+_REPORT_ATTEMPTS: Final = 5
+_DRAIN_TIMEOUT_NS: Final = 5 * SECOND_NS
+_WARNING_INTERVAL_NS: Final = 10 * SECOND_NS
+# Limits of the Events API.
+_MAX_NOTE_BYTES: Final = 1024
+_MAX_NAME_PREFIX: Final = 230
+
+
+class Binding(NamedTuple):
+    """The decision to bind one version of a pod, and when its attempt began."""
+
+    pod: StoredObject
+    node: str
+    started_ns: int
+
+
+class BindResult(NamedTuple):
+    """The outcome of a binding. `error` is None for a success."""
+
+    binding: Binding
+    error: StoreError | None
+
+
+class Binder:
+    """The writes of one term of leadership. Nothing is sent once `may_write` returns False.
+
+    Events and conditions are best effort: they are retried a few times, and dropped if too many are waiting.
+    """
+
+    def __init__(
+        self,
+        api: ApiServer,
+        scheduler_name: str,
+        identity: str,
+        clock: TimePort,
+        may_write: Callable[[], bool],
+        deliver: Callable[[BindResult | Exception], None],
+    ) -> None:
+        self._api, self._clock, self._may_write, self._deliver = api, clock, may_write, deliver
+        self._reporter = {"reportingController": scheduler_name, "reportingInstance": identity[-128:]}
+        self._bindings: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._reports: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._closed = threading.Event()
+        self._throttled_until_ns = self._next_warning_ns = 0
+        self._bind_threads = self._start(self._bindings, _BIND_THREADS)
+        self._report_threads = self._start(self._reports, _REPORT_THREADS)
+
+    def bind(self, binding: Binding) -> None:
+        """Send a binding, record an Event if it succeeds, and deliver the result."""
+        self._bindings.put(partial(self._bind, binding))
+
+    def report_failure(self, pod: StoredObject, reason: str, message: str) -> None:
+        """Record a FailedScheduling Event, and set the pod's PodScheduled condition, on which node autoscalers act."""
+        self._record(pod, "Warning", "FailedScheduling", "Scheduling", message)
+        condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": message}
+        conditions = (pod.body.get("status") or {}).get("conditions") or ()
+        if not any(old.get("type") == "PodScheduled" and old.get("status") == "False" for old in conditions):
+            condition["lastTransitionTime"] = second_time(self._clock.now())
+        self._report(partial(self._api.set_pod_condition, pod.key, pod.version, condition))
+
+    def close(self) -> None:
+        """Wait a few seconds for the queued writes, and drop the rest."""
+        deadline_ns = self._clock.now() + _DRAIN_TIMEOUT_NS
+        for tasks, threads in ((self._bindings, self._bind_threads), (self._reports, self._report_threads)):
+            for _ in threads:
+                tasks.put(None)
+            for thread in threads:
+                thread.join(max(deadline_ns - self._clock.now(), 0) / SECOND_NS)
+        self._closed.set()
+
+    def _start(self, tasks: queue.SimpleQueue[Callable[[], None] | None], count: int) -> list[threading.Thread]:
+        work = partial(self._work, tasks)
+        threads = [threading.Thread(target=work, name="k8slab-write", daemon=True) for _ in range(count)]
+        for thread in threads:
+            thread.start()
+        return threads
+
+    def _work(self, tasks: queue.SimpleQueue[Callable[[], None] | None]) -> None:
+        try:
+            for task in iter(tasks.get, None):
+                task()
+        except Exception as error:
+            self._deliver(error)
+
+    def _send(self, request: Callable[[], object]) -> StoreError | None:
+        """Send a request after any pause that the server has asked for, and return its error."""
+        pause_s = max(self._throttled_until_ns - self._clock.now(), 0) / SECOND_NS
+        if self._closed.wait(pause_s) or not self._may_write():
+            return StoreUnavailable("this scheduler is not the leader")
+        try:
+            request()
+        except StoreError as error:
+            if isinstance(error, StoreUnavailable) and error.retry_after_s:
+                self._throttled_until_ns = self._clock.now() + int(error.retry_after_s * SECOND_NS)
+            return error
+        return None
+
+    def _bind(self, binding: Binding) -> None:
+        key = binding.pod.key
+        error = self._send(partial(self._api.write, [Bind(key, binding.pod.version, binding.node)]))
+        if error is None:
+            note = f"Successfully assigned {key.namespace}/{key.name} to {binding.node}"
+            self._record(binding.pod, "Normal", "Scheduled", "Binding", note)
+        self._deliver(BindResult(binding, error))
+
+    def _record(self, pod: StoredObject, event_type: str, reason: str, action: str, note: str) -> None:
+        now_ns, (_, namespace, pod_name) = self._clock.now(), pod.key
+        name = f"{pod_name[:_MAX_NAME_PREFIX].rstrip('.-')}.{now_ns:x}"
+        regarding = {"apiVersion": "v1", "kind": "Pod", "namespace": namespace, "name": pod_name}
+        event = {
+            "apiVersion": "events.k8s.io/v1",
+            "kind": "Event",
+            "metadata": {"name": name, "namespace": namespace},
+            "regarding": {**regarding, "uid": pod.body["metadata"].get("uid")},
+            "eventTime": micro_time(now_ns),
+            "type": event_type,
+            "reason": reason,
+            "action": action,
+            "note": note.encode()[:_MAX_NOTE_BYTES].decode(errors="ignore"),
+            **self._reporter,
+        }
+        self._report(partial(self._api.write, [Create(ObjectKey("Event", namespace, name), event)]))
+
+    def _report(self, request: Callable[[], object]) -> None:
+        if self._reports.qsize() < _MAX_QUEUED_REPORTS:
+            self._reports.put(partial(self._send_report, request))
+        else:
+            self._warn("too many are waiting")
+
+    def _send_report(self, request: Callable[[], object]) -> None:
+        for attempt in range(_REPORT_ATTEMPTS):
+            error = self._send(request)
+            if error is None or isinstance(error, VersionConflict) or not self._may_write():
+                return
+            if not isinstance(error, StoreUnavailable) or self._closed.wait(0.25 * 2**attempt):
+                break
+        self._warn(str(error))
+
+    def _warn(self, cause: str) -> None:
+        if self._clock.now() >= self._next_warning_ns:
+            self._next_warning_ns = self._clock.now() + _WARNING_INTERVAL_NS
+            _LOG.warning("Dropped an Event or a pod condition: %s", cause)

@@ -1,0 +1,55 @@
+"""Choose nodes for a batch of cached pods, and say why a pod cannot be placed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from k8slab.application.cluster_scheduler.ports import Cache, PodEntry
+from k8slab.application.scheduling.pod_scheduler import with_gpu_filters
+from k8slab.domain.arrays import Ints
+from k8slab.policies.incremental.service import PlacementService
+from k8slab.policies.policy import Policy
+
+
+class CachePlacer:
+    """A `PlacementService` on a cache, which is replaced whenever the cache's revision changes."""
+
+    def __init__(self, policy: Policy, cache: Cache, seed: int) -> None:
+        self._given_policy, self._cache, self._seed = policy, cache, seed
+        self._reset()
+
+    def _reset(self) -> None:
+        self._revision = self._cache.revision
+        self._policy = with_gpu_filters(self._given_policy, self._cache.state)
+        self._service = PlacementService(self._policy, self._cache.state, seed=self._seed)
+
+    def obstacles(self, pods: Sequence[PodEntry]) -> list[str]:
+        """Return why this scheduler cannot bind each pod on any node; "" if it can try."""
+        return [pod.problem for pod in pods]
+
+    def place(self, pods: Sequence[PodEntry]) -> None:
+        """Place pods in order, and assume each on its node. The others keep an empty `node`."""
+        if self._revision != self._cache.revision:
+            self._reset()
+        if not (pods and self._cache.state.node_alive.any()):
+            return
+        rows = _rows(pods)
+        nodes = self._service.place(rows)
+        if (placed := nodes >= 0).any():
+            keys = [pods[index].stored.key for index in np.flatnonzero(placed).tolist()]
+            self._cache.assume(keys, nodes[placed], self._service.devices(rows[placed]))
+
+    def explain(self, pods: Sequence[PodEntry]) -> list[str]:
+        """Return kube-scheduler's message for each unplaced pod; "" if a later pod of its batch has made it fit."""
+        state = self._cache.state
+        if not (pods and state.node_alive.any()):
+            return ["no nodes available to schedule pods"] * len(pods)
+        snapshot = self._policy.snapshot(state.node_columns(), state.pod_columns(_rows(pods)))
+        evaluations = (self._policy.judge(snapshot, index) for index in range(len(pods)))
+        return ["" if evaluation.chosen >= 0 else evaluation.message() for evaluation in evaluations]
+
+
+def _rows(pods: Sequence[PodEntry]) -> Ints:
+    return np.array([pod.row for pod in pods], dtype=np.int64)

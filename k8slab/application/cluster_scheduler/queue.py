@@ -1,0 +1,102 @@
+"""The pending pods of a running cluster, handed out in batches.
+
+The order and the delays are kube-scheduler's. There are no queueing hints: placing a batch again is cheap, so every
+relevant change makes all unschedulable pods eligible once their backoff has ended.
+"""
+
+from __future__ import annotations
+
+import heapq
+from dataclasses import dataclass
+from itertools import count
+
+from k8slab.domain.object_store import ObjectKey, StoredObject
+from k8slab.domain.scheduling.queueing import Backoff
+from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS
+
+
+@dataclass(slots=True)
+class QueuedPod:
+    """A pod's rank and history.
+
+    `message` is the last reason that was reported for it, at `reported_ns`. The next is computed from `explain_ns` on.
+    """
+
+    uid: str
+    rank: tuple[int, str, int]
+    failures: int = 0
+    failed_ns: int = 0
+    not_before_ns: int = 0
+    message: str = ""
+    reported_ns: int = 0
+    explain_ns: int = 0
+
+
+class PendingQueue:
+    """Pods that are active, in backoff, unschedulable or gated. A popped pod keeps its history until it is removed."""
+
+    def __init__(self) -> None:
+        self._pods: dict[ObjectKey, QueuedPod] = {}
+        self._active: set[ObjectKey] = set()
+        self._backoff: set[ObjectKey] = set()
+        self._unschedulable: set[ObjectKey] = set()
+        self._gated: set[ObjectKey] = set()
+        self._sequence = count()
+
+    def __getitem__(self, key: ObjectKey) -> QueuedPod:
+        return self._pods[key]
+
+    def sizes(self) -> tuple[int, int, int, int]:
+        """Return the number of active, backing-off, unschedulable and gated pods."""
+        return len(self._active), len(self._backoff), len(self._unschedulable), len(self._gated)
+
+    def add(self, pod: StoredObject, now_ns: int) -> None:
+        """Add a new or changed pod. It keeps any backoff."""
+        metadata, spec = pod.body["metadata"], pod.body["spec"]
+        entry = self._pods.get(pod.key)
+        self.remove(pod.key)
+        if entry is None or entry.uid != metadata.get("uid", ""):
+            rank = -(spec.get("priority") or 0), metadata.get("creationTimestamp") or "", next(self._sequence)
+            entry = QueuedPod(metadata.get("uid", ""), rank)
+        self._pods[pod.key] = entry
+        if spec.get("schedulingGates"):
+            self._gated.add(pod.key)
+        else:
+            (self._active if entry.not_before_ns <= now_ns else self._backoff).add(pod.key)
+
+    def remove(self, key: ObjectKey) -> None:
+        """Forget a pod, if it is known."""
+        self._pods.pop(key, None)
+        for group in (self._active, self._backoff, self._unschedulable, self._gated):
+            group.discard(key)
+
+    def pop(self, limit: int) -> list[ObjectKey]:
+        """Take the first active pods, by priority and then by age."""
+        keys = heapq.nsmallest(limit, self._active, key=lambda key: self._pods[key].rank)
+        self._active.difference_update(keys)
+        return keys
+
+    def back_off(self, key: ObjectKey, now_ns: int) -> int:
+        """Count a failure of a popped pod, and return the time at which its backoff ends."""
+        entry = self._pods[key]
+        entry.failures, entry.failed_ns = entry.failures + 1, now_ns
+        entry.not_before_ns = now_ns + Backoff().duration_ns(entry.failures)
+        return entry.not_before_ns
+
+    def requeue_unschedulable(self, key: ObjectKey, now_ns: int) -> None:
+        """Let a popped pod wait for a change of the cluster."""
+        self.back_off(key, now_ns)
+        self._unschedulable.add(key)
+
+    def cluster_changed(self) -> None:
+        """Retry all unschedulable pods after their backoff."""
+        self._backoff |= self._unschedulable
+        self._unschedulable.clear()
+
+    def flush(self, now_ns: int) -> None:
+        """Activate the pods whose backoff has ended, and those that have been unschedulable for five minutes."""
+        due = {key for key in self._backoff if self._pods[key].not_before_ns <= now_ns}
+        due |= {key for key in self._unschedulable if now_ns - self._pods[key].failed_ns > MAX_UNSCHEDULABLE_NS}
+        self._backoff -= due
+        self._unschedulable -= due
+        self._active |= due

@@ -1,0 +1,130 @@
+"""`ClusterScheduler`: runs a policy as an additional scheduler of a Kubernetes cluster."""
+
+from __future__ import annotations
+
+import logging
+import os
+import queue
+import socket
+import threading
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from k8slab.application.cluster_scheduler.binder import Binder
+from k8slab.application.cluster_scheduler.election import LeaseElection
+from k8slab.application.cluster_scheduler.loop import Inbox, SchedulingLoop
+from k8slab.application.cluster_scheduler.placing import CachePlacer
+from k8slab.application.cluster_scheduler.ports import ApiServer, Cache
+from k8slab.application.scheduling.observer import AttemptResult, SchedulerObserver
+from k8slab.domain.object_store import ObjectKey
+from k8slab.domain.ports import TimePort
+from k8slab.policies.policy import Policy
+
+_LOG: Final = logging.getLogger("k8slab")
+_POLL_S: Final = 0.05
+_RELEASE_TIMEOUT_S: Final = 5.0
+
+
+@dataclass(frozen=True)
+class SchedulerSettings:
+    """The options of `k8slab scheduler`. The Lease has the scheduler's name."""
+
+    name: str
+    policy: Policy
+    bind: bool = False
+    seed: int = 0
+    lease_namespace: str = "kube-system"
+    lease_duration_s: float = 15.0
+
+
+class ClusterScheduler:
+    """Schedules the pods whose spec.schedulerName is `settings.name`.
+
+    Each term of leadership starts with a new cache and a consistent list, so that it sees every binding of the previous
+    leader. A dry run takes no Lease and writes nothing.
+
+    Parameters
+    ----------
+    api : ApiServer
+        The cluster. The caller closes it after `run`, which ends the watches.
+    new_cache : callable
+        Returns an empty cache.
+    settings : SchedulerSettings
+        The name, the policy and the options.
+    clock : TimePort
+        Real time.
+    observer : SchedulerObserver, optional
+        Receives measurements.
+
+    Attributes
+    ----------
+    attempts : Counter
+        The number of scheduling attempts by result.
+    """
+
+    def __init__(
+        self,
+        api: ApiServer,
+        new_cache: Callable[[], Cache],
+        settings: SchedulerSettings,
+        clock: TimePort,
+        observer: SchedulerObserver | None = None,
+    ) -> None:
+        self.attempts: Counter[AttemptResult] = Counter()
+        self._api, self._new_cache, self._settings = api, new_cache, settings
+        self._clock, self._observer = clock, observer
+        self._identity = f"{socket.gethostname()}_{os.getpid()}_{clock.now():x}"
+
+    def run(self, stop: threading.Event, *, once: bool = False) -> None:
+        """Schedule until `stop` is set or, with `once`, until every pending pod has been tried.
+
+        Raises StoreError if a permission is missing at the start, and PluginError if a user's plugin fails.
+        """
+        if not self._settings.bind:
+            self._run_loop(stop, None, once)
+            return
+        key = ObjectKey("Lease", self._settings.lease_namespace, self._settings.name)
+        election = LeaseElection(self._api, key, self._identity, self._settings.lease_duration_s, self._clock)
+        resign = threading.Event()
+        thread = threading.Thread(target=election.run, args=[resign], name="k8slab-lease", daemon=True)
+        thread.start()
+        try:
+            while not stop.wait(_POLL_S):
+                if election.error is not None:
+                    raise election.error
+                leads = partial(election.leads, election.term)
+                if leads() and self._lead(stop, leads, once):
+                    return
+        finally:
+            resign.set()
+            thread.join(_RELEASE_TIMEOUT_S)
+
+    def _lead(self, stop: threading.Event, leads: Callable[[], bool], once: bool) -> bool:
+        _LOG.info("Acquired the Lease as %s.", self._identity)
+        self._report_leadership(True)
+        try:
+            is_done = self._run_loop(stop, leads, once)
+        finally:
+            self._report_leadership(False)
+        if not (is_done or stop.is_set()):
+            _LOG.warning("Lost the Lease. Scheduling is paused until it is acquired again.")
+        return is_done
+
+    def _run_loop(self, stop: threading.Event, leads: Callable[[], bool] | None, once: bool) -> bool:
+        inbox: Inbox = queue.SimpleQueue()
+        settings, cache = self._settings, self._new_cache()
+        placer = CachePlacer(settings.policy, cache, settings.seed)
+        binder = Binder(self._api, settings.name, self._identity, self._clock, leads, inbox.put) if leads else None
+        loop = SchedulingLoop(cache, placer, inbox, binder, self._clock, self._observer, self.attempts)
+        try:
+            return loop.run(self._api, lambda: not stop.is_set() and (leads is None or leads()), once=once)
+        finally:
+            if binder is not None:
+                binder.close()
+
+    def _report_leadership(self, leading: bool) -> None:
+        if self._observer is not None:
+            self._observer.leadership_changed(leading)

@@ -1,0 +1,65 @@
+"""The `k8slab snapshot` command."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+from rich.console import Console
+
+from k8slab.cli.console import plain, print_message, warn
+from k8slab.files.output import check_output_file
+
+KubeconfigOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--kubeconfig", metavar="FILE",
+        help="Default: $KUBECONFIG, then ~/.kube/config, then the service account of the pod that k8slab runs in.",
+    ),
+]  # fmt: skip
+ContextOption = Annotated[
+    str | None, typer.Option("--context", metavar="NAME", help="The kubeconfig context. Default: the current one.")
+]
+
+
+def snapshot_command(
+    out: Annotated[
+        Path, typer.Option("--out", "-o", metavar="FILE", help="The JSON file to write. FILE.gz is compressed.")
+    ],
+    kubeconfig: KubeconfigOption = None,
+    context: ContextOption = None,
+) -> None:
+    """Save a running cluster to a file that the other commands read.
+
+    The command only lists objects. It reads no Secrets or ConfigMaps, and
+    drops environment variables, commands, and annotations that scheduling
+    does not use. It names every kind that RBAC forbids.
+
+    [bold]Examples[/bold]
+
+      k8slab snapshot --context staging -o cluster.json.gz
+      k8slab compare --cluster cluster.json.gz
+    """
+    from k8slab.application.cluster_scheduler.timestamps import second_time
+    from k8slab.datasets.kubernetes.pruning import redact
+    from k8slab.datasets.live.snapshot import write_snapshot
+    from k8slab.infrastructure.clocks import WallClock
+    from k8slab.infrastructure.kubernetes.api import KubernetesApi
+    from k8slab.infrastructure.kubernetes.kinds import SNAPSHOT_KINDS
+
+    with KubernetesApi(kubeconfig, context, transform=redact) as api:
+        check_output_file(out)
+        with Console(stderr=True).status(plain(f"connecting to {api.server} ..."), spinner="line") as status:
+            version = api.server_version()
+            annotations = {"k8slab.io/server-version": version, "k8slab.io/time": second_time(WallClock().now())}
+            summary = write_snapshot(
+                api, SNAPSHOT_KINDS, out, annotations, lambda kind: status.update(f"listing {kind} ...")
+            )
+    if summary.forbidden:
+        warn(
+            f"RBAC forbids listing these kinds, so the snapshot lacks them: {', '.join(summary.forbidden)}. "
+            "docs/kubernetes.md has the role that a snapshot needs."
+        )
+    counts = ", ".join(f"{count:,} {kind}" for kind, count in summary.counts.items() if count)
+    print_message(f"Wrote {out} from {api.server} (Kubernetes {version}): {counts or 'no objects'}")

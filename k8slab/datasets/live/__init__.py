@@ -1,0 +1,1 @@
+"""Read a running cluster through an `ObjectSourcePort`: once into a snapshot file, or continuously into a cache."""

@@ -1,0 +1,305 @@
+"""`ClusterCache`: keeps a `ClusterState` up to date with the objects of a running cluster.
+
+A pod that the scheduler has placed is *assumed* on its node until the next version of the pod arrives. A binding is
+conditional on the version that was placed, so that next version either shows the binding or rules it out for good.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+import numpy as np
+
+from k8slab.datasets import _parts
+from k8slab.datasets.kubernetes.columns import node_table, pod_columns
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.objects import api_objects
+from k8slab.datasets.kubernetes.pods import PodReader, is_finished, node_of, nominated_node, scheduler_of
+from k8slab.datasets.live.relevance import CACHED_KINDS, scheduling_inputs
+from k8slab.datasets.workload import Workload
+from k8slab.domain.arrays import Ints
+from k8slab.domain.object_store import ObjectKey, StoredObject
+from k8slab.domain.resources import ResourceSchema
+from k8slab.errors import InputError
+from k8slab.state.cluster_state import ClusterState
+
+T = TypeVar("T")
+
+_LOG: Final = logging.getLogger("k8slab")
+# The state is compacted after this many changes, and rebuilt after this many node removals, plus one for each object.
+_MIN_CHANGES: Final = 20_000
+_MIN_REMOVED_NODES: Final = 1_000
+
+
+@dataclass(slots=True)
+class CachedPod:
+    """An unfinished pod.
+
+    node : the node to which it is bound, or on which it is assumed; "" if none
+    row : its row in the state; -1 if it takes no resources and is not ours to place, or is unreadable
+    problem : why it could not be read, or ""
+    """
+
+    stored: StoredObject
+    node: str
+    row: int = -1
+    problem: str = ""
+
+
+class _NewResource(Exception):
+    """An object names a resource for which the state has no column."""
+
+
+class ClusterCache:
+    """The nodes and pods of a cluster as a `ClusterState`. It is not safe for several threads.
+
+    `save`, `delete` and `replace` collect changes, and `sync` applies them.
+
+    Parameters
+    ----------
+    scheduler_name : str
+        The pending pods of this scheduler get rows. Those of others get one only if they are nominated to a node.
+    dry_run : bool, default False
+        Whether no binding is sent, so that an assumption must outlast new versions of its pod.
+
+    Attributes
+    ----------
+    state : ClusterState
+        The current state. `sync` can replace it.
+    revision : int
+        Increases whenever the state is replaced or changes in a way that its journal does not record.
+    """
+
+    kinds: Sequence[str] = CACHED_KINDS
+
+    def __init__(self, scheduler_name: str, *, dry_run: bool = False) -> None:
+        self.state = ClusterState()
+        self.revision = 0
+        self._scheduler_name = scheduler_name
+        self._dry_run = dry_run
+        self._schema = self.state.schema
+        self._objects: defaultdict[str, dict[ObjectKey, StoredObject]] = defaultdict(dict)
+        self._changed: defaultdict[str, dict[ObjectKey, None]] = defaultdict(dict)
+        self._pods: dict[ObjectKey, CachedPod] = {}
+        self._node_rows: dict[str, int] = {}
+        self._readers = {False: PodReader(), True: PodReader(bound=True)}
+
+    # -- Collecting changes ------------------------------------------------------------
+
+    def save(self, stored: StoredObject) -> None:
+        """Record a new or updated object."""
+        key = stored.key
+        previous = self._objects[key.kind].get(key)
+        self._objects[key.kind][key] = stored
+        if previous is None or scheduling_inputs(previous) != scheduling_inputs(stored):
+            self._changed[key.kind][key] = None
+        elif (pod := self._pods.get(key)) is not None:
+            node = node_of(_api_object(stored))
+            keeps_assumption = not node and (self._dry_run or stored.version == previous.version)
+            if node == pod.node or keeps_assumption:
+                pod.stored = stored
+            else:
+                self._changed[key.kind][key] = None
+
+    def delete(self, key: ObjectKey) -> None:
+        """Record the deletion of an object."""
+        if self._objects[key.kind].pop(key, None) is not None:
+            self._changed[key.kind][key] = None
+
+    def replace(self, kind: str, objects: Sequence[StoredObject]) -> None:
+        """Record a complete list of one kind."""
+        for key in self._objects[kind].keys() - {stored.key for stored in objects}:
+            self.delete(key)
+        for stored in objects:
+            self.save(stored)
+
+    # -- Applying changes --------------------------------------------------------------
+
+    def sync(self) -> tuple[list[ObjectKey], bool]:
+        """Apply the collected changes to the state.
+
+        Return the pods that changed, and whether a change may have made an unschedulable pod schedulable.
+        """
+        changed, self._changed = self._changed, defaultdict(dict)
+        if not changed:
+            return [], False
+        pod_keys, node_keys = list(changed.pop("Pod", ())), list(changed.pop("Node", ()))
+        outdated = [self._pods.pop(key) for key in pod_keys if key in self._pods]
+        self._remove_rows(outdated)
+        new = [pod for pod in map(self._track, pod_keys) if pod is not None]
+        if changed:
+            self._sync_other_objects()
+        try:
+            self._add_pods(new + self._sync_nodes(node_keys, new))
+        except _NewResource:
+            self._rebuild()
+        self._bound_memory()
+        moved = any(pod.node or nominated_node(_api_object(pod.stored)) for pod in (*outdated, *new))
+        return pod_keys, bool(changed or node_keys or moved)
+
+    def _track(self, key: ObjectKey) -> CachedPod | None:
+        stored = self._objects["Pod"].get(key)
+        if stored is None or is_finished(obj := _api_object(stored)):
+            return None
+        self._pods[key] = CachedPod(stored, node_of(obj))
+        return self._pods[key]
+
+    def _sync_other_objects(self) -> None:
+        kinds = [kind for kind in self.kinds if kind not in ("Node", "Pod")]
+        try:
+            objects = api_objects(Dump.read([item.body for kind in kinds for item in self._objects[kind].values()]))
+        except InputError as error:
+            _LOG.warning("Cannot read an object, so changes to objects other than nodes and pods wait: %s", error)
+            return
+        if objects != self.state.objects:
+            self.state.set_objects(objects)
+            self.revision += 1
+
+    def _sync_nodes(self, keys: list[ObjectKey], new_pods: list[CachedPod]) -> list[CachedPod]:
+        """Add, update and remove nodes. Return the earlier pods that need a row because their node has appeared."""
+        nodes = self._objects["Node"]
+        updated = [key for key in keys if key in nodes and key.name in self._node_rows]
+        added = [key for key in keys if key in nodes and key.name not in self._node_rows]
+        unreadable = [key for key in updated if _read_each([key], self._update_node)]
+        self._remove_nodes({key.name for key in keys if key not in nodes} | {key.name for key in unreadable})
+        _read_each(added, self._add_nodes)
+        names, known = {key.name for key in added}, set(map(id, new_pods))
+        return [pod for pod in self._pods.values() if pod.node in names and id(pod) not in known] if names else []
+
+    def _add_nodes(self, keys: list[ObjectKey]) -> None:
+        table = node_table([_api_object(self._objects["Node"][key]) for key in keys])
+        allocatable = _parts.widen(table.allocatable, table.schema, self._require(table.schema))
+        rows = self.state.add_nodes(
+            table.names, allocatable, states=table.states, taints=table.taints, labels=table.labels, images=table.images
+        )
+        self._node_rows.update(zip(table.names, rows.tolist(), strict=True))
+
+    def _update_node(self, keys: list[ObjectKey]) -> None:
+        (key,) = keys
+        table, row = node_table([_api_object(self._objects["Node"][key])]), self._node_rows[key.name]
+        allocatable = _parts.widen(table.allocatable, table.schema, self._require(table.schema))[:, 0]
+        labels = {name: value for name, column in table.labels.items() if (value := column[0]) is not None}
+        images = table.images[0] or ()
+        # A node's images affect the scores of all nodes.
+        self.revision += images != (self.state.node_columns().images[row] or ())
+        self.state.update_node(row, allocatable=allocatable, taints=table.taints[0] or (), labels=labels, images=images)
+        self.state.set_node_state(row, table.states[0])
+
+    def _remove_nodes(self, names: set[str]) -> None:
+        if not (names := names & self._node_rows.keys()):
+            return
+        self._remove_rows([pod for pod in self._pods.values() if pod.node in names])
+        for name in names:
+            row = self._node_rows.pop(name)
+            self.state.nominate(np.flatnonzero(self.state.pod_nominated == row), -1)
+            self.state.remove_node(row)
+
+    def _add_pods(self, pods: Iterable[CachedPod]) -> None:
+        pods = [pod for pod in pods if self._needs_row(pod)]
+        for group in ([pod for pod in pods if pod.node], [pod for pod in pods if not pod.node]):
+            for pod, problem in _read_each(group, self._add_rows):
+                pod.problem = problem
+
+    def _needs_row(self, pod: CachedPod) -> bool:
+        if pod.node:
+            return pod.node in self._node_rows
+        return self._is_ours(pod) or nominated_node(_api_object(pod.stored)) in self._node_rows
+
+    def _add_rows(self, pods: list[CachedPod]) -> None:
+        """Add pods that either all have a node or all have none."""
+        objects, have_nodes = [_api_object(pod.stored) for pod in pods], bool(pods[0].node)
+        workload = Workload.of(**pod_columns(objects, self._readers[have_nodes], ""))
+        self._require(workload.schema)
+        rows = workload.add_to(self.state)
+        for pod, row in zip(pods, rows.tolist(), strict=True):
+            pod.row = row
+        if have_nodes:
+            self.state.bind(rows, np.array([self._node_rows[pod.node] for pod in pods]), force=True)
+            return
+        nominated = np.array([self._node_rows.get(nominated_node(obj), -1) for obj in objects])
+        self.state.nominate(rows[nominated >= 0], nominated[nominated >= 0])
+
+    def _remove_rows(self, pods: list[CachedPod]) -> None:
+        self.state.remove_pods(np.array([pod.row for pod in pods if pod.row >= 0], dtype=np.int64))
+        for pod in pods:
+            pod.row = -1
+
+    def _require(self, schema: ResourceSchema) -> ResourceSchema:
+        """Return the state's schema if it includes these resources. Otherwise note them, and raise."""
+        if not set(schema.names) <= set(self.state.schema.names):
+            self._schema = self._schema.union(schema)
+            raise _NewResource
+        return self.state.schema
+
+    def _rebuild(self) -> None:
+        objects, self.state = self.state.objects, ClusterState(self._schema)
+        self.state.set_objects(objects)
+        self._node_rows.clear()
+        self.revision += 1
+        for pod in self._pods.values():
+            pod.row = -1
+        try:
+            _read_each(list(self._objects["Node"]), self._add_nodes)
+            self._add_pods(self._pods.values())
+        except _NewResource:
+            self._rebuild()
+
+    def _bound_memory(self) -> None:
+        state = self.state
+        if state.node_count > 2 * len(self._node_rows) + _MIN_REMOVED_NODES:
+            self._rebuild()
+        elif len(state.journal) > 4 * len(self._pods) + _MIN_CHANGES:
+            new_rows = [*(np.cumsum(state.pod_alive) - 1).tolist(), -1]
+            state.compact()
+            for pod in self._pods.values():
+                pod.row = new_rows[pod.row]
+            self._readers = {False: PodReader(), True: PodReader(bound=True)}
+            self.revision += 1
+
+    # -- Pods to schedule --------------------------------------------------------------
+
+    def pod(self, key: ObjectKey) -> CachedPod | None:
+        """Return an unfinished pod."""
+        return self._pods.get(key)
+
+    def pending(self, key: ObjectKey) -> CachedPod | None:
+        """Return a pod if it waits for this scheduler."""
+        pod = self._pods.get(key)
+        return pod if pod is not None and not pod.node and self._is_ours(pod) else None
+
+    def assume(self, keys: Sequence[ObjectKey], node_rows: Ints, devices: Ints | None) -> None:
+        """Charge pending pods to the nodes that were chosen for them."""
+        pods = [self._pods[key] for key in keys]
+        self.state.bind(np.array([pod.row for pod in pods], dtype=np.int64), node_rows, devices=devices, force=True)
+        for pod, row in zip(pods, node_rows.tolist(), strict=True):
+            pod.node = self.state.node_name(row)
+
+    def forget(self, key: ObjectKey) -> None:
+        """End an assumption. The next `sync` makes the pod pending again."""
+        self._changed["Pod"][key] = None
+
+    def _is_ours(self, pod: CachedPod) -> bool:
+        obj = _api_object(pod.stored)
+        return scheduler_of(obj) == self._scheduler_name and not obj.metadata.get("deletionTimestamp")
+
+
+def _api_object(stored: StoredObject) -> ApiObject:
+    return ApiObject(stored.key.kind, stored.body)
+
+
+def _read_each(items: list[T], read: Callable[[list[T]], None]) -> list[tuple[T, str]]:
+    """Read items in batches that leave out the invalid ones. Return those with their errors."""
+    try:
+        if items:
+            read(items)
+    except InputError as error:
+        if len(items) > 1:
+            return _read_each(items[: len(items) // 2], read) + _read_each(items[len(items) // 2 :], read)
+        _LOG.warning("Ignored an object that k8slab cannot read: %s", error)
+        return [(items[0], str(error))]
+    return []

@@ -1,0 +1,45 @@
+"""The kinds and fields of a running cluster that a scheduling decision depends on."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from k8slab.domain.object_store import Body, StoredObject
+
+_SELECTING_KINDS: Final = ("Service", "ReplicationController", "ReplicaSet", "StatefulSet")
+CACHED_KINDS: Final = ("Node", "Pod", "Namespace", *_SELECTING_KINDS)
+
+
+def scheduling_inputs(stored: StoredObject) -> object:
+    """Return a value that is equal for two versions of an object if the difference cannot affect a decision.
+
+    Most updates change only a status. The node of a pod is not included.
+    """
+    kind, body = stored.key.kind, stored.body
+    spec, status = body.get("spec") or {}, body.get("status") or {}
+    if kind in _SELECTING_KINDS:
+        return spec.get("selector")
+    metadata = [body["metadata"].get(name) for name in ("uid", "labels", "annotations", "deletionTimestamp")]
+    if kind == "Pod":
+        owners = body["metadata"].get("ownerReferences")
+        return metadata, owners, {**spec, "nodeName": None}, _pod_status(status)
+    if kind == "Node":
+        amounts = [status.get(name) for name in ("allocatable", "capacity", "images")]
+        return metadata, spec, amounts, _conditions(status, "Ready")
+    return metadata, {**body, "metadata": None}
+
+
+def _pod_status(status: Body) -> tuple[Any, ...]:
+    containers = [*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ())]
+    return (
+        status.get("phase") in ("Succeeded", "Failed"),
+        status.get("nominatedNodeName"),
+        status.get("resourceClaimStatuses"),
+        [(entry["resources"], entry.get("allocatedResources")) for entry in containers if entry.get("resources")],
+        _conditions(status, "PodResizePending"),
+    )
+
+
+def _conditions(status: Body, name: str) -> list[tuple[Any, Any]]:
+    conditions = status.get("conditions") or ()
+    return [(entry.get("status"), entry.get("reason")) for entry in conditions if entry.get("type") == name]

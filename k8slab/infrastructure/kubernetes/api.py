@@ -1,0 +1,247 @@
+"""`KubernetesApi`: the source and writer ports on a Kubernetes API server."""
+
+from __future__ import annotations
+
+import math
+import os
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any, Final, Self
+
+from k8slab.domain.object_store import (
+    AccessDenied,
+    Bind,
+    Body,
+    Create,
+    Delete,
+    Listing,
+    ObjectKey,
+    StoredObject,
+    StoreError,
+    StoreUnavailable,
+    UnknownKind,
+    Update,
+    VersionConflict,
+    VersionExpired,
+    WatchEvent,
+    Write,
+)
+from k8slab.infrastructure.kubernetes.connection import Connection
+from k8slab.infrastructure.kubernetes.kinds import collection_path, object_path, resource_of
+
+_READ_ATTEMPTS: Final = 6
+_LIST_ATTEMPTS: Final = 3
+_FIRST_DELAY_S: Final = 0.1
+# The server ends a watch at its timeout. One that stays open and silent for this much longer has stalled.
+_WATCH_GRACE_S: Final = 5.0
+
+
+class KubernetesApi:
+    """An `ObjectSourcePort` and `ObjectWriterPort` for a Kubernetes API server. Use it in a `with` block.
+
+    The server's certificate is always verified. Reads are retried a few times if the server is unavailable or
+    throttles them. Writes are sent once.
+
+    Parameters
+    ----------
+    kubeconfig : str or path, optional
+        The kubeconfig file. By default $KUBECONFIG, then ~/.kube/config, then the service account of this pod.
+    context : str, optional
+        The context. By default the file's current context.
+    transform : callable, optional
+        Applied to each listed or watched body as it arrives, usually to drop fields and save memory.
+    page_size : int, default 500
+        The number of objects per list request.
+    timeout_s : float, default 30
+        How long to wait for an answer.
+
+    Raises
+    ------
+    InputError
+        If the extra `kubernetes` is not installed, or the kubeconfig is invalid or turns TLS verification off.
+    """
+
+    atomic = False
+
+    def __init__(
+        self,
+        kubeconfig: str | os.PathLike[str] | None = None,
+        context: str | None = None,
+        *,
+        transform: Callable[[Body], Body] | None = None,
+        page_size: int = 500,
+        timeout_s: float = 30.0,
+    ) -> None:
+        self._connection = Connection(kubeconfig, context)
+        self._transform = transform
+        self._page_size = page_size
+        self._timeout_s = timeout_s
+        self._closed = threading.Event()
+
+    @property
+    def server(self) -> str:
+        """The URL of the API server."""
+        return self._connection.server
+
+    def server_version(self) -> str:
+        """Return the server's version, such as "v1.34.3". This also checks the connection and the credentials."""
+        try:
+            return str(self._read("/version").get("gitVersion", ""))
+        except UnknownKind:
+            raise StoreError(f"{self.server} is not a Kubernetes API server. Check the kubeconfig.") from None
+
+    def close(self) -> None:
+        """End all watches and close the connections."""
+        self._closed.set()
+        self._connection.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<KubernetesApi {self.server}>"
+
+    # -- Source ------------------------------------------------------------------------
+
+    def list(self, kind: str) -> Listing:
+        """Return all objects of a kind. If the version of a paged list expires, the list starts again.
+
+        Parameters
+        ----------
+        kind : str
+            The kind, such as "Pod".
+        """
+        try:
+            for _ in range(_LIST_ATTEMPTS - 1):
+                with suppress(VersionExpired):
+                    return self._list_pages(kind)
+            return self._list_pages(kind)
+        except AccessDenied:
+            # RBAC also forbids kinds that are not installed. Discovery raises UnknownKind for those.
+            with suppress(AccessDenied):
+                self._read(resource_of(kind).group_path)
+            raise
+
+    def watch(self, kind: str, since: str, timeout_s: float) -> Iterator[WatchEvent]:
+        """Yield the changes to objects of a kind. A stalled watch raises `StoreUnavailable`.
+
+        Parameters
+        ----------
+        kind : str
+            The kind, such as "Pod".
+        since : str
+            The version of a listing or event of this kind.
+        timeout_s : float
+            The time after which the server ends the watch. It is rounded up to whole seconds.
+        """
+        seconds = math.ceil(timeout_s)
+        query = {"watch": "true", "resourceVersion": since, "allowWatchBookmarks": "true", "timeoutSeconds": seconds}
+        for event in self._connection.stream(collection_path(kind), seconds + _WATCH_GRACE_S, query):
+            body = event.get("object") or {}
+            if event.get("type") == "BOOKMARK":
+                yield WatchEvent("bookmark", None, body["metadata"]["resourceVersion"])
+            elif event.get("type") in ("ADDED", "MODIFIED", "DELETED"):
+                stored = self._stored(kind, body)
+                yield WatchEvent("deleted" if event["type"] == "DELETED" else "saved", stored, stored.version)
+            else:
+                raise self._connection.error_for(int(body.get("code") or 500), body)
+
+    def get(self, key: ObjectKey, timeout_s: float) -> StoredObject | None:
+        """Return one object without the transform, or None if it does not exist. The request is not retried.
+
+        Parameters
+        ----------
+        key : ObjectKey
+            The object.
+        timeout_s : float
+            How long to wait for the answer.
+        """
+        try:
+            body = self._connection.request("GET", object_path(key), timeout_s)
+        except UnknownKind:
+            return None
+        return StoredObject(key, body["metadata"]["resourceVersion"], body)
+
+    def _list_pages(self, kind: str) -> Listing:
+        objects, query = [], {"limit": str(self._page_size)}
+        while True:
+            page = self._read(collection_path(kind), query)
+            objects += [self._stored(kind, item) for item in page.get("items") or ()]
+            paging = page.get("metadata") or {}
+            if not paging.get("continue"):
+                return Listing(objects, paging.get("resourceVersion", ""))
+            query["continue"] = paging["continue"]
+
+    def _read(self, path: str, query: dict[str, str] | None = None) -> dict[str, Any]:
+        for attempt in range(_READ_ATTEMPTS - 1):
+            try:
+                return self._connection.request("GET", path, self._timeout_s, query=query)
+            except StoreUnavailable as error:
+                if self._closed.wait(max(error.retry_after_s, _FIRST_DELAY_S * 2**attempt)):
+                    raise
+        return self._connection.request("GET", path, self._timeout_s, query=query)
+
+    def _stored(self, kind: str, item: Body) -> StoredObject:
+        metadata = item["metadata"]
+        key = ObjectKey(kind, metadata.get("namespace", ""), metadata["name"])
+        # The items of a list have no kind of their own.
+        body = {"apiVersion": resource_of(kind).api_version, "kind": kind.partition(".")[0], **item}
+        version = metadata.get("resourceVersion", "")
+        return StoredObject(key, version, self._transform(body) if self._transform else body)
+
+    # -- Writer ------------------------------------------------------------------------
+
+    def write(self, writes: Sequence[Write]) -> Sequence[str | None]:
+        """Apply writes in order, and stop at the first failure. See `ObjectWriterPort.write`.
+
+        Parameters
+        ----------
+        writes : sequence of Create, Update, Delete or Bind
+            The writes. The body of an `Update` must be complete, so it must not come from a transformed list.
+        """
+        return [self._write(write) for write in writes]
+
+    def set_pod_condition(self, key: ObjectKey, version: str, condition: Body) -> None:
+        """Add or replace one status condition of a pod. It conflicts unless the pod has `version`.
+
+        Parameters
+        ----------
+        key : ObjectKey
+            The pod.
+        version : str
+            The version that the caller saw.
+        condition : mapping
+            The condition, with its `type`.
+        """
+        patch = {"metadata": {"resourceVersion": version}, "status": {"conditions": [condition]}}
+        self._change("PATCH", key, "/status", patch)
+
+    def _write(self, write: Write) -> str | None:
+        key = write.key
+        match write:
+            case Create():
+                path = collection_path(key.kind, key.namespace)
+                answer = self._connection.request("POST", path, self._timeout_s, body=write.body)
+                return str(answer["metadata"]["resourceVersion"])
+            case Update():
+                metadata = {**write.body["metadata"], "resourceVersion": write.version}
+                answer = self._change("PUT", key, "", {**write.body, "metadata": metadata})
+                return str(answer["metadata"]["resourceVersion"])
+            case Delete():
+                self._change("DELETE", key, "", {"preconditions": {"resourceVersion": write.version}})
+            case Bind():
+                metadata = {"name": key.name, "namespace": key.namespace, "resourceVersion": write.version}
+                target = {"apiVersion": "v1", "kind": "Node", "name": write.node}
+                binding = {"apiVersion": "v1", "kind": "Binding", "metadata": metadata, "target": target}
+                self._change("POST", key, "/binding", binding)
+        return None
+
+    def _change(self, method: str, key: ObjectKey, subresource: str, body: Body) -> dict[str, Any]:
+        try:
+            return self._connection.request(method, object_path(key) + subresource, self._timeout_s, body=body)
+        except UnknownKind:
+            raise VersionConflict(f"{key} does not exist") from None

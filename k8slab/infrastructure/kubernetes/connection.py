@@ -1,0 +1,190 @@
+"""Send requests to an API server, and translate every failure into a `StoreError` without credentials."""
+
+from __future__ import annotations
+
+import json
+import os
+import ssl
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from http.client import HTTPException
+from time import monotonic
+from typing import Any, Final
+from urllib.parse import urlencode
+
+from k8slab.domain.object_store import (
+    AccessDenied,
+    Body,
+    StoreError,
+    StoreUnavailable,
+    Unauthenticated,
+    UnknownKind,
+    VersionConflict,
+    VersionExpired,
+)
+from k8slab.errors import InputError
+from k8slab.infrastructure.kubernetes.kubeconfig import load_configuration
+
+_POOL_SIZE: Final = 64
+_CONNECT_TIMEOUT_S: Final = 10.0
+_RELOAD_INTERVAL_S: Final = 10.0
+_MAX_RETRY_AFTER_S: Final = 60
+_MAX_MESSAGE_CHARS: Final = 500
+
+
+class Connection:
+    """The official client's connection pool and credentials. It is safe for several threads.
+
+    Bodies stay plain JSON, because the client's model classes cost far more than the requests themselves.
+    """
+
+    def __init__(self, kubeconfig: str | os.PathLike[str] | None, context: str | None) -> None:
+        self._kubeconfig, self._context = kubeconfig, context
+        self._lock = threading.Lock()
+        self._streams: set[Any] = set()
+        self._load()
+        self.server: str = self._configuration.host
+
+    def request(
+        self, method: str, path: str, timeout_s: float, *, query: Mapping[str, Any] | None = None, body: Any = None
+    ) -> dict[str, Any]:
+        """Send a request and return the decoded answer. PATCH is a strategic merge patch."""
+        with self._translating():
+            response = self._open(method, path, timeout_s, query, body)
+            try:
+                return _decode(response.data)
+            finally:
+                response.release_conn()
+
+    def stream(self, path: str, timeout_s: float, query: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+        """Yield the JSON lines of an answer as they arrive. Silence for `timeout_s` is a failure."""
+        with self._translating():
+            response = self._open("GET", path, timeout_s, query, None)
+            self._streams.add(response)
+            try:
+                rest = b""
+                while chunk := response.read1(2**16):
+                    *lines, rest = (rest + chunk).split(b"\n")
+                    yield from map(_decode, filter(bytes.strip, lines))
+                if rest.strip():
+                    yield _decode(rest)
+            finally:
+                self._streams.discard(response)
+                response.close()  # This keeps the connection only if the answer was read to its end.
+                response.release_conn()
+
+    def close(self) -> None:
+        """End all streams and close the idle connections."""
+        for response in list(self._streams):
+            with suppress(OSError, ValueError, RuntimeError):  # it has just ended
+                response.shutdown()
+        for key in self._pool.pools.keys():  # noqa: SIM118 (the container forbids iteration)
+            self._pool.pools[key].close()
+        self._pool.clear()
+
+    def error_for(self, status: int, answer: Body, retry_after: str = "") -> StoreError:
+        """Return the error for an HTTP status and the Status object that came with it."""
+        message = self._without_credentials(str(answer.get("message") or "no details"))[:_MAX_MESSAGE_CHARS]
+        text = f"{self.server} answered {status}: {message}"
+        if status == 401:
+            return Unauthenticated(f"{self.server} rejected the credentials (401). Log in again or renew the token.")
+        if status == 410 or message.startswith(("Too large resource version", "Timeout: Too large resource version")):
+            return VersionExpired(text)
+        if status in (408, 429) or status >= 500:
+            error = StoreUnavailable(text)
+            error.retry_after_s = min(int(retry_after), _MAX_RETRY_AFTER_S) if retry_after.isdecimal() else 0
+            return error
+        return {403: AccessDenied, 404: UnknownKind, 409: VersionConflict}.get(status, StoreError)(text)
+
+    def _load(self) -> None:
+        configuration = load_configuration(self._kubeconfig, self._context)
+        from kubernetes.client.rest import RESTClientObject
+
+        if configuration.host != getattr(self, "server", configuration.host):
+            return  # The file's current context has changed. Never follow it to another cluster.
+        configuration.connection_pool_maxsize = _POOL_SIZE
+        self._configuration, self._pool = configuration, RESTClientObject(configuration).pool_manager
+        self._loaded_s = monotonic()
+
+    def _reload(self) -> bool:
+        """Read the credentials again, in case they were rotated. Return False if that was done just now."""
+        with self._lock:
+            if monotonic() - self._loaded_s < _RELOAD_INTERVAL_S:
+                return False
+            self._loaded_s = monotonic()
+            with suppress(InputError):
+                self._load()
+            return True
+
+    def _open(self, method: str, path: str, timeout_s: float, query: Mapping[str, Any] | None, body: Any) -> Any:
+        from urllib3 import Timeout
+
+        content_type = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Accept": "application/json", "Content-Type": content_type, "User-Agent": "k8slab"}
+        if authorization := self._authorization():
+            headers["Authorization"] = authorization
+        response = self._pool.urlopen(
+            method,
+            f"{self.server}{path}?{urlencode(query)}" if query else self.server + path,
+            body=None if body is None else json.dumps(body).encode(),
+            headers=headers,
+            timeout=Timeout(connect=min(timeout_s, _CONNECT_TIMEOUT_S), read=timeout_s),
+            retries=False,
+            redirect=False,
+            preload_content=False,
+        )
+        if response.status < 300:
+            return response
+        answer = {}
+        with suppress(StoreUnavailable):  # A proxy answers with HTML or plain text.
+            answer = _decode(response.data)
+        response.release_conn()
+        if response.status == 401 and self._reload():
+            return self._open(method, path, timeout_s, query, body)
+        raise self.error_for(response.status, answer, response.headers.get("Retry-After", ""))
+
+    def _authorization(self) -> str:
+        with self._lock:  # A refresh runs the credential plugin.
+            try:
+                settings = self._configuration.auth_settings()
+            except Exception:
+                raise Unauthenticated(f"cannot renew the credentials for {self.server}. Log in again.") from None
+        return next((str(setting["value"]).strip() for setting in settings.values()), "")
+
+    def _without_credentials(self, text: str) -> str:
+        for value in self._configuration.api_key.values():
+            text = text.replace(value.split()[-1], "<credentials>")
+        return text
+
+    @contextmanager
+    def _translating(self) -> Iterator[None]:
+        from urllib3.exceptions import HTTPError
+
+        try:
+            yield
+        except (HTTPError, HTTPException, OSError) as error:
+            raise self._transport_error(error) from None
+        except ValueError:  # Its message would quote the header.
+            raise Unauthenticated("the token has invalid characters. Check the kubeconfig.") from None
+
+    def _transport_error(self, error: Exception) -> StoreError:
+        from urllib3.exceptions import ReadTimeoutError
+
+        cause = error.__cause__ or next((item for item in error.args if isinstance(item, Exception)), error)
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return Unauthenticated(
+                f"cannot verify the TLS certificate of {self.server}: {str(cause.verify_message).rstrip('.')}. "
+                "Check certificate-authority in the kubeconfig."
+            )
+        if isinstance(error, ReadTimeoutError) or isinstance(cause, TimeoutError):
+            return StoreUnavailable(f"{self.server} did not answer in time")
+        reason = getattr(cause, "strerror", None) or "the connection was lost"
+        return StoreUnavailable(f"cannot reach {self.server}: {reason}")
+
+
+def _decode(content: bytes) -> dict[str, Any]:
+    with suppress(ValueError, RecursionError):
+        if isinstance(answer := json.loads(content), dict):
+            return answer
+    raise StoreUnavailable("the server's answer is incomplete or not JSON. Check the server address in the kubeconfig.")
