@@ -167,6 +167,7 @@ class ConsensusManager:
             raise InputError("send and transport are mutually exclusive: pass one of them, not both")
         check_integer(snapshot_every, "snapshot_every", 1)
         self._snapshot_every = snapshot_every
+        self._failed_snapshot_index = 0
         self._alone_with_log = apply is None
         # Disable the no-op entry, so that the log contains only the caller's entries.
         default_config = RaftConfig(
@@ -335,10 +336,18 @@ class ConsensusManager:
     def _compact(self, take: Callable[[], Any]) -> bool:
         log = self._raft.log
         snapshot_index = log.snapshot.index if log.snapshot is not None else 0
-        if log.applied - snapshot_index < self._snapshot_every or self._node.stopped or self._node.working:
+        since_attempt = log.applied - max(snapshot_index, self._failed_snapshot_index)
+        if since_attempt < self._snapshot_every or self._node.stopped or self._node.working:
             return False
         data = take()
         if data is None:
+            return False
+        try:
+            # Discard entries only for a snapshot that can be read back.
+            data = data if self._copy is deepcopy else self._copy(data)
+        except InputError as error:
+            self._failed_snapshot_index = log.applied
+            _LOG.error("member %r cannot take a snapshot, so its log keeps growing: %s", self.member_id, error)
             return False
         self._node.compact(data, keep=self._snapshot_every // 2)
         return True

@@ -9,7 +9,9 @@ from typing import Final, NamedTuple
 from k8slab.errors import InputError
 
 LOOPBACK: Final = "127.0.0.1"
-_ADDRESS: Final = re.compile(r"(?:tcp://)?(?:(?:\[(?P<ipv6>[0-9A-Fa-f:.]+)\]|(?P<host>[\w.-]+))?:)?(?P<port>[0-9]{1,5})")
+_ADDRESS: Final = re.compile(
+    r"(?:tcp://)?(?:(?:\[(?P<ipv6>[0-9A-Fa-f:.]+)\]|(?P<host>[\w.-]+))?:)?(?P<port>[0-9]{1,5})"
+)
 
 
 class Address(NamedTuple):

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 from array import array
 from base64 import b64decode, b64encode
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import MISSING, fields, is_dataclass
 from datetime import datetime, timedelta
@@ -150,6 +150,8 @@ class _Encoder:
             return None
         if kind in (tuple, frozenset):
             return [kind.__name__, *self._trees(value)]
+        if kind is range:
+            return ["range", value.start, value.stop, value.step]
         if kind is datetime:
             return ["datetime", value.isoformat()]
         if kind is timedelta:
@@ -167,8 +169,8 @@ class _Encoder:
         return None
 
     def _mutable(self, value: Any, kind: type) -> Tree:
-        if kind is dict:
-            return ["dict", *self._trees([part for item in value.items() for part in item])]
+        if kind in (dict, Counter):
+            return [kind.__name__.lower(), *self._trees([part for item in value.items() for part in item])]
         if kind in (list, set):
             return [kind.__name__, *self._trees(value)]
         if kind is deque:
@@ -220,6 +222,9 @@ class _Decoder:
     def _read_frozenset(self, *items: Tree) -> Any:
         return frozenset(self._values(items))
 
+    def _read_range(self, start: int, stop: int, step: int) -> Any:
+        return range(start, stop, step)
+
     def _read_datetime(self, text: str) -> Any:
         return datetime.fromisoformat(text)
 
@@ -248,9 +253,14 @@ class _Decoder:
         return kind(**self._fields(trees))
 
     def _read_dict(self, *items: Tree) -> Any:
-        result: dict[Any, Any] = self._numbered({})
+        return self._fill(self._numbered({}), items)
+
+    def _read_counter(self, *items: Tree) -> Any:
+        return self._fill(self._numbered(Counter()), items)
+
+    def _fill(self, result: dict[Any, Any], items: Iterable[Tree]) -> dict[Any, Any]:
         parts = self._values(items)
-        result.update(zip(parts[::2], parts[1::2], strict=True))
+        dict.update(result, zip(parts[::2], parts[1::2], strict=True))
         return result
 
     def _read_list(self, *items: Tree) -> Any:

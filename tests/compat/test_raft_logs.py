@@ -1,0 +1,34 @@
+"""Raft logs in every released format still open. `tests.support.raft_logs` recorded them."""
+
+import json
+import shutil
+
+import pytest
+
+from k8slab.errors import InputError, StateConflict
+from k8slab.infrastructure.raft.sqlite_log_store import FORMAT_VERSION
+from tests.support.orchestrators import pod
+from tests.support.paths import ROOT
+from tests.support.raft_logs import summary, trio_in
+
+
+@pytest.mark.parametrize("version", range(1, FORMAT_VERSION + 1))
+def test_cluster_resumes_from_stored_logs(tmp_path, version):
+    shutil.copytree(ROOT / "tests" / "compat" / "raft_logs" / f"format-{version}", tmp_path, dirs_exist_ok=True)
+    expected = json.loads((tmp_path / "expected.json").read_text())
+    (draining,) = [name for name, state, *_ in expected["nodes"] if state == "cordoned"]
+    with trio_in(tmp_path, snapshot_every=10_000) as trio:
+        trio.clock.advance(30)
+        trio.run(0.5)
+        for member in trio.members.values():
+            assert summary(member) == expected
+        trio.run(120)
+        leader = trio.leader()
+        assert leader.get_node_status(draining).pods == []
+        assert leader.autoscaler_conditions("web")
+        assert leader.schedule_pod(pod("new"))
+        with pytest.raises(InputError, match="two disruption budgets are named 'budget'"):
+            leader.protect("budget", "web", min_available=1)
+        with pytest.raises(StateConflict, match="has already been called"):
+            leader.heal_as_kubernetes()
+        leader.pods.state.check()
