@@ -10,11 +10,13 @@ from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
 from k8slab.infrastructure.local_network import LocalNetwork
 
 if TYPE_CHECKING:
+    from k8slab.infrastructure.prometheus.source import PrometheusSource
     from k8slab.infrastructure.raft.sqlite_log_store import SqliteLogStore
     from k8slab.infrastructure.raft.zmq_network import ZmqNetwork
 
 # These adapters are loaded on first use.
 _EXPORTS = {
+    "k8slab.infrastructure.prometheus.source": ["PrometheusSource"],
     "k8slab.infrastructure.raft.sqlite_log_store": ["SqliteLogStore"],
     "k8slab.infrastructure.raft.zmq_network": ["ZmqNetwork"],
 }
@@ -23,6 +25,7 @@ __all__ = [
     "InMemoryNodeRepository",
     "InMemoryPodRepository",
     "LocalNetwork",
+    "PrometheusSource",
     "ReportedHealth",
     "SqliteLogStore",
     "VirtualClock",

@@ -5,7 +5,7 @@ A `k8slab.Simulation` is configured with these classes:
 - Workloads: PodStream, Deployment, StatefulSet, Job, DaemonSet
 - Arrival processes: Poisson, Diurnal, Bursts, Replay
 - Durations: Exponential, Weibull, LogNormal, Uniform, Fixed, Empirical
-- Resource usage: Usage, Load
+- Resource usage: Usage, Load, RecordedLoad
 - Pod autoscaling: HorizontalAutoscaler, ThresholdAutoscaler, VerticalAutoscaler
 - Node autoscaling: ClusterAutoscaler, Karpenter (with NodePool and NodeBudget)
 - Node types: InstanceType, InstanceCatalogue, NodeGroup, and cluster_of for the initial cluster
@@ -75,6 +75,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.workloads.arrivals import Diurnal as Diurnal
     from k8slab.simulation.workloads.arrivals import Poisson as Poisson
     from k8slab.simulation.workloads.arrivals import Replay as Replay
+    from k8slab.simulation.workloads.recorded_load import RecordedLoad as RecordedLoad
     from k8slab.simulation.workloads.specs import DaemonSet as DaemonSet
     from k8slab.simulation.workloads.specs import Deployment as Deployment
     from k8slab.simulation.workloads.specs import Job as Job
@@ -123,6 +124,7 @@ _EXPORTS = {
     "k8slab.simulation.raft.store": ["Store"],
     "k8slab.simulation.workloads.arrivals": ["Bursts", "Diurnal", "Poisson", "Replay"],
     "k8slab.simulation.workloads.specs": ["DaemonSet", "Deployment", "Job", "PodStream", "StatefulSet"],
+    "k8slab.simulation.workloads.recorded_load": ["RecordedLoad"],
     "k8slab.simulation.workloads.usage": ["Load", "Usage"],
 }
 

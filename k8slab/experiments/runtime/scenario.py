@@ -31,6 +31,7 @@ from k8slab.simulation.distributions import DISTRIBUTIONS
 from k8slab.simulation.pod_autoscaling.hpa_manifest import autoscaler_arguments
 from k8slab.simulation.raft.store import Store
 from k8slab.simulation.workloads.arrivals import ARRIVALS, Replay
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, PodStream, StatefulSet, initial_pods
 from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.units import amount, duration_ns
@@ -294,7 +295,7 @@ class _Reader:
         rest = {key: value for key, value in table.items() if key != "count"}
         converters: dict[str, Any] = {"usage": partial(self.build, Usage)}
         if kind is Deployment:
-            converters["load"] = partial(self.build, Load)
+            converters["load"] = self.load
         if kind is Job:
             converters["durations"] = self.distribution
         workload = self.build(kind, rest, where, extra=("count",), **converters)
@@ -398,6 +399,16 @@ class _Reader:
             for key, raw in table.items()
         }
         return self.checked(where, kind, **arguments)
+
+    def load(self, value: Any, where: str) -> Any:
+        """Read the load of a Deployment: a cosine, or the saved range query in `file`."""
+        table = self.table(value, where)
+        if "file" not in table:
+            return self.build(Load, table, where, extra=("file",))
+        self.check_keys(table, ("file", "cpu_per_unit", "gaps"), where)
+        (path,) = self.paths([table["file"]], where)
+        options = {key: raw for key, raw in table.items() if key != "file"}
+        return self.checked(where, RecordedLoad.from_json, path, **options)
 
     def paths(self, names: Any, where: str) -> list[Path]:
         """Return the paths of a `file` key, which holds one name or a list of names."""

@@ -25,8 +25,8 @@ from k8slab.domain.raft import Entry, Envelope, Message, Snapshot
 from k8slab.domain.raft.errors import MemberStopped
 from k8slab.domain.raft.messages import Kind
 from k8slab.errors import InputError
+from k8slab.infrastructure.addresses import Address
 from k8slab.infrastructure.raft import codec
-from k8slab.infrastructure.raft.addresses import Address
 
 _LOG: Final = logging.getLogger("k8slab")
 Socket = zmq.Socket[bytes]

@@ -10,8 +10,8 @@ from k8slab.domain.raft import ConnectionPort, Envelope
 from k8slab.domain.raft.errors import PeerUnreachable
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.extras import require
+from k8slab.infrastructure.addresses import Address, is_loopback, parse_address
 from k8slab.infrastructure.raft import codec
-from k8slab.infrastructure.raft.addresses import Address, parse_address
 from k8slab.validation import check_number
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ class ZmqNetwork:
         self._addresses = _parse_addresses(addresses)
         self._listen = None if listen is None else parse_address(listen, "listen")
         for address in (*self._addresses.values(), self._listen):
-            if secret is None and address is not None and not address.is_loopback:
+            if secret is None and address is not None and not is_loopback(address.host):
                 raise InputError(f"{address} is not a loopback address, so the network needs secret=. {_NEW_SECRET}")
         self._key = None if secret is None else _derive_key(secret)
         require("zmq", "raft", "ZmqNetwork")

@@ -80,7 +80,10 @@ def sync_sampled(now_ns, rows, owners, rules, metrics, pods, sources, counts, me
     rules, metrics, pods, sources = HpaRules(*rules), HpaMetrics(*metrics), HpaPods(*pods), UsageSources(*sources)
     counts, memory, verdict = HpaCounts(*counts), HpaHistory(*memory), HpaVerdict(*verdict)
     at_ns = now_ns - now_ns % sources.interval_ns
-    share_loads(sources.curve, sources.load_of, rows, owners, pods.ready_ns, at_ns, sources.pod_load)
+    share_loads(
+        sources.curve, sources.spans, sources.samples, sources.load_of, rows, owners, pods.ready_ns, at_ns,
+        sources.pod_load,
+    )  # fmt: skip
     reuse_counts(now_ns, metrics, sources, counts)
     count = 0
     for i in range(rows.shape[0]):

@@ -101,7 +101,7 @@ class UsageSources(NamedTuple):
     owner     : int64[H]  workload of each autoscaler
     resource  : int64[C]  resources to read, as columns of Pods.request
     cpu       : int       index of CPU in `resource`, -1 if absent
-    curve, load_of : see `share_loads`
+    curve, spans, samples, load_of : see `share_loads`
     pod_load  : int64[owners]     output: load per ready pod of each workload
     declared  : int64[owners, R]  requests in each workload's pod template
     share     : int64[S, R]       usage in millionths of the declared request, or of the pod's own request
@@ -115,6 +115,8 @@ class UsageSources(NamedTuple):
     resource: Ints
     cpu: int
     curve: Floats
+    spans: Ints
+    samples: Ints
     load_of: Ints
     pod_load: Ints
     declared: Ints

@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from k8slab.kernels._numba.jit import no_refcount_kernel
+from k8slab.kernels.arrays import Ints
 
 PPM = 1_000_000
 
@@ -50,10 +51,24 @@ def pod_usage(rows, resource, request, declared, share, owner, pod_load, runs_ns
 
 
 @no_refcount_kernel
-def share_loads(curve, load_of, rows, owners, ready_ns, now_ns, pod_load):
+def _latest_sample(samples: Ints, start: int, stop: int, now_ns: int) -> np.int64:
+    """Return the value of the last sample in [start, stop) that is not after `now_ns`, by bisection."""
+    while stop - start > 1:
+        middle = (start + stop) // 2
+        if samples[0, middle] <= now_ns:
+            start = middle
+        else:
+            stop = middle
+    return np.int64(samples[1, start])
+
+
+@no_refcount_kernel
+def share_loads(curve, spans, samples, load_of, rows, owners, ready_ns, now_ns, pod_load):
     """Divide each workload's current load equally among its ready pods.
 
     curve    : float64[4, L]  mean in mCPU, relative amplitude, peak time in ns and period in ns of each load
+    spans    : int64[2, L]    start and stop of each load's samples; a load without samples follows its curve
+    samples  : int64[2, S]    time in ns, ascending from 0 within a load, and the demand from then on in mCPU
     load_of  : int64[owners]  load of each workload, -1 for none
     rows, owners : int64[n], int32[n]  pods that belong to workloads
     ready_ns : int64[P]
@@ -67,9 +82,14 @@ def share_loads(curve, load_of, rows, owners, ready_ns, now_ns, pod_load):
             pod_load[owner] += 1
     for owner in range(pod_load.shape[0]):
         if pod_load[owner] >= 0:
-            mean, swing, peak, period = curve[:, load_of[owner]]
-            angle = 2 * np.pi * ((now_ns - peak) % period) / period
-            pod_load[owner] = np.int64(np.rint(mean * (1 + swing * np.cos(angle)))) // max(pod_load[owner], 1)
+            start, stop = spans[0, load_of[owner]], spans[1, load_of[owner]]
+            if start < stop:
+                demand = _latest_sample(samples, start, stop, now_ns)
+            else:
+                mean, swing, peak, period = curve[:, load_of[owner]]
+                angle = 2 * np.pi * ((now_ns - peak) % period) / period
+                demand = np.int64(np.rint(mean * (1 + swing * np.cos(angle))))
+            pod_load[owner] = demand // max(pod_load[owner], 1)
 
 
 @no_refcount_kernel

@@ -136,7 +136,7 @@ class SimulatedMetrics:
         return (round(value * _MILLI),)
 
     def steady_until_ns(self, now_ns: int) -> int:
-        swings = any(load.swing for load in self._usage.loads_by_owner.values())
+        swings = any(load.varies for load in self._usage.loads_by_owner.values())
         varies = any(not (isinstance(source, Series) and not source.swing) for source in self._sources.values())
         # A failed node stops reporting metrics without any journal entry.
         return now_ns if swings or varies or self._has_node_faults() else NEVER

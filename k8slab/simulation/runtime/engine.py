@@ -39,6 +39,7 @@ from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.existing_pods import add_existing_pods, assign_owners
 from k8slab.simulation.workloads.imported import Imported, ImportedStatefulSet
 from k8slab.simulation.workloads.kubelets import Kubelets
+from k8slab.simulation.workloads.recorded_load import RecordedLoad, warn_if_too_short
 from k8slab.simulation.workloads.specs import (
     DaemonSet,
     Deployment,
@@ -83,6 +84,8 @@ def new_world(
             bare.add(part, kubelets, usage)
         else:
             initializer.add(workloads.add(_spec(part, state.schema)), part)
+        if isinstance(part, Deployment) and isinstance(part.load, RecordedLoad):
+            warn_if_too_short(part.load, part.name, until_ns)
     assign_owners(state, workloads, parts, initializer)
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force, arrivals = policy.may_overfill, bare.arrivals()

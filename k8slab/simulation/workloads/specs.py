@@ -18,6 +18,7 @@ from k8slab.limits import REPLICAS
 from k8slab.policies.routing import DEFAULT_NAME, count_schedulers
 from k8slab.simulation.distributions import Distribution, Duration, as_distribution
 from k8slab.simulation.workloads.arrivals import ArrivalProcess
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.units import Quantity, amount, duration_ns
 from k8slab.validation import check_integer
@@ -160,8 +161,9 @@ class Deployment(_Template):
         schedulerName.
     replicas : int, default 1
         The initial number of pods. An autoscaler may change it.
-    load : Load, optional
-        CPU demand that the ready pods share equally. It replaces the CPU fraction in `usage`.
+    load : Load, RecordedLoad or pandas.Series, optional
+        CPU demand that the ready pods share equally. It replaces the CPU fraction in `usage`. A Series is in cores, and
+        becomes a `RecordedLoad`.
 
     Raises
     ------
@@ -170,10 +172,15 @@ class Deployment(_Template):
     """
 
     replicas: int = 1
-    load: Load | None = None
+    load: Load | RecordedLoad | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        if not isinstance(self.load, Load | RecordedLoad | None):
+            try:
+                object.__setattr__(self, "load", RecordedLoad(self.load))
+            except InputError as error:
+                raise InputError(f"{self}: {error}") from None
         check_integer(self.replicas, f"{self}: replicas", 0)
         REPLICAS.check(self.replicas, str(self))
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from numbers import Real
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -17,6 +17,7 @@ from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.kernels.pod_autoscaling.horizontal_columns import UsageSources
 from k8slab.simulation.distributions import Duration
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.state.tables import Rows2D
 from k8slab.units import Quantity, cpu_milli, duration_ns
 
@@ -103,6 +104,11 @@ class Load:
         if not 0 <= self.swing <= 1:
             raise InputError(f"load: swing={self.swing!r}; expected a number from 0 to 1")
 
+    @property
+    def varies(self) -> bool:
+        """Whether the demand changes over time."""
+        return bool(self.swing)
+
     def at(self, at_ns: Ints) -> Ints:
         """Return the total demand at the given times.
 
@@ -134,9 +140,15 @@ class PodUsage:
         self._share = Rows2D(len(state.schema))
         self._declared = Rows2D(len(state.schema))
         self._cpu = state.schema.index(CPU)
-        self.loads_by_owner: dict[int, Load] = {}
+        self.loads_by_owner: dict[int, Load | RecordedLoad] = {}
         self._curve = np.zeros((4, 0))
+        self._spans = self._samples = np.zeros((2, 0), dtype=np.int64)
         self._load_of = np.full(0, -1, dtype=np.int64)
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        # Older pickles have no recorded loads.
+        spans = np.zeros((2, attributes["_curve"].shape[1]), dtype=np.int64)
+        vars(self).update({"_spans": spans, "_samples": np.zeros((2, 0), dtype=np.int64), **attributes})
 
     def set_share(self, pod_rows: Ints, usage: Usage, rng: np.random.Generator) -> None:
         """Draw the usage fractions of pods. Pods without a fraction use their full request."""
@@ -153,11 +165,16 @@ class PodUsage:
             self._declared.extend(np.zeros((missing, len(request)), dtype=np.int64))
         self._declared.view[owner] = request
 
-    def set_load(self, owner: int, load: Load) -> None:
+    def set_load(self, owner: int, load: Load | RecordedLoad) -> None:
         """Set the load that a Deployment's pods share."""
         self.loads_by_owner[owner] = load
-        row = (cpu_milli(load.cpu), load.swing, duration_ns(load.peak), duration_ns(load.period))
-        self._curve = np.concatenate([self._curve, np.array([row]).T], axis=1)
+        curve, first_sample = np.zeros(4), self._samples.shape[1]
+        if isinstance(load, RecordedLoad):
+            self._samples = np.concatenate([self._samples, np.stack([load.times_ns, load.cpu_milli])], axis=1)
+        else:
+            curve[:] = cpu_milli(load.cpu), load.swing, duration_ns(load.peak), duration_ns(load.period)
+        self._curve = np.concatenate([self._curve, curve[:, None]], axis=1)
+        self._spans = np.concatenate([self._spans, [[first_sample], [self._samples.shape[1]]]], axis=1)
         if owner >= len(self._load_of):
             self._load_of = np.concatenate([self._load_of, np.full(owner + 1 - len(self._load_of), -1)])
         self._load_of[owner] = self._curve.shape[1] - 1
@@ -223,7 +240,7 @@ class PodUsage:
         state = self._state
         cpu = list(resources).index(self._cpu) if self._cpu in resources else -1
         return UsageSources(
-            owners, np.array(resources, dtype=np.int64), cpu, self._curve, self._load_of,
+            owners, np.array(resources, dtype=np.int64), cpu, self._curve, self._spans, self._samples, self._load_of,
             np.empty(len(self._load_of), dtype=np.int64), self._declared.view, self._share.view, state.pod_node,
             state.pod_runs_ns, down, interval_ns,
         )  # fmt: skip
@@ -235,5 +252,6 @@ class PodUsage:
         pod_load = np.empty(len(self._load_of), dtype=np.int64)
         if len(pod_load):
             rows, owners = self._scale.members()
-            share_loads(self._curve, self._load_of, rows, owners, self._state.pod_ready_ns, now_ns, pod_load)
+            loads = self._curve, self._spans, self._samples, self._load_of
+            share_loads(*loads, rows, owners, self._state.pod_ready_ns, now_ns, pod_load)
         return pod_load

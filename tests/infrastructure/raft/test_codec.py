@@ -40,7 +40,8 @@ def test_values_keep_their_contents_and_types(value):
 @pytest.mark.parametrize(
     "value",
     [
-        {1, 2}, range(1, 3), Counter("aab"), frozenset({"a"}), deque([1], maxlen=3), array("q", [1, 2]), Fraction(1, 3), timedelta(-1, 2, 3),
+        {1, 2}, range(1, 3), Counter("aab"), frozenset({"a"}), deque([1], maxlen=3),
+        array("q", [1, 2]), Fraction(1, 3), timedelta(-1, 2, 3),
         np.int32(4), np.float64(0.5), np.True_, np.str_("a"), np.arange(6).reshape(2, 3).T, np.zeros((0, 3), np.int8),
         np.array(["ab", "c"]), np.array([None, (1, 2)], dtype=object), ["ref", 0], "\udc80",
         pod("web", labels={"a": "b"}, created_at=datetime(2020, 1, 1, tzinfo=UTC)),

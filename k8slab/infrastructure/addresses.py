@@ -1,4 +1,4 @@
-"""TCP addresses of members. A port without a host means loopback."""
+"""TCP addresses. A port without a host means loopback."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ class Address(NamedTuple):
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
-    @property
-    def is_loopback(self) -> bool:
-        """Whether only this machine can reach the address. Names are not resolved, so they do not count."""
-        try:
-            return ipaddress.ip_address(self.host).is_loopback
-        except ValueError:
-            return False
+
+def is_loopback(host: str) -> bool:
+    """Return whether only this machine can reach a host. Names are not resolved, so only "localhost" counts."""
+    try:
+        return host == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
 
 
 def parse_address(value: object, where: str) -> Address:

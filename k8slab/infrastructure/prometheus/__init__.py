@@ -1,0 +1,1 @@
+"""Prometheus in both directions: an exporter of metrics, and a reader of range queries."""

@@ -1,0 +1,88 @@
+"""Read the JSON of Prometheus range queries into a pandas Series."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.errors import InputError
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_SERIES_SHOWN: Final = 3
+_EXPECTED: Final = "expected the JSON of /api/v1/query_range"
+# Later times do not fit in int64 nanoseconds.
+_MAX_TIME_S: Final = 9e9
+
+
+def series_of(responses: Iterable[Any], origin: str) -> pd.Series[float]:
+    """Join the responses for parts of a time range. They must hold one time series.
+
+    A response is the server's whole answer, or the list of series that ``promtool query range -o json`` prints.
+
+    >>> series_of([[{"metric": {}, "values": [[60, "1.5"], [120, "NaN"]]}]], "x").tolist()
+    [1.5, nan]
+    """
+    import pandas as pd
+
+    samples_by_labels: dict[str, list[Any]] = {}
+    for response in responses:
+        for series in _result_of(response, origin):
+            labels = json.dumps(series.get("metric", {}), sort_keys=True)
+            samples_by_labels.setdefault(labels, []).extend(_samples_of(series, origin))
+    if len(samples_by_labels) > 1:
+        shown = ", ".join(list(samples_by_labels)[:_SERIES_SHOWN])
+        raise InputError(
+            f"{origin}: the result has {len(samples_by_labels):,} series, such as {shown}; expected one. "
+            "Wrap the query in sum(...), or select one series by its labels."
+        )
+    samples = next(iter(samples_by_labels.values()), [])
+    if not samples:
+        raise InputError(f"{origin}: the result is empty. Check the metric name, its labels and the time range.")
+    times_s, values = np.array([_parse_sample(sample, origin) for sample in samples]).T
+    # Prometheus stores whole milliseconds.
+    index = pd.to_datetime(np.rint(times_s * 1000).astype(np.int64), unit="ms", utc=True).as_unit("ns")
+    return pd.Series(values, index=index)
+
+
+def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
+    if isinstance(response, Mapping):
+        if response.get("status", "success") != "success":
+            raise InputError(f"{origin}: the query failed: {response.get('error', 'no reason is given')}")
+        warnings = response.get("warnings")
+        if isinstance(warnings, list):
+            emit_warnings(Notice("prometheus-warning", f"{origin}: Prometheus warns: {text}") for text in warnings)
+        data = response.get("data", response)
+        kind = data.get("resultType") if isinstance(data, Mapping) else None
+        if kind in ("vector", "scalar", "string"):
+            raise InputError(f"{origin}: this is the result of an instant query; {_EXPECTED}")
+        response = data.get("result") if kind == "matrix" else None
+    if not isinstance(response, list) or not all(isinstance(series, Mapping) for series in response):
+        raise InputError(f"{origin}: this is not the result of a range query; {_EXPECTED}")
+    return response
+
+
+def _samples_of(series: Mapping[str, Any], origin: str) -> list[Any]:
+    if series.get("histograms"):
+        raise InputError(
+            f"{origin}: the result has histograms; expected numbers. Use histogram_count or histogram_sum."
+        )
+    samples = series.get("values")
+    if not isinstance(samples, list):
+        raise InputError(f'{origin}: a series has no list of "values"; {_EXPECTED}')
+    return samples
+
+
+def _parse_sample(sample: Any, origin: str) -> tuple[float, float]:
+    try:
+        time_s, value = sample if isinstance(sample, list) else ()
+        if abs(float(time_s)) < _MAX_TIME_S:
+            return float(time_s), np.nan if value is None else float(value)
+    except (TypeError, ValueError, OverflowError):
+        pass
+    raise InputError(f'{origin}: invalid sample {str(sample)[:60]}; expected [UNIX_SECONDS, "VALUE"]')

@@ -1,0 +1,213 @@
+"""Range queries over the HTTP API of Prometheus."""
+
+from __future__ import annotations
+
+import json
+import os
+import ssl
+import urllib.error
+import urllib.request
+from base64 import b64encode
+from contextlib import suppress
+from datetime import date
+from http.client import HTTPException
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import SplitResult, unquote, urlencode, urlsplit
+
+import numpy as np
+
+from k8slab.domain.object_store import AccessDenied, StoreUnavailable
+from k8slab.errors import InputError, QuantityError
+from k8slab.infrastructure.addresses import is_loopback
+from k8slab.infrastructure.clocks import WallClock
+from k8slab.infrastructure.prometheus.responses import series_of
+from k8slab.units import duration_ns
+from k8slab.validation import check_positive, is_number
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+Time = date | str | float
+
+# Prometheus rejects a range query with more steps than this.
+POINTS_PER_REQUEST: Final = 11_000
+MAX_POINTS: Final = 5_000_000
+_NS_PER_MS: Final = 1_000_000
+
+
+class PrometheusSource:
+    """Reads time series from a Prometheus server, or from another server with the same HTTP API.
+
+    Parameters
+    ----------
+    url : str
+        The base URL, such as "http://localhost:9090". It may contain ``user:password@`` for basic authentication.
+    token : str, optional
+        A bearer token.
+    ca_file : str or Path, optional
+        The certificates to trust for HTTPS. The default is those of the system.
+    timeout_s : float, default 30.0
+        How long to wait for the server to connect or to send data, in seconds.
+
+    Attributes
+    ----------
+    url : str
+        The base URL, without credentials.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid.
+
+    Examples
+    --------
+    >>> PrometheusSource("http://reader:secret@localhost:9090/")
+    PrometheusSource('http://localhost:9090')
+    """
+
+    def __init__(
+        self,
+        url: str,
+        *,
+        token: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
+        timeout_s: float = 30.0,
+    ) -> None:
+        check_positive(timeout_s, "timeout_s")
+        parts = _split_url(url)
+        self.url = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path.rstrip('/')}"
+        self._authorization = _authorization(parts, token)
+        self._timeout_s = timeout_s
+        # A proxy cannot reach this machine's loopback interface.
+        proxies = urllib.request.ProxyHandler({} if is_loopback(parts.hostname or "") else None)
+        try:
+            context = None if ca_file is None else ssl.create_default_context(cafile=ca_file)
+        except OSError as error:
+            raise InputError(f"ca_file: cannot read certificates from {ca_file}: {error.strerror}") from None
+        self._opener = urllib.request.build_opener(proxies, urllib.request.HTTPSHandler(context=context))
+
+    def __repr__(self) -> str:
+        return f"PrometheusSource({self.url!r})"
+
+    def query_range(
+        self, query: str, start: Time, end: Time | None = None, step: str | float = "1m"
+    ) -> pd.Series[float]:
+        """Evaluate a query over a time range. A range of more than 11,000 points takes several requests.
+
+        Parameters
+        ----------
+        query : str
+            A PromQL expression that gives one series, such as ``sum(rate(http_requests_total[5m]))``.
+        start : datetime, str or float
+            The first time: a datetime, ISO 8601 text or Unix seconds, or a duration before `end`, such as "7d". A time
+            without a zone is in UTC.
+        end : datetime, str or float, optional
+            The last time. The default is the current time.
+        step : str or float, default "1m"
+            The time between points, as a duration or in seconds.
+
+        Returns
+        -------
+        pandas.Series
+            One value per step, indexed by UTC time. It is NaN where Prometheus has no data.
+
+        Raises
+        ------
+        InputError
+            If the query or range is invalid, or if the result is empty or has several series.
+        StoreUnavailable
+            If the server cannot be reached, fails or does not answer in time.
+        AccessDenied
+            If the server rejects the credentials.
+        """
+        import pandas as pd
+
+        step_ms = duration_ns(step, "step", least_ns=_NS_PER_MS) // _NS_PER_MS
+        times_ms = _evaluation_times(start, end, step_ms)
+        parts = (times_ms[first : first + POINTS_PER_REQUEST] for first in range(0, len(times_ms), POINTS_PER_REQUEST))
+        responses = (self._request(query, part[0], part[-1], step_ms) for part in parts)
+        series = series_of(responses, f"query {query!r} on {self.url}")
+        index = pd.to_datetime(np.array(times_ms), unit="ms", utc=True).as_unit("ns")
+        # Caching proxies move the times to multiples of the step.
+        unique = series[~series.index.duplicated()].sort_index()
+        return unique.reindex(index, method="ffill", tolerance=pd.Timedelta(milliseconds=step_ms - 1)).rename(query)
+
+    def _request(self, query: str, start_ms: int, end_ms: int, step_ms: int) -> Any:
+        times = {"start": f"{start_ms / 1000:.3f}", "end": f"{end_ms / 1000:.3f}", "step": f"{step_ms}ms"}
+        request = urllib.request.Request(f"{self.url}/api/v1/query_range?{urlencode({'query': query, **times})}")
+        if self._authorization:
+            request.add_unredirected_header("Authorization", self._authorization)
+        try:
+            with self._opener.open(request, timeout=self._timeout_s) as response:
+                return json.load(response)
+        except urllib.error.HTTPError as error:
+            with error:
+                raise self._explain(error, query) from None
+        except (OSError, HTTPException) as error:
+            cause = getattr(error, "reason", error)
+            problem = f"no answer within {self._timeout_s:g} s" if isinstance(cause, TimeoutError) else cause
+            raise StoreUnavailable(f"cannot reach Prometheus at {self.url}: {problem}. Check the URL.") from None
+        except (ValueError, RecursionError):
+            raise InputError(f"{self.url} did not answer with JSON. Check that it is the URL of Prometheus.") from None
+
+    def _explain(self, error: urllib.error.HTTPError, query: str) -> Exception:
+        status = f"HTTP {error.code}"
+        with suppress(OSError, HTTPException, ValueError, KeyError, TypeError):
+            status += f": {json.load(error)['error']}"
+        if error.code in (401, 403):
+            return AccessDenied(f"{self.url} denied access (HTTP {error.code}). Check the password or the token.")
+        if error.code in (400, 422):
+            return InputError(f"{self.url} rejected the query {query!r} with {status}")
+        if error.code == 404:
+            return InputError(f"{self.url} has no /api/v1/query_range. Pass the base URL of Prometheus.")
+        return StoreUnavailable(f"{self.url} failed with {status}")
+
+
+def _split_url(url: str) -> SplitResult:
+    # The message does not quote the URL, because a password cannot be found reliably in a malformed one.
+    with suppress(ValueError, TypeError, AttributeError):
+        parts = urlsplit(url)
+        is_plain = not (parts.query or parts.fragment or "@" in parts.path)
+        if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and is_plain:
+            return parts
+    raise InputError(
+        'the Prometheus URL is invalid; expected one like "http://localhost:9090". '
+        "Percent-encode any special characters in a password."
+    )
+
+
+def _authorization(url: SplitResult, token: str | None) -> str:
+    """Return the value of the Authorization header, or "" for none."""
+    if url.username is not None:
+        if token is not None:
+            raise InputError("pass either a token or a user in the Prometheus URL, not both")
+        return "Basic " + b64encode(f"{unquote(url.username)}:{unquote(url.password or '')}".encode()).decode()
+    if token is None:
+        return ""
+    if not (isinstance(token, str) and token.isascii() and token.strip() and token.strip().isprintable()):
+        raise InputError("token: expected one line of ASCII text")
+    return f"Bearer {token.strip()}"
+
+
+def _evaluation_times(start: Time, end: Time | None, step_ms: int) -> range:
+    end_ms = WallClock().now() // _NS_PER_MS if end is None else _unix_ms(end, "end")
+    start_ms = None
+    if isinstance(start, str) and start[-1:].isalpha():
+        with suppress(QuantityError):
+            start_ms = end_ms - duration_ns(start.removeprefix("-")) // _NS_PER_MS
+    times_ms = range(_unix_ms(start, "start") if start_ms is None else start_ms, end_ms + 1, step_ms)
+    if not times_ms:
+        raise InputError(f"start={start!r} is after the end of the range")
+    if len(times_ms) > MAX_POINTS:
+        raise InputError(f"the range has {len(times_ms):,} points, but the limit is {MAX_POINTS:,}. Use a longer step.")
+    return times_ms
+
+
+def _unix_ms(value: Time, where: str) -> int:
+    import pandas as pd
+
+    with suppress(ValueError, TypeError, OverflowError):
+        parsed = pd.to_datetime(value, utc=True, **({"unit": "s"} if is_number(value) else {"format": "ISO8601"}))
+        if parsed is not pd.NaT:
+            return (int(parsed.value) + _NS_PER_MS // 2) // _NS_PER_MS
+    raise InputError(f'{where}={value!r}; expected a datetime, Unix seconds or text such as "2026-01-05T00:00Z"')

@@ -1,0 +1,300 @@
+"""A Deployment's load from measurements: a pandas Series, or a Prometheus range query."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final, Literal, get_args
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.errors import InputError, UnknownName
+from k8slab.files.documents import parse_documents
+from k8slab.files.text import TextSource, read_text, source_name
+from k8slab.units import Quantity, counted, format_cpu, format_duration, parse_quantity
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+    from k8slab.infrastructure.prometheus.source import PrometheusSource, Time
+
+Gaps = Literal["hold", "interpolate", "zero", "error"]
+
+# Samples that are further apart than this many steps have a gap between them. Scrapes jitter by less.
+_GAP_STEPS: Final = 1.5
+_MAX_POINTS_PER_GAP: Final = 1000
+_MAX_CORES: Final = 1e9
+# As seconds, larger numbers are beyond int64 nanoseconds. They are probably milliseconds.
+_MAX_INDEX_S: Final = 9e9
+
+
+class RecordedLoad:
+    """CPU demand that a Deployment's ready pods share equally, and that replays measurements.
+
+    The first sample is at time 0 of the simulation, and each value holds until the next. The last one holds until the
+    run ends.
+
+    Parameters
+    ----------
+    series : pandas.Series
+        The total demand, indexed by datetimes, timedeltas or seconds.
+    cpu_per_unit : str or float, default 1
+        The CPU that one unit of the series needs. The default means that the series is in cores. For requests per
+        second that take 5 ms of CPU each, pass "5m".
+    gaps : {"hold", "interpolate", "zero", "error"}, optional
+        How to fill NaN, infinite and missing samples. A sample is missing if its neighbors are more than 1.5 times the
+        median step apart. The default is "hold" with a warning.
+
+    Attributes
+    ----------
+    times_ns : ndarray of int64, shape (n,)
+        The time of each sample in the simulation.
+    cpu_milli : ndarray of int64, shape (n,)
+        The demand from that time on, with gaps filled.
+    duration_ns : int
+        The time that the samples cover, including one step after the last.
+
+    Raises
+    ------
+    InputError
+        If the series has no valid sample, a negative value, or two values for one time.
+
+    Examples
+    --------
+    >>> import pandas as pd
+    >>> requests = pd.Series([100, 400, 200], index=pd.date_range("2026-01-05", periods=3, freq="1min"))
+    >>> RecordedLoad(requests, cpu_per_unit="5m").cpu_milli.tolist()
+    [500, 2000, 1000]
+    """
+
+    def __init__(self, series: pd.Series[Any], *, cpu_per_unit: Quantity = 1, gaps: Gaps | None = None) -> None:
+        cores_per_unit = float(parse_quantity(cpu_per_unit, "load, cpu_per_unit"))
+        if cores_per_unit <= 0:
+            raise InputError(f"load: cpu_per_unit={cpu_per_unit!r}; expected more than 0")
+        if gaps is not None and gaps not in get_args(Gaps):
+            raise UnknownName("rule for gaps", gaps, get_args(Gaps))
+        times_ns, values = _samples(series)
+        step_ns = _median_step(times_ns)
+        times_ns, values = _with_missing_samples(times_ns, values, step_ns)
+        self.duration_ns = int(times_ns[-1]) + step_ns
+        if np.isnan(values).any():
+            _report_gaps(times_ns, values, self.duration_ns, gaps)
+            values = _filled(times_ns, values, gaps or "hold")
+        if (peak := values.max() * cores_per_unit) > _MAX_CORES:
+            raise InputError(f"load: the peak is {peak:g} cores. Check the query and cpu_per_unit.")
+        self.times_ns: Ints = times_ns
+        self.cpu_milli: Ints = np.rint(values * cores_per_unit * 1000).astype(np.int64)
+
+    @classmethod
+    def from_prometheus(
+        cls,
+        source: str | PrometheusSource,
+        query: str,
+        start: Time,
+        end: Time | None = None,
+        step: str | float = "1m",
+        *,
+        cpu_per_unit: Quantity = 1,
+        gaps: Gaps | None = None,
+    ) -> RecordedLoad:
+        """Create a load from a range query. See `PrometheusSource.query_range` for the details and errors.
+
+        Parameters
+        ----------
+        source : str or PrometheusSource
+            The server, or its base URL.
+        query : str
+            A PromQL expression that gives one series.
+        start : datetime, str or float
+            The time that becomes time 0, or a duration before `end`, such as "7d".
+        end : datetime, str or float, optional
+            The last time. The default is the current time.
+        step : str or float, default "1m"
+            The time between samples, as a duration or in seconds.
+        cpu_per_unit : str or float, default 1
+            The CPU that one unit of the result needs.
+        gaps : {"hold", "interpolate", "zero", "error"}, optional
+            How to fill times without data. The default is "hold" with a warning.
+
+        Returns
+        -------
+        RecordedLoad
+            The load.
+        """
+        from k8slab.infrastructure.prometheus.source import PrometheusSource
+
+        server = source if isinstance(source, PrometheusSource) else PrometheusSource(source)
+        return cls(server.query_range(query, start, end, step), cpu_per_unit=cpu_per_unit, gaps=gaps)
+
+    @classmethod
+    def from_json(
+        cls, file: TextSource | Mapping[str, Any], *, cpu_per_unit: Quantity = 1, gaps: Gaps | None = None
+    ) -> RecordedLoad:
+        """Create a load from the saved result of a Prometheus range query.
+
+        Parameters
+        ----------
+        file : str, Path, open file or mapping
+            The answer of ``/api/v1/query_range``, or the output of ``promtool query range -o json``, with one series.
+            A file may hold the answers for several time ranges, one after another.
+        cpu_per_unit : str or float, default 1
+            The CPU that one unit of the result needs.
+        gaps : {"hold", "interpolate", "zero", "error"}, optional
+            How to fill times without data. The default is "hold" with a warning.
+
+        Returns
+        -------
+        RecordedLoad
+            The load.
+        """
+        from k8slab.infrastructure.prometheus.responses import series_of
+
+        if isinstance(file, Mapping):
+            series = series_of([file], "the response")
+        else:
+            name = source_name(file)
+            series = series_of(parse_documents(read_text(file, "a range query"), name), name)
+        return cls(series, cpu_per_unit=cpu_per_unit, gaps=gaps)
+
+    def at(self, at_ns: Ints) -> Ints:
+        """Return the total demand at the given times.
+
+        Parameters
+        ----------
+        at_ns : ndarray of int64, shape (n,)
+            Times in nanoseconds.
+
+        Returns
+        -------
+        ndarray of int64, shape (n,)
+            The demand in mCPU.
+        """
+        return self.cpu_milli[np.maximum(np.searchsorted(self.times_ns, at_ns, side="right") - 1, 0)]
+
+    @property
+    def varies(self) -> bool:
+        """Whether the demand changes over time."""
+        return len(self.cpu_milli) > 1
+
+    def _digest(self) -> str:
+        return hashlib.sha256(np.stack([self.times_ns, self.cpu_milli]).astype("<i8").tobytes()).hexdigest()
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, RecordedLoad) and self._digest() == other._digest()
+
+    def __hash__(self) -> int:
+        return hash(self._digest())
+
+    def __repr__(self) -> str:
+        # Manifests of runs record this text, so it identifies the samples.
+        return (
+            f"<RecordedLoad: {counted(len(self.times_ns), 'sample')} over {format_duration(self.duration_ns)}, "
+            f"peak CPU {format_cpu(int(self.cpu_milli.max()))}, sha256 {self._digest()[:12]}>"
+        )
+
+
+def warn_if_too_short(load: RecordedLoad, workload: str, until_ns: int) -> None:
+    """Warn if a run continues after the end of a Deployment's recorded load."""
+    if load.varies and until_ns > load.duration_ns:
+        message = (
+            f"The load of Deployment {workload!r} covers {format_duration(load.duration_ns)} of a run of "
+            f"{format_duration(until_ns)}. Its last value applies to the rest."
+        )
+        emit_warnings([Notice("short-load", message)])
+
+
+def _samples(series: pd.Series[Any]) -> tuple[Ints, Floats]:
+    """Return the distinct times from 0, in order, and their values, with NaN for every invalid one."""
+    import pandas as pd
+
+    if not isinstance(series, pd.Series):
+        raise InputError(f"load: got a {type(series).__name__}; expected a Load, a RecordedLoad or a pandas Series")
+    try:
+        numbers = pd.to_numeric(series.astype(object)).to_numpy(dtype=np.float64, na_value=np.nan)
+    except (TypeError, ValueError) as error:
+        raise InputError(f"load: the series must hold numbers: {error}") from None
+    values = np.where(np.isfinite(numbers), numbers, np.nan)
+    if np.isnan(values).all():
+        raise InputError(f"load: the series has {'only NaN or infinite values' if len(values) else 'no samples'}")
+    if (negative := np.flatnonzero(values < 0)).size:
+        raise InputError(
+            f"load: the value at {series.index[negative[0]]} is {values[negative[0]]:g}; expected 0 or more"
+        )
+    times_ns = _index_ns(series.index)
+    distinct_ns, first, groups = np.unique(times_ns, return_index=True, return_inverse=True)
+    if (conflicts := np.flatnonzero(~np.isclose(values, values[first][groups], equal_nan=True))).size:
+        raise InputError(f"load: the series has different values at {series.index[conflicts[0]]}. Sum or average them.")
+    return distinct_ns - distinct_ns[0], values[first]
+
+
+def _index_ns(index: pd.Index[Any]) -> Ints:
+    import pandas as pd
+
+    expected = "expected datetimes, timedeltas or seconds"
+    if isinstance(index, pd.MultiIndex) or index.hasnans:
+        raise InputError(f"load: the index of the series has several levels or missing times; {expected}")
+    if isinstance(index, pd.RangeIndex) and (index.start, index.step) == (0, 1) and len(index) > 1:
+        raise InputError(f"load: the series is indexed by row number; {expected}. Use set_index on the time column.")
+    if pd.api.types.is_numeric_dtype(index):
+        seconds = index.to_numpy(dtype=np.float64)
+        if np.abs(seconds).max() > _MAX_INDEX_S:
+            raise InputError(f"load: the index reaches {seconds.max():g}; {expected}. Use pd.to_datetime with a unit.")
+        return np.asarray(np.rint((seconds - seconds.min()) * 1e6).astype(np.int64) * 1000)
+    try:
+        if isinstance(index, pd.PeriodIndex):
+            index = index.to_timestamp()
+        if not isinstance(index, pd.TimedeltaIndex):
+            index = pd.to_datetime(index, utc=True, format="ISO8601")
+        return np.asarray(index.as_unit("ns").asi8)
+    except (TypeError, ValueError):
+        raise InputError(f"load: the index starts with {index[0]!r}; {expected}. Use pd.to_datetime.") from None
+
+
+def _median_step(times_ns: Ints) -> int:
+    if len(times_ns) == 1:
+        return SECOND_NS
+    return int(np.quantile(np.diff(times_ns), 0.5, method="lower"))
+
+
+def _with_missing_samples(times_ns: Ints, values: Floats, step_ns: int) -> tuple[Ints, Floats]:
+    """Insert NaN at each step for which the series has no sample."""
+    missing = []
+    for before in np.flatnonzero(np.diff(times_ns) > _GAP_STEPS * step_ns).tolist():
+        first_ns, stop_ns = times_ns[before] + step_ns, times_ns[before + 1] - step_ns // 2
+        missing.append(np.arange(first_ns, stop_ns, max(step_ns, (stop_ns - first_ns) // _MAX_POINTS_PER_GAP)))
+    if not missing:
+        return times_ns, values
+    missing_ns = np.concatenate(missing)
+    positions = np.searchsorted(times_ns, missing_ns)
+    return np.insert(times_ns, positions, missing_ns), np.insert(values, positions, np.nan)
+
+
+def _report_gaps(times_ns: Ints, values: Floats, end_ns: int, gaps: Gaps | None) -> None:
+    is_missing = np.isnan(values)
+    starts = np.flatnonzero(np.diff(is_missing.astype(np.int8), prepend=0) == 1)
+    total_ns = int(np.diff(times_ns, append=end_ns)[is_missing].sum())
+    problem = (
+        f"{counted(len(starts), 'gap')} without data, {format_duration(total_ns)} in total, "
+        f"starting {format_duration(int(times_ns[starts[0]]))} after the beginning"
+    )
+    if gaps == "error":
+        raise InputError(f"load: the series has {problem}")
+    if gaps is None:
+        message = (
+            f'The load has {problem}. The previous value is held. Choose with gaps="hold", "interpolate" or "zero".'
+        )
+        emit_warnings([Notice("load-gaps", message, len(starts))])
+
+
+def _filled(times_ns: Ints, values: Floats, gaps: Gaps) -> Floats:
+    """Replace NaN. Unless gaps are zero, the first valid value also applies before it."""
+    (valid,) = np.nonzero(~np.isnan(values))
+    if gaps == "zero":
+        return np.nan_to_num(values)
+    if gaps == "interpolate":
+        return np.asarray(np.interp(times_ns, times_ns[valid], values[valid]))
+    previous = np.searchsorted(valid, np.arange(len(values)), side="right") - 1
+    return values[valid[np.maximum(previous, 0)]]
