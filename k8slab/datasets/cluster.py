@@ -326,8 +326,8 @@ class Cluster:
     def from_kubernetes(cls, source: str | PathLike[str] | Mapping[str, Any] | Any) -> Cluster:
         """Read nodes and their bound and nominated pods, as printed by `kubectl get nodes,pods -A -o json`.
 
-        Namespaces, Services, controllers, PodDisruptionBudgets and PriorityClasses are used too. To read a
-        cluster together with a workload, use `k8slab.read_inputs`.
+        Namespaces, Services, controllers, PodDisruptionBudgets, PriorityClasses, and storage and device objects (see
+        docs/volumes.md) are used too. To read a cluster together with a workload, use `k8slab.read_inputs`.
 
         Parameters
         ----------
@@ -471,11 +471,12 @@ class Cluster:
         Returns
         -------
         Cluster
-            A copy without bound pods, nominated pods or unattributed usage.
+            A copy without bound pods, nominated pods or unattributed usage. Volumes stay bound to their claims.
         """
         none = np.zeros(0, dtype=np.int64)
         bare = replace(self, bound=None, bound_node=none, nominated=None, nominated_node=none)
-        return replace(bare, foreign=np.zeros_like(self.foreign))
+        objects = replace(self.objects, claims=self.objects.claims.without_consumers())
+        return replace(bare, foreign=np.zeros_like(self.foreign), objects=objects)
 
     def with_schema(self, schema: ResourceSchema) -> Cluster:
         """Extend the cluster to more resources.
@@ -637,6 +638,8 @@ class Cluster:
             parts["nominated"] = [self.nominated.content_hash().encode(), *_parts.array_bytes(self.nominated_node)]
         if self.objects != NOTHING:
             parts["objects"] = [repr(self.objects).encode()]
+        if self.objects.claims:
+            parts["claims"] = [repr(self.objects.claims).encode()]
         return parts
 
 

@@ -14,6 +14,7 @@ import numpy as np
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.joining import join_assigned, join_clusters, join_objects, join_workloads
 from k8slab.datasets.kubernetes import pipeline, selection
+from k8slab.datasets.kubernetes.claims.checks import report_missing_objects
 from k8slab.datasets.kubernetes.columns import node_table, pod_columns
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
@@ -182,6 +183,7 @@ class _Inputs:
             pods = [pod for pod in pods if pod not in moved]
         selection.report_unmodeled(chosen, nodes, dump.report)
         cluster = self._cluster_with(pods, listed)
+        report_missing_objects(chosen, cluster.objects.claims, dump.report)
         if not parts:
             return replace(cluster, notices=cluster.notices + dump.report.notices()), None
         workload = join_workloads(parts)

@@ -90,6 +90,7 @@ def join_objects(first: ApiObjects, second: ApiObjects) -> ApiObjects:
         tuple({(item.namespace, item.name): item for item in first.services + second.services}.values()),
         tuple({(item.namespace, item.owner): item for item in first.controllers + second.controllers}.values()),
         tuple({(item.namespace, item.name): item for item in first.budgets + second.budgets}.values()),
+        first.claims.joined(second.claims),
     )
 
 

@@ -691,7 +691,7 @@ class Workload:
     def _optional_parts(self) -> dict[str, Iterable[bytes]]:
         """Return the parts that are hashed only if they are present."""
         parts: dict[str, Iterable[bytes]] = {}
-        specs = _parts.format_values(self.specs, lambda spec: "" if spec == PLAIN else repr(spec))
+        specs = _parts.format_values(self.specs, lambda spec: "" if spec == PLAIN else f"{spec!r}{spec.claims or ''}")
         if (specs.codes >= 0).any():
             parts["specs"] = _parts.codes_bytes(specs)
         if self.leaving.any():

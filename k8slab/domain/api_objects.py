@@ -1,4 +1,4 @@
-"""API objects other than pods and nodes that affect scheduling: namespaces, services, controllers and budgets."""
+"""API objects other than pods and nodes that affect scheduling: namespaces, services, controllers, budgets, claims."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from k8slab.domain.claims.objects import NO_CLAIM_OBJECTS, ClaimObjects
 from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.pod_spec import Owner, Selector
 
@@ -56,6 +57,8 @@ class ApiObjects:
     services: tuple[Service, ...] = ()
     controllers: tuple[Controller, ...] = ()
     budgets: tuple[DisruptionBudget, ...] = ()
+    # Content hashes are computed from the repr, which must stay the same for clusters without these objects.
+    claims: ClaimObjects = field(default=NO_CLAIM_OBJECTS, repr=False)
 
 
 NOTHING: Final = ApiObjects()

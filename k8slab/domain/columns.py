@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import Any, Final, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -16,6 +16,9 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.devices import DeviceAllocations, Devices
 from k8slab.domain.pod_spec import PLAIN, Images, PodSpec
 from k8slab.domain.resources import ResourceSchema
+
+if TYPE_CHECKING:
+    from k8slab.domain.claims.ledger import LedgerSource
 
 V = TypeVar("V", bound=Hashable)
 S = TypeVar("S", bound=np.generic)
@@ -377,6 +380,7 @@ class NodeColumns:
     devices     : the capacity, usage and slots of the nodes' devices; None if unknown
     time_s      : the time since the start of a simulation; 0 outside one
     usage_offset : returns measured usage minus `requested`, int64[R, N]; None if usage is not measured
+    claims      : returns the volumes and devices that pods hold; None to derive them from `objects` and `bound`
     """
 
     schema: ResourceSchema
@@ -396,6 +400,7 @@ class NodeColumns:
     devices: Devices | None = None
     time_s: float = 0.0
     usage_offset: Callable[[], Ints] | None = None
+    claims: LedgerSource | None = None
 
     def __len__(self) -> int:
         return int(self.allocatable.shape[1])

@@ -12,6 +12,8 @@ from typing import Final, Literal
 Operator = Literal["In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt"]
 HOSTNAME: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
+# Stands for the pod's name within the name of a claim, so that replicas with claims of their own share one spec.
+POD_NAME: Final = "{pod}"
 
 
 @dataclass(frozen=True)
@@ -107,6 +109,115 @@ class Adjustment:
 
 
 @dataclass(frozen=True)
+class VolumeRequest:
+    """What a PersistentVolumeClaim asks for.
+
+    storage_class : None if it names no class, which gives a new claim the default one
+    size          : in bytes
+    selector      : on the labels of an existing volume; None accepts any
+    """
+
+    storage_class: str | None = None
+    size: int = 0
+    access_modes: tuple[str, ...] = ()
+    volume_mode: str = "Filesystem"
+    attributes_class: str = ""
+    selector: Selector | None = None
+
+
+@dataclass(frozen=True)
+class VolumeUse:
+    """A pod's reference to a PersistentVolumeClaim.
+
+    claim     : the claim's name, which may contain POD_NAME
+    template  : the claim to create if there is none of that name
+    ephemeral : whether the claim belongs to the pod, and is deleted with it
+    """
+
+    claim: str
+    template: VolumeRequest | None = None
+    ephemeral: bool = False
+
+
+@dataclass(frozen=True)
+class InlineDisk:
+    """A disk that a pod names directly. Pods on one node can share it only if all of them just read it."""
+
+    identity: str
+    read_only: bool = False
+
+    def conflicts(self, other: InlineDisk) -> bool:
+        """Return whether two pods with these disks exclude each other from a node."""
+        return self.identity == other.identity and not (self.read_only and other.read_only)
+
+
+@dataclass(frozen=True)
+class DeviceRequest:
+    """A request for devices of one DeviceClass.
+
+    name      : "request", or "request/subrequest" for an entry of firstAvailable
+    selectors : CEL expressions, all of which a device must satisfy
+    takes_all : whether it takes every selected device of a node instead of `count`
+    """
+
+    name: str
+    device_class: str
+    selectors: tuple[str, ...] = ()
+    count: int = 1
+    takes_all: bool = False
+    admin_access: bool = False
+
+
+@dataclass(frozen=True)
+class MatchAttribute:
+    """Requires one value of an attribute on all devices of these requests; () means all requests of the claim."""
+
+    attribute: str
+    requests: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class DeviceClaimSpec:
+    """What a ResourceClaim asks for. Each request is a tuple of alternatives, in order of preference."""
+
+    requests: tuple[tuple[DeviceRequest, ...], ...] = ()
+    constraints: tuple[MatchAttribute, ...] = ()
+
+    @property
+    def alternatives(self) -> tuple[DeviceRequest, ...]:
+        """The alternatives of all requests."""
+        return tuple(option for request in self.requests for option in request)
+
+
+@dataclass(frozen=True)
+class DeviceUse:
+    """An entry of a pod's spec.resourceClaims.
+
+    claim    : the ResourceClaim's name; "" if it has yet to be created from the template
+    template : the ResourceClaimTemplate's name, or ""
+    spec     : the claim to create if the cluster has neither the claim nor the template
+    """
+
+    name: str
+    claim: str = ""
+    template: str = ""
+    spec: DeviceClaimSpec | None = None
+
+
+@dataclass(frozen=True)
+class PodClaims:
+    """The volumes and resource claims of a pod.
+
+    strict : whether a missing object rejects the pod even if the input has no objects of that kind
+    """
+
+    volumes: tuple[VolumeUse, ...] = ()
+    disks: tuple[InlineDisk, ...] = ()
+    devices: tuple[DeviceUse, ...] = ()
+    strict: bool = False
+
+
+@dataclass(frozen=True)
 class PodSpec:
     """A pod's limits, and its scheduling inputs other than requests, labels, tolerations and priority.
 
@@ -127,6 +238,7 @@ class PodSpec:
     nominated_to   : nominatedNodeName; "" for none
     adjustments    : offsets for resources that are not counted at their request
     limits         : (resource, amount) pairs in the resource's unit; () if unset. No policy reads them
+    claims         : persistent volumes and resource claims; None if it has none
 
     >>> PodSpec() == PodSpec(ports=())
     True
@@ -149,6 +261,8 @@ class PodSpec:
     nominated_to: str = ""
     adjustments: tuple[Adjustment, ...] = ()
     limits: tuple[tuple[str, int], ...] = ()
+    # Content hashes are computed from the repr, which must stay the same for specs without claims.
+    claims: PodClaims | None = field(default=None, repr=False)
     _hash: int = field(init=False, repr=False, compare=False, default=0)
 
     def __post_init__(self) -> None:
@@ -158,7 +272,7 @@ class PodSpec:
             self.anti_affinity, self.near_preferred, self.far_preferred, self.spread, self.ports, self.images,
             self.gates, self.may_preempt, self.owner, self.nominated_to, self.adjustments, self.limits,
         )  # fmt: skip
-        object.__setattr__(self, "_hash", hash(parts))
+        object.__setattr__(self, "_hash", hash(parts if self.claims is None else (parts, self.claims)))
 
     def __hash__(self) -> int:
         return self._hash
@@ -171,7 +285,7 @@ class PodSpec:
     @property
     def looks_at_room_alone(self) -> bool:
         """Whether only freed capacity or a node change can make such a pod schedulable after a rejection."""
-        others = self.pod_terms or self.spread or self.ports or self.gates or self.nominated_to
+        others = self.pod_terms or self.spread or self.ports or self.gates or self.nominated_to or self.claims
         # With a negative adjustment, a node has more free capacity than its pods' requests suggest.
         return not others and all(item.held >= 0 for item in self.adjustments)
 

@@ -1,7 +1,7 @@
 """Constraints that belong to the cluster and the workload, and so apply under every policy.
 
 A run uses an effective policy: the caller's policy plus the filters that its input needs. Input
-without GPU sharing or GPU model constraints needs none.
+without GPU sharing, GPU model constraints, volumes or resource claims needs none.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import Final, Literal, NamedTuple, Protocol
 
 import numpy as np
 
+from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.devices import (
@@ -24,10 +25,20 @@ from k8slab.domain.devices import (
     has_device_resources,
     milli_units,
 )
+from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import UnknownName
+from k8slab.policies.claims.filters import VOLUME_FILTERS, ClaimFilter, DynamicResources
 from k8slab.policies.filtering import FilterResult
-from k8slab.policies.plugins import Decision, Filter, GpuDeviceFit, GpuModelFit, NodeResourcesFit
+from k8slab.policies.plugins import (
+    Decision,
+    Filter,
+    GpuDeviceFit,
+    GpuModelFit,
+    InterPodAffinity,
+    NodeResourcesFit,
+    PodTopologySpread,
+)
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
 
@@ -44,6 +55,8 @@ class PodsLike(Protocol):
     def requests(self) -> Ints: ...
     @property
     def labels(self) -> Mapping[str, Codes[str]]: ...
+    @property
+    def specs(self) -> Codes[PodSpec]: ...
 
 
 class ClusterLike(Protocol):
@@ -59,6 +72,8 @@ class ClusterLike(Protocol):
     def bound(self) -> PodsLike | None: ...
     @property
     def nominated(self) -> PodsLike | None: ...
+    @property
+    def objects(self) -> ApiObjects: ...
 
 
 class GpuConstraints(NamedTuple):
@@ -105,7 +120,25 @@ def check_gpu_model(name: object) -> GpuModel:
 
 def effective_policy(policy: Policy, gpu_model: GpuModel, cluster: ClusterLike, *workloads: PodsLike) -> Policy:
     """Return the policy with the filters that the cluster and the workloads need."""
+    pod_sets = [pods for pods in (*workloads, cluster.bound, cluster.nominated) if pods is not None]
+    if cluster.objects.claims or any(spec.claims for pods in pod_sets for spec in pods.specs.values):
+        policy = with_claim_filters(policy)
     return policy if gpu_model == "pooled" else _constraints(cluster, *workloads).applied_to(policy)
+
+
+def with_claim_filters(policy: Policy) -> Policy:
+    """Return the policy with the filters for volumes and resource claims, in kube-scheduler's order."""
+    return policy.map_profiles(_with_claim_filters)
+
+
+def _with_claim_filters(policy: Policy) -> Policy:
+    filters = policy.filters
+    if any(isinstance(item, ClaimFilter) for item in filters):
+        return policy
+    later = (index for index, item in enumerate(filters) if isinstance(item, PodTopologySpread | InterPodAffinity))
+    split = next(later, len(filters))
+    volume_filters = (kind() for kind in VOLUME_FILTERS)
+    return replace(policy, filters=(*filters[:split], *volume_filters, *filters[split:], DynamicResources()))
 
 
 def tracks_devices(policy: Policy) -> bool:

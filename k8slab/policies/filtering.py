@@ -141,10 +141,14 @@ def _first_failures(rejections: Rejections, count: int) -> tuple[npt.NDArray[np.
 
 
 def _run_prefilters(filters: Sequence[Filter], decision: Decision) -> PreFilter | None:
+    """Return the first outright rejection of the pod, or else the first restriction of its nodes."""
+    result = None
     for item in filters:
         narrowing = call_optional(item, "narrow", decision)
-        if narrowing:
+        if narrowing and (result is None or narrowing.reason):
             remaining = set(narrowing.names)
             outside = np.array([name not in remaining for name in decision.nodes.names], dtype=np.bool_)
-            return PreFilter(item.name, narrowing.names, narrowing.reason, outside)
-    return None
+            result = PreFilter(item.name, narrowing.names, narrowing.reason, outside)
+            if result.reason:
+                break
+    return result

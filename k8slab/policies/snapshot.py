@@ -17,10 +17,12 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Tolerations
 from k8slab.domain.pod_spec import PLAIN, HostPort, PodSpec, Selector
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
 from k8slab.domain.selectors import selector_mask
+from k8slab.policies.claims.view import SnapshotClaims
 from k8slab.policies.sampling import node_order
 
 
@@ -228,6 +230,8 @@ class SchedulingSnapshot:
         The pods to schedule.
     devices : GpuAllocation or None
         The nodes' GPU devices, if a plugin tracks them.
+    claims : SnapshotClaims or None
+        The volumes and resource claims, if a pod to schedule has any.
     allowed : dict of DisruptionBudget to int
         The remaining disruptions of each budget; see `preemption.charge_budgets`.
     seed : int
@@ -242,6 +246,8 @@ class SchedulingSnapshot:
         self._prepared: dict[Any, Any] = {}
         self._cached: dict[Hashable, Any] = {}
         self.devices: Any = None
+        claiming = has_claims(pods.specs) if pods.specs.values else None
+        self.claims = SnapshotClaims(nodes, claiming) if claiming is not None and claiming.any() else None
         self.allowed = {budget: budget.allowed for budget in nodes.objects.budgets}
         # The position in `search_order` at which a sampling policy starts; see sampling.Sampling.
         self.search_start = 0
@@ -418,6 +424,10 @@ class SchedulingSnapshot:
         pod_set = self.incoming
         if self.devices is not None:
             self.devices.add_all(pod_set, pods, node_rows)
+        if self.claims is not None:
+            claiming = self.claims.incoming[pods]
+            for pod, node_row in zip(pods[claiming].tolist(), node_rows[claiming].tolist(), strict=True):
+                self.claims.move(pod_set.pods, pod, node_row, 1)
         requests = np.ascontiguousarray(pod_set.pods.requests[pods].T)
         extras = pod_set.extras(pods) if pod_set.adjusted else ()
         for table, amounts in enumerate((self.nodes.requested, self.nonzero)):
@@ -513,6 +523,8 @@ class SchedulingSnapshot:
             self.ports[self._port_rows[port], node_row] = sign > 0
         if self.devices is not None:
             self.devices.move(pod_set, pod, node_row, sign)
+        if self.claims is not None:
+            self.claims.move(pod_set.pods, pod, node_row, sign, permanent=permanent)
         if not self._counters:
             return
         class_id = int(pod_set.selector_class[pod])

@@ -12,6 +12,9 @@ from dataclasses import replace
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.claims.index import DeviceMatcher
+from k8slab.domain.claims.ledger import ClaimLedger, LedgerSource
+from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.columns import NodeColumns, PlacedPods, PodColumns
 from k8slab.domain.devices import DeviceAllocations
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
@@ -136,7 +139,8 @@ def without_node(nodes: NodeColumns, node_row: int, removed: Mask) -> NodeColumn
         kept = np.flatnonzero(placed.node_rows != node_row)
         return _remaining(placed, kept)
 
-    return replace(nodes, alive=alive, bound=remaining, nominated=None, devices=None)
+    claims = _displacing(nodes, lambda placed: ~alive[placed.node_rows])
+    return replace(nodes, alive=alive, bound=remaining, nominated=None, devices=None, claims=claims)
 
 
 def without_nodes(nodes: NodeColumns, removed: Mask) -> NodeColumns:
@@ -148,7 +152,8 @@ def without_nodes(nodes: NodeColumns, removed: Mask) -> NodeColumns:
         kept = np.flatnonzero(~removed[placed.node_rows])
         return _remaining(placed, kept)
 
-    return replace(nodes, alive=nodes.alive & ~removed, bound=remaining, nominated=None, devices=None)
+    claims = _displacing(nodes, lambda placed: removed[placed.node_rows])
+    return replace(nodes, alive=nodes.alive & ~removed, bound=remaining, nominated=None, devices=None, claims=claims)
 
 
 def without_pods(nodes: NodeColumns, removed: Callable[[PodColumns], Mask]) -> NodeColumns:
@@ -159,7 +164,22 @@ def without_pods(nodes: NodeColumns, removed: Callable[[PodColumns], Mask]) -> N
     np.subtract.at(requested.T, placed.node_rows[is_removed], placed.pods.requests[is_removed])
     kept = np.flatnonzero(~is_removed)
     remaining = _remaining(placed, kept)
-    return replace(nodes, requested=requested, bound=lambda: remaining, devices=None)
+    claims = _displacing(nodes, lambda _: is_removed)
+    return replace(nodes, requested=requested, bound=lambda: remaining, devices=None, claims=claims)
+
+
+def _displacing(nodes: NodeColumns, is_displaced: Callable[[PlacedPods], Mask]) -> LedgerSource | None:
+    """Return the claims of these nodes after some of their bound pods have left."""
+    source, bound = nodes.claims, nodes.bound
+    if source is None or bound is None:
+        return source
+
+    def ledger(matcher: DeviceMatcher) -> ClaimLedger:
+        result, placed = source(matcher), bound()
+        result.displace(claiming_pods(placed.pods.take(np.flatnonzero(is_displaced(placed)))).values())
+        return result
+
+    return ledger
 
 
 def _remaining(placed: PlacedPods, rows: Ints) -> PlacedPods:

@@ -158,6 +158,8 @@ class ClusterState(NodeMutations, PodMutations):
         Pods that have not arrived yet are dropped too, so a simulation never compacts its state.
         """
         with self.lock:
+            if self._claims is not None:
+                self._claims.read_journal(self)
             live_rows = np.flatnonzero(self.pod_alive)
             for name, column in vars(self).items():
                 if name.startswith("_pod_"):

@@ -15,6 +15,7 @@ from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import StateConflict
 from k8slab.state.accounting import ResourceAccounting
+from k8slab.state.claims import ClaimTracker
 from k8slab.state.columns import FAILED, PENDING, RUNNING, SUCCEEDED, PodRows
 from k8slab.state.inputs import as_amounts, as_codes, as_priorities, check_lengths, check_unique_names
 
@@ -308,7 +309,7 @@ class PodMutations(ResourceAccounting):
                 self._log("RESTARTED", pod_rows=pods, value=at_ns)
 
     def set_objects(self, objects: ApiObjects) -> None:
-        """Replace the namespaces, services, controllers and budgets that policies see.
+        """Replace the namespaces, services, controllers, budgets, and storage and device objects that policies see.
 
         Parameters
         ----------
@@ -316,6 +317,8 @@ class PodMutations(ResourceAccounting):
             The complete new set of objects.
         """
         with self.lock:
+            if objects.claims != self._objects.claims:
+                self._claims = ClaimTracker(objects.claims, self)
             self._objects = objects
 
     def set_owners(self, pod_rows: PodRows, owners: npt.ArrayLike) -> None:

@@ -8,12 +8,15 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
+from k8slab.domain.claims.index import DeviceMatcher
+from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Taints
 from k8slab.domain.devices import DeviceAllocations
 from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import Change, Record
 from k8slab.errors import StateConflict
+from k8slab.state.claims import ClaimTracker
 from k8slab.state.columns import PENDING, PodRows, StateColumns
 from k8slab.state.plugin_inputs import padded
 
@@ -23,6 +26,8 @@ SMALL_BATCH: Final = 8
 
 class StateQueries(StateColumns):
     """Read-only queries, and the validation of row arguments."""
+
+    _claims: ClaimTracker | None = None
 
     def changes(self, since: int) -> list[Change]:
         """Return the mutations after a version.
@@ -235,7 +240,14 @@ class StateQueries(StateColumns):
                 devices=self._devices.nodes,
                 time_s=0.0 if measured is None else self._now() / 1e9,
                 usage_offset=None if measured is None else measured.usage_offset,
+                claims=self._claim_ledger,
             )
+
+    def _claim_ledger(self, matcher: DeviceMatcher) -> ClaimLedger:
+        with self.lock:
+            if self._claims is None:
+                self._claims = ClaimTracker(self._objects.claims, self)
+            return self._claims.ledger(self, matcher)
 
     def _bound_pods(self) -> PlacedPods:
         return self._placed_pods(self.pod_node)
@@ -314,8 +326,8 @@ class StateQueries(StateColumns):
         Returns
         -------
         bool[n]
-            False for pods with pod affinity or anti-affinity, topology spread, host ports, scheduling gates or a
-            nominated node in their spec, and for pods that are charged less than they request.
+            False for pods with pod affinity or anti-affinity, topology spread, host ports, claims, scheduling gates or
+            a nominated node in their spec, and for pods that are charged less than they request.
         """
         with self.lock:
             specs = self._pod_specs.get()

@@ -22,6 +22,7 @@ from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 from k8slab.domain.taints import any_untolerated, soft_tainted_nodes, soft_taints
+from k8slab.policies.claims.filters import ClaimFilter
 from k8slab.policies.engine.compiled import allowed_nodes, group_equal_rows, is_static
 from k8slab.policies.feasibility import gpu_feasible, tracks_devices
 from k8slab.policies.incremental.node_classes import ignores_node_labels, node_key
@@ -258,6 +259,8 @@ class FeasibilityCache:
 def _is_supported_filter(item: object) -> bool:
     if isinstance(item, NodeResourcesFit):
         return not (item.ignored or item.ignored_groups)
+    if isinstance(item, ClaimFilter):
+        return True
     return is_static(item) or type(item) in (NodePorts, PodTopologySpread, InterPodAffinity, GpuDeviceFit)
 
 
@@ -271,4 +274,4 @@ def _is_relational(spec: PodSpec) -> bool:
     spreads = any(constraint.hard for constraint in spec.spread)
     # An adjustment that affects only scores does not change feasibility.
     adjusts_requests = any(item.held for item in spec.adjustments)
-    return bool(spec.ports or spec.affinity or spec.anti_affinity or spreads or adjusts_requests)
+    return bool(spec.ports or spec.affinity or spec.anti_affinity or spreads or adjusts_requests or spec.claims)

@@ -18,7 +18,7 @@ from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.ports import ClusterStatePort, NodeRepositoryPort, PodRepositoryPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.policies import Policy, as_policy
-from k8slab.policies.feasibility import GpuConstraints
+from k8slab.policies.feasibility import GpuConstraints, with_claim_filters
 from k8slab.policies.incremental.service import PathUse, PlacementService
 from k8slab.policies.plugins import Decision, NodeResourcesFit, NodeUnschedulable, TaintToleration
 from k8slab.policies.results import Decisions
@@ -291,8 +291,10 @@ class PodScheduler:
 
 
 def with_gpu_filters(policy: Policy, state: ClusterStatePort | None) -> Policy:
-    """Return the policy with the GPU device and model filters if the state has GPUs, since any pod may need them."""
+    """Return the policy with the filters for the state's GPUs, volumes and devices, since any pod may need them."""
     has_gpus = state is not None and has_device_resources(state.schema.names)
+    if state is not None and state.objects.claims:
+        policy = with_claim_filters(policy)
     return GpuConstraints(sharing=True, models=True).applied_to(policy) if has_gpus else policy
 
 

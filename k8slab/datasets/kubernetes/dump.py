@@ -33,6 +33,17 @@ API_VERSIONS: Final = {
     "LimitRange": "v1",
     "ResourceQuota": "v1",
     "NodePool": "karpenter.sh/v1",
+    "PersistentVolume": "v1",
+    "PersistentVolumeClaim": "v1",
+    "StorageClass": "storage.k8s.io/v1",
+    "CSIDriver": "storage.k8s.io/v1",
+    "CSINode": "storage.k8s.io/v1",
+    "CSIStorageCapacity": "storage.k8s.io/v1",
+    "VolumeAttachment": "storage.k8s.io/v1",
+    "DeviceClass": "resource.k8s.io/v1",
+    "ResourceSlice": "resource.k8s.io/v1",
+    "ResourceClaim": "resource.k8s.io/v1",
+    "ResourceClaimTemplate": "resource.k8s.io/v1",
 }
 # Earlier versions that agree with the current one in the fields that are read.
 _EARLIER_VERSIONS: Final = {
@@ -40,14 +51,14 @@ _EARLIER_VERSIONS: Final = {
     "autoscaling/v2": ("autoscaling/v1", "autoscaling/v2beta1", "autoscaling/v2beta2"),
     "karpenter.sh/v1": ("karpenter.sh/v1beta1",),
     "node.k8s.io/v1": ("node.k8s.io/v1beta1",),
+    "resource.k8s.io/v1": ("resource.k8s.io/v1beta1", "resource.k8s.io/v1beta2"),
+    "storage.k8s.io/v1": ("storage.k8s.io/v1beta1",),
 }
-# Built-in kinds that create no pods. Volumes and claims are also reported with the pods that use them.
+# Built-in kinds that create no pods.
 _UNUSED_KINDS: Final = frozenset({
-    "APIService", "CSIDriver", "CSINode", "CSIStorageCapacity", "ClusterRole", "ClusterRoleBinding", "ConfigMap",
-    "ControllerRevision", "CustomResourceDefinition", "DeviceClass", "EndpointSlice", "Endpoints", "Event", "Ingress",
-    "IngressClass", "Lease", "NetworkPolicy", "PersistentVolume", "PersistentVolumeClaim", "ResourceClaim",
-    "ResourceClaimTemplate", "ResourceSlice", "Role", "RoleBinding", "Secret", "ServiceAccount", "StorageClass",
-    "ValidatingWebhookConfiguration", "VolumeAttachment",
+    "APIService", "ClusterRole", "ClusterRoleBinding", "ConfigMap", "ControllerRevision", "CustomResourceDefinition",
+    "EndpointSlice", "Endpoints", "Event", "Ingress", "IngressClass", "Lease", "NetworkPolicy", "Role", "RoleBinding",
+    "Secret", "ServiceAccount", "ValidatingWebhookConfiguration",
 })  # fmt: skip
 
 

@@ -17,7 +17,10 @@ from k8slab.units import parse_quantity
 
 ExactAmounts: TypeAlias = dict[str, Fraction]
 
-_CLUSTER_SCOPED: Final = ("Node", "NodePool", "Namespace", "PriorityClass", "RuntimeClass")
+_CLUSTER_SCOPED: Final = (
+    "Node", "NodePool", "Namespace", "PriorityClass", "RuntimeClass", "PersistentVolume", "StorageClass", "CSIDriver",
+    "CSINode", "VolumeAttachment", "DeviceClass", "ResourceSlice",
+)  # fmt: skip
 _LARGEST: Final = 2**63 - 1
 _BINARY: Final = re.compile(r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)[KMGTPE]i")
 _NUMBER_AND_UNIT: Final = re.compile(r" ?[0-9.,]+ ?[A-Za-z]{0,10} ?")

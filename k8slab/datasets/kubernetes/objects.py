@@ -1,10 +1,11 @@
-"""Read the other objects that affect scheduling: namespaces, services, controllers and disruption budgets."""
+"""Read the other objects that affect scheduling: namespaces, services, controllers, budgets and claims."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Final
 
+from k8slab.datasets.kubernetes.claims.objects import claim_objects
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.api_objects import ApiObjects, Controller, DisruptionBudget, Service
@@ -23,6 +24,7 @@ def api_objects(dump: Dump) -> ApiObjects:
         services=tuple(Service(obj.namespace, obj.name, _equality_selector(obj)) for obj in dump.of("Service")),
         controllers=tuple(_controllers(dump)),
         budgets=tuple(_budget(obj) for obj in dump.of("PodDisruptionBudget")),
+        claims=claim_objects(dump),
     )
 
 

@@ -9,6 +9,8 @@ from typing import Final, Literal, Never
 
 from k8slab.datasets import _parts
 from k8slab.datasets.kubernetes.admission import Admission
+from k8slab.datasets.kubernetes.claims.checks import report_missing_objects, with_definitions
+from k8slab.datasets.kubernetes.claims.objects import claim_objects
 from k8slab.datasets.kubernetes.columns import (
     Columns,
     NodeSource,
@@ -85,7 +87,9 @@ def assign_pods(dump: Dump, nodes: NodeSource, pods: list[ApiObject]) -> Columns
     found = f"{counted(len(names), 'node')}, {counted(count_pods(bound), 'bound pod')}"
     found += f", {counted(len(nominated), 'nominated pod')}" if nominated else ""
     columns = assigned_pod_columns(nodes, bound, nominated, dump.origin)
-    return {**columns, "objects": api_objects(dump), "source": f"{dump.origin}: {found}{skipped}"}
+    objects = api_objects(dump)
+    report_missing_objects(bound, objects.claims, dump.report)
+    return {**columns, "objects": objects, "source": f"{dump.origin}: {found}{skipped}"}
 
 
 @gc_paused()
@@ -134,6 +138,10 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
     description = f"{dump.origin}: {counted(count_pods(pods), noun)}{skipped}"
     columns = pod_columns(pods, PodReader(keep_node=which == "given"), description)
     report_unmodeled(pods, nodes, dump.report)
+    if any(spec.claims for spec in columns["specs"].values):
+        objects = claim_objects(dump)
+        report_missing_objects(pods, objects, dump.report)
+        columns["specs"] = with_definitions(columns["specs"], columns["namespaces"], objects)
     return {**columns, "notices": dump.report.notices()}
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
+from k8slab.datasets.kubernetes.claims.pods import pod_claims
 from k8slab.datasets.kubernetes.devices import pod_gpus
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.requests import (
@@ -129,6 +130,8 @@ class PodReader:
         is_new = not pod.is_live
         key = repr((_spec_key(pod, is_new, *containers), adjustments, node))
         spec = _cached(self._specs, key, lambda: _spec(pod, adjustments, node, is_new=is_new))
+        if (claims := pod_claims(pod)) is not None:
+            spec = replace(spec, claims=claims)
         tolerated = repr(pod.spec.get("tolerations"))
         tolerations = _cached(self._tolerations, tolerated, lambda: _tolerations(pod))
         gpus = pod_gpus(pod)

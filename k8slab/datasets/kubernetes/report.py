@@ -35,8 +35,15 @@ _MESSAGES: Final = {
     "missing-class": ("pod", "Ignored a class that is not in the input for {0}: {1}."),
     "missing-label": ("pod", "No node has a label that the nodeSelector of {0} requires: {1}."),
     "gpu-name": ("pod", "The nodes and {0} use different resource names for GPUs: {1}. Rename the table column."),
-    "volumes": ("pod", "Volume topology and attach limits are not modeled, which affects {0}: {1}."),
-    "resource-claims": ("pod", "Resource claims are not modeled, which affects {0}: {1}."),
+    "volumes": (
+        "pod", "The input lacks objects that the volumes of {0} need: {1}. Add `kubectl get pv,pvc,storageclasses,"
+        "csidrivers,csinodes,csistoragecapacities,volumeattachments -A -o json` to the cluster."
+    ),
+    "resource-claims": (
+        "pod", "The input lacks objects that the resource claims of {0} need: {1}. Add `kubectl get deviceclasses,"
+        "resourceslices,resourceclaims,resourceclaimtemplates -A -o json` to the cluster."
+    ),
+    "attach-limits": ("pod", "The input has no CSINodes, so attach limits are ignored for {0} with volumes of {1}."),
     "numeric-toleration": ("pod", "Tolerations with the operators Lt and Gt are not modeled, which affects {0}: {1}."),
     "quota": ("new pod", "ResourceQuotas are not enforced for {0} in these namespaces: {1}."),
     "no-controller": (

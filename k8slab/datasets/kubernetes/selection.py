@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from typing import Final
 
+from k8slab.datasets.kubernetes.claims.pods import pod_claims
 from k8slab.datasets.kubernetes.columns import NodeSource
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT, SAFE_TO_EVICT
-
-# The volume sources that kube-scheduler's volume plugins examine.
-_SCHEDULED_VOLUMES: Final = frozenset({
-    "persistentVolumeClaim", "ephemeral", "awsElasticBlockStore", "azureDisk", "cinder", "gcePersistentDisk", "iscsi",
-    "portworxVolume", "rbd", "vsphereVolume",
-})  # fmt: skip
 
 
 def pending_pods(pods: list[ApiObject], schedulers: Collection[str], report: Report) -> list[ApiObject]:
@@ -70,10 +64,6 @@ def report_unmodeled(pods: list[ApiObject], nodes: NodeSource, report: Report) -
     """Report the properties of the pods to place that can make the result differ from a real cluster's."""
     hooks = set()
     for pod in pods:
-        if _uses_volumes(pod):
-            report.add("volumes", pod.title, pod.count)
-        if pod.spec.get("resourceClaims"):
-            report.add("resource-claims", pod.title, pod.count)
         if any(toleration.get("operator") in ("Lt", "Gt") for toleration in pod.spec.items("tolerations")):
             report.add("numeric-toleration", pod.title, pod.count)
         missing = [str(key) for key in pod.spec.pairs("nodeSelector") or () if key not in nodes.labels]
@@ -83,12 +73,6 @@ def report_unmodeled(pods: list[ApiObject], nodes: NodeSource, report: Report) -
             hooks.add(pod.title)
     for title in sorted(hooks):
         report.add("helm-hook", title)
-
-
-def _uses_volumes(pod: ApiObject) -> bool:
-    if pod.controller and pod.controller.spec.get("volumeClaimTemplates"):
-        return True
-    return any(not _SCHEDULED_VOLUMES.isdisjoint(volume.content) for volume in pod.spec.items("volumes"))
 
 
 def _immovable_reason(pod: ApiObject, schedulers: Collection[str]) -> str:
@@ -103,10 +87,8 @@ def _immovable_reason(pod: ApiObject, schedulers: Collection[str]) -> str:
         return "terminating pods"
     if scheduler_of(pod) not in schedulers:
         return f"pods of scheduler {scheduler_of(pod)}"
-    if _uses_volumes(pod):
-        return "pods with persistent volumes"
-    if pod.spec.get("resourceClaims"):
-        return "pods with resource claims"
+    if (claims := pod_claims(pod)) is not None:
+        return "pods with persistent volumes" if claims.volumes or claims.disks else "pods with resource claims"
     if annotations.get(SAFE_TO_EVICT) in ("false", False) or annotations.get(DO_NOT_DISRUPT) in ("true", True):
         return "pods annotated against eviction"
     return ""

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from k8slab.datasets.workload import Workload
 
 _PARTS: Final = {"bound": "running pods", "nominated": "nominated pods", "objects": "API objects"}
+# The format of the storage and device objects within the API objects.
+_CLAIMS_VERSION_KEY, _CLAIMS_VERSION = "claims_version", 1
 
 
 def save_cluster(cluster: Cluster, path: str | PathLike[str]) -> None:
@@ -48,6 +50,8 @@ def save_cluster(cluster: Cluster, path: str | PathLike[str]) -> None:
     # A file with the legacy name may belong to another cluster, so it stays, and an empty part overrides it.
     if cluster.objects != NOTHING or _legacy_objects_file(file).exists():
         document = {STAMP_KEY: identifier, **json.loads(to_json(cluster.objects))}
+        if cluster.objects.claims:
+            document[_CLAIMS_VERSION_KEY] = _CLAIMS_VERSION
         parts["objects"] = f"{json.dumps(document, separators=(',', ':'))}\n".encode()
     if not parts and not _find_parts(file):
         save_table(cluster_frame(cluster), file, "cluster")
@@ -123,6 +127,8 @@ def _load_objects(nodes: Table, file: Path) -> ApiObjects:
     failure = f"cannot read a cluster's objects from {str(file)!r}"
     document = parse_json(read_text(file, "a cluster's objects"), failure)
     identifier = document.pop(STAMP_KEY, "") if isinstance(document, dict) else ""
+    if isinstance(document, dict) and (version := document.pop(_CLAIMS_VERSION_KEY, 1)) != _CLAIMS_VERSION:
+        raise InputError(f"{failure}: its volumes and claims have format {version!r}. Upgrade k8slab to read it.")
     try:
         objects: ApiObjects = from_parsed_json(ApiObjects, document)
     except ValueError as error:

@@ -91,6 +91,7 @@ def with_templates(nodes: NodeColumns, templates: Sequence[NodeTemplate]) -> Nod
         bound_specs=nodes.bound_specs,
         nominated=None,
         objects=nodes.objects,
+        claims=nodes.claims,
     )
 
 

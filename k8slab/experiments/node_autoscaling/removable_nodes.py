@@ -16,13 +16,17 @@ from k8slab.analysis.frames import percent_column, texts
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.running_pods import BARE, BLOCK_REASONS, LOCAL, MOVES, STAYS, RunningPods
 from k8slab.domain.arrays import Ints
+from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import PODS
 from k8slab.domain.selectors import selector_mask
 from k8slab.errors import InputError
 from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
-from k8slab.policies.feasibility import GpuConstraints, GpuModel, check_gpu_model
+from k8slab.policies.claims.filters import ClaimFilter, DynamicResources
+from k8slab.policies.claims.view import claim_ledger
+from k8slab.policies.feasibility import GpuConstraints, GpuModel, check_gpu_model, with_claim_filters
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.trial_placement import filters_only, without_node
 from k8slab.units import counted
@@ -33,6 +37,7 @@ if TYPE_CHECKING:
 
 # Values of the `held_by` column, which says what blocks a node's removal.
 NODE, POD, BUDGET, AFFINITY, STORAGE, CAPACITY = "node", "pod", "budget", "affinity", "local storage", "room"
+VOLUME, RESOURCE_CLAIM, MISSING = "volume", "resource claim", "missing objects"
 EMPTY = ""
 _MAX_HTML_ROWS: Final = 20
 
@@ -49,7 +54,8 @@ def removable_nodes(
     """Check for each node whether it could be removed, with all other nodes unchanged.
 
     A node's pods are moved one at a time, in binding order, and only to ready nodes. DaemonSet pods and static pods
-    are deleted with their node. Disruption budgets come from the Kubernetes objects of `source`.
+    are deleted with their node. Disruption budgets come from the Kubernetes objects of `source`. A pod moves
+    only to nodes that can use its volumes and satisfy its resource claims.
 
     Parameters
     ----------
@@ -76,9 +82,14 @@ def removable_nodes(
     ------
     InputError
         If `source` is a cluster without bound pods, or has an unsupported type.
+
+    Warns
+    -----
+    InputWarning
+        If `source` lacks objects that the claims of a pod need. The pod's node is not removable.
     """
     state = _state_of(source)
-    chosen = filters_only(as_policy(policy), scoring=scoring)
+    chosen = filters_only(with_claim_filters(as_policy(policy)), scoring=scoring)
     if check_gpu_model(gpu_model) == "devices":
         running = state.pod_columns(np.flatnonzero(state.pod_node >= 0))
         chosen = GpuConstraints.from_pods(state.node_columns().labels, [running]).applied_to(chosen)
@@ -187,6 +198,7 @@ class _DrainSimulator:
         """Evaluate every live node."""
         nodes = np.flatnonzero(self._state.node_alive)
         held_by, reasons, blocking = self._static_blockers(nodes)
+        self._block_undecidable(nodes, held_by, reasons, blocking)
         target, unplaced = self._simulate(nodes, report)
         for index in np.flatnonzero(unplaced >= 0).tolist():
             if not held_by[index]:
@@ -220,6 +232,26 @@ class _DrainSimulator:
                 held_by[index] = BUDGET
                 reasons[index] = f"budget {budget.namespace}/{budget.name} allows no disruption"
         return held_by, reasons, blocking
+
+    def _block_undecidable(self, nodes: Ints, held_by: list[str], reasons: list[str], blocking: list[int]) -> None:
+        """Block the nodes of pods whose claims need objects that the input lacks, and warn about them."""
+        movers = np.flatnonzero(self._statuses == MOVES)
+        pods = claiming_pods(self._state.pod_columns(self._rows[movers]))
+        if not pods:
+            return
+        ledger, blocked = claim_ledger(self._state.node_columns()), []
+        for number, pod in pods.items():
+            index = int(np.searchsorted(nodes, self._nodes[movers[number]]))
+            if not held_by[index] and (missing := ledger.missing(pod)):
+                held_by[index], reasons[index] = MISSING, f"the input has no {missing[0]}"
+                blocking[index] = int(self._rows[movers[number]])
+                blocked.append(missing[0])
+        if blocked:
+            message = (
+                f"Reported {counted(len(blocked), 'node')} as not removable, because the input lacks objects that "
+                f"volumes or resource claims need, such as {blocked[0]}. Use a dump from `k8slab snapshot`."
+            )
+            emit_warnings([Notice("missing-objects", message, len(blocked))])
 
     # -- drain simulation --------------------------------------------------------------------
 
@@ -277,6 +309,8 @@ class _DrainSimulator:
             has_model = model_codes(state.pod_columns(self._rows[index : index + 1]))[0] >= 0
             rules = "selectors, affinity and GPU models" if has_model else "selectors and affinity"
             return AFFINITY, f"no other node that its tolerations, {rules} allow"
+        if blocker := self._claim_blocker(index, node):
+            return blocker
         request = feasibility.request[pod_class]
         is_requested = request > 0
         free = (state.allocatable - state.requested)[:, others]
@@ -293,6 +327,24 @@ class _DrainSimulator:
             if is_requested[row] and not fitting[row].any():
                 return CAPACITY, f"no other node has enough {name}"
         return CAPACITY, "no other node has enough of everything"
+
+    def _claim_blocker(self, index: int, node: int) -> tuple[str, str] | None:
+        """Return the kind of blocker and the scheduler's message, if claims keep a pod off otherwise feasible nodes."""
+        state = self._state
+        if state.pod_columns(self._rows[index : index + 1]).spec(0).claims is None:
+            return None
+        earlier = (self._nodes == node) & (self._statuses == MOVES) & (np.arange(len(self._rows)) <= index)
+        pods = state.pod_columns(self._rows[earlier])
+        columns, last = without_node(state.node_columns(), node, ~state.node_alive), len(pods) - 1
+        snapshot = self._policy.snapshot(columns, pods)
+        snapshot.assume_all(np.arange(last), self._policy.place(columns, pods).node_rows[:last])
+        evaluation, filters = self._policy.judge(snapshot, last), self._policy.for_pod(pods, last).filters
+        names = {filters[number].name for number in evaluation.refused_by.tolist() if number >= 0}
+        names |= {evaluation.prefilter.plugin} if evaluation.prefilter else set()
+        rejecting = [item for item in filters if isinstance(item, ClaimFilter) and item.name in names]
+        if not rejecting:
+            return None
+        return RESOURCE_CLAIM if isinstance(rejecting[-1], DynamicResources) else VOLUME, evaluation.message()
 
     # -- frames --------------------------------------------------------------------------------
 

@@ -14,6 +14,7 @@ from k8slab.domain.devices import SPEC_LABEL, milli_units
 from k8slab.domain.pod_spec import HostPort, PodTerm, Requirement, Selector, SpreadConstraint
 from k8slab.domain.resources import PODS
 from k8slab.domain.selectors import selects
+from k8slab.policies.claims.filters import ClaimFilter
 from k8slab.policies.gpu_shapes import accepted_models
 from k8slab.policies.plugins import (
     Decision,
@@ -81,7 +82,7 @@ class Constraint:
     - spread, default spread: ScheduleAnyway replaces DoNotSchedule.
     - existing anti-affinity: no existing pod has the term.
     - added node affinity: the profile adds no required node affinity.
-    - filter: the policy omits this custom filter.
+    - filter: the policy omits this custom filter, or this filter for volumes or resource claims.
     """
 
     kind: str
@@ -132,7 +133,10 @@ class PodConstraints:
         yield from self._gpu_models()
         yield from self._inter_pod()
         for index, item in enumerate(self._policy.filters):
-            if not isinstance(item, BUILTIN_FILTERS):
+            if isinstance(item, ClaimFilter):
+                if self._spec.claims is not None:
+                    yield Constraint("filter", index, item.name, f"its claims passed the filter {item.name}")
+            elif not isinstance(item, BUILTIN_FILTERS):
                 yield Constraint("filter", index, item.name, f"the policy had no filter {item.name}")
 
     def _gates_and_node_name(self) -> Iterator[Constraint]:

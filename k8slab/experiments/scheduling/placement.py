@@ -343,7 +343,7 @@ class Placement:
 
     @cached_property
     def effective_policy(self) -> Policy:
-        """The policy with the GPU filters that the cluster and the workload need."""
+        """The policy with the GPU and claim filters that the cluster and the workload need."""
         return self._effective(self.policy)
 
     def _effective(self, policy: Policy) -> Policy:
@@ -410,8 +410,8 @@ class Placement:
     def _advance(self, snapshot: SchedulingSnapshot, before: int | None) -> SchedulingSnapshot:
         """Advance a new snapshot to just before arrival index `before`, or to the end if it is None."""
         number = len(self) if before is None else before
-        if snapshot.devices is not None:
-            # A pod's GPU devices depend on the pods that were on the node when it arrived, so replay in order.
+        if snapshot.devices is not None or snapshot.claims is not None:
+            # A pod's devices and volumes depend on the pods that came and left before it, so replay in order.
             return PlacementReplay(self, snapshot).before(number)
         node_rows = self.node_rows.copy()
         for eviction in self.evictions:
@@ -513,8 +513,9 @@ class Placement:
         shapes, first, counts = shapes[largest], first[largest], counts[largest]
         rows, schema = failed[first], self.schema
         arrival = self._arrival_of[rows]
-        # With devices, each `evaluate` would replay the run from its start.
-        evaluations = map(self.evaluate, arrival.tolist()) if self.devices is None else self.replay(arrival.tolist())
+        # With devices or claims, each `evaluate` would replay the run from its start.
+        in_order = self.devices is not None or any(spec.claims for spec in pods.specs.values)
+        evaluations = self.replay(arrival.tolist()) if in_order else map(self.evaluate, arrival.tolist())
         frame = pd.DataFrame(
             {
                 "unplaced": counts,

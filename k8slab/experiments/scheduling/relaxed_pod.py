@@ -363,4 +363,5 @@ def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
         bound=lambda: placed,
         bound_specs=placed.pods.specs.values,
         nominated=PlacedPods(snapshot.nominated.pods.take(rows), node_rows),
+        claims=snapshot.nodes.claims if (claims := snapshot.claims) is None else lambda _: claims.ledger.copy(),
     )

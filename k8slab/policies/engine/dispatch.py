@@ -19,6 +19,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.errors import InputError
 from k8slab.policies import plugins
+from k8slab.policies.claims.filters import CLAIM_FILTERS
 from k8slab.policies.engine.array_scores import place_with_array_scores, without_array_scores
 from k8slab.policies.engine.compiled import (
     INTER_POD_FILTERS,
@@ -62,6 +63,7 @@ MANY_CLASSES: Final = "The pods have too many distinct requests and constraints 
 _SMALL: Final = "The input is so small that NumPy finishes before the compiled kernels would have loaded."
 _INEXACT: Final = "its scores or amounts are not exact in float64"
 _SAMPLED: Final = "it samples nodes"
+_POD_FILTERS: Final = (*INTER_POD_FILTERS, *CLAIM_FILTERS)
 _SCANNED: Final = (*NORMALIZED, plugins.ImageLocality)
 
 
@@ -224,7 +226,7 @@ def _cannot_scan(policy: Policy, snapshot: SchedulingSnapshot) -> str:
         return "it samples nodes, and a pod's node affinity selects nodes by name"
     seen: set[type] = set()
     for item in policy.filters:
-        known = type(item) in (plugins.NodeResourcesFit, *INTER_POD_FILTERS) and type(item) not in seen
+        known = type(item) in (plugins.NodeResourcesFit, *_POD_FILTERS) and type(item) not in seen
         if not (known or is_static(item) or is_compiled_device_filter(item, policy, snapshot)):
             return f"filter {item.name!r} depends on more than static node attributes"
         seen.add(type(item))
@@ -279,7 +281,7 @@ def _ignored_resources_reason(policy: Policy) -> str:
 
 def _cross_node_reason(policy: Policy, snapshot: SchedulingSnapshot) -> str:
     for item in policy.filters:
-        if type(item) in INTER_POD_FILTERS and not is_idle(item, snapshot):
+        if type(item) in _POD_FILTERS and not is_idle(item, snapshot):
             return f"filter {item.name!r} depends on other pods"
     for score, _ in active_scores(policy, snapshot):
         if type(score) in _SCANNED:

@@ -9,6 +9,7 @@ import numpy as np
 
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS
 from k8slab.policies import plugins
+from k8slab.policies.claims.filters import CLAIM_FILTERS
 from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.results import Decisions
 
@@ -22,6 +23,7 @@ _SUPPORTED_FILTERS: Final = (
     plugins.PodTopologySpread,
     plugins.InterPodAffinity,
     plugins.GpuModelFit,
+    *CLAIM_FILTERS,
 )
 _SUPPORTED_RESOURCES: Final = {CPU, MEMORY, PODS, GPU}
 

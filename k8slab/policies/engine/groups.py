@@ -46,6 +46,8 @@ class GroupedScan(Scan):
         """Return the reason why this path cannot place the pods, or ""."""
         if self._problem.gpu_request is not None:
             return "its pods share GPUs"
+        if self._snapshot.claims is not None:
+            return "some of its pods have volumes or resource claims"
         if len(self.segments()) > 1:
             return "its pods have too many distinct node constraints to fit in memory"
         if self._problem.max_score > np.iinfo(np.int32).max - 8:

@@ -23,6 +23,7 @@ from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.domain.selectors import selector_mask
 from k8slab.policies import plugins
+from k8slab.policies.claims.filters import CLAIM_FILTERS
 from k8slab.policies.engine.compiled import INTER_POD_FILTERS, STATIC_FILTERS, EncodedProblem, allowed_nodes
 from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.preemption import DefaultPreemption
@@ -58,9 +59,9 @@ def max_dry_runs(run: PlacementRun) -> int:
 
 
 def kernel_supports(policy: Policy) -> bool:
-    """Return whether the kernel implements a policy's preemption and its filters, apart from inter-pod ones."""
+    """Return whether the kernel implements a policy's preemption and its filters, except inter-pod and claim ones."""
     kinds = [type(item) for item in policy.filters]
-    supported = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *INTER_POD_FILTERS}
+    supported = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *INTER_POD_FILTERS, *CLAIM_FILTERS}
     if (
         type(policy.post_filter) is not DefaultPreemption
         or plugins.NodeResourcesFit not in kinds

@@ -13,6 +13,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from k8slab.domain.arrays import Mask
 from k8slab.policies.engine.compiled import EncodedProblem
 from k8slab.policies.engine.scan import Scan
 from k8slab.policies.engine.stepwise import PlacementRun
@@ -45,6 +46,9 @@ class RoutedScan(Scan):
     def load_segment(self, start: int, stop: int) -> None:
         for scan in self._scans:
             scan.load_segment(start, stop)
+
+    def _allowed_nodes(self, pod: int) -> Mask:
+        return self._scans[self._profile[pod]]._allowed_nodes(pod)
 
     def _advance(self, start: int, stop: int) -> int:
         while start < stop:

@@ -9,15 +9,16 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Callable, Iterable, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
+from k8slab.policies.engine.claim_masks import ClaimMasks
 from k8slab.policies.engine.compiled import (
     EncodedProblem,
     constraint_classes,
@@ -97,10 +98,30 @@ class Scan:
 
     def place_all(self, report: Callable[[int], None]) -> Decisions:
         """Place all pods by scanning all nodes or the policy's sample, preempting where the policy allows it."""
+        place = self.place if self._snapshot.claims is None else partial(self._place_claiming, ClaimMasks(self._run))
         for start, stop in self.segments():
             self.load_segment(start, stop)
-            in_batches(start, stop, self.place, report)
+            in_batches(start, stop, place, report)
         return self._run.decisions("scan")
+
+    def _place_claiming(self, claims: ClaimMasks, span: tuple[int, int]) -> None:
+        """Place the pods in the range (start, stop), of which some have claims."""
+        start, stop = span
+        while (pod := claims.next_pod(start, stop)) < stop:
+            self.place((start, pod))
+            allowed = self._allowed_nodes(pod)
+            static = allowed.copy()
+            allowed &= claims.allowed(pod)
+            self.place((pod, pod + 1))
+            allowed[:] = static
+            claims.record(pod)
+            start = pod + 1
+        self.place((start, stop))
+
+    def _allowed_nodes(self, pod: int) -> Mask:
+        """Return the row of the static table, bool[N], from which the kernel reads a pod's feasible nodes."""
+        row: Mask = self._static.allowed[self._classes.key[0, self._problem.pod_class[pod]]]
+        return row
 
     def place(self, span: tuple[int, int]) -> None:
         """Place the pods in the range (start, stop)."""
@@ -159,10 +180,12 @@ class Scan:
         """Hook for subclasses: preemption changed a node's usage and the counts in these (counter, slot) pairs."""
 
     def _is_resource_only(self, pod: int) -> bool:
-        """Return whether only resources, and no inter-pod constraint, currently restrict the pod."""
+        """Return whether only resources, and no inter-pod constraint or claim, currently restrict the pod."""
         from k8slab.kernels.scheduling.inter_pod import AFFINITY, ANTI_AFFINITY, CONFLICTING_PORTS, HARD_SPREAD
         from k8slab.kernels.scheduling.scan import PORTS_KEY, SELECTOR_KEY
 
+        if self._snapshot.pods.spec(pod).claims is not None:
+            return False
         if not (len(self._usage.ports) or len(self._usage.totals)):
             return True
         start, key = self._inter_pod.start, self._classes.key[:, self._problem.pod_class[pod]]

@@ -7,6 +7,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints
+from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.engine.dispatch import SMALL_PODS
@@ -26,6 +27,7 @@ _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 SHORT: Final = "The run is so short that NumPy finishes before the compiled kernels would have loaded."
 _UNSTABLE: Final = "Nodes or pod classes change so often that building the compiled tables would take longer."
+_CLAIMS: Final = "A pod has volumes or resource claims, which are checked on a snapshot."
 _NOMINATED: Final = "A pending pod has a nominated node, which the compiled scan does not support."
 
 
@@ -65,6 +67,8 @@ class ScanCache:
             self.reason = ""
         elif nodes.nominated is not None:
             self.reason = _NOMINATED
+        elif pods.specs.values and has_claims(pods.specs).any():
+            self.reason = _CLAIMS
         elif not (len(nodes) and (known := len(self._state.pod_node)) and self._calls + known > SHORT_RUN):
             self.reason = SHORT
         else:

@@ -100,6 +100,7 @@ class VictimFinder:
         constrained = (
             spec.ports
             or spec.gates
+            or spec.claims
             or spec.affinity
             or spec.anti_affinity
             or any(constraint.hard for constraint in spec.spread)
@@ -116,7 +117,8 @@ class VictimFinder:
         evaluation : the policy's result for the pod, with no feasible node
         """
         self._sync_specs()
-        if not self._supported or snapshot.pods.spec(0).gates or self._victims_affect_filters(snapshot):
+        spec = snapshot.pods.spec(0)
+        if not self._supported or spec.gates or spec.claims or self._victims_affect_filters(snapshot):
             return None
         filters, decision = self._policy.filters, Decision.on(snapshot, 0)
         inter_pod_filters = [index for index in evaluation.active if isinstance(filters[index], INTER_POD_FILTERS)]

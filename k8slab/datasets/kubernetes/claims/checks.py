@@ -1,0 +1,56 @@
+"""Report the objects that pods' claims need and the input lacks, and keep those that a workload brings along."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from k8slab.datasets.kubernetes.claims.pods import pod_claims
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.domain.claims.index import ClaimIndex
+from k8slab.domain.claims.ledger import ClaimLedger
+from k8slab.domain.claims.objects import ClaimObjects
+from k8slab.domain.claims.subjects import ClaimingPod
+from k8slab.domain.columns import Codes
+from k8slab.domain.pod_spec import DeviceUse, PodSpec, VolumeUse
+
+
+def report_missing_objects(pods: Iterable[ApiObject], objects: ClaimObjects, report: Report) -> None:
+    """Report the pods whose claims cannot be checked completely with these objects."""
+    claiming = [(pod, claims) for pod in pods if (claims := pod_claims(pod))]
+    if not claiming:
+        return
+    ledger = ClaimLedger(ClaimIndex(objects, lambda expression, driver, device: False))
+    for source, claims in claiming:
+        pod = ClaimingPod(source.namespace, (source.replica_names or (source.name,))[0], claims)
+        if missing := ledger.missing(pod):
+            report.add("resource-claims" if missing[0].is_for_devices else "volumes", str(missing[0]), source.count)
+        elif not objects.node_drivers and any(claim and claim.bound for _, claim, _ in ledger.pod_volumes(pod)):
+            for driver in {driver for driver, _ in ledger.volume_ids(pod)}:
+                report.add("attach-limits", driver, source.count)
+
+
+def with_definitions(specs: Codes[PodSpec], namespaces: Codes[str], objects: ClaimObjects) -> Codes[PodSpec]:
+    """Copy the claims and claim templates of manifests into the specs of their pods, which then work on any cluster."""
+    if not objects or not any(spec.claims for spec in specs.values):
+        return specs
+    pairs = [(specs[row], namespaces[row] or "") for row in range(len(specs))]
+    defined = {(spec, namespace): spec and _defined(spec, namespace, objects) for spec, namespace in set(pairs)}
+    return Codes.of(defined[pair] for pair in pairs)
+
+
+def _defined(spec: PodSpec, namespace: str, objects: ClaimObjects) -> PodSpec:
+    def volume(use: VolumeUse) -> VolumeUse:
+        claim = objects.volume_claims.get(f"{namespace}/{use.claim}")
+        return replace(use, template=claim.request) if claim and claim.is_new and not claim.volume else use
+
+    def devices(use: DeviceUse) -> DeviceUse:
+        claim = objects.device_claims.get(f"{namespace}/{use.claim}")
+        return replace(use, spec=claim.spec if claim else objects.claim_templates.get(f"{namespace}/{use.template}"))
+
+    claims = spec.claims
+    if claims is None or claims.strict:
+        return spec
+    claims = replace(claims, volumes=tuple(map(volume, claims.volumes)), devices=tuple(map(devices, claims.devices)))
+    return replace(spec, claims=claims)

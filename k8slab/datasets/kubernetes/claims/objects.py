@@ -1,0 +1,262 @@
+"""Read the storage and device objects of a dump."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from k8slab.datasets.kubernetes.claims.pods import (
+    cel_selectors,
+    device_claim_spec,
+    device_uses,
+    size_bytes,
+    storage_class_of,
+    volume_request,
+)
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.domain.api_parsing import parse_node_terms, parse_selector
+from k8slab.domain.claims.index import INSTANCE_TYPE
+from k8slab.domain.claims.objects import (
+    NO_CLAIM_OBJECTS,
+    Allocation,
+    Attachment,
+    Attribute,
+    ClaimObjects,
+    Device,
+    DeviceClaim,
+    DeviceSlice,
+    NodeDriver,
+    StorageCapacity,
+    StorageClass,
+    Volume,
+    VolumeClaim,
+)
+from k8slab.domain.pod_spec import DeviceClaimSpec, NodeTerm, NodeTerms, Requirement
+
+_DEFAULT_CLASS: Final = (
+    "storageclass.kubernetes.io/is-default-class",
+    "storageclass.beta.kubernetes.io/is-default-class",
+)
+_NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
+# In-tree volume sources that a CSI driver serves: the driver, the field with the disk's ID, and the old provisioner.
+_MIGRATED: Final = {
+    "awsElasticBlockStore": ("ebs.csi.aws.com", "volumeID", "kubernetes.io/aws-ebs"),
+    "gcePersistentDisk": ("pd.csi.storage.gke.io", "pdName", "kubernetes.io/gce-pd"),
+    "azureDisk": ("disk.csi.azure.com", "diskURI", "kubernetes.io/azure-disk"),
+    "cinder": ("cinder.csi.openstack.org", "volumeID", "kubernetes.io/cinder"),
+}
+_DRIVER_OF_PROVISIONER: Final = {provisioner: driver for driver, _, provisioner in _MIGRATED.values()}
+_LARGEST: Final = 2**63 - 1
+
+
+def claim_objects(dump: Dump) -> ClaimObjects:
+    """Convert the storage and device objects. Raises InputError, naming object and field, for an invalid one."""
+    # The newest default class wins, and the ledger takes the last.
+    classes = sorted(dump.of("StorageClass"), key=lambda obj: str(obj.metadata.get("creationTimestamp") or "~"))
+    device_claims = {obj.full_name: _device_claim(_current(obj), dump) for obj in dump.of("ResourceClaim")}
+    objects = ClaimObjects(
+        volumes={obj.name: _volume(_current(obj), dump) for obj in dump.of("PersistentVolume")},
+        volume_claims={obj.full_name: _volume_claim(_current(obj), dump) for obj in dump.of("PersistentVolumeClaim")},
+        storage_classes={obj.name: _storage_class(obj) for obj in classes},
+        capacity_drivers={obj.name: obj.spec.flag("storageCapacity") for obj in dump.of("CSIDriver")},
+        capacities={obj.full_name: _capacity(obj.root) for obj in dump.of("CSIStorageCapacity")},
+        node_drivers={obj.name: tuple(map(_node_driver, obj.spec.items("drivers"))) for obj in dump.of("CSINode")},
+        attachments={obj.name: _attachment(obj.spec) for obj in dump.of("VolumeAttachment")},
+        device_classes={obj.name: cel_selectors(obj.spec) for obj in dump.of("DeviceClass")},
+        slices={obj.name: _slice(obj.spec) for obj in dump.of("ResourceSlice")},
+        device_claims=device_claims,
+        claim_templates={
+            **dict(_implied_templates(dump, device_claims)),
+            **{obj.full_name: device_claim_spec(obj.spec.inside("spec")) for obj in dump.of("ResourceClaimTemplate")},
+        },
+    )
+    if not (objects.node_drivers or objects.slices):
+        return objects or NO_CLAIM_OBJECTS
+    types = {node.name: node.labels.get(INSTANCE_TYPE, "") for node in dump.of("Node")}
+    return objects.joined(ClaimObjects(instance_types=types))
+
+
+def _current(obj: ApiObject) -> ApiObject:
+    """Return the live object that a manifest is applied over, because applying it leaves a binding in place."""
+    return obj.previous if obj.previous is not None and not obj.is_live else obj
+
+
+def _is_stale(reference: Fields, target: ApiObject | None) -> bool:
+    """Return whether a reference names an earlier object of the same name."""
+    if target is None or not (reference.get("uid") and _current(target).has_uid):
+        return False
+    return bool(reference.get("uid") != _current(target).metadata.get("uid"))
+
+
+def _owning_pod(obj: ApiObject, dump: Dump) -> str:
+    for owner in obj.metadata.items("ownerReferences"):
+        name = owner.text("name")
+        if owner.get("kind") == "Pod" and not _is_stale(owner, dump.get("Pod", f"{obj.namespace}/{name}")):
+            return name
+    return ""
+
+
+# -- volumes -------------------------------------------------------------------
+
+
+def _volume(obj: ApiObject, dump: Dump) -> Volume:
+    spec, reference = obj.spec, obj.spec.inside("claimRef")
+    reserved_for = f"{reference.text('namespace') or 'default'}/{reference.text('name')}" if reference.content else ""
+    if reserved_for:
+        available = not _is_stale(reference, dump.get("PersistentVolumeClaim", reserved_for))
+    else:
+        available = obj.status.text("phase") in ("Available", "")
+    driver, handle = _csi_identity(spec)
+    return Volume(
+        storage_class=storage_class_of(obj.root) or "",
+        size=size_bytes(spec.inside("capacity"), "storage") or 0,
+        access_modes=spec.texts("accessModes"),
+        volume_mode=spec.choice("volumeMode", ("Filesystem", "Block"), "Filesystem"),
+        attributes_class=spec.text("volumeAttributesClassName"),
+        labels=tuple(sorted(obj.labels.items())),
+        node_affinity=_volume_affinity(spec.inside("nodeAffinity")),
+        driver=driver,
+        handle=handle,
+        reserved_for=reserved_for,
+        available=available and obj.status.get("phase") != "Released" and not obj.metadata.get("deletionTimestamp"),
+    )
+
+
+def _csi_identity(spec: Fields) -> tuple[str, str]:
+    if (csi := spec.child("csi")) is not None:
+        return csi.text("driver"), csi.text("volumeHandle")
+    for source, (driver, key, _) in _MIGRATED.items():
+        if (disk := spec.child(source)) is not None:
+            return driver, disk.text(key)
+    return "", ""
+
+
+def _volume_affinity(affinity: Fields) -> NodeTerms | None:
+    """Parse a volume's node affinity. kube-scheduler matches it against labels alone, so matchFields always holds."""
+    terms = parse_node_terms(affinity.get("required"), affinity.where("required"))
+    if terms is None or any(term.fields and not term.expressions for term in terms):
+        return None
+    return tuple(NodeTerm(term.expressions) for term in terms)
+
+
+def _volume_claim(obj: ApiObject, dump: Dump) -> VolumeClaim:
+    annotations, phase = obj.metadata.inside("annotations"), obj.status.text("phase")
+    volume = obj.spec.text("volumeName")
+    # The controller completes the binding of a manifest that names its volume.
+    completed = annotations.get("pv.kubernetes.io/bind-completed") is not None or phase == "Bound" or not obj.is_live
+    return VolumeClaim(
+        volume_request(obj.root),
+        volume=volume,
+        bound=bool(volume) and completed,
+        lost=phase == "Lost",
+        terminating=bool(obj.metadata.get("deletionTimestamp")),
+        selected_node=annotations.text("volume.kubernetes.io/selected-node"),
+        owner=_owning_pod(obj, dump),
+        is_new=not obj.is_live,
+    )
+
+
+def _storage_class(obj: ApiObject) -> StorageClass:
+    root, annotations = obj.root, obj.metadata.inside("annotations")
+    provisioner = root.text("provisioner")
+    mode = root.choice("volumeBindingMode", ("Immediate", "WaitForFirstConsumer"), "Immediate")
+    return StorageClass(
+        provisioner="" if provisioner == _NO_PROVISIONER else _DRIVER_OF_PROVISIONER.get(provisioner, provisioner),
+        waits_for_pod=mode == "WaitForFirstConsumer",
+        topologies=tuple(map(_topology_term, root.items("allowedTopologies"))) or None,
+        is_default=any(annotations.get(key) in ("true", True) for key in _DEFAULT_CLASS),
+    )
+
+
+def _topology_term(term: Fields) -> NodeTerm:
+    rules = term.items("matchLabelExpressions")
+    return NodeTerm(tuple(Requirement(rule.required_text("key"), "In", rule.texts("values")) for rule in rules))
+
+
+def _capacity(root: Fields) -> StorageCapacity:
+    return StorageCapacity(
+        root.required_text("storageClassName"),
+        parse_selector(root.get("nodeTopology"), root.where("nodeTopology")),
+        size_bytes(root, "capacity"),
+        size_bytes(root, "maximumVolumeSize"),
+    )
+
+
+def _node_driver(driver: Fields) -> NodeDriver:
+    allocatable = driver.inside("allocatable")
+    limit = None if allocatable.get("count") is None else allocatable.integer("count", 0, _LARGEST)
+    return NodeDriver(driver.required_text("name"), limit, driver.texts("topologyKeys"))
+
+
+def _attachment(spec: Fields) -> Attachment:
+    return Attachment(spec.text("nodeName"), spec.text("attacher"), spec.inside("source").text("persistentVolumeName"))
+
+
+# -- devices -------------------------------------------------------------------
+
+
+def _slice(spec: Fields) -> DeviceSlice:
+    driver, pool = spec.required_text("driver"), spec.inside("pool")
+    nodes = parse_node_terms(spec.get("nodeSelector"), spec.where("nodeSelector"))
+    # A slice that selects nodes per device needs an alpha feature, without which no node can use it.
+    is_usable = nodes is not None or spec.text("nodeName") or spec.flag("allNodes")
+    return DeviceSlice(
+        driver,
+        pool.required_text("name"),
+        generation=pool.integer("generation", 0, _LARGEST, 0),
+        slice_count=pool.integer("resourceSliceCount", 0, _LARGEST, 1),
+        node=spec.text("nodeName"),
+        nodes=nodes if is_usable else (),
+        devices=tuple(_device(driver, device) for device in spec.items("devices")),
+    )
+
+
+def _device(driver: str, device: Fields) -> Device:
+    def qualified(name: str) -> str:
+        return name if "/" in name else f"{driver}/{name}"
+
+    details = device.child("basic") or device  # `basic` is the field of v1beta1
+    attributes, capacity = details.inside("attributes"), details.inside("capacity")
+    values = [_attribute(qualified(str(name)), attributes.inside(name)) for name in attributes.content]
+    for name in capacity.content:
+        entry = capacity.inside(name)
+        entry.quantity("value")  # validates it
+        values.append(Attribute(qualified(str(name)), "quantity", str(entry.get("value"))))
+    return Device(device.required_text("name"), tuple(values))
+
+
+def _attribute(name: str, value: Fields) -> Attribute:
+    if value.get("int") is not None:
+        return Attribute(name, "int", value.integer("int", -_LARGEST - 1, _LARGEST))
+    if value.get("bool") is not None:
+        return Attribute(name, "bool", value.flag("bool"))
+    kind = "string" if value.get("version") is None else "version"
+    return Attribute(name, kind, value.text(kind))
+
+
+def _device_claim(obj: ApiObject, dump: Dump) -> DeviceClaim:
+    allocation = obj.status.child("allocation")
+    return DeviceClaim(
+        device_claim_spec(obj.spec),
+        allocation=None if allocation is None else _allocation(allocation),
+        consumers=tuple(item.text("name") for item in obj.status.items("reservedFor")),
+        owner=_owning_pod(obj, dump),
+        terminating=bool(obj.metadata.get("deletionTimestamp")),
+    )
+
+
+def _allocation(allocation: Fields) -> Allocation:
+    results = [item for item in allocation.inside("devices").items("results") if not item.flag("adminAccess")]
+    return Allocation(
+        tuple("/".join(item.text(key) for key in ("driver", "pool", "device")) for item in results),
+        parse_node_terms(allocation.get("nodeSelector"), allocation.where("nodeSelector")),
+    )
+
+
+def _implied_templates(dump: Dump, claims: dict[str, DeviceClaim]) -> Iterator[tuple[str, DeviceClaimSpec]]:
+    """Yield the templates that pods' claims were created from, for dumps that lack ResourceClaimTemplates."""
+    for pod in dump.of("Pod") if claims else ():
+        for use in device_uses(pod) if pod.spec.get("resourceClaims") else ():
+            if use.template and (claim := claims.get(f"{pod.namespace}/{use.claim}")):
+                yield f"{pod.namespace}/{use.template}", claim.spec

@@ -1,0 +1,151 @@
+"""Read the volumes and resource claims of a pod, and the requests that claims make."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import Any, Final
+
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields, is_object
+from k8slab.domain.api_parsing import parse_selector
+from k8slab.domain.pod_spec import (
+    POD_NAME,
+    DeviceClaimSpec,
+    DeviceRequest,
+    DeviceUse,
+    InlineDisk,
+    MatchAttribute,
+    PodClaims,
+    VolumeRequest,
+    VolumeUse,
+)
+
+# The volume sources that kube-scheduler's filters examine.
+_SOURCES: Final = frozenset({
+    "persistentVolumeClaim", "ephemeral", "awsElasticBlockStore", "gcePersistentDisk", "iscsi", "rbd",
+})  # fmt: skip
+_CLASS_ANNOTATION: Final = "volume.beta.kubernetes.io/storage-class"
+_LARGEST: Final = 2**63 - 1
+
+
+def pod_claims(pod: ApiObject) -> PodClaims | None:
+    """Return the claims of a pod, or None if it has none."""
+    templates = pod.controller.spec.items("volumeClaimTemplates") if pod.controller else []
+    if not (templates or pod.spec.get("resourceClaims") or _may_have_claims(pod.spec.get("volumes"))):
+        return None
+    # A StatefulSet's claim template replaces the volume of the same name.
+    from_templates = {item.inside("metadata").required_text("name"): volume_request(item) for item in templates}
+    volumes = [item for item in pod.spec.items("volumes") if item.text("name") not in from_templates]
+    uses = [VolumeUse(f"{name}-{POD_NAME}", request) for name, request in from_templates.items()]
+    uses += [use for volume in volumes if (use := _volume_use(pod, volume))]
+    disks = tuple(disk for volume in volumes for disk in _inline_disks(volume))
+    devices = tuple(device_uses(pod))
+    if not (uses or disks or devices):
+        return None
+    return PodClaims(tuple(uses), disks, devices, strict=pod.is_live and not pod.spec.get("nodeName"))
+
+
+def _may_have_claims(volumes: Any) -> bool:
+    """Check the raw field first, because nearly every pod has volumes and few have claims."""
+    if not isinstance(volumes, list):
+        return volumes is not None
+    return any(not is_object(volume) or not _SOURCES.isdisjoint(volume) for volume in volumes)
+
+
+def _volume_use(pod: ApiObject, volume: Fields) -> VolumeUse | None:
+    if (source := volume.child("ephemeral")) is not None:
+        request = volume_request(source.inside("volumeClaimTemplate"))
+        return VolumeUse(f"{POD_NAME}-{volume.required_text('name')}", request, ephemeral=True)
+    if (source := volume.child("persistentVolumeClaim")) is None:
+        return None
+    name = source.required_text("claimName")
+    is_stateful = any(owner.get("kind") == "StatefulSet" for owner in pod.metadata.items("ownerReferences"))
+    if is_stateful and pod.controller is None and name.endswith(f"-{pod.name}"):
+        name = name.removesuffix(pod.name) + POD_NAME
+    return VolumeUse(name)
+
+
+def _inline_disks(volume: Fields) -> Iterator[InlineDisk]:
+    if disk := volume.child("gcePersistentDisk"):
+        yield InlineDisk(f"gce/{disk.text('pdName')}", disk.flag("readOnly"))
+    if disk := volume.child("awsElasticBlockStore"):
+        yield InlineDisk(f"aws/{disk.text('volumeID')}")
+    if disk := volume.child("iscsi"):
+        yield InlineDisk(f"iscsi/{disk.text('iqn')}", disk.flag("readOnly"))
+    if disk := volume.child("rbd"):
+        image = f"{disk.text('pool') or 'rbd'}/{disk.text('image')}"
+        yield from (InlineDisk(f"rbd/{monitor}/{image}", disk.flag("readOnly")) for monitor in disk.texts("monitors"))
+
+
+def volume_request(claim: Fields) -> VolumeRequest:
+    """Parse a PersistentVolumeClaim, or a template for one."""
+    spec = claim.inside("spec")
+    return VolumeRequest(
+        storage_class=storage_class_of(claim),
+        size=size_bytes(spec.inside("resources", "requests"), "storage") or 0,
+        access_modes=spec.texts("accessModes"),
+        volume_mode=spec.choice("volumeMode", ("Filesystem", "Block"), "Filesystem"),
+        attributes_class=spec.text("volumeAttributesClassName"),
+        selector=parse_selector(spec.get("selector"), spec.where("selector")),
+    )
+
+
+def storage_class_of(item: Fields) -> str | None:
+    """Return the storage class of a claim or a volume, or None if it names none. The beta annotation comes first."""
+    annotations, spec = item.inside("metadata", "annotations"), item.inside("spec")
+    for fields, key in (annotations, _CLASS_ANNOTATION), (spec, "storageClassName"):
+        if fields.get(key) is not None:
+            return fields.text(key)
+    return None
+
+
+def size_bytes(fields: Fields, key: str) -> int | None:
+    """Return a quantity in bytes, or None if it is missing."""
+    return None if fields.get(key) is None else math.ceil(fields.quantity(key))
+
+
+def device_uses(pod: ApiObject) -> Iterator[DeviceUse]:
+    """Yield the resource claims of a pod."""
+    statuses = pod.status.items("resourceClaimStatuses")
+    generated = {item.text("name"): item.text("resourceClaimName") for item in statuses}
+    for entry in pod.spec.items("resourceClaims"):
+        name = entry.required_text("name")
+        source = entry.child("source") or entry  # the field of Kubernetes 1.30 and earlier
+        template = source.text("resourceClaimTemplateName")
+        if not template:
+            yield DeviceUse(name, source.required_text("resourceClaimName"))
+        elif generated.get(name) != "":  # a status without a claim means that the pod needs none
+            yield DeviceUse(name, generated.get(name, ""), template)
+
+
+def device_claim_spec(spec: Fields) -> DeviceClaimSpec:
+    """Parse the spec of a ResourceClaim."""
+    devices = spec.inside("devices")
+    constraints = [item for item in devices.items("constraints") if item.get("matchAttribute")]
+    return DeviceClaimSpec(
+        tuple(map(_alternatives, devices.items("requests"))),
+        tuple(MatchAttribute(item.text("matchAttribute"), item.texts("requests")) for item in constraints),
+    )
+
+
+def cel_selectors(fields: Fields) -> tuple[str, ...]:
+    """Return the CEL expressions of a request or a DeviceClass."""
+    return tuple(item.inside("cel").required_text("expression") for item in fields.items("selectors"))
+
+
+def _alternatives(request: Fields) -> tuple[DeviceRequest, ...]:
+    name = request.required_text("name")
+    if options := request.items("firstAvailable"):
+        return tuple(_device_request(f"{name}/{option.required_text('name')}", option) for option in options)
+    return (_device_request(name, request.child("exactly") or request),)  # v1beta1 has no `exactly`
+
+
+def _device_request(name: str, fields: Fields) -> DeviceRequest:
+    return DeviceRequest(
+        name,
+        fields.required_text("deviceClassName"),
+        cel_selectors(fields),
+        count=fields.integer("count", 0, _LARGEST, 1) or 1,
+        takes_all=fields.choice("allocationMode", ("ExactCount", "All"), "ExactCount") == "All",
+        admin_access=fields.flag("adminAccess"),
+    )

@@ -1,0 +1,146 @@
+"""Lookup tables over a cluster's storage and device objects. They do not change as pods come and go."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from typing import Final
+
+from k8slab.domain.claims.objects import ClaimObjects, Device, DeviceSlice, NodeDriver, StorageCapacity, Volume
+from k8slab.domain.claims.subjects import NodeFacts, label_keys
+from k8slab.domain.pod_spec import HOSTNAME, NodeTerm, NodeTerms
+
+INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
+# Returns whether a CEL expression selects a device of a driver.
+DeviceMatcher = Callable[[str, str, Device], bool]
+
+
+class ClaimIndex:
+    """The objects, indexed for the questions that scheduling asks.
+
+    default_class : the StorageClass of a new claim that names none, or ""
+    reserved      : by claim, the unbound volumes that name it in their claimRef
+    volume_keys   : by storage class, the node labels in the affinity of its volumes
+    device_keys   : the node labels that decide which shared devices a node can use
+    node_of_pool  : by "driver/pool", the node to which a pool is local
+    """
+
+    def __init__(self, objects: ClaimObjects, matcher: DeviceMatcher) -> None:
+        self.objects = objects
+        self._matcher = matcher
+        defaults = [name for name, item in objects.storage_classes.items() if item.is_default]
+        self.default_class = defaults[-1] if defaults else ""
+        self.reserved: dict[str, list[str]] = {}
+        self.volume_keys: dict[str, set[str]] = {}
+        # By storage class and hostname. The hostname is "" for volumes that are not pinned to hosts.
+        self._free: dict[tuple[str, str], list[str]] = {}
+        self._binding_keys: dict[str, set[str]] = defaultdict(set)
+        for name, volume in sorted(objects.volumes.items(), key=lambda item: (item[1].size, item[0])):
+            self._add_volume(name, volume)
+        for name, storage_class in objects.storage_classes.items():
+            self._binding_keys[name] |= label_keys(storage_class.topologies)
+        self._capacities: dict[tuple[str, str], list[str]] = {}
+        for name, capacity in objects.capacities.items():
+            self._add_capacity(name, capacity)
+        self._slices: dict[str, list[DeviceSlice]] = {}
+        for name in sorted(objects.slices):
+            self._slices.setdefault(objects.slices[name].node, []).append(objects.slices[name])
+        self.device_keys = {key for item in self._slices.get("", ()) for key in label_keys(item.nodes)}
+        self.node_of_pool = {f"{item.driver}/{item.pool}": item.node for item in objects.slices.values()}
+        self._samples = self._sample_nodes()
+        self._selected: dict[tuple[tuple[str, ...], str, Device], bool] = {}
+
+    def _add_volume(self, name: str, volume: Volume) -> None:
+        keys = label_keys(volume.node_affinity)
+        self.volume_keys.setdefault(volume.storage_class, set()).update(keys)
+        if not volume.available:
+            return
+        self._binding_keys[volume.storage_class] |= keys
+        if volume.reserved_for:
+            self.reserved.setdefault(volume.reserved_for, []).append(name)
+        else:
+            for host in _pinned_hosts(volume.node_affinity):
+                self._free.setdefault((volume.storage_class, host), []).append(name)
+
+    def _add_capacity(self, name: str, capacity: StorageCapacity) -> None:
+        if capacity.nodes is None:  # no node can use it
+            return
+        self._binding_keys[capacity.storage_class] |= {rule.key for rule in capacity.nodes}
+        for host in _pinned_hosts((NodeTerm(capacity.nodes),)):
+            self._capacities.setdefault((capacity.storage_class, host), []).append(name)
+
+    def _sample_nodes(self) -> dict[str, str]:
+        """Return one node of each instance type, preferably one that has published its devices and drivers."""
+        types, drivers = self.objects.instance_types, self.objects.node_drivers
+        ranked = sorted(types, key=lambda node: (node in self._slices, len(drivers.get(node, ()))))
+        return {types[node]: node for node in ranked if types[node]}
+
+    def lacks(self, kind: str) -> bool:
+        """Return whether the input says nothing about a kind, so that an absent object of it may still exist."""
+        objects = self.objects
+        if kind == "PersistentVolumeClaim":
+            return not (objects.volume_claims or objects.volumes or objects.storage_classes)
+        if kind == "PersistentVolume":
+            return not objects.volumes
+        if kind == "StorageClass":
+            return not objects.storage_classes
+        return not (objects.device_classes or objects.slices)
+
+    def binding_keys(self, storage_class: str) -> set[str]:
+        """Return the node labels that decide where an unbound claim of a class can be bound."""
+        return self._binding_keys.get(storage_class, set())
+
+    def free_volumes(self, storage_class: str, node: NodeFacts) -> Iterable[Sequence[str]]:
+        """Return lists of the initially unclaimed volumes that may suit a node, each from the smallest up."""
+        return (self._free.get((storage_class, host), ()) for host in {"", node.label(HOSTNAME) or ""})
+
+    def capacities(self, storage_class: str, node: NodeFacts) -> list[str]:
+        """Return the CSIStorageCapacities of a class that a node may be able to use."""
+        hosts = dict.fromkeys((node.label(HOSTNAME) or "", ""))
+        return [name for host in hosts for name in self._capacities.get((storage_class, host), ())]
+
+    def like(self, node: NodeFacts) -> str:
+        """Return the node whose drivers and devices this node has: itself, unless it joined later."""
+        if node.name in self.objects.instance_types or node.name in self.objects.node_drivers:
+            return node.name
+        return self._samples.get(node.label(INSTANCE_TYPE) or "", node.name)
+
+    def drivers(self, node: NodeFacts) -> tuple[NodeDriver, ...]:
+        """Return the CSI drivers of a node."""
+        return self.objects.node_drivers.get(self.like(node), ())
+
+    def local_slices(self, node: NodeFacts) -> Sequence[DeviceSlice]:
+        """Return the slices of a node's own devices."""
+        sample = self.like(node)
+        if sample == node.name or node.name in self._slices:
+            return self._slices.get(node.name, ())
+        return [replace(item, node=node.name, pool=f"{item.pool}@{node.name}") for item in self._slices.get(sample, ())]
+
+    def slices(self, node: NodeFacts) -> list[DeviceSlice]:
+        """Return the slices that a node can use, without those of outdated generations."""
+        shared = (item for item in self._slices.get("", ()) if node.matches(item.nodes))
+        reachable = [*self.local_slices(node), *shared]
+        newest: dict[tuple[str, str], int] = {}
+        for item in reachable:
+            newest[item.driver, item.pool] = max(item.generation, newest.get((item.driver, item.pool), 0))
+        return [item for item in reachable if item.generation == newest[item.driver, item.pool]]
+
+    def selects(self, selectors: tuple[str, ...], driver: str, device: Device) -> bool:
+        """Return whether a device satisfies all of these CEL expressions."""
+        key = selectors, driver, device
+        result = self._selected.get(key)
+        if result is None:
+            result = self._selected[key] = all(self._matcher(text, driver, device) for text in selectors)
+        return result
+
+
+def _pinned_hosts(terms: NodeTerms | None) -> set[str]:
+    """Return the hostnames to which a node affinity is limited, or {""} if it is not limited by hostname."""
+    hosts: set[str] = set()
+    for term in terms or ():
+        rules = [rule for rule in term.expressions if (rule.key, rule.operator) == (HOSTNAME, "In")]
+        if not rules:
+            return {""}
+        hosts.update(rules[0].values)
+    return hosts or {""}

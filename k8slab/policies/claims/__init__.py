@@ -1,0 +1,1 @@
+"""The filters for volumes and resource claims, which apply under every policy."""

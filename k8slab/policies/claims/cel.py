@@ -1,0 +1,172 @@
+"""Evaluation of CEL device selectors with cel-python, in the environment that Kubernetes defines for them."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable
+from dataclasses import dataclass
+from fractions import Fraction
+from functools import cache, lru_cache
+from typing import Any, Final
+
+from k8slab.domain.claims.objects import Attribute, Device
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.extras import require
+from k8slab.units import parse_quantity
+
+_SEMVER: Final = re.compile(r"(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(?:-([0-9A-Za-z.-]+))?(?:\+[0-9A-Za-z.-]+)?")
+# With these, an expression can read attributes that it does not name.
+_READS_ANY_ATTRIBUTE: Final = re.compile(r"\b(all|exists|exists_one|map|filter|size)\s*\(|\+")
+
+
+@dataclass(frozen=True, order=True)
+class _Quantity:
+    value: Fraction
+
+
+@dataclass(frozen=True, order=True)
+class _Version:
+    """A semantic version, ordered by precedence. Each pre-release identifier is (is text, number, text)."""
+
+    core: tuple[int, int, int]
+    is_release: bool
+    pre_release: tuple[tuple[bool, int, str], ...]
+
+    @classmethod
+    def parse(cls, text: str) -> _Version:
+        match = _SEMVER.fullmatch(text)
+        if match is None:
+            raise ValueError(f"{text} is not a semantic version")
+        parts = match[4].split(".") if match[4] else []
+        identifiers = tuple((False, int(part), "") if part.isdecimal() else (True, 0, part) for part in parts)
+        return cls((int(match[1]), int(match[2]), int(match[3])), not parts, identifiers)
+
+
+def selects_device(expression: str, driver: str, device: Device) -> bool:
+    """Return whether a CEL expression selects a device. An evaluation that fails selects nothing, with a warning.
+
+    Raises InputError if cel-python is not installed.
+    """
+    attributes = device.attributes
+    # Devices differ in serial numbers and addresses that few selectors read. Without these, most share one result.
+    if not _READS_ANY_ATTRIBUTE.search(expression):
+        attributes = tuple(item for item in attributes if item.name.rpartition("/")[2] in expression)
+    result = _evaluate(expression, driver, attributes)
+    if isinstance(result, str):
+        message = f"The device selector {expression!r} fails for devices of {driver}, so it selects none of them"
+        emit_warnings([Notice("device-selector", f"{message}: {result}.")])
+    return result is True
+
+
+@lru_cache(maxsize=65_536)
+def _evaluate(expression: str, driver: str, attributes: tuple[Attribute, ...]) -> bool | str:
+    """Return the result of an expression, or the reason why it has none."""
+    celpy = _library()
+    try:
+        result = _program(expression).evaluate({"device": _device_value(driver, attributes)})
+    except celpy.CELParseError as error:
+        return f"unsupported syntax in line {error.line}, column {error.column}"
+    except (celpy.CELEvalError, ValueError, TypeError) as error:
+        return str(error.args[0]).partition(" (in activation")[0]
+    return bool(result) if isinstance(result, bool | celpy.celtypes.BoolType) else "its result is not a boolean"
+
+
+@cache
+def _library() -> Any:
+    require("celpy", "dra", "Allocating devices to a pod's resource claims")
+    import celpy
+
+    return celpy
+
+
+@cache
+def _environment() -> Any:
+    return _library().Environment()
+
+
+@lru_cache(maxsize=1024)
+def _program(expression: str) -> Any:
+    tree = _environment().compile(expression)
+    _expand_bind(tree)
+    return _environment().program(tree, functions=_functions())
+
+
+def _expand_bind(tree: Any) -> None:
+    """Rewrite each `cel.bind(name, value, body)`, which cel-python lacks, as `[value].map(name, body)[0]`."""
+    for call in list(tree.find_data("member_dot_arg")):
+        if call.children[1] != "bind" or len(call.children) < 3 or len(call.children[2].children) != 3:
+            continue
+        name, value, body = call.children[2].children
+        indexing = next(_environment().compile("[0].map(x, 0)[0]").find_data("member_index"))
+        mapping = next(indexing.find_data("member_dot_arg"))
+        next(mapping.children[0].find_data("exprlist")).children = [value]
+        mapping.children[2].children = [name, body]
+        call.data, call.children = indexing.data, indexing.children
+
+
+def _device_value(driver: str, attributes: tuple[Attribute, ...]) -> Any:
+    """Return the variable `device`, whose attributes and capacities are grouped by domain."""
+    types = _library().celtypes
+    converters = {
+        "int": types.IntType,
+        "bool": types.BoolType,
+        "string": types.StringType,
+        "version": _Version.parse,
+        "quantity": _quantity,
+    }
+    # An unknown domain has no attributes, and is not an error.
+    groups: dict[str, Any] = {"attributes": defaultdict(types.MapType), "capacity": defaultdict(types.MapType)}
+    for item in attributes:
+        domain, _, name = item.name.rpartition("/")
+        group = groups["capacity" if item.kind == "quantity" else "attributes"]
+        group[types.StringType(domain)][types.StringType(name)] = converters[item.kind](item.value)
+    return types.MapType({"driver": types.StringType(driver), **groups})
+
+
+def _quantity(text: str) -> _Quantity:
+    return _Quantity(parse_quantity(str(text)))
+
+
+def _parses(parse: Callable[[str], object], text: str) -> bool:
+    try:
+        parse(text)
+    except ValueError:
+        return False
+    return True
+
+
+def _amount(operand: _Quantity | int) -> Fraction:
+    return operand.value if isinstance(operand, _Quantity) else Fraction(int(operand))
+
+
+@cache
+def _functions() -> dict[str, Callable[..., Any]]:
+    """Return Kubernetes' functions for quantities and versions, and the common ones for strings."""
+    types = _library().celtypes
+    boolean, integer, string = types.BoolType, types.IntType, types.StringType
+    return {
+        "quantity": _quantity,
+        "isQuantity": lambda text: boolean(_parses(_quantity, text)),
+        "semver": _Version.parse,
+        "isSemver": lambda text: boolean(_parses(_Version.parse, text)),
+        "compareTo": lambda left, right: integer((left > right) - (left < right)),
+        "isGreaterThan": lambda left, right: boolean(left > right),
+        "isLessThan": lambda left, right: boolean(left < right),
+        "major": lambda version: integer(version.core[0]),
+        "minor": lambda version: integer(version.core[1]),
+        "patch": lambda version: integer(version.core[2]),
+        "add": lambda left, right: _Quantity(left.value + _amount(right)),
+        "sub": lambda left, right: _Quantity(left.value - _amount(right)),
+        "sign": lambda amount: integer((amount.value > 0) - (amount.value < 0)),
+        "isInteger": lambda amount: boolean(amount.value.denominator == 1),
+        "asInteger": lambda amount: integer(int(amount.value)),
+        "asApproximateFloat": lambda amount: types.DoubleType(float(amount.value)),
+        "lowerAscii": lambda text: string(text.lower()),
+        "upperAscii": lambda text: string(text.upper()),
+        "trim": lambda text: string(text.strip()),
+        "indexOf": lambda text, part: integer(text.find(part)),
+        "replace": lambda text, old, new: string(text.replace(old, new)),
+        "substring": lambda text, start, end=None: string(str(text)[start:end]),
+        "split": lambda text, separator: types.ListType(list(map(string, text.split(separator)))),
+    }
