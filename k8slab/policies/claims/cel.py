@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -82,7 +83,9 @@ def _library() -> Any:
 
 @cache
 def _environment() -> Any:
-    return _library().Environment()
+    limit, environment = sys.getrecursionlimit(), _library().Environment()
+    sys.setrecursionlimit(max(limit, sys.getrecursionlimit()))  # the library sets its own, which may be lower
+    return environment
 
 
 @lru_cache(maxsize=1024)

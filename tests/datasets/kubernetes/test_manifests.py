@@ -262,8 +262,11 @@ def test_affinity_label_keys_of_new_pods_are_merged_into_the_selector():
         (pod(containers=[{"resources": {"request": {}}}]), "spec.containers[0].resources.request in Pod"),
         (pod(containers=[{"resources": {"limits": {"gpu": 1}}}]), "did you mean nvidia.com/gpu?"),
         (controller(replicas=3, template=pod_spec(schedulerName="volcano")), "3 pods of other schedulers: volcano"),
-        (controller("StatefulSet", replicas=2, volumeClaimTemplates=[{}]), "not modeled, which affects 2 pods"),
-        (pod(resourceClaims=[{"name": "gpu"}]), "Resource claims are not modeled"),
+        (
+            controller("StatefulSet", replicas=2, volumeClaimTemplates=[{"metadata": {"name": "data"}}]),
+            "the volumes of 2 pods need: StorageClass (default)",
+        ),
+        (pod(resourceClaims=[{"name": "gpu", "resourceClaimName": "one"}]), "need: ResourceClaim default/one"),
         (pod(schedulingGates=[{"name": "quota"}]), "1 pod with scheduling gates"),
         (pod(priorityClassName="gold"), "PriorityClass gold"),
         (pod(nodeName="a"), "Bound 1 new pod by spec.nodeName"),
@@ -334,7 +337,7 @@ def test_healthy_cluster_places_its_movable_pods_again():
         cluster, workload = read_inputs(*arguments)
         assert names(cluster.bound) == ["daemon", "static", "disk", "batch"]
         assert workload.take([1, 0]).current_nodes.to_array().tolist() == ["b", "a"]
-        assert counts(workload) == {"placed-again": 2, "immovable": 4}
+        assert counts(workload) == {"placed-again": 2, "immovable": 4, "volumes": 1}
 
 
 def test_running_pods_can_be_placed_on_other_nodes():
