@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from k8slab._lazy import exported_names, lazy_getattr
 
 if TYPE_CHECKING:
+    from k8slab.kernels.jobs import capacity as capacity
     from k8slab.kernels.node_autoscaling import cluster_snapshot as cluster_snapshot
     from k8slab.kernels.node_autoscaling import node_claims as node_claims
     from k8slab.kernels.node_autoscaling import repacking as repacking
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling import score_index as score_index
 
 _EXPORTS = {
+    "k8slab.kernels.jobs": ["capacity"],
     "k8slab.kernels.node_autoscaling": ["cluster_snapshot", "node_claims", "repacking", "scale_down"],
     "k8slab.kernels.runtime": ["fast_forward", "keyed_random", "pod_events", "timers"],
     "k8slab.kernels.scheduling": ["score_index"],

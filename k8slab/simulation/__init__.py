@@ -6,6 +6,7 @@ A `k8slab.Simulation` is configured with these classes:
 - Arrival processes: Poisson, Diurnal, Bursts, Replay
 - Durations: Exponential, Weibull, LogNormal, Uniform, Fixed, Empirical
 - Resource usage: Usage, Load, RecordedLoad
+- Job queues: QueuePolicy, whose order function receives a QueuedJob
 - Pod autoscaling: HorizontalAutoscaler, ThresholdAutoscaler, VerticalAutoscaler
 - Node autoscaling: ClusterAutoscaler, Karpenter (with NodePool and NodeBudget)
 - Node types: InstanceType, InstanceCatalogue, NodeGroup, and cluster_of for the initial cluster
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from k8slab.application.custom_controllers.snapshots import PodStatus as PodStatus
     from k8slab.application.custom_controllers.snapshots import WorkloadStatus as WorkloadStatus
     from k8slab.application.custom_controllers.view import ClusterView as ClusterView
+    from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
+    from k8slab.application.jobs.queued_job import QueuedJob as QueuedJob
     from k8slab.simulation.disruption.descheduling import Descheduler as Descheduler
     from k8slab.simulation.disruption.drains import Drain as Drain
     from k8slab.simulation.distributions import Empirical as Empirical
@@ -90,6 +93,8 @@ _EXPORTS = {
     "k8slab.application.custom_controllers.protocol": ["Controller"],
     "k8slab.application.custom_controllers.snapshots": ["NodeGroupStatus", "NodeStatus", "PodStatus", "WorkloadStatus"],
     "k8slab.application.custom_controllers.view": ["ClusterView"],
+    "k8slab.application.jobs.queue_policy": ["QueuePolicy"],
+    "k8slab.application.jobs.queued_job": ["QueuedJob"],
     "k8slab.simulation.disruption.descheduling": ["Descheduler"],
     "k8slab.simulation.disruption.drains": ["Drain"],
     "k8slab.simulation.distributions": ["Empirical", "Exponential", "Fixed", "LogNormal", "Uniform", "Weibull"],

@@ -247,7 +247,7 @@ def simulation_frames() -> dict[str, Any]:
     run = k8slab.Simulation(k8slab.Cluster.synthetic(nodes=3, seed=0), web).run(until="1h")
     other = run.counterfactual(policy="most-allocated")
     return {
-        **{f"run_{name}": run.frames[name] for name in ("pods", "nodes", "utilization", "events")},
+        **{f"run_{name}": run.frames[name] for name in ("pods", "nodes", "utilization", "events", "jobs")},
         "run_summary": run.summary(), "counterfactual": other.frame, "counterfactual_pods": other.pods(),
     }  # fmt: skip
 

@@ -24,6 +24,26 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("priority", "int64", "", "pod priority; higher values are scheduled first"),
         Column("<amount>", "int64", UNITS, "the pod's request, for every resource except pods"),
     ),
+    # Run.frames.jobs: one row per submitted job, in order of submission.
+    "run_jobs": (
+        Column("job", "string", "", "the trace's id; without one, the name of the gang or the pod"),
+        Column("tenant", "string", "", "the job's tenant; by default its namespace"),
+        Column("status", "string", "", "completed, running, waiting, too_large, incomplete_gang, failed or rejected"),
+        Column("submit_s", "float64", "s", "arrival of the first pod"),
+        Column("start_s", "float64", "s", "first start; missing if the job never started"),
+        Column("end_s", "float64", "s", "end of the last pod; missing if a pod has not ended"),
+        Column("wait_s", "float64", "s", "start_s - submit_s"),
+        Column("jct_s", "float64", "s", "job completion time, end_s - submit_s; missing unless the job completed"),
+        Column("bounded_slowdown", "float64", "ratio", "max(1, jct_s / max(duration_s, 10))"),
+        Column("duration_s", "float64", "s", "uninterrupted run time; infinite if the job never ends"),
+        Column("estimate_s", "float64", "s", "runtime estimate; duration_s if there is none"),
+        Column("requeues", "int64", "count", "times that the job returned to the queue"),
+        Column("lost_cpu_s", "float64", "core-seconds", "CPU that the job held in runs that were cut short"),
+        Column("lost_gpu_s", "float64", "GPU-seconds", "GPUs that the job held in runs that were cut short"),
+        Column("priority", "int64", "", "highest priority of a pod"),
+        Column("pods", "int64", "count", "number of pods"),
+        Column("<amount>", "int64", UNITS, "the request of all pods together, for every resource except pods"),
+    ),
     # Run.frames.nodes: one row per node.
     "run_nodes": (
         Column("node", "string", "", "the node's name"),

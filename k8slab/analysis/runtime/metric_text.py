@@ -34,6 +34,18 @@ _LABELS: Final = {
     "commit_latency_p99": "p99 commit latency",
     "leader_losses": "store leader losses",
     "leaderless": "time without a store leader",
+    "jobs_too_large": "jobs too large for the cluster",
+    **{
+        f"{name}_{statistic}": f"{word} {label}"
+        for name, label in (("wait", "job wait time"), ("jct", "JCT"), ("bounded_slowdown", "bounded slowdown"))
+        for statistic, word in (("mean", "mean"), ("p50", "median"), ("p95", "p95"), ("max", "maximum"))
+    },
+    "cpu_utilization": "CPU utilization",
+    "gpu_utilization": "GPU utilization",
+    "jain_slowdown": "Jain's index of tenant slowdowns",
+    "jain_share": "Jain's index of tenant shares",
+    "lost_cpu_hours": "lost work (core-hours)",
+    "lost_gpu_hours": "lost work (GPU-hours)",
     "events_told": "events such as FailedScheduling",
     "scaling_told": "pod autoscaler events",
     "node_scaling_told": "node autoscaler events",
@@ -44,6 +56,7 @@ _LABELS: Final = {
     "health_told": "health condition changes",
     "faults_told": "injected faults",
 }
+_DECIMALS: Final = {"count": 0, "ratio": 2, "index": 3}
 _UNIT_SUFFIXES: Final = {"percent": "\u00a0%", "percentage points": "\u00a0pp", "ms": "\u00a0ms"}
 
 
@@ -53,7 +66,7 @@ def format_metric(value: float, unit: str) -> str:
         return "-"
     if unit == "s":
         return format_duration(round(value * SECOND_NS))
-    text = f"{value:,.0f}" if unit == "count" else f"{value:,.1f}"
+    text = f"{value:,.{_DECIMALS.get(unit, 1)}f}"
     text = text.removeprefix("-") if not text.strip("-0.") else text  # no "-0.0"
     return text + _UNIT_SUFFIXES.get(unit, "")
 

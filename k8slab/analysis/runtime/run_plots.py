@@ -12,6 +12,7 @@ from matplotlib.ticker import NullFormatter
 from k8slab.analysis import style
 from k8slab.analysis.runtime.time_axis import run_caption, scale_time_axis
 from k8slab.errors import InputError
+from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.run import Run
@@ -277,9 +278,70 @@ class RunPlots:
 
         return node_plots.cost(self._run, ax=ax)
 
+    def cdf(self, metric: str = "jct", *, warmup: str | float = 0, ax: Axes | None = None) -> Axes:
+        """Plot the cumulative distribution of a job metric.
+
+        Parameters
+        ----------
+        metric : {"jct", "wait", "bounded_slowdown"}, default "jct"
+            The metric.
+        warmup : str or float, default 0
+            Ignore the jobs that were submitted before this time.
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+        """
+        from k8slab.analysis.jobs import job_plots
+
+        frames = {self._run.simulation.queue.name: self._run.frames.jobs}
+        return job_plots.cdf(frames, metric, duration_ns(warmup, "warmup"), ax)
+
+    def gantt(self, first: int = 0, count: int = 100, *, ax: Axes | None = None) -> Axes:
+        """Plot when consecutive jobs waited and ran.
+
+        Parameters
+        ----------
+        first : int, default 0
+            The position of the first job in `run.frames.jobs`.
+        count : int, default 100
+            The number of jobs.
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+        """
+        from k8slab.analysis.jobs import job_plots
+
+        return job_plots.gantt(self._run, first, count, ax)
+
+    def tenant_shares(self, ax: Axes | None = None) -> Axes:
+        """Plot the dominant share of the largest tenants over time.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+        """
+        from k8slab.analysis.jobs import job_plots
+
+        return job_plots.shares(self._run, ax)
+
     def __repr__(self) -> str:
         names = (
-            "timeline", "utilization", "pending", "autoscaling", "failures", "detectors", "node_groups", "cost", "store"
+            "timeline", "utilization", "pending", "autoscaling", "failures", "detectors", "node_groups", "cost",
+            "store", "cdf", "gantt", "tenant_shares",
         )  # fmt: skip
         return f"<plots of a run: {' '.join(f'.{name}()' for name in names)}>"
 

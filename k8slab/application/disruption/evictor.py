@@ -222,6 +222,7 @@ class Evictor:
             expired += heapq.heappop(self._deadlines)[2].tolist()
         if expired:
             rows = np.array([*dict.fromkeys(expired)], dtype=np.int64)
+            rows = rows[self._state.pod_leaving[rows] != 0]  # the pods of a gang are requeued before their deadline
             if self._unreachable:
                 rows = rows[~self._on_unreachable_node(rows)]
             self._finish(rows)

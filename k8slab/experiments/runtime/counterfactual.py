@@ -37,7 +37,7 @@ def run_counterfactual(
     seeds = check_integer(seeds, "seeds", 1)
     SEEDS.check(seeds, "seeds")
     until_ns, runs = base.until_ns, 2 * seeds - 1
-    span = f"{until_ns}ns"
+    span = "completion" if base.to_completion else f"{until_ns}ns"
     label = f"simulating {runs} runs of" if runs > 1 else "simulating the alternative for"
     tasks = [
         (variant, variant.seed + offset) for offset in range(1, seeds) for variant in (base.simulation, alternative)

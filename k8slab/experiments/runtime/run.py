@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any, Final, Never
 
 import numpy as np
 
+from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
+from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
@@ -22,8 +24,9 @@ from k8slab.extras import install_hint
 from k8slab.files.csv_writer import csv_bytes
 from k8slab.files.output import OutputFolder, write_text
 from k8slab.policies.routing import missing_profile_notices
+from k8slab.simulation.jobs.completion import early_end_notices
 from k8slab.simulation.workloads.specs import pods_by_scheduler
-from k8slab.units import counted, format_duration
+from k8slab.units import counted, duration_ns, format_duration
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -60,6 +63,9 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
     ----------
     pods, nodes : pandas.DataFrame
         One row per pod or node, over the whole run.
+    jobs : pandas.DataFrame
+        One row per job, with its wait, completion time and bounded slowdown. Every run has it, but it is listed and
+        saved only if the run has gangs or a queue policy.
     utilization : pandas.DataFrame
         Cluster utilization over time.
     autoscaling : pandas.DataFrame
@@ -88,13 +94,24 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         self._world = world
         self._history = history
         self._names = (*FRAME_NAMES, *(STORE_FRAMES if "store" in world.parts else ()))
+        self._names += ("jobs",) if isinstance(world.scheduler, JobScheduler) else ()
         self._cache: dict[str, pd.DataFrame] = {}
+        self.job_outcomes = JobOutcomes(world, history)
+
+    @cached_property
+    def jobs(self) -> pd.DataFrame:
+        """One row per submitted job, in order of submission."""
+        from k8slab.analysis.jobs.job_frames import jobs_frame
+
+        return jobs_frame(self.job_outcomes)
 
     def __getitem__(self, name: str) -> pd.DataFrame:
         from k8slab.analysis.node_autoscaling import node_frames
         from k8slab.analysis.raft import store_frames
         from k8slab.analysis.runtime import descheduling_frames, health_frames, run_frames
 
+        if name == "jobs":
+            return self.jobs
         if name not in self._names:
             raise UnknownName("frame", name, self._names)
         if name not in self._cache:
@@ -151,6 +168,8 @@ class Run:
         The wall-clock duration of the run, in seconds.
     interrupted : bool, default False
         Whether Ctrl-C ended the run early.
+    to_completion : bool, default False
+        Whether the run had no fixed duration.
 
     Attributes
     ----------
@@ -166,13 +185,17 @@ class Run:
         The result tables, such as `run.frames.pods`.
     """
 
-    def __init__(self, simulation: Simulation, world: World, seconds: float, *, interrupted: bool = False) -> None:
+    def __init__(
+        self, simulation: Simulation, world: World, seconds: float, *, interrupted: bool = False,
+        to_completion: bool = False,
+    ) -> None:  # fmt: skip
         from k8slab.simulation.runtime.history import History, Resizes
 
         self.simulation = simulation
         self.until_ns = world.clock.now()
         self.seconds = seconds
         self.interrupted = interrupted
+        self.to_completion = to_completion
         self._world = world
         resizes = Resizes.from_events(world.sink, world.state.schema)
         self._history = History(world.state, self.until_ns, world.cluster.states, resizes)
@@ -225,13 +248,53 @@ class Run:
         - `unavailable_mean`: the share of desired replicas that were not serving. Only with Deployments or
           StatefulSets.
         - `NAME_told`: the number of rows in the frame NAME.
+
+        A run to completion, or with gangs or a queue policy, also has the entries of `job_metrics`.
         """
         metrics = {**self._pod_metrics(), **self._wait_metrics(), **self._cluster_metrics(), **self._event_metrics()}
+        if self._reports_jobs:
+            metrics |= self.job_metrics()
         if self.simulation.store is None:
             return metrics
         from k8slab.analysis.raft.store_frames import store_metrics
 
         return {**metrics, **store_metrics(self)}
+
+    def job_metrics(self, warmup: str | float = 0) -> Metrics:
+        """Summarize `frames.jobs`.
+
+        Parameters
+        ----------
+        warmup : str or float, default 0
+            Ignore the jobs that were submitted before this time, and the utilization and shares until then.
+
+        Returns
+        -------
+        dict of str to (float, str)
+            The value and unit of each metric: job counts, wait time, JCT, bounded slowdown, makespan, utilization,
+            Jain's fairness index and lost work. docs/traces.md defines them.
+
+        Raises
+        ------
+        InputError
+            If the warm-up is invalid or excludes every job.
+        """
+        from k8slab.analysis.jobs.job_frames import job_metrics
+
+        frames, weights = self.frames, self.simulation.tenant_weights
+        return job_metrics(frames.job_outcomes, frames.jobs, duration_ns(warmup, "warmup"), weights)
+
+    @property
+    def _reports_jobs(self) -> bool:
+        return self.to_completion or isinstance(self._world.scheduler, JobScheduler)
+
+    @cached_property
+    def end_notices(self) -> tuple[Notice, ...]:
+        """The entries of `notices` on what the run left undone: the rest of its trace, and jobs that cannot start."""
+        notices = [] if self.interrupted else early_end_notices(self._world, to_completion=self.to_completion)
+        if self._reports_jobs:
+            notices += self.frames.job_outcomes.notices(to_completion=self.to_completion and not notices)
+        return tuple(notices)
 
     def _pod_metrics(self) -> Metrics:
         history = self._history
@@ -425,6 +488,7 @@ class Run:
         simulation = self.simulation
         inputs = [simulation.cluster, *simulation.parts, *(getattr(part, "pods", None) for part in simulation.parts)]
         notices = [notice for source in inputs for notice in getattr(source, "notices", ())]
+        notices += self.end_notices
         return tuple(
             dict.fromkeys([*notices, *missing_profile_notices(simulation.policy, pods_by_scheduler(simulation.parts))])
         )

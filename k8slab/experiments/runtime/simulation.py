@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
+from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.streams import Streams
@@ -19,6 +21,8 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.routing import missing_profile_notices
+from k8slab.simulation.jobs.building import QueueSettings, check_positive, checked_weights, needs_job_scheduler
+from k8slab.simulation.jobs.load_factor import with_load_factor
 from k8slab.simulation.workloads.specs import pods_by_scheduler
 from k8slab.units import counted, duration_ns, format_duration
 
@@ -33,6 +37,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.namespaces import Namespace
     from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
     from k8slab.simulation.raft.store import Store
+    from k8slab.simulation.runtime.world import World
     from k8slab.simulation.workloads.specs import Part
 
 # The number of allocations between cyclic garbage collections during a run. Python's default is 700.
@@ -75,6 +80,14 @@ class Simulation:
         The seed of all random draws.
     gpu_model : {"devices", "pooled"}, default "devices"
         The GPU model of the scheduler and the node autoscalers, as in `schedule`.
+    queue : str, QueuePolicy or callable, default "kubernetes"
+        The order in which waiting jobs start: "kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf", a `QueuePolicy`,
+        or its order function, such as ``lambda job: job.estimate_s``. A job is a gang, or any other pod of a
+        `Workload`, `PodStream` or `Job`.
+    tenant_weights : mapping of str to float, optional
+        The weights that divide tenants' shares, as in weighted DRF. The default weight is 1.
+    load_factor : float, default 1.0
+        Divides the arrival times of each `Workload` and `PodStream`, so 2 doubles the offered load.
 
     Attributes
     ----------
@@ -97,6 +110,9 @@ class Simulation:
     # Simulations that were pickled without this attribute used the pooled model.
     gpu_model: GpuModel = "pooled"
     controllers: tuple[Controller, ...] = ()
+    queue: QueuePolicy = KUBERNETES
+    tenant_weights: Mapping[str, float] = {}
+    load_factor = 1.0
     # Whether `from_kubernetes` created the simulation.
     _continues_dump = False
 
@@ -115,6 +131,9 @@ class Simulation:
         priority_classes: Mapping[str, int] | None = None,
         seed: int = 0,
         gpu_model: GpuModel = "devices",
+        queue: QueueLike = "kubernetes",
+        tenant_weights: Mapping[str, float] | None = None,
+        load_factor: float = 1.0,
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
         from k8slab.simulation.node_autoscaling.node_labels import warn_of_missing_labels
@@ -148,6 +167,9 @@ class Simulation:
         self.priority_classes = dict(priority_classes or {})
         self.seed = Streams(seed).seed
         self.gpu_model = check_gpu_model(gpu_model)
+        self.queue = as_queue(queue)
+        self.tenant_weights = checked_weights(tenant_weights, self.parts)
+        self.load_factor = check_positive(load_factor, "load_factor")
 
     @classmethod
     def from_kubernetes(
@@ -205,13 +227,14 @@ class Simulation:
         simulation._continues_dump = True
         return simulation
 
-    def run(self, until: str | int | float = "1d", *, progress: Progress = True) -> Run:
+    def run(self, until: str | int | float | None = "1d", *, progress: Progress = True) -> Run:
         """Simulate the cluster from time 0 to `until`.
 
         Parameters
         ----------
-        until : str, int or float, default "1d"
-            The simulated duration: text such as "7d" or "90m", or a number of seconds.
+        until : str, int, float or None, default "1d"
+            The simulated duration: text such as "7d" or "90m", or a number of seconds. With "completion" or None, the
+            run ends when no pod of a `Workload` or `Job` can still finish.
         progress : bool or callable, default True
             Whether to show a progress bar once the run has taken two seconds. A callable is instead called after each
             time step with the simulated time in nanoseconds.
@@ -229,18 +252,41 @@ class Simulation:
             If a custom controller raises an exception, which is then its `__cause__`.
         Interrupted
             After Ctrl-C. Its `partial` attribute holds the `Run` up to that time.
-        """
-        from k8slab.experiments.runtime.run import Run
 
-        until_ns = duration_ns(until, "until", least_ns=1)
+        Warns
+        -----
+        InputWarning
+            If the run ends before its trace does, or if jobs cannot start.
+        """
+        if until is None or until == "completion":
+            from k8slab.simulation.jobs.completion import horizons
+            from k8slab.simulation.workloads.specs import PodStream
+
+            streams = any(isinstance(part, PodStream) for part in self.parts)
+            draws_ahead = any((streams, self.faults, self.health, self.autoscalers, self.store, self.controllers))
+            for horizon_ns in horizons(with_load_factor(self.parts, self.load_factor), draws_ahead=draws_ahead):
+                run, is_complete = self._simulate(horizon_ns, progress, to_completion=True)
+                if is_complete:
+                    break
+        else:
+            run, _ = self._simulate(duration_ns(until, "until", least_ns=1), progress, to_completion=False)
+        emit_warnings(run.end_notices)
+        return run
+
+    def _simulate(self, until_ns: int, progress: Progress, *, to_completion: bool) -> tuple[Run, bool]:
+        """Return the run, and False if a run to completion reached `until_ns` first."""
+        from k8slab.experiments.runtime.run import Run
+        from k8slab.simulation.jobs.completion import earliest_end_ns, run_to_completion
+
         world = self._build_world(until_ns)
-        started = time.perf_counter()
+        expected_ns = max(earliest_end_ns(world.workload_parts), 1) if to_completion else until_ns
+        started, is_complete = time.perf_counter(), True
         show_bar = progress is not False and not callable(progress)
         with (
-            progress_bar(f"simulating {format_duration(until_ns)}", until_ns, show=show_bar) as bar,
+            progress_bar(f"simulating {format_duration(expected_ns)}", expected_ns, show=show_bar) as bar,
             _interrupt_event() as stop,
         ):
-            report_progress = progress if callable(progress) else bar.set_completed
+            report_progress = progress if callable(progress) else lambda at: bar.set_completed(min(at, expected_ns))
 
             def on_step(at_ns: int) -> None:
                 report_progress(at_ns)
@@ -249,12 +295,16 @@ class Simulation:
 
             try:
                 with _infrequent_gc():
-                    world.calendar.run_until(until_ns, on_step)
+                    run_until = _event_loop(world)
+                    if to_completion:
+                        is_complete = run_to_completion(world, lambda at_ns: run_until(at_ns, on_step))
+                    else:
+                        run_until(until_ns, on_step)
             except KeyboardInterrupt:
                 partial = Run(self, world, time.perf_counter() - started, interrupted=True)
-                message = f"interrupted at {format_duration(partial.until_ns)} of {format_duration(until_ns)}"
+                message = f"interrupted at {format_duration(partial.until_ns)} of {format_duration(expected_ns)}"
                 raise Interrupted(message, partial=partial) from None
-        return Run(self, world, time.perf_counter() - started)
+        return Run(self, world, time.perf_counter() - started, to_completion=to_completion), is_complete
 
     def check(self) -> None:
         """Validate the inputs without running the simulation.
@@ -283,6 +333,7 @@ class Simulation:
             "autoscalers": self.autoscalers, "faults": self.faults, "health": self.health, "store": self.store,
             "policy": self.policy, "namespaces": self.namespaces, "priority_classes": self.priority_classes,
             "seed": self.seed, "gpu_model": self.gpu_model, "controllers": self.controllers,
+            "queue": self.queue, "tenant_weights": self.tenant_weights, "load_factor": self.load_factor,
         }  # fmt: skip
         overrides = {name: value for name, value in changes.items() if value is not None}
         cluster, workload = overrides.pop("cluster", self.cluster), overrides.pop("workload", self.parts)
@@ -320,6 +371,9 @@ class Simulation:
             "namespaces": [repr(item) for item in self.namespaces],
             "priority_classes": self.priority_classes,
             "seed": self.seed, "gpu_model": self.gpu_model,
+            **({"queue": self.queue.describe()} if needs_job_scheduler(self.queue, self.parts) else {}),
+            **({"tenant_weights": dict(self.tenant_weights)} if self.tenant_weights else {}),
+            **({} if self.load_factor == 1 else {"load_factor": self.load_factor}),
         }  # fmt: skip
 
     def _describe_controllers(self) -> dict[str, str]:
@@ -340,7 +394,8 @@ class Simulation:
         from k8slab.simulation.runtime.engine import new_world, pod_templates
 
         policy = effective_policy(self.policy, self.gpu_model, self.cluster, *map(pod_templates, self.parts))
-        world = new_world(self.cluster, self.parts, policy, self.seed, until_ns)
+        parts, queue = with_load_factor(self.parts, self.load_factor), QueueSettings(self.queue, self.tenant_weights)
+        world = new_world(self.cluster, parts, policy, self.seed, until_ns, queue=queue)
         world.launch_labels = self._launch_labels()
         world.calendar.extra_rounds = _sequential_pods(self.parts)
         if self.faults or self.health is not None:
@@ -360,6 +415,8 @@ class Simulation:
             from k8slab.simulation.custom_controllers import build_controllers
 
             build_controllers(world, self.controllers, self.autoscalers)
+        if isinstance(world.scheduler, JobScheduler):
+            world.scheduler.has_autoscaler = "cloud" in world.parts
         if self.store is not None:
             from k8slab.simulation.raft.commit_delay import build_store
 
@@ -373,6 +430,16 @@ class Simulation:
     def __repr__(self) -> str:
         nodes, parts = counted(len(self.cluster), "node"), counted(len(self.parts), "part")
         return f"<Simulation {self.policy.name}: {nodes}, {parts}, seed {self.seed}>"
+
+
+def _event_loop(world: World) -> Callable[[int, Callable[[int], None]], None]:
+    """Return the function that advances a world: the compiled queue loop if it applies, or else the calendar."""
+    if isinstance(world.scheduler, JobScheduler):
+        from k8slab.simulation.jobs.fast_forward import queue_fast_forwarder
+
+        if (forwarder := queue_fast_forwarder(world)) is not None:
+            return forwarder.run_until
+    return world.calendar.run_until
 
 
 def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
@@ -390,10 +457,13 @@ def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
 
 def _sequential_pods(parts: Sequence[Part]) -> int:
     """Count the pods that may start in sequence at the same time, if they start or finish in zero time."""
+    from k8slab.datasets import Workload
     from k8slab.simulation.workloads.specs import Job, StatefulSet
 
     replicas = sum(part.replicas for part in parts if isinstance(part, StatefulSet))
-    return replicas + sum(part.completions for part in parts if isinstance(part, Job))
+    traces = (part.duration_ns for part in parts if isinstance(part, Workload) and part.duration_ns is not None)
+    instant = sum(int((durations == 0).sum()) for durations in traces)
+    return replicas + instant + sum(part.completions for part in parts if isinstance(part, Job))
 
 
 def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -61,6 +61,15 @@ _NODE_EVENTS: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED
 _RESERVE: Final = 64
 _CROSS_NODE: Final = "The pods depend on other pods, or have scores that are normalized across nodes."
 ClassKey = tuple[int, ...]
+
+
+class IndexView(NamedTuple):
+    """A score index for an external loop, the state's row of each of its nodes, and the column of each pod."""
+
+    scores: ScoreIndex
+    node_rows: Ints
+    columns: Ints
+    tie_break: tuple[bool, np.uint64]
 
 
 @dataclass(eq=False)
@@ -321,6 +330,16 @@ class IndexedPlacer:
         return FastForwardResult(
             events, before_ns, queue[:pending], sequence, attempts, failed_ns[:failures], failed[:failures]
         )
+
+    def index_for(self, pod_rows: Ints) -> IndexView | None:
+        """Return the index, or None if it cannot place these pods by itself. The caller then keeps it current."""
+        classes = None if self._plugins is not None else self._prepare(pod_rows)
+        if classes is None or self._any_nominated():
+            return None
+        table = self._built
+        if table.index_only is not None and not table.index_only[classes].all():
+            return None
+        return IndexView(table.index, table.rows, table.column[classes], self._tie_break)
 
     def _held_devices(self, interval: FastForwardInput, gpus: Gpus) -> Ints:
         """Return int64[D + n + W, .]: the GPU units of the interval's completions, and empty rows for its pods."""

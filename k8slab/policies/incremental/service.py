@@ -13,12 +13,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
-from k8slab.policies.incremental.indexed_placer import IndexedPlacer
+from k8slab.policies.incremental.indexed_placer import IndexedPlacer, IndexView
 from k8slab.policies.incremental.placer import Placer
+from k8slab.policies.incremental.restricted_placer import RestrictedPlacer
 from k8slab.policies.incremental.scan_cache import ScanCache
 
 if TYPE_CHECKING:
-    from k8slab.domain.arrays import Ints
+    from k8slab.domain.arrays import Ints, Mask
     from k8slab.domain.columns import NodeColumns, PodColumns
     from k8slab.domain.node_autoscaling.node_template import NodeTemplate
     from k8slab.domain.ports import ClusterStatePort
@@ -32,6 +33,7 @@ _NOT_STORED: Final = "The pods are placed before they are stored, and the score 
 _NO_STATE: Final = "The repositories do not keep their nodes in a ClusterState, which the compiled paths follow."
 _MIXED: Final = "The pods use several profiles, which cannot share a score index."
 _SAMPLED: Final = "The profiles sample nodes from a shared position, which rules out the score index."
+_RESTRICTED: Final = "The pods must share a topology domain, and are evaluated on a snapshot of it."
 _MOVED: Final = "The pod is already on a node, and is evaluated on a snapshot without it."
 
 
@@ -90,6 +92,7 @@ class PlacementService:
         self._placers: dict[Policy, IndexedPlacer] = {}
         self._scans: dict[Policy, ScanCache] = {}
         self._general: Placer | None = None
+        self._restricted: RestrictedPlacer | None = None
         self._last: IndexedPlacer | Placer | None = None
         self._attempts: Counter[tuple[str, str]] = Counter()
 
@@ -125,6 +128,27 @@ class PlacementService:
             chosen, path = self._general.place(pod_rows), self._general.path
             reason = self._general.path_reason or obstacle
         self._attempts[path, reason] += len(chosen)
+        return chosen
+
+    def place_within(self, pod_rows: Ints, nodes: Mask) -> Ints:
+        """Like `place`, on a subset of the nodes.
+
+        Parameters
+        ----------
+        pod_rows : int64[n]
+            The pods' rows in the state.
+        nodes : bool[N]
+            The nodes that may be chosen.
+
+        Returns
+        -------
+        int64[n]
+            The node row of each pod; -1 where no node fits.
+        """
+        placer = self._restricted or RestrictedPlacer(self._policy, self._required_state, seed=self._seed)
+        self._last = self._restricted = placer
+        chosen = placer.place_within(pod_rows, nodes)
+        self._attempts[placer.path, _RESTRICTED] += len(chosen)
         return chosen
 
     def devices(self, pod_rows: Ints) -> Ints | None:
@@ -175,8 +199,33 @@ class PlacementService:
             return None
         result = self._placer_for(self._policy).fast_forward(interval, templates)
         if result is not None:
-            self._attempts["fast-forward", _FAST_FORWARD] += result.attempts
+            self.record_fast_forward(result.attempts)
         return result
+
+    def index_for(self, pod_rows: Ints) -> IndexView | None:
+        """Hand the score index to a compiled loop that places all further pods.
+
+        Parameters
+        ----------
+        pod_rows : int64[n]
+            The pods that the loop will place.
+
+        Returns
+        -------
+        IndexView or None
+            The index, or None if it cannot place these pods by itself.
+        """
+        return None if self._cannot_index(self._policy) else self._placer_for(self._policy).index_for(pod_rows)
+
+    def record_fast_forward(self, attempts: int) -> None:
+        """Count attempts of a compiled loop in `paths`.
+
+        Parameters
+        ----------
+        attempts : int
+            The number of scheduling attempts.
+        """
+        self._attempts["fast-forward", _FAST_FORWARD] += attempts
 
     def mark_synced(self) -> None:
         """Acknowledge that the events from `fast_forward` have been applied to the state."""

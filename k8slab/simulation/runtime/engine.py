@@ -32,6 +32,15 @@ from k8slab.policies.node_plugins.plugin import NodeFilter
 from k8slab.policies.plugins import Decision, NodePorts, PodTopologySpread
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.simulation.distributions import as_distribution
+from k8slab.simulation.jobs.building import (
+    DEFAULT_QUEUE,
+    BarePods,
+    JobSources,
+    QueueSettings,
+    build_job_scheduler,
+    needs_job_scheduler,
+    pods_in_run,
+)
 from k8slab.simulation.runtime.fast_forward import FastForwarder, FastForwardPlacerPort
 from k8slab.simulation.runtime.placement import placer_for_run
 from k8slab.simulation.runtime.world import World
@@ -58,7 +67,7 @@ PlacerFactory = Callable[[Policy, ClusterState, int], PlacerPort]
 
 def new_world(
     cluster: Cluster, parts: Sequence[Part], policy: Policy, seed: int, until_ns: int,
-    placer: PlacerFactory | None = None
+    placer: PlacerFactory | None = None, queue: QueueSettings = DEFAULT_QUEUE,
 ) -> World:
     """Return a run at time 0, before any arrivals and without faults or autoscalers.
 
@@ -90,15 +99,20 @@ def new_world(
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force, arrivals = policy.may_overfill, bare.arrivals()
     capacity_based = all(_is_capacity_based(profile, cluster.objects) for profile in policy.profiles)
-    scheduler = SchedulingController(state, pod_placer, sink, force=force, capacity_only=capacity_based)
+    jobs, has_job_queue = JobSources(state, kubelets, workloads, bare.sources), needs_job_scheduler(queue.policy, parts)
+    if has_job_queue:
+        scheduler = build_job_scheduler(jobs, pod_placer, sink, policy, queue, capacity_only=capacity_based)
+    else:
+        scheduler = SchedulingController(state, pod_placer, sink, force=force, capacity_only=capacity_based)
     calendar = Calendar(clock, [kubelets, arrivals, workloads, scheduler], state.lock)
-    if isinstance(pod_placer, FastForwardPlacerPort):
+    if isinstance(pod_placer, FastForwardPlacerPort) and not has_job_queue:
         calendar.fast_forwarder = FastForwarder(
             state, clock, arrivals, kubelets, workloads, scheduler, pod_placer, force=force
         )
     return World(
-        cluster, policy, until_ns, state, clock, streams, sink, calendar, kubelets, workloads, scheduler, usage
-    )
+        cluster, policy, until_ns, state, clock, streams, sink, calendar, kubelets, workloads, scheduler, usage,
+        arrivals, jobs, parts,
+    )  # fmt: skip
 
 
 def pod_templates(part: Part) -> Workload:
@@ -177,6 +191,7 @@ class _BarePods:
         self._names: set[str] = set()
         self._at: list[Ints] = []
         self._rows: list[Ints] = []
+        self.sources: list[BarePods] = []
         # Nominated pods are already in the state, and the workload of a cluster dump lists them too.
         self._pending = {state.pod_name(row): row for row in state.pending_rows().tolist()}
 
@@ -198,6 +213,7 @@ class _BarePods:
         self._state.set_pod_arrays(rows, pods.arrays)
         kubelets.set_lifetime(rows, lifetime_ns)
         usage.set_share(rows, pod_usage, self._streams.generator(f"usage/{name}"))
+        self.sources.append(BarePods(rows, at, isinstance(part, Workload)))
         self._at.append(at[new])
         self._rows.append(rows[new])
 
@@ -224,7 +240,7 @@ class _BarePods:
     def _read_trace(self, workload: Workload) -> tuple[Workload, Ints, Ints]:
         at = np.zeros(len(workload), dtype=np.int64) if workload.arrival_ns is None else workload.arrival_ns
         order = np.argsort(at, kind="stable")
-        order = order[at[order] < self._until_ns]
+        order = order[pods_in_run(workload, at, self._until_ns)[order]]
         unchanged = len(order) == len(workload) and bool((np.diff(order) == 1).all())
         pods = workload if unchanged else workload.take(order)
         lifetime_ns = np.full(len(pods), NEVER) if pods.duration_ns is None else pods.duration_ns

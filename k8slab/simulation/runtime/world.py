@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -14,7 +14,10 @@ from k8slab.datasets.cluster import Cluster
 from k8slab.domain.arrays import Ints
 from k8slab.domain.streams import Streams
 from k8slab.infrastructure.clocks import VirtualClock
+from k8slab.simulation.jobs.building import JobSources
+from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.kubelets import Kubelets
+from k8slab.simulation.workloads.specs import Part
 from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.state.cluster_state import ClusterState
 
@@ -39,6 +42,8 @@ class World:
     """The state, clock, random streams and controllers of one run.
 
     until_ns      : end time of the run, which starts at 0
+    jobs          : the pods that form jobs
+    workload_parts : the sources of pods, with the load factor applied
     parts         : components that builders share, by name
     on_join       : notified by any controller that adds nodes
     launch_labels : label key -> the values on nodes that an autoscaler can launch
@@ -57,7 +62,22 @@ class World:
     workloads: WorkloadController
     scheduler: SchedulingController
     usage: PodUsage
+    arrivals: ArrivalController
+    jobs: JobSources
+    workload_parts: Sequence[Part]
     parts: dict[str, Any] = field(default_factory=dict)
     on_join: list[JoinWatcher] = field(default_factory=list)
     launch_labels: Mapping[str, set[str]] = field(default_factory=dict)
     controllers: dict[str, Any] = field(default_factory=dict)
+
+    @property
+    def is_event_driven(self) -> bool:
+        """Whether only arrivals and completions can cause changes: no fault, autoscaler or other controller is due."""
+        basic = (self.kubelets, self.arrivals, self.workloads, self.scheduler)
+        others = [controller for controller in self.calendar.controllers if controller not in basic]
+        return not self.kubelets.watched and all(
+            not getattr(controller, "watches_pods", True)
+            and not getattr(controller, "watches_pending", False)
+            and controller.next_ns(self.clock.now()) is None
+            for controller in others
+        )

@@ -46,6 +46,8 @@ class Kubelets:
 
     name = "kubelets"
     rank: int = Rank.PODS
+    # Returns which pods, bool[n], cannot finish because they depend on a pod whose node is down.
+    is_stalled: Callable[[Ints], npt.NDArray[np.bool_]] | None = None
 
     def __init__(self, state: ClusterStatePort) -> None:
         self._state = state
@@ -225,6 +227,8 @@ class Kubelets:
         due_ns = self._timers.next_ns
         if due_ns is not None and due_ns <= now_ns:
             _, finished = self._timers.take_before(now_ns + 1)
+            if self._any_down and self.is_stalled is not None:
+                finished = finished[~self.is_stalled(finished)]
             self._state.finish(np.sort(finished), _SUCCEEDED)
             self._seen = self._state.version
 

@@ -1,0 +1,1 @@
+"""Frames, metrics, plots and the report of jobs."""

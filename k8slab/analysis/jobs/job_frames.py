@@ -1,0 +1,147 @@
+"""The frame of a run's jobs, and the metrics that summarize it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.frames import stem_of
+from k8slab.analysis.jobs.outcomes import COMPLETED, RUNNING, STATUSES, WAITING, JobOutcomes
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.resources import CPU, PODS
+from k8slab.errors import InputError
+from k8slab.units import format_duration
+
+# The customary threshold of bounded slowdown (Feitelson et al. 1997), which keeps very short jobs from dominating it.
+SLOWDOWN_BOUND_S: Final = 10.0
+_SHARE_BINS: Final = 200
+Metrics = dict[str, tuple[float, str]]
+
+
+def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
+    """Return one row per submitted job, by submit time."""
+    table, state, jobs = outcomes.table, outcomes.world.state, outcomes.submitted
+    submit_ns, start_ns, end_ns = table.submit_ns[jobs], outcomes.start_ns[jobs], outcomes.end_ns[jobs]
+    status = outcomes.status[jobs]
+    duration_s = _seconds(table.duration_ns[jobs], missing=np.inf)
+    jct_s = _seconds(np.where(status == COMPLETED, end_ns - submit_ns, NEVER))
+    cores = state.pod_request[:, state.schema.index(CPU)] / 1000
+    gpus = state.pod_request @ milli_units(state.schema.names) / MILLI_PER_GPU
+    frame: dict[str, Any] = {
+        "job": np.array(outcomes.names(jobs), dtype=object),
+        "tenant": np.array(list(table.tenants), dtype=object)[table.tenant[jobs]],
+        "status": np.array(STATUSES, dtype=object)[status],
+        "submit_s": _seconds(submit_ns),
+        "start_s": _seconds(start_ns),
+        "end_s": _seconds(end_ns),
+        "wait_s": _seconds(np.where(start_ns < NEVER, start_ns - submit_ns, NEVER)),
+        "jct_s": jct_s,
+        "bounded_slowdown": np.maximum(jct_s / np.maximum(duration_s, SLOWDOWN_BOUND_S), 1.0),
+        "duration_s": duration_s,
+        "estimate_s": _seconds(table.estimate_ns[jobs], missing=np.inf),
+        "requeues": table.per_job(np.maximum, outcomes.history.evictions)[jobs],
+        "lost_cpu_s": table.per_job(np.add, outcomes.lost_s * cores)[jobs],
+        "lost_gpu_s": table.per_job(np.add, outcomes.lost_s * gpus)[jobs],
+        "priority": table.priority[jobs],
+        "pods": table.size[jobs],
+    }
+    for resource, column in enumerate(state.schema.columns):
+        if state.schema.names[resource] != PODS:
+            frame[column] = table.total[jobs, resource]
+    return pd.DataFrame(frame)
+
+
+def _seconds(time_ns: Ints, missing: float = np.nan) -> Floats:
+    # Dividing the parts keeps whole seconds exact beyond 2**53 ns.
+    whole, rest = np.divmod(time_ns, SECOND_NS)
+    return np.where(time_ns == NEVER, missing, whole + rest / SECOND_NS)
+
+
+def after_warmup(frame: pd.DataFrame, warmup_ns: int) -> pd.DataFrame:
+    """Return the jobs that were submitted at or after the warm-up. Raises InputError if it excludes all."""
+    kept = frame[frame["submit_s"] >= warmup_ns / SECOND_NS]
+    if len(frame) and not len(kept):
+        last = format_duration(round(frame["submit_s"].max() * SECOND_NS))
+        raise InputError(f"a warm-up of {format_duration(warmup_ns)} excludes every job: the last arrives at {last}")
+    return kept
+
+
+def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weights: Mapping[str, float]) -> Metrics:
+    """Return the metrics of the jobs that were submitted after the warm-up. See `Run.job_metrics`."""
+    jobs = after_warmup(frame, warmup_ns)
+    completed = jobs[jobs["status"] == "completed"]
+    metrics: Metrics = {
+        "jobs_submitted": (len(jobs), "count"),
+        "jobs_completed": (len(completed), "count"),
+        "jobs_unfinished": (len(jobs) - len(completed), "count"),
+        "jobs_too_large": (int((jobs["status"] == "too_large").sum()), "count"),
+    }
+    for name, column, unit in (("wait", "wait_s", "s"), ("jct", "jct_s", "s"), ("bounded_slowdown",) * 2 + ("ratio",)):
+        values = jobs[column].dropna()
+        metrics[f"{name}_mean"] = (float(values.mean()), unit)
+        metrics |= {f"{name}_p{q}": (float(values.quantile(q / 100)), unit) for q in (50, 95)}
+        metrics[f"{name}_max"] = (float(values.max()), unit)
+    metrics["makespan"] = (float(completed["end_s"].max() - jobs["submit_s"].min()), "s")
+    window_ns = busy_window(outcomes, warmup_ns)
+    metrics |= _utilization(outcomes, window_ns)
+    slowdowns = completed.groupby("tenant")["bounded_slowdown"].mean().to_numpy()
+    shares = tenant_shares(outcomes, np.linspace(*window_ns, _SHARE_BINS + 1).astype(np.int64)).mean(axis=1)
+    present = set(jobs["tenant"])
+    weighted = [
+        share / weights.get(name, 1.0)
+        for name, share in zip(outcomes.table.tenants, shares, strict=True)
+        if name in present or share > 0
+    ]
+    metrics["jain_slowdown"] = (jain_index(slowdowns), "index")
+    metrics["jain_share"] = (jain_index(np.array(weighted)), "index")
+    metrics["job_requeues"] = (int(jobs["requeues"].sum()), "count")
+    metrics["lost_cpu_hours"] = (float(jobs["lost_cpu_s"].sum()) / 3600, "core-hours")
+    if milli_units(outcomes.table.resources).any():
+        metrics["lost_gpu_hours"] = (float(jobs["lost_gpu_s"].sum()) / 3600, "GPU-hours")
+    return metrics
+
+
+def busy_window(outcomes: JobOutcomes, warmup_ns: int = 0) -> Ints:
+    """Return the first submission or the warm-up, and the last end of a job; that of the run if jobs are left."""
+    jobs, until_ns = outcomes.submitted, outcomes.history.until_ns
+    start_ns = max(int(outcomes.table.submit_ns[jobs].min(initial=until_ns)), warmup_ns)
+    end_ns = outcomes.end_ns[jobs]
+    is_busy = np.isin(outcomes.status[jobs], [RUNNING, WAITING]).any() or not (end_ns < NEVER).any()
+    return np.array([start_ns, max(until_ns if is_busy else int(end_ns[end_ns < NEVER].max()), start_ns)])
+
+
+def _utilization(outcomes: JobOutcomes, window_ns: Ints) -> Metrics:
+    history, metrics = outcomes.history, {}
+    for resource, name in enumerate(outcomes.table.resources):
+        if name == CPU or (name != PODS and outcomes.world.state.pod_request[:, resource].any()):
+            capacity = history.usable(resource).means(window_ns).item()
+            percent = 100 * history.requested(resource).means(window_ns).item() / capacity if capacity > 0 else np.nan
+            metrics[f"{stem_of(name)}_utilization"] = (percent, "percent")
+    return metrics
+
+
+def tenant_shares(outcomes: JobOutcomes, edges_ns: Ints) -> Floats:
+    """Return float64[T, B]: each tenant's largest fraction of any resource of the ready nodes, per time bin."""
+    usage = outcomes.tenant_usage(edges_ns)
+    shares = np.zeros(usage.shape[:2])
+    for resource, name in enumerate(outcomes.table.resources):
+        if name != PODS:
+            capacity = outcomes.history.usable(resource).means(edges_ns)
+            shares = np.maximum(shares, usage[:, :, resource] / np.where(capacity > 0, capacity, np.inf))
+    return shares
+
+
+def jain_index(values: Floats) -> float:
+    """Return Jain's fairness index: 1 if all n values are equal, and 1 / n if only one is positive.
+
+    >>> jain_index(np.array([2.0, 2.0])), jain_index(np.array([1.0, 0.0]))
+    (1.0, 0.5)
+    """
+    squares = float(np.square(values).sum())
+    return float(values.sum()) ** 2 / (len(values) * squares) if squares > 0 else np.nan

@@ -1,0 +1,118 @@
+"""Plots of the jobs of a run: distributions, a Gantt chart and tenant shares."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+from matplotlib.axes import Axes
+from matplotlib.lines import Line2D
+from matplotlib.ticker import NullFormatter
+
+from k8slab.analysis import style
+from k8slab.analysis.jobs.job_frames import after_warmup, busy_window, tenant_shares
+from k8slab.analysis.runtime.time_axis import scale_time_axis
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import InputError, UnknownName
+from k8slab.units import counted
+from k8slab.validation import check_integer
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+    from k8slab.experiments.runtime.run import Run
+
+# Metric -> (column of the jobs frame, title, axis label).
+_DISTRIBUTIONS: Final = {
+    "jct": ("jct_s", "Job completion time", "Job completion time (s)"),
+    "wait": ("wait_s", "Job wait time", "Wait time (s)"),
+    "bounded_slowdown": ("bounded_slowdown", "Bounded slowdown", "Bounded slowdown"),
+}
+_MAX_POINTS: Final = 1000
+_MAX_TENANTS: Final = 6
+_MAX_JOB_LABELS: Final = 30
+_BINS: Final = 120
+_WAITING_COLOR: Final = "#c8c8c8"
+
+
+def cdf(frames: Mapping[str, pd.DataFrame], metric: str = "jct", warmup_ns: int = 0, ax: Axes | None = None) -> Axes:
+    """Plot the distribution of a job metric, with one line per frame. Jobs without a value keep it below 100 %."""
+    name = metric.removesuffix("_s")
+    if name not in _DISTRIBUTIONS:
+        raise UnknownName("metric", metric, _DISTRIBUTIONS)
+    column, title, label = _DISTRIBUTIONS[name]
+    frames = {queue: after_warmup(_require_jobs(frame), warmup_ns) for queue, frame in frames.items()}
+    ax = style.new_axes(ax, 8.0, 4.0)
+    right = max([1.0, *(frame[column].max() for frame in frames.values())]) * 1.5
+    for position, (queue, frame) in enumerate(frames.items(), start=len(ax.lines)):
+        values = np.sort(frame[column].dropna().to_numpy())
+        points = np.unique(np.concatenate([values[:: len(values) // _MAX_POINTS + 1], values[-1:], [right]]))
+        percent = 100 * np.searchsorted(values, points, side="right") / len(frame)
+        ax.step(np.append(points[0], points), np.append(0, percent), where="post", label=queue, linewidth=1.6,
+                **style.line(position))  # fmt: skip
+    # Waits and run times can be zero, so the axis is linear up to 1.
+    ax.set_xscale("symlog", linthresh=1.0, linscale=0.4)
+    ax.set(xlim=(1.0 if name == "bounded_slowdown" else 0.0, right), ylim=(0, 102))
+    style.thousands(ax.xaxis)
+    ax.xaxis.set_minor_formatter(NullFormatter())
+    style.legend(ax, "Queue")
+    note = f"{counted(max(map(len, frames.values())), 'job')}. A curve ends below 100 % if jobs are unfinished."
+    return style.finish(ax, title, label, "Jobs at or below this value (%)", note=note)
+
+
+def gantt(run: Run, first: int = 0, count: int = 100, ax: Axes | None = None) -> Axes:
+    """Plot the waiting and the running time of consecutive jobs, one row per job."""
+    every = _require_jobs(run.frames.jobs)
+    jobs = every.iloc[check_integer(first, "first", 0) :].head(check_integer(count, "count", 1))
+    if not len(jobs):
+        raise InputError(f"first={first:,}; expected a position below the number of jobs, {len(every):,}")
+    until_s = run.until_ns / SECOND_NS
+    end_s = jobs["end_s"].fillna(until_s).to_numpy()
+    start_s = np.fmin(jobs["start_s"].to_numpy(), end_s)
+    submit_s = jobs["submit_s"].to_numpy()
+    span_ns = max(round((end_s.max() - submit_s.min()) * SECOND_NS), 1)
+    scaled, unit = scale_time_axis(np.array([0]), np.array([span_ns]))
+    scale = scaled[-1] * SECOND_NS / span_ns
+    ax = style.new_axes(ax, 9.0, 4.8)
+    rows, width = np.arange(len(jobs)), min(12.0, max(200 / len(jobs), 0.3))
+    tenants = list(every["tenant"].value_counts().index[:_MAX_TENANTS])
+    color_of = {tenant: style.color(position) for position, tenant in enumerate(tenants)}
+    colors = [color_of.get(tenant, style.INK) for tenant in jobs["tenant"]]
+    ax.hlines(rows, submit_s * scale, start_s * scale, colors=_WAITING_COLOR, linewidth=width)
+    ax.hlines(rows, start_s * scale, end_s * scale, colors=colors, linewidth=width)
+    entries = {"waiting": _WAITING_COLOR, **color_of, "other tenants": style.INK}
+    shown = {name: color for name, color in entries.items() if color in (_WAITING_COLOR, *colors)}
+    style.legend(ax, handles=[Line2D([], [], color=color, linewidth=5, label=name) for name, color in shown.items()])
+    step = -(-len(jobs) // _MAX_JOB_LABELS) if len(jobs) <= _MAX_JOB_LABELS else -(-len(jobs) // 10)
+    ax.set_yticks(rows[::step], jobs["job"].iloc[::step].tolist())
+    ax.set_ylim(len(jobs), -1)
+    note = f"Queue {run.simulation.queue.name}: {len(jobs):,} of {counted(len(every), 'job')}, in order of submission."
+    return style.finish(ax, "Job schedule", f"Simulated time ({unit})", "Job", note=note, grid="x")
+
+
+def shares(run: Run, ax: Axes | None = None) -> Axes:
+    """Plot the dominant share of the largest tenants over time."""
+    _require_jobs(run.frames.jobs)
+    outcomes = run.frames.job_outcomes
+    edges_ns = np.linspace(*busy_window(outcomes), _BINS + 1).astype(np.int64)
+    percent, names = 100 * tenant_shares(outcomes, edges_ns), list(outcomes.table.tenants)
+    edges, unit = scale_time_axis(edges_ns[:-1], edges_ns[1:])
+    ax = style.new_axes(ax, 9.0, 4.0)
+    order = np.argsort(-percent.sum(axis=1), kind="stable")
+    for position, tenant in enumerate(order[:_MAX_TENANTS].tolist()):
+        ax.stairs(percent[tenant], edges, baseline=None, label=names[tenant], linewidth=1.4, **style.line(position))
+    if len(others := order[_MAX_TENANTS:]):
+        label = f"sum of {counted(len(others), 'other')}"
+        ax.stairs(percent[others].sum(axis=0), edges, fill=True, label=label, color=style.RULE, zorder=0)
+    style.legend(ax, "Tenant")
+    ax.set_ylim(bottom=0)
+    ax.margins(x=0.0)
+    note = f"Queue {run.simulation.queue.name}. The largest share of any one resource, as means per time bin."
+    return style.finish(ax, "Tenant shares", f"Simulated time ({unit})", "Dominant share (% of cluster)", note=note)
+
+
+def _require_jobs(frame: pd.DataFrame) -> pd.DataFrame:
+    if not len(frame):
+        raise InputError("nothing to plot: no jobs were submitted during the run")
+    return frame

@@ -1,0 +1,146 @@
+"""What happened to each job of a run, derived from the journal. Uses only NumPy."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.table import JobTable
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.job_columns import GANG, JOB
+from k8slab.domain.notices import Notice
+from k8slab.simulation.jobs.building import too_large_jobs
+from k8slab.state import EVENT_TYPES
+from k8slab.state.columns import SUCCEEDED
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.history import History
+    from k8slab.simulation.runtime.world import World
+
+STATUSES: Final = ("completed", "running", "waiting", "too_large", "incomplete_gang", "failed", "rejected")
+COMPLETED, RUNNING, WAITING, TOO_LARGE, INCOMPLETE_GANG, FAILED, REJECTED = range(len(STATUSES))
+_BOUND, _UNBOUND, _RESTARTED, _FINISHED, _REMOVED = (
+    EVENT_TYPES.index(name) for name in ("BOUND", "UNBOUND", "RESTARTED", "FINISHED", "POD_REMOVED")
+)
+_NAMES_LISTED: Final = 5
+_UNSTARTED: Final = {
+    TOO_LARGE: ("too-large", "The cluster is too small for {0}, which did not block the queue: {1}."),
+    INCOMPLETE_GANG: ("incomplete-gang", "Fewer pods than the minimum count arrived for {0}: {1}."),
+}
+
+
+class JobOutcomes:
+    """The results of the J jobs of a run's table, including those that were not submitted before its end."""
+
+    def __init__(self, world: World, history: History) -> None:
+        self.world = world
+        self.history = history
+
+    @cached_property
+    def table(self) -> JobTable:
+        """The jobs."""
+        if isinstance(self.world.scheduler, JobScheduler):
+            return self.world.scheduler.parts.table
+        table, owned = self.world.jobs.new_table(), np.flatnonzero(self.world.state.pod_owner >= 0)
+        self.world.jobs.register(table, owned, self.history.arrived_ns[owned])
+        return table
+
+    @cached_property
+    def submitted(self) -> Ints:
+        """The jobs that were submitted during the run, by submit time."""
+        submit_ns = self.table.submit_ns[: self.table.count]
+        order = np.argsort(submit_ns, kind="stable")
+        return np.asarray(order[submit_ns[order] <= self.history.until_ns])
+
+    @cached_property
+    def start_ns(self) -> Ints:
+        """int64[J]: the first start, or NEVER."""
+        return self.table.per_job(np.minimum, self.history.bound_ns)
+
+    @cached_property
+    def end_ns(self) -> Ints:
+        """int64[J]: the time at which the last pod ended, or NEVER."""
+        return self.table.per_job(np.maximum, self.history.ended_ns)
+
+    @cached_property
+    def status(self) -> Ints:
+        """int64[J]: an index into STATUSES."""
+        state, table = self.world.state, self.table
+        arrived = table.per_job(np.add, (self.history.arrived_ns < NEVER).astype(np.int64))
+        conditions = {
+            COMPLETED: table.per_job(np.logical_and, state.pod_phase == SUCCEEDED),
+            FAILED: self.end_ns < NEVER,
+            RUNNING: table.per_job(np.logical_or, state.pod_node >= 0),
+            REJECTED: arrived == 0,
+            INCOMPLETE_GANG: arrived < table.min_count[: table.count],
+        }
+        status = np.select(list(conditions.values()), list(conditions), WAITING)
+        if (status == WAITING).any():
+            status[too_large_jobs(state, self.world.policy, table)] = TOO_LARGE
+        return status
+
+    def names(self, jobs: Ints) -> list[str]:
+        """Return the trace's id of each job, or else the name of its gang or its pod."""
+        pods = self.world.state.pod_columns(self.table.members[self.table.first[jobs]])
+        names = np.full(len(jobs), None, dtype=object)
+        for key in (GANG, JOB):
+            if key in pods.labels:
+                names = np.where(pods.labels[key].codes >= 0, pods.labels[key].to_array(), names)
+        return [pods.names[row] if name is None else name for row, name in enumerate(names.tolist())]
+
+    @cached_property
+    def lost_s(self) -> Floats:
+        """float64[P]: how long each pod held its node in runs that were cut short."""
+        _, verb, pod, node, value = (journal := self.world.state.journal.columns()).values()
+        is_cut = np.isin(verb, [_UNBOUND, _RESTARTED, _REMOVED]) | ((verb == _FINISHED) & (value != SUCCEEDED))
+        is_cut &= (node >= 0) | (verb == _RESTARTED)
+        # Within one pod's entries, each cut directly follows the start that it ends.
+        entries = np.flatnonzero((is_cut | (verb == _BOUND)) & np.isin(pod, pod[is_cut]))
+        entries = entries[np.argsort(pod[entries], kind="stable")]
+        (cuts,) = is_cut[entries].nonzero()
+        starts, ends, time_ns = entries[cuts - 1], entries[cuts], journal["time_ns"]
+        began_ns = np.where(verb[starts] == _RESTARTED, value[starts], time_ns[starts])
+        lost_s = np.maximum(time_ns[ends] - began_ns, 0) / SECOND_NS
+        return np.bincount(pod[ends], weights=lost_s, minlength=self.world.state.pod_count).astype(np.float64)
+
+    def tenant_usage(self, edges_ns: Ints) -> Floats:
+        """Return float64[T, B, R]: the mean requests of each tenant's running pods in each bin between the edges."""
+        state, table = self.world.state, self.table
+        time_ns, verb, pod, node, _ = state.journal.columns().values()
+        (entries,) = (np.isin(verb, [_BOUND, _UNBOUND, _FINISHED, _REMOVED]) & (node >= 0)).nonzero()
+        entries = entries[(table.jobs_of(pod[entries]) >= 0) & (time_ns[entries] < edges_ns[-1])]
+        at_ns = np.maximum(time_ns[entries], edges_ns[0])
+        bins, tenants = len(edges_ns) - 1, len(table.tenants)
+        position = np.searchsorted(edges_ns, at_ns, side="right") - 1
+        cell = table.tenant[table.job_of[pod[entries]]] * bins + position
+        fraction_before = (at_ns - edges_ns[position]) / np.diff(edges_ns)[position]
+        sign = np.where(verb[entries] == _BOUND, 1.0, -1.0)
+        usage = np.zeros((tenants, bins, len(state.schema)))
+        for resource in range(len(state.schema)):
+            change = sign * state.pod_request[pod[entries], resource]
+            level = np.bincount(cell, change, tenants * bins).reshape(tenants, bins).cumsum(axis=1)
+            absent = np.bincount(cell, change * fraction_before, tenants * bins).reshape(tenants, bins)
+            usage[:, :, resource] = np.maximum(level - absent, 0.0)
+        return usage
+
+    def notices(self, *, to_completion: bool) -> list[Notice]:
+        """Describe the jobs that could not start."""
+        if not len(self.world.state.pending_rows()):
+            return []
+        kinds = dict(_UNSTARTED)
+        if to_completion:
+            kinds[WAITING] = ("still-waiting", "No more capacity became available for {0} that still waited: {1}.")
+        notices = []
+        for status, (code, message) in kinds.items():
+            jobs = self.submitted[self.status[self.submitted] == status]
+            if len(jobs):
+                names = ", ".join(self.names(jobs[:_NAMES_LISTED]))
+                names += f" and {len(jobs) - _NAMES_LISTED:,} more" if len(jobs) > _NAMES_LISTED else ""
+                notices.append(Notice(code, message.format(counted(len(jobs), "job"), names), len(jobs)))
+        return notices

@@ -1,0 +1,1 @@
+"""Job-level scheduling: gangs, queue policies and backfilling."""

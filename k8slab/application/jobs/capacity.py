@@ -1,0 +1,184 @@
+"""The cluster's capacity as the job scheduler sees it: now, without any job, and at the head job's shadow time."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from k8slab import kernels
+from k8slab.application.jobs.table import JobTable
+from k8slab.application.jobs.tracker import JobTracker, WaitingJob
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import with_room
+from k8slab.domain.devices import device_requests
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.resources import PODS
+from k8slab.policies import Policy
+from k8slab.policies.engine.compiled import allowed_nodes, group_equal_rows
+from k8slab.policies.feasibility import tracks_devices
+from k8slab.policies.gpu_allocation import free_devices
+from k8slab.policies.plugins.gpu_fit import model_codes
+
+if TYPE_CHECKING:
+    from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds, RunningPods
+
+
+class CapacityModel:
+    """Prepares the inputs of `kernels.jobs.capacity` from the state.
+
+    The caller reports changes with `add_pods` and `nodes_changed`. Nodes are numbered by their rows in the state.
+    """
+
+    def __init__(self, state: ClusterStatePort, policy: Policy, table: JobTable, tracker: JobTracker) -> None:
+        self._state = state
+        self._policy = policy
+        self._table = table
+        self._tracker = tracker
+        self._has_devices = any(map(tracks_devices, policy.profiles))
+        self._node_class = self._gpu_request = np.zeros(0, dtype=np.int64)
+        self._classes: dict[tuple[int, ...], int] = {}
+        self._samples: list[int] = []
+        self._largest_job = 1
+        self._needs: PodNeeds | None = None
+        self._domains: dict[int, tuple[Domains, Ints]] = {}
+        self._device_capacity = np.zeros((0, 0), dtype=np.int64)
+        self.add_pods(table.members[: table.member_count])
+
+    def add_pods(self, rows: Ints) -> None:
+        """Read the requests and node constraints of pods that are new or have changed."""
+        if not len(rows):
+            return
+        state, pods = self._state, self._state.pod_columns(rows)
+        self._node_class = with_room(self._node_class, state.pod_count)
+        self._gpu_request = with_room(self._gpu_request, state.pod_count)
+        keys = np.column_stack([pods.tolerations.codes, pods.specs.codes, model_codes(pods)]).astype(np.int64)
+        inverse, first = group_equal_rows(keys)
+        known = len(self._classes)
+        classes = [self._classes.setdefault(tuple(key), len(self._classes)) for key in keys[first].tolist()]
+        self._samples += [row for row, number in zip(rows[first].tolist(), classes, strict=True) if number >= known]
+        self._node_class[rows] = np.array(classes)[inverse]
+        self._gpu_request[rows] = device_requests(state.schema.names, pods.requests)
+        self._largest_job = max(self._largest_job, int(self._table.size[self._table.jobs_of(rows)].max()))
+        if self._needs is not None and len(self._classes) == known:
+            self._needs = self._needs._replace(
+                request=state.pod_request, gpu_request=self._gpu_request, node_class=self._node_class
+            )
+        else:
+            self._needs = None
+
+    def nodes_changed(self) -> None:
+        """Discard everything that depends on the nodes' attributes."""
+        self._needs, self._domains = None, {}
+
+    @property
+    def needs(self) -> PodNeeds:
+        """The requests and the allowed nodes of every pod."""
+        if self._needs is None:
+            state, nodes = self._state, self._state.node_columns()
+            snapshot = self._policy.snapshot(nodes, state.pod_columns(np.array(self._samples, dtype=np.int64)))
+            allowed = np.zeros((len(self._samples), len(nodes)), dtype=np.bool_)
+            for pod in range(len(allowed)):
+                allowed[pod] = allowed_nodes(self._policy, snapshot, pod) & nodes.alive
+            self._device_capacity, size = np.zeros((len(nodes), 0), dtype=np.int64), np.full(len(nodes), -1)
+            if self._has_devices and nodes.devices is not None and nodes.devices.used.shape[1]:
+                free, size = free_devices(nodes)
+                self._device_capacity = free + nodes.devices.used
+            trial_units = np.zeros((self._largest_job, self._device_capacity.shape[1]), dtype=np.int64)
+            self._needs = kernels.capacity.PodNeeds(
+                state.pod_request, self._gpu_request, self._node_class, allowed, size,
+                np.zeros(self._largest_job, dtype=np.int64), trial_units,
+            )  # fmt: skip
+        return self._needs
+
+    @property
+    def device_count(self) -> int:
+        """The number of tracked GPU devices per node."""
+        return int(self.needs.trial_units.shape[1])
+
+    def free(self) -> FreeCapacity:
+        """Return a copy of the current free capacity."""
+        state: Any = self._state  # the released port has no devices
+        gpus = self._device_capacity - state.node_devices.used if self.device_count else self._device_capacity
+        resources = np.ascontiguousarray(((state.allocatable - state.requested) * state.node_alive).T)
+        return kernels.capacity.FreeCapacity(resources, gpus, np.maximum(resources, 0).sum(axis=0))
+
+    def drained(self) -> FreeCapacity:
+        """Return the free capacity if no job ran."""
+        free, pods = self.free(), np.fromiter(self._tracker.running, dtype=np.int64)
+        kernels.capacity.add_pods(free, self.needs, pods, *self._held(pods), 1)
+        return free
+
+    def running(self) -> RunningPods:
+        """Return the running pods of all jobs, sorted by their expected end."""
+        running = self._tracker.running
+        end_ns = np.fromiter(running.values(), dtype=np.int64, count=len(running))
+        order = np.argsort(end_ns)
+        pods = np.fromiter(running, dtype=np.int64, count=len(running))
+        return kernels.capacity.RunningPods(end_ns[order], order, pods, *self._held(pods))
+
+    def _held(self, pods: Ints) -> tuple[Ints, Ints]:
+        """Return the node, int64[n], and the device units, int64[n, D], of bound pods."""
+        state: Any = self._state
+        units = state.pod_devices.amounts[pods, : self.device_count]
+        return state.pod_node[pods].astype(np.int64), np.ascontiguousarray(units, dtype=np.int64)
+
+    def domains(self, job: int, waiting: WaitingJob) -> Domains:
+        """Return the topology domains that a job may use: only that of its running pods, if it has any."""
+        domains, domain_of = self.domains_by(self._table.topology.item(job))
+        if waiting.peer_node < 0:
+            return domains
+        domain = domain_of[waiting.peer_node]
+        return domains._replace(bounds=domains.bounds[domain : domain + 2] if domain >= 0 else domains.bounds[:1])
+
+    def domains_by(self, topology: int) -> tuple[Domains, Ints]:
+        """Return the domains of a topology key, and the domain of each node. Key -1 has one domain with all nodes."""
+        if topology not in self._domains:
+            nodes = self._state.node_columns()
+            domain_of = np.full(len(nodes), 0 if topology < 0 else -1)
+            if topology >= 0 and (label := nodes.labels.get(list(self._table.topology_keys)[topology])) is not None:
+                domain_of = label.codes.astype(np.int64)
+            order = np.argsort(domain_of, kind="stable")
+            bounds = np.searchsorted(domain_of[order], np.arange(domain_of.max(initial=0) + 2))
+            self._domains[topology] = kernels.capacity.Domains(order, bounds), domain_of
+        return self._domains[topology]
+
+    def fits(self, free: FreeCapacity, job: int, waiting: WaitingJob) -> bool:
+        """Return whether first fit places enough of a job's pods in one domain."""
+        domains = self.domains(job, waiting)
+        return bool(kernels.capacity.first_domain(free, self.needs, waiting.pods, waiting.needed, domains, 0) >= 0)
+
+    def fitting_domains(self, free: FreeCapacity, job: int, waiting: WaitingJob) -> list[int]:
+        """Return the positions in `domains` of all domains in which first fit places enough of a job's pods."""
+        domains, found = self.domains(job, waiting), [-1]
+        search = kernels.capacity.first_domain
+        while (domain := search(free, self.needs, waiting.pods, waiting.needed, domains, found[-1] + 1)) >= 0:
+            found.append(domain)
+        return found[1:]
+
+    def is_exact(self, waiting: WaitingJob) -> bool:
+        """Return whether `fits` is exact for a job, apart from inter-pod constraints."""
+        if len(waiting.pods) == 1:
+            return True
+        return not self.irregular_pods(waiting.pods, np.array([0])).any()
+
+    def irregular_pods(self, members: Ints, first: Ints) -> Mask:
+        """Return bool[n]: the pods that are neither identical to the previous one of their job, nor last and smaller.
+
+        first : int64[J]  the position in `members`, int64[n], at which each job begins
+        """
+        requests, classes = self._state.pod_request[members], self._node_class[members]
+        step = requests[1:] - requests[:-1]
+        is_last = np.zeros(len(members), dtype=np.bool_)
+        is_last[first - 1] = True
+        irregular = np.zeros(len(members), dtype=np.bool_)
+        irregular[1:] = (classes[1:] != classes[:-1]) | np.where(is_last[1:], (step > 0).any(axis=1), step.any(axis=1))
+        irregular[first] = False
+        return irregular
+
+
+def share_capacity(state: ClusterStatePort) -> Floats:
+    """Return the denominators of dominant shares, float64[R]; infinite for pod slots and absent resources."""
+    capacity = state.allocatable.astype(np.float64) @ state.node_alive
+    capacity[state.schema.index(PODS)] = 0.0
+    return np.where(capacity > 0, capacity, np.inf)

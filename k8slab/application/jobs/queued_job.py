@@ -1,0 +1,146 @@
+"""What a queue's order function can read, and the evaluation of that function."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+
+from k8slab.application.jobs.table import JobTable
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.errors import PluginError
+
+
+class OrderInputs:
+    """The changing inputs of an order function, and a record of those that it has read.
+
+    shares : returns the weighted dominant share of each tenant, float64[T]
+    """
+
+    def __init__(self, table: JobTable, now_ns: int, shares: Callable[[], Floats]) -> None:
+        self.table = table
+        self.now_ns = now_ns
+        self.shares = shares
+        self.read_time = False
+        self.read_share = False
+
+
+class QueuedJob:
+    """A waiting job, as the argument of a `QueuePolicy`'s order function.
+
+    The function is first called with all waiting jobs at once, so that each attribute is an array. If that fails, as
+    with ``if``, ``max`` or a dictionary lookup, it is called for each job with plain values, which is slower.
+
+    Parameters
+    ----------
+    inputs : OrderInputs
+        The jobs, the time and the tenants' shares.
+    jobs : int or int64[n]
+        The job or jobs.
+    """
+
+    def __init__(self, inputs: OrderInputs, jobs: int | Ints) -> None:
+        self._inputs = inputs
+        self._table = inputs.table
+        self._jobs = jobs
+
+    @property
+    def submit_s(self) -> Any:
+        """The submit time in seconds."""
+        return self._table.submit_ns[self._jobs] / SECOND_NS
+
+    @property
+    def wait_s(self) -> Any:
+        """The time since submission, in seconds."""
+        self._inputs.read_time = True
+        return (self._inputs.now_ns - self._table.submit_ns[self._jobs]) / SECOND_NS
+
+    @property
+    def estimate_s(self) -> Any:
+        """The runtime estimate in seconds, or the run time if the trace has no estimate."""
+        return _seconds(self._table.estimate_ns[self._jobs])
+
+    @property
+    def duration_s(self) -> Any:
+        """The true run time in seconds, which a real scheduler would not know. Infinite if the job never ends."""
+        return _seconds(self._table.duration_ns[self._jobs])
+
+    @property
+    def pods(self) -> Any:
+        """The number of pods."""
+        return self._table.size[self._jobs]
+
+    @property
+    def cpu(self) -> Any:
+        """The CPU request of all pods together, in cores."""
+        return self._table.total[self._jobs, self._table.resources.index(CPU)] / 1000
+
+    @property
+    def memory_bytes(self) -> Any:
+        """The memory request of all pods together."""
+        return self._table.total[self._jobs, self._table.resources.index(MEMORY)].astype(np.float64)
+
+    @property
+    def gpus(self) -> Any:
+        """The GPU request of all pods together, in devices."""
+        return self._table.total[self._jobs] @ milli_units(self._table.resources) / MILLI_PER_GPU
+
+    @property
+    def priority(self) -> Any:
+        """The highest priority of a pod."""
+        return self._table.priority[self._jobs]
+
+    @property
+    def tenant(self) -> Any:
+        """The name of the tenant, which by default is the namespace."""
+        return np.array(list(self._table.tenants), dtype=object)[self._table.tenant[self._jobs]]
+
+    @property
+    def tenant_share(self) -> Any:
+        """The largest fraction of any cluster resource that the tenant's running jobs hold, divided by its weight."""
+        self._inputs.read_share = True
+        return self._inputs.shares()[self._table.tenant[self._jobs]]
+
+
+def _seconds(duration_ns: Any) -> Any:
+    return np.where(duration_ns == NEVER, np.inf, duration_ns / SECOND_NS)[()]
+
+
+def sort_positions(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs: Ints) -> Ints:
+    """Return the stable permutation, int64[n], that sorts jobs by an order function.
+
+    Raises PluginError if the function fails, or returns something other than numbers.
+    """
+    if not len(jobs):
+        return jobs
+    name = getattr(order, "__name__", "order")
+    # A ratio to a zero run time is a valid, infinite key.
+    with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
+        keys = _keys_at_once(order, inputs, jobs)
+        if keys is None:
+            try:
+                keys = np.array([order(QueuedJob(inputs, job)) for job in jobs.tolist()], dtype=np.float64)
+            except Exception as error:
+                raise PluginError(
+                    f"queue order {name} failed with {type(error).__name__}: {error}. "
+                    "It must take a QueuedJob and return a number or a tuple of numbers"
+                ) from error
+            keys = keys.reshape(len(jobs), -1).T
+    if not len(keys) or np.isnan(keys).any():
+        raise PluginError(f"queue order {name} returned NaN or nothing for a job; expected a number or a tuple of them")
+    return np.lexsort(keys[::-1])
+
+
+def _keys_at_once(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs: Ints) -> Floats | None:
+    """Return the keys, float64[K, n], or None if the function does not work on arrays."""
+    try:
+        result = order(QueuedJob(inputs, jobs))
+        keys = np.array(result if isinstance(result, tuple | list) else [result], dtype=np.float64)
+    except Exception:  # the calls for single jobs report a real error
+        return None
+    return keys if keys.shape[1:] == jobs.shape else None

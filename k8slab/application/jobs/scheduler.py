@@ -1,0 +1,212 @@
+"""The scheduler of simulations with gangs or a queue policy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import numpy as np
+
+from k8slab.application.jobs.capacity import CapacityModel, share_capacity
+from k8slab.application.jobs.queue_policy import QueuePolicy
+from k8slab.application.jobs.queued_job import OrderInputs
+from k8slab.application.jobs.scheduling_pass import GangPlacerPort, QueueParts, SchedulingPass
+from k8slab.application.jobs.table import JobTable
+from k8slab.application.jobs.tracker import JobTracker
+from k8slab.application.scheduling.controller import SchedulingController
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
+from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS
+from k8slab.policies import Policy
+
+_NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED")
+_PASS_EVENTS: Final = ("POD_ADDED", "UNBOUND", "FINISHED", "POD_REMOVED", "POD_UPDATED", "NOMINATED", *_NODE_EVENTS)
+# cluster-autoscaler's default --max-node-provision-time.
+SCALE_UP_TIMEOUT_NS: Final = 900 * SECOND_NS
+
+
+class JobScheduler(SchedulingController):
+    """Starts jobs, each all or nothing, in the order of a queue policy.
+
+    Pods that belong to no job, such as those of Deployments, stay in kube-scheduler's queue and are tried first. One
+    pass over the jobs follows all events of a time step.
+
+    Parameters
+    ----------
+    state, placer, sink, capacity_only
+        As for `SchedulingController`.
+    policy : Policy
+        The placement policy, whose static filters tell which nodes a job can use.
+    queue : QueuePolicy
+        The queue policy.
+    table : JobTable
+        The jobs that are known at the start.
+    weights : mapping of str to float
+        The weights of tenants; 1 by default.
+    register : callable
+        Takes new pods that have no job, and the time. Adds those that are jobs to the table, and returns their rows.
+
+    Attributes
+    ----------
+    has_autoscaler : bool
+        Whether nodes can be added. A job that is too large for the current nodes then keeps its place in the queue
+        until no node has joined for `SCALE_UP_TIMEOUT_NS`.
+    """
+
+    has_autoscaler = False
+
+    def __init__(
+        self,
+        state: ClusterStatePort,
+        placer: GangPlacerPort,
+        sink: EventSinkPort,
+        *,
+        policy: Policy,
+        queue: QueuePolicy,
+        table: JobTable,
+        weights: Mapping[str, float],
+        register: Callable[[Ints, int], Ints],
+        capacity_only: bool,
+    ) -> None:
+        super().__init__(state, placer, sink, force=policy.may_overfill, capacity_only=capacity_only)
+        self._table = table
+        self._weights = weights
+        self._register = register
+        self._tracker = JobTracker(state, table)
+        self._model = CapacityModel(state, policy, table, self._tracker)
+        self.parts = QueueParts(
+            state, queue, table, self._tracker, self._model, placer, self._bind_job, self._may_grow, self._force
+        )
+        self._read_version = state.version
+        self._needs_pass = bool(self._tracker.waiting)
+        self._retry_ns: int | None = None
+        self._now_ns = 0
+        self._grow_deadlines: dict[int, int] = {}
+        self._waiting_rows: Ints | None = None
+        self._has_peer_constraints = not state.plain(table.members[: table.member_count]).all()
+
+    @property
+    def attempts(self) -> int:
+        """The number of scheduling attempts so far."""
+        return self._attempts + self.parts.attempts
+
+    @property
+    def waiting(self) -> int:
+        """The number of pods that wait for capacity."""
+        return len(self.waiting_rows)
+
+    @property
+    def waiting_rows(self) -> Ints:
+        """int64[W]: the unschedulable pods, and the pods of all waiting jobs."""
+        if self._waiting_rows is None:
+            jobs = (waiting.pods for waiting in self._tracker.waiting.values())
+            self._waiting_rows = np.concatenate([self._unschedulable.rows, *jobs])
+        return self._waiting_rows
+
+    def tenant_weights(self) -> Floats:
+        """Return the weight of each tenant of the table, float64[T]."""
+        return np.array([self._weights.get(tenant, 1.0) for tenant in self._table.tenants], dtype=np.float64)
+
+    def record_fast_forward(self, attempts: int, failed_ns: Ints, failed_rows: Ints) -> None:
+        """Count the attempts of the compiled queue loop, and report the pods that it did not bind on arrival."""
+        self.parts.attempts += attempts
+        self._emit_failed(failed_rows, failed_ns)
+
+    # -- Controller interface ------------------------------------------------------------
+
+    def next_ns(self, now_ns: int) -> int | None:
+        if self._needs_pass or self._read_version != self._state.version:
+            return now_ns
+        times = (super().next_ns(now_ns), self._retry_ns)
+        return min((at_ns for at_ns in times if at_ns is not None), default=None)
+
+    def run_once(self, now_ns: int) -> None:
+        self._now_ns = now_ns
+        self._read_journal()
+        while self._tracker.requeue_broken_gangs():
+            self._read_journal()
+        super().run_once(now_ns)
+        self._read_journal()
+        if self._needs_pass or (self._retry_ns is not None and self._retry_ns <= now_ns):
+            self._make_pass(now_ns)
+        if not len(self._unschedulable):
+            self._skip_own_bindings()
+        self._waiting_rows = None
+
+    def _skip_own_bindings(self) -> None:
+        """Spare a round of the calendar: bindings cannot matter to an empty queue of other pods."""
+        if all(change.verb == "BOUND" for change in self._state.changes(self._seen_version)):
+            self._seen_version = self._state.version
+
+    def _needs_node(self, rows: Ints) -> Mask:
+        return np.asarray(super()._needs_node(rows) & (self._table.jobs_of(rows) < 0))
+
+    def _read_journal(self) -> None:
+        changes, self._read_version = self._state.changes(self._read_version), self._state.version
+        for change in changes:
+            self._update_model(change)
+            self._tracker.apply(change)
+            self._needs_pass |= change.verb in _PASS_EVENTS or (change.verb == "BOUND" and self._has_peer_constraints)
+
+    def _update_model(self, change: Change) -> None:
+        rows = change.pod_rows
+        if change.verb == "POD_ADDED" and len(unknown := rows[self._table.jobs_of(rows) < 0]):
+            added = self._register(unknown, change.time_ns)
+            self._model.add_pods(added)
+            self._has_peer_constraints |= not self._state.plain(added).all()
+        elif change.verb == "POD_UPDATED":
+            self._model.add_pods(rows[self._table.jobs_of(rows) >= 0])
+        elif change.verb in _NODE_EVENTS:
+            self._model.nodes_changed()
+        if change.verb == "NODE_ADDED":
+            for job, deadline_ns in self._grow_deadlines.items():
+                if deadline_ns > change.time_ns:
+                    self._grow_deadlines[job] = change.time_ns + SCALE_UP_TIMEOUT_NS
+
+    # -- Passes ----------------------------------------------------------------------------
+
+    def _make_pass(self, now_ns: int) -> None:
+        self._needs_pass, self._retry_ns = False, None
+        tracker = self._tracker
+        if tracker.waiting:
+            failed = SchedulingPass(self.parts, OrderInputs(self._table, now_ns, self._shares)).run()
+            self._preempt_for(failed, now_ns)
+        if tracker.waiting and not self._capacity_only:
+            # A filter may depend on time or usage, so retry as kube-scheduler does.
+            self._retry_by(now_ns + MAX_UNSCHEDULABLE_NS)
+        if tracker.new_rows:
+            rows = np.concatenate(tracker.new_rows)
+            tracker.new_rows.clear()
+            if len(rows := rows[super()._needs_node(rows)]):
+                self._emit_failed(rows, now_ns)
+
+    def _shares(self) -> Floats:
+        used = self._tracker.used[: len(self._table.tenants)]
+        return np.asarray((used / share_capacity(self._state)).max(axis=1) / self.tenant_weights())
+
+    def _bind_job(self, pods: Ints, nodes: Ints) -> None:
+        self._bind(pods, nodes)
+        self._grow_deadlines.pop(self._table.job_of.item(pods.item(0)), None)
+        self._read_journal()
+
+    def _may_grow(self, job: int) -> bool:
+        if not self.has_autoscaler:
+            return False
+        deadline_ns = self._grow_deadlines.setdefault(job, self._now_ns + SCALE_UP_TIMEOUT_NS)
+        if deadline_ns > self._now_ns:
+            self._retry_by(deadline_ns)
+        return deadline_ns > self._now_ns
+
+    def _retry_by(self, at_ns: int) -> None:
+        self._retry_ns = at_ns if self._retry_ns is None else min(self._retry_ns, at_ns)
+
+    def _preempt_for(self, jobs: Ints, now_ns: int) -> None:
+        """Let the pending single-pod jobs preempt. Victims for a part of a gang might be evicted in vain."""
+        if self.preempt is None:
+            return
+        table = self._table
+        rows = table.members[table.first[jobs[(table.size[jobs] == 1) & (table.min_count[jobs] == 1)]]]
+        rows = rows[self.may_preempt(rows) & (self._state.pod_node[rows] < 0)]
+        if len(rows):
+            self.preempt(rows, now_ns)

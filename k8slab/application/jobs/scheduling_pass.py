@@ -1,0 +1,246 @@
+"""One pass over the job queue: start jobs in order, then skip or backfill past the first that does not fit."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+import numpy as np
+
+from k8slab import kernels
+from k8slab.application.jobs.capacity import CapacityModel
+from k8slab.application.jobs.queue_policy import QueuePolicy
+from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
+from k8slab.application.jobs.table import JobTable
+from k8slab.application.jobs.tracker import JobTracker, WaitingJob
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.selectors import selector_mask
+
+if TYPE_CHECKING:
+    from k8slab.kernels.jobs.capacity import FreeCapacity
+
+
+class GangPlacerPort(Protocol):
+    """Chooses the nodes of gangs. Implemented by `PlacementService`."""
+
+    def place(self, pod_rows: Ints) -> Ints:
+        """Place pods in order, and return the node row of each, int64[n]; -1 if no node fits."""
+
+    def place_within(self, pod_rows: Ints, nodes: Mask) -> Ints:
+        """Like `place`, on the nodes of a mask, bool[N]."""
+
+    def devices(self, pod_rows: Ints) -> Ints | None:
+        """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the default rule."""
+
+    def forget(self, pod_rows: Ints) -> None:
+        """Withdraw the decisions for these pods of the last batch."""
+
+
+@dataclass(eq=False)
+class QueueParts:
+    """What a pass works on.
+
+    bind     : binds the pods of the last batch to their nodes, and updates the tracker
+    may_grow : returns whether an autoscaler may yet make room for a job that is too large at present
+    force    : the policy does not check capacity
+    attempts : the number of pods given to the placer so far
+    """
+
+    state: ClusterStatePort
+    queue: QueuePolicy
+    table: JobTable
+    tracker: JobTracker
+    model: CapacityModel
+    placer: GangPlacerPort
+    bind: Callable[[Ints, Ints], None]
+    may_grow: Callable[[int], bool]
+    force: bool
+    attempts: int = 0
+
+
+class _Reservation(NamedTuple):
+    """The head job's shadow time and the free capacity then.
+
+    has_spare : whether jobs may run past the shadow time on capacity that the head does not need. That requires an
+                exact capacity test for the head.
+    """
+
+    shadow_ns: int
+    future: FreeCapacity
+    has_spare: bool
+
+
+class SchedulingPass:
+    """One pass at one time. `kernels.jobs.queue_loop` is its compiled equivalent."""
+
+    def __init__(self, parts: QueueParts, inputs: OrderInputs) -> None:
+        self._parts = parts
+        self._inputs = inputs
+        self._waiting = parts.tracker.waiting
+        self._free = parts.model.free()
+
+    def run(self) -> Ints:
+        """Start jobs. Return those whose turn came but which did not fit, in order."""
+        jobs, failed = self._in_order(np.fromiter(self._waiting, dtype=np.int64)), []
+        skips = self._parts.queue.when_blocked == "skip"
+        candidates = self._within_totals(jobs) if skips else jobs
+        while len(candidates):
+            job, candidates = candidates.item(0), candidates[1:]
+            if self._try_start(job):
+                if self._inputs.read_share:
+                    candidates = self._in_order(candidates)
+                candidates = self._within_totals(candidates) if skips else candidates
+            elif not skips:
+                failed.append(job)
+                if self._blocks(job):
+                    self._backfill(job, candidates)
+                    break
+        return jobs if skips else np.array(failed, dtype=np.int64)
+
+    def _in_order(self, jobs: Ints) -> Ints:
+        """Sort jobs by the queue's order, with preemptors that wait for their victims first and optional pods last."""
+        if len(jobs) < 2:
+            return jobs
+        parts, table = self._parts, self._parts.table
+        jobs = jobs[np.lexsort((jobs, table.submit_ns[jobs]))]
+        jobs = jobs[sort_positions(parts.queue.order, self._inputs, jobs)]
+        not_nominated = parts.state.pod_nominated[table.members[table.first[jobs]]] < 0
+        return jobs[np.lexsort((not_nominated, parts.tracker.is_extra[jobs]))]
+
+    def _within_totals(self, jobs: Ints) -> Ints:
+        """Drop the jobs that need more than all nodes together have free."""
+        if self._parts.force or not len(jobs):
+            return jobs
+        return jobs[(self._parts.tracker.least[jobs] <= self._free.total).all(axis=1)]
+
+    def _blocks(self, job: int) -> bool:
+        """Return whether later jobs must wait for a job that does not fit. They need not if waiting cannot help it."""
+        parts, waiting = self._parts, self._waiting[job]
+        if waiting.is_extra:
+            return False
+        if parts.tracker.running and parts.model.fits(parts.model.drained(), job, waiting):
+            return True
+        return parts.may_grow(job)
+
+    # -- Placement ---------------------------------------------------------------------
+
+    def _try_start(self, job: int) -> bool:
+        placed = self._place(job) if self._may_fit(job) else None
+        if placed is not None:
+            self._bind(*placed)
+        return placed is not None
+
+    def _may_fit(self, job: int) -> bool:
+        parts, waiting = self._parts, self._waiting[job]
+        if parts.force:
+            return True
+        if (parts.tracker.least[job] > self._free.total).any():
+            return False
+        return parts.model.fits(self._free, job, waiting) or not parts.model.is_exact(waiting)
+
+    def _bind(self, pods: Ints, nodes: Ints) -> None:
+        self._parts.bind(pods, nodes)
+        if self._waiting:
+            self._free = self._parts.model.free()
+
+    def _place(self, job: int) -> tuple[Ints, Ints] | None:
+        """Return the pods that the policy places and their nodes, or None if they are too few."""
+        waiting = self._waiting[job]
+        if self._parts.table.topology[job] >= 0:
+            return self._place_in_domain(job, waiting)
+        return self._accept(waiting, self._parts.placer.place(waiting.pods))
+
+    def _accept(self, waiting: WaitingJob, nodes: Ints) -> tuple[Ints, Ints] | None:
+        self._parts.attempts += len(nodes)
+        placed = nodes >= 0
+        if np.count_nonzero(placed) >= waiting.needed:
+            return waiting.pods[placed], nodes[placed]
+        self._parts.placer.forget(waiting.pods[placed])
+        return None
+
+    def _place_in_domain(self, job: int, waiting: WaitingJob) -> tuple[Ints, Ints] | None:
+        """Try the domains that are large enough, in the order of the policy's preference for the largest pod."""
+        model, placer = self._parts.model, self._parts.placer
+        domains = model.domains(job, waiting)
+        if model.is_exact(waiting) and not self._parts.force:
+            candidates = model.fitting_domains(self._free, job, waiting)
+        else:
+            candidates = list(range(len(domains.bounds) - 1))
+        domain_of = np.full(len(self._free.resources), -1)
+        for domain in candidates:
+            domain_of[domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]] = domain
+        while (remaining := domain_of >= 0).any():
+            preferred = placer.place_within(waiting.pods[:1], remaining).item(0)
+            placer.forget(waiting.pods[:1])
+            in_domain = domain_of == domain_of[preferred if preferred >= 0 else remaining.argmax()]
+            if (placed := self._accept(waiting, placer.place_within(waiting.pods, in_domain))) is not None:
+                return placed
+            domain_of[in_domain] = -1
+        return None
+
+    # -- Backfilling -------------------------------------------------------------------
+
+    def _backfill(self, head: int, jobs: Ints) -> None:
+        """Start the jobs that end by the head's shadow time, or that leave room for the head then."""
+        queue, now_ns = self._parts.queue, self._inputs.now_ns
+        if queue.when_blocked != "backfill":
+            return
+        jobs = self._within_totals(jobs)
+        if not len(jobs):
+            return
+        if queue.backfill_order is not None:
+            jobs = jobs[sort_positions(queue.backfill_order, self._inputs, jobs)]
+        reservation = self._reserve(head)
+        overruns = np.minimum(self._parts.table.estimate_ns[jobs], NEVER - now_ns) > reservation.shadow_ns - now_ns
+        eligible = ~overruns | self._within_spare(reservation, head, jobs)
+        for job, runs_longer in zip(jobs[eligible].tolist(), overruns[eligible].tolist(), strict=True):
+            if not runs_longer:
+                self._try_start(job)
+            elif self._within_spare(reservation, head, job) and self._may_fit(job):
+                self._start_on_spare(reservation, head, job)
+
+    def _reserve(self, head: int) -> _Reservation:
+        parts, waiting, future = self._parts, self._waiting[head], self._parts.model.free()
+        model = parts.model
+        # If the capacity suffices already, then something else keeps the head waiting.
+        is_exact = model.is_exact(waiting) and not model.fits(future, head, waiting)
+        shadow_ns = kernels.capacity.shadow_time(
+            future, model.needs, waiting.pods, waiting.needed, parts.tracker.least[head], model.domains(head, waiting),
+            model.running(), self._inputs.now_ns,
+        )  # fmt: skip
+        return _Reservation(shadow_ns, future, is_exact and bool(parts.state.plain(waiting.pods).all()))
+
+    def _within_spare(self, reservation: _Reservation, head: int, jobs: int | Ints) -> Mask:
+        least = self._parts.tracker.least
+        return np.asarray((least[jobs] + least[head] <= reservation.future.total).all(axis=-1) & reservation.has_spare)
+
+    def _start_on_spare(self, reservation: _Reservation, head: int, job: int) -> None:
+        """Start a job if the head still fits at the shadow time, given the nodes that the policy chooses."""
+        parts, model = self._parts, self._parts.model
+        if self._repels(job, head) or (placed := self._place(job)) is None:
+            return
+        pods, nodes = placed
+        chosen = parts.placer.devices(pods)
+        units = np.zeros((len(pods), model.device_count), dtype=np.int64)
+        if chosen is None:
+            kernels.capacity.default_units(self._free, model.needs, pods, nodes, units)
+        else:
+            units[:] = chosen[:, : model.device_count]
+        kernels.capacity.add_pods(reservation.future, model.needs, pods, nodes, units, -1)
+        if model.fits(reservation.future, head, self._waiting[head]):
+            self._bind(pods, nodes)
+        else:
+            kernels.capacity.add_pods(reservation.future, model.needs, pods, nodes, units, 1)
+            parts.placer.forget(pods)
+
+    def _repels(self, job: int, head: int) -> bool:
+        """Return whether a job's anti-affinity may keep the head off its nodes."""
+        state, pods = self._parts.state, self._waiting[job].pods
+        if state.plain(pods).all():
+            return False
+        specs, heads = state.pod_columns(pods).specs, state.pod_columns(self._waiting[head].pods)
+        terms = {term for code in set(specs.codes.tolist()) - {-1} for term in specs.values[code].anti_affinity}
+        return any(selector_mask(term.selector, heads.labels, len(heads)).any() for term in terms)

@@ -1,0 +1,149 @@
+"""The jobs of a run, as columns. A job is a gang, or a pod that belongs to none."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NEVER, Codes, PodColumns, with_room
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.job_columns import ESTIMATE_S, GANG, MIN_COUNT, TENANT, TOPOLOGY_KEY
+from k8slab.errors import InputError
+
+
+class JobTable:
+    """The constant attributes of J jobs. The columns have spare rows, because jobs can be added during a run.
+
+    job_of      : int64[P]     the job of each pod row, or -1
+    members     : int64[M]     the pod rows of job j, largest first, are `members[first[j] : first[j] + size[j]]`
+    min_count   : int64[J]     the number of pods that must start together
+    submit_ns   : int64[J]     the first arrival of a pod
+    duration_ns : int64[J]     the longest run time of a pod, or NEVER
+    estimate_ns : int64[J]     the runtime estimate; `duration_ns` if there is none
+    priority    : int64[J]     the highest priority of a pod
+    tenant      : int64[J]     an index into `tenants`
+    topology    : int64[J]     an index into `topology_keys`, or -1
+    total       : int64[J, R]  the sum of the pods' requests
+    """
+
+    def __init__(self, resources: Sequence[str]) -> None:
+        self.resources = tuple(resources)
+        self.count = self.member_count = 0
+        self.tenants: dict[str, int] = {}
+        self.topology_keys: dict[str, int] = {}
+        empty: Ints = np.zeros(0, dtype=np.int64)
+        self.job_of = self.members = self.first = self.size = self.min_count = empty
+        self.submit_ns = self.duration_ns = self.estimate_ns = self.priority = self.tenant = self.topology = empty
+        self.total: Ints = np.zeros((0, len(resources)), dtype=np.int64)
+
+    def pods_of(self, job: int) -> Ints:
+        """Return the pod rows of a job, largest first."""
+        first = self.first.item(job)
+        return self.members[first : first + self.size.item(job)]
+
+    def jobs_of(self, pod_rows: Ints) -> Ints:
+        """Return the job of each pod, or -1."""
+        self.job_of = with_room(self.job_of, int(pod_rows.max(initial=-1)) + 1, -1)
+        return self.job_of[pod_rows]
+
+    def per_job(self, operation: np.ufunc, values: npt.NDArray[Any]) -> npt.NDArray[Any]:
+        """Reduce per-pod values, shape [P, ...], to one value per job."""
+        by_member = values[self.members[: self.member_count]]
+        return np.asarray(operation.reduceat(by_member, self.first[: self.count])) if self.count else by_member
+
+    def add(self, pods: PodColumns, arrival_ns: Ints, duration_ns: Ints, *, gangs: bool) -> None:
+        """Add the jobs of pods that are sorted by arrival. Without `gangs`, each pod is a job."""
+        if not len(pods):
+            return
+        job = _job_numbers(pods) if gangs else np.arange(len(pods))
+        size = np.bincount(job)
+        order = np.arange(len(pods)) if len(size) == len(pods) else np.lexsort((*-_size_keys(pods), job))
+        first = np.cumsum(size) - size
+        leader = order[first]
+        longest_ns = np.maximum.reduceat(duration_ns[order], first)
+        estimate_s = np.fmax.reduceat(_array(pods, ESTIMATE_S)[order], first)
+        min_count = np.fmax.reduceat(_array(pods, MIN_COUNT)[order], first) if gangs else np.full(len(size), np.nan)
+        _check(pods, leader, ESTIMATE_S, estimate_s, estimate_s < 0, "0 or more")
+        invalid = (min_count < 1) | (np.floor(min_count) < min_count) | (min_count > 2**31)
+        _check(pods, leader, MIN_COUNT, min_count, invalid, "a whole number of 1 or more")
+        tenant = _renumber(pods.labels.get(TENANT), leader, self.tenants)
+        unnamed = np.flatnonzero(tenant < 0)
+        tenant[unnamed] = _renumber(pods.namespaces, leader[unnamed], self.tenants)
+        topology = _renumber(pods.labels.get(TOPOLOGY_KEY), order, self.topology_keys)
+        self._append(
+            self.count,
+            first=first + self.member_count,
+            size=size,
+            min_count=np.where(np.isnan(min_count), size, min_count).astype(np.int64),
+            submit_ns=np.minimum.reduceat(arrival_ns[order], first),
+            duration_ns=longest_ns,
+            estimate_ns=np.where(np.isnan(estimate_s), longest_ns, _nanoseconds(estimate_s)),
+            priority=np.maximum.reduceat(pods.priority[order], first),
+            tenant=tenant,
+            topology=np.maximum.reduceat(topology, first),
+            total=np.add.reduceat(pods.requests[order], first),
+        )
+        self._append(self.member_count, members=pods.rows[order])
+        self.job_of = with_room(self.job_of, int(pods.rows.max()) + 1, -1)
+        self.job_of[pods.rows] = job + self.count
+        self.count, self.member_count = self.count + len(size), self.member_count + len(pods)
+
+    def _append(self, start: int, **columns: npt.NDArray[Any]) -> None:
+        for name, values in columns.items():
+            column = with_room(getattr(self, name), start + len(values))
+            column[start : start + len(values)] = values
+            setattr(self, name, column)
+
+
+def gang_keys(labels: Codes[str] | None, namespaces: Codes[str]) -> Ints:
+    """Return int64[P]: a number that is equal for the pods of one gang, and -1 for pods without a gang."""
+    if labels is None:
+        return np.full(len(namespaces), -1)
+    keys = labels.codes.astype(np.int64) * len(namespaces.values) + namespaces.codes
+    return np.where(labels.codes >= 0, keys, -1)
+
+
+def _job_numbers(pods: PodColumns) -> Ints:
+    """Number the jobs in the order of their first pods."""
+    keys, leader = gang_keys(pods.labels.get(GANG), pods.namespaces), np.arange(len(pods))
+    in_gang = np.flatnonzero(keys >= 0)
+    _, first, inverse = np.unique(keys[in_gang], return_index=True, return_inverse=True)
+    leader[in_gang] = in_gang[first][inverse]
+    return np.asarray((np.cumsum(leader == np.arange(len(pods))) - 1)[leader])
+
+
+def _size_keys(pods: PodColumns) -> Ints:
+    """Return the keys, int64[R, P], by which `lexsort` orders pods: extended resources, then CPU, then memory."""
+    requests = pods.requests.T
+    return np.concatenate([requests[1::-1], requests[2:]])
+
+
+def _array(pods: PodColumns, name: str) -> Floats:
+    return np.asarray(pods.arrays[name], dtype=np.float64) if name in pods.arrays else np.full(len(pods), np.nan)
+
+
+def _check(pods: PodColumns, leader: Ints, name: str, values: Floats, invalid: Mask, expected: str) -> None:
+    for job in np.flatnonzero(invalid)[:1].tolist():
+        raise InputError(f"pod {pods.names[leader[job]]!r}: {name} is {values[job]:g}; expected {expected}")
+
+
+def _nanoseconds(seconds: Floats) -> Ints:
+    """Convert seconds to nanoseconds, with NEVER for values that are missing or out of range."""
+    in_range = seconds < NEVER // SECOND_NS
+    fraction, whole = np.modf(np.where(in_range, seconds, 0.0))
+    exact_ns = whole.astype(np.int64) * SECOND_NS + np.rint(fraction * SECOND_NS).astype(np.int64)
+    return np.where(in_range, exact_ns, NEVER)
+
+
+def _renumber(column: Codes[str] | None, rows: Ints, numbers: dict[str, int]) -> Ints:
+    """Return the number of each row's value, or -1 for none. New values are added to `numbers`."""
+    if column is None:
+        return np.full(len(rows), -1)
+    codes, translation = column.codes[rows], np.full(len(column.values) + 1, -1)
+    for code in np.unique(codes[codes >= 0]).tolist():
+        translation[code] = numbers.setdefault(column.values[code], len(numbers))
+    return translation[codes]

@@ -1,0 +1,133 @@
+"""Follow the journal to know which jobs wait, which pods run, and which gangs have lost a pod."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.application.jobs.table import JobTable
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, with_room
+from k8slab.domain.models import POD_PHASES, PodPhase
+from k8slab.domain.ports import Change, ClusterStatePort
+
+_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
+_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
+_FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
+_RELEASES: Final = ("UNBOUND", "FINISHED", "POD_REMOVED")
+_POD_EVENTS: Final = ("POD_ADDED", "BOUND", "RESTARTED", "LEAVING", "POD_UPDATED", *_RELEASES)
+
+
+class WaitingJob(NamedTuple):
+    """The pending pods of a job that can start.
+
+    pods      : int64[n]  largest first
+    needed    : the number of them that must be placed together
+    is_extra  : the job has reached its minimum count, so these pods are optional
+    peer_node : the node of one running pod of the job, or -1
+    """
+
+    pods: Ints
+    needed: int
+    is_extra: bool
+    peer_node: int
+
+
+class JobTracker:
+    """The changing state of jobs, derived from the journal.
+
+    waiting    : job -> its pending pods, for the jobs that have enough of them to start
+    least      : int64[J, R]  for each waiting job, a lower bound on the total request of the pods that it needs
+    is_extra   : bool[J]      see `WaitingJob`
+    running    : pod row -> the time at which the pod is expected to end
+    used       : int64[T, R]  the requests of each tenant's running pods
+    new_rows   : the pods that became pending since the caller last cleared this list
+    """
+
+    def __init__(self, state: ClusterStatePort, table: JobTable) -> None:
+        self._state = state
+        self._table = table
+        self._broken: dict[int, None] = {}
+        self._charged: dict[int, Ints] = {}
+        self.waiting: dict[int, WaitingJob] = {}
+        self.running: dict[int, int] = {}
+        self.new_rows: list[Ints] = []
+        self.least = np.zeros((table.count, len(state.schema)), dtype=np.int64)
+        self.is_extra = np.zeros(table.count, dtype=np.bool_)
+        self.used = np.zeros((len(table.tenants), len(state.schema)), dtype=np.int64)
+        bound, pending = np.flatnonzero(state.pod_node >= 0), state.pending_rows()
+        self.apply(Change(0, "BOUND", bound, state.pod_node[bound].astype(np.int64), 0))
+        self.apply(Change(0, "POD_ADDED", pending, np.full(len(pending), -1), 0))
+
+    def apply(self, change: Change) -> None:
+        """Update the jobs of the pods that a journal entry names."""
+        if change.verb not in _POD_EVENTS:
+            return
+        table = self._table
+        jobs = table.jobs_of(change.pod_rows)
+        pods, jobs = change.pod_rows[jobs >= 0], jobs[jobs >= 0].tolist()
+        if change.verb in ("POD_ADDED", "UNBOUND"):
+            self.new_rows.append(pods)
+            self.least, self.is_extra = with_room(self.least, table.count), with_room(self.is_extra, table.count)
+            self.used = with_room(self.used, len(table.tenants))
+        is_loss = _is_loss(change)
+        for pod, job in zip(pods.tolist(), jobs, strict=True):
+            if is_loss and pod in self.running and table.size[job] > 1:
+                self._broken[job] = None
+            if change.verb in ("BOUND", "RESTARTED"):
+                self._record_start(pod, job, change.time_ns if change.verb == "BOUND" else change.value)
+            elif change.verb in _RELEASES and self.running.pop(pod, None) is not None:
+                self.used[table.tenant[job]] -= self._charged.pop(pod)
+        for job in dict.fromkeys(jobs):
+            self._refresh(job)
+
+    def _record_start(self, pod: int, job: int, at_ns: int) -> None:
+        if pod not in self.running:
+            self._charged[pod] = self._state.pod_request[pod].copy()
+            self.used[self._table.tenant[job]] += self._charged[pod]
+        self.running[pod] = min(at_ns + self._table.estimate_ns.item(job), NEVER)
+
+    def _refresh(self, job: int) -> None:
+        state, pods = self._state, self._table.pods_of(job)
+        phase, nodes = state.pod_phase[pods], state.pod_node[pods]
+        pending = pods[state.pod_alive[pods] & (phase == _PENDING) & (nodes < 0) & (state.pod_leaving[pods] == 0)]
+        self.waiting.pop(job, None)
+        if not len(pending):
+            return
+        peer_node = int(nodes.max())
+        needed = self._table.min_count.item(job) - int(np.count_nonzero(phase == _SUCCEEDED))
+        self.is_extra[job] = is_extra = peer_node >= 0 or needed <= 0
+        needed = 1 if is_extra else needed
+        if len(pending) >= needed:
+            self.waiting[job] = WaitingJob(pending, needed, is_extra, peer_node)
+            requests = state.pod_request[pending]
+            self.least[job] = requests.sum(axis=0) if needed == len(pending) else needed * requests.min(axis=0)
+
+    def requeue_broken_gangs(self) -> bool:
+        """Stop the remaining pods of each gang that has lost one. Return whether there was such a gang.
+
+        They become pending, or fail if too few pods are left to reach the minimum count.
+        """
+        state, broken, self._broken = self._state, self._broken, {}
+        for job in broken:
+            pods = self._table.pods_of(job)
+            was_removed = ~state.pod_alive[pods] & (state.pod_last_node[pods] >= 0)
+            lost = np.count_nonzero(was_removed | (state.pod_phase[pods] == _FAILED))
+            bound = pods[state.pod_node[pods] >= 0]
+            if lost and len(pods) - lost < self._table.min_count[job]:
+                is_pending = state.pod_alive[pods] & (state.pod_phase[pods] == _PENDING)
+                state.finish(np.union1d(bound, pods[is_pending]), _FAILED)
+            else:
+                state.unbind(bound)
+            state.set_leaving(bound[state.pod_leaving[bound] != 0], 0)
+        return bool(broken)
+
+
+def _is_loss(change: Change) -> bool:
+    """Return whether an entry stops running pods before they are done."""
+    if change.verb == "FINISHED":
+        return change.value == _FAILED
+    if change.verb == "LEAVING":
+        return change.value != 0
+    return change.verb in ("UNBOUND", "POD_REMOVED", "RESTARTED")

@@ -1,0 +1,1 @@
+"""Kernels of job queues: capacity tests for gangs, reservations, and the compiled queue loop."""

@@ -1,0 +1,209 @@
+"""Whether a job's pods can fit a set of nodes, now or after running pods have ended.
+
+The test packs the pods first fit, largest first, and chooses no nodes: that is left to the placement policy. It is
+exact for identical pods, optionally followed by one smaller pod. For those, every policy places all pods if and only if
+first fit does.
+
+N nodes, R resources, D GPU devices per node (0 if they are not tracked), P pods, S classes of node constraints.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
+from k8slab.kernels.arrays import Ints
+from k8slab.kernels.scheduling.gpu_fit import allocate, request_limit
+
+NEVER = 2**63 - 1
+
+
+class FreeCapacity(NamedTuple):
+    """The free capacity of the nodes at some time.
+
+    resources : int64[N, R]  negative where a node is overcommitted
+    gpus      : int64[N, D]  the free units of each device
+    total     : int64[R]     the sum of the positive entries of `resources`
+    """
+
+    resources: Ints
+    gpus: Ints
+    total: Ints
+
+
+class PodNeeds(NamedTuple):
+    """What each pod needs, and scratch space for trial packings.
+
+    request     : int64[P, R]
+    gpu_request : int64[P]     device units
+    node_class  : int64[P]     the pod's row of `allowed`
+    allowed     : bool[S, N]   the result of the static filters
+    gpu_size    : int64[N]     units per device; negative if the node's devices are not tracked
+    trial_node  : int64[K]     scratch, for jobs of up to K pods
+    trial_units : int64[K, D]  scratch
+    """
+
+    request: Ints
+    gpu_request: Ints
+    node_class: Ints
+    allowed: npt.NDArray[np.bool_]
+    gpu_size: Ints
+    trial_node: Ints
+    trial_units: Ints
+
+
+class Domains(NamedTuple):
+    """The topology domains, of which a job must use one. Domain k has `nodes[bounds[k] : bounds[k + 1]]`."""
+
+    nodes: Ints
+    bounds: Ints
+
+
+class RunningPods(NamedTuple):
+    """The n running pods, and a table of at least n pods that describes them.
+
+    end_ns    : int64[n]     the expected ends, sorted
+    row       : int64[n]     the table row that belongs to each
+    pod, node : int64[.]     the table: the pod, its node, and
+    units     : int64[., D]  the units that it holds on the node's devices
+    """
+
+    end_ns: Ints
+    row: Ints
+    pod: Ints
+    node: Ints
+    units: Ints
+
+
+@inlined_kernel
+def _add_resources(free: FreeCapacity, needs: PodNeeds, pod: int, node: int, sign: int) -> None:
+    for r in range(free.total.shape[0]):
+        before = free.resources[node, r]
+        after = before + sign * needs.request[pod, r]
+        free.resources[node, r] = after
+        free.total[r] += max(after, 0) - max(before, 0)
+
+
+@inlined_kernel
+def add_pod(free: FreeCapacity, needs: PodNeeds, pod: int, node: int, units: Ints, sign: int) -> None:
+    """Release a pod (sign 1) or charge it (sign -1) with the given device units, int64[D]."""
+    _add_resources(free, needs, pod, node, sign)
+    for device in range(free.gpus.shape[1]):
+        free.gpus[node, device] += sign * units[device]
+
+
+@inlined_kernel
+def take(free: FreeCapacity, needs: PodNeeds, pod: int, node: int, units: Ints) -> None:
+    """Charge a pod, and write the devices that the default rule gives it to `units`, int64[D]."""
+    _add_resources(free, needs, pod, node, -1)
+    if free.gpus.shape[1]:
+        allocate(free.gpus[node], needs.gpu_request[pod], units)
+
+
+@no_refcount_kernel
+def default_units(free: FreeCapacity, needs: PodNeeds, pods: Ints, nodes: Ints, units: Ints) -> None:
+    """Write the devices that placed pods would get to `units`, int64[n, D]. `free` is left unchanged."""
+    for i in range(pods.shape[0]):
+        take(free, needs, pods[i], nodes[i], units[i])
+    add_pods(free, needs, pods, nodes, units, 1)
+
+
+@no_refcount_kernel
+def add_pods(free: FreeCapacity, needs: PodNeeds, pods: Ints, nodes: Ints, units: Ints, sign: int) -> None:
+    """Apply `add_pod` to several pods. pods, nodes : int64[n]; units : int64[n, D]"""
+    for i in range(pods.shape[0]):
+        add_pod(free, needs, pods[i], nodes[i], units[i], sign)
+
+
+@inlined_kernel
+def _pod_fits(free: FreeCapacity, needs: PodNeeds, pod: int, node: int) -> bool:
+    for r in range(free.total.shape[0]):
+        if needs.request[pod, r] > max(free.resources[node, r], 0):
+            return False
+    if not needs.allowed[needs.node_class[pod], node]:
+        return False
+    if free.gpus.shape[1] and needs.gpu_request[pod] > 0:
+        return bool(needs.gpu_request[pod] <= request_limit(free.gpus[node], needs.gpu_size[node]))
+    return True
+
+
+@inlined_kernel
+def _is_identical(needs: PodNeeds, pod: int, other: int) -> bool:
+    for r in range(needs.request.shape[1]):
+        if needs.request[pod, r] != needs.request[other, r]:
+            return False
+    return bool(needs.node_class[pod] == needs.node_class[other])
+
+
+@no_refcount_kernel
+def _packs(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: Ints) -> bool:
+    """Return whether first fit places `needed` of the pods on these nodes. `free` is left unchanged."""
+    placed = tried = position = 0
+    while placed < needed <= placed + pods.shape[0] - tried:
+        pod = pods[tried]
+        # An identical pod cannot fit a node that the previous one skipped.
+        if tried > 0 and not _is_identical(needs, pod, pods[tried - 1]):
+            position = 0
+        while position < nodes.shape[0] and not _pod_fits(free, needs, pod, nodes[position]):
+            position += 1
+        needs.trial_node[tried] = -1
+        if position < nodes.shape[0]:
+            needs.trial_node[tried] = nodes[position]
+            take(free, needs, pod, nodes[position], needs.trial_units[tried])
+            placed += 1
+        tried += 1
+    for i in range(tried):
+        if needs.trial_node[i] >= 0:
+            add_pod(free, needs, pods[i], needs.trial_node[i], needs.trial_units[i], 1)
+    return placed >= needed
+
+
+@inlined_kernel
+def covers(total: Ints, amounts: Ints) -> bool:
+    """Return whether `total` is at least `amounts` in every resource. Both are int64[R]."""
+    short = False
+    for r in range(total.shape[0]):
+        short |= amounts[r] > total[r]
+    return not short
+
+
+@no_refcount_kernel
+def first_domain(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, domains: Domains, start: int) -> int:
+    """Return the first domain from `start` on that fits `needed` of the pods, or -1."""
+    for domain in range(start, domains.bounds.shape[0] - 1):
+        if _packs(free, needs, pods, needed, domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]):
+            return domain
+    return -1
+
+
+@no_refcount_kernel
+def shadow_time(
+    future: FreeCapacity,
+    needs: PodNeeds,
+    pods: Ints,
+    needed: int,
+    least: Ints,
+    domains: Domains,
+    running: RunningPods,
+    now_ns: int,
+) -> int:
+    """Return the first expected end of a running pod at which a job fits, or NEVER.
+
+    This is the shadow time of EASY backfilling (Lifka 1995). `future` starts as the current free capacity, and becomes
+    that at the shadow time. A pod that has exceeded its estimate is expected to end now.
+
+    least : int64[R]  a lower bound on the total request of `needed` of the pods
+    """
+    count = running.row.shape[0]
+    for i in range(count):
+        end_ns, row = max(running.end_ns[i], now_ns), running.row[i]
+        add_pod(future, needs, running.pod[row], running.node[row], running.units[row], 1)
+        is_last_at_this_time = i + 1 == count or running.end_ns[i + 1] > end_ns
+        if not is_last_at_this_time or not covers(future.total, least):
+            continue
+        if first_domain(future, needs, pods, needed, domains, 0) >= 0:
+            return int(end_ns)
+    return NEVER

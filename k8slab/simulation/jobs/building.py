@@ -1,0 +1,162 @@
+"""Build the job table and the job scheduler of a run."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from functools import partial
+from numbers import Real
+from typing import NamedTuple
+
+import numpy as np
+
+from k8slab.application.jobs.capacity import CapacityModel
+from k8slab.application.jobs.queue_policy import KUBERNETES, QueuePolicy
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.table import JobTable, gang_keys
+from k8slab.application.jobs.tracker import JobTracker
+from k8slab.application.scheduling.controller import PlacerPort, SchedulingController
+from k8slab.application.workloads.controller import WorkloadController
+from k8slab.datasets.workload import Workload
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.job_columns import GANG, MIN_COUNT, TENANT, TOPOLOGY_KEY
+from k8slab.domain.ports import EventSinkPort
+from k8slab.errors import InputError, UnknownName
+from k8slab.policies import Policy
+from k8slab.policies.incremental.service import PlacementService
+from k8slab.simulation.workloads.kubelets import Kubelets
+from k8slab.simulation.workloads.specs import Job, Part, PodStream
+from k8slab.state.cluster_state import ClusterState
+
+
+class QueueSettings(NamedTuple):
+    """A run's queue policy, and the weights of its tenants."""
+
+    policy: QueuePolicy
+    weights: Mapping[str, float]
+
+
+DEFAULT_QUEUE = QueueSettings(KUBERNETES, {})
+
+
+class BarePods(NamedTuple):
+    """The pods of a trace or a stream, sorted by arrival. rows, arrival_ns : int64[n]"""
+
+    rows: Ints
+    arrival_ns: Ints
+    is_trace: bool
+
+
+class JobSources(NamedTuple):
+    """The pods that form jobs: bare pods, and those of Job workloads."""
+
+    state: ClusterState
+    kubelets: Kubelets
+    workloads: WorkloadController
+    bare: Sequence[BarePods]
+
+    def new_table(self) -> JobTable:
+        """Return a table with the jobs of all bare pods."""
+        table = JobTable(self.state.schema.names)
+        for rows, arrival_ns, is_trace in self.bare:
+            table.add(self.state.pod_columns(rows), arrival_ns, self.kubelets.lifetime(rows), gangs=is_trace)
+        return table
+
+    def of_job_workloads(self, rows: Ints) -> Ints:
+        """Return those of the pods that belong to a Job workload."""
+        is_job = [self.workloads.spec(owner).kind == "Job" for owner in range(len(self.workloads.names))]
+        return np.asarray(rows[np.array([*is_job, False])[self.state.pod_owner[rows]]])
+
+    def register(self, table: JobTable, rows: Ints, arrival_ns: Ints | int) -> Ints:
+        """Add a job for each of these pods that belongs to a Job workload, and return their rows."""
+        added = self.of_job_workloads(rows)
+        at_ns = np.full(len(rows), arrival_ns)[np.isin(rows, added)]
+        table.add(self.state.pod_columns(added), at_ns, self.kubelets.lifetime(added), gangs=False)
+        return added
+
+
+def needs_job_scheduler(queue: QueuePolicy, parts: Sequence[Part]) -> bool:
+    """Return whether a run has gangs, or another queue than kube-scheduler's."""
+    traces = (part for part in parts if isinstance(part, Workload))
+    return queue != KUBERNETES or any(
+        any(key in trace.labels and (trace.labels[key].codes >= 0).any() for key in (GANG, TOPOLOGY_KEY))
+        or (MIN_COUNT in trace.arrays and bool((trace.arrays[MIN_COUNT] > 1).any()))
+        for trace in traces
+    )
+
+
+def build_job_scheduler(
+    sources: JobSources,
+    placer: PlacerPort,
+    sink: EventSinkPort,
+    policy: Policy,
+    queue: QueueSettings,
+    *,
+    capacity_only: bool,
+) -> SchedulingController:
+    """Return the scheduler, and make the kubelets keep gangs from finishing without a pod."""
+    assert isinstance(placer, PlacementService), "jobs need the placement service"
+    table = sources.new_table()
+    sources.kubelets.is_stalled = partial(_has_peer_on_down_node, sources, table)
+    return JobScheduler(
+        sources.state, placer, sink, policy=policy, queue=queue.policy, table=table, weights=queue.weights,
+        register=partial(sources.register, table), capacity_only=capacity_only,
+    )  # fmt: skip
+
+
+def _has_peer_on_down_node(sources: JobSources, table: JobTable, rows: Ints) -> Mask:
+    jobs = table.jobs_of(rows)
+    stalled = [
+        job
+        for job in np.unique(jobs[jobs >= 0]).tolist()
+        if sources.kubelets.down(sources.state.pod_node[table.pods_of(job)]).any()
+    ]
+    return np.isin(jobs, stalled)
+
+
+def pods_in_run(trace: Workload, arrival_ns: Ints, until_ns: int) -> Mask:
+    """Return bool[P]: the pods that arrive before the end, and the other pods of their gangs."""
+    arrives = arrival_ns < until_ns
+    if GANG not in trace.labels or arrives.all():
+        return arrives
+    gang = gang_keys(trace.labels[GANG], trace.namespaces)
+    return arrives | ((gang >= 0) & np.isin(gang, gang[arrives]))
+
+
+def too_large_jobs(state: ClusterState, policy: Policy, table: JobTable) -> Ints:
+    """Return the waiting jobs that would not fit the schedulable nodes even if no other job ran."""
+    tracker = JobTracker(state, table)
+    if not tracker.waiting or policy.may_overfill:
+        return np.zeros(0, dtype=np.int64)
+    model = CapacityModel(state, policy, table, tracker)
+    drained = model.drained()
+    waiting = ((job, pods) for job, pods in tracker.waiting.items() if not pods.is_extra)
+    return np.array(sorted(job for job, pods in waiting if not model.fits(drained, job, pods)), dtype=np.int64)
+
+
+def checked_weights(weights: Mapping[str, float] | None, parts: Sequence[Part]) -> dict[str, float]:
+    """Return tenant weights as a dict. Raises InputError for an unknown tenant or a weight that is not positive."""
+    if weights is None:
+        return {}
+    if not isinstance(weights, Mapping):
+        raise InputError(f"tenant_weights has type {type(weights).__name__}; expected a mapping such as {{'a': 2}}")
+    tenants = {tenant for part in parts for tenant in _tenants(part)} if weights else set()
+    for tenant, weight in weights.items():
+        if tenant not in tenants:
+            raise UnknownName("tenant", str(tenant), sorted(tenants))
+        check_positive(weight, f"the weight of tenant {tenant!r}")
+    return {tenant: float(weight) for tenant, weight in weights.items()}
+
+
+def _tenants(part: Part) -> tuple[str, ...]:
+    if isinstance(part, Workload | PodStream):
+        pods = part if isinstance(part, Workload) else part.pods
+        return (*pods.namespaces.values, *(pods.labels[TENANT].values if TENANT in pods.labels else ()))
+    return (part.pod_labels().get(TENANT, part.namespace),) if isinstance(part, Job) else ()
+
+
+def check_positive(value: object, name: str) -> float:
+    """Return a finite number above 0 as a float. Raises InputError for anything else."""
+    if isinstance(value, bool) or not isinstance(value, Real) or not 0 < float(value) < math.inf:
+        raise InputError(f"{name} is {value!r}; expected a number above 0")
+    return float(value)

@@ -1,0 +1,128 @@
+"""Run a simulation until its traces and Jobs are done, and describe what a run has left undone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+import numpy as np
+
+from k8slab.datasets.workload import Workload
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.simulation.jobs.load_factor import LATEST_NS
+from k8slab.simulation.runtime.world import World
+from k8slab.simulation.workloads.arrivals import DAY_NS
+from k8slab.simulation.workloads.specs import Job, Part
+from k8slab.state.columns import PENDING, RUNNING
+from k8slab.units import counted, duration_ns, format_duration
+
+# How long pods may wait on an otherwise idle cluster, if a controller could still make room for them.
+STALL_TIMEOUT_NS: Final = 3600 * SECOND_NS
+_POLL_NS: Final = 60 * SECOND_NS
+_HORIZON_GROWTH: Final = 4
+_HORIZONS: Final = 4
+
+
+def last_arrival_ns(parts: Sequence[Part]) -> int:
+    """Return the time by which all pods of traces have arrived and all Jobs have started."""
+    traces = [part.arrival_ns for part in parts if isinstance(part, Workload) and part.arrival_ns is not None]
+    starts = [duration_ns(part.at) for part in parts if isinstance(part, Job)]
+    return max([0, *starts, *(int(times.max(initial=0)) for times in traces)])
+
+
+def earliest_end_ns(parts: Sequence[Part]) -> int:
+    """Return the time at which the traces would end if no pod waited, ignoring the pods that never end."""
+    end_ns = last_arrival_ns(parts)
+    for part in parts:
+        if isinstance(part, Workload) and part.duration_ns is not None:
+            finite = np.where(part.duration_ns < LATEST_NS, part.duration_ns, 0)
+            end_ns = max(end_ns, int((finite + (0 if part.arrival_ns is None else part.arrival_ns)).max(initial=0)))
+    return min(end_ns, LATEST_NS)
+
+
+def horizons(parts: Sequence[Part], *, draws_ahead: bool) -> Iterator[int]:
+    """Yield growing time limits for a run to completion.
+
+    Faults and streams are drawn in advance, up to the limit. A run that has them (`draws_ahead`) and reaches its limit
+    is repeated with the next one.
+    """
+    timed = (part for part in parts if isinstance(part, Workload))
+    has_times = any(part.arrival_ns is not None or part.duration_ns is not None for part in timed)
+    if not has_times and not any(isinstance(part, Job) for part in parts):
+        raise InputError(
+            "a run to completion needs a Job, or a Workload with arrival times or durations. "
+            'Pass a duration instead, such as until="1d"'
+        )
+    if not draws_ahead:
+        yield LATEST_NS
+        return
+    for attempt in range(_HORIZONS):
+        yield min((2 * earliest_end_ns(parts) + DAY_NS) * _HORIZON_GROWTH**attempt, LATEST_NS)
+
+
+def run_to_completion(world: World, run_until: Callable[[int], None]) -> bool:
+    """Advance until no pod of a trace or Job can still finish. Return False if the world's time limit came first."""
+    parts, rows = world.workload_parts, _finite_trace_pods(world)
+    target_ns, stalled_ns = max(last_arrival_ns(parts), 1), 0
+    timeout_ns = 0 if world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare) else STALL_TIMEOUT_NS
+    has_jobs = any(isinstance(part, Job) for part in parts)
+    while True:
+        run_until(min(target_ns, world.until_ns))
+        now_ns, rows = world.clock.now(), _unfinished(world, rows)
+        active, next_ns = rows, None
+        if has_jobs:
+            owned = world.jobs.of_job_workloads(np.flatnonzero(world.state.pod_owner >= 0))
+            active, next_ns = np.concatenate([rows, _unfinished(world, owned)]), world.workloads.next_ns(now_ns)
+        if not len(active) and next_ns is None:
+            return True
+        target_ns = max(_latest_end_ns(world, active), next_ns or 0)
+        if now_ns >= world.until_ns:
+            return target_ns <= now_ns
+        if target_ns > now_ns:
+            stalled_ns = 0
+        elif stalled_ns >= timeout_ns and not world.kubelets.nodes_down.any():
+            return True
+        else:
+            step_ns = max(_POLL_NS, stalled_ns // 10)
+            target_ns, stalled_ns = now_ns + step_ns, stalled_ns + step_ns
+
+
+def _finite_trace_pods(world: World) -> Ints:
+    rows = np.concatenate([np.zeros(0, dtype=np.int64), *(bare.rows for bare in world.jobs.bare if bare.is_trace)])
+    return np.asarray(rows[world.kubelets.lifetime(rows) < LATEST_NS])
+
+
+def _unfinished(world: World, rows: Ints) -> Ints:
+    phase = world.state.pod_phase[rows]
+    return np.asarray(rows[world.state.pod_alive[rows] & ((phase == PENDING) | (phase == RUNNING))])
+
+
+def _latest_end_ns(world: World, rows: Ints) -> int:
+    """Return the latest time at which one of these pods, if it runs, is due to finish; 0 if none runs."""
+    start_ns = world.state.pod_runs_ns[rows]
+    running = start_ns < NEVER
+    lifetime_ns = np.minimum(world.kubelets.lifetime(rows[running]), NEVER - start_ns[running])
+    return int((start_ns[running] + lifetime_ns).max(initial=0))
+
+
+def early_end_notices(world: World, *, to_completion: bool) -> list[Notice]:
+    """Return a notice if pods of a trace have yet to arrive or to finish."""
+    traces = [part for part in world.workload_parts if isinstance(part, Workload)]
+    now_ns = world.clock.now()
+    times = [part.arrival_ns for part in traces if part.arrival_ns is not None]
+    absent = sum(int(np.count_nonzero(at_ns >= world.until_ns)) for at_ns in times)
+    unfinished = _unfinished(world, _finite_trace_pods(world))
+    running = int(np.count_nonzero(world.state.pod_node[unfinished] >= 0))
+    if not absent and not running:
+        return []
+    total = sum(map(len, traces))
+    remedy = "Check the faults and the capacity." if to_completion else 'Use until="completion" to run the whole trace.'
+    message = (
+        f"The run ended at {format_duration(now_ns)}, before its trace: of {counted(total, 'pod')}, {absent:,} had not "
+        f"arrived and {len(unfinished):,} had not finished. {remedy}"
+    )
+    return [Notice("early-end", message, absent + len(unfinished))]
