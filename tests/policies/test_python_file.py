@@ -1,0 +1,65 @@
+"""Policies from FILE.py:NAME."""
+
+import sys
+
+import pytest
+
+from k8slab.errors import K8slabError
+from k8slab.policies.python_file import load_policy
+
+CODE = """
+import k8slab
+
+mine = k8slab.policy("best-fit").renamed("mine")
+number = 3
+
+def make():
+    return mine
+
+def broken():
+    return 1 / 0
+
+@k8slab.node_score
+def fullest(node, pod):
+    return -node.free_cpu_milli
+
+@k8slab.node_filter
+def large(node, pod):
+    return node.allocatable_cpu_milli > 1000
+"""
+
+
+@pytest.fixture(autouse=True)
+def _file(tmp_path, monkeypatch):
+    (tmp_path / "p.py").write_text(CODE)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", list(sys.path))
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("best-fit", "best-fit"),
+        ("p.py:mine", "mine"),
+        ("p.py:make", "mine"),
+        ("p.py:fullest", "first-fit+fullest"),
+        ("p.py:large", "kube-default+large"),
+    ],
+)
+def test_name_gives_a_policy(text, name):
+    assert load_policy(text).name == name
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("p.py", "expected p.py:NAME"),
+        ("q.py:mine", "no such file"),
+        ("p.py:mien", "did you mean 'mine'"),
+        ("p.py:number", "is of type int"),
+        ("p.py:broken", "p.py, line 11: ZeroDivisionError"),
+    ],
+)
+def test_error_names_the_cause(text, message):
+    with pytest.raises(K8slabError, match=message):
+        load_policy(text)

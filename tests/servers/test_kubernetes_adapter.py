@@ -1,0 +1,269 @@
+"""The adapter, `k8slab snapshot` and `k8slab scheduler` against a real API server, with the documented RBAC."""
+
+import gzip
+import json
+import logging
+import re
+import signal
+import sys
+from collections import Counter
+
+import pytest
+import yaml
+from typer.testing import CliRunner
+
+import k8slab
+from k8slab.application.cluster_scheduler import feed
+from k8slab.application.cluster_scheduler.election import LeaseElection
+from k8slab.cli import app
+from k8slab.domain.object_store import ObjectKey
+from k8slab.errors import InputWarning
+from k8slab.infrastructure import VirtualClock
+from k8slab.infrastructure.kubernetes import api as api_module
+from k8slab.infrastructure.kubernetes.api import KubernetesApi
+from tests.servers.control_plane import ControlPlane
+from tests.servers.fault_proxy import FaultProxy
+from tests.servers.processes import Server, wait_until
+from tests.support.kubernetes_api import SCHEDULER, node_manifest, pod_manifest, running_scheduler
+from tests.support.object_store_contract import CHECKS
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.servers
+
+PAGE = (ROOT / "docs" / "kubernetes.md").read_text(encoding="utf-8")
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
+POD_WATCH = "/pods?watch"
+
+
+def documented(name):
+    return re.search(rf"```\w+\n# {name}\n(.*?)```", PAGE, re.DOTALL)[1]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    flags = ["--disable-admission-plugins=StorageObjectInUseProtection"]  # no controller would remove its finalizers
+    with ControlPlane(tmp_path_factory.mktemp("api"), controllers="", scheduler=False, api_flags=flags) as started:
+        for name in ("snapshot-rbac.yaml", "scheduler-rbac.yaml"):
+            for manifest in yaml.safe_load_all(documented(name)):
+                started.create(manifest)
+        yield started
+
+
+@pytest.fixture
+def cluster(server):
+    """The server with two nodes of 4 cores, and no pods."""
+    for kind in ("Pod", "Node", "Event", "PersistentVolumeClaim", "PersistentVolume"):
+        server.delete_all(kind)
+    server.request("DELETE", LEASES + f"?fieldSelector=metadata.name%3D{SCHEDULER}")
+    for name in "ab":
+        server.create(node_manifest(name))
+    return server
+
+
+@pytest.fixture
+def proxy(cluster):
+    with FaultProxy(cluster) as started:
+        yield started
+
+
+def account(server, name="k8slab-scheduler", url=None):
+    """Return the kubeconfig of a service account."""
+    answer = server.request("POST", f"/api/v1/namespaces/kube-system/serviceaccounts/{name}/token", {"spec": {}})
+    return server.write_kubeconfig(name, answer["status"]["token"], url)
+
+
+def token_of(kubeconfig):
+    return json.loads(kubeconfig.read_text())["users"][0]["user"]["token"]
+
+
+def invoke(command, kubeconfig, *arguments):
+    return CliRunner().invoke(app, [command, "--kubeconfig", str(kubeconfig), *map(str, arguments)])
+
+
+def placement(server):
+    return {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in server.list("Pod")}
+
+
+def wait_for_binding(server, *names):
+    wait_until(lambda: all(map(placement(server).get, names)), f"the binding of {names}")
+    return placement(server)
+
+
+def wait_for_event(server, pod, reason):
+    def messages():
+        events = server.list("Event", namespace="default")
+        return [e["message"] for e in events if (e["involvedObject"]["name"], e["reason"]) == (pod, reason)]
+
+    return wait_until(messages, f"a {reason} Event of {pod}")[0]
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_adapter_satisfies_the_contract(server, check):
+    with KubernetesApi(server.kubeconfig, page_size=2) as api:
+        check(api, api, "default")
+
+
+# -- Snapshot ----------------------------------------------------------------------------
+
+
+def test_snapshot_only_reads_and_keeps_no_secret(cluster, proxy, tmp_path):
+    pod = pod_manifest("web", nodeName="a")
+    probe = {"exec": {"command": ["hunter2"]}}
+    pod["spec"]["containers"][0] |= {"env": [{"name": "KEY", "value": "hunter2"}], "args": ["hunter2"]}
+    pod["spec"]["containers"][0] |= {"livenessProbe": probe, "lifecycle": {"preStop": probe}}
+    pod["metadata"] |= {"annotations": {"note": "hunter2", "karpenter.sh/do-not-disrupt": "true"}, "labels": {"a": "b"}}
+    template = {"metadata": pod["metadata"], "spec": pod["spec"]}
+    spec = {"replicas": 0, "selector": {"matchLabels": {"a": "b"}}, "template": template}
+    cluster.create(pod)
+    cluster.create({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec})
+    proxy.fail("/pods?", 429)
+    out = tmp_path / "cluster.json.gz"
+    result = invoke("snapshot", account(cluster, "k8slab-snapshot", proxy.url), "--context", "lab", "-o", out)
+    assert (result.exit_code, "warning" in result.output) == (0, False), result.output
+    assert {request.split()[0] for request in proxy.requests} == {"GET"}
+    assert b"hunter2" not in gzip.decompress(out.read_bytes())
+    loaded = k8slab.Cluster.from_kubernetes(out)
+    assert (list(loaded.names), loaded.requested()[0].tolist()) == (["a", "b"], [1000, 0])
+    assert loaded.bound.labels["karpenter.sh/do-not-disrupt"][0] == "true"
+
+
+def test_snapshot_and_its_reader_name_the_forbidden_kinds(cluster, tmp_path):
+    result = invoke("snapshot", account(cluster), "-o", tmp_path / "cluster.json")
+    assert result.exit_code == 0
+    assert re.search("RBAC forbids .* Deployment, .* PodDisruptionBudget", result.output)
+    assert "NodePool" not in result.output  # forbidden too, but not installed
+    with pytest.warns(InputWarning, match="PodDisruptionBudget"):
+        k8slab.Cluster.from_kubernetes(tmp_path / "cluster.json")
+
+
+def test_paged_list_starts_again_when_it_expires(cluster, proxy):
+    proxy.fail("continue=", 410)
+    with KubernetesApi(account(cluster, url=proxy.url), page_size=1) as api:
+        assert [node.key.name for node in api.list("Node").objects] == ["a", "b"]
+    assert len(proxy.requests) == 4
+
+
+def test_wrong_token_and_unverified_certificate_are_clear_errors(server, tmp_path):
+    wrong = server.write_kubeconfig("wrong", "not-the-token")
+    result = invoke("snapshot", wrong, "-o", tmp_path / "out.json")
+    assert (result.exit_code, "rejected the credentials" in result.output) == (2, True)
+    assert "not-the-token" not in result.output
+    config = json.loads(server.kubeconfig.read_text())
+    del config["clusters"][0]["cluster"]["certificate-authority"]
+    wrong.write_text(json.dumps(config))
+    result = invoke("snapshot", wrong, "-o", tmp_path / "out.json")
+    assert (result.exit_code, "cannot verify the TLS certificate" in result.output) == (2, True)
+    assert not (tmp_path / "out.json").exists()
+
+
+# -- Scheduler ---------------------------------------------------------------------------
+
+
+def test_dry_run_logs_decisions_and_writes_nothing(cluster, proxy):
+    for name in "xyz":
+        cluster.create(pod_manifest(name, "3"))
+    result = invoke("scheduler", account(cluster, url=proxy.url), "--scheduler-name", SCHEDULER, "--once")
+    assert result.exit_code == 0, result.output
+    assert sorted(re.findall(r"Would bind default/[xy] to (.)", result.output)) == ["a", "b"]
+    assert "default/z: 0/2 nodes are available: 2 Insufficient cpu." in result.output
+    assert {request.split()[0] for request in proxy.requests} == {"GET"}
+
+
+def test_command_binds_with_the_documented_policy_and_releases_the_lease(cluster, tmp_path):
+    (tmp_path / "mine.py").write_text(documented("mine.py"))
+    cluster.create(pod_manifest("running", nodeName="b"))
+    cluster.create(pod_manifest("other", schedulerName="default-scheduler"))
+    cluster.create(pod_manifest("ours"))
+    kubeconfig = account(cluster)
+    options = ["--kubeconfig", kubeconfig, "--scheduler-name", SCHEDULER, "--policy", f"{tmp_path}/mine.py:policy"]
+    command = Server([sys.executable, "-m", "k8slab", "scheduler", *options, "--bind"], tmp_path / "log", cwd=ROOT)
+    try:
+        command.start()
+        wait_until(lambda: command.check() or placement(cluster)["ours"], "the binding", timeout=600)
+        assert wait_for_event(cluster, "ours", "Scheduled") == "Successfully assigned default/ours to b"
+        command.process.send_signal(signal.SIGTERM)
+        assert command.process.wait(120) == 0
+    finally:
+        command.kill()
+    assert placement(cluster) == {"running": "b", "other": None, "ours": "b"}
+    assert not cluster.request("GET", f"{LEASES}/{SCHEDULER}")["spec"].get("holderIdentity")
+    assert token_of(kubeconfig) not in command.log.read_text()
+    assert "warning" not in command.log.read_text()
+
+
+def test_missing_permission_ends_the_command(cluster):
+    result = invoke("scheduler", account(cluster), "--scheduler-name", "another", "--bind")
+    assert (result.exit_code, "cannot use the Lease kube-system/another" in result.output) == (2, True)
+    result = invoke("scheduler", account(cluster, "k8slab-snapshot"), "--scheduler-name", SCHEDULER)
+    assert (result.exit_code, "cannot watch resource" in result.output.splitlines()[-1]) == (2, True)
+
+
+def test_pending_pods_say_why_and_are_bound_when_that_changes(cluster):
+    cluster.create(pod_manifest("large", "8"))
+    cluster.create(pod_manifest("gated", schedulingGates=[{"name": "wait"}]))
+    with running_scheduler(account(cluster)):
+        assert wait_for_event(cluster, "large", "FailedScheduling") == "0/2 nodes are available: 2 Insufficient cpu."
+        path = "/api/v1/namespaces/default/pods/"
+        (condition,) = wait_until(lambda: cluster.request("GET", path + "large")["status"].get("conditions"))
+        assert (condition["status"], condition["reason"]) == ("False", "Unschedulable")
+        assert placement(cluster) == {"large": None, "gated": None}
+        cluster.create(node_manifest("c", "8", **{"example.com/new-resource": "1"}))
+        cluster.request("PATCH", path + "gated", {"spec": {"schedulingGates": None}})
+        assert wait_for_binding(cluster, "large", "gated") == {"large": "c", "gated": "a"}
+
+
+def test_failed_requests_lose_no_pod_and_overfill_no_node(cluster, proxy, monkeypatch, caplog):
+    monkeypatch.setattr(feed, "WATCH_TIMEOUT_S", 1)
+    monkeypatch.setattr(api_module, "_WATCH_GRACE_S", 1)
+    caplog.set_level(logging.DEBUG)
+    for fault in ("stall", "expire", 429, 410):
+        proxy.fail(POD_WATCH, fault)
+    for fault in (409, 429, 500, 403, "lose-answer"):
+        proxy.fail("/binding", fault)
+    proxy.fail("/leases", 429)
+    proxy.fail("/events", 429)
+    kubeconfig, names = account(cluster, url=proxy.url), [f"pod-{number}" for number in range(9)]
+    with running_scheduler(kubeconfig):
+        wait_until(lambda: any(POD_WATCH in request for request in proxy.requests))
+        for name in names[:8]:
+            cluster.create(pod_manifest(name))
+        wait_for_binding(cluster, *names[:8])
+        cluster.create(pod_manifest(names[8]))
+        wait_for_event(cluster, names[8], "FailedScheduling")
+        wait_until(lambda: not proxy.faults, "all faults")
+    assert Counter(placement(cluster).values()) == {"a": 4, "b": 4, None: 1}
+    assert "injected" in caplog.text
+    assert token_of(kubeconfig) not in caplog.text
+
+
+def test_standby_takes_over_after_the_lease_has_expired(cluster):
+    clock, key = VirtualClock(10**18), ObjectKey("Lease", "kube-system", SCHEDULER)
+    with KubernetesApi(account(cluster)) as api:
+        first, second = (LeaseElection(api, key, name, 15, clock) for name in ("first", "second"))
+
+        def leaders_after(seconds, *candidates):
+            clock.advance(seconds)
+            for candidate in candidates:
+                candidate.step()
+            return first.leads(first.term), second.leads(second.term)
+
+        assert leaders_after(0, first, second) == (True, False)
+        assert leaders_after(9, first, second) == (True, False)
+        assert leaders_after(11, second) == (False, False)
+        assert leaders_after(5, second, first) == (False, True)
+        second.release()
+        assert leaders_after(0, first, second) == (True, False)
+    assert (first.term, first.leads(1)) == (2, False)
+    assert cluster.request("GET", f"{LEASES}/{SCHEDULER}")["spec"]["leaseTransitions"] == 2
+
+
+def test_scheduler_survives_an_api_server_restart(cluster, caplog):
+    with running_scheduler(account(cluster), lease_duration_s=6):
+        cluster.create(pod_manifest("before", "3"))
+        wait_for_binding(cluster, "before")
+        cluster.stop("kube-apiserver")
+        wait_until(lambda: "Lost the Lease" in caplog.text)
+        cluster.restart_api_server()
+        wait_until(lambda: cluster.list("ServiceAccount"))
+        cluster.create(pod_manifest("after", "3"))
+        assert wait_for_binding(cluster, "after") == {"before": "a", "after": "b"}
