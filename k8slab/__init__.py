@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from k8slab.domain.models import ScalingDirection as ScalingDirection
     from k8slab.domain.models import SelfHealingEvent as SelfHealingEvent
     from k8slab.domain.resources import ResourceSchema as ResourceSchema
+    from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf as ClusterWhatIf
     from k8slab.experiments.node_autoscaling.backtest import Backtest as Backtest
     from k8slab.experiments.node_autoscaling.backtest import backtest as backtest
     from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes as removable_nodes
@@ -90,6 +91,7 @@ _EXPORTS = {
     "k8slab.experiments.scheduling.comparison": ["Comparison"],
     "k8slab.experiments.scheduling.placement": ["Placement", "schedule"],
     "k8slab.experiments.scheduling.variants": ["WhatIf", "what_if"],
+    "k8slab.experiments.cluster_what_if.questions": ["ClusterWhatIf"],
     "k8slab.facade": ["KubernetesOrchestrator", "get_kubernetes_orchestrator"],
     "k8slab.policies": [
         "DefaultPreemption",

@@ -19,6 +19,7 @@ from k8slab.cli.schedule import schedule_command
 from k8slab.cli.scheduler import scheduler_command
 from k8slab.cli.simulate import simulate_command
 from k8slab.cli.snapshot import snapshot_command
+from k8slab.cli.what_if import what_if_command
 
 app = typer.Typer(
     name="k8slab",
@@ -71,6 +72,7 @@ def _k8slab(
       k8slab conform --help     check k8slab against recorded decisions
       k8slab reproduce --help   reproduce a published study
       k8slab simulate --help    simulate a cluster over days or weeks
+      k8slab what-if --help     ask what a drain or a zone outage would do
       k8slab snapshot --help    save a running cluster to a file
 
     [bold]From Python[/bold]
@@ -91,3 +93,4 @@ app.add_typer(raft_app)
 app.command("simulate")(errors_in_one_line(simulate_command))
 app.command("snapshot")(errors_in_one_line(snapshot_command))
 app.command("scheduler")(errors_in_one_line(scheduler_command))
+app.command("what-if")(errors_in_one_line(what_if_command))

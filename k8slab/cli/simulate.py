@@ -18,9 +18,9 @@ from k8slab.cli.results import (
     saved_on_interrupt,
     simulation_files,
 )
+from k8slab.cli.simulation_input import load_simulation
 from k8slab.errors import InputError, Interrupted
 from k8slab.files.csv_writer import csv_text
-from k8slab.files.text import read_text
 from k8slab.limits import SEEDS
 
 if TYPE_CHECKING:
@@ -30,7 +30,11 @@ if TYPE_CHECKING:
 
 def simulate_command(
     scenario: Annotated[
-        Path | None, typer.Argument(metavar="SCENARIO", help="A TOML scenario file, or - for stdin.")
+        list[Path] | None,
+        typer.Argument(
+            metavar="SCENARIO",
+            help="A TOML scenario file, or a cluster dump followed by any manifests to apply. - is stdin.",
+        ),
     ] = None,
     until: Annotated[
         str | None,
@@ -73,6 +77,10 @@ def simulate_command(
     A scenario file defines the cluster, workloads, policy, autoscalers, faults
     and seed. The same scenario always produces byte-identical files.
 
+    A cluster dump (JSON or YAML) is simulated as it is, by default for one day:
+    with its workloads and their running pods, HorizontalPodAutoscalers,
+    Karpenter NodePools, disruption budgets and quotas.
+
     [bold]A short scenario[/bold] ([bold]--example[/bold] prints a longer one, with comments)
 
       until = "1d"
@@ -99,6 +107,7 @@ def simulate_command(
       k8slab simulate --example | k8slab simulate - --until 6h
       k8slab simulate scenario.toml --against most-allocated --seeds 10
       k8slab simulate scenario.toml --json | jq .summary
+      k8slab simulate dump.json hpa.yaml nodepool.yaml --until 6h
 
     [bold]Output files[/bold]
 
@@ -114,16 +123,16 @@ def simulate_command(
       2   an error, or Ctrl-C; the tables up to the interruption are saved
     """
     from k8slab.experiments.runtime.run import check_table_format
-    from k8slab.experiments.runtime.scenario import example_scenario, load_scenario, parse_scenario
+    from k8slab.experiments.runtime.scenario import example_scenario
     from k8slab.policies import as_policy
     from k8slab.policies.routing import scheduler_names
 
     if example:
         print_file(example_scenario())
         return
-    if scenario is None:
+    if not scenario:
         raise InputError(
-            "nothing to simulate: expected a TOML scenario file. To start from the example, run: "
+            "nothing to simulate: expected a TOML scenario file or a cluster dump. To start from the example, run: "
             "k8slab simulate --example > scenario.toml && k8slab simulate scenario.toml"
         )
     SEEDS.check(seeds, "--seeds")
@@ -133,10 +142,7 @@ def simulate_command(
     second = None if against is None else as_policy(against)
     if second is not None:
         changes["schedulers"] = scheduler_names([second])
-    if str(scenario) == "-":
-        loaded = parse_scenario(read_text("-", what="the scenario"), "stdin", **changes)
-    else:
-        loaded = load_scenario(scenario, **changes)
+    loaded = load_simulation(scenario, changes)
     suffix = ".parquet" if parquet else ".csv"
     check_table_format(suffix)
     names = simulation_files(suffix, store=loaded.simulation.store is not None, differences=against is not None)

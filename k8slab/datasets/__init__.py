@@ -3,6 +3,7 @@
 from k8slab._lazy import lazy_getattr
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.openb import OPENB_CARD, openb
+from k8slab.datasets.snapshots import example_snapshot
 from k8slab.datasets.swf import swf
 from k8slab.datasets.traces.card import TraceCard
 from k8slab.datasets.traces.loading import TRACE_FORMATS, load_trace
@@ -12,7 +13,7 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import ZONE
 
 __all__ = [
-    "OPENB_CARD", "TRACE_FORMATS", "ZONE", "Cluster", "Trace", "TraceCard", "Workload", "load_trace", "openb", "swf",
-    "webshop",
+    "OPENB_CARD", "TRACE_FORMATS", "ZONE", "Cluster", "Trace", "TraceCard", "Workload", "example_snapshot",
+    "load_trace", "openb", "swf", "webshop",
 ]  # fmt: skip
 __getattr__ = lazy_getattr(__name__)

@@ -23,7 +23,8 @@ def run_python(code: str) -> str:
 HEAVY = ("numba", "pandas", "matplotlib", "scipy", "typer", "rich", "jinja2")
 PRINT_LOADED_HEAVY = f"import sys; print([name for name in {HEAVY!r} if name in sys.modules])"
 PUBLIC = [
-    "AutoScalingConfig", "Backtest", "Cluster", "ClusterState", "Comparison", "ConsensusRole", "DefaultPreemption",
+    "AutoScalingConfig", "Backtest", "Cluster", "ClusterState", "ClusterWhatIf",
+    "Comparison", "ConsensusRole", "DefaultPreemption",
     "KubernetesOrchestrator", "Node", "NodeState", "Placement", "Pod", "PodPhase", "Policy", "RaftLab", "RaftState",
     "ResourceSchema", "ScalingDirection", "SelfHealingEvent", "Simulation", "WhatIf", "Workload", "__version__",
     "analysis", "array", "backtest", "check_linearizable", "compare", "datasets", "errors", "filter_plugin",

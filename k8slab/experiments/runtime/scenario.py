@@ -27,6 +27,7 @@ from k8slab.limits import PODS
 from k8slab.limits import WORKLOADS as WORKLOAD_LIMIT
 from k8slab.policies import Policy, as_policy, is_policy_file, policy
 from k8slab.policies.routing import scheduler_names
+from k8slab.simulation.adoption.inputs import Adoption, read_adoption
 from k8slab.simulation.distributions import DISTRIBUTIONS
 from k8slab.simulation.pod_autoscaling.hpa_manifest import autoscaler_arguments
 from k8slab.simulation.raft.store import Store
@@ -125,8 +126,12 @@ def build_scenario(
     base = reader.folder if overrides.get("policy") is None else Path()
     chosen = reader.checked("policy", _policy, settings.get("policy", "kube-default"), base)
     reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen]), *schedulers))))
-    cluster, traces = reader.cluster_and_traces(settings)
-    parts = [*traces, *reader.parts(settings, cluster)]
+    adoption = reader.adoption(settings)
+    if adoption is None:
+        cluster, traces = reader.cluster_and_traces(settings)
+    else:
+        cluster, traces = adoption.cluster, [reader.trace(*entry) for entry in reader.tables(settings, "trace")]
+    parts = [*(adoption.parts if adoption else ()), *traces, *reader.parts(settings, cluster)]
     if not parts and not cluster.bound:
         raise InputError(f"{source}: nothing to run; expected at least one trace, stream, {', '.join(WORKLOADS)}")
     until = settings.get("until", "1d")
@@ -138,7 +143,7 @@ def build_scenario(
     classes = reader.table(settings.get("priority_classes", {}), "[priority_classes]")
     reader.checked("[priority_classes]" if classes else "", all_rules, namespaces, classes)
     simulation = reader.checked(
-        "", Simulation, cluster, parts,
+        "", Simulation if adoption is None else partial(_continue_dump, adoption), cluster, parts,
         autoscalers=autoscalers,
         faults=faults,
         health=read_health(reader, settings, cluster, parts),
@@ -154,6 +159,10 @@ def build_scenario(
     return Scenario(simulation, until, source)
 
 
+def _continue_dump(adoption: Adoption, cluster: Cluster, parts: list[Any], **settings: Any) -> Simulation:
+    return Simulation._continuing(cluster, parts, **adoption.merged_settings(settings))
+
+
 @dataclass(frozen=True)
 class _Reader:
     """Builds objects from TOML tables, and adds the location to every error."""
@@ -163,6 +172,21 @@ class _Reader:
     schedulers: tuple[str, ...] = ()
 
     # -- Sections ----------------------------------------------------------------------
+
+    def adoption(self, settings: Table) -> Adoption | None:
+        """Read [cluster] file = "dump.json" with its controllers if adopt = true. Otherwise return None."""
+        table = self.table(settings.get("cluster", {}), "[cluster]")
+        if not isinstance(table.get("adopt", False), bool):
+            raise InputError(f"{self.source}, [cluster] adopt: {describe(table['adopt'])}; expected true or false")
+        if not table.get("adopt") or "file" not in table:
+            return None
+        self.check_keys(table, ("file", "adopt", "job_duration", "catalogue"), "[cluster]")
+        options = {"catalogue": str(self.folder / str(table["catalogue"]))} if "catalogue" in table else {}
+        if "job_duration" in table:
+            options["job_duration"] = self.distribution(table["job_duration"], "[cluster] job_duration")
+        paths = self.paths(table["file"], "[cluster] file")
+        adoption: Adoption = self.checked("[cluster] file", read_adoption, paths, **options)
+        return adoption
 
     def cluster_and_traces(self, settings: Table) -> tuple[Cluster, list[Workload]]:
         """Read [cluster] and [[trace]]. All Kubernetes objects form one set, and their pods one trace."""
@@ -192,7 +216,7 @@ class _Reader:
             return self.initial_cluster(settings)
         table = self.table(settings["cluster"], "[cluster]")
         if "file" in table:
-            self.check_keys(table, ("file",), "[cluster]")
+            self.check_keys(table, ("file", "adopt"), "[cluster]")
             return self.paths(table["file"], "[cluster] file")
         if "groups" in table:
             self.check_keys(table, ("groups", "catalogue"), "[cluster]")

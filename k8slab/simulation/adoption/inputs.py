@@ -53,6 +53,25 @@ class Adoption:
     namespaces: tuple[Namespace, ...]
     priority_classes: Mapping[str, int]
 
+    def merged_settings(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Add the dump's autoscalers, namespaces and priority classes to arguments of `Simulation`, which prevail."""
+        own = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
+        namespaces = expect_list(settings.get("namespaces", ()), "namespaces", "Namespaces", Namespace)
+        overridden, names = {_scaled_by(item) for item in own}, {namespace.name for namespace in namespaces}
+        return {
+            **settings,
+            "autoscalers": (*(item for item in self.autoscalers if _scaled_by(item) not in overridden), *own),
+            "namespaces": (*(item for item in self.namespaces if item.name not in names), *namespaces),
+            "priority_classes": {**self.priority_classes, **(settings.get("priority_classes") or {})},
+        }
+
+
+def _scaled_by(autoscaler: object) -> str | None:
+    """Return the workload whose replicas an autoscaler sets, "" if it scales nodes, and otherwise None."""
+    if isinstance(autoscaler, HorizontalAutoscaler | ThresholdAutoscaler):
+        return autoscaler.deployment
+    return "" if isinstance(autoscaler, ClusterAutoscaler | Karpenter) else None
+
 
 @pipeline.gc_paused()
 def adopt(
@@ -90,6 +109,27 @@ def adopt(
     return Adoption(cluster, parts, tuple(autoscalers), tuple(namespaces), priority_classes(dump))
 
 
+def read_adoption(
+    source: Source,
+    autoscalers: Sequence[Any] = (),
+    job_duration: Distribution | Duration = DEFAULT_JOB_DURATION,
+    catalogue: InstanceCatalogue | str | None = None,
+) -> Adoption:
+    """Read a dump and the manifests among `autoscalers`, and issue the warnings."""
+    with pipeline.gc_paused():
+        dump = Dump.read(source)
+    for manifest in filter(is_manifest, autoscalers):
+        dump.add_source(manifest)
+    adoption = adopt(
+        dump,
+        job_duration=job_duration,
+        catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue"),
+        node_pools=all(_scaled_by(item) != "" for item in autoscalers),
+    )
+    emit_warnings(adoption.cluster.notices)
+    return adoption
+
+
 def simulation_arguments(
     source: Source,
     extra_parts: Sequence[Part],
@@ -97,32 +137,11 @@ def simulation_arguments(
     catalogue: InstanceCatalogue | str | None,
     settings: Mapping[str, Any],
 ) -> dict[str, Any]:
-    """Read a dump, issue its warnings, and merge it with the caller's settings. See `Simulation.from_kubernetes`."""
-    autoscalers = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
-    namespaces = expect_list(settings.get("namespaces", ()), "namespaces", "Namespaces", Namespace)
-    with pipeline.gc_paused():
-        dump = Dump.read(source)
-    for manifest in filter(_is_manifest, autoscalers):
-        dump.add_source(manifest)
-    own = [item for item in autoscalers if not _is_manifest(item)]
-    adoption = adopt(
-        dump,
-        job_duration=job_duration,
-        catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue"),
-        node_pools=not any(isinstance(item, ClusterAutoscaler | Karpenter) for item in own),
-    )
-    emit_warnings(adoption.cluster.notices)
-    scaled = {item.deployment for item in own if isinstance(item, HorizontalAutoscaler | ThresholdAutoscaler)}
-    adopted = [item for item in adoption.autoscalers if getattr(item, "deployment", None) not in scaled]
-    replaced = {namespace.name for namespace in namespaces}
-    return {
-        **settings,
-        "cluster": adoption.cluster,
-        "workload": (*adoption.parts, *extra_parts),
-        "autoscalers": (*adopted, *own),
-        "namespaces": (*(item for item in adoption.namespaces if item.name not in replaced), *namespaces),
-        "priority_classes": {**adoption.priority_classes, **(settings.get("priority_classes") or {})},
-    }
+    """Read a dump, and merge it with the caller's settings. See `Simulation.from_kubernetes`."""
+    given = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
+    adoption = read_adoption(source, given, job_duration, catalogue)
+    merged = adoption.merged_settings({**settings, "autoscalers": [item for item in given if not is_manifest(item)]})
+    return {**merged, "cluster": adoption.cluster, "workload": (*adoption.parts, *extra_parts)}
 
 
 def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Part]) -> tuple[tuple[Any, ...], Cluster]:
@@ -130,8 +149,8 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
 
     Returns the autoscalers, and the cluster with the nodes of the pools labeled.
     """
-    dump, autoscalers = Dump(), [item for item in items if not _is_manifest(item)]
-    for source in filter(_is_manifest, items):
+    dump, autoscalers = Dump(), [item for item in items if not is_manifest(item)]
+    for source in filter(is_manifest, items):
         dump.add_source(source)
     if not dump.of("HorizontalPodAutoscaler") and not dump.of("NodePool"):
         raise InputError(f"autoscalers: no HorizontalPodAutoscaler or NodePool in {dump.origin}")
@@ -147,7 +166,7 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
     return tuple(autoscalers), cluster
 
 
-def _is_manifest(item: object) -> bool:
+def is_manifest(item: object) -> bool:
     """Return whether an item of `autoscalers` is a path or a parsed Kubernetes object."""
     return isinstance(item, str | os.PathLike | Mapping)
 

@@ -1,0 +1,49 @@
+"""The input of `k8slab simulate`: a TOML scenario, or a cluster dump with further manifests."""
+
+from __future__ import annotations
+
+import io
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from k8slab.errors import InputError
+from k8slab.files.text import STDIN, read_text, source_name
+
+if TYPE_CHECKING:
+    from k8slab.experiments.runtime.scenario import Scenario
+
+# JSON, or YAML with a kind. A TOML file can begin with "[" too, but not with "[{".
+_OBJECTS: Final = re.compile(r"""\A\s*+(?:\[\s*+)?\{|^[ \t-]*+["']?(?:kind|apiVersion)["']?:\s""", re.MULTILINE)
+
+
+def load_simulation(paths: list[Path], overrides: dict[str, Any]) -> Scenario:
+    """Read the files. `overrides` holds the keyword arguments of `load_scenario`."""
+    from k8slab.datasets.kubernetes.sources import has_manifest_suffix
+    from k8slab.experiments.runtime.scenario import parse_scenario
+
+    first, *others = paths
+    if first.is_dir() or has_manifest_suffix(first):
+        return _continue_dump([*paths], overrides)
+    text = read_text(first, "the scenario")
+    if _OBJECTS.search(text):
+        copy = io.BytesIO(text.encode())
+        copy.name = source_name(first)
+        return _continue_dump([copy, *others], overrides)
+    if others:
+        raise InputError(f"{others[0]}: a TOML scenario takes no further files. Name them in the scenario instead")
+    if str(first) == STDIN:
+        return parse_scenario(text, "stdin", **overrides)
+    return parse_scenario(text, str(first), folder=first.parent, **overrides)
+
+
+def _continue_dump(sources: list[Any], overrides: dict[str, Any]) -> Scenario:
+    from k8slab.experiments.runtime.scenario import Scenario
+    from k8slab.experiments.runtime.simulation import Simulation
+    from k8slab.units import duration_ns
+
+    until = "1d" if overrides["until"] is None else overrides["until"]
+    duration_ns(until, "--until", least_ns=1)
+    settings = {key: overrides[key] for key in ("policy", "seed") if overrides[key] is not None}
+    simulation = Simulation.from_kubernetes(sources, **settings)
+    return Scenario(simulation, until, simulation.cluster.source)

@@ -1,0 +1,176 @@
+"""The `k8slab what-if` command."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+from rich.console import Console
+
+from k8slab.cli.console import plain, show_answer
+from k8slab.cli.policies import complete_policy
+from k8slab.errors import InputError
+from k8slab.files.output import check_output_file
+
+if TYPE_CHECKING:
+    from k8slab.analysis.what_if.text import Section
+    from k8slab.experiments.cluster_what_if.answers import Answer
+
+_MAX_ROWS: Final = 30
+_QUESTIONS: Final = "Questions"
+
+
+def _question(*names: str, metavar: str | None = None, text: str, **settings: Any) -> Any:
+    return typer.Option(*names, metavar=metavar, help=text, rich_help_panel=_QUESTIONS, show_default=False, **settings)
+
+
+def what_if_command(
+    dump: Annotated[
+        list[Path],
+        typer.Argument(
+            metavar="DUMP...", help="The output of k8slab snapshot or kubectl get -o json, a folder, or - for stdin."
+        ),
+    ],
+    drain: Annotated[
+        list[str] | None,
+        _question("--drain", metavar="NODES", text="Drain these nodes: names, or labels as KEY=VALUE. Takes commas."),
+    ] = None,
+    lose_zone: Annotated[
+        list[str] | None, _question("--lose-zone", metavar="ZONE", text="Make all nodes of this zone unreachable.")
+    ] = None,
+    add_nodes: Annotated[
+        int | None, _question("--add-nodes", metavar="N", min=1, text="Add N copies of existing nodes.")
+    ] = None,
+    like: Annotated[
+        str | None,
+        _question(
+            "--like", metavar="NODE",
+            text="The node, instance type or KEY=VALUE that --add-nodes copies. Default: the most common kind of node.",
+        ),
+    ] = None,
+    apply: Annotated[
+        list[Path] | None,
+        _question("--apply", "-f", metavar="PATH", text="Apply these manifests: a file, a folder, or - for stdin."),
+    ] = None,
+    more_replicas: Annotated[
+        str | None,
+        _question(
+            "--more-replicas", metavar="WORKLOAD",
+            text="Count how many more replicas of this Deployment or StatefulSet fit. NAME or NAMESPACE/NAME.",
+        ),
+    ] = None,
+    removable: Annotated[bool, _question("--removable-nodes", text="List the nodes that can be removed.")] = False,
+    policy: Annotated[
+        str,
+        typer.Option(
+            "--policy", "-p", metavar="NAME", autocompletion=complete_policy,
+            help="A name from `k8slab policies`, or a KubeSchedulerConfiguration file.",
+        ),
+    ] = "kube-default",
+    seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, help="Seed for random ties.")] = 0,
+    out: Annotated[Path, typer.Option("--out", "-o", metavar="FILE", help="The HTML report.")] = Path("what-if.html"),
+    as_json: Annotated[bool, typer.Option("--json", help="Print the result as JSON instead of text.")] = False,
+) -> None:
+    """Ask what a change would do to a cluster, from a dump of it.
+
+    Prints which pods move, and which stay Pending and why. The scheduler,
+    the workload controllers, disruption budgets, quotas and volumes are
+    simulated; autoscalers do not act. The real cluster is not contacted.
+
+    --drain, --lose-zone, --add-nodes and --apply can be combined with each
+    other and with --more-replicas.
+
+    [bold]Examples[/bold]
+
+      k8slab snapshot -o dump.json
+      k8slab what-if dump.json --drain node-1,node-2
+      k8slab what-if dump.json --lose-zone eu-west-1a
+      k8slab what-if dump.json --lose-zone eu-west-1a --add-nodes 6
+      helm template ./chart | k8slab what-if dump.json --apply -
+      k8slab what-if dump.json --more-replicas shop/web
+      k8slab what-if dump.json --removable-nodes --json
+
+    [bold]Exit status[/bold]
+
+      0   every affected pod runs again
+      1   the change leaves pods Pending, Terminating or not created,
+          or a disruption budget blocks the drain
+      2   an error, or Ctrl-C
+    """
+    given = {
+        "drain": _split(drain), "lose_zone": _split(lose_zone), "add_nodes": add_nodes, "like": like, "apply": apply,
+    }  # fmt: skip
+    changes = {name: value for name, value in given.items() if value}
+    _check_question(changes, more_replicas, removable)
+    if Path("-") in dump and Path("-") in (apply or ()):
+        raise InputError("the dump and --apply are both stdin. Save one of them to a file")
+    check_output_file(out)
+    with Console(stderr=True).status("reading the dump ...", spinner="line") as status:
+        from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf
+
+        cluster = ClusterWhatIf(dump, policy=policy, seed=seed)
+        status.update("simulating ...")
+        answer: Answer
+        if removable:
+            answer = cluster.removable_nodes()
+        elif more_replicas is not None:
+            answer = cluster.more_replicas(more_replicas, **changes)
+        else:
+            answer = cluster.change(**changes)
+        status.update("rendering the report ...")
+        answer.to_html(out)
+    if as_json:
+        print(json.dumps({**answer.to_dict(), "report": str(out)}, indent=2))
+    else:
+        _print_answer(answer, out)
+    if not answer.ok:
+        raise typer.Exit(1)
+
+
+def _split(values: list[str] | None) -> list[str]:
+    return [name.strip() for value in values or () for name in value.split(",")]
+
+
+def _check_question(changes: dict[str, Any], more_replicas: str | None, removable: bool) -> None:
+    if "like" in changes and "add_nodes" not in changes:
+        raise InputError("--like requires --add-nodes, the number of nodes to add")
+    if removable and (changes or more_replicas is not None):
+        raise InputError("--removable-nodes cannot be combined with another question. Ask them separately")
+    if not (changes or removable or more_replicas is not None):
+        raise InputError(
+            "no question is given; expected --drain, --lose-zone, --add-nodes, --apply, --more-replicas or "
+            "--removable-nodes"
+        )
+
+
+def _print_answer(answer: Answer, report: Path) -> None:
+    from k8slab.analysis.what_if.text import sections
+
+    console = Console()
+    console.print(plain(answer.question), style="bold")
+    for section in sections(answer):
+        _print_section(console, section)
+    show_answer(answer.text, report)
+
+
+def _print_section(console: Console, section: Section) -> None:
+    """Print each reason once, below its rows. Names are never cut or wrapped, so that they can be copied."""
+    shown = section.head(_MAX_ROWS)
+    rows = [section.headings, *(row for group in shown.groups for row in group.rows)]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+
+    def print_row(row: tuple[str, ...], style: str = "") -> None:
+        cells = "   ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True))
+        console.print(plain(f"  {cells}".rstrip()), style=style, soft_wrap=True)
+
+    console.print(plain(f"\n{section.title} ({section.size:,})"), style="bold")
+    print_row(section.headings, "dim")
+    for group in shown.groups:
+        for row in group.rows:
+            print_row(row)
+        if group.reason:
+            console.print(plain(f"      Reason: {group.reason}"), soft_wrap=True)
+    if shown.size < section.size:
+        console.print(f"  ... and {section.size - shown.size:,} more in the report", highlight=False)

@@ -1,0 +1,282 @@
+"""The answers to what-if questions, with their text, tables, JSON form and report."""
+
+from __future__ import annotations
+
+import json
+from abc import ABC, abstractmethod
+from dataclasses import dataclass
+from html import escape
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import pandas as pd
+
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice
+from k8slab.experiments.cluster_what_if import outcomes
+from k8slab.files.output import write_text
+from k8slab.units import counted, format_duration, joined
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
+FORMAT_VERSION: Final = 1
+_MAX_HTML_ROWS: Final = 20
+_MAX_NAMED: Final = 5
+# Outcome -> the predicate for one pod and for several.
+_PREDICATES: Final = {
+    outcomes.PENDING: ("stays Pending", "stay Pending"),
+    outcomes.BLOCKED: ("blocks the drain", "block the drain"),
+    outcomes.TERMINATING: ("stays Terminating and is not replaced", "stay Terminating and are not replaced"),
+    outcomes.UNREACHABLE: ("stays on an unreachable node", "stay on unreachable nodes"),
+    outcomes.NOT_CREATED: ("cannot be created", "cannot be created"),
+    outcomes.DELETED: ("is deleted and not replaced", "are deleted and not replaced"),
+    outcomes.MOVED: ("moves", "move"),
+    outcomes.SCHEDULED: ("is newly scheduled", "are newly scheduled"),
+    outcomes.ALREADY_PENDING: ("is Pending with or without the change", "are Pending with or without the change"),
+}
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Answer(ABC):
+    """What all answers have in common.
+
+    Parameters
+    ----------
+    question : str
+        The question in words.
+    inputs : dict
+        The source and hash of the cluster, the policy, the seed and the package versions.
+    notices : tuple of Notice
+        The parts of the input that were skipped or are not modeled.
+    """
+
+    question: str
+    inputs: dict[str, Any]
+    notices: tuple[Notice, ...]
+
+    @property
+    def ok(self) -> bool:
+        """Whether no pod is left without a working node. If not, `k8slab what-if` exits with status 1."""
+        return True
+
+    @property
+    @abstractmethod
+    def text(self) -> str:
+        """The answer in a few sentences."""
+
+    @property
+    @abstractmethod
+    def summary(self) -> dict[str, Any]:
+        """The main figures by name."""
+
+    @property
+    @abstractmethod
+    def tables(self) -> dict[str, pd.DataFrame]:
+        """The frames by name, most important first."""
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the answer as `k8slab what-if --json` prints it.
+
+        Returns
+        -------
+        dict
+            The keys version, question, ok, answer, summary, notices and inputs, and a list of rows per table.
+        """
+        tables = {name: json.loads(frame.to_json(orient="records")) for name, frame in self.tables.items()}
+        head = {"version": FORMAT_VERSION, "question": self.question, "ok": self.ok, "answer": self.text}
+        return {**head, "summary": self.summary, **tables, "notices": [*map(str, self.notices)], "inputs": self.inputs}
+
+    def to_html(self, path: str | Path) -> Path:
+        """Write the report as a self-contained HTML file.
+
+        Parameters
+        ----------
+        path : str or Path
+            The output file.
+
+        Returns
+        -------
+        Path
+            The file that was written.
+        """
+        from k8slab.analysis.what_if.report import render
+
+        return write_text(Path(path), render(self))
+
+    def __repr__(self) -> str:
+        return f"<{self.question} {self.text}>"
+
+    def _repr_html_(self) -> str:
+        frame = next(iter(self.tables.values()))
+        with pd.option_context("display.max_colwidth", None):
+            table = frame.head(_MAX_HTML_ROWS).to_html(index=False) if len(frame) else ""
+        rest = f"<p>... and {len(frame) - _MAX_HTML_ROWS:,} more</p>" if len(frame) > _MAX_HTML_ROWS else ""
+        return f"<p><b>{escape(self.question)}</b> {escape(self.text)}</p>{table}{rest}"
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class ChangeAnswer(Answer):
+    """What a change does to the pods of a cluster. See `Answer` for the first three parameters.
+
+    Parameters
+    ----------
+    pods : pandas.DataFrame
+        One row per affected or pending pod: pod, workload, outcome, from_node, to_node, replacement and reason.
+        docs/what-if.md explains the outcomes.
+    workloads : pandas.DataFrame
+        One row per affected workload: workload, running_before and running_after.
+    nodes : pandas.DataFrame
+        One row per node: node, zone, status, and the CPU and memory that is allocatable, and requested before and
+        after the change.
+    settled_s : float
+        The seconds from the start of a drain or an outage to the last binding, without the startup time of containers.
+    """
+
+    pods: pd.DataFrame
+    workloads: pd.DataFrame
+    nodes: pd.DataFrame
+    settled_s: float
+
+    @property
+    def ok(self) -> bool:
+        return not len(self.failed)
+
+    @property
+    def failed(self) -> pd.DataFrame:
+        """The rows of `pods` that the change leaves pending, blocked, terminating, unreachable or not created."""
+        return self.pods[self.pods["outcome"].isin(outcomes.FAILURES)]
+
+    @property
+    def pending(self) -> pd.DataFrame:
+        """The rows of `pods` that the change leaves Pending."""
+        return self.pods[self.pods["outcome"] == outcomes.PENDING]
+
+    @property
+    def moved(self) -> pd.DataFrame:
+        """The rows of `pods` that run again after an eviction or a rollout."""
+        return self.pods[self.pods["outcome"] == outcomes.MOVED]
+
+    @property
+    def summary(self) -> dict[str, Any]:
+        counts = self.pods["outcome"].value_counts()
+        by_outcome = {name.replace(" ", "_"): int(counts.get(name, 0)) for name in outcomes.OUTCOMES}
+        return {**by_outcome, "settled_s": self.settled_s}
+
+    @property
+    def tables(self) -> dict[str, pd.DataFrame]:
+        return {"pods": self.pods, "workloads": self.workloads, "nodes": self.nodes}
+
+    @property
+    def text(self) -> str:
+        counts = self.pods["outcome"].value_counts()
+        sentences = [
+            f"{counted(int(counts[name]), 'pod')} {_PREDICATES[name][int(counts[name] > 1)]}."
+            for name in outcomes.OUTCOMES
+            if name in counts
+        ]
+        if self.ok:
+            sentences.insert(0, "The change leaves no pod Pending.")
+        frame = self.workloads
+        down = frame.loc[(frame["running_before"] > 0) & (frame["running_after"] == 0), "workload"].tolist()
+        if down:
+            names = joined(down) if len(down) <= _MAX_NAMED else counted(len(down), "workload")
+            sentences.append(f"No pod of {names} runs afterward.")
+        if self.settled_s and len(self.moved):
+            sentences.append(f"The last pod is scheduled after {format_duration(round(self.settled_s * SECOND_NS))}.")
+        return " ".join(sentences)
+
+    def plot(self, ax: Axes | None = None, resource: str = "cpu") -> Axes:
+        """Plot the requested and the usable amount of a resource in each zone, before and after the change.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure.
+        resource : {"cpu", "memory"}, default "cpu"
+            The resource.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes.
+        """
+        from k8slab.analysis.what_if.plots import plot_zones
+
+        return plot_zones(self.nodes, resource, ax)
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class ReplicasAnswer(Answer):
+    """How many more replicas of a workload fit. See `Answer` for the first three parameters.
+
+    Parameters
+    ----------
+    workload : str
+        The workload, as NAMESPACE/NAME.
+    replicas : int
+        Its current number of replicas.
+    count : int
+        The number of further replicas that fit.
+    limit : str
+        Why the next replica stays Pending or is not created.
+    nodes : pandas.DataFrame
+        One row per node that receives replicas: node and new_pods.
+    """
+
+    workload: str
+    replicas: int
+    count: int
+    limit: str
+    nodes: pd.DataFrame
+
+    @property
+    def summary(self) -> dict[str, Any]:
+        return {"workload": self.workload, "replicas": self.replicas, "more_replicas": self.count, "limit": self.limit}
+
+    @property
+    def tables(self) -> dict[str, pd.DataFrame]:
+        return {"nodes": self.nodes}
+
+    @property
+    def text(self) -> str:
+        return (
+            f"{counted(self.count, 'more replica')} of {self.workload} {'fits' if self.count == 1 else 'fit'} without "
+            f"preemption, in addition to the current {self.replicas:,}. The next one fails: {self.limit.rstrip('.')}."
+        )
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class RemovalAnswer(Answer):
+    """Which nodes can be removed. See `Answer` for the first three parameters.
+
+    Parameters
+    ----------
+    nodes : pandas.DataFrame
+        One row per node, removable nodes first, with the columns of `removable_nodes(...).frame`.
+    moves : pandas.DataFrame
+        One row per pod on a removable node: node, pod and target.
+    """
+
+    nodes: pd.DataFrame
+    moves: pd.DataFrame
+
+    @property
+    def removable(self) -> list[str]:
+        """The names of the nodes that can each be removed."""
+        return list(self.nodes.loc[self.nodes["removable"], "node"])
+
+    @property
+    def summary(self) -> dict[str, Any]:
+        return {"removable": len(self.removable), "not_removable": len(self.nodes) - len(self.removable)}
+
+    @property
+    def tables(self) -> dict[str, pd.DataFrame]:
+        return {"nodes": self.nodes, "moves": self.moves}
+
+    @property
+    def text(self) -> str:
+        text = f"{len(self.removable):,} of {counted(len(self.nodes), 'node')} can be removed."
+        if len(self.removable) < 2:
+            return text
+        return f"{text} Each is considered separately; to check several at once, drain them together."

@@ -1,0 +1,119 @@
+"""Add copies of existing nodes to a dump."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import count, cycle, islice
+from typing import Any, Final
+
+from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of
+from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+
+Content = dict[str, Any]
+
+# Taints that describe the condition of one node, and not the nodes of its kind.
+_TRANSIENT_TAINTS: Final = (
+    "node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "ToBeDeletedByClusterAutoscaler",
+    "DeletionCandidateOfClusterAutoscaler", "karpenter.sh/disrupt", "karpenter.sh/unregistered",
+)  # fmt: skip
+
+
+def add_nodes(dump: Dump, number: int, like: str | None) -> None:
+    """Add empty nodes named new-node-N, in turn to each zone that has a node like `like`.
+
+    `like` is a node name, an instance type or KEY=VALUE. By default, it is the most common kind of node.
+    """
+    by_zone: dict[str | None, ApiObject] = {}
+    for node in _most_common_kind(_matching(dump, like)):
+        by_zone.setdefault(node.labels.get(ZONE), node)
+    attached = {model: _attached_objects(dump, model.name) for model in by_zone.values()}
+    names = (name for index in count() if dump.get("Node", name := f"new-node-{index}") is None)
+    objects = []
+    for model, name in islice(zip(cycle(by_zone.values()), names), number):
+        objects += [_node_copy(model, name), *(_attached_copy(item, name) for item in attached[model])]
+    dump.add_source(objects)
+
+
+def nodes_with_label(dump: Dump, selector: str) -> list[ApiObject]:
+    """Return the nodes with the label KEY=VALUE. Raises InputError if there is none."""
+    key, _, value = selector.partition("=")
+    nodes = [node for node in dump.of("Node") if node.labels.get(key) == value]
+    if not nodes:
+        values = sorted({node.labels[key] for node in dump.of("Node") if key in node.labels})
+        if values:
+            raise UnknownName(f"value of the node label {key}", value, values)
+        raise InputError(f"{dump.origin}: no node has the label {key!r}")
+    return nodes
+
+
+def _matching(dump: Dump, like: str | None) -> list[ApiObject]:
+    nodes = dump.of("Node")
+    if like is None:
+        return nodes
+    if "=" in like:
+        return nodes_with_label(dump, like)
+    matches = [node for node in nodes if like in (node.name, node.labels.get(TYPE_LABEL))]
+    if not matches:
+        types = sorted({node.labels[TYPE_LABEL] for node in nodes if TYPE_LABEL in node.labels})
+        raise UnknownName("node or instance type", like, [*types, *(node.name for node in nodes)])
+    return matches
+
+
+def _most_common_kind(nodes: list[ApiObject]) -> list[ApiObject]:
+    """Return the largest group of nodes with equal type, CPUs and taints. Memory varies slightly within a type."""
+    kinds: defaultdict[str, list[ApiObject]] = defaultdict(list)
+    for node in nodes:
+        cpu = node.status.inside("allocatable").get("cpu")
+        kinds[repr((node.labels.get(TYPE_LABEL), cpu, _lasting_taints(node)))].append(node)
+    return max(kinds.values(), key=len)
+
+
+def _lasting_taints(node: ApiObject) -> list[Any]:
+    return [taint.content for taint in node.spec.items("taints") if not taint.text("key").startswith(_TRANSIENT_TAINTS)]
+
+
+def _node_copy(model: ApiObject, name: str) -> Content:
+    # Volume drivers also put the node's name in topology labels.
+    own_names = (model.name, model.labels.get(HOSTNAME))
+    labels = {key: name if value in own_names else value for key, value in model.labels.items()}
+    return {
+        "kind": "Node",
+        "metadata": {"name": name, "labels": labels},
+        "spec": {"taints": _lasting_taints(model)},
+        "status": {key: model.status.get(key) for key in ("allocatable", "capacity")},
+    }
+
+
+def _attached_objects(dump: Dump, node: str) -> list[ApiObject]:
+    """Return the objects that come with a node: its attach limits, its devices, and pods that no controller adds."""
+    limits = dump.get("CSINode", node)
+    known = dump.of("ResourceSlice") if "ResourceSlice" in API_VERSIONS else ()
+    slices = [item for item in known if item.spec.get("nodeName") == node]
+    return [*([limits] if limits else []), *slices, *_node_bound_pods(dump, node)]
+
+
+def _node_bound_pods(dump: Dump, node: str) -> Iterator[ApiObject]:
+    """Yield a node's static pods, and its pods of DaemonSets that are not in the dump."""
+    for pod in dump.of("Pod"):
+        owner = owner_of(pod) if node_of(pod) == node and not is_finished(pod) else None
+        if owner is None or pod.metadata.get("deletionTimestamp"):
+            continue
+        is_unknown_daemon = owner.kind == "DaemonSet" and not dump.get("DaemonSet", f"{pod.namespace}/{owner.name}")
+        if is_unknown_daemon or owner.kind == "Node":
+            yield pod
+
+
+def _attached_copy(item: ApiObject, node: str) -> Content:
+    if item.kind == "CSINode":
+        return {"kind": item.kind, "metadata": {"name": node}, "spec": item.spec.content}
+    metadata = {**item.metadata.content, "name": f"{item.name}-{node}", "uid": f"{item.name}-{node}"}
+    spec = {**item.spec.content, "nodeName": node}
+    if item.kind == "ResourceSlice":
+        pool = item.spec.inside("pool")
+        spec["pool"] = {**pool.content, "name": f"{pool.text('name')}-{node}"}
+    return {"kind": item.kind, "metadata": metadata, "spec": spec}

@@ -1,0 +1,207 @@
+"""Compare the pods of two steady states, and say what happened to each pod that differs."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterator
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.application.node_autoscaling.running_pods import is_node_bound
+from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
+from k8slab.domain.pod_spec import PodSpec
+from k8slab.experiments.cluster_what_if.steady_state import SteadyState
+
+MOVED, SCHEDULED, DELETED, ALREADY_PENDING = "moved", "scheduled", "deleted", "already pending"
+PENDING, BLOCKED, TERMINATING, UNREACHABLE, NOT_CREATED = FAILURES = (
+    "pending", "blocked", "terminating", "unreachable", "not created",
+)  # fmt: skip
+# The order of rows, most important first.
+OUTCOMES: Final = (*FAILURES, DELETED, MOVED, SCHEDULED, ALREADY_PENDING)
+RUNNING: Final = "running"
+
+_STUCK: Final = (
+    "its node is unreachable, and a StatefulSet replaces a pod only after the kubelet has confirmed its deletion"
+)
+_BARE: Final = "no controller recreates it"
+
+
+class Outcome(NamedTuple):
+    """What a change does to one pod. `replacement` is the pod that takes its place, if that has another name."""
+
+    pod: str
+    workload: str
+    outcome: str
+    from_node: str = ""
+    to_node: str = ""
+    replacement: str = ""
+    reason: str = ""
+
+
+class Pod(NamedTuple):
+    """A pod in a steady state. `status` is RUNNING, PENDING, BLOCKED, TERMINATING or UNREACHABLE."""
+
+    row: int
+    name: str
+    workload: str
+    node: str
+    status: str
+    is_stateful: bool
+    is_node_bound: bool
+
+
+def pods_of(steady: SteadyState) -> dict[str, Pod]:
+    """Return the pods by name, without terminating pods whose controller does not wait for them."""
+    state, workloads = steady.world.state, steady.world.workloads
+    rows = np.flatnonzero(state.pod_alive)
+    columns, nodes = state.pod_columns(rows), state.pod_node[rows]
+    node_bound = is_node_bound(columns.specs)
+    status = np.full(len(rows), RUNNING, dtype=object)
+    status[np.isin(nodes, steady.drained) & ~node_bound] = BLOCKED
+    status[steady.world.kubelets.down(nodes) & ~node_bound] = UNREACHABLE
+    status[nodes < 0] = PENDING
+    status[state.pod_leaving[rows] != 0] = TERMINATING
+    node_names, names = [*state.node_names, ""], workloads.names
+    pods = {}
+    for index, (row, owner) in enumerate(zip(rows.tolist(), state.pod_owner[rows].tolist(), strict=True)):
+        name, spec = state.pod_name(row), columns.specs[index]
+        is_stateful = spec is not None and spec.owner is not None and spec.owner.kind == "StatefulSet"
+        if status[index] != TERMINATING or is_stateful:
+            workload = names[owner] if owner >= 0 else _controller_name(name, spec)
+            node = node_names[nodes[index]]
+            pods[name] = Pod(row, name, workload, node, status[index], is_stateful, bool(node_bound[index]))
+    return pods
+
+
+def _controller_name(pod: str, spec: PodSpec | None) -> str:
+    return "" if spec is None or spec.owner is None else f"{pod.partition('/')[0]}/{spec.owner.name}"
+
+
+class Comparison:
+    """The differences between a cluster without a change (`before`) and with it (`after`)."""
+
+    def __init__(self, before: SteadyState, after: SteadyState) -> None:
+        self._before, self._after = before, after
+        self.pods_before, self.pods_after = pods_of(before), pods_of(after)
+        pending = [pod.row for pod in self.pods_after.values() if pod.status == PENDING]
+        self._pending_reasons = dict(zip(pending, after.pending_reasons(pending), strict=True))
+        state, healing = after.world.state, after.world.sink.columns("healing")
+        self._preempted = {state.pod_name(row) for row in healing["pod_row"][healing["action"] == "preempt"].tolist()}
+        self._drained, self._lost = ({*map(state.node_name, rows.tolist())} for rows in (after.drained, after.lost))
+
+    def outcomes(self) -> list[Outcome]:
+        """Return one entry per pod that the change affects, or that is pending, in the order of OUTCOMES."""
+        predecessors, departed = _match_replacements(self.pods_before, self.pods_after)
+        outcomes = []
+        for pod in self.pods_after.values():
+            old = self.pods_before.get(pod.name) or predecessors.get(pod.name)
+            if old is None or pod.status == PENDING or old[1:] != pod[1:]:
+                outcomes.append(self._outcome(old, pod))
+        outcomes += [*self._without_replacement(departed), *self._rejected_pods()]
+        return sorted(outcomes, key=lambda item: (OUTCOMES.index(item.outcome), item.workload, item.pod))
+
+    def _outcome(self, old: Pod | None, new: Pod) -> Outcome:
+        name, source = (new.name, "") if old is None else (old.name, old.node)
+        row = Outcome(name, new.workload, new.status, source, replacement="" if name == new.name else new.name)
+        if new.status == PENDING:
+            outcome = ALREADY_PENDING if old is not None and old.status == PENDING else PENDING
+            cause = "preempted; " if name in self._preempted else ""
+            return row._replace(outcome=outcome, reason=cause + self._pending_reasons[new.row])
+        if new.status != RUNNING:
+            return row._replace(from_node=source or new.node, reason=self._obstacle(new))
+        if old is None or not source:
+            return row._replace(outcome=SCHEDULED, to_node=new.node, reason="was pending" if old else "new pod")
+        data = "; loses its local data" if self._has_local_data(old) else ""
+        return row._replace(outcome=MOVED, to_node=new.node, reason=self._cause(old) + data)
+
+    def _obstacle(self, pod: Pod) -> str:
+        if pod.status == TERMINATING:
+            return _STUCK
+        world = self._after.world
+        if pod.status == BLOCKED:
+            _, message = world.parts["evictor"].budgets.admit(pod.row, world.clock.now())
+            return message.partition(": ")[2] or "it tolerates the cordon, so it returns to the node"
+        if world.kubelets.down(np.flatnonzero(world.state.node_alive)).all():
+            return "Kubernetes evicts no pods when all nodes are unreachable"
+        return "it tolerates the unreachable taint, so it is not evicted"
+
+    def _cause(self, pod: Pod) -> str:
+        if pod.node in self._lost:
+            return "zone lost"
+        if pod.node in self._drained:
+            return "node drained"
+        return "preempted" if pod.name in self._preempted else "workload changed"
+
+    def _has_local_data(self, pod: Pod) -> bool:
+        labels = self._before.world.state.pod_columns(np.array([pod.row])).labels
+        return not pod.is_node_bound and LOCAL_STORAGE in labels and labels[LOCAL_STORAGE][0] == "true"
+
+    def _without_replacement(self, departed: dict[str, list[Pod]]) -> Iterator[Outcome]:
+        """Yield the pods that are gone, and the replicas that a controller cannot create."""
+        missing = _missing_replicas(self._after, self.pods_after) - _missing_replicas(self._before, self.pods_before)
+        for workload in dict.fromkeys([*departed, *missing]):
+            pods, count = departed.get(workload, []), missing[workload]
+            reason = self._why_not_created(workload) if count else ""
+            for pod in pods[:count]:
+                yield Outcome(pod.name, workload, NOT_CREATED, pod.node, reason=reason)
+            yield from [Outcome("", workload, NOT_CREATED, reason=reason)] * (count - len(pods))
+            for pod in pods[count:]:
+                yield Outcome(pod.name, workload, DELETED, pod.node, reason=self._why_deleted(pod))
+
+    def _why_deleted(self, pod: Pod) -> str:
+        if pod.workload:
+            return self._cause(pod)
+        return f"{self._cause(pod)}; {_BARE}" + (" (kubectl drain needs --force)" if pod.node in self._drained else "")
+
+    def _why_not_created(self, workload: str) -> str:
+        workloads = self._after.world.workloads
+        owner = workloads.owner(workload)
+        if rejection := workloads.rejection(owner):
+            return rejection
+        if workloads.spec(owner).kind == "Job":
+            return "the Job has reached its backoffLimit"
+        return "the StatefulSet waits until its pods with lower ordinals are ready"
+
+    def _rejected_pods(self) -> Iterator[Outcome]:
+        """Yield the Pod manifests that a quota or a LimitRange rejects."""
+        world = self._after.world
+        events = world.sink.columns("events")
+        rejected = (events["event"] == "FailedCreate") & (events["pod_row"] >= 0)
+        for row, reason in zip(events["pod_row"][rejected].tolist(), events["detail"][rejected], strict=True):
+            yield Outcome(world.state.pod_name(row), "", NOT_CREATED, reason=reason)
+
+
+def _match_replacements(before: dict[str, Pod], after: dict[str, Pod]) -> tuple[dict[str, Pod], dict[str, list[Pod]]]:
+    """Pair new pods with pods of their workload that are gone, first those on the same node or on none.
+
+    Returns the predecessor of each new pod that has one, and by workload the pods that are gone without a replacement.
+    """
+    gone = [pod for pod in before.values() if pod.name not in after]
+    new = [pod for pod in after.values() if pod.name not in before and pod.workload and not pod.is_stateful]
+    predecessors: dict[str, Pod] = {}
+    for key in (attrgetter("workload", "node"), attrgetter("workload")):
+        candidates: defaultdict[object, deque[Pod]] = defaultdict(deque)
+        for pod in gone:
+            candidates[key(pod)].append(pod)
+        for pod in new:
+            if pod.name not in predecessors and candidates[key(pod)]:
+                predecessors[pod.name] = candidates[key(pod)].popleft()
+        gone = [pod for pods in candidates.values() for pod in pods]
+    by_workload: defaultdict[str, list[Pod]] = defaultdict(list)
+    for pod in gone:
+        by_workload[pod.workload].append(pod)
+    return predecessors, by_workload
+
+
+def _missing_replicas(steady: SteadyState, pods: dict[str, Pod]) -> Counter[str]:
+    """Count the pods that each workload should have but has not created. A rejected DaemonSet counts once."""
+    workloads, existing = steady.world.workloads, Counter(pod.workload for pod in pods.values())
+    missing: Counter[str] = Counter()
+    for owner, name in enumerate(workloads.names):
+        if workloads.spec(owner).kind == "DaemonSet":
+            missing[name] = int(bool(workloads.rejection(owner)))
+        else:
+            missing[name] = workloads.replicas(owner) - existing[name]
+    return +missing

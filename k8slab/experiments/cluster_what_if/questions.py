@@ -1,0 +1,293 @@
+"""`ClusterWhatIf`: the questions that can be asked about a cluster dump."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import cached_property
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from k8slab.datasets.kubernetes.admission import Admission
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.pipeline import gc_paused
+from k8slab.datasets.kubernetes.sources import Source
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.ports import EVENT_TYPES
+from k8slab.domain.streams import Streams
+from k8slab.errors import InputError
+from k8slab.experiments import manifest
+from k8slab.experiments.cluster_what_if.answers import ChangeAnswer, RemovalAnswer, ReplicasAnswer
+from k8slab.experiments.cluster_what_if.change import Change, Names
+from k8slab.experiments.cluster_what_if.headroom import add_replicas, find_workload
+from k8slab.experiments.cluster_what_if.outcomes import ALREADY_PENDING, NOT_CREATED, PENDING, Comparison, Outcome
+from k8slab.experiments.cluster_what_if.steady_state import FOREVER, START_NS, SteadyState, run_to_steady_state
+from k8slab.experiments.cluster_what_if.tables import node_table, workload_table
+from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes
+from k8slab.policies import Policy, as_policy
+from k8slab.simulation.adoption.inputs import Adoption, adopt
+from k8slab.simulation.workloads.specs import StatefulSet
+
+
+class ClusterWhatIf:
+    """Answers questions about a cluster dump, as `k8slab what-if` does.
+
+    A change is simulated with the scheduler, the workload controllers, disruption budgets and quotas, until nothing
+    moves. Autoscalers do not act, and Jobs do not finish. Questions are independent of each other.
+
+    Parameters
+    ----------
+    source : path, open file, parsed objects, or a list of these
+        The dump, as written by `k8slab snapshot` or `kubectl get -o json`.
+    policy : str or Policy, default "kube-default"
+        A name from `policy_names()`, a KubeSchedulerConfiguration file, or a custom policy.
+    seed : int, default 0
+        The seed for random ties and the timing of heartbeats.
+
+    Attributes
+    ----------
+    cluster : Cluster
+        The nodes and running pods of the dump.
+
+    Raises
+    ------
+    InputError
+        If an object is invalid, or there are no nodes.
+
+    Warns
+    -----
+    InputWarning
+        For input that is skipped or not modeled. The `notices` of each answer hold the same messages.
+
+    See Also
+    --------
+    what_if : Compares the placement of a workload under other scheduler settings.
+
+    Examples
+    --------
+    >>> status = {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "110"}}
+    >>> nodes = [{"kind": "Node", "metadata": {"name": name}, "status": status} for name in "ab"]
+    >>> template = {"spec": {"containers": [{"resources": {"requests": {"cpu": "1"}}}]}}
+    >>> web = {"kind": "Deployment", "metadata": {"name": "web"}, "spec": {"replicas": 6, "template": template}}
+    >>> what_if = ClusterWhatIf([*nodes, web])
+    >>> what_if.drain("a").pods["outcome"].tolist(), what_if.more_replicas("web").count
+    (['pending', 'pending', 'moved'], 2)
+    """
+
+    def __init__(self, source: Source, *, policy: str | Policy = "kube-default", seed: int = 0) -> None:
+        self._policy, self._seed = as_policy(policy), Streams(seed).seed
+        with gc_paused():
+            self._dump = Dump.read(source)
+        self._adoption = _adopt(self._dump.copy())
+        self.cluster = self._adoption.cluster
+        emit_warnings(self.cluster.notices)
+
+    def drain(self, nodes: Names) -> ChangeAnswer:
+        """Drain nodes as `kubectl drain --ignore-daemonsets --delete-emptydir-data --force` does.
+
+        Parameters
+        ----------
+        nodes : str or sequence of str
+            Node names, or labels as KEY=VALUE. All nodes are cordoned before the first eviction.
+
+        Returns
+        -------
+        ChangeAnswer
+            What moves, what stays Pending, and what a disruption budget blocks.
+        """
+        return self.change(drain=nodes)
+
+    def lose_zone(self, zone: Names) -> ChangeAnswer:
+        """Make all nodes of a zone unreachable for good.
+
+        Parameters
+        ----------
+        zone : str or sequence of str
+            One or more values of the label topology.kubernetes.io/zone.
+
+        Returns
+        -------
+        ChangeAnswer
+            What moves, what stays Pending, and which StatefulSet pods stay Terminating.
+        """
+        return self.change(lose_zone=zone)
+
+    def add_nodes(self, count: int, like: str | None = None) -> ChangeAnswer:
+        """Add empty copies of existing nodes, in turn to each zone that has such a node.
+
+        Parameters
+        ----------
+        count : int
+            The number of nodes.
+        like : str, optional
+            A node name, an instance type, or a label as KEY=VALUE. By default, the most common kind of node.
+
+        Returns
+        -------
+        ChangeAnswer
+            Which pending pods are scheduled, and which stay Pending.
+        """
+        return self.change(add_nodes=count, like=like)
+
+    def apply(self, manifests: Source) -> ChangeAnswer:
+        """Apply manifests as `kubectl apply` does, and look at the cluster after any rollouts.
+
+        Parameters
+        ----------
+        manifests : path, open file, parsed objects, or a list of these
+            Workloads, pods, nodes or other objects. An object replaces the one with its name in the dump.
+
+        Returns
+        -------
+        ChangeAnswer
+            Where the new pods run, which pods they preempt, and what stays Pending or is rejected.
+        """
+        return self.change(apply=manifests)
+
+    def change(
+        self,
+        *,
+        drain: Names = (),
+        lose_zone: Names = (),
+        add_nodes: int = 0,
+        like: str | None = None,
+        apply: Source | None = None,
+    ) -> ChangeAnswer:
+        """Make several changes: first add the nodes and apply the manifests, then drain and lose nodes.
+
+        Parameters
+        ----------
+        drain : str or sequence of str, default ()
+            The nodes to drain; see `drain`.
+        lose_zone : str or sequence of str, default ()
+            The zones to lose; see `lose_zone`.
+        add_nodes : int, default 0
+            The number of nodes to add; see `add_nodes`.
+        like : str, optional
+            The kind of node to add; see `add_nodes`.
+        apply : path, open file, parsed objects, or a list of these, optional
+            The manifests to apply; see `apply`.
+
+        Returns
+        -------
+        ChangeAnswer
+            The differences from the cluster without the changes.
+
+        Raises
+        ------
+        InputError
+            If no change is given, a node or zone is unknown, or a manifest is invalid.
+        """
+        change = Change(drain, lose_zone, add_nodes, like, apply)
+        if not str(change):
+            raise InputError("no change is given; expected nodes to drain or add, a zone to lose, or manifests")
+        dump, adoption = self._edited(change)
+        after = self._settle(change, dump, adoption)
+        comparison = Comparison(self._baseline, after)
+        outcomes = [*self._rejected_manifests(dump), *comparison.outcomes()]
+        pods = pd.DataFrame(outcomes, columns=Outcome._fields, dtype=object)
+        if change.only_adds_nodes:  # The purpose of this change is to schedule these pods.
+            pods.loc[pods["outcome"] == ALREADY_PENDING, "outcome"] = PENDING
+        return ChangeAnswer(
+            f"What if we {change}?",
+            self._inputs(),
+            adoption.cluster.notices,
+            pods,
+            workload_table(outcomes, comparison.pods_before, comparison.pods_after),
+            node_table(self._baseline, after),
+            _settled_s(after),
+        )
+
+    def more_replicas(self, workload: str, **changes: Any) -> ReplicasAnswer:
+        """Count how many more replicas of a workload the scheduler places without preemption and quotas admit.
+
+        Parameters
+        ----------
+        workload : str
+            A Deployment or StatefulSet, as NAMESPACE/NAME, or as NAME if that is unique.
+        **changes
+            Changes to make first; see `change`.
+
+        Returns
+        -------
+        ReplicasAnswer
+            The count, the nodes of the new replicas, and why the next one does not fit.
+
+        Raises
+        ------
+        InputError
+            If the workload is unknown or ambiguous.
+        """
+        change = Change(**changes)
+        dump, adoption = self._edited(change)
+        target = find_workload(adoption.parts, workload)
+        if isinstance(target, StatefulSet):  # An existing pod that is not ready would hold back all new ones.
+            parallel = replace(target, parallel=True, startup=0)
+            adoption = replace(adoption, parts=tuple(parallel if part is target else part for part in adoption.parts))
+        per_node, limit = add_replicas(self._settle(change, dump, adoption), target.name)
+        nodes = pd.DataFrame(per_node.most_common(), columns=["node", "new_pods"]).astype({"new_pods": np.int64})
+        question = f"How many more replicas of {target.name} fit{f' if we {change}' if str(change) else ''}?"
+        notices = adoption.cluster.notices
+        return ReplicasAnswer(
+            question, self._inputs(), notices, target.name, target.replicas, per_node.total(), limit, nodes
+        )
+
+    def removable_nodes(self) -> RemovalAnswer:
+        """Check for each node whether cluster-autoscaler could remove it, as `k8slab.removable_nodes` does.
+
+        Returns
+        -------
+        RemovalAnswer
+            The removable nodes and where their pods would move, and what blocks each other node.
+        """
+        source = self.cluster if self.cluster.bound is not None else self.cluster.new_state()
+        result = removable_nodes(source, self._policy)
+        nodes = result.frame.sort_values("removable", ascending=False, kind="stable", ignore_index=True)
+        return RemovalAnswer("Which nodes can be removed?", self._inputs(), self.cluster.notices, nodes, result.moves)
+
+    def __repr__(self) -> str:
+        return f"<ClusterWhatIf {self._policy.name}: {self.cluster!r}>"
+
+    @cached_property
+    def _baseline(self) -> SteadyState:
+        return run_to_steady_state(self._adoption, self._policy, self._seed)
+
+    def _edited(self, change: Change) -> tuple[Dump, Adoption]:
+        if not change.edits_objects:
+            return self._dump, self._adoption
+        dump = change.edited(self._dump)
+        adoption = _adopt(dump)
+        emit_warnings(notice for notice in adoption.cluster.notices if self._is_news(notice))
+        return dump, adoption
+
+    def _is_news(self, notice: Notice) -> bool:
+        """Return whether a notice about the changed objects says more than the answer and the first notices."""
+        in_answer = notice.code in ("rolled-out", "scaled-down", "unchanged", "rejected")
+        return not in_answer and notice not in self.cluster.notices
+
+    def _settle(self, change: Change, dump: Dump, adoption: Adoption) -> SteadyState:
+        drained, lost = change.drained_nodes(dump), change.lost_nodes(dump)
+        return run_to_steady_state(adoption, self._policy, self._seed, drained, lost)
+
+    def _rejected_manifests(self, dump: Dump) -> list[Outcome]:
+        """Return the Pod manifests that admission rejects before the simulation starts."""
+        admission = Admission(dump)
+        new_pods = [pod for pod in dump.of("Pod") if not pod.is_live and not self._dump.get("Pod", pod.full_name)]
+        reasons = {pod.full_name: admission.rejection(pod) for pod in new_pods}
+        return [Outcome(name, "", NOT_CREATED, reason=reason) for name, reason in reasons.items() if reason]
+
+    def _inputs(self) -> dict[str, Any]:
+        cluster = {"source": self.cluster.source, "sha256": self.cluster.content_hash()}
+        return {"cluster": cluster, "policy": self._policy.name, "seed": self._seed, "versions": manifest.versions()}
+
+
+def _adopt(dump: Dump) -> Adoption:
+    return adopt(dump, job_duration=FOREVER, pod_autoscalers=False, node_pools=False)
+
+
+def _settled_s(steady: SteadyState) -> float:
+    journal = steady.world.state.journal.columns()
+    bound_ns = journal["time_ns"][journal["verb"] == EVENT_TYPES.index("BOUND")]
+    return (int(bound_ns.max(initial=START_NS)) - START_NS) / SECOND_NS
