@@ -53,11 +53,15 @@ class _Outbox:
 
     def __init__(self, transport: TransportPort | None, send: Callable[[Message], object] | None) -> None:
         self.transport, self._send = transport, send
+        self.buffers = True
         self._waiting: list[Envelope] = []
         self._out_of_reach: set[str] = set()
 
     def send(self, envelope: Envelope) -> None:
-        self._waiting.append(envelope)
+        if self.buffers:
+            self._waiting.append(envelope)
+        else:
+            self.deliver([envelope])
 
     def drain(self) -> list[Envelope]:
         drained, self._waiting = self._waiting, []
@@ -393,6 +397,8 @@ class ConsensusManager:
         """
         if isinstance(network, SerializingPort):
             self._copy = network.round_trip
+        # Sending under the lock keeps messages in order, and lets followers write while the leader does.
+        self._outbox.buffers = not getattr(network, "delivers_in_background", False)
         self._line = self._outbox.transport = network.join(self.member_id, self.receive)
 
     def start_consensus_protocol(self) -> None:

@@ -54,7 +54,11 @@ class ConnectionPort(TransportPort, Protocol):
 
 
 class NetworkPort(Protocol):
-    """Routes messages to members by ID."""
+    """Routes messages to members by ID.
+
+    A network that never calls `receive` from within `send` may set `delivers_in_background` to True. Members then send
+    while they hold their lock, which is faster.
+    """
 
     def join(self, member: MemberId, receive: Callable[[Envelope], None]) -> ConnectionPort:
         """Connect a member to the network.

@@ -49,6 +49,7 @@ class ZmqNetwork:
     <ZmqNetwork: a at 127.0.0.1:7001, b at 127.0.0.1:7002, c at 127.0.0.1:7003; no authentication>
     """
 
+    delivers_in_background = True
     round_trip = staticmethod(codec.round_trip)
 
     def __init__(

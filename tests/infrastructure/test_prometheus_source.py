@@ -1,0 +1,108 @@
+"""PrometheusSource with invalid arguments, and with loopback servers that misbehave. See also tests/servers/."""
+
+import json
+import socket
+import threading
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from k8slab.domain.object_store import StoreUnavailable
+from k8slab.errors import InputError
+from k8slab.infrastructure import PrometheusSource
+
+
+@contextmanager
+def answering(*answers):
+    """Yield the URL of a server that gives these (status, body) answers, and the authorization of each request."""
+    authorizations = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            status, body = answers[len(authorizations)]
+            authorizations.append(self.headers["Authorization"])
+            self.send_response(status)
+            self.send_header("Location", "/moved")
+            self.end_headers()
+            self.wfile.write(body.encode())
+
+        def log_message(self, *arguments):
+            pass
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}", authorizations
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def matrix(*samples):
+    return 200, json.dumps({"data": {"resultType": "matrix", "result": [{"values": samples}]}})
+
+
+def test_token_is_sent_but_does_not_follow_redirects():
+    with answering((302, ""), matrix([0, "1"])) as (url, authorizations):
+        assert PrometheusSource(url, token="hunter2\n").query_range("up", 0, 0).tolist() == [1]
+    assert authorizations == ["Bearer hunter2", None]
+
+
+def test_times_that_a_proxy_aligned_to_the_step_are_accepted():
+    with answering(matrix([0, "1"], [120, "3"])) as (url, _):
+        assert PrometheusSource(url).query_range("up", 10, 130).fillna(-1).tolist() == [1, -1, 3]
+
+
+@pytest.mark.parametrize(
+    ("answer", "error", "message"),
+    [
+        ((200, "<html>"), InputError, "did not answer with JSON"),
+        ((503, '{"error": "query timed out"}'), StoreUnavailable, "failed with HTTP 503: query timed out"),
+        ((502, "<html>"), StoreUnavailable, "failed with HTTP 502"),
+    ],
+)
+def test_unusable_answer_is_explained(answer, error, message):
+    with answering(answer) as (url, _), pytest.raises(error, match=message):
+        PrometheusSource(url).query_range("up", "1h")
+
+
+@pytest.mark.parametrize(("listens", "message"), [(True, "no answer within 0.05 s"), (False, "refused|no answer")])
+def test_silent_or_absent_server_is_an_error_without_the_password(listens, message):
+    with socket.socket() as port:
+        port.bind(("127.0.0.1", 0))
+        if listens:
+            port.listen()
+        source = PrometheusSource(f"http://me:hunter2@127.0.0.1:{port.getsockname()[1]}", timeout_s=0.05)
+        with pytest.raises(StoreUnavailable, match=message) as error:
+            source.query_range("up", "1h")
+    assert "hunter2" not in f"{error.value} {source!r}"
+
+
+@pytest.mark.parametrize(
+    ("url", "token"),
+    [
+        ("me:hunter2@localhost:9090", None), ("http://me:hunter2/x@localhost", None), ("file:///hunter2", None),
+        ("http://me:1/hunter2@localhost", None), ("http://localhost?token=hunter2", None),
+        ("http://me:hunter2@localhost", "hunter2"), ("http://localhost", "hunter2\nmore"), (None, None),
+    ],
+)  # fmt: skip
+def test_invalid_url_or_token_is_not_quoted(url, token):
+    with pytest.raises(InputError, match=r"URL|token") as error:
+        PrometheusSource(url, token=token)
+    assert "hunter2" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("times", "message"),
+    [
+        ((60, 0), "after the end"), (("01/02/2026",), "start='01/02/2026'; expected"), (("1h", "soon"), "end='soon'"),
+        ((1.7e12,), "start=1700000000000.0; expected"), (("1h", None, 0), "step: 0 is too short"),
+        (("365d", None, "1s"), "Use a longer step"),
+    ],
+)  # fmt: skip
+def test_invalid_range_is_rejected_before_any_request(times, message):
+    with answering() as (url, requests), pytest.raises(InputError, match=message):
+        PrometheusSource(url).query_range("up", *times)
+    assert requests == []
