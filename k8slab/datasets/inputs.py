@@ -21,12 +21,20 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, PodReader, node_of
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.datasets.kubernetes.sources import Source, has_manifest_suffix, name_of, split_sources
+from k8slab.datasets.kubernetes.sources import (
+    STREAM_BYTES,
+    Source,
+    has_manifest_suffix,
+    is_large_json,
+    name_of,
+    split_sources,
+)
 from k8slab.datasets.workload import Workload
 from k8slab.domain.columns import Codes
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError
-from k8slab.files.text import STDIN, decode, read_bytes
+from k8slab.files.chunks import ChunkStream, join, peek
+from k8slab.files.text import STDIN, decode, read_chunks
 from k8slab.units import counted
 
 _TABLE_SUFFIXES: Final = (".csv", ".tsv", ".tab", ".psv", ".parquet", ".pq", ".xlsx", ".xls", ".ods")
@@ -115,7 +123,7 @@ def read_workload(source: Source, schedulers: Collection[str]) -> Workload:
 def classify(source: Any) -> tuple[bool, Any]:
     """Return whether an input is a table, and the input to read.
 
-    The file name decides if it can. Otherwise the content does, and a stream is replaced by a copy in memory.
+    The file name decides if it can. Otherwise the content does, and a stream is replaced by an unread one.
     """
     is_path = isinstance(source, str | os.PathLike) and str(source) != STDIN
     if is_path and (os.path.isdir(source) or has_manifest_suffix(source)):
@@ -124,13 +132,17 @@ def classify(source: Any) -> tuple[bool, Any]:
         return True, source
     if not isinstance(source, str | os.PathLike) and not hasattr(source, "read"):
         return False, source
-    content, name = read_bytes(source, "input"), name_of(source)
+    is_file, name = is_path and os.path.isfile(source), name_of(source)
+    start, chunks = peek(read_chunks(source, "input"), STREAM_BYTES)
+    if is_large_json(start):
+        return False, source if is_file else ChunkStream(chunks, name)
+    content = join(chunks)
     if not content.strip():
         raise InputError(f"{name} is empty. Check the command that wrote it.")
     is_table = content.startswith((b"PAR1", b"PK\x03\x04")) or not _MANIFEST_TEXT.search(decode(content, name))
     copy = io.BytesIO(content)
     copy.name = name
-    return is_table, source if is_path and os.path.isfile(source) else copy
+    return is_table, source if is_file else copy
 
 
 class _Inputs:

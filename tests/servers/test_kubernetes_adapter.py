@@ -212,6 +212,25 @@ def test_pending_pods_say_why_and_are_bound_when_that_changes(cluster):
         assert wait_for_binding(cluster, "large", "gated") == {"large": "c", "gated": "a"}
 
 
+def test_pod_waits_for_its_claim_and_then_follows_the_volume(cluster):
+    size = {"storage": "1Gi"}
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": size}}
+    cluster.create({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": spec})
+    cluster.create(pod_manifest("db", volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]))
+    cluster.create(pod_manifest("trainer", resourceClaims=[{"name": "gpu", "resourceClaimName": "gpu"}]))
+    with running_scheduler(account(cluster)):
+        assert "unbound claims: default/data." in wait_for_event(cluster, "db", "FailedScheduling")
+        assert "unbound claims: default/gpu." in wait_for_event(cluster, "trainer", "FailedScheduling")
+        on_b = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["b"]}]}
+        spec = {"accessModes": ["ReadWriteOnce"], "capacity": size, "local": {"path": "/data"}}
+        spec["nodeAffinity"] = {"required": {"nodeSelectorTerms": [on_b]}}
+        cluster.create({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk"}, "spec": spec})
+        annotations = {"pv.kubernetes.io/bind-completed": "yes"}
+        bound = {"metadata": {"annotations": annotations}, "spec": {"volumeName": "disk"}}
+        cluster.request("PATCH", "/api/v1/namespaces/default/persistentvolumeclaims/data", bound)
+        assert wait_for_binding(cluster, "db") == {"db": "b", "trainer": None}
+
+
 def test_failed_requests_lose_no_pod_and_overfill_no_node(cluster, proxy, monkeypatch, caplog):
     monkeypatch.setattr(feed, "WATCH_TIMEOUT_S", 1)
     monkeypatch.setattr(api_module, "_WATCH_GRACE_S", 1)

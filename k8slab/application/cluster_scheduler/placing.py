@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 import numpy as np
 
 from k8slab.application.cluster_scheduler.ports import Cache, PodEntry
 from k8slab.application.scheduling.pod_scheduler import with_gpu_filters
 from k8slab.domain.arrays import Ints
+from k8slab.domain.claims.subjects import claiming_pods
+from k8slab.policies.claims.view import claim_ledger
+from k8slab.policies.feasibility import with_claim_filters
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.policy import Policy
+
+_UNBOUND: Final = (
+    "pod has unbound claims: {}. This scheduler does not bind PersistentVolumeClaims or allocate ResourceClaims. "
+    "Create and bind them first, or use the default scheduler."
+)
 
 
 class CachePlacer:
@@ -22,15 +31,24 @@ class CachePlacer:
 
     def _reset(self) -> None:
         self._revision = self._cache.revision
-        self._policy = with_gpu_filters(self._given_policy, self._cache.state)
+        self._policy = with_gpu_filters(with_claim_filters(self._given_policy), self._cache.state)
         self._service = PlacementService(self._policy, self._cache.state, seed=self._seed)
 
     def obstacles(self, pods: Sequence[PodEntry]) -> list[str]:
         """Return why this scheduler cannot bind each pod on any node; "" if it can try."""
-        return [pod.problem for pod in pods]
+        self._cache.sync_other_objects()
+        state, obstacles = self._cache.state, [pod.problem for pod in pods]
+        readable = [index for index, problem in enumerate(obstacles) if not problem]
+        if claiming := claiming_pods(state.pod_columns(_rows([pods[index] for index in readable]))):
+            ledger = claim_ledger(state.node_columns())
+            for position, pod in claiming.items():
+                if unbound := ledger.unbound(pod):
+                    obstacles[readable[position]] = _UNBOUND.format(", ".join(unbound))
+        return obstacles
 
     def place(self, pods: Sequence[PodEntry]) -> None:
         """Place pods in order, and assume each on its node. The others keep an empty `node`."""
+        self._cache.sync_other_objects()
         if self._revision != self._cache.revision:
             self._reset()
         if not (pods and self._cache.state.node_alive.any()):

@@ -10,6 +10,7 @@ from k8slab.units import counted
 
 # Notice code -> (what is counted, message). {0} is the count with its noun, {1} the details.
 _MESSAGES: Final = {
+    "forbidden-kind": ("kind", "The snapshot lacks {0} that RBAC did not allow it to list: {1}."),
     "placed-again": ("running pod", "No pods are pending, so placing {0} again."),
     "immovable": ("running pod", "Kept {0} in place: {1}."),
     "unknown-field": ("unknown field", "Ignored {0}: {1}."),
@@ -65,7 +66,9 @@ _MESSAGES: Final = {
 }  # fmt: skip
 _MAX_DETAILS: Final = 5
 # Users must see each of these names, so the lists are cut much later.
-_MAX_DETAILS_BY_CODE: Final = dict.fromkeys(("unknown-field", "unknown-kind", "other-scheduler", "immovable"), 40)
+_MAX_DETAILS_BY_CODE: Final = dict.fromkeys(
+    ("forbidden-kind", "unknown-field", "unknown-kind", "other-scheduler", "immovable"), 40
+)
 
 
 class Report:

@@ -154,9 +154,22 @@ def _is_manifest(document: Any) -> bool:
 def _items(documents: list[Any], origin: str, report: Report) -> Iterator[Item]:
     for number, document in enumerate(documents, 1):
         if _is_manifest(document):
+            _check_snapshot(document, origin, report)
             yield from _unpack(document, origin, f"document {number}")
         elif document:
             report.add("other-document", origin)
+
+
+def _check_snapshot(document: Mapping[str, Any], origin: str, report: Report) -> None:
+    """Check the format of a list that `k8slab snapshot` wrote, and report the kinds that it could not read."""
+    metadata = document.get("metadata") if document.get("kind") == "List" else None
+    annotations = metadata.get("annotations") if isinstance(metadata, Mapping) else None
+    if not isinstance(annotations, Mapping) or SNAPSHOT_FORMAT not in annotations:
+        return
+    if str(annotations[SNAPSHOT_FORMAT]) != SNAPSHOT_VERSION:
+        raise InputError(f"{origin}: the snapshot has a newer format than {SNAPSHOT_VERSION}. Upgrade k8slab.")
+    for kind in filter(None, str(annotations.get(FORBIDDEN_KINDS) or "").split(",")):
+        report.add("forbidden-kind", kind)
 
 
 def _unpack(content: Any, origin: str, where: str, kind: str = "", version: str = "") -> Iterator[Item]:

@@ -22,6 +22,7 @@ from k8slab.datasets.kubernetes.objects import api_objects
 from k8slab.datasets.kubernetes.pods import PodReader, is_finished, node_of, nominated_node, scheduler_of
 from k8slab.datasets.live.relevance import CACHED_KINDS, scheduling_inputs
 from k8slab.datasets.workload import Workload
+from k8slab.domain.api_objects import NOTHING
 from k8slab.domain.arrays import Ints
 from k8slab.domain.object_store import ObjectKey, StoredObject
 from k8slab.domain.resources import ResourceSchema
@@ -85,6 +86,7 @@ class ClusterCache:
         self._schema = self.state.schema
         self._objects: defaultdict[str, dict[ObjectKey, StoredObject]] = defaultdict(dict)
         self._changed: defaultdict[str, dict[ObjectKey, None]] = defaultdict(dict)
+        self._objects_changed = False
         self._pods: dict[ObjectKey, CachedPod] = {}
         self._node_rows: dict[str, int] = {}
         self._readers = {False: PodReader(), True: PodReader(bound=True)}
@@ -121,7 +123,7 @@ class ClusterCache:
     # -- Applying changes --------------------------------------------------------------
 
     def sync(self) -> tuple[list[ObjectKey], bool]:
-        """Apply the collected changes to the state.
+        """Apply the collected changes of nodes and pods to the state.
 
         Return the pods that changed, and whether a change may have made an unschedulable pod schedulable.
         """
@@ -132,8 +134,11 @@ class ClusterCache:
         outdated = [self._pods.pop(key) for key in pod_keys if key in self._pods]
         self._remove_rows(outdated)
         new = [pod for pod in map(self._track, pod_keys) if pod is not None]
-        if changed:
-            self._sync_other_objects()
+        self._objects_changed |= bool(changed)
+        if any(pod.node and pod.stored.key in self._pods and _owns_claims(pod) for pod in outdated):
+            # The state has deleted these claims with the pod's old row, but they still exist.
+            self.state.set_objects(NOTHING)
+            self._objects_changed = True
         try:
             self._add_pods(new + self._sync_nodes(node_keys, new))
         except _NewResource:
@@ -149,7 +154,11 @@ class ClusterCache:
         self._pods[key] = CachedPod(stored, node_of(obj))
         return self._pods[key]
 
-    def _sync_other_objects(self) -> None:
+    def sync_other_objects(self) -> None:
+        """Apply the changes to other kinds than nodes and pods. This reads them all, so call it only before placing."""
+        if not self._objects_changed:
+            return
+        self._objects_changed = False
         kinds = [kind for kind in self.kinds if kind not in ("Node", "Pod")]
         try:
             objects = api_objects(Dump.read([item.body for kind in kinds for item in self._objects[kind].values()]))
@@ -290,6 +299,11 @@ class ClusterCache:
 
 def _api_object(stored: StoredObject) -> ApiObject:
     return ApiObject(stored.key.kind, stored.body)
+
+
+def _owns_claims(pod: CachedPod) -> bool:
+    spec = pod.stored.body["spec"]
+    return bool(spec.get("resourceClaims")) or any("ephemeral" in volume for volume in spec.get("volumes") or ())
 
 
 def _read_each(items: list[T], read: Callable[[list[T]], None]) -> list[tuple[T, str]]:

@@ -7,7 +7,11 @@ from typing import Any, Final
 from k8slab.domain.object_store import Body, StoredObject
 
 _SELECTING_KINDS: Final = ("Service", "ReplicationController", "ReplicaSet", "StatefulSet")
-CACHED_KINDS: Final = ("Node", "Pod", "Namespace", *_SELECTING_KINDS)
+# The scheduler neither provisions volumes nor allocates devices, so it needs no capacities, slices or device classes.
+_CLAIM_KINDS: Final = (
+    "PersistentVolume", "PersistentVolumeClaim", "StorageClass", "CSINode", "VolumeAttachment", "ResourceClaim",
+)  # fmt: skip
+CACHED_KINDS: Final = ("Node", "Pod", "Namespace", *_SELECTING_KINDS, *_CLAIM_KINDS)
 
 
 def scheduling_inputs(stored: StoredObject) -> object:

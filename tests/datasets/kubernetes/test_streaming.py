@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import k8slab
+from k8slab.datasets import inputs
 from k8slab.datasets.kubernetes import sources
 from k8slab.datasets.kubernetes.pruning import ObjectShrinker
 from k8slab.errors import InputError
@@ -77,6 +78,7 @@ def test_deep_nesting_is_rejected():
 def test_every_form_of_a_dump_can_be_streamed(form, monkeypatch):
     expected = summary(ITEMS)
     monkeypatch.setattr(sources, "STREAM_BYTES", 100)
+    monkeypatch.setattr(inputs, "STREAM_BYTES", 100)
     monkeypatch.setattr(text, "_CHUNK_BYTES", 33)
     monkeypatch.setattr(sources, "parse_documents", None)
     assert summary(io.BytesIO(FORMS[form])) == expected

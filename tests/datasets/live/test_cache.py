@@ -143,3 +143,19 @@ def test_unreadable_pod_does_not_affect_the_others(caplog):
     assert "expected less than 2^63" in cache.pending(huge.key).problem
     assert "default/huge" in caplog.text
     assert cache.pending(fine.key).row == 0
+
+
+def test_forgotten_pod_keeps_its_ephemeral_volume():
+    metadata = {"name": "p-tmp", "namespace": "default", "ownerReferences": [{"kind": "Pod", "name": "p"}]}
+    claim = {"kind": "PersistentVolumeClaim", "metadata": metadata, "spec": {"volumeName": "disk"}}
+    volume = {"kind": "PersistentVolume", "metadata": {"name": "disk"}}
+    pod = pod_manifest("p", volumes=[{"name": "tmp", "ephemeral": {}}])
+    cache, (*_, pod) = cache_of(node_manifest("a"), claim | {"status": {"phase": "Bound"}}, volume, pod)
+    placer = CachePlacer(k8slab.policy("kube-default"), cache, 0)
+    for _ in range(2):
+        entry = cache.pending(pod.key)
+        assert placer.obstacles([entry]) == [""]
+        placer.place([entry])
+        assert entry.node == "a"
+        cache.forget(pod.key)
+        cache.sync()
