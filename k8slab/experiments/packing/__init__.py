@@ -1,0 +1,1 @@
+"""Offline bin packing, and bounds on what any placement can achieve."""

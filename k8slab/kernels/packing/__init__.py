@@ -1,0 +1,1 @@
+"""Kernels for offline vector bin packing."""
