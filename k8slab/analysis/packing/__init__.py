@@ -1,0 +1,1 @@
+"""Plots of offline bin packing."""

@@ -1,0 +1,168 @@
+"""Read and validate the answer of an outside solver, for `Placement.from_assignment`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Names, NodeColumns, PodColumns
+from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.pod_spec import ZONE
+from k8slab.errors import InputError, UnknownName
+from k8slab.experiments.packing.instance import Instance
+from k8slab.policies import Policy
+from k8slab.policies.feasibility import gpu_filters
+from k8slab.policies.filtering import filter_node
+from k8slab.policies.plugins import Decision
+from k8slab.policies.plugins.base import call_optional
+from k8slab.policies.plugins.gpu_fit import NO_DEVICES
+from k8slab.policies.snapshot import SchedulingSnapshot, filter_classes
+from k8slab.units import counted, format_amount
+from k8slab.validation import is_number
+
+if TYPE_CHECKING:
+    from k8slab.datasets import Cluster, Workload
+
+_DEVICE_ITERATIONS: Final = 2000
+
+
+def read_assignment(cluster: Cluster, workload: Workload, assignment: Any) -> tuple[Ints, Ints]:
+    """Return the node row of each pod, or -1, and the order in which to check the pods."""
+    import pandas as pd
+
+    order = np.arange(len(workload))
+    if isinstance(assignment, pd.DataFrame):
+        if not {"pod", "node"} <= set(assignment.columns):
+            raise InputError(f"the assignment has the columns {list(assignment.columns)}; expected pod and node")
+        assignment = assignment.sort_values("arrival") if "arrival" in assignment else assignment
+        assignment = assignment.set_index("pod")["node"]
+    elif isinstance(assignment, pd.Series) and assignment.index.dtype.kind in "iu":
+        assignment = assignment.sort_index().tolist()
+    if isinstance(assignment, Mapping | pd.Series):
+        pods = np.array([_row(workload.names, pod, "pod") for pod, _ in assignment.items()], dtype=np.int64)
+        if (pods < 0).any():
+            raise InputError("the assignment has an entry without a pod")
+        for pod in np.flatnonzero(np.bincount(pods) > 1)[:1].tolist():
+            raise InputError(f"the assignment lists pod {workload.names[pod]!r} more than once")
+        rows = np.full(len(workload), -1)
+        rows[pods] = [_row(cluster.names, node, "node") for _, node in assignment.items()]
+        return rows, np.concatenate([pods, np.setdiff1d(order, pods)])
+    cells = np.asarray(assignment, dtype=object)
+    if cells.shape != (len(workload),):
+        hint = " For a 0/1 matrix x, use np.where(x.any(axis=1), x.argmax(axis=1), -1)." if cells.ndim == 2 else ""
+        raise InputError(
+            f"the assignment has shape {cells.shape}; expected a node for each of {counted(len(workload), 'pod')}, or "
+            f"a mapping from pods to nodes.{hint}"
+        )
+    return np.array([_row(cluster.names, node, "node") for node in cells.tolist()], dtype=np.int64), order
+
+
+def _row(names: Names, cell: Any, kind: str) -> int:
+    """Return the row that a name or a row number stands for, or -1 for a missing value."""
+    if isinstance(cell, str) and cell:
+        if (row := names.row(cell)) < 0:
+            raise UnknownName(kind, cell, names[:20_000], "It is in the assignment.")
+        return row
+    if cell is None or str(cell) in ("", "nan", "<NA>"):
+        return -1
+    if not is_number(cell) or not -1 <= cell < len(names) or cell != int(cell):
+        raise InputError(f"the assignment has the {kind} {cell!r}; expected a name, or a row from 0 to {len(names) - 1}")
+    return int(cell)
+
+
+def feasible_order(policy: Policy, nodes: NodeColumns, pods: PodColumns, rows: Ints, order: Ints) -> Ints:
+    """Return an order in which every pod passes the policy's filters on its node. Raises InputError if none is found.
+
+    The order matters for pod affinity, topology spread and GPU devices, which depend on the pods placed before.
+    """
+    _check_capacity(nodes, pods, rows)
+    assigned = order[rows[order] >= 0]
+    if not gpu_filters(policy) and not pods.specs.values and not nodes.bound_specs:
+        # Only node states and taints remain, which depend on no other pod.
+        first = np.unique(rows[assigned] * len(pods.tolerations.values) + pods.tolerations.codes[assigned], True)[1]
+        _, failures = _replay(policy, nodes, pods, rows, assigned[np.sort(first)])
+        placed = assigned
+    else:
+        placed, failures = _replay(policy, nodes, pods, rows, assigned)
+        if crowded := {int(rows[pod]) for pod, reason in failures.items() if reason == NO_DEVICES}:
+            placed, failures = _replay(policy, nodes, pods, rows, _by_device(pods, rows, assigned, crowded))
+    for pod, reason in failures.items():
+        remedy = ' To check only the total of each node, pass gpu_model="pooled".' if reason == NO_DEVICES else ""
+        raise InputError(
+            f"the assignment is not feasible: pod {pods.names[pod]!r} cannot run on node "
+            f"{nodes.names[int(rows[pod])]!r}: {reason}.{remedy}"
+        )
+    order = order.copy()
+    order[rows[order] >= 0] = placed
+    return order
+
+
+def _check_capacity(nodes: NodeColumns, pods: PodColumns, rows: Ints) -> None:
+    added = np.zeros_like(nodes.requested)
+    np.add.at(added.T, rows[rows >= 0], pods.requests[rows >= 0])
+    excess = (added > 0) & (added + nodes.requested > nodes.allocatable)
+    for node, resource in np.argwhere(excess.T)[:1].tolist():
+        name = nodes.schema.names[resource]
+        wanted, offered = (
+            format_amount(name, int(table[resource, node])) for table in (added + nodes.requested, nodes.allocatable)
+        )
+        raise InputError(
+            f"the assignment exceeds the capacity of {counted(int(excess.any(axis=0).sum()), 'node')}. For example, "
+            f"node {nodes.names[node]!r} would have {name} requests of {wanted}, but offers {offered}."
+        )
+
+
+def _replay(
+    policy: Policy, nodes: NodeColumns, pods: PodColumns, rows: Ints, waiting: Ints
+) -> tuple[Ints, dict[int, str]]:
+    """Place the pods, and retry the rejected ones while that helps. Return the order, and why the others failed."""
+    snapshot, classes = policy.snapshot(nodes, pods), filter_classes(pods)
+    snapshot.clear_nominations(np.arange(len(pods)))
+    placed: list[int] = []
+    while True:
+        failures: dict[int, str] = {}
+        rejected: dict[tuple[int, int], str] = {}  # an equal pod is not tried on the same node until the next pass
+        for pod in waiting.tolist():
+            key = int(classes[pod]), int(rows[pod])
+            if reason := rejected.get(key) or _rejection(policy, snapshot, pod, key[1]):
+                failures[pod] = rejected[key] = reason
+            else:
+                snapshot.assume(pod, key[1])
+                placed.append(pod)
+        if len(failures) in (0, len(waiting)):
+            return np.array(placed, dtype=np.int64), failures
+        waiting = _alternate_zones(nodes, rows, np.array(list(failures)))
+
+
+def _rejection(policy: Policy, snapshot: SchedulingSnapshot, pod: int, node: int) -> str:
+    decision = Decision.on(snapshot, pod)
+    active = [index for index, item in enumerate(policy.filters) if not call_optional(item, "skips", decision)]
+    rejections = filter_node(policy.filters, active, decision.only(node), node)
+    return rejections[0][1].reason if rejections else ""
+
+
+def _alternate_zones(nodes: NodeColumns, rows: Ints, pods: Ints) -> Ints:
+    """Take pods from each zone in turn, so that a spread constraint lets most of them pass at the next attempt."""
+    if ZONE not in nodes.labels:
+        return pods
+    zones = nodes.labels[ZONE].codes[rows[pods]]
+    by_zone = np.argsort(zones, kind="stable")
+    rank = np.arange(len(pods)) - np.searchsorted(zones[by_zone], zones[by_zone])
+    return pods[by_zone[np.argsort(rank, kind="stable")]]
+
+
+def _by_device(pods: PodColumns, rows: Ints, order: Ints, crowded: set[int]) -> Ints:
+    """Pack the GPU shares of some nodes into devices, and order them device by device, which any-fit rules follow."""
+    from k8slab.experiments.packing.search import search
+
+    milli, order = pods.requests @ milli_units(pods.schema.names), order.copy()
+    for node in crowded:
+        positions = np.flatnonzero((rows[order] == node) & (milli[order] > 0) & (milli[order] < MILLI_PER_GPU))
+        if len(positions):
+            shares = Instance.of(milli[order[positions]][:, None], np.array([MILLI_PER_GPU]))
+            devices, _ = search(shares, 0, np.inf, _DEVICE_ITERATIONS, lambda done: None)
+            order[positions] = order[positions][np.argsort(devices, kind="stable")]
+    return order

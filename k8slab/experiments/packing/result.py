@@ -1,0 +1,158 @@
+"""`Packing`, the result of `pack`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Names
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import column_of
+from k8slab.experiments.packing.instance import Instance
+from k8slab.experiments.packing.lower_bounds import quick_bounds
+from k8slab.experiments.packing.pattern_lp import lp_bound
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    import pandas as pd
+    from matplotlib.axes import Axes
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Packing:
+    """An assignment of items to identical bins, as returned by `pack`.
+
+    Attributes
+    ----------
+    sizes : int64[items, dims]
+        The sizes of the items.
+    capacity : int64[dims]
+        The capacity of a bin.
+    assignment : int64[items]
+        The bin of each item, from 0. No bin is empty.
+    algorithm : str
+        The name of the algorithm.
+    seed : int
+        The seed of the search.
+    iterations : int
+        The iterations that the search made; 0 for a heuristic.
+    seconds : float
+        The wall-clock time of the algorithm.
+    dimensions : tuple of str
+        The name of each dimension. For pods, these are resources.
+    pods : Names, optional
+        The names of the items, if they are pods.
+    notices : tuple of Notice, default ()
+        The pod constraints that were not considered.
+    """
+
+    sizes: Ints
+    capacity: Ints
+    assignment: Ints
+    algorithm: str
+    seed: int
+    iterations: int
+    seconds: float
+    dimensions: tuple[str, ...]
+    pods: Names | None = None
+    notices: tuple[Notice, ...] = ()
+
+    @property
+    def bins(self) -> int:
+        """The number of bins used."""
+        return int(self.assignment.max(initial=-1)) + 1
+
+    @cached_property
+    def bounds(self) -> dict[str, int]:
+        """The lower bounds by method: volume, incompatible, matching and, if those leave a gap, lp.
+
+        They are computed on first use, outside the time limit of the search.
+        """
+        if not len(self.sizes):
+            return {"volume": 0}
+        instance = Instance.of(self.sizes, self.capacity)
+        bounds = quick_bounds(instance)
+        if max(bounds.values()) < self.bins and (by_lp := lp_bound(instance, max(bounds.values()))):
+            bounds["lp"] = by_lp
+        return bounds
+
+    @property
+    def lower_bound(self) -> int:
+        """A number of bins that every packing needs: the largest of `bounds`."""
+        return max(self.bounds.values())
+
+    @property
+    def optimal(self) -> bool:
+        """Whether the lower bound proves that no packing uses fewer bins."""
+        return self.bins == self.lower_bound
+
+    @property
+    def gap_percent(self) -> float:
+        """The bins beyond the lower bound, in percent of the bound. The distance from the optimum is at most this."""
+        return 100 * (self.bins - self.lower_bound) / max(self.lower_bound, 1)
+
+    @cached_property
+    def loads(self) -> Ints:
+        """int64[bins, dims]: the total size of each bin's items."""
+        loads = np.zeros((self.bins, len(self.capacity)), dtype=np.int64)
+        np.add.at(loads, self.assignment, self.sizes)
+        return loads
+
+    @property
+    def frame(self) -> pd.DataFrame:
+        """The table of `to_frame`."""
+        return self.to_frame()
+
+    def to_frame(self) -> pd.DataFrame:
+        """Return the assignment as a table.
+
+        Returns
+        -------
+        DataFrame
+            One row per item, with the columns item (or pod), bin, and the size in each dimension.
+        """
+        import pandas as pd
+
+        if self.pods is None:
+            frame, columns = pd.DataFrame({"item": np.arange(len(self.sizes))}), self.dimensions
+        else:
+            frame, columns = pd.DataFrame({"pod": self.pods.to_array()}), tuple(map(column_of, self.dimensions))
+        return frame.assign(bin=self.assignment, **dict(zip(columns, self.sizes.T, strict=True)))
+
+    def plot(self, ax: Axes | None = None) -> Axes:
+        """Plot the fill of every bin in every dimension, with the lower bound.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+        """
+        from k8slab.analysis.packing.fill_plot import fill_plot
+
+        return fill_plot(self, ax)
+
+    def answer(self) -> str:
+        """Summarize the result in two sentences.
+
+        Returns
+        -------
+        str
+            The number of bins, the lower bound and the gap.
+        """
+        item, unit = ("item", "bin") if self.pods is None else ("pod", "node")
+        packed = f"{self.algorithm} packed {counted(len(self.sizes), item)} into {counted(self.bins, unit)}."
+        if self.optimal:
+            return f"{packed} This is optimal: it equals the lower bound."
+        return f"{packed} The lower bound is {self.lower_bound:,}, so the gap is at most {self.gap_percent:.1f} %."
+
+    def __repr__(self) -> str:
+        return f"<Packing: {self.answer()}>"
