@@ -14,6 +14,7 @@ from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import check_output_file, output_file, write_text
 
 if TYPE_CHECKING:
+    from k8slab.datasets import Workload
     from k8slab.experiments.packing.result import Packing
 
 _FILE_HELP = "A .vbp instance or, with --node or --cluster, the pods. Use - for stdin. Default: a generated example."
@@ -75,9 +76,10 @@ def pack_command(
 
 def _read(files: list[Path], node: str | None, cluster: Path | None) -> tuple[Any, Any]:
     """Return the first two arguments of `pack`."""
-    from k8slab.datasets import Cluster, Workload, read_vbp
-    from k8slab.datasets.inputs import classify, read_all_pods
+    from k8slab.datasets import Cluster, Workload
+    from k8slab.datasets.inputs import classify
     from k8slab.datasets.kubernetes.sources import has_manifest_suffix
+    from k8slab.datasets.vbp import read_vbp
 
     if node is not None and cluster is not None:
         raise InputError("--node and --cluster both give the node shape. Use one of them.")
@@ -94,9 +96,21 @@ def _read(files: list[Path], node: str | None, cluster: Path | None) -> tuple[An
     if any(".vbp" in path.suffixes for path in files):
         raise InputError("a .vbp file states its own capacity. Remove --node or --cluster.")
     if cluster is None:
-        return read_all_pods(files), node
+        return _read_pods(files), node
     is_table, source = classify(cluster)
-    return read_all_pods(files), (Cluster.load(source) if is_table else Cluster.from_kubernetes(source)).without_pods()
+    return _read_pods(files), (Cluster.load(source) if is_table else Cluster.from_kubernetes(source)).without_pods()
+
+
+def _read_pods(files: list[Path]) -> Workload:
+    """Read pending and running pods alike, because packing starts from empty nodes."""
+    from k8slab.datasets import Workload
+    from k8slab.datasets.inputs import classify
+    from k8slab.datasets.joining import join_workloads
+
+    sources = list(map(classify, files))
+    manifests = [source for is_table, source in sources if not is_table]
+    parts = [Workload.from_kubernetes(manifests, "all")] if manifests else []
+    return join_workloads(parts + [Workload.load(source) for is_table, source in sources if is_table])
 
 
 def _summary(result: Packing) -> str:
