@@ -41,6 +41,10 @@ if TYPE_CHECKING:
     from k8slab.experiments.node_autoscaling.backtest import Backtest as Backtest
     from k8slab.experiments.node_autoscaling.backtest import backtest as backtest
     from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes as removable_nodes
+    from k8slab.experiments.packing.pack import pack as pack
+    from k8slab.experiments.packing.placement_bounds import Bound as Bound
+    from k8slab.experiments.packing.placement_bounds import placement_bound as placement_bound
+    from k8slab.experiments.packing.result import Packing as Packing
     from k8slab.experiments.runtime.simulation import Simulation as Simulation
     from k8slab.experiments.scheduling.compare import compare as compare
     from k8slab.experiments.scheduling.compare import rerun as rerun
@@ -86,6 +90,9 @@ _EXPORTS = {
     "k8slab.domain.resources": ["ResourceSchema"],
     "k8slab.experiments.node_autoscaling.backtest": ["Backtest", "backtest"],
     "k8slab.experiments.node_autoscaling.removable_nodes": ["removable_nodes"],
+    "k8slab.experiments.packing.pack": ["pack"],
+    "k8slab.experiments.packing.placement_bounds": ["Bound", "placement_bound"],
+    "k8slab.experiments.packing.result": ["Packing"],
     "k8slab.experiments.runtime.simulation": ["Simulation"],
     "k8slab.experiments.scheduling.compare": ["compare", "rerun"],
     "k8slab.experiments.scheduling.comparison": ["Comparison"],

@@ -12,6 +12,7 @@ import typer
 from k8slab.cli.compare import compare_command
 from k8slab.cli.conform import conform_command
 from k8slab.cli.failures import errors_in_one_line
+from k8slab.cli.pack import pack_command
 from k8slab.cli.policies import policies_command
 from k8slab.cli.raft import raft_app, soak_command
 from k8slab.cli.reproduce import reproduce_command
@@ -69,6 +70,7 @@ def _k8slab(
       k8slab compare            compare policies on a production GPU cluster
       k8slab compare --help     compare them on your own nodes and pods
       k8slab policies           list the policies
+      k8slab pack --help        pack pods into the fewest nodes, with a bound
       k8slab conform --help     check k8slab against recorded decisions
       k8slab reproduce --help   reproduce a published study
       k8slab simulate --help    simulate a cluster over days or weeks
@@ -85,6 +87,7 @@ def _k8slab(
 
 app.command("compare")(errors_in_one_line(compare_command))
 app.command("schedule")(errors_in_one_line(schedule_command))
+app.command("pack")(errors_in_one_line(pack_command))
 app.command("policies")(errors_in_one_line(policies_command))
 app.command("conform")(errors_in_one_line(conform_command))
 app.command("reproduce")(errors_in_one_line(reproduce_command))

@@ -27,6 +27,7 @@ _SPEC_CONSTRAINTS: Final[dict[str, Callable[[PodSpec], object]]] = {
     "pod affinity and anti-affinity": lambda spec: spec.pod_terms,
     "topology spread": lambda spec: spec.spread,
     "host ports": lambda spec: spec.ports,
+    "volumes and resource claims": lambda spec: spec.claims,
     "scheduling gates": lambda spec: spec.gates,
 }
 
