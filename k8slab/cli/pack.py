@@ -36,7 +36,7 @@ def pack_command(
     ] = None,
     algorithm: Annotated[str, typer.Option("--algorithm", "-a", metavar="NAME", help=_ALGORITHM_HELP)] = "search",
     time_limit: Annotated[
-        str | None, typer.Option("--time-limit", metavar="SECONDS", help="Duration of the search, such as 1 or 2m.")
+        float | None, typer.Option("--time-limit", metavar="SECONDS", help="How long the search may run.")
     ] = None,
     iterations: Annotated[int | None, typer.Option("--iterations", metavar="N", min=0, help=_ITERATIONS_HELP)] = None,
     seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, help="Seed of the search.")] = 0,

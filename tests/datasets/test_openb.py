@@ -144,4 +144,5 @@ def test_unknown_list_folder_or_file_is_reported(folder):
 
 def test_datasets_exports_only_its_public_names():
     traces = {"TRACE_FORMATS", "Trace", "TraceCard", "load_trace", "swf"}
-    assert set(datasets.__all__) == {"OPENB_CARD", "ZONE", "Cluster", "Workload", "openb", "webshop", *traces}
+    built_in = {"OPENB_CARD", "example_snapshot", "openb", "webshop"}
+    assert set(datasets.__all__) == {"ZONE", "Cluster", "Workload", "read_vbp", *built_in, *traces}

@@ -17,6 +17,7 @@ FEATURES = {
     "health": {"disruption", "runtime", "scheduling", "workloads"},
     "jobs": {"runtime", "scheduling", "workloads"},
     "node_autoscaling": {"admission", "disruption", "runtime", "scheduling", "workloads"},
+    "packing": {"scheduling"},
     "pod_autoscaling": {"admission", "disruption", "node_autoscaling", "runtime", "workloads"},
     "raft": {"runtime", "workloads"},
     "runtime": {

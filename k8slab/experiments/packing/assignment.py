@@ -69,7 +69,7 @@ def _row(names: Names, cell: Any, kind: str) -> int:
     if cell is None or str(cell) in ("", "nan", "<NA>"):
         return -1
     if not is_number(cell) or not -1 <= cell < len(names) or cell != int(cell):
-        raise InputError(f"the assignment has the {kind} {cell!r}; expected a name, or a row from 0 to {len(names) - 1}")
+        raise InputError(f"the assignment has the {kind} {cell!r}; expected a name or a row from 0 to {len(names) - 1}")
     return int(cell)
 
 

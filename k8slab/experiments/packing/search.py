@@ -11,9 +11,9 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.experiments.packing.lower_bounds import quick_bounds
 from k8slab.experiments.packing.heuristics import FIRST_FIT, HEURISTICS, run_heuristic
 from k8slab.experiments.packing.instance import Instance
+from k8slab.experiments.packing.lower_bounds import quick_bounds
 from k8slab.kernels.packing import search as kernels
 
 _MAX_STRIDE: Final = 128
@@ -70,7 +70,8 @@ def _new_state(instance: Instance, assignment: Ints, seed: int) -> kernels.Searc
     per_bin = math.ceil(items / bins) + 1
     stride = min(1 + per_bin * (per_bin + 1) // 2, _MAX_STRIDE)
     entries = -(-bins * stride // kernels.BLOCK) * kernels.BLOCK
-    volumes = np.append(np.ceil(instance.shares.mean(axis=1) * kernels.BIN_VOLUME)[instance.classes] + 1, 0).astype(np.int64)
+    by_class = (instance.shares.mean(axis=1) * kernels.BIN_VOLUME).astype(np.int64) + 1
+    volumes = np.append(by_class[instance.classes], 0)
 
     def zeros(*shape: int) -> Ints:
         return np.zeros(shape, dtype=np.int64)

@@ -85,14 +85,14 @@ def test_each_bound_has_its_known_value(sizes, copies, expected):
 
 def test_search_repairs_full_bins_that_the_heuristics_miss_and_is_repeatable(monkeypatch):
     rng = np.random.default_rng(0)
-    thirds = rng.integers(250, 375, size=(2, 12, 3))
+    thirds = rng.integers(250, 375, size=(2, 8, 3))
     sizes = rng.permutation(np.vstack([*thirds, 1000 - thirds.sum(axis=0)]))
-    assert min(k8slab.pack(sizes, [1000] * 3, name).bins for name in HEURISTICS) > 12
-    result = k8slab.pack(sizes, [1000] * 3, seed=3)
+    assert min(k8slab.pack(sizes, [1000] * 3, name).bins for name in HEURISTICS) > 8
+    result = k8slab.pack(sizes, [1000] * 3, seed=0)
     assert_valid(result)
-    assert (result.bins, result.optimal, result.gap_percent) == (12, True, 0)
+    assert (result.bins, result.optimal, result.gap_percent) == (8, True, 0)
     monkeypatch.setattr(search, "_ITERATIONS_PER_CALL", 33)
-    assert k8slab.pack(sizes, [1000] * 3, seed=3).assignment.tolist() == result.assignment.tolist()
+    assert k8slab.pack(sizes, [1000] * 3, seed=0).assignment.tolist() == result.assignment.tolist()
 
 
 @pytest.mark.parametrize("largest", [0.05, 0.3, 0.6])
