@@ -29,8 +29,9 @@ from k8slab.application.raft.consensus_manager import (
 )
 from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.application.runtime.control_loop import ControlLoop
-from k8slab.application.runtime.ledger import lock_of, state_of, update
+from k8slab.application.runtime.ledger import lock_of, state_of, unchanged_on_error, update
 from k8slab.application.scheduling.pod_scheduler import LEAST_USED, PodScheduler
+from k8slab.application.storage.arguments import open_cache
 from k8slab.domain.disruption.budgets import parse_budget_spec
 from k8slab.domain.instants import SECOND_NS, from_ns
 from k8slab.domain.models import (
@@ -70,11 +71,14 @@ if TYPE_CHECKING:
     from k8slab.application.custom_controllers.live import LiveControllers
     from k8slab.application.custom_controllers.protocol import Controller
     from k8slab.application.runtime.live_cluster import LiveCluster
+    from k8slab.application.storage.durable import DurableCluster
+    from k8slab.application.storage.healing import HealingArguments
     from k8slab.domain.admission.quota import ResourceQuota
     from k8slab.domain.health.detectors import FailureDetector
     from k8slab.domain.health.probe_times import Probes
     from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition
     from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
+    from k8slab.domain.ports.storage import ClusterCachePort, ElectionPort, StoragePort
     from k8slab.infrastructure.reported_heartbeats import ReportedHeartbeats
 
 OWN_NODES: Final = {"node-1": "zone-2", "node-2": "zone-3", "node-3": "zone-1"}
@@ -133,6 +137,11 @@ class KubernetesOrchestrator:
         Whether to drop deleted pods and the state's journal periodically, so that memory levels off. This renumbers the
         state's pod rows. By default it is on unless you pass repositories or add a `ControllerPort`, because your code
         may then store rows. Pass True if it does not.
+    storage : SqlStorage, optional
+        Keeps the cluster and the state of its controllers in a database, which other orchestrators may share. Each call
+        is then one transaction, and can raise `StoreError`. The other arguments are not stored, except `budgets`.
+    consensus : RedisConsensus, optional
+        Elects one leader among the orchestrators of a `storage`. The others serve reads and raise NotLeader for writes.
 
     Attributes
     ----------
@@ -154,13 +163,14 @@ class KubernetesOrchestrator:
         Detects failures.
     healer : SelfHealer
         Heals failed pods and evacuates failed nodes.
-    consensus : ConsensusManager
-        This member's Raft node.
+    consensus : ConsensusManager or RedisConsensus
+        This member's Raft node, or the `consensus` argument.
 
     Raises
     ------
     InputError
-        If `peers` is combined with repositories or lacks a `network`, or if a feature needs a shared state.
+        If `peers` is combined with repositories or lacks a `network`, if `storage` is combined with either,
+        if `consensus` lacks a `storage`, or if a feature needs a shared state.
 
     Notes
     -----
@@ -203,12 +213,18 @@ class KubernetesOrchestrator:
         store: LogStorePort | None = None,
         snapshot_every: int = SNAPSHOT_EVERY,
         compact: bool | None = None,
+        storage: StoragePort | None = None,
+        consensus: ElectionPort | None = None,
     ) -> None:
         self.clock: ClockPort = clock if clock is not None else WallClock()
         in_background = background if background is not None else clock is None
         peers = sorted(peer for peer in peers if peer != node_id)
         self._intents = CommandLog(self.clock) if peers else None
-        self.pods, self.nodes = _repositories(pods, nodes, self.clock, self._intents)
+        self._durable: DurableCluster | None = None
+        cache = open_cache(storage, consensus, pods, nodes, peers, store, self.clock)
+        self.pods, self.nodes = (
+            _repositories(pods, nodes, self.clock, self._intents) if cache is None else (cache.pods, cache.nodes)
+        )
         rules = _namespace_rules(namespaces, priority_classes or {})
         admitted_pods = self._admitted_pods = _with_admission(self.pods, self.clock) if rules else None
         self.pods = self.pods if admitted_pods is None else admitted_pods
@@ -227,7 +243,8 @@ class KubernetesOrchestrator:
             health=self.health,
             clock=self.clock,
         )
-        self.consensus = _consensus_manager(node_id, peers, network, store, self.clock, self._intents, snapshot_every)
+        self._raft = _consensus_manager(node_id, peers, network, store, self.clock, self._intents, snapshot_every)
+        self.consensus: ConsensusManager | ElectionPort = self._raft if consensus is None else consensus
         shared = state_of(self.nodes)
         self._state = shared if shared is not None and shared is state_of(self.pods) else None
         self._control = ControlLoop(
@@ -239,9 +256,9 @@ class KubernetesOrchestrator:
         self._live: LiveCluster | None = None
         self._custom: LiveControllers | None = None
         self._heartbeats: ReportedHeartbeats | None = None
-        self._healing: tuple[FailureDetector, Mapping[str, Probes], int | None] | None = None
+        self._healing: HealingArguments | None = None
         self._compact = compact
-        self._state_is_private = pods is None and nodes is None
+        self._state_is_private = cache is not None or (pods is None and nodes is None)
         self._compactor: Compactor | None = None
         if isinstance(self._state, ClusterState) and self.healer.draining is not None:
             self._compactor = Compactor(self._state, self._intents)
@@ -259,7 +276,9 @@ class KubernetesOrchestrator:
             self._controllers.enable_default_spread()
         if self.scheduler.policy.post_filter is not None and self._state is not None:
             self.scheduler.preemption = self._controllers.enable_preemption(self.scheduler.policy)
-        if self._intents is None:
+        if cache is not None:
+            self._open_storage(cache, consensus, node_id)
+        elif self._intents is None:
             self._add_default_nodes()
             self.consensus.start_consensus_protocol()
         else:
@@ -296,7 +315,7 @@ class KubernetesOrchestrator:
         AdmissionRefused
             If the pod violates a quota or limit range of its namespace.
         """
-        with self._acting():
+        with unchanged_on_error(pod), self._acting():
             self._compact_if_due()
             if self._admitted_pods is None:
                 return self.scheduler.schedule_pod(pod)
@@ -353,7 +372,8 @@ class KubernetesOrchestrator:
         InputError
             If `min_replicas` is above `max_replicas`.
         """
-        self._replicated("configure_autoscaling", self.autoscaler.configure_autoscaling)(config)
+        with self._acting():
+            self._replicated("configure_autoscaling", self.autoscaler.configure_autoscaling)(config)
 
     def check_autoscaling(self) -> None:
         """Apply the threshold rule once to each configured deployment, then place pending pods."""
@@ -401,7 +421,8 @@ class KubernetesOrchestrator:
             The events, oldest first.
         """
         self._catch_up()
-        return self.healer.get_healing_events(limit)
+        with self._reading():
+            return self.healer.get_healing_events(limit)
 
     # -- controllers shared with simulations ---------------------------------------
 
@@ -472,7 +493,8 @@ class KubernetesOrchestrator:
         ...     orchestrator.deploy("web", web, replicas=2)
         ...     orchestrator.autoscale("web", HorizontalAutoscaler("web", 2, 8).hpa())
         """
-        self._controllers.autoscale(name, hpa)
+        with self._acting():
+            self._controllers.autoscale(name, hpa)
         self._loop.wake()
 
     def autoscaler_conditions(self, name: str) -> dict[str, Condition]:
@@ -522,7 +544,8 @@ class KubernetesOrchestrator:
         if (min_available is None) == (max_unavailable is None):
             raise InputError(f"budget {name!r}: expected exactly one of min_available and max_unavailable")
         budget = Budget(name, parse_budget_spec(min_available, max_unavailable), workload=deployment)
-        self._controllers.protect(budget)
+        with self._acting():
+            self._controllers.protect(budget)
 
     def heal_as_kubernetes(
         self,
@@ -554,12 +577,14 @@ class KubernetesOrchestrator:
         UnknownName
             If `probes` names a Deployment that does not exist.
         StateConflict
-            If this method has already been called.
+            If this method has already been called. Settings that came from `storage` are replaced instead.
         """
         from k8slab.domain.health.detectors import LeaseMonitor
 
         chosen = detector if detector is not None else LeaseMonitor()
-        self._replicated("heal_as_kubernetes", self._enable_healing)(chosen, dict(probes or {}), move_after)
+        enable = self._enable_healing if self._durable is None else self._durable.healing.configure
+        with self._acting():
+            self._replicated("heal_as_kubernetes", enable)(chosen, dict(probes or {}), move_after)
         self._loop.wake()
 
     def _enable_healing(self, detector: FailureDetector, probes: Mapping[str, Probes], move_after: int | None) -> None:
@@ -574,7 +599,7 @@ class KubernetesOrchestrator:
         )
         self._heartbeats, self._healing = heartbeats, (detector, probes, move_after)
 
-    def _restore_healing(self, healing: tuple[FailureDetector, Mapping[str, Probes], int | None] | None) -> None:
+    def _restore_healing(self, healing: HealingArguments | None) -> None:
         if healing is not None and self._healing is None:
             self._enable_healing(*healing)
 
@@ -619,7 +644,8 @@ class KubernetesOrchestrator:
         UnknownName
             If the pod does not exist.
         """
-        self._controllers.report_ill(pod_id)
+        with self._acting():
+            self._controllers.report_ill(pod_id)
         self._loop.wake()
 
     def report_well(self, pod_id: str) -> None:
@@ -637,7 +663,8 @@ class KubernetesOrchestrator:
         UnknownName
             If the pod does not exist.
         """
-        self._controllers.report_well(pod_id)
+        with self._acting():
+            self._controllers.report_well(pod_id)
         self._loop.wake()
 
     def controller_rows(self, table: str) -> list[dict[str, Any]]:
@@ -769,6 +796,8 @@ class KubernetesOrchestrator:
 
     @property
     def _controllers(self) -> LiveCluster:
+        if self._durable is not None:
+            return self._durable.live
         # Under the state's lock, so that a compaction cannot miss controllers that are being created.
         with lock_of(self.nodes):
             if self._live is None:
@@ -832,8 +861,8 @@ class KubernetesOrchestrator:
         assert self._state is not None
         assert network is not None
         # Without threads, delivery is synchronous, so waiting for a missing reply cannot help.
-        intents.connect(self.consensus, self._state.lock, self._take_over, INTERVAL_S if in_background else 0.0)
-        self.consensus.join(network)
+        intents.connect(self._raft, self._state.lock, self._take_over, INTERVAL_S if in_background else 0.0)
+        self._raft.join(network)
         if in_background:
             self.consensus.start_consensus_protocol()
 
@@ -856,7 +885,11 @@ class KubernetesOrchestrator:
         return act if self._intents is None else partial(self._intents.decide, command)
 
     def _acting(self) -> AbstractContextManager[None]:
-        return self._intents.acting() if self._intents is not None else nullcontext()
+        coordinator = self._intents or self._durable
+        return nullcontext() if coordinator is None else coordinator.acting()
+
+    def _reading(self) -> AbstractContextManager[Any]:
+        return nullcontext() if self._state is None else self._state.lock
 
     def _catch_up(self) -> None:
         if self._intents is not None:
@@ -869,7 +902,40 @@ class KubernetesOrchestrator:
                 self._compact_if_due()
                 return self._control.run_due()
         except NotLeader:
+            if self._durable is not None:
+                self._compact_if_due()  # its lock also loads the leader's changes
             return ELECTION_TIMEOUT_S / ELECTION_TICKS
+
+    # -- durable storage -----------------------------------------------------------
+
+    def _open_storage(self, cache: ClusterCachePort, election: ElectionPort | None, node_id: str) -> None:
+        from k8slab.application.storage.durable import DurableCluster
+
+        assert self._state is not None
+        assert self._compactor is not None
+        self._compactor.register(cache)
+        self._durable = DurableCluster(
+            cache, self._state, self._controllers, self.healer, self.autoscaler, self._replace_healing, self._resume
+        )
+        self._durable.open(self.consensus, election, node_id)
+
+    def _replace_healing(self, healing: HealingArguments | None) -> None:
+        self._controllers.disable_health_controllers()
+        if healing is not None:
+            self._enable_healing(*healing)
+            assert self._heartbeats is not None
+            self._heartbeats.reset()
+            self._controllers.resume_health_controllers()
+
+    def _resume(self, new_term: bool) -> None:
+        """Continue from the stored cluster, after a start, an election or a failed transaction."""
+        assert self._state is not None
+        if not self._state.node_alive.any():
+            self._add_default_nodes()
+        elif new_term:
+            self.monitor.restart_timeouts()
+        if self._custom is not None:
+            self._custom.take_over()
 
     # -- statistics and lifecycle --------------------------------------------------
 
@@ -884,7 +950,8 @@ class KubernetesOrchestrator:
             and `raft_term`.
         """
         self._catch_up()
-        nodes, pods, (role, term) = self.nodes.list_nodes(), self.pods.list_pods(), self.consensus.standing
+        with self._reading():
+            nodes, pods, (role, term) = self.nodes.list_nodes(), self.pods.list_pods(), self.consensus.standing
         return {
             "total_nodes": len(nodes),
             "ready_nodes": sum(node.state is NodeState.READY for node in nodes),
@@ -904,12 +971,16 @@ class KubernetesOrchestrator:
         A failing controller does not block the others. Its exception is logged, and is raised after all have run. With
         peers, this also advances Raft's timers, and followers run no controllers.
         """
+        if self._durable is not None:
+            self._compact_if_due()
+            self._durable.step(self._control.step)
+            return
         if self._intents is None:
             self._compact_if_due()
             self._control.step()
             return
         if not self._loop.running:
-            self.consensus.pass_time()
+            self._raft.pass_time()
         # If this member is not the leader, or loses leadership during the step, the next leader does the work.
         with suppress(NotLeader), self._intents.acting():
             self._compact_if_due()
@@ -921,10 +992,12 @@ class KubernetesOrchestrator:
             self._compactor.compact_if_due()
 
     def close(self) -> None:
-        """Stop the background threads and wait for them to exit."""
+        """Stop the background threads and wait for them to exit. Release the lease and connections of adapters."""
         self._loop.stop()
         self.monitor.stop_monitoring()
         self.consensus.stop()
+        if self._durable is not None:
+            self._durable.close()
 
     def __enter__(self) -> KubernetesOrchestrator:
         return self

@@ -13,12 +13,16 @@ if TYPE_CHECKING:
     from k8slab.infrastructure.prometheus.source import PrometheusSource
     from k8slab.infrastructure.raft.sqlite_log_store import SqliteLogStore
     from k8slab.infrastructure.raft.zmq_network import ZmqNetwork
+    from k8slab.infrastructure.redis_consensus import RedisConsensus
+    from k8slab.infrastructure.sql.storage import SqlStorage
 
 # These adapters are loaded on first use.
 _EXPORTS = {
     "k8slab.infrastructure.prometheus.source": ["PrometheusSource"],
     "k8slab.infrastructure.raft.sqlite_log_store": ["SqliteLogStore"],
     "k8slab.infrastructure.raft.zmq_network": ["ZmqNetwork"],
+    "k8slab.infrastructure.redis_consensus": ["RedisConsensus"],
+    "k8slab.infrastructure.sql.storage": ["SqlStorage"],
 }
 __all__ = [
     "FaultModel",
@@ -26,7 +30,9 @@ __all__ = [
     "InMemoryPodRepository",
     "LocalNetwork",
     "PrometheusSource",
+    "RedisConsensus",
     "ReportedHealth",
+    "SqlStorage",
     "SqliteLogStore",
     "VirtualClock",
     "WallClock",

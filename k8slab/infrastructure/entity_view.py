@@ -177,7 +177,8 @@ class EntityView:
                 state.set_phase(row, POD_PHASES.index(PodPhase.PENDING))
             state.bind(row, desired, force=True)
         if state.pod_phase[row] != code:
-            state.set_phase(row, code)
+            # Only `finish` releases quota and makes a workload replace the pod.
+            state.finish(row, code) if pod.phase is PodPhase.SUCCEEDED else state.set_phase(row, code)
         if pod.node_id and target < 0:
             self._records.stranded.setdefault(pod.node_id, set()).add(row)
 

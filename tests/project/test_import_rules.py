@@ -59,8 +59,9 @@ PURE = {"kernels", "domain"}
 # Optional dependencies may be imported only inside a function, and never in the core or the facade. `policies` is
 # listed because it reads scheduler profiles.
 EXTRAS = {"celpy", "kubernetes", "urllib3", "distributed", "pyarrow", "ipywidgets", "prometheus_client", "zmq"}
+EXTRAS |= {"sqlalchemy", "alembic", "psycopg", "msgspec", "redis"}
 # Modules that may import an extra at module level, because they are loaded only after `extras.require`.
-EXTRA_MODULES = ("infrastructure/prometheus/metrics.py", "infrastructure/raft/zmq_connection.py")
+EXTRA_MODULES = ("infrastructure/sql/", "infrastructure/prometheus/metrics.py", "infrastructure/raft/zmq_connection.py")
 EXTRAS_IN = {"infrastructure", "datasets", "policies", "experiments", "analysis", "cli"}
 
 CLOCKS = {"infrastructure/clocks.py"}

@@ -7,6 +7,7 @@ from dataclasses import replace
 import numpy as np
 
 from k8slab.application.admission.controller import AdmissionController, Limits
+from k8slab.application.runtime.ledger import lock_of
 from k8slab.domain.arrays import Ints
 from k8slab.domain.entity_columns import check_pod, request_of, spec_of
 from k8slab.domain.models import Pod, PodPhase
@@ -30,6 +31,7 @@ class AdmittingPodRepository:
     def __init__(self, pods: PodRepositoryPort, state: ClusterStatePort, clock: ClockPort) -> None:
         self._pods = pods
         self.state = state
+        self.write_lock = lock_of(pods)
         self._clock = clock
         self.admission: AdmissionController | None = None
 
@@ -54,7 +56,7 @@ class AdmittingPodRepository:
 
     def save_pod(self, pod: Pod) -> None:
         """Store the pod if its namespace admits it."""
-        with self.state.lock:
+        with self.write_lock:
             if self.admission is None:
                 self._pods.save_pod(pod)
                 return

@@ -106,6 +106,14 @@ class DisruptionBudgets:
         self._disrupted.append({})
         self._reset_members()
 
+    def restore(self, budgets: Iterable[Budget]) -> None:
+        """Replace all budgets. Recorded evictions are dropped, because their pods already count as terminating."""
+        self.budgets = tuple(budgets)
+        self._owners = [self._owner(budget) for budget in self.budgets]
+        self._disrupted = [{} for _ in self.budgets]
+        self._status_cache.clear()
+        self._reset_members()
+
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the recorded evictions and drop everything derived from the state."""
         self._disrupted = [

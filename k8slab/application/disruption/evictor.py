@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -42,6 +42,10 @@ class _Drain:
     next_ns: int
     remaining: list[int] = field(default_factory=list)
     rejections: dict[int, str] = field(default_factory=dict)
+
+
+# Raft snapshots record the private name.
+DrainProgress = _Drain
 
 
 class Evictor:
@@ -205,6 +209,33 @@ class Evictor:
         self._adopted = rows.renumber(self._adopted)
         for drain in self._drains.values():
             drain.remaining, drain.rejections = rows.renumber(drain.remaining).tolist(), rows.rekey(drain.rejections)
+
+    # -- Durable storage -------------------------------------------------------------------
+
+    @property
+    def drains(self) -> Iterable[DrainProgress]:
+        """The drains in progress."""
+        return self._drains.values()
+
+    def restore_drains(self, drains: Iterable[DrainProgress]) -> None:
+        """Replace the drains in progress."""
+        self._drains = {drain.node_row: drain for drain in drains}
+
+    def deadlines(self) -> dict[int, int]:
+        """Return the end of the grace period of each terminating pod, by row, in order."""
+        terminating = self._state.pod_leaving
+        ordered = sorted(self._deadlines)
+        return {row: at_ns for at_ns, _, rows in ordered for row in rows.tolist() if terminating[row]}
+
+    def restore_deadlines(self, deadlines: Mapping[int, int]) -> None:
+        """Replace the result of `deadlines`."""
+        self._deadlines = []
+        for row, at_ns in deadlines.items():
+            self._schedule_finish(np.array([row], dtype=np.int64), at_ns)
+
+    def restore_unreachable(self, node_rows: Iterable[int]) -> None:
+        """Replace the nodes whose kubelets are unreachable."""
+        self._unreachable = set(node_rows)
 
     # -- Control loop ----------------------------------------------------------------------
 

@@ -8,14 +8,14 @@ import numpy as np
 
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.health.lazy_pods import LazyPods
-from k8slab.application.health.node_health import NodeHealthMonitor
+from k8slab.application.health.node_health import UNKNOWN, NodeHealthMonitor
 from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.application.health.pod_prober import PodProber, ready_after
 from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.arrays import Ints
-from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
+from k8slab.domain.health.node_lifecycle.node_taints import UNREACHABLE, UNSCHEDULABLE
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.models import Pod
 from k8slab.domain.ports import (
@@ -117,6 +117,23 @@ class LiveHealth:
             state, heartbeats, sink, detector=detector, cordoned=self._cordoned, watchers=(self._on_node_health_change,)
         )
         self.controllers: tuple[ControllerPort, ...] = (self.prober, self._monitor, self._lifecycle)
+
+    @property
+    def monitor(self) -> NodeHealthMonitor:
+        """The controller that marks nodes Unknown."""
+        return self._monitor
+
+    @property
+    def lifecycle(self) -> NodeLifecycleController:
+        """The controller that taints nodes and evicts their pods."""
+        return self._lifecycle
+
+    def resume(self, now_ns: int) -> None:
+        """Continue with the nodes that earlier controllers marked Unknown, or have left tainted as unreachable."""
+        state = self._state
+        for row in np.flatnonzero(state.node_alive).tolist():
+            if state.node_state[row] == UNKNOWN or any(taint.key == UNREACHABLE for taint in state.node_taints(row)):
+                self._lifecycle.changed(row, now_ns)
 
     def join(self, intents: IntentPort) -> None:
         """Replicate the controllers. Heartbeats and failure reports stay local to the member that polls."""

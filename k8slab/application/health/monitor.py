@@ -74,6 +74,7 @@ class HealthMonitor:
         self._clock = clock if clock is not None else UtcTime()
         self._detector = detector if detector is not None else FixedTimeout(HEARTBEAT_TIMEOUT_NS)
         self._arrivals: dict[str, list[int]] = {}
+        self._earliest_deadline_ns = -(2**63)
         self._notified: set[tuple[str, int]] = set()
         self._reported: set[tuple[str, int]] = set()
         self._loop = BackgroundLoop(self.check, INTERVAL_S, "k8slab-health")
@@ -108,6 +109,11 @@ class HealthMonitor:
         for node in self._mark_unresponsive():
             if self._on_node_failure is not None:
                 self._on_node_failure(node)
+
+    def restart_timeouts(self) -> None:
+        """Give every node a full timeout from now, because nothing listened for heartbeats before."""
+        now = np.array([self._clock.now()], dtype=np.int64)
+        self._earliest_deadline_ns = int(self._detector.deadlines(now)[-1])
 
     def start_monitoring(self) -> None:
         """Run `check` every 10 s in a daemon thread.
@@ -181,4 +187,5 @@ class HealthMonitor:
             arrivals[:] = [*(at for at in arrivals if at < at_ns), at_ns][-self._detector.memory :]
 
     def _deadline(self, node: Node) -> int:
-        return int(self._detector.deadlines(np.array(self._arrivals[node.node_id], dtype=np.int64))[-1])
+        deadlines = self._detector.deadlines(np.array(self._arrivals[node.node_id], dtype=np.int64))
+        return max(int(deadlines[-1]), self._earliest_deadline_ns)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 import numpy as np
@@ -112,6 +112,25 @@ class NodeHealthMonitor:
         for node, (pods, runs, ready) in self._saved_readiness.items():
             kept = self._state.pod_alive[pods]
             self._saved_readiness[node] = rows.renumber(pods), runs[kept], ready[kept]
+
+    def saved_readiness(self) -> dict[int, tuple[int, int]]:
+        """Return the container start and ready time of each pod on an Unknown node, as known to its kubelet."""
+        return {
+            row: (runs_ns, ready_ns)
+            for node, (pods, runs, ready) in self._saved_readiness.items()
+            for row, runs_ns, ready_ns in zip(pods.tolist(), runs.tolist(), ready.tolist(), strict=True)
+            if self._state.pod_node[row] == node
+        }
+
+    def restore_readiness(self, times: Mapping[int, tuple[int, int]]) -> None:
+        """Replace the result of `saved_readiness`."""
+        by_node: dict[int, list[tuple[int, int, int]]] = {}
+        for row, (runs_ns, ready_ns) in times.items():
+            by_node.setdefault(int(self._state.pod_node[row]), []).append((row, runs_ns, ready_ns))
+        self._saved_readiness = {}
+        for node, entries in by_node.items():
+            pods, runs, ready = np.array(entries, dtype=np.int64).T
+            self._saved_readiness[node] = pods, runs, ready
 
     def _mark_unknown(self, row: int, now_ns: int) -> None:
         state = self._state

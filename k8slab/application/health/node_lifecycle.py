@@ -149,6 +149,23 @@ class NodeLifecycleController:
         due = [(at_ns, number, node, timer, rows.renumber(pods)) for at_ns, number, node, timer, pods in self._due]
         self._due = sorted(entry for entry in due if len(entry[-1]))
 
+    def timers(self) -> dict[int, EvictionTimer]:
+        """Return the eviction timer of each pod that is still on its tainted node, by row."""
+        pod_node = self._state.pod_node
+        return {pod: timers[pod] for node, timers in self._timers.items() for pod in timers if pod_node[pod] == node}
+
+    def restore_timers(self, timers: Mapping[int, EvictionTimer]) -> None:
+        """Replace the result of `timers`."""
+        groups: dict[tuple[int, EvictionTimer], list[int]] = {}
+        for pod, timer in sorted(timers.items()):
+            if (node := int(self._state.pod_node[pod])) >= 0:
+                groups.setdefault((node, timer), []).append(pod)
+        self._timers, self._due = {}, []
+        for (node, timer), pods in groups.items():
+            self._timers.setdefault(node, {}).update(dict.fromkeys(pods, timer))
+            self._sequence += 1
+            heapq.heappush(self._due, (timer.fires_ns, self._sequence, node, timer, np.array(pods, dtype=np.int64)))
+
     # -- Control loop ----------------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:

@@ -7,7 +7,7 @@ transitions become events; individual probes are not simulated.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 import numpy as np
@@ -24,6 +24,8 @@ from k8slab.errors import InputError
 
 # Exit code of a container that the kubelet kills: 128 + SIGKILL.
 KILLED: Final = 137
+# The start and end of a pod's failure, and its coming transitions as (time, container start, action).
+ProbePlan = tuple[int, int, tuple[tuple[int, int, str], ...]]
 
 
 def ready_after(probes: Probes, startup_ns: int, where: str) -> int:
@@ -103,6 +105,22 @@ class PodProber:
             (at_ns, number, rows[row], start_ns, action)
             for at_ns, number, row, start_ns, action in self._due
             if row in rows
+        )
+
+    def plans(self) -> dict[int, ProbePlan]:
+        """Return the plan of each pod that fails its probes, by row."""
+        coming: dict[int, list[tuple[int, int, str]]] = {}
+        for at_ns, number, row, start_ns, action in sorted(self._due):
+            if self._plan.get(row) == number:
+                coming.setdefault(row, []).append((at_ns, start_ns, action))
+        return {row: (*failure, tuple(coming.get(row, ()))) for row, failure in self._unhealthy.items()}
+
+    def restore_plans(self, plans: Mapping[int, ProbePlan]) -> None:
+        """Replace the result of `plans`."""
+        self._unhealthy = {row: (from_ns, until_ns) for row, (from_ns, until_ns, _) in plans.items()}
+        self._plan = dict.fromkeys(plans, 0)
+        self._due = sorted(
+            (at_ns, 0, row, start_ns, action) for row in plans for at_ns, start_ns, action in plans[row][2]
         )
 
     def next_ns(self, now_ns: int) -> int | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 import numpy as np
@@ -73,6 +73,15 @@ class PodRestarts:
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the backoff entries."""
         self._entries = rows.rekey(self._entries)
+
+    @property
+    def backoffs(self) -> Mapping[int, tuple[BackoffEntry, int]]:
+        """By pod row, the backoff entry and the time of the binding that it belongs to."""
+        return self._entries
+
+    def restore_backoffs(self, backoffs: Mapping[int, tuple[BackoffEntry, int]]) -> None:
+        """Replace `backoffs`."""
+        self._entries = dict(backoffs)
 
     def _decide(self, row: int, policy: str, exit_code: int, now_ns: int) -> int:
         bound_ns = int(self._state.pod_started[row])

@@ -242,6 +242,31 @@ class SelfHealer:
             last = list(self._events)[-limit:] if limit > 0 else []
             return [replace(event, metadata=dict(event.metadata)) for event in last]
 
+    @property
+    def events(self) -> deque[SelfHealingEvent]:
+        """The retained events themselves, oldest first, for durable storage. Do not modify them."""
+        return self._events
+
+    def restore_events(self, events: Iterable[SelfHealingEvent], total: int) -> None:
+        """Replace the events with those from durable storage, and continue their numbering.
+
+        Parameters
+        ----------
+        events : iterable of SelfHealingEvent
+            The retained events, oldest first.
+        total : int
+            The number of events so far, including those that were dropped.
+        """
+        self._events = deque(events, maxlen=EVENTS_KEPT)
+        last = dict.fromkeys(("healing", "control"), total - len(self._events))
+        for event in self._events:
+            prefix, _, number = event.event_id.partition("-")
+            if prefix in last and number.isdecimal():
+                last[prefix] = max(last[prefix], int(number))
+        self._recorded = last["healing"]
+        if self.draining is not None:
+            self.draining.rows.continue_after(last["control"])
+
     def _can_restart_on(self, node_id: str) -> bool:
         node = self._ledger.nodes.get_node(node_id) if node_id else None
         # A node that is not in this repository may belong to another adapter, so assume that it is healthy.

@@ -5,12 +5,12 @@ The rule is in domain/pod_autoscaling/threshold.py.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from itertools import count
 
 from k8slab._aliases import keyword_alias
-from k8slab.application.runtime.ledger import Ledger
+from k8slab.application.runtime.ledger import Ledger, update
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
 from k8slab.domain.pod_autoscaling.threshold import next_to_remove, replicas_of, threshold_direction
@@ -73,6 +73,25 @@ class AutoScaler:
         """
         intents.register("configure_autoscaling", self.configure_autoscaling)
         replicate(self, "autoscaler", intents, memory=("_configs",))
+
+    @property
+    def configs(self) -> Collection[AutoScalingConfig]:
+        """The current configurations."""
+        return self._configs.values()
+
+    def restore(self, configs: Iterable[AutoScalingConfig]) -> None:
+        """Replace all configurations with those from durable storage.
+
+        Parameters
+        ----------
+        configs : iterable of AutoScalingConfig
+            The stored values. An object that was passed to `configure_autoscaling` with the same ID is updated in
+            place, so that its `last_scale_time` stays current.
+        """
+        known, self._configs = self._configs, {}
+        for config in configs:
+            kept = self._configs[config.config_id] = known.get(config.config_id, replace(config))
+            update(kept, config)
 
     def hold(self) -> None:
         """Restart every cooldown. A new leader calls this because the previous leader may have just scaled."""

@@ -8,12 +8,11 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
-from k8slab.application.raft.consensus_manager import ConsensusManager
 from k8slab.application.runtime.calendar import Calendar, Rank, Ticks
 from k8slab.application.scheduling.pod_scheduler import PodScheduler
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.ports import AutoScalerPort, ClockPort, ControllerPort, HealthMonitorPort
+from k8slab.domain.ports import AutoScalerPort, ClockPort, ConsensusPort, ControllerPort, HealthMonitorPort
 from k8slab.domain.raft.errors import NotLeader
 
 _LOG: Final = logging.getLogger("k8slab")
@@ -92,7 +91,7 @@ class ControlLoop:
         Scales deployments.
     scheduler : PodScheduler
         Places pending pods.
-    consensus : ConsensusManager
+    consensus : ConsensusPort
         Sends Raft heartbeats.
     clock : ClockPort
         The time source.
@@ -112,7 +111,7 @@ class ControlLoop:
         monitor: HealthMonitorPort,
         autoscaler: AutoScalerPort,
         scheduler: PodScheduler,
-        consensus: ConsensusManager,
+        consensus: ConsensusPort,
         *,
         clock: ClockPort,
         interval_s: float,
@@ -131,6 +130,7 @@ class ControlLoop:
         )
         start_ns = clock.now() + period_ns
         self._services = [PeriodicController(name, rank, act, period_ns, start_ns) for name, rank, act in checks]
+        self._replaced_checks: list[PeriodicController] = []
         self._period_ns = period_ns
         self._retry_ns: dict[str, int] = {}
         self._failures: list[Exception] = []
@@ -187,9 +187,25 @@ class ControlLoop:
         with self._lock:
             for name in HEALTH_CHECKS:
                 self.calendar.remove(name)
+            self._replaced_checks = [service for service in self._services if service.name in HEALTH_CHECKS]
             self._services = [service for service in self._services if service.name not in HEALTH_CHECKS]
             for controller in controllers:
                 self.add(controller)
+
+    def restore_health_checks(self, names: Iterable[str]) -> None:
+        """Undo `replace_health_checks`.
+
+        Parameters
+        ----------
+        names : iterable of str
+            The names of the controllers that took over health checking.
+        """
+        with self._lock:
+            for name in names:
+                self.calendar.remove(name)
+            for service in self._replaced_checks:
+                self._services.append(service)
+                self.add(service)
 
     def step(self) -> None:
         """Run all checks now, along with every other controller that is due.

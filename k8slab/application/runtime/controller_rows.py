@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 import numpy as np
@@ -43,6 +43,18 @@ class ControllerRows:
             if table not in self._rows:
                 raise UnknownName("table", table, self._rows)
             return [dict(row) for row in self._rows[table]]
+
+    def table(self, table: str) -> deque[dict[str, Any]]:
+        """Return the retained rows of a table themselves, for durable storage."""
+        return self._rows[table]
+
+    def restore(self, table: str, rows: Iterable[dict[str, Any]]) -> None:
+        """Replace the rows of a table."""
+        self._rows[table] = deque(rows, maxlen=ROWS_KEPT)
+
+    def continue_after(self, number: int) -> None:
+        """Number the next healing events after this one."""
+        self._recorded = number
 
     def emit(self, table: str, **columns: Any) -> None:
         """Store rows. Rows of the `healing` table are also recorded as healing events."""

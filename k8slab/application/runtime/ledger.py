@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import threading
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import fields, replace
 from typing import Any, Final, TypeVar, cast
 from weakref import WeakKeyDictionary
 
-from k8slab.domain.models import Node, Pod, PodPhase
+from k8slab.domain.models import AutoScalingConfig, Node, Pod, PodPhase
 from k8slab.domain.ports import ClusterStatePort, NodeRepositoryPort, PodRepositoryPort
 
-E = TypeVar("E", Pod, Node)
+E = TypeVar("E", Pod, Node, AutoScalingConfig)
 _LOCKS: Final[WeakKeyDictionary[object, Any]] = WeakKeyDictionary()
 _FALLBACK_LOCK: Final = threading.RLock()
 _REGISTRY_LOCK: Final = threading.Lock()
@@ -102,6 +103,17 @@ def update(entity: E, newer: E) -> None:
         setattr(entity, field.name, getattr(newer, field.name))
 
 
+@contextmanager
+def unchanged_on_error(pod: Pod) -> Iterator[None]:
+    """Restore a caller's pod if the block raises. A durable repository commits only when its lock is released."""
+    before = pod.node_id, pod.phase
+    try:
+        yield
+    except BaseException:
+        pod.node_id, pod.phase = before
+        raise
+
+
 def state_of(repository: object) -> ClusterStatePort | None:
     """Return the state that backs a repository, or None if it has none."""
     state = getattr(repository, "state", None)
@@ -111,11 +123,12 @@ def state_of(repository: object) -> ClusterStatePort | None:
 def lock_of(repository: object) -> AbstractContextManager[Any]:
     """Return the reentrant lock for a repository: its state's lock, or one that is registered here.
 
-    Repositories that cannot be keys of a WeakKeyDictionary all share one lock.
+    Repositories that cannot be keys of a WeakKeyDictionary all share one lock. A repository that other processes
+    write to offers a `write_lock`, which excludes them too.
     """
     state = state_of(repository)
     if state is not None:
-        return state.lock
+        return getattr(repository, "write_lock", state.lock)
     try:
         with _REGISTRY_LOCK:
             return cast(AbstractContextManager[Any], _LOCKS.setdefault(repository, threading.RLock()))

@@ -10,6 +10,7 @@ from k8slab.application.admission.controller import AdmissionController, Limits,
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.disruption.draining import NodeDrainer
 from k8slab.application.health.live import LiveHealth, PodFailurePoller
+from k8slab.application.health.node_health import UNKNOWN
 from k8slab.application.health.pod_prober import PodProber
 from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
 from k8slab.application.raft.replicated_workloads import ReplicatedWorkloads
@@ -18,6 +19,7 @@ from k8slab.application.scheduling.live_preemption import LivePreemption
 from k8slab.application.scheduling.pod_scheduler import with_gpu_filters
 from k8slab.application.scheduling.preemptor import Preemptor
 from k8slab.application.workloads.controller import WorkloadController, WorkloadSpec
+from k8slab.application.workloads.restorable import RestorableWorkloads
 from k8slab.domain.arrays import Ints
 from k8slab.domain.entity_columns import request_of, spec_of, tolerations_of
 from k8slab.domain.health.probe_times import Probes
@@ -70,8 +72,8 @@ class LiveCluster:
         self._health: LiveHealth | None = None
         self._preemption: LivePreemption | None = None
         self._admission: AdmissionController | None = None
-        self.workloads = (
-            WorkloadController(state, self.rows)
+        self.workloads: WorkloadController = (
+            RestorableWorkloads(state, self.rows)
             if intents is None
             else ReplicatedWorkloads(state, self.rows, intents)
         )
@@ -119,15 +121,18 @@ class LiveCluster:
 
     def _join(self, intents: IntentPort) -> None:
         replicate(self, "live", intents, verbs=("autoscale", "protect"), memory=())
-        intents.keep("scalers", self._hpas, self._restore_hpas)
+        intents.keep("scalers", self.hpas, self.restore_hpas)
 
-    def _hpas(self) -> dict[str, HorizontalPodAutoscaler]:
+    def hpas(self) -> dict[str, HorizontalPodAutoscaler]:
         """Return the HPA of each autoscaled deployment."""
         return {name: scaler.autoscalers[0].hpa for name, scaler in self._scalers.items()}
 
-    def _restore_hpas(self, hpas: dict[str, HorizontalPodAutoscaler]) -> None:
-        for name in [*hpas, *(self._scalers.keys() - hpas.keys())]:
-            self.autoscale(name, hpas.get(name))
+    def restore_hpas(self, hpas: Mapping[str, HorizontalPodAutoscaler]) -> None:
+        """Replace all autoscalers. Those that are unchanged keep their history."""
+        for name in self._scalers.keys() - hpas.keys():
+            self._control.remove(self._scalers.pop(name).name)
+        for name, hpa in hpas.items():
+            self.autoscale(name, hpa)
 
     # -- workloads ------------------------------------------------------------------------
 
@@ -153,7 +158,7 @@ class LiveCluster:
         """Set the autoscaler of a deployment, replacing any previous one. None removes it."""
         with self._state.lock:
             self.workloads.owner(name)
-            if self._hpas().get(name) == hpa:
+            if name in self._scalers and self._scalers[name].autoscalers[0].hpa == hpa:
                 # Keep the existing history, so that a caller can safely retry after an unknown outcome.
                 return
             if name in self._scalers:
@@ -184,6 +189,17 @@ class LiveCluster:
             if self._preemption is not None:
                 self._preemption.take_over()
 
+    def reloaded(self, pod_rows: Ints, undone: bool) -> None:
+        """Update derived state after durable storage has added or changed these pods, or has undone any changes."""
+        if self._admission is not None and undone:
+            self._admission.adopt()
+        elif self._admission is not None:
+            for row in pod_rows.tolist():
+                self._admission.recharge_pod(row)
+        if self._preemption is not None:
+            self._preemption.take_over()
+        self._find_unreachable()
+
     def prepare_compaction(self, rows: RowMap) -> None:
         """Pass the renumbering to the controllers that were created here."""
         for controller in (self.workloads, self._admission, self._preemption):
@@ -193,6 +209,11 @@ class LiveCluster:
             self._health.prepare_compaction(rows, self._clock.now())
 
     # -- health -----------------------------------------------------------------------------
+
+    @property
+    def health(self) -> LiveHealth | None:
+        """The Kubernetes health controllers, if they are enabled."""
+        return self._health
 
     def enable_health_controllers(
         self,
@@ -217,6 +238,24 @@ class LiveCluster:
             pod_reports = PodFailurePoller(self._state, pods, source, health.exited, period_ns, self._clock.now())
             self._control.replace_health_checks([*health.controllers, pod_reports])
             self._health = health
+
+    def disable_health_controllers(self) -> None:
+        """Return to the basic health checks. Does nothing if they are in use."""
+        if self._health is not None:
+            names = [controller.name for controller in self._health.controllers]
+            self._control.restore_health_checks([*names, PodFailurePoller.name])
+            self._health = None
+            self._find_unreachable()
+
+    def resume_health_controllers(self) -> None:
+        """Let new health controllers continue with the failed nodes of earlier ones."""
+        assert self._health is not None
+        self._health.resume(self._clock.now())
+        self._find_unreachable()
+
+    def _find_unreachable(self) -> None:
+        unknown = [] if self._health is None else np.flatnonzero(self._state.node_state == UNKNOWN).tolist()
+        self.evictor.restore_unreachable(unknown)
 
     def report_ill(self, pod_id: str) -> None:
         """Make a pod fail its probes."""

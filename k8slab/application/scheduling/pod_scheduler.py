@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.application.runtime.ledger import Ledger, state_of
+from k8slab.application.runtime.ledger import Ledger, state_of, unchanged_on_error
 from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.devices import has_device_resources
@@ -149,7 +149,7 @@ class PodScheduler:
         InputError
             If a request is not a valid amount.
         """
-        with self._ledger.lock:
+        with unchanged_on_error(pod), self._ledger.lock:
             stored = self._ledger.pods.get_pod(pod.pod_id)
             if stored is not None and stored.phase is PodPhase.RUNNING and self._is_charged(stored):
                 pod.node_id, pod.phase = stored.node_id, stored.phase

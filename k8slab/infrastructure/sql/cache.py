@@ -1,0 +1,265 @@
+"""The cache of a stored cluster. Implements `ClusterCachePort`.
+
+Controllers work on an ordinary `ClusterState`. A transaction first loads what other processes have written, and
+finally writes the objects that have changed. The write succeeds only if the store is still at the revision that was
+loaded, so every decision is based on the complete, current cluster: no pod is bound twice and no node overfilled.
+
+Undoing changes is the same as loading them: the next transaction reads the affected objects again.
+"""
+
+from __future__ import annotations
+
+import gc
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from operator import itemgetter
+from typing import Any, Final
+
+from k8slab.domain.models import ConsensusRole
+from k8slab.domain.object_store import Create, Delete, ObjectKey, Update, Write
+from k8slab.domain.ports import TimePort
+from k8slab.domain.ports.storage import ElectionPort, StoragePort, StoredPartPort
+from k8slab.domain.raft.errors import NotLeader
+from k8slab.domain.row_map import RowMap
+from k8slab.errors import AdmissionRefused
+from k8slab.infrastructure.sql.cached_state import CachedState
+from k8slab.infrastructure.sql.documents import StoredNode, StoredPod, decode_all, encode
+from k8slab.infrastructure.sql.entities import StoredEntities
+from k8slab.infrastructure.sql.object_store import Head, Row, SqlObjectStore
+from k8slab.infrastructure.sql.repositories import SqlNodeRepository, SqlPodRepository
+from k8slab.infrastructure.sql.transactions import Transactions
+
+POD: Final = "Pod"
+NODE: Final = "Node"
+# IDs are unique in the whole cluster, so all objects have the same namespace in their keys.
+_NAMESPACE: Final = ""
+_KIND, _NAME, _VERSION, _CREATED, _BODY = 0, 2, 3, 4, 5
+
+
+class SqlCache:
+    """A state with its repositories, kept equal to the objects in a database.
+
+    connect : returns an object store with a connection of its own
+    """
+
+    def __init__(self, storage: StoragePort, connect: Callable[[], SqlObjectStore], clock: TimePort) -> None:
+        self._store, self._fence = connect(), connect()
+        self._transactions = Transactions(self._begin, self._end)
+        self.write_lock = self._transactions.write_lock
+        self._state = CachedState(clock, self._transactions.read_lock)
+        self._entities = StoredEntities(self._state)
+        self.pods = SqlPodRepository(storage, self._entities, self.write_lock)
+        self.nodes = SqlNodeRepository(storage, self._entities, self.write_lock)
+        self._parts: list[StoredPartPort] = []
+        self._on_loaded: Callable[[int, bool], None] = lambda since, undone: None
+        self._election: ElectionPort | None = None
+        # What the store held when it was last read or written: its head, the version of each object by kind and name,
+        # and the objects of each part.
+        self._head = Head(0, 0, 0)
+        self._versions: dict[str, dict[str, int]] = defaultdict(dict)
+        self._stored: dict[str, Mapping[str, Any]] = defaultdict(dict)
+        self._must_undo = False
+        self._must_list = True
+
+    def start(self) -> None:
+        """Make the state's lock a transaction. Until then, building services on the state reads nothing."""
+        self._transactions.enabled = True
+
+    def attach(self, parts: list[StoredPartPort], on_loaded: Callable[[int, bool], None]) -> None:
+        """Store controller state too, and load what is stored. See `ClusterCachePort`."""
+        self._parts, self._on_loaded = parts, on_loaded
+        self.start()
+        with self._state.lock:
+            pass
+
+    def follow(self, election: ElectionPort, member_id: str) -> None:
+        """Commit only while this member is the leader. See `ClusterCachePort`."""
+        election.guard(self._fence, member_id)
+        self._election = election
+
+    def leader_term(self) -> int:
+        """Return the term in which this process may write, or 0 without an election. Raises NotLeader."""
+        if self._election is None:
+            return 0
+        role, term = self._election.standing
+        if role is not ConsensusRole.LEADER:
+            leader = self._election.leader
+            hint = f"the leader is {leader!r}" if leader else "no leader is known"
+            raise NotLeader(f"member {self._election.member_id!r} cannot accept writes: it is not the leader; {hint}")
+        return term
+
+    def prepare_compaction(self, rows: RowMap) -> None:
+        """Read the rest of the journal. Changes are tracked by name, so no rows need renumbering."""
+        self._entities.collect_changes()
+
+    def close(self) -> None:
+        """Close the connections. The next transaction opens them again."""
+        with self._transactions.mutex:
+            self._store.close()
+            self._fence.close()
+
+    # -- transactions ----------------------------------------------------------------
+
+    def _begin(self, writes: bool) -> None:
+        # An elected leader is the only writer. It takes no lock, because a paused leader would block its successor.
+        head = self._store.lock() if writes and self._election is None else self._store.head()
+        if head.revision != self._head.revision or self._must_undo or self._must_list:
+            with _without_collection():
+                head = self._catch_up(head)
+        self._head = head
+
+    def _end(self, writes: bool, error: BaseException | None) -> None:
+        entities = self._entities
+        # Assume the worst until the outcome is known, because Ctrl-C can end this method anywhere.
+        was_clean, self._must_undo = not (self._must_undo or self._must_list), True
+        try:
+            entities.collect_changes()
+            touched = bool(entities.changed_pods or entities.changed_nodes)
+            parts = self._changed_parts() if was_clean and (writes or touched) else {}
+            # A rejection by admission changes nothing but the event that records it.
+            if was_clean and (error is None or (isinstance(error, AdmissionRefused) and not touched)):
+                self._commit(parts)
+            elif touched or parts or not was_clean:
+                return
+            self._must_undo = False
+        finally:
+            self._store.unlock()
+
+    def _changed_parts(self) -> dict[str, Mapping[str, Any]]:
+        changed = {}
+        for part in self._parts:
+            values, stored = part.dump(), self._stored[part.kind]
+            if values is stored or values == stored:
+                self._stored[part.kind] = values
+            else:
+                changed[part.kind] = values
+        return changed
+
+    # -- writing ---------------------------------------------------------------------
+
+    def _commit(self, parts: dict[str, Mapping[str, Any]]) -> None:
+        writes = [*self._writes(NODE, self._entities.dump_nodes()), *self._writes(POD, self._entities.dump_pods())]
+        for kind, values in parts.items():
+            stored = self._stored[kind]
+            saved = {name: value for name, value in values.items() if _differs(stored.get(name), value)}
+            deleted = dict.fromkeys(sorted(self._versions[kind].keys() - values.keys()))
+            writes += self._writes(kind, deleted | saved)
+        if writes:
+            self._write(writes)
+        self._stored.update(parts)
+        self._entities.mark_clean()
+        self._must_list = False
+
+    def _writes(self, kind: str, values: Mapping[str, object]) -> Iterator[Write]:
+        """Yield the writes that store these values. None deletes an object."""
+        for name, value in values.items():
+            key, version = ObjectKey(kind, _NAMESPACE, name), self._versions[kind].get(name)
+            if value is not None:
+                body = encode(value, f"{kind} {name!r}")
+                yield Create(key, body) if version is None else Update(key, str(version), body)
+            elif version is not None:
+                yield Delete(key, str(version))
+
+    def _write(self, writes: Sequence[Write]) -> None:
+        seen = self._head if self._election is None else self._head._replace(term=self.leader_term())
+        try:
+            versions = self._store.write(writes, seen)
+        except NotLeader:
+            if self._election is not None:
+                self._election.resign()
+            raise
+        self._must_list = True  # until the records of the store's content are complete again
+        for write, version in zip(writes, versions, strict=True):
+            if version is None:
+                del self._versions[write.key.kind][write.key.name]
+            else:
+                self._versions[write.key.kind][write.key.name] = int(version)
+        self._head = self._head._replace(revision=seen.revision + len(writes))
+
+    # -- loading ---------------------------------------------------------------------
+
+    def _catch_up(self, head: Head) -> Head:
+        """Load the changes since the cached revision, and undo failed changes. Return the head that was reached."""
+        since, entities = self._head.revision, self._entities
+        lists = self._must_list or not head.pruned <= since <= head.revision
+        rows: Sequence[Row] = ()
+        if not lists:
+            rows = self._rows_to_load(since)
+            lists = self._store.head().pruned > since
+        if lists:
+            rows = self._store.changes(0)
+        by_kind: dict[str, list[Row]] = defaultdict(list)
+        for row in sorted(rows, key=itemgetter(_CREATED)):
+            by_kind[row[_KIND]].append(row)
+        # An object that was expected in the result but has no row does not exist.
+        expected = {POD: set(entities.changed_pods), NODE: set(entities.changed_nodes)}
+        if lists:
+            expected = {kind: names.union(self._versions[kind]) for kind, names in expected.items()}
+        undone = self._must_undo or (lists and since > 0)
+        self._must_list = True  # stays set if loading fails halfway
+        self._load(by_kind, expected, undone, lists)
+        entities.mark_clean()
+        self._must_list = self._must_undo = False
+        return head._replace(revision=max(head.revision, max(map(itemgetter(_VERSION), rows), default=0)))
+
+    def _rows_to_load(self, since: int) -> list[Row]:
+        """Return the rows of the objects that this process changed in vain, and of those that others changed."""
+        rows = [
+            *self._store.rows(NODE, _NAMESPACE, self._versions[NODE].keys() & self._entities.changed_nodes),
+            *self._store.rows(POD, _NAMESPACE, self._versions[POD].keys() & self._entities.changed_pods),
+            *self._store.changes(since),
+        ]
+        return list({(row[_KIND], row[_NAME]): row for row in rows}.values())
+
+    def _load(self, rows: Mapping[str, list[Row]], expected: Mapping[str, set[str]], undone: bool, lists: bool) -> None:
+        version = self._state.version
+        known_pods = self._versions[POD]
+        # A pod that was deleted and created again is a new pod, and the last in order.
+        recreated = {row[_NAME] for row in rows[POD] if row[_CREATED] > known_pods.get(row[_NAME], row[_CREATED])}
+        _, nodes, gone_nodes = self._decode(NODE, StoredNode, rows[NODE], expected[NODE])
+        _, pods, gone_pods = self._decode(POD, StoredPod, rows[POD], expected[POD])
+        self._entities.load(nodes, pods, gone_nodes, gone_pods | recreated)
+        loaded: list[StoredPartPort] = []
+        for part in self._parts:
+            if loaded or undone or lists or rows[part.kind]:
+                names, values, gone = self._decode(part.kind, part.value_type, rows[part.kind], set())
+                kept = {} if lists else {name: old for name, old in self._stored[part.kind].items() if name not in gone}
+                if lists:
+                    self._versions[part.kind] = {name: self._versions[part.kind][name] for name in names}
+                part.load({**kept, **dict(zip(names, values, strict=True))})
+                loaded.append(part)
+        self._on_loaded(version, undone)
+        self._stored.update({part.kind: part.dump() for part in loaded})
+
+    def _decode(
+        self, kind: str, value_type: type, rows: Sequence[Row], expected: set[str]
+    ) -> tuple[list[str], list[Any], set[str]]:
+        """Record the versions. Return the names and values of the existing objects, and the names of the others."""
+        existing = [row for row in rows if row[_BODY] is not None]
+        names = list(map(itemgetter(_NAME), existing))
+        values = decode_all(list(map(itemgetter(_BODY), existing)), names, value_type, f"{self._store.url}: {kind}")
+        gone = expected.difference(names)
+        if len(existing) < len(rows):
+            gone.update(row[_NAME] for row in rows if row[_BODY] is None)
+        versions = self._versions[kind]
+        versions.update(zip(names, map(itemgetter(_VERSION), existing), strict=True))
+        for name in gone:
+            versions.pop(name, None)
+        return names, values, gone
+
+
+def _differs(stored: object, value: object) -> bool:
+    return stored is not value and stored != value
+
+
+@contextmanager
+def _without_collection() -> Iterator[None]:
+    """Pause the garbage collector, which would scan the growing heap of a large load several times."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()

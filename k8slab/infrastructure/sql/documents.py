@@ -1,0 +1,105 @@
+"""The JSON bodies of stored objects. Field names, including those of `Pod` and `Node`, are part of the format."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from functools import cache
+from typing import Any, TypeVar
+
+import msgspec
+import numpy as np
+
+from k8slab.domain.models import Node, Pod
+from k8slab.domain.object_store import Body, StoreError
+from k8slab.errors import InputError
+
+Value = TypeVar("Value")
+
+
+class Containers(msgspec.Struct, frozen=True, gc=False):
+    """The images and limits that a Deployment's pod has from its template."""
+
+    images: tuple[str, ...]
+    limits: tuple[tuple[str, int], ...]
+
+
+class StoredPod(msgspec.Struct, gc=False):
+    """A pod, and the columns of its row that `Pod` has no field for. Names of nodes are "" for none.
+
+    bound       : whether the pod holds resources on `pod.node_id`
+    owner       : the number of its Deployment, or -1
+    terminating : an index into `LEAVING`
+    """
+
+    pod: Pod
+    cpu_milli: int
+    memory_bytes: int
+    bound: bool
+    last_node: str
+    nominated_node: str
+    owner: int
+    terminating: int
+    started_ns: int
+    runs_ns: int
+    ready_ns: int
+    unready_ns: int
+    startup_ns: int
+    containers: Containers | None
+
+
+class StoredNode(msgspec.Struct):
+    """A node. Binding a pod does not rewrite it, so its usage and `pods` are computed again after loading.
+
+    allocatable, unattributed : exact amounts, in the order of the resource schema
+    claims  : the pods that the node lists although they are not bound to it
+    removed : the node is kept only so that its name is not used again
+    """
+
+    node: Node
+    allocatable: list[int]
+    unattributed: list[int]
+    claims: list[str]
+    removed: bool
+
+
+def encode(value: object, what: str) -> Body:
+    """Return a dataclass or struct as JSON values. Raises InputError if they could not be loaded again."""
+    try:
+        body: Body = _with_finite_floats(msgspec.to_builtins(value, enc_hook=_from_numpy))
+        _decoder(type(value)).decode(msgspec.json.encode(body))
+    except (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError) as error:
+        raise InputError(f"cannot store {what}: {error}") from None
+    return body
+
+
+def decode_all(bodies: Sequence[str], names: Sequence[str], value_type: type[Value], where: str) -> list[Value]:
+    """Parse the bodies of named objects. Raises StoreError for the first one that is invalid."""
+    decode = _decoder(value_type).decode
+    values: list[Value] = []
+    try:
+        values.extend(map(decode, bodies))
+    except msgspec.MsgspecError as error:
+        raise StoreError(f"{where} {names[len(values)]!r} is damaged: {error}. Correct or delete its row") from None
+    return values
+
+
+@cache
+def _decoder(value_type: type) -> msgspec.json.Decoder[Any]:
+    return msgspec.json.Decoder(value_type, strict=False)  # accepts "inf" and "nan" as floats
+
+
+def _from_numpy(value: object) -> object:
+    if isinstance(value, np.generic | np.ndarray):
+        return value.tolist()
+    raise TypeError(f"a value of type {type(value).__name__} has no JSON form")
+
+
+def _with_finite_floats(value: Any) -> Any:
+    """Replace infinity and NaN, which JSON lacks, with strings."""
+    kind = type(value)
+    if kind is dict:
+        return {key: _with_finite_floats(item) for key, item in value.items()}
+    if kind is list or kind is tuple:
+        return [_with_finite_floats(item) for item in value]
+    return str(value) if kind is float and not math.isfinite(value) else value

@@ -1,0 +1,274 @@
+"""Convert the pods and nodes of a cached state to stored objects and back, and track which have changed."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from operator import attrgetter
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, Tolerations
+from k8slab.domain.entity_columns import taints_of, tolerations_of
+from k8slab.domain.models import NODE_STATES, POD_PHASES, Pod
+from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.ports import EVENT_TYPES
+from k8slab.domain.resources import CPU, MEMORY, PODS
+from k8slab.errors import InputError
+from k8slab.infrastructure.entity_view import EntityView
+from k8slab.infrastructure.sql.cached_state import CachedState, PodStatus
+from k8slab.infrastructure.sql.documents import Containers, StoredNode, StoredPod
+
+_IS_NODE_EVENT: Final = np.array([event_type.startswith("NODE_") for event_type in EVENT_TYPES])
+
+
+class StoredEntities(EntityView):
+    """An entity view that records what was written, and that dumps and loads stored objects."""
+
+    state: CachedState
+
+    def __init__(self, state: CachedState) -> None:
+        super().__init__(state)
+        self.changed_pods: set[str] = set()
+        self.changed_nodes: set[str] = set()
+        self._seen = state.version
+        self._seen_claims: dict[int, set[str]] = {}
+        # The latest row of each node name, including removed nodes.
+        self._node_rows: dict[str, int] = {}
+
+    # -- tracking --------------------------------------------------------------------
+
+    def collect_changes(self) -> None:
+        """Add the objects in the unread journal entries to `changed_pods` and `changed_nodes`."""
+        state, claims = self.state, self._records.claims
+        if state.version != self._seen:
+            record = state.record(self._seen)
+            self.changed_pods.update(state.pod_name(row) for row in set(record.pod.tolist()) if row >= 0)
+            self._collect_nodes(record.node[_IS_NODE_EVENT[record.verb]].tolist())
+            self._seen = state.version
+        if claims != self._seen_claims:
+            self._collect_nodes(claims.keys() | self._seen_claims.keys())
+            self._seen_claims = {row: set(pods) for row, pods in claims.items()}
+
+    def _collect_nodes(self, rows: Iterable[int]) -> None:
+        for row in rows:
+            name = self.state.node_name(row)
+            self.changed_nodes.add(name)
+            self._node_rows[name] = max(row, self._node_rows.get(name, row))
+
+    def mark_clean(self) -> None:
+        """Treat the state as equal to the store."""
+        self._seen = self.state.version
+        self._seen_claims = {row: set(pods) for row, pods in self._records.claims.items()}
+        self.changed_pods.clear()
+        self.changed_nodes.clear()
+
+    # -- dumping ---------------------------------------------------------------------
+
+    def dump_pods(self) -> dict[str, StoredPod | None]:
+        """Return the changed pods in the order in which they were added; None for a deleted one."""
+        state = self.state
+        found = sorted((state.pod_row(name), name) for name in self.changed_pods)
+        dumped: dict[str, StoredPod | None] = {name: None for row, name in found if row < 0}
+        rows = [row for row, _ in found if row >= 0]
+        if rows:
+            columns = state.pod_columns(np.array(rows))
+            for index, row in enumerate(rows):
+                pod = self._pod(row, columns, index)
+                dumped[pod.pod_id] = self._dump_pod(row, pod, columns.specs[index])
+        return dumped
+
+    def _dump_pod(self, row: int, pod: Pod, spec: PodSpec | None) -> StoredPod:
+        state = self.state
+        containers = None if spec is None else Containers(spec.images, spec.limits)
+        if spec != _spec(containers):
+            raise InputError(f"cannot store pod {pod.pod_id!r}: it has constraints for which Pod has no field")
+        last_node, nominated = state.pod_last_node.item(row), state.pod_nominated.item(row)
+        return StoredPod(
+            pod=pod,
+            cpu_milli=state.pod_request.item(row, self._cpu),
+            memory_bytes=state.pod_request.item(row, self._memory),
+            bound=state.pod_node.item(row) >= 0,
+            last_node=state.node_name(last_node) if last_node >= 0 else "",
+            nominated_node=state.node_name(nominated) if nominated >= 0 else "",
+            owner=state.pod_owner.item(row),
+            terminating=state.pod_leaving.item(row),
+            started_ns=state.pod_started.item(row),
+            runs_ns=state.pod_runs_ns.item(row),
+            ready_ns=state.pod_ready_ns.item(row),
+            unready_ns=state.pod_unready_ns.item(row),
+            startup_ns=state.pod_startup_ns.item(row),
+            containers=containers,
+        )
+
+    def dump_nodes(self) -> dict[str, StoredNode]:
+        """Return the changed nodes in the order in which they were added."""
+        if not self.changed_nodes:
+            return {}
+        state, columns = self.state, self.state.node_columns()
+        dumped = {}
+        for row in sorted(self._node_rows[name] for name in self.changed_nodes if name in self._node_rows):
+            node = self._node(row, columns, ())
+            saved = self._records.nodes[row]
+            dumped[node.node_id] = StoredNode(
+                node=replace(node, pods=saved.pods, cpu_used=saved.cpu_used, memory_used=saved.memory_used),
+                allocatable=state.allocatable[:, row].tolist(),
+                unattributed=state.foreign[:, row].tolist(),
+                claims=sorted(self._records.claims.get(row, ())),
+                removed=not state.node_alive[row],
+            )
+        return dumped
+
+    # -- loading ---------------------------------------------------------------------
+
+    def load(
+        self, nodes: Sequence[StoredNode], pods: Sequence[StoredPod], gone_nodes: Iterable[str], gone_pods: set[str]
+    ) -> None:
+        """Remove the objects that are gone, and add or update the others, which are in order of creation."""
+        state = self.state
+        self._load_nodes(nodes)
+        self._forget_pods([row for name in gone_pods if (row := state.pod_row(name)) >= 0])
+        self._load_pods(pods)
+        for name in gone_nodes:
+            self._node_rows.pop(name, None)
+            if (row := state.node_row(name)) >= 0:
+                state.update_node(row, labels={})  # a node group must not count it as a former member
+                self._remove_node(row)
+        for stored in nodes:
+            if stored.removed and (row := state.node_row(stored.node.node_id)) >= 0:
+                self._remove_node(row)
+
+    def _remove_node(self, row: int) -> None:
+        self._records.claims.pop(row, None)
+        self.state.unbind(self.state.pods_on(row))
+        self.state.remove_node(row)
+
+    def _load_nodes(self, nodes: Sequence[StoredNode]) -> None:
+        state, new = self.state, []
+        for stored in nodes:
+            name = stored.node.node_id
+            if (row := state.node_row(name)) >= 0:
+                self._update_node(row, stored.node, dict(zip(state.schema.names, stored.allocatable, strict=True)))
+                self._set_foreign(row, np.array(stored.unattributed))
+            elif not (stored.removed and name in self._node_rows):
+                new.append(stored)
+        if new:
+            self._add_nodes(new)
+        for stored in nodes:
+            row = self._node_rows[stored.node.node_id] = max(
+                state.node_row(stored.node.node_id), self._node_rows.get(stored.node.node_id, -1)
+            )
+            self._records.nodes[row] = stored.node
+            self._records.claims.pop(row, None)
+            if stored.claims and not stored.removed:
+                self._records.claims[row] = set(stored.claims)
+
+    def _add_nodes(self, nodes: Sequence[StoredNode]) -> None:
+        self.state.add_nodes(
+            [stored.node.node_id for stored in nodes],
+            np.array([stored.allocatable for stored in nodes]).T,
+            states=np.array([NODE_STATES.index(stored.node.state) for stored in nodes], dtype=np.int8),
+            taints=Codes.of(taints_of(stored.node) for stored in nodes),
+            labels=_label_columns([stored.node.labels for stored in nodes]),
+            foreign=np.array([stored.unattributed for stored in nodes]).T,
+        )
+
+    def _forget_pods(self, rows: Collection[int]) -> None:
+        for row in rows:
+            self._unstrand(row)
+            self._records.pods.pop(row, None)
+        self.state.forget_pods(np.array(sorted(rows), dtype=np.int64))
+
+    def _load_pods(self, pods: Sequence[StoredPod]) -> None:
+        if not pods:
+            return
+        state = self.state
+        rows = np.full(len(pods), -1, dtype=np.int64)
+        if state.pod_count:
+            rows[:] = [self._update_stored_pod(stored) for stored in pods]
+        if (is_new := rows < 0).any():
+            rows[is_new] = self._add_pods(pods if is_new.all() else [pods[i] for i in np.flatnonzero(is_new).tolist()])
+        entities = [stored.pod for stored in pods]
+        self._records.pods.update(zip(rows.tolist(), entities, strict=True))
+        named_nodes = self._rows_of(map(attrgetter("node_id"), entities), existing=True)
+        state.restore_pods(rows, self._status(pods, entities, named_nodes))
+        for index in np.flatnonzero(named_nodes < 0).tolist():
+            pod = entities[index]
+            if pod.node_id and pod.node_id != pods[index].last_node:
+                self._records.stranded.setdefault(pod.node_id, set()).add(int(rows[index]))
+
+    def _update_stored_pod(self, stored: StoredPod) -> int:
+        """Update the fields that the scheduler reads, and return the pod's row; -1 if it needs a new one."""
+        row = self.state.pod_row(stored.pod.pod_id)
+        if row >= 0 and self.state.pod_owner[row] != stored.owner:
+            self._forget_pods([row])
+            return -1
+        if row >= 0:
+            self._unstrand(row)
+            self._update_pod(row, stored.pod, {CPU: stored.cpu_milli, MEMORY: stored.memory_bytes})
+        return row
+
+    def _add_pods(self, pods: Sequence[StoredPod]) -> Ints:
+        schema, entities = self.state.schema, [stored.pod for stored in pods]
+        requests = np.zeros((len(pods), len(schema)), dtype=np.int64)
+        requests[:, self._cpu], requests[:, self._memory] = _ints(pods, "cpu_milli"), _ints(pods, "memory_bytes")
+        requests[:, schema.index(PODS)] = 1
+        containers = _codes([stored.containers for stored in pods])
+        return self.state.add_pods(
+            [pod.pod_id for pod in entities],
+            requests,
+            namespaces=_codes([pod.namespace for pod in entities]),
+            tolerations=_toleration_column(entities),
+            priority=_ints(entities, "priority"),
+            labels=_label_columns([pod.labels for pod in entities]),
+            specs=Codes(containers.codes, tuple(PodSpec(images=c.images, limits=c.limits) for c in containers.values)),
+            owner=_ints(pods, "owner"),
+            startup_ns=_ints(pods, "startup_ns"),
+        )
+
+    def _status(self, pods: Sequence[StoredPod], entities: Sequence[Pod], named_nodes: Ints) -> PodStatus:
+        return PodStatus(
+            node=np.where(_ints(pods, "bound"), named_nodes, -1),
+            last_node=self._rows_of(map(attrgetter("last_node"), pods), existing=False),
+            nominated=self._rows_of(map(attrgetter("nominated_node"), pods), existing=True),
+            phase=np.fromiter(map(POD_PHASES.index, map(attrgetter("phase"), entities)), np.int64, len(pods)),
+            terminating=_ints(pods, "terminating"),
+            restarts=_ints(entities, "restart_count"),
+            started_ns=_ints(pods, "started_ns"),
+            runs_ns=_ints(pods, "runs_ns"),
+            ready_ns=_ints(pods, "ready_ns"),
+            unready_ns=_ints(pods, "unready_ns"),
+        )
+
+    def _rows_of(self, node_names: Iterable[str], *, existing: bool) -> Ints:
+        """Return the rows of nodes; -1 for an unknown name, and with `existing` for a removed node."""
+        known = self._node_rows
+        rows = np.array([known.get(name, -1) for name in node_names], dtype=np.int64)
+        return np.where(np.append(self.state.node_alive, False)[rows], rows, -1) if existing else rows
+
+
+def _spec(containers: Containers | None) -> PodSpec | None:
+    return None if containers is None else PodSpec(images=containers.images, limits=containers.limits)
+
+
+def _ints(objects: Sequence[object], field: str) -> Ints:
+    return np.fromiter(map(attrgetter(field), objects), np.int64, len(objects))
+
+
+def _codes(items: Sequence[Any]) -> Codes[Any]:
+    """Return `Codes.of(items)`, with the loops in C."""
+    values = tuple(value for value in dict.fromkeys(items) if value is not None)
+    index = {None: -1, **{value: code for code, value in enumerate(values)}}
+    return Codes(np.fromiter(map(index.__getitem__, items), np.int32, len(items)), values)
+
+
+def _label_columns(labels: Sequence[Mapping[str, str]]) -> dict[str, Codes[str]]:
+    return {key: _codes([entry.get(key) for entry in labels]) for key in sorted(set().union(*labels))}
+
+
+def _toleration_column(pods: Sequence[Pod]) -> Codes[Tolerations]:
+    """Parse each distinct list of tolerations once."""
+    texts = _codes([tuple(pod.tolerations) for pod in pods])
+    return Codes(texts.codes, tuple(tolerations_of(replace(pods[0], tolerations=list(one))) for one in texts.values))
