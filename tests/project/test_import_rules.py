@@ -65,6 +65,8 @@ EXTRA_MODULES = ("infrastructure/sql/", "infrastructure/prometheus/metrics.py", 
 EXTRAS_IN = {"infrastructure", "datasets", "policies", "experiments", "analysis", "cli"}
 
 CLOCKS = {"infrastructure/clocks.py"}
+# These wait for a database, or need a token that no other process has. No simulation uses them.
+CLOCKS |= {f"infrastructure/{name}.py" for name in ("sql/session", "sql/object_store", "redis_consensus")}
 DEFAULT_FACTORIES = {"domain/models.py"}
 # These only measure elapsed time. No decision depends on them, so results remain a function of the seed.
 ELAPSED_TIMERS = {"time.perf_counter", "time.monotonic"}
