@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from k8slab.infrastructure import KubernetesApi
+from k8slab.infrastructure.kubernetes.api import KubernetesApi
 from tests.servers.control_plane import ControlPlane
 from tests.servers.processes import Server, wait_until
 from tests.support.kubernetes_api import SCHEDULER, node_manifest, pod_manifest

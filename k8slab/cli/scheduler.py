@@ -62,7 +62,7 @@ def scheduler_command(
       k8slab scheduler --scheduler-name lab --policy mine.py:policy --bind
     """
     from k8slab.application.cluster_scheduler.scheduler import ClusterScheduler, SchedulerSettings
-    from k8slab.datasets.kubernetes.pruning import prune
+    from k8slab.datasets.kubernetes.pruning import ObjectShrinker
     from k8slab.datasets.live.cache import ClusterCache
     from k8slab.infrastructure.clocks import WallClock
     from k8slab.infrastructure.kubernetes.api import KubernetesApi
@@ -73,7 +73,7 @@ def scheduler_command(
     settings = SchedulerSettings(scheduler_name, load_policy(policy), bind, seed, lease_namespace, lease_duration)
     if bind and scheduler_name == "default-scheduler":
         warn("kube-scheduler also binds the pods of default-scheduler. Stop it, or use another --scheduler-name.")
-    with KubernetesApi(kubeconfig, context, transform=prune) as api:
+    with KubernetesApi(kubeconfig, context, transform=ObjectShrinker()) as api:
         version = api.server_version()
         print_message(
             f"Scheduling pods with schedulerName {scheduler_name} on {api.server} (Kubernetes {version}), with the "

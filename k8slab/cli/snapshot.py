@@ -42,13 +42,14 @@ def snapshot_command(
       k8slab compare --cluster cluster.json.gz
     """
     from k8slab.application.cluster_scheduler.timestamps import second_time
-    from k8slab.datasets.kubernetes.pruning import redact
+    from k8slab.datasets.kubernetes.pruning import ObjectShrinker, redact
     from k8slab.datasets.live.snapshot import write_snapshot
     from k8slab.infrastructure.clocks import WallClock
     from k8slab.infrastructure.kubernetes.api import KubernetesApi
     from k8slab.infrastructure.kubernetes.kinds import SNAPSHOT_KINDS
 
-    with KubernetesApi(kubeconfig, context, transform=redact) as api:
+    shrink = ObjectShrinker()
+    with KubernetesApi(kubeconfig, context, transform=lambda body: shrink(redact(body))) as api:
         check_output_file(out)
         with Console(stderr=True).status(plain(f"connecting to {api.server} ..."), spinner="line") as status:
             version = api.server_version()

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from k8slab.application.cluster_scheduler.scheduler import ClusterScheduler, SchedulerSettings
-from k8slab.datasets.kubernetes.pruning import prune
+from k8slab.datasets.kubernetes.pruning import ObjectShrinker
 from k8slab.datasets.live.cache import ClusterCache
 from k8slab.infrastructure import WallClock
 from k8slab.infrastructure.kubernetes.api import KubernetesApi
@@ -38,7 +38,7 @@ def running_scheduler(kubeconfig, policy_name="most-allocated", observer=None, *
         except Exception as error:
             errors.append(error)
 
-    with KubernetesApi(kubeconfig, transform=prune) as api:
+    with KubernetesApi(kubeconfig, transform=ObjectShrinker()) as api:
         scheduler = ClusterScheduler(api, partial(ClusterCache, SCHEDULER), settings, WallClock(), observer)
         thread = threading.Thread(target=run)
         thread.start()

@@ -28,7 +28,6 @@ _BIND_THREADS: Final = 16
 _REPORT_THREADS: Final = 2
 _MAX_QUEUED_REPORTS: Final = 50_000
 _REPORT_ATTEMPTS: Final = 5
-_DRAIN_TIMEOUT_NS: Final = 5 * SECOND_NS
 _WARNING_INTERVAL_NS: Final = 10 * SECOND_NS
 # Limits of the Events API.
 _MAX_NOTE_BYTES: Final = 1024
@@ -87,9 +86,9 @@ class Binder:
             condition["lastTransitionTime"] = second_time(self._clock.now())
         self._report(partial(self._api.set_pod_condition, pod.key, pod.version, condition))
 
-    def close(self) -> None:
-        """Wait a few seconds for the queued writes, and drop the rest."""
-        deadline_ns = self._clock.now() + _DRAIN_TIMEOUT_NS
+    def close(self, timeout_s: float) -> None:
+        """Wait for the queued writes, and drop those that remain after the timeout."""
+        deadline_ns = self._clock.now() + int(timeout_s * SECOND_NS)
         for tasks, threads in ((self._bindings, self._bind_threads), (self._reports, self._report_threads)):
             for _ in threads:
                 tasks.put(None)

@@ -24,6 +24,8 @@ WATCH_TIMEOUT_S: Final = 10.0
 _FIRST_DELAY_S: Final = 0.25
 _MAX_DELAY_S: Final = 8.0
 _UNKNOWN_KIND_DELAY_S: Final = 60.0
+# More than one, because an API server denies requests for a moment while it starts.
+_MAX_DENIALS: Final = 5
 _REQUIRED_KINDS: Final = ("Node", "Pod")
 
 
@@ -37,7 +39,7 @@ class Listed(NamedTuple):
 class Feed:
     """Passes one list, and then every change, to `deliver`. It lists again if changes were lost.
 
-    An exception is delivered instead if the first list or watch is denied, and ends the feed.
+    An exception is delivered instead if the first list or watch is denied repeatedly, and ends the feed.
     """
 
     def __init__(
@@ -50,7 +52,7 @@ class Feed:
         self._source, self._kind, self._deliver, self._stop = source, kind, deliver, stop
         self._version: str | None = None
         self._has_listed = self._has_watched = False
-        self._delay_s = 0.0
+        self._delay_s, self._denials = 0.0, 0
 
     def start(self) -> None:
         """Run in a thread until `stop` is set and the current request has ended."""
@@ -100,9 +102,8 @@ class Feed:
         if isinstance(error, UnknownKind) and not self._has_listed and self._kind not in _REQUIRED_KINDS:
             self._deliver(Listed(self._kind, ()))  # an older cluster, which may be upgraded
             return _UNKNOWN_KIND_DELAY_S
-        is_denied = isinstance(error, AccessDenied | UnknownKind)
-        if is_denied and not self._has_watched and self._delay_s >= _FIRST_DELAY_S * 8:
-            # Not at the first denial: an API server denies requests for a moment while it starts.
+        self._denials = self._denials + 1 if isinstance(error, AccessDenied | UnknownKind) else 0
+        if self._denials >= _MAX_DENIALS and not self._has_watched:
             raise AccessDenied(f"{error}. docs/kubernetes.md has the roles that the scheduler needs.") from None
         if not self._stop.is_set() and (self._kind in _REQUIRED_KINDS or self._delay_s == _MAX_DELAY_S):
             _LOG.warning("Cannot watch %s; retrying: %s", self._kind, error)

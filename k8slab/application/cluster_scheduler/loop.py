@@ -33,6 +33,9 @@ Inbox = queue.SimpleQueue[Message]
 
 _LOG: Final = logging.getLogger("k8slab")
 _TICK_S: Final = 0.1
+# How long to wait for queued writes when the loop is stopped, and when it has finished its work.
+_STOP_TIMEOUT_S: Final = 5.0
+_DONE_TIMEOUT_S: Final = 120.0
 _BATCH: Final = 256
 # Few enough that a new pod of high priority does not wait long behind decisions that were already made.
 _MAX_IN_FLIGHT: Final = 2 * _BATCH
@@ -68,20 +71,27 @@ class SchedulingLoop:
 
     def run(self, source: ObjectSourcePort, keep_running: Callable[[], bool], *, once: bool) -> bool:
         """Schedule while `keep_running` is true. With `once`, return True as soon as no pod is left to try."""
-        stop = threading.Event()
+        stop, is_done = threading.Event(), False
         try:
             for kind in self._cache.kinds:
                 Feed(source, kind, self._inbox.put, stop).start()
             while self._unlisted and keep_running():
                 self._receive(_TICK_S)
-            while keep_running():
+            while not is_done and keep_running():
                 is_busy = self._step()
-                if once and not (is_busy or self._in_flight or self._retries):
-                    return True
+                is_done = once and not (is_busy or self._in_flight or self._retries)
                 self._receive(0 if is_busy else _TICK_S)
-            return False
+            return is_done
         finally:
             stop.set()
+            self._finish_writes(_DONE_TIMEOUT_S if is_done else _STOP_TIMEOUT_S)
+
+    def _finish_writes(self, timeout_s: float) -> None:
+        if self._binder is not None:
+            self._binder.close(timeout_s)
+        for _ in range(self._inbox.qsize()):
+            if isinstance(message := self._inbox.get(), BindResult) and message.error is None:
+                self._handle(message)
 
     def _step(self) -> bool:
         """Apply the received changes and try one batch. Return whether there was one."""

@@ -119,11 +119,7 @@ class ClusterScheduler:
         placer = CachePlacer(settings.policy, cache, settings.seed)
         binder = Binder(self._api, settings.name, self._identity, self._clock, leads, inbox.put) if leads else None
         loop = SchedulingLoop(cache, placer, inbox, binder, self._clock, self._observer, self.attempts)
-        try:
-            return loop.run(self._api, lambda: not stop.is_set() and (leads is None or leads()), once=once)
-        finally:
-            if binder is not None:
-                binder.close()
+        return loop.run(self._api, lambda: not stop.is_set() and (leads is None or leads()), once=once)
 
     def _report_leadership(self, leading: bool) -> None:
         if self._observer is not None:

@@ -172,14 +172,16 @@ class ObjectShrinker:
 
     def __init__(self) -> None:
         self._shared: dict[bytes, Any] = {}
+        self._texts: dict[str, str] = {}  # Interned strings are never freed in Python 3.12.
 
-    def __call__(self, item: Any, document: Body) -> Any:
-        """Return an element of the list `document` in compact form."""
+    def __call__(self, item: Any, document: Body | None = None) -> Any:
+        """Return an object in compact form. If it has no kind, it takes that of the list `document`."""
         if type(item) is not dict:
             return item
-        if len(self._shared) > _MAX_SHARED_VALUES:
-            self._shared.clear()
-        pruned = prune(item, str(document.get("kind", "")).removesuffix("List"))
+        for table in (self._shared, self._texts):
+            if len(table) > _MAX_SHARED_VALUES:
+                table.clear()
+        pruned = prune(item, str((document or {}).get("kind", "")).removesuffix("List"))
         # Metadata, spec and status as a whole are rarely equal, so sharing starts one level below.
         return {
             sys.intern(name): self._share_fields(part) if type(part) is dict else part for name, part in pruned.items()
@@ -190,7 +192,7 @@ class ObjectShrinker:
 
     def _share(self, value: Any) -> Any:
         if type(value) is str:
-            return sys.intern(value)
+            return self._texts.setdefault(value, value)
         if type(value) is not dict and type(value) is not list:
             return value
         key = marshal.dumps(value, 2)  # Later formats depend on reference counts.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import ssl
 import threading
 from collections.abc import Iterator, Mapping
@@ -154,7 +155,7 @@ class Connection:
 
     def _without_credentials(self, text: str) -> str:
         for value in self._configuration.api_key.values():
-            text = text.replace(value.split()[-1], "<credentials>")
+            text = re.sub(rf"(?<!\w){re.escape(value.split()[-1])}(?!\w)", "<credentials>", text)
         return text
 
     @contextmanager

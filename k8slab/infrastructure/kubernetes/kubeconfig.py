@@ -24,8 +24,7 @@ def load_configuration(kubeconfig: str | os.PathLike[str] | None, context: str |
     paths = _paths(kubeconfig, context)
     try:
         if paths:
-            _check_context(paths, context)
-            config.load_kube_config(paths, context, configuration, persist_config=False)
+            config.load_kube_config(paths, _choose_context(paths, context), configuration, persist_config=False)
         else:
             config.load_incluster_config(configuration)
     except InputError:
@@ -68,17 +67,24 @@ def _paths(kubeconfig: str | os.PathLike[str] | None, context: str | None) -> st
     return os.pathsep.join(found)
 
 
-def _check_context(paths: str, context: str | None) -> None:
+def _choose_context(paths: str, context: str | None) -> str:
+    """Return the context that kubectl would use, and reject one that the client would not apply faithfully."""
     from kubernetes.config.kube_config import KubeConfigMerger
 
     if not all(map(os.path.isfile, paths.split(os.pathsep))):
         raise InputError(f"{paths}: the kubeconfig is not a regular file")
-    merged = KubeConfigMerger(paths).config.value
-    names = [str(entry["name"]) for entry in merged["contexts"]]
-    chosen = context or merged.get("current-context")
-    if chosen not in names:
+    merger = KubeConfigMerger(paths)
+    contexts, users = ({item["name"]: item.value for item in merger.config.value[key]} for key in ("contexts", "users"))
+    # For kubectl, the first file that names a context wins. For the client, the last would.
+    current = (content.get("current-context") for content in merger.config_files.values())
+    chosen = context or next(filter(None, current), "")
+    if chosen not in contexts:
         problem = f"there is no context {context!r}" if context else "current-context is not set to a context"
-        raise InputError(f"{paths}: {problem}. Choose one with --context: {', '.join(names) or 'it has none'}.")
+        raise InputError(f"{paths}: {problem}. Choose one with --context: {', '.join(contexts) or 'it has none'}.")
+    user = users.get(contexts[chosen]["context"].get("user"), {}).get("user") or {}
+    if user.get("as") or user.get("as-groups"):
+        raise InputError(f"{paths}: impersonation (`as`) is not supported. Use that account's own credentials.")
+    return chosen
 
 
 def _describe(error: Exception) -> str:

@@ -1,12 +1,13 @@
 """Invalid kubeconfig files give clear errors that quote no credentials. These tests send no request."""
 
 import json
+import os
 import sys
 
 import pytest
 
 from k8slab.errors import InputError
-from k8slab.infrastructure.kubernetes.kubeconfig import check_transport, load_configuration
+from k8slab.infrastructure.kubernetes.kubeconfig import _choose_context, check_transport, load_configuration
 
 pytest.importorskip("kubernetes")
 
@@ -32,6 +33,7 @@ def kubeconfig(cluster=SERVER, user=None, **fields):
         (f"users:\n- token: {SECRET}: x", r"not valid YAML \(at line 2\)"),
         (kubeconfig(users=[{"name": "me", "token": SECRET}]), "not a complete kubeconfig"),
         (kubeconfig(**{"current-context": ""}), "Choose one with --context: lab"),
+        (kubeconfig(user={"token": SECRET, "as": "reader"}), "impersonation"),
         (kubeconfig({"tls-server-name": "x"}), "no valid server address"),
         (kubeconfig({"server": f"https://me:{SECRET}@127.0.0.1"}), "no valid server address"),
         (kubeconfig(SERVER | {"insecure-skip-tls-verify": True}), "always verifies"),
@@ -45,6 +47,12 @@ def test_invalid_kubeconfig_is_rejected(content, message, tmp_path):
         load_configuration(tmp_path / "config", None)
     assert SECRET not in str(error.value)
     assert error.value.__cause__ is None
+
+
+def test_first_of_several_files_chooses_the_context(tmp_path):
+    (tmp_path / "first").write_text(kubeconfig())
+    (tmp_path / "second").write_text(kubeconfig(**{"current-context": "other"}))
+    assert _choose_context(f"{tmp_path / 'first'}{os.pathsep}{tmp_path / 'second'}", None) == "lab"
 
 
 def test_plain_http_needs_loopback():
