@@ -54,7 +54,7 @@ from k8slab.domain.ports import (
 )
 from k8slab.domain.raft import LogStorePort, NetworkPort, RaftConfig
 from k8slab.domain.raft.errors import NotLeader
-from k8slab.errors import InputError
+from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure.clocks import WallClock
 from k8slab.infrastructure.compaction import Compactor
 from k8slab.infrastructure.health import ReportedHealth
@@ -78,6 +78,7 @@ if TYPE_CHECKING:
     from k8slab.domain.health.probe_times import Probes
     from k8slab.domain.pod_autoscaling.horizontal.reconcile import Condition
     from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
+    from k8slab.domain.ports.observers import OrchestratorObserver
     from k8slab.domain.ports.storage import ClusterCachePort, ElectionPort, StoragePort
     from k8slab.infrastructure.reported_heartbeats import ReportedHeartbeats
 
@@ -964,6 +965,25 @@ class KubernetesOrchestrator:
             "raft_term": term,
             "healing_events": len(self.get_healing_events(EVENTS_KEPT)),
         }
+
+    def set_observer(self, observer: OrchestratorObserver | None) -> None:
+        """Report scheduling, scaling and healing to an observer. `PrometheusExporter` calls this.
+
+        Parameters
+        ----------
+        observer : OrchestratorObserver or None
+            The observer, or None to remove it.
+
+        Raises
+        ------
+        StateConflict
+            If there already is an observer.
+        """
+        if observer is not None and self.scheduler.observer is not None:
+            raise StateConflict("this orchestrator already has an exporter or observer: close that one first")
+        self.scheduler.observer = self.autoscaler.observer = self.healer.observer = observer
+        if self.healer.draining is not None:
+            self.healer.draining.rows.observer = observer
 
     def step(self) -> None:
         """Run one control step: check health, heal, scale, place pending pods, and run other controllers that are due.

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
@@ -17,6 +17,9 @@ from k8slab.cli.console import plain, print_message, warn
 from k8slab.cli.policies import complete_policy
 from k8slab.cli.snapshot import ContextOption, KubeconfigOption
 from k8slab.errors import InputError
+
+if TYPE_CHECKING:
+    from k8slab.application.scheduling.observer import SchedulerObserver
 
 # The name is also that of the Lease and of the Events' reporting controller, which has at most 63 characters.
 _NAME: Final = re.compile(r"(?=.{1,63}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
@@ -48,6 +51,20 @@ def scheduler_command(
             help="How long a standby waits before it replaces a silent leader.",
         ),
     ] = 15,
+    metrics_port: Annotated[
+        int | None,
+        typer.Option(
+            "--metrics-port", metavar="PORT", min=0, max=65535,
+            help="Serve Prometheus metrics on this port, or on a free one for 0.",
+        ),
+    ] = None,
+    metrics_host: Annotated[
+        str | None,
+        typer.Option(
+            "--metrics-host", metavar="ADDRESS",
+            help="The address for the metrics, which have no authentication. The default is 127.0.0.1.",
+        ),
+    ] = None,
 ) -> None:  # fmt: skip
     """Run a policy as a second scheduler of a Kubernetes cluster.
 
@@ -73,7 +90,10 @@ def scheduler_command(
     settings = SchedulerSettings(scheduler_name, load_policy(policy), bind, seed, lease_namespace, lease_duration)
     if bind and scheduler_name == "default-scheduler":
         warn("kube-scheduler also binds the pods of default-scheduler. Stop it, or use another --scheduler-name.")
-    with KubernetesApi(kubeconfig, context, transform=ObjectShrinker()) as api:
+    with (
+        _serving_metrics(scheduler_name, metrics_port, metrics_host) as observer,
+        KubernetesApi(kubeconfig, context, transform=ObjectShrinker()) as api,
+    ):
         version = api.server_version()
         print_message(
             f"Scheduling pods with schedulerName {scheduler_name} on {api.server} (Kubernetes {version}), with the "
@@ -82,7 +102,7 @@ def scheduler_command(
         if not bind:
             print_message("This is a dry run: nothing is written. Add --bind to bind the pods.")
         new_cache = partial(ClusterCache, scheduler_name, dry_run=not bind)
-        scheduler = ClusterScheduler(api, new_cache, settings, WallClock(), observer=None)
+        scheduler = ClusterScheduler(api, new_cache, settings, WallClock(), observer=observer)
         with _logging_to_terminal(), _stop_on_signal() as stop:
             scheduler.run(stop, once=once)
     attempts = scheduler.attempts
@@ -95,6 +115,21 @@ def scheduler_command(
 def _check_name(option: str, name: str) -> None:
     if not _NAME.fullmatch(name):
         raise InputError(f"{option} {name!r} is invalid; expected at most 63 lowercase letters, digits, '-' and '.'")
+
+
+@contextmanager
+def _serving_metrics(scheduler_name: str, port: int | None, host: str | None) -> Iterator[SchedulerObserver | None]:
+    from k8slab.infrastructure.addresses import LOOPBACK
+    from k8slab.infrastructure.prometheus.exporter import SchedulerExporter
+
+    if port is None:
+        if host is not None:
+            raise InputError("--metrics-host needs --metrics-port")
+        yield None
+        return
+    with SchedulerExporter(scheduler_name, port, LOOPBACK if host is None else host) as exporter:
+        print_message(f"Serving metrics on {exporter.url}")
+        yield exporter.observer
 
 
 class _TerminalHandler(logging.Handler):

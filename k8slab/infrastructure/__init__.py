@@ -10,6 +10,7 @@ from k8slab.infrastructure.in_memory_pod_repository import InMemoryPodRepository
 from k8slab.infrastructure.local_network import LocalNetwork
 
 if TYPE_CHECKING:
+    from k8slab.infrastructure.prometheus.exporter import PrometheusExporter
     from k8slab.infrastructure.prometheus.source import PrometheusSource
     from k8slab.infrastructure.raft.sqlite_log_store import SqliteLogStore
     from k8slab.infrastructure.raft.zmq_network import ZmqNetwork
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
 # These adapters are loaded on first use.
 _EXPORTS = {
+    "k8slab.infrastructure.prometheus.exporter": ["PrometheusExporter"],
     "k8slab.infrastructure.prometheus.source": ["PrometheusSource"],
     "k8slab.infrastructure.raft.sqlite_log_store": ["SqliteLogStore"],
     "k8slab.infrastructure.raft.zmq_network": ["ZmqNetwork"],
@@ -29,6 +31,7 @@ __all__ = [
     "InMemoryNodeRepository",
     "InMemoryPodRepository",
     "LocalNetwork",
+    "PrometheusExporter",
     "PrometheusSource",
     "RedisConsensus",
     "ReportedHealth",

@@ -16,6 +16,7 @@ from k8slab.domain.health.restart_backoff import should_reschedule
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import Node, NodeState, Pod, PodPhase, SelfHealingEvent
 from k8slab.domain.ports import IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
+from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.replicas import replicate
 from k8slab.errors import InputError
 
@@ -48,6 +49,7 @@ class SelfHealer:
         The drain service, which other components may share. None unless both repositories use one `ClusterState`.
     """
 
+    observer: OrchestratorObserver | None = None
     is_draining = alias_of("drain_lasts")
 
     def __init__(
@@ -224,6 +226,8 @@ class SelfHealer:
         """
         with self._ledger.lock:
             self._events.append(replace(event, metadata=dict(event.metadata)))
+            if self.observer is not None:
+                self.observer.healed(event)
 
     def get_healing_events(self, limit: int = 100) -> list[SelfHealingEvent]:
         """Return the most recent healing events.

@@ -15,6 +15,7 @@ from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import AutoScalingConfig, Pod, PodPhase, ScalingDirection
 from k8slab.domain.pod_autoscaling.threshold import next_to_remove, replicas_of, threshold_direction
 from k8slab.domain.ports import IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
+from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.replicas import replicate
 from k8slab.errors import AdmissionRefused, InputError
 
@@ -33,6 +34,8 @@ class AutoScaler:
     clock : TimePort, optional
         The time source for cooldowns. The default is the system time.
     """
+
+    observer: OrchestratorObserver | None = None
 
     def __init__(
         self, pod_repo: PodRepositoryPort, node_repo: NodeRepositoryPort, *, clock: TimePort | None = None
@@ -131,6 +134,8 @@ class AutoScaler:
                 self._ledger.remove(victim)
             else:
                 return
+            if self.observer is not None:
+                self.observer.scaled("threshold", 1 if direction is ScalingDirection.UP else -1)
             config.last_scale_time = from_ns(self._clock.now())
 
     def _replicas(self, config: AutoScalingConfig) -> list[Pod]:

@@ -245,6 +245,13 @@ class ConsensusManager:
         with self._lock:
             return _ROLES[self._raft.role], self._raft.term
 
+    @property
+    def log_indices(self) -> dict[str, int]:
+        """The indices of the "last", "committed" and "applied" entries of the log."""
+        with self._lock:
+            log = self._raft.log
+            return {"last": log.last_index, "committed": log.committed, "applied": log.applied}
+
     def settled_term(self, wait_s: float) -> int:
         """Wait until this leader has applied its whole log, including an entry of its term.
 

@@ -11,6 +11,7 @@ import numpy as np
 from k8slab.application.health.healing_events import healing_event
 from k8slab.domain.models import SelfHealingEvent
 from k8slab.domain.ports import ClusterStatePort, IntentPort
+from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.replicas import replicate
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import UnknownName
@@ -26,6 +27,7 @@ class ControllerRows:
 
     # Attributes that are replicated in a Raft cluster.
     MEMORY: Final = ("_recorded", "_rows")
+    observer: OrchestratorObserver | None = None
 
     def __init__(self, state: ClusterStatePort, record: Callable[[SelfHealingEvent], None]) -> None:
         self._state = state
@@ -59,6 +61,8 @@ class ControllerRows:
     def emit(self, table: str, **columns: Any) -> None:
         """Store rows. Rows of the `healing` table are also recorded as healing events."""
         names = list(columns)
+        if self.observer is not None:
+            _report(self.observer, table, columns)
         for values in zip(*np.broadcast_arrays(*map(np.atleast_1d, columns.values())), strict=True):
             row: dict[str, Any] = {
                 name: value.item() if isinstance(value, np.generic) else value
@@ -73,3 +77,13 @@ class ControllerRows:
             if table == "healing":
                 self._recorded += 1
                 self._record(healing_event(f"control-{self._recorded}", row))
+
+
+def _report(observer: OrchestratorObserver, table: str, columns: dict[str, Any]) -> None:
+    if table == "scaling":
+        for change in np.atleast_1d(np.subtract(columns["desired"], columns["replicas"])).tolist():
+            if change:
+                observer.scaled("horizontal", change)
+    elif table == "healing" and np.all(columns["action"] == "preempt"):
+        # The evictor emits all victims of one preemption together.
+        observer.preempted(np.size(columns["pod_row"]))

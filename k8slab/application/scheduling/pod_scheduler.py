@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -16,6 +17,7 @@ from k8slab.domain.entity_columns import node_columns_of, pod_columns_of, reques
 from k8slab.domain.models import Node, Pod, PodPhase
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.ports import ClusterStatePort, NodeRepositoryPort, PodRepositoryPort
+from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.feasibility import GpuConstraints, with_claim_filters
@@ -91,7 +93,11 @@ class PodScheduler:
     preemption : LivePreemption or None
         Evicts lower-priority pods for an unschedulable pod if the policy has a `post_filter`. The orchestrator sets it.
         While it is None, no pod is preempted.
+    observer : OrchestratorObserver or None
+        Receives each attempt.
     """
+
+    observer: OrchestratorObserver | None = None
 
     def __init__(
         self,
@@ -157,6 +163,7 @@ class PodScheduler:
             if self._place(pod, stored):
                 return True
             if self.preemption is not None and (stored is None or not stored.node_id):
+                self._report_preemption_attempt()
                 columns = self._pod_columns(pod, self._node_columns())
                 self.preemption.admit(columns, lambda: self._ledger.release(pod))
             return False
@@ -211,17 +218,41 @@ class PodScheduler:
             state = state_of(self._ledger.pods)
             if state is not None and not len(state.pending_rows()):
                 # An idle cluster usually has no pending pods, and building a Pod for every row would dominate the cost.
+                self._report_retry(0)
                 return 0
-            placed = 0
-            for pod in pending_by_priority(self._ledger.pods.list_pods()):
+            placed, pending = 0, pending_by_priority(self._ledger.pods.list_pods())
+            for pod in pending:
                 if self._place(pod, pod):
                     placed += 1
                 elif self.preemption is not None:
                     # Preempt immediately, so that the lower-priority pods that follow respect the nomination.
+                    self._report_preemption_attempt()
                     self.preemption.preempt_for(pod)
+            self._report_retry(len(pending) - placed)
             return placed
 
+    def _report_retry(self, unschedulable: int) -> None:
+        if self.observer is not None:
+            self.observer.retried_pending(unschedulable)
+
+    def _report_preemption_attempt(self) -> None:
+        if self.observer is not None:
+            self.observer.attempted_preemption()
+
     def _place(self, pod: Pod, stored: Pod | None) -> bool:
+        observer = self.observer
+        if observer is None:
+            return self._attempt(pod, stored)
+        start_s = perf_counter()
+        try:
+            placed = self._attempt(pod, stored)
+        except Exception:
+            observer.attempted("error", perf_counter() - start_s)
+            raise
+        observer.attempted("scheduled" if placed else "unschedulable", perf_counter() - start_s)
+        return placed
+
+    def _attempt(self, pod: Pod, stored: Pod | None) -> bool:
         chosen, decisions = self._choose_node(pod, stored)
         self._search_start = decisions.next_start
         if chosen is None:

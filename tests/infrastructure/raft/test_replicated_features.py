@@ -55,3 +55,14 @@ def test_preemption_node_failure_and_compaction_are_replicated(tmp_path):
         trio.run(20)
         assert leader.get_pod_status("urgent").node_id
         assert_members_equal(trio)
+
+
+def test_lost_file_is_replaced_after_the_others_have_elected_a_leader(tmp_path):
+    with trio_in(tmp_path, 10) as trio:
+        use_basic_features(trio)
+    (tmp_path / "c.db").unlink()
+    with trio_in(tmp_path, 10) as trio:
+        trio.kill("c")
+        assert trio.leader().get_pod_status("single").node_id
+        trio.start("c")
+        assert_members_equal(trio)
