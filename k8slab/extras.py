@@ -13,6 +13,7 @@ from k8slab.errors import InputError
 
 # The extras of pyproject.toml that the package imports.
 REQUIREMENTS = {
+    "dra": ("cel-python>=0.5",),
     "dask": ("distributed>=2024.1",),
     "kubernetes": ("kubernetes>=37", "urllib3>=2.3"),
     "parquet": ("pyarrow>=18",),
