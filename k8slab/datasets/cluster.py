@@ -536,7 +536,6 @@ class Cluster:
             foreign=cluster.foreign,
             images=cluster.images,
         )
-        state.set_objects(cluster.objects)
         state.set_node_arrays(cluster.arrays)
         if cluster.bound is not None and len(cluster.bound):
             running = cluster.bound if clock is None else _shift_start_times(cluster.bound, clock.now())
@@ -545,6 +544,7 @@ class Cluster:
             # force: an observed cluster may be overcommitted, after a resize or by static pods
             state.bind(bound[labeled], nodes[labeled], devices=devices, force=True)
             state.bind(bound[~labeled], nodes[~labeled], force=True)
+        state.set_objects(cluster.objects)  # after the pods, whose volumes and devices the objects already show
         if cluster.nominated is not None and len(cluster.nominated):
             state.nominate(cluster.nominated.add_to(state), node_rows[cluster.nominated_node])
         return state

@@ -35,6 +35,7 @@ class ClaimTracker:
         self._backlog: list[tuple[ClaimingPod, int]] = []
         bound = np.flatnonzero(state.pod_node >= 0)
         self._add_changes(state, bound, state.pod_node[bound].astype(np.int64))
+        self._observed = len(self._backlog)
 
     def read_journal(self, state: StateQueries) -> None:
         """Note the changes since the last call. Call this before the state drops its journal."""
@@ -50,12 +51,12 @@ class ClaimTracker:
         if self._ledger is None:
             self._ledger = ClaimLedger(ClaimIndex(self.objects, matcher))
         nodes = state.node_columns()
-        for pod, node_row in self._backlog:
+        for number, (pod, node_row) in enumerate(self._backlog):
             if node_row >= 0:
-                self._ledger.bind(pod, NodeFacts.of(nodes, node_row))
+                self._ledger.bind(pod, NodeFacts.of(nodes, node_row), observed=number < self._observed)
             else:
                 self._ledger.release(pod)
-        self._backlog.clear()
+        self._backlog, self._observed = [], 0
         return self._ledger.copy()
 
     def _add_changes(self, state: StateQueries, pod_rows: Ints, node_rows: Ints) -> None:

@@ -283,4 +283,7 @@ class ScaleUpPlanner:
         request, available = self._feasibility.request[pod_class], group.template.available
         names = self._state.schema.names
         short = [name for name, needed, free in zip(names, request, available, strict=True) if needed > max(free, 0)]
-        return f"Insufficient {short[0]}" if short else "node(s) didn't satisfy the pod's inter-pod constraints"
+        if short:
+            return f"Insufficient {short[0]}"
+        claims = "volumes, resource claims or " if self._feasibility.has_claims(pod_class) else ""
+        return f"node(s) didn't satisfy the pod's {claims}inter-pod constraints"

@@ -49,15 +49,11 @@ class _Search:
     def __init__(self, inventory: ClaimInventory, specs: Sequence[DeviceClaimSpec], node: NodeFacts) -> None:
         self._index = inventory.index
         self._specs = specs
-        slices = inventory.index.slices(node)
-        pool_sizes = Counter((item.driver, item.pool) for item in slices)
-        self._pools_complete = all(pool_sizes[item.driver, item.pool] == item.slice_count for item in slices)
-        self._offers = []
-        for item in slices:
-            used = inventory.used_devices.get(item.node, ())
-            for device in item.devices:
-                name = f"{item.driver}/{item.pool}/{device.name}"
-                self._offers.append(_Offer(name, item, device, name in used))
+        self._used = inventory.used_devices
+        self._slices = inventory.index.slices(node)
+        # The devices that some request selects, and the index of each by name.
+        self._offers: list[_Offer] = []
+        self._numbers: dict[str, int] = {}
         # The claim and the options of each request.
         self._requests = [
             (number, [option for request in alternatives if (option := self._option(spec, request))])
@@ -71,6 +67,9 @@ class _Search:
         self._steps = 0
 
     def run(self) -> list[Allocation] | None:
+        takes_all = any(request.takes_all for spec in self._specs for request in spec.alternatives)
+        if takes_all and not self._pools_complete():
+            return None
         if not all(options for _, options in self._requests) or not self._satisfy(0):
             return None
         return [self._allocation(claim) for claim in range(len(self._specs))]
@@ -82,17 +81,27 @@ class _Search:
             return None
         selectors = (*class_selectors, *request.selectors)
         selected = [
-            number
-            for number, offer in enumerate(self._offers)
-            if self._index.selects(selectors, offer.source.driver, offer.device)
+            self._offer(source, device) for source in self._slices for device in self._index.selected(selectors, source)
         ]
         free = [number for number in selected if request.admin_access or not self._offers[number].in_use]
         needed = len(selected) if request.takes_all else request.count
-        if not 0 < needed <= len(free) or (request.takes_all and not self._pools_complete):
+        if not 0 < needed <= len(free):
             return None
         names = {request.name, request.name.partition("/")[0]}
         constraints = [k for k, item in enumerate(spec.constraints) if not item.requests or names & set(item.requests)]
         return _Option(request, needed, free, constraints)
+
+    def _offer(self, source: DeviceSlice, device: Device) -> int:
+        name = f"{source.pool_key}/{device.name}"
+        if name not in self._numbers:
+            self._numbers[name] = len(self._offers)
+            used = self._used.get(self._index.node_of_pool.get(source.pool_key, source.node), ())
+            self._offers.append(_Offer(name, source, device, name in used))
+        return self._numbers[name]
+
+    def _pools_complete(self) -> bool:
+        sizes = Counter(source.pool_key for source in self._slices)
+        return all(sizes[source.pool_key] == source.slice_count for source in self._slices)
 
     def _satisfy(self, position: int) -> bool:
         """Satisfy the requests from this position on."""

@@ -3,15 +3,23 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
 from k8slab.domain.claims.objects import ClaimObjects, Device, DeviceSlice, NodeDriver, StorageCapacity, Volume
 from k8slab.domain.claims.subjects import NodeFacts, label_keys
-from k8slab.domain.pod_spec import HOSTNAME, NodeTerm, NodeTerms
+from k8slab.domain.pod_spec import HOSTNAME, ZONE, NodeTerm, NodeTerms
 
 INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
+_REGION: Final = "topology.kubernetes.io/region"
+# Each zone or region label of a volume, with the label that a node may have in its place.
+TOPOLOGY_LABELS: Final = {
+    "failure-domain.beta.kubernetes.io/zone": ZONE,
+    "failure-domain.beta.kubernetes.io/region": _REGION,
+    ZONE: ZONE,
+    _REGION: _REGION,
+}
 # Returns whether a CEL expression selects a device of a driver.
 DeviceMatcher = Callable[[str, str, Device], bool]
 
@@ -23,7 +31,7 @@ class ClaimIndex:
     reserved      : by claim, the unbound volumes that name it in their claimRef
     volume_keys   : by storage class, the node labels in the affinity of its volumes
     device_keys   : the node labels that decide which shared devices a node can use
-    node_of_pool  : by "driver/pool", the node to which a pool is local
+    node_of_pool  : by "driver/pool", the node to which a pool is local; "" if several nodes can use it
     """
 
     def __init__(self, objects: ClaimObjects, matcher: DeviceMatcher) -> None:
@@ -47,9 +55,12 @@ class ClaimIndex:
         for name in sorted(objects.slices):
             self._slices.setdefault(objects.slices[name].node, []).append(objects.slices[name])
         self.device_keys = {key for item in self._slices.get("", ()) for key in label_keys(item.nodes)}
-        self.node_of_pool = {f"{item.driver}/{item.pool}": item.node for item in objects.slices.values()}
+        self.node_of_pool: dict[str, str] = {}
+        for item in objects.slices.values():
+            if self.node_of_pool.setdefault(item.pool_key, item.node) != item.node:
+                self.node_of_pool[item.pool_key] = ""
         self._samples = self._sample_nodes()
-        self._selected: dict[tuple[tuple[str, ...], str, Device], bool] = {}
+        self._selected: dict[tuple[tuple[str, ...], str], list[Device]] = {}
 
     def _add_volume(self, name: str, volume: Volume) -> None:
         keys = label_keys(volume.node_affinity)
@@ -121,18 +132,33 @@ class ClaimIndex:
         """Return the slices that a node can use, without those of outdated generations."""
         shared = (item for item in self._slices.get("", ()) if node.matches(item.nodes))
         reachable = [*self.local_slices(node), *shared]
-        newest: dict[tuple[str, str], int] = {}
+        newest: dict[str, int] = {}
         for item in reachable:
-            newest[item.driver, item.pool] = max(item.generation, newest.get((item.driver, item.pool), 0))
-        return [item for item in reachable if item.generation == newest[item.driver, item.pool]]
+            newest[item.pool_key] = max(item.generation, newest.get(item.pool_key, 0))
+        return [item for item in reachable if item.generation == newest[item.pool_key]]
 
-    def selects(self, selectors: tuple[str, ...], driver: str, device: Device) -> bool:
-        """Return whether a device satisfies all of these CEL expressions."""
-        key = selectors, driver, device
-        result = self._selected.get(key)
-        if result is None:
-            result = self._selected[key] = all(self._matcher(text, driver, device) for text in selectors)
-        return result
+    def selected(self, selectors: tuple[str, ...], source: DeviceSlice) -> list[Device]:
+        """Return the devices of a slice that satisfy all of these CEL expressions."""
+        key = selectors, source.name
+        if key not in self._selected:
+            self._selected[key] = [
+                device
+                for device in source.devices
+                if all(self._matcher(expression, source.driver, device) for expression in selectors)
+            ]
+        return self._selected[key]
+
+    def topology_keys(self) -> set[str]:
+        """Return every node label on which a claim can depend, apart from the instance type."""
+        of_drivers = (driver.topology_keys for drivers in self.objects.node_drivers.values() for driver in drivers)
+        return self.device_keys.union(
+            TOPOLOGY_LABELS, *self.volume_keys.values(), *self._binding_keys.values(), *set(of_drivers)
+        )
+
+    def equipment(self, instance_type: str) -> Hashable:
+        """Return a value that is equal for instance types whose new nodes have the same drivers and devices."""
+        sample = self._samples.get(instance_type, "")
+        return self.objects.node_drivers.get(sample, ()), sample if sample and sample in self._slices else ""
 
 
 def _pinned_hosts(terms: NodeTerms | None) -> set[str]:

@@ -76,17 +76,24 @@ class ClaimLedger(ClaimInventory):
 
     # -- binding ---------------------------------------------------------------------------
 
-    def bind(self, pod: ClaimingPod, node: NodeFacts) -> None:
-        """Give a pod its volumes and devices on a node. Claims that the node cannot satisfy stay unbound."""
+    def bind(self, pod: ClaimingPod, node: NodeFacts, *, observed: bool = False) -> None:
+        """Give a pod its volumes and devices on a node. Claims that the node cannot satisfy stay unbound.
+
+        observed : the pod was on the node when the objects were listed, so its existing volume claims stay as listed
+        """
         if pod.key in self._pods:
             self.release(pod)
-        self._bind_volumes(pod, node)
+        self._bind_volumes(pod, node, observed)
         self._bind_devices(pod, node)
         self._pods[pod.key] = mounts = self._new_mounts(pod, node.name)
         self._count(mounts, 1)
 
-    def _bind_volumes(self, pod: ClaimingPod, node: NodeFacts) -> None:
-        unbound = {key: claim for key, claim, _ in self.pod_volumes(pod) if claim and binds_with_pod(self, claim)}
+    def _bind_volumes(self, pod: ClaimingPod, node: NodeFacts, observed: bool) -> None:
+        unbound = {
+            key: claim
+            for key, claim, _ in self.pod_volumes(pod)
+            if claim is not None and binds_with_pod(self, claim) and (claim.is_new or not observed)
+        }
         if not unbound:
             return
         plan = plan_volumes(self, list(unbound.items()), node)

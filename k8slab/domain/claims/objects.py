@@ -136,6 +136,12 @@ class DeviceSlice:
     node: str = ""
     nodes: NodeTerms | None = None
     devices: tuple[Device, ...] = ()
+    name: str = ""
+
+    @property
+    def pool_key(self) -> str:
+        """driver/pool."""
+        return f"{self.driver}/{self.pool}"
 
 
 @dataclass(frozen=True)

@@ -9,25 +9,18 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.claims.index import TOPOLOGY_LABELS
 from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.objects import Volume, VolumeClaim
 from k8slab.domain.claims.subjects import ClaimingPod
 from k8slab.domain.claims.volumes import binds_with_pod
 from k8slab.domain.columns import NodeColumns
-from k8slab.domain.pod_spec import ZONE, Requirement
+from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.selectors import node_terms_mask, selector_mask
 from k8slab.policies.claims.view import SnapshotClaims
 from k8slab.policies.plugins.base import Decision, Narrowing, Rejection
 from k8slab.policies.snapshot import SchedulingSnapshot
 
-_REGION: Final = "topology.kubernetes.io/region"
-# Each zone or region label of a volume, with the label that a node may have in its place.
-_TOPOLOGY_LABELS: Final = {
-    "failure-domain.beta.kubernetes.io/zone": ZONE,
-    "failure-domain.beta.kubernetes.io/region": _REGION,
-    ZONE: ZONE,
-    _REGION: _REGION,
-}
 _ONCE_POD_IN_USE: Final = (
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
 )
@@ -188,10 +181,10 @@ class VolumeZone(ClaimFilter):
 
         allowed = given.every_node()
         for key, values in rules:
-            by_successor = matching(key, "DoesNotExist") & matching(_TOPOLOGY_LABELS[key], "In", values)
+            by_successor = matching(key, "DoesNotExist") & matching(TOPOLOGY_LABELS[key], "In", values)
             allowed &= matching(key, "In", values) | by_successor
         # A node without any zone or region label accepts every volume.
-        labeled = np.logical_or.reduce([matching(key, "Exists") for key in _TOPOLOGY_LABELS])
+        labeled = np.logical_or.reduce([matching(key, "Exists") for key in TOPOLOGY_LABELS])
         yield Rejection("node(s) had no available volume zone", labeled & ~allowed, final=True)
 
     @staticmethod
@@ -249,5 +242,5 @@ def _zone_rules(volume: Volume) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Yield a volume's zone and region labels with their values. A label with an empty value is ignored."""
     for key, text in volume.labels:
         values = tuple(value.strip() for value in text.split("__"))
-        if key in _TOPOLOGY_LABELS and all(values):
+        if key in TOPOLOGY_LABELS and all(values):
             yield key, values

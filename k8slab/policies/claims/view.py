@@ -27,7 +27,7 @@ def claim_ledger(nodes: NodeColumns) -> ClaimLedger:
     if nodes.bound is not None:
         placed = nodes.bound()
         for row, pod in claiming_pods(placed.pods).items():
-            ledger.bind(pod, NodeFacts.of(nodes, int(placed.node_rows[row])))
+            ledger.bind(pod, NodeFacts.of(nodes, int(placed.node_rows[row])), observed=True)
     return ledger
 
 

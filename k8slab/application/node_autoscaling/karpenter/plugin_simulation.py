@@ -1,7 +1,7 @@
 """Karpenter's scheduling simulation for pods with inter-pod constraints or preferences.
 
 It applies the rules of `kernels.node_claims` one pod at a time, using the filter plugins. Consolidation with only
-built-in filters and no GPU devices uses the compiled `node_claims_inter_pod` kernel instead.
+built-in filters, and no GPU devices, volumes or resource claims, uses the compiled `node_claims_inter_pod` kernel instead.
 """
 
 from __future__ import annotations
@@ -23,12 +23,16 @@ from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.preferences import PodPreferences, PodStep, matching_nodes
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.claims.index import INSTANCE_TYPE
+from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import device_requests
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns, with_node_name, with_templates
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.policies.claims.filters import CLAIM_FILTERS
+from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.engine.compiled import is_static
 from k8slab.policies.feasibility import gpu_filters, tracks_devices
 from k8slab.policies.filtering import FilterResult
@@ -78,7 +82,8 @@ class RelationalSimulator:
         self._provider = provider
         self._offerings = offerings
         self._relaxation = relaxation
-        self._can_compile = all(type(item) in (NodePorts, PodTopologySpread, InterPodAffinity) for item in filters)
+        built_in = (NodePorts, PodTopologySpread, InterPodAffinity, *CLAIM_FILTERS)
+        self._can_compile = all(type(item) in built_in for item in filters)
         self._cached_tables: tuple[ClaimPods, ConstraintTables] | None = None
 
     def run(
@@ -96,7 +101,8 @@ class RelationalSimulator:
         state, gpu = self._state, self._gpu_filters
         if gpu and not device_requests(state.schema.names, state.pod_request[inputs.rows[queue]]).any():
             gpu = []
-        if strict and max_claims == 1 and self._can_compile and not gpu:
+        compiles = strict and max_claims == 1 and self._can_compile and not gpu
+        if compiles and not has_claims(state.pod_specs(inputs.rows[queue])).any():
             return self._run_compiled(inputs, queue, marked, closed)
         removed = marked.copy()
         removed[inputs.nodes.row[list(closed)]] = True
@@ -333,13 +339,15 @@ class _SimulationState:
 def _topology_domains(
     templates: Sequence[NodeTemplate], offerings: Offerings, nodes: NodeColumns, pods: PodColumns
 ) -> tuple[Ints, list[NodeTemplate]]:
-    """Group the options by pool and by the topology labels that the pods' constraints use.
+    """Group the options by pool and by the topology labels that the pods' constraints and claims use.
 
     Returns the domain of each option, int64[G], and an empty node for each domain.
     """
-    keys = sorted({key for spec in (*nodes.bound_specs, *pods.specs.values) if spec for key in _topology_keys(spec)})
+    keys = {key for spec in (*nodes.bound_specs, *pods.specs.values) if spec for key in _topology_keys(spec)}
+    index = claim_ledger(nodes).index if has_claims(pods.specs).any() else None
+    keys |= set() if index is None else index.topology_keys() - {HOSTNAME}
     values = [
-        (pool, *(template.labels.get(key) for key in keys))
+        (pool, index and index.equipment(template.labels.get(INSTANCE_TYPE, "")), *map(template.labels.get, keys))
         for pool, template in zip(offerings.pool.tolist(), templates, strict=True)
     ]
     distinct = list(dict.fromkeys(values))
@@ -347,6 +355,8 @@ def _topology_domains(
     for domain in distinct:
         members = [template for template, other in zip(templates, values, strict=True) if other == domain]
         shared = set.intersection(*(set(template.labels.items()) for template in members))
+        if index is not None:  # the instance type tells which attach limits and devices the members have
+            shared |= {item for item in members[0].labels.items() if item[0] == INSTANCE_TYPE}
         spare.append(replace(members[0], labels=dict(sorted(shared))))
     return np.array([distinct.index(domain) for domain in values], dtype=np.int64), spare
 

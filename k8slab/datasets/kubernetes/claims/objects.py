@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from k8slab.datasets.kubernetes.claims.pods import (
@@ -32,7 +33,7 @@ from k8slab.domain.claims.objects import (
     Volume,
     VolumeClaim,
 )
-from k8slab.domain.pod_spec import DeviceClaimSpec, NodeTerm, NodeTerms, Requirement
+from k8slab.domain.pod_spec import ZONE, DeviceClaimSpec, NodeTerm, NodeTerms, Requirement, Selector
 
 _DEFAULT_CLASS: Final = (
     "storageclass.kubernetes.io/is-default-class",
@@ -64,17 +65,48 @@ def claim_objects(dump: Dump) -> ClaimObjects:
         node_drivers={obj.name: tuple(map(_node_driver, obj.spec.items("drivers"))) for obj in dump.of("CSINode")},
         attachments={obj.name: _attachment(obj.spec) for obj in dump.of("VolumeAttachment")},
         device_classes={obj.name: cel_selectors(obj.spec) for obj in dump.of("DeviceClass")},
-        slices={obj.name: _slice(obj.spec) for obj in dump.of("ResourceSlice")},
+        slices={obj.name: _slice(obj.name, obj.spec) for obj in dump.of("ResourceSlice")},
         device_claims=device_claims,
         claim_templates={
             **dict(_implied_templates(dump, device_claims)),
             **{obj.full_name: device_claim_spec(obj.spec.inside("spec")) for obj in dump.of("ResourceClaimTemplate")},
         },
     )
-    if not (objects.node_drivers or objects.slices):
-        return objects or NO_CLAIM_OBJECTS
-    types = {node.name: node.labels.get(INSTANCE_TYPE, "") for node in dump.of("Node")}
-    return objects.joined(ClaimObjects(instance_types=types))
+    if not objects:
+        return NO_CLAIM_OBJECTS
+    labels = {node.name: node.labels for node in dump.of("Node")}
+    if objects.node_drivers or objects.slices:
+        objects = replace(objects, instance_types={node: labels[node].get(INSTANCE_TYPE, "") for node in labels})
+    return _with_standard_zone(objects, list(labels.values()))
+
+
+def _with_standard_zone(objects: ClaimObjects, nodes: list[dict[str, str]]) -> ClaimObjects:
+    """Replace drivers' own zone labels that equal the standard one on every node, because new nodes lack them."""
+    keys = {key for labels in nodes for key in labels if key.endswith("/zone") and key != ZONE}
+    aliases = {key for key in keys if all(labels.get(key) == labels.get(ZONE) for labels in nodes)}
+    if not aliases:
+        return objects
+
+    def standard(key: str) -> str:
+        return ZONE if key in aliases else key
+
+    def rules(selector: Selector) -> Selector:
+        return tuple(replace(rule, key=standard(rule.key)) for rule in selector)
+
+    def terms(selector: NodeTerms | None) -> NodeTerms | None:
+        return selector and tuple(NodeTerm(rules(term.expressions), term.fields) for term in selector)
+
+    def driver(item: NodeDriver) -> NodeDriver:
+        return replace(item, topology_keys=tuple(map(standard, item.topology_keys)))
+
+    classes, capacities = objects.storage_classes.items(), objects.capacities.items()
+    return replace(
+        objects,
+        volumes={key: replace(item, node_affinity=terms(item.node_affinity)) for key, item in objects.volumes.items()},
+        storage_classes={key: replace(item, topologies=terms(item.topologies)) for key, item in classes},
+        capacities={key: replace(item, nodes=item.nodes and rules(item.nodes)) for key, item in capacities},
+        node_drivers={key: tuple(map(driver, items)) for key, items in objects.node_drivers.items()},
+    )
 
 
 def _current(obj: ApiObject) -> ApiObject:
@@ -196,7 +228,7 @@ def _attachment(spec: Fields) -> Attachment:
 # -- devices -------------------------------------------------------------------
 
 
-def _slice(spec: Fields) -> DeviceSlice:
+def _slice(name: str, spec: Fields) -> DeviceSlice:
     driver, pool = spec.required_text("driver"), spec.inside("pool")
     nodes = parse_node_terms(spec.get("nodeSelector"), spec.where("nodeSelector"))
     # A slice that selects nodes per device needs an alpha feature, without which no node can use it.
@@ -209,6 +241,7 @@ def _slice(spec: Fields) -> DeviceSlice:
         node=spec.text("nodeName"),
         nodes=nodes if is_usable else (),
         devices=tuple(_device(driver, device) for device in spec.items("devices")),
+        name=name,
     )
 
 
