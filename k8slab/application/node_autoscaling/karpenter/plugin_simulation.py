@@ -1,7 +1,7 @@
 """Karpenter's scheduling simulation for pods with inter-pod constraints or preferences.
 
 It applies the rules of `kernels.node_claims` one pod at a time, using the filter plugins. Consolidation with only
-built-in filters, and no GPU devices, volumes or resource claims, uses the compiled `node_claims_inter_pod` kernel instead.
+built-in filters and neither GPU devices nor claims uses the compiled `node_claims_inter_pod` kernel instead.
 """
 
 from __future__ import annotations
