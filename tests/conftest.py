@@ -13,6 +13,7 @@ from hypothesis import settings
 
 from tests.servers.control_plane import ControlPlane
 from tests.servers.databases import Postgres, Redis
+from tests.servers.prometheus import Prometheus
 
 # Use a headless backend. This must be set before matplotlib is imported.
 os.environ["MPLBACKEND"] = "Agg"
@@ -104,6 +105,14 @@ def redis_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Redis]:
 def redis_url(redis_server: Redis) -> str:
     """The URL of `redis_server`."""
     return redis_server.url()
+
+
+@pytest.fixture
+def prometheus_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """The URL of a real Prometheus server that holds a week of `http_requests_total`."""
+    with Prometheus(tmp_path_factory.mktemp("prometheus")) as started:
+        started.store_traffic()
+        yield started.url()
 
 
 @pytest.fixture
