@@ -1,13 +1,14 @@
 """Bindings per second of `k8slab scheduler` and of kube-scheduler, on one API server with 1,000 nodes.
 
-Each scheduler starts with the same backlog of pending pods on empty nodes. The rate is taken between the first and the
-last binding that a watch reports, so it excludes start-up. It depends on elapsed time, so use an idle machine.
+The schedulers take turns in the order ABBA, each time with an equal backlog of pending pods. The rate is taken between
+the first and the last binding that a watch reports, so it excludes start-up. It is elapsed time; use an idle machine.
 """
 
 import statistics
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -17,7 +18,7 @@ from tests.servers.processes import Server, wait_until
 from tests.support.kubernetes_api import SCHEDULER, node_manifest, pod_manifest
 from tests.support.paths import ROOT
 
-NODES, PODS, ROUNDS = 1000, 3000, 3
+NODES, PODS = 1000, 2000
 
 
 def create_all(server, manifests):
@@ -30,10 +31,10 @@ def count(server, path):
     return len(page["items"]) + page["metadata"].get("remainingItemCount", 0)
 
 
-def measure(server, api, start):
+def measure(server, api, prefix, start):
     """Return the bindings per second, and the rate until the last Event has been stored too."""
     events = "/api/v1/namespaces/default/events"
-    create_all(server, (pod_manifest(f"pod-{number}", f"{100 * (1 + number % 10)}m") for number in range(PODS)))
+    create_all(server, (pod_manifest(f"{prefix}-{number}", f"{100 * (1 + number % 10)}m") for number in range(PODS)))
     version, earlier_events, times = api.list("Pod").version, count(server, events), {}
     start()
     deadline = time.monotonic() + 900
@@ -59,19 +60,19 @@ def test_scheduler_binds_as_fast_as_kube_scheduler(tmp_path):
         options = ["--kubeconfig", server.kubeconfig, "--scheduler-name", SCHEDULER, "--policy", "kube-default"]
         ours = Server([sys.executable, "-m", "k8slab", "scheduler", *options, "--bind"], tmp_path / "log", cwd=ROOT)
         profiles = [{"schedulerName": SCHEDULER}]
-        for _ in range(ROUNDS):
-            rates["kube-scheduler"].append(measure(server, api, lambda: server.start_scheduler(profiles=profiles)))
-            server.stop("kube-scheduler")
-            server.delete_all("Pod")
-            try:
-                rates["k8slab"].append(measure(server, api, ours.start))
-                ours.process.terminate()
-                assert ours.process.wait(60) == 0
-            finally:
-                ours.kill()
-            server.delete_all("Pod")
+        start_theirs = partial(server.start_scheduler, profiles=profiles)
+        try:
+            for turn, name in enumerate(("kube-scheduler", "k8slab", "k8slab", "kube-scheduler")):
+                rates[name].append(measure(server, api, turn, ours.start if name == "k8slab" else start_theirs))
+                if name == "k8slab":
+                    ours.process.terminate()
+                    assert ours.process.wait(60) == 0
+                else:
+                    server.stop(name)
+        finally:
+            ours.kill()
     print(f"\n{rates}")
-    theirs, mine = ([statistics.median(column) for column in zip(*rounds, strict=True)] for rounds in rates.values())
+    theirs, mine = ([statistics.mean(column) for column in zip(*rounds, strict=True)] for rounds in rates.values())
     for index, title in enumerate(("bindings", "bindings with their Events")):
         ratio = mine[index] / theirs[index]
         print(f"{title}: k8slab {mine[index]:.0f}/s, kube-scheduler {theirs[index]:.0f}/s, ratio {ratio:.2f}")
