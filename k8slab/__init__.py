@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from k8slab import infrastructure as infrastructure
     from k8slab import raft as raft
     from k8slab import simulation as simulation
+    from k8slab.analysis.figure_export import save_figure as save_figure
     from k8slab.datasets.cluster import Cluster as Cluster
     from k8slab.datasets.inputs import read_inputs as read_inputs
     from k8slab.datasets.workload import Workload as Workload
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.packing.placement_bounds import placement_bound as placement_bound
     from k8slab.experiments.packing.result import Packing as Packing
     from k8slab.experiments.runtime.simulation import Simulation as Simulation
+    from k8slab.experiments.saved.loading import load as load
     from k8slab.experiments.scheduling.compare import compare as compare
     from k8slab.experiments.scheduling.compare import rerun as rerun
     from k8slab.experiments.scheduling.comparison import Comparison as Comparison
@@ -53,6 +55,8 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import schedule as schedule
     from k8slab.experiments.scheduling.variants import WhatIf as WhatIf
     from k8slab.experiments.scheduling.variants import what_if as what_if
+    from k8slab.experiments.sweeps.result import Sweep as Sweep
+    from k8slab.experiments.sweeps.sweep import sweep as sweep
     from k8slab.facade import KubernetesOrchestrator as KubernetesOrchestrator
     from k8slab.facade import get_kubernetes_orchestrator as get_kubernetes_orchestrator
     from k8slab.policies import DefaultPreemption as DefaultPreemption
@@ -73,6 +77,7 @@ if TYPE_CHECKING:
     from k8slab.state import ClusterState as ClusterState
 
 _EXPORTS = {
+    "k8slab.analysis.figure_export": ["save_figure"],
     "k8slab.datasets.cluster": ["Cluster"],
     "k8slab.datasets.inputs": ["read_inputs"],
     "k8slab.datasets.workload": ["Workload"],
@@ -94,11 +99,14 @@ _EXPORTS = {
     "k8slab.experiments.packing.placement_bounds": ["Bound", "placement_bound"],
     "k8slab.experiments.packing.result": ["Packing"],
     "k8slab.experiments.runtime.simulation": ["Simulation"],
+    "k8slab.experiments.saved.loading": ["load"],
     "k8slab.experiments.scheduling.compare": ["compare", "rerun"],
     "k8slab.experiments.scheduling.comparison": ["Comparison"],
     "k8slab.experiments.scheduling.placement": ["Placement", "schedule"],
     "k8slab.experiments.scheduling.variants": ["WhatIf", "what_if"],
     "k8slab.experiments.cluster_what_if.questions": ["ClusterWhatIf"],
+    "k8slab.experiments.sweeps.result": ["Sweep"],
+    "k8slab.experiments.sweeps.sweep": ["sweep"],
     "k8slab.facade": ["KubernetesOrchestrator", "get_kubernetes_orchestrator"],
     "k8slab.policies": [
         "DefaultPreemption",

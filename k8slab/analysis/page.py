@@ -6,17 +6,21 @@ import base64
 import io
 import re
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from importlib.resources import files
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import jinja2
 import matplotlib as mpl
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
+if TYPE_CHECKING:
+    import pandas as pd
+
 Draw = Callable[[Axes], Any]
 _WIDTH: Final = 10.0  # inches; sets the font size of a figure relative to the page width
+_MAX_TABLE_ROWS: Final = 200
 _MISSING_GLYPH: Final = "Glyph .* missing from|Matplotlib currently does not support"
 _INVALID_IN_XML: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
@@ -30,6 +34,26 @@ def template(name: str) -> jinja2.Template:
 
 def _source(name: str) -> str:
     return files("k8slab.analysis").joinpath("templates", name).read_text(encoding="utf-8")
+
+
+def section(
+    title: str,
+    text: str = "",
+    *,
+    figures: Sequence[dict[str, str]] = (),
+    table: pd.DataFrame | None = None,
+    plain: bool = False,
+) -> dict[str, Any]:
+    """Return a section for the template sections.html. A `plain` table holds text that may wrap."""
+    return {
+        "title": title,
+        "text": text,
+        "figures": figures,
+        "columns": [] if table is None else list(table.columns),
+        "rows": [] if table is None else table.head(_MAX_TABLE_ROWS).to_numpy(object).tolist(),
+        "omitted": 0 if table is None else max(0, len(table) - _MAX_TABLE_ROWS),
+        "plain": plain,
+    }
 
 
 def embed_plot(draw: Draw, height: float, alt: str, title: str = "") -> dict[str, str]:

@@ -6,10 +6,12 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final, Literal
 
+import matplotlib as mpl
 import matplotlib.pyplot as plt
 from matplotlib.axes import Axes
 from matplotlib.axis import Axis
 from matplotlib.category import StrCategoryFormatter
+from matplotlib.figure import Figure
 from matplotlib.text import Text
 from matplotlib.ticker import FixedFormatter, FuncFormatter, MaxNLocator
 
@@ -27,12 +29,25 @@ INK: Final = "#222222"
 FAINT: Final = "#6b6b6b"
 RULE: Final = "#e3e3e3"
 ACCENT, SECOND = COLORS[0], COLORS[1]
+# TrueType instead of matplotlib's default, Type 3 fonts, which many publishers reject.
+EMBEDDED_FONTS: Final[dict[Any, Any]] = {"pdf.fonttype": 42, "ps.fonttype": 42}
+# The ids of the artists that `save_figure` removes or moves.
+SUBTITLE, SIDE_LEGEND = "k8slab-subtitle", "k8slab-legend"
 
 # resource -> (divisor from the stored unit, display unit)
 _DISPLAY_UNITS: Final = {"cpu": (1000.0, "cores"), "gpu": (1000.0, "GPUs"), "pods": (1.0, "pods")}
 _NAMES: Final = {"cpu": "CPU", "gpu": "GPU"}
 # The labels that matplotlib gives to artists that have none.
 _AUTOMATIC_LABEL: Final = re.compile(r"(_child\d+|_container\d+|_nolegend_)?")
+
+
+class PaperFigure(Figure):
+    """A figure that is saved without Type 3 fonts."""
+
+    def savefig(self, *args: Any, **options: Any) -> None:
+        """Call `matplotlib.figure.Figure.savefig`, and embed TrueType fonts."""
+        with mpl.rc_context(EMBEDDED_FONTS):
+            super().savefig(*args, **options)
 
 
 def color(position: int) -> str:
@@ -121,7 +136,7 @@ def new_axes(ax: Axes | None, width: float = 7.2, height: float = 4.0) -> Axes:
         The axes to draw on.
     """
     if ax is None:
-        _, ax = plt.subplots(figsize=(width, height), layout="constrained")
+        _, ax = plt.subplots(figsize=(width, height), layout="constrained", FigureClass=PaperFigure)
     return ax
 
 
@@ -149,7 +164,7 @@ def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid =
     ax.set_title(title, loc="left", fontsize=12, color=INK, pad=22 if note else 10, fontweight="bold")
     if note:
         ax.annotate(note, (0, 1), (0, 6), xycoords="axes fraction", textcoords="offset points", fontsize=9,
-                    color=FAINT, va="bottom", annotation_clip=False)
+                    color=FAINT, va="bottom", annotation_clip=False, gid=SUBTITLE)
     ax.set_xlabel(x, fontsize=10, color=INK)
     ax.set_ylabel(y, fontsize=10, color=INK)
     ax.tick_params(labelsize=9, colors=INK, length=3, color=RULE)
@@ -194,6 +209,7 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
     box = ax.legend(handles, [" "] * len(handles), title=title,
                     loc="upper left", bbox_to_anchor=(1.01, 1.0), borderaxespad=0.0,
                     frameon=False, fontsize=9, title_fontsize=9, handlelength=2.6, alignment="left")
+    box.set_gid(SIDE_LEGEND)
     for text, handle in zip(box.get_texts(), handles, strict=True):
         text.set_text(handle.get_label())
     for text in (*box.get_texts(), box.get_title()):

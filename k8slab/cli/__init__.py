@@ -20,6 +20,7 @@ from k8slab.cli.schedule import schedule_command
 from k8slab.cli.scheduler import scheduler_command
 from k8slab.cli.simulate import simulate_command
 from k8slab.cli.snapshot import snapshot_command
+from k8slab.cli.sweep import sweep_command
 from k8slab.cli.what_if import what_if_command
 
 app = typer.Typer(
@@ -74,6 +75,7 @@ def _k8slab(
       k8slab conform --help     check k8slab against recorded decisions
       k8slab reproduce --help   reproduce a published study
       k8slab simulate --help    simulate a cluster over days or weeks
+      k8slab sweep --help       simulate a grid of settings, with many seeds
       k8slab what-if --help     ask what a drain or a zone outage would do
       k8slab snapshot --help    save a running cluster to a file
 
@@ -94,6 +96,7 @@ app.command("reproduce")(errors_in_one_line(reproduce_command))
 raft_app.command("soak")(errors_in_one_line(soak_command))
 app.add_typer(raft_app)
 app.command("simulate")(errors_in_one_line(simulate_command))
+app.command("sweep")(errors_in_one_line(sweep_command))
 app.command("snapshot")(errors_in_one_line(snapshot_command))
 app.command("scheduler")(errors_in_one_line(scheduler_command))
 app.command("what-if")(errors_in_one_line(what_if_command))

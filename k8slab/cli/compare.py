@@ -19,7 +19,6 @@ from k8slab.cli.results import (
     REPORT,
     RunLog,
     result_folder,
-    saved_on_interrupt,
 )
 from k8slab.cli.schedule import fail_unschedulable
 from k8slab.errors import K8slabError
@@ -93,6 +92,8 @@ def compare_command(
       summary.csv       means with 95 % confidence intervals
       differences.csv   paired differences from the baseline
       manifest.json     settings and input hashes, for k8slab.rerun()
+      result.json       format version and checksums, for k8slab.load()
+      inputs.zip        the nodes and pods, for k8slab.load()
 
     [bold]Exit status[/bold]
 
@@ -131,12 +132,17 @@ def compare_command(
 
 
 def _write(result: Comparison, output: OutputFolder, recipe: str, workers: int | None) -> dict[str, Path]:
-    paths = result.write_tables(output)
-    saved = f"all {len(result.frame)} runs are saved in {output.folder}{os.sep}; only {REPORT} is missing"
-    with saved_on_interrupt(output, saved):
+    try:
         from k8slab.analysis.scheduling.report import render
 
         result.node_order_sensitivity(workers=workers)  # cached for the report
         with report_spinner():
-            paths.append(output.write_text(REPORT, render(result, recipe)))
+            report = render(result, recipe)
+    except KeyboardInterrupt:
+        result.write_tables(output)
+        output.commit()
+        print_message(f"all {len(result.frame)} runs are saved in {output.folder}{os.sep}; only {REPORT} is missing")
+        raise
+    # After the report, so that its additional runs are saved too.
+    paths = [*result.write_tables(output), output.write_text(REPORT, report)]
     return {path.name: path for path in paths}

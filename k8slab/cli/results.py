@@ -18,6 +18,7 @@ REPORT: Final = "report.html"
 PARTIAL_RUNS: Final = "runs.partial.csv"
 COMPARISON_FILES: Final = (
     REPORT, "runs.csv", "curves.csv", "summary.csv", "differences.csv", "manifest.json", PARTIAL_RUNS,
+    "result.json", "inputs.zip",
 )  # fmt: skip
 REPRODUCTION_FILES: Final = (
     REPORT, "results.csv", "results.parquet", "curves.csv", "failures.csv", "differences.csv", "manifest.json",
@@ -30,7 +31,7 @@ def simulation_files(suffix: str, *, store: bool, differences: bool) -> list[str
     from k8slab.experiments.runtime.run import FRAME_NAMES, STORE_FRAMES
 
     tables = [f"{name}{suffix}" for name in (*FRAME_NAMES, *(STORE_FRAMES if store else ()), "summary")]
-    return [*tables, *(["differences.csv"] if differences else []), "manifest.json", REPORT]
+    return [*tables, *(["differences.csv"] if differences else []), "manifest.json", "result.json", REPORT]
 
 
 @contextmanager
@@ -91,6 +92,10 @@ def _earlier_files(folder: Path) -> Sequence[str]:
         return ()
     if manifest.get("kind") == "comparison":
         return COMPARISON_FILES
+    if manifest.get("kind") == "sweep" or "ties" in manifest:  # only a placement has "ties"
+        from k8slab.experiments.saved.folder import indexed_files
+
+        return [*indexed_files(folder), REPORT]
     if "study" in manifest:
         return REPRODUCTION_FILES
     suffixes = [suffix for suffix in (".csv", ".csv.gz", ".parquet") if (folder / f"summary{suffix}").exists()]

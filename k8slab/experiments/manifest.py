@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import platform
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from importlib import metadata
 from pathlib import Path
@@ -21,6 +21,8 @@ from k8slab.policies.routing import RoutedPolicy
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
     from k8slab.policies import Policy
+
+Substitute = Callable[[Mapping[str, Any]], Any] | None
 
 _PACKAGES: Final = ("numpy", "numba", "pandas", "scipy")
 _REQUIRED_KEYS: Final = {"versions", "cluster", "workload", "policies", "seeds", "order", "baseline", "result"}
@@ -79,14 +81,17 @@ def read(manifest: Mapping[str, Any] | str | Path) -> dict[str, Any]:
     return data
 
 
-def policies(manifest: Mapping[str, Any], custom: Iterable[Policy] = ()) -> tuple[Policy, ...]:
+def policies(
+    manifest: Mapping[str, Any], custom: Iterable[Policy] = (), substitute: Substitute = None
+) -> tuple[Policy, ...]:
     """Return the manifest's policies in order: those in `custom` by name, the others rebuilt from built-in plugins.
 
-    Raises InputError if a policy with a custom plugin is missing from `custom`, or differs from the manifest.
+    `substitute` makes a replacement from the entry of a custom plugin. Without it, a policy with such a plugin must be
+    in `custom`. Raises InputError if it is missing there, or differs from the manifest.
     """
     custom_by_name = {policy.name: policy for policy in custom}
     return tuple(
-        custom_by_name.get(entry["name"]) or _rebuild_policy(entry)
+        custom_by_name.get(entry["name"]) or _rebuild_policy(entry, substitute)
         for entry in _check_custom_policies(manifest["policies"], custom_by_name)
     )
 
@@ -124,30 +129,45 @@ def _plugins(entry: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     return [*entry["filters"], *entry["scores"], *post_filters]
 
 
-def _rebuild_policy(entry: Mapping[str, Any]) -> Policy:
+def custom_plugins(entry: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """Return the plugins in a policy's entry that are not built in."""
+    builtin = _builtin_plugins()
+    plugins = [plugin for profile in entry.get("profiles", [entry]) for plugin in _plugins(profile)]
+    return [
+        plugin
+        for plugin in plugins
+        if (plugin["name"] not in builtin or "code_sha256" in plugin) and not _shipped_score(plugin)
+    ]
+
+
+def _rebuild_policy(entry: Mapping[str, Any], substitute: Substitute) -> Policy:
     from k8slab.policies import Policy
     from k8slab.policies.sampling import Sampling
     from k8slab.policies.ties import check_ties
 
     if "profiles" in entry:
         profiles = [
-            replace(_rebuild_policy(profile), scheduler_name=profile["scheduler_name"]) for profile in entry["profiles"]
+            replace(_rebuild_policy(profile, substitute), scheduler_name=profile["scheduler_name"])
+            for profile in entry["profiles"]
         ]
         return replace(RoutedPolicy.of(profiles), summary=entry.get("summary", ""))
-    builtin = _builtin_plugins()
-    custom = [item["name"] for item in _plugins(entry) if item["name"] not in builtin and not _shipped_score(item)]
-    if custom:
+    builtin, custom = _builtin_plugins(), custom_plugins(entry)
+    if custom and substitute is None:
         raise InputError(
-            f"the policy {entry['name']!r} in the manifest uses the custom plugin {custom[0]!r}: "
+            f"the policy {entry['name']!r} in the manifest uses the custom plugin {custom[0]['name']!r}: "
             f"pass the policy itself, as in rerun(..., policies=[...])"
         )
+
+    def build(plugin: Mapping[str, Any]) -> Any:
+        return substitute(plugin) if substitute and plugin in custom else _build_plugin(plugin, builtin)
+
     rebuilt = Policy(
         entry["name"],
         entry.get("summary", ""),
-        tuple(_build_plugin(plugin, builtin) for plugin in entry["filters"]),
-        tuple((_build_plugin(plugin, builtin), plugin["weight"]) for plugin in entry["scores"]),
+        tuple(map(build, entry["filters"])),
+        tuple((build(plugin), plugin["weight"]) for plugin in entry["scores"]),
         check_ties(entry["ties"]),
-        _build_plugin(entry["post_filter"], builtin) if entry["post_filter"] else None,
+        build(entry["post_filter"]) if entry["post_filter"] else None,
         Sampling(**entry["sampling"]) if "sampling" in entry else None,
     )
     if "kubernetes_version" in entry:

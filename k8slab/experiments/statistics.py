@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import compress
 from typing import Final, Literal
 
 import numpy as np
@@ -236,8 +237,8 @@ def paired_differences(
     Parameters
     ----------
     values : ndarray of shape (policies, seeds)
-        One metric of each run.
-    baseline : ndarray of shape (seeds,)
+        One metric of each run. A seed with NaN on either side is omitted from that policy's difference.
+    baseline : ndarray of shape (seeds,) or (policies, seeds)
         The baseline's values for the same seeds.
     confidence : float, default 0.95
         Confidence level of the intervals and the test.
@@ -251,16 +252,18 @@ def paired_differences(
         One item per policy.
     """
     # Mathematically equal sums can differ in their last bits.
-    gaps = np.where(np.isclose(values, baseline, rtol=1e-12, atol=0.0), 0.0, values - baseline)
+    all_gaps = np.where(np.isclose(values, baseline, rtol=1e-12, atol=0.0), 0.0, values - baseline)
+    gaps = [gap[~np.isnan(gap)] for gap in all_gaps]
     tested = ~np.broadcast_to(np.asarray(exact, dtype=np.bool_), len(gaps))
     p_values = np.full(len(gaps), np.nan)
-    p_values[tested] = holm([sign_flip_p(gap) for gap in gaps[tested]])
-    enough = gaps.shape[1] >= seeds_needed(int(tested.sum()), confidence=confidence)
+    p_values[tested] = holm([sign_flip_p(gap) for gap in compress(gaps, tested)])
+    needed = seeds_needed(int(tested.sum()), confidence=confidence)
     differences = []
     for gap, p, is_tested in zip(gaps, p_values.tolist(), tested, strict=True):
         if is_tested:
             interval = bootstrap_mean(gap, confidence=confidence)
-            differences.append(Difference(interval, p, _verdict(gap, interval, p <= 1.0 - confidence, enough)))
+            verdict = _verdict(gap, interval, p <= 1.0 - confidence, len(gap) >= needed)
+            differences.append(Difference(interval, p, verdict))
         else:
             differences.append(_exact_difference(float(gap[0])))
     return differences

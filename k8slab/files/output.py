@@ -198,13 +198,20 @@ class AppendLog:
     Parameters
     ----------
     path : Path
-        The file, which is replaced at once.
-    text : str, optional
-        Its initial content.
+        The file.
+    text : str or None, optional
+        The initial content, which replaces the file at once. With None, an existing file is continued.
     """
 
-    def __init__(self, path: Path, text: str = "") -> None:
-        self._path = write_text(path, text)
+    def __init__(self, path: Path, text: str | None = "") -> None:
+        self._path = path if text is None else write_text(path, text)
+        if text is None and not self._ends_with_newline():
+            self.append("\n")  # a kill or a full disk cut the last line short
+
+    def _ends_with_newline(self) -> bool:
+        with _reporting(_writing(self._path)), self._path.open("rb") as file:
+            file.seek(max(file.seek(0, os.SEEK_END) - 1, 0))
+            return file.read() in (b"", b"\n")
 
     def append(self, line: str) -> None:
         """Add `line`, which ends with a newline. A failed write leaves no partial line."""

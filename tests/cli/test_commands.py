@@ -22,7 +22,10 @@ import k8slab
 from k8slab.analysis import check_frame
 from k8slab.cli import app
 
-FILES = ("curves.csv", "differences.csv", "manifest.json", "report.html", "runs.csv", "summary.csv")
+FILES = (
+    "curves.csv", "differences.csv", "inputs.zip", "manifest.json", "report.html", "result.json", "runs.csv",
+    "summary.csv",
+)  # fmt: skip
 
 
 @pytest.fixture(scope="module")
@@ -83,7 +86,7 @@ def test_compare_json_is_the_only_output_and_can_be_rerun(inputs: list[str], tmp
     result = run("compare", *inputs, "-p", "best-fit", "-p", "random", "--seeds", "2", "--out", str(tmp_path), "--json")
     found = json.loads(result.stdout)
     assert set(found) == {"answer", "summary", "differences", "node_order_sensitivity", "files", "manifest"}
-    assert sorted(found["files"]) == sorted(FILES)
+    assert set(found["files"]) == set(FILES) - {"inputs.zip", "result.json"}
     again = k8slab.rerun(
         found["manifest"], k8slab.Cluster.load(inputs[1]), k8slab.Workload.load(inputs[3]), progress=False
     )

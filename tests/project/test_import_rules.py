@@ -49,7 +49,7 @@ FOR_TYPES = {("analysis", "experiments")}
 THIRD_PARTY: dict[str, set[str]] = {
     "kernels": {"numba", "llvmlite"},  # numba's backend, for explicit SIMD where LLVM does not vectorize
     "experiments": {"pandas", "scipy", "matplotlib", "rich", "loky", "cloudpickle"},
-    "analysis": {"pandas", "scipy", "matplotlib", "jinja2"},
+    "analysis": {"pandas", "scipy", "matplotlib", "jinja2", "cloudpickle"},
     "cli": {"typer", "rich"},
     "files": {"yaml", "filelock"},
 }

@@ -14,7 +14,9 @@ import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
+from k8slab.analysis.methods import paragraph, seeds_text, software
 from k8slab.analysis.page import Draw, embed_plot, template
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     from k8slab.experiments.fgd.reproduction import Reproduction
@@ -235,8 +237,18 @@ def render(result: Reproduction) -> str:
         figures=[embed_plot(figure.draw, figure.height, figure.title, figure.title) for figure in drawn],
         differences=_differences(result.differences),
         verdict=result.verdict(),
+        methods=_methods(manifest, len(policies)),
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
+    )
+
+
+def _methods(manifest: dict[str, Any], policies: int) -> str:
+    return paragraph(
+        f"We repeated the study of Weng et al. (USENIX ATC 2023) with {software(manifest['versions'])}, for "
+        f"{policies} of its six policies on {counted(len(manifest['traces']), 'trace')} from Alibaba's "
+        f"cluster-trace-gpu-v2023, with {seeds_text(manifest['seeds'])}.",
+        "For a given trace and seed, all policies saw the same pods in the same order. We report means over the seeds.",
     )
 
 

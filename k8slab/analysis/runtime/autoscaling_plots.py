@@ -38,7 +38,7 @@ def autoscaling(run: Run, autoscaler: str | None = None) -> Figure:
     height = 2.9 + 1.9 * len(metrics)
     figure, axes = plt.subplots(
         1 + len(metrics), 1, figsize=(9.0, height), sharex=True, layout="constrained", squeeze=False,
-        height_ratios=[1.3, *[1.0] * len(metrics)],
+        height_ratios=[1.3, *[1.0] * len(metrics)], FigureClass=style.PaperFigure,
     )  # fmt: skip
     _, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
     divisor = run.until_ns / scale_time_axis(np.array([0]), np.array([run.until_ns]))[0][-1]

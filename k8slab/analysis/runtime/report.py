@@ -7,6 +7,7 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.analysis.methods import run_methods
 from k8slab.analysis.node_autoscaling import node_plots
 from k8slab.analysis.page import embed_figure, embed_plot, template
 from k8slab.analysis.raft import store_plots
@@ -17,20 +18,19 @@ from k8slab.units import format_duration
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.counterfactual import Counterfactual
     from k8slab.experiments.runtime.run import Run
-    from k8slab.experiments.runtime.simulation import Simulation
 
 _MAX_PODS_LISTED: Final = 10
 _MAX_AUTOSCALERS: Final = 3
-# The maximum number of inputs of one type that are listed individually.
-_MAX_PER_TYPE: Final = 6
 
 
 def render(run: Run, against: Counterfactual | None = None) -> str:
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
     simulation, manifest = run.simulation, run.manifest()
+    seeds = 1 if against is None else len(against.pairs)
     return template("simulation.html").render(
         title=f"{simulation.policy.name} on {run.nodes_text()} for {format_duration(run.until_ns)}",
-        answer=run.answer(),
+        answer=run.answer() + _first_seed_note(run, seeds),
+        methods=run_methods(run, seeds),
         facts=_facts(run),
         notices=run.notices,
         sections=_sections(run),
@@ -40,8 +40,17 @@ def render(run: Run, against: Counterfactual | None = None) -> str:
         worst=_longest_waits(run),
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
-        parts=[*_input_rows(simulation), *_controller_rows(run, manifest.get("controllers", {}))],
+        parts=[*run.input_summary.rows, *_controller_rows(run, manifest.get("controllers", {}))],
         policy=f"{simulation.policy.name}: {simulation.policy.summary}",
+    )
+
+
+def _first_seed_note(run: Run, seeds: int) -> str:
+    if seeds == 1:
+        return ""
+    return (
+        f" This summary, the plots and the pod table show only {run.simulation.policy.name} with seed "
+        f"{run.simulation.seed}. The section Metrics has the means over all {seeds} seeds."
     )
 
 
@@ -191,20 +200,4 @@ def _controller_rows(run: Run, descriptions: dict[str, str]) -> list[dict[str, s
         counts = events.loc[events["controller"] == name, "event"].value_counts().sort_index()
         recorded = ", ".join(f"{count:,} {event}" for event, count in counts.items()) or "none"
         rows.append({"kind": f"controller {name}", "text": f"{description}. Events: {recorded}."})
-    return rows
-
-
-def _input_rows(simulation: Simulation) -> list[dict[str, str]]:
-    """List the simulation's inputs. Only the first few of each type are shown, so that no type hides the rest."""
-    others = [setting for setting in (simulation.health, simulation.store) if setting is not None]
-    parts = [*simulation.parts, *simulation.autoscalers, *simulation.faults, *others, *simulation.namespaces]
-    rows = []
-    for kind in dict.fromkeys(type(part).__name__ for part in parts):
-        same_type = [part for part in parts if type(part).__name__ == kind]
-        listed = same_type if len(same_type) <= _MAX_PER_TYPE else same_type[: _MAX_PER_TYPE - 1]
-        rows += [{"kind": kind, "text": repr(part)} for part in listed]
-        if len(same_type) > len(listed):
-            rows.append(
-                {"kind": kind, "text": f"... and {len(same_type) - len(listed):,} more, listed in the manifest"}
-            )
     return rows

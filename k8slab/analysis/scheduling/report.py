@@ -29,9 +29,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
     """
     metrics, manifest, ranked = shown_metrics(comparison), comparison.manifest(), comparison.ranked()
     references = [comparison.baseline] if comparison.current is None else [comparison.CURRENT, comparison.baseline]
-    contrast = ranked[-1] if comparison.current is None else comparison.CURRENT
-    seed = int(comparison.frame["seed"].iloc[0])
-    examples = {name: comparison.placement(name, seed) for name in dict.fromkeys((ranked[0], contrast))}
+    examples = comparison.example_placements()
     return template("report.html").render(
         title=_title(comparison),
         answer=comparison.answer(),
@@ -39,6 +37,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
         notices=comparison.notices,
         notes=[note(comparison) for note in (node_count_note, gpu_model_note, node_order_note)],
         method=_method(comparison),
+        methods=comparison.methods(),
         order_rule=style.sentence(manifest["order_rule"]),
         baseline=comparison.baseline,
         labels=[label_of(metric) for metric in metrics],

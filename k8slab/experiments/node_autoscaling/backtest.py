@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from html import escape
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
+from k8slab.analysis.latex import TextTable, latex_table
+from k8slab.analysis.node_autoscaling.backtest_metrics import LABELS, METRICS
 from k8slab.application.custom_controllers.protocol import read_settings
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.instants import SECOND_NS
@@ -321,6 +323,31 @@ class Backtest:
         never = {name: means.loc[name, "pods_never_placed"] for name in dict.fromkeys((*best, *others))}
         notes = [f" With {name}, {pods:,.1f} pods were never scheduled." for name, pods in never.items() if pods]
         return text + "".join(notes)
+
+    def to_latex(
+        self, path: str | Path | None = None, *, caption: str | None = None, label: str | None = None
+    ) -> str:
+        """Return cost, wait time and SLO violations as a LaTeX table, which needs the package booktabs.
+
+        Parameters
+        ----------
+        path : str or Path, optional
+            A file to write the table to.
+        caption, label : str, optional
+            With either, the table is a float.
+
+        Returns
+        -------
+        str
+        """
+        from k8slab.analysis.sweeps.text import NumberFormat
+
+        summary = self.summary()
+        columns = {"autoscaler": list(summary["autoscaler"].unique())}
+        for metric in ("cost", "pending_p95", "slo_missed_percent"):
+            intervals = summary[summary["metric"] == metric]
+            columns["{} ({})".format(*LABELS[metric])] = list(map(NumberFormat(intervals).cell, intervals.itertuples()))
+        return latex_table(TextTable(columns), path, caption, label)
 
     def __repr__(self) -> str:
         seeds, needed = self.frame["seed"].nunique(), self.seeds_needed

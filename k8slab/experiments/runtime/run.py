@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import math
 from collections.abc import Iterator, Mapping
 from functools import cached_property
 from html import escape
@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, Never
 import numpy as np
 
 from k8slab.analysis.jobs.outcomes import JobOutcomes
+from k8slab.analysis.methods import run_methods
+from k8slab.analysis.runtime.input_summary import InputSummary, summarize_inputs
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.columns import NEVER
@@ -21,7 +23,6 @@ from k8slab.domain.resources import PODS
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import InputError, UnknownName
 from k8slab.extras import install_hint
-from k8slab.files.csv_writer import csv_bytes
 from k8slab.files.output import OutputFolder, write_text
 from k8slab.policies.routing import missing_profile_notices
 from k8slab.simulation.jobs.completion import early_end_notices
@@ -493,6 +494,37 @@ class Run:
             dict.fromkeys([*notices, *missing_profile_notices(simulation.policy, pods_by_scheduler(simulation.parts))])
         )
 
+    @cached_property
+    def input_summary(self) -> InputSummary:
+        """The inputs as text, and the origins of the data."""
+        return summarize_inputs(self.simulation)
+
+    def methods(self) -> str:
+        """Return a paragraph that describes the simulation for a paper, and cites the data."""
+        return run_methods(self)
+
+    def to_latex(
+        self, path: str | Path | None = None, *, caption: str | None = None, label: str | None = None
+    ) -> str:
+        """Return the metrics as a LaTeX table, which needs the package booktabs.
+
+        Parameters
+        ----------
+        path : str or Path, optional
+            A file to write the table to.
+        caption, label : str, optional
+            With either, the table is a float.
+
+        Returns
+        -------
+        str
+        """
+        from k8slab.analysis.latex import TextTable, latex_table
+
+        shown = {name: metric for name, metric in self.metrics.items() if not name.endswith("_told")}
+        rows = [(metric_label(name), format_metric(*metric)) for name, metric in shown.items()]
+        return latex_table(TextTable(rows, columns=["metric", self.simulation.policy.name]), path, caption, label)
+
     def to_html(self, path: str | Path, *, against: Counterfactual | None = None) -> Path:
         """Write the report as a self-contained HTML file.
 
@@ -528,7 +560,7 @@ class Run:
         return {**self.simulation.manifest(), "until_ns": self.until_ns, "interrupted": self.interrupted}
 
     def save(self, folder: str | Path, *, suffix: str = ".csv") -> dict[str, Path]:
-        """Write every frame, the summary and manifest.json to a folder.
+        """Write every frame, the summary, manifest.json and result.json to a folder that `k8slab.load` opens.
 
         The same run always produces identical files.
 
@@ -576,17 +608,10 @@ class Run:
         OutputError
             If a file cannot be written.
         """
+        from k8slab.experiments.saved.writing import write_run
+
         check_table_format(suffix)
-        files: dict[str, Path] = {}
-        for name, frame in (*self.frames.items(), ("summary", self.summary())):
-            files[name] = output.folder / f"{name}{suffix}"
-            with output.file(files[name].name) as temporary:
-                if suffix == ".parquet":
-                    frame.to_parquet(temporary, index=False)
-                else:
-                    temporary.write_bytes(csv_bytes(frame, compress=suffix == ".csv.gz"))
-        files["manifest"] = output.write_text("manifest.json", json.dumps(self.manifest(), indent=2) + "\n")
-        return files
+        return write_run(self, output, suffix)
 
     def __reduce__(self) -> Never:
         raise TypeError(
@@ -610,9 +635,10 @@ class Run:
             if not name.endswith("_told") or value
         )
         interruption = "; it was interrupted" if self.interrupted else ""
+        elapsed = "" if math.isnan(self.seconds) else f" in {self.seconds:,.1f} s"
         return (
             f"<p><b>{escape(self.simulation.policy.name)}</b>: {format_duration(self.until_ns)} of "
-            f"{self.nodes_text()} in {self.seconds:,.1f} s (seed {self.simulation.seed}){interruption}</p>"
+            f"{self.nodes_text()}{elapsed} (seed {self.simulation.seed}){interruption}</p>"
             f"<table>{rows}</table>"
         )
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import functools
 import hashlib
-import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from html import escape
 from pathlib import Path
@@ -15,17 +15,19 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.frames import percent_column
+from k8slab.analysis.latex import TextTable, latex_table
+from k8slab.analysis.methods import comparison_methods
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
-from k8slab.errors import UnknownName
+from k8slab.errors import PluginError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
+from k8slab.experiments.saved.writing import write_comparison
 from k8slab.experiments.scheduling.current_placement import CURRENT, current_placement
 from k8slab.experiments.scheduling.node_order_sensitivity import measure_sensitivity
 from k8slab.experiments.scheduling.orders import ORDER_RULES, order_pods, reorder_departures
 from k8slab.experiments.scheduling.placement import Placement, schedule
 from k8slab.experiments.scheduling.placement_metrics import CONSOLIDATION_METRICS, CURVE_POINTS, NODE_COUNTS
-from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import OutputFolder, write_text
 from k8slab.policies.feasibility import GpuModel
 from k8slab.policies.plugins import GpuDevices
@@ -72,7 +74,7 @@ class Comparison:
     curves : DataFrame
         Allocation against arrived demand, per policy and seed.
     timings : DataFrame
-        The duration of each run in seconds, which is the only part that is not reproducible.
+        The duration of each run in seconds, which is the only part that is not reproducible. NaN after `load`.
     daemons_first : bool, default False
         Whether DaemonSet and static pods arrived first in shuffled orders.
     node_order : {"given", "shuffled", "smallest-first", "largest-first"}, default "given"
@@ -285,12 +287,28 @@ class Comparison:
             return current
         if seed not in self.seeds:
             raise UnknownName("seed", seed, map(str, self.seeds), "in this comparison")
+        example: Placement | None = vars(self).get("_examples", {}).get(policy)
+        if example is not None and example.seed == seed:
+            return example
         chosen = self.policies[self._names.index(policy)]
         order = order_pods(self.workload, self.order, seed, self.daemons_first)
         return schedule(
             self.cluster, self.workload, chosen, seed=seed, order=order, node_order=self.node_order,
             departures=reorder_departures(self.departures, order), gpu_model=self.gpu_model,
         )  # fmt: skip
+
+    def example_placements(self) -> dict[str, Placement]:
+        """Return the runs that the report shows node by node. They are cached, and saved with the comparison.
+
+        Returns
+        -------
+        dict of str to Placement
+            The first seed of the best policy, and the current placement or else the worst policy.
+        """
+        ranked, seed = self.ranked(), int(self.frame["seed"].iloc[0])
+        names = dict.fromkeys((ranked[0], ranked[-1] if self.current is None else CURRENT))
+        vars(self)["_examples"] = {name: self.placement(name, seed) for name in names}
+        return dict(vars(self)["_examples"])
 
     def manifest(self) -> dict[str, Any]:
         """Return the settings and hashes that `rerun` needs.
@@ -302,7 +320,7 @@ class Comparison:
         """
         return {
             "kind": "comparison",
-            "versions": manifests.versions(),
+            "versions": dict(vars(self).get("_versions") or manifests.versions()),  # set by `load`
             **manifests.inputs(self.cluster, self.workload),
             "policies": [manifests.describe_policy(policy) for policy in self.policies],
             "seeds": list(self.seeds),
@@ -332,7 +350,9 @@ class Comparison:
         return digest.hexdigest()
 
     def save(self, folder: str | Path) -> list[Path]:
-        """Write runs.csv, curves.csv, summary.csv, differences.csv and manifest.json.
+        """Write runs.csv, curves.csv, summary.csv, differences.csv, manifest.json and what `k8slab.load` needs.
+
+        That includes the inputs, and the results of the few additional runs that the report shows.
 
         Parameters
         ----------
@@ -342,7 +362,7 @@ class Comparison:
         Returns
         -------
         list of Path
-            The files written.
+            The tables and the manifest.
 
         Raises
         ------
@@ -350,6 +370,10 @@ class Comparison:
             If the folder cannot be created or written.
         """
         with OutputFolder(folder) as output:
+            if len(self.frame) == len(self.policies) * len(self.seeds):
+                with suppress(PluginError):  # finished runs are saved even if an additional run fails
+                    self.example_placements()
+                    self.node_order_sensitivity()
             return self.write_tables(output)
 
     def write_tables(self, output: OutputFolder) -> list[Path]:
@@ -363,18 +387,17 @@ class Comparison:
         Returns
         -------
         list of Path
-            The paths of the files.
+            The paths of the tables and the manifest.
         """
         baselines = [self.baseline] if self.current is None else [self.baseline, CURRENT]
         differences = [row for name in baselines for row in self.differences(name).itertuples(index=False)]
-        texts = {
-            "runs.csv": csv_text(self.frame),
-            "curves.csv": csv_text(self.curves),
-            "summary.csv": csv_text(self._summary),
-            "differences.csv": csv_text(pd.DataFrame(differences, columns=list(_DIFFERENCE_COLUMNS))),
-            "manifest.json": json.dumps(self.manifest(), indent=2) + "\n",
+        frames = {
+            "runs": self.frame,
+            "curves": self.curves,
+            "summary": self._summary,
+            "differences": pd.DataFrame(differences, columns=list(_DIFFERENCE_COLUMNS)),
         }
-        return [output.write_text(name, text) for name, text in texts.items()]
+        return write_comparison(self, output, frames, vars(self).get("_examples", {}), vars(self).get("_sensitivity"))
 
     def to_html(self, path: str | Path, *, recipe: str | None = None) -> Path:
         """Write the report as one self-contained HTML file.
@@ -401,6 +424,36 @@ class Comparison:
 
         return write_text(Path(path), render(self, recipe))
 
+    def methods(self) -> str:
+        """Return a paragraph that describes the experiment for a paper, and cites the data."""
+        return comparison_methods(self)
+
+    def to_latex(
+        self,
+        path: str | Path | None = None,
+        *,
+        metrics: str | Iterable[str] | None = None,
+        caption: str | None = None,
+        label: str | None = None,
+    ) -> str:
+        """Return means and confidence intervals as a LaTeX table, which needs the package booktabs.
+
+        Parameters
+        ----------
+        path : str or Path, optional
+            A file to write the table to.
+        metrics : str or iterable of str, optional
+            The columns; by default the first three of `table`, which fit the width of a page.
+        caption, label : str, optional
+            With either, the table is a float.
+
+        Returns
+        -------
+        str
+        """
+        table = self.table().iloc[:, :4] if metrics is None else self.table(metrics)
+        return latex_table(table, path, caption, label)
+
     def _repr_html_(self) -> str:
         table = self.table().to_html(index=False, border=0, escape=True)
         table = table.replace("<td>", "<td style='white-space:nowrap'>")
@@ -422,13 +475,25 @@ class Comparison:
         first = "placed" if self.headline in NODE_COUNTS else self.headline
         return [str(name) for name in means.sort_values([first, self._node_metric], ascending=[False, True]).index]
 
-    def table(self) -> pd.DataFrame:
-        """Return the main metrics as text: one row per policy, best first, with means and confidence intervals."""
+    def table(self, metrics: str | Iterable[str] | None = None) -> pd.DataFrame:
+        """Return means and confidence intervals as text, with one row per policy, best first.
+
+        Parameters
+        ----------
+        metrics : str or iterable of str, optional
+            The columns; by default the main metrics.
+
+        Returns
+        -------
+        DataFrame
+        """
         from k8slab.analysis.scheduling.metric_text import cell_text, label_of, shown_metrics
 
+        requested = shown_metrics(self) if metrics is None else [metrics] if isinstance(metrics, str) else metrics
+        shown = [name for metric in requested for name in self._select_metrics(metric)]
         texts = {(row.policy, row.metric): cell_text(row) for row in self._summary.itertuples()}
-        columns = {label_of(metric): [texts[name, metric] for name in self.ranked()] for metric in shown_metrics(self)}
-        return pd.DataFrame({"policy": self.ranked(), **columns})
+        columns = {label_of(metric): [texts[name, metric] for name in self.ranked()] for metric in shown}
+        return TextTable({"policy": self.ranked(), **columns})
 
     @property
     def _node_metric(self) -> str:

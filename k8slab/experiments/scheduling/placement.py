@@ -22,6 +22,7 @@ from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.scheduling.orders import order_nodes
+from k8slab.experiments.scheduling.placement_output import PlacementOutput
 from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.incremental.service import PlacementService
@@ -270,7 +271,7 @@ def checked_departures(departures: npt.ArrayLike | None, order: Ints | None, pod
 
 
 @dataclass(frozen=True, eq=False)
-class Placement:
+class Placement(PlacementOutput):
     """The node of every pod of a workload, with the inputs needed to replay each decision.
 
     Returned by `schedule`. In array shapes, P is the number of pods, N of nodes, R of resources and D of GPU devices
@@ -295,7 +296,7 @@ class Placement:
     path : {"tree", "groups", "scan", "stepwise"}
         The implementation that was used. It does not affect the decisions.
     seconds : float
-        The wall-clock time of the decisions.
+        The wall-clock time of the decisions. NaN after `load`.
     evictions : tuple of Eviction, default ()
         The preempted pods, as rows of the workload or of the cluster's bound pods, each with the arrival index of its
         preemptor.
@@ -698,7 +699,7 @@ class Placement:
         from k8slab.experiments import manifest
 
         return {
-            "versions": manifest.versions(),
+            "versions": dict(vars(self).get("_versions") or manifest.versions()),  # set by `load`
             **manifest.inputs(self.cluster, self.workload),
             "policy": self.policy.arguments(),
             "seed": self.seed,

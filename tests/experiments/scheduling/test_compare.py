@@ -223,7 +223,9 @@ def test_rerun_reproduces_identical_files(comparison: Comparison, tmp_path: Path
     for result, folder in ((comparison, "first"), (again, "again")):
         result.save(tmp_path / folder)
     written = sorted(path.name for path in (tmp_path / "first").iterdir())
-    assert written == ["curves.csv", "differences.csv", "manifest.json", "runs.csv", "summary.csv"]
+    assert written == [
+        "curves.csv", "differences.csv", "inputs.zip", "manifest.json", "result.json", "runs.csv", "summary.csv",
+    ]  # fmt: skip
     for name in written:
         assert (tmp_path / "again" / name).read_bytes() == (tmp_path / "first" / name).read_bytes(), name
 

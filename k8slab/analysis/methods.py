@@ -1,0 +1,150 @@
+"""Methods paragraphs: what was run and how it was analyzed, in words that suit a paper."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
+
+from k8slab.units import counted, format_duration, joined
+
+if TYPE_CHECKING:
+    from k8slab.experiments.runtime.run import Run
+    from k8slab.experiments.scheduling.comparison import Comparison
+    from k8slab.experiments.scheduling.placement import Placement
+
+# A data set's `source` gives its citation after these words. Further lines of the citation are indented.
+_CITATION: Final = re.compile(r"^Please cite:?\s+(.*(?:\n[ \t]+.*)*)", re.MULTILINE)
+_MAX_SOURCES: Final = 4
+_MAX_SEEDS_LISTED: Final = 10
+_NODE_ORDERS: Final = {
+    "given": "Nodes were listed in the order of the input.",
+    "shuffled": "Each seed shuffled the order of the nodes.",
+    "smallest-first": "Nodes were listed from smallest to largest.",
+    "largest-first": "Nodes were listed from largest to smallest.",
+}
+_GPU_MODELS: Final = {
+    "devices": "GPU requests had to fit on individual devices.",
+    "pooled": "The GPUs of a node were treated as one pooled quantity.",
+}
+
+
+def citation(source: str) -> str:
+    """Return the citation in a data set's `source`; empty if it has none.
+
+    >>> citation("a trace\\nPlease cite    Doe: A Study\\n               of Pods. 2020.\\nTerms  none")
+    'Doe: A Study of Pods. 2020.'
+    """
+    match = _CITATION.search(source)
+    return " ".join(match[1].split()) if match else ""
+
+
+def short_source(source: str) -> str:
+    """Reduce a data set's `source` to its title and its citation."""
+    title, cited = source.partition("\n")[0], citation(source)
+    return f"{title}\nPlease cite: {cited}" if cited else title
+
+
+def data_sentences(sources: Iterable[str]) -> str:
+    """Name the data sets and cite them."""
+    distinct = [source for source in dict.fromkeys(sources) if source]
+    titles = list(dict.fromkeys(source.partition("\n")[0] for source in distinct))
+    if len(titles) > _MAX_SOURCES:
+        titles[_MAX_SOURCES - 1 :] = [f"{len(titles) - _MAX_SOURCES + 1:,} others"]
+    citations = [cited.rstrip(".") for cited in dict.fromkeys(map(citation, distinct)) if cited]
+    return paragraph(f"Data: {'; '.join(titles)}." if titles else "", *(f"Data citation: {c}." for c in citations))
+
+
+def software(versions: Mapping[str, str]) -> str:
+    """Name k8slab and what it ran on, as a noun phrase."""
+    return f"k8slab {versions['k8slab']} (Python {versions['python']}, NumPy {versions['numpy']})"
+
+
+def seeds_text(seeds: Sequence[int]) -> str:
+    """Describe the seeds as a noun phrase.
+
+    >>> seeds_text(range(10)), seeds_text([4, 2]), seeds_text([7])
+    ('10 seeds (0 to 9)', '2 seeds (4 and 2)', 'seed 7')
+    """
+    count = counted(len(seeds), "seed")
+    if len(seeds) == 1:
+        return f"seed {seeds[0]}"
+    if len(seeds) > 2 and list(seeds) == list(range(seeds[0], seeds[0] + len(seeds))):
+        return f"{count} ({seeds[0]} to {seeds[-1]})"
+    return f"{count} ({joined(map(str, seeds))})" if len(seeds) <= _MAX_SEEDS_LISTED else count
+
+
+def statistics_sentences(seeds: int, *, compared: str = "") -> str:
+    """Describe the intervals of `k8slab.experiments.statistics`, and the test if something was `compared`."""
+    if seeds < 2:
+        return "With one seed, there are no confidence intervals."
+    method = "Student's t" if seeds < 5 else "expanded percentile bootstrap, 10,000 resamples"
+    intervals = f"We report means over the seeds with 95 % confidence intervals ({method})."
+    test = (
+        f"Differences between {compared} are paired by seed, and count as significant if their interval excludes zero "
+        "and a two-sided sign-flip test gives p ≤ 0.05 after Holm's correction within each metric."
+    )
+    return paragraph(intervals, test if compared else "")
+
+
+def paragraph(*sentences: str) -> str:
+    """Join the sentences that are not empty."""
+    return " ".join(filter(None, sentences))
+
+
+def comparison_methods(comparison: Comparison) -> str:
+    """Describe a comparison."""
+    cluster, workload = comparison.cluster, comparison.workload
+    names = [policy.name for policy in comparison.policies]
+    order = "in the order of the input" if comparison.order == "given" else "in an order that each seed shuffled"
+    if len(comparison.seed_independent) == len(names):
+        analysis = "The seed had no effect on the results, so the values are exact."
+    else:
+        analysis = statistics_sentences(comparison.paired_seeds, compared="policies" if len(names) > 1 else "")
+    planned = len(names) * len(comparison.seeds)
+    return paragraph(
+        f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')} with "
+        f"{software(comparison.manifest()['versions'])}, using {joined(names)} with {seeds_text(comparison.seeds)}.",
+        f"Only {len(comparison.frame):,} of the {planned:,} runs finished." if len(comparison.frame) < planned else "",
+        f"Pods arrived one at a time, {order}, and the order was the same for all policies.",
+        _lifecycle(comparison.departures is not None),
+        _NODE_ORDERS[comparison.node_order],
+        _GPU_MODELS[comparison.gpu_model] if _has_gpus(cluster.schema.names) else "",
+        analysis,
+        data_sentences([cluster.source, workload.source]),
+    )
+
+
+def placement_methods(placement: Placement) -> str:
+    """Describe a placement."""
+    cluster, workload = placement.cluster, placement.workload
+    return paragraph(
+        f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')} with "
+        f"{software(placement.manifest()['versions'])}, using {placement.policy.name} with seed {placement.seed}.",
+        _lifecycle(placement.departures is not None),
+        _GPU_MODELS[placement.gpu_model] if _has_gpus(cluster.schema.names) else "",
+        data_sentences([cluster.source, workload.source]),
+    )
+
+
+def run_methods(run: Run, seeds: int = 1) -> str:
+    """Describe a simulation. With several `seeds`, it was repeated and compared with an alternative."""
+    simulation = run.simulation
+    used = range(simulation.seed, simulation.seed + seeds)
+    return paragraph(
+        f"We simulated {format_duration(run.until_ns)} of a cluster of {run.nodes_text()} with the discrete-event "
+        f"simulator of {software(run.manifest()['versions'])}, using the scheduling policy {simulation.policy.name} "
+        f"and {seeds_text(used)}.",
+        "A pod's wait time is the total time that it was pending. Means of pod counts, node counts and utilization are "
+        "weighted by time.",
+        statistics_sentences(seeds, compared="the two settings" if seeds > 1 else ""),
+        data_sentences(run.input_summary.sources),
+    )
+
+
+def _lifecycle(departures: bool) -> str:
+    return f"Each pod was attempted once, and {'could depart later' if departures else 'no pod departed'}."
+
+
+def _has_gpus(resources: Sequence[str]) -> bool:
+    return any(name.endswith("gpu") for name in resources)

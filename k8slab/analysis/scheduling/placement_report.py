@@ -1,0 +1,65 @@
+"""The report of one placement, a self-contained HTML file."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import pandas as pd
+
+from k8slab.analysis import plots, style
+from k8slab.analysis.latex import TextTable
+from k8slab.analysis.methods import placement_methods
+from k8slab.analysis.page import embed_plot, section, template
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    from k8slab.experiments.scheduling.placement import Placement
+
+_UNSCHEDULABLE_GROUPS: Final = 10
+
+
+def table(placement: Placement) -> TextTable:
+    """Return the main figures of a placement as text."""
+    rows = [("pods placed", f"{placement.placed:,}"), ("pods not placed", f"{len(placement) - placement.placed:,}")]
+    for resource, percent in placement.allocated_percent().items():
+        rows.append((f"{style.resource_name(resource)} allocated (%)", f"{percent:.2f}"))
+    return TextTable(rows, columns=["metric", placement.policy.name])
+
+
+def render(placement: Placement) -> str:
+    """Return the report as HTML with embedded plots."""
+    manifest, name = placement.manifest(), placement.policy.name
+    settings = {key: value for key, value in manifest.items() if key not in ("order", "departures")}  # one per pod
+    return template("sections.html").render(
+        kind="placement",
+        title=f"{name} on {counted(len(placement.cluster), 'node')}",
+        answer=f"{name} placed {placement.placed:,} of {counted(len(placement), 'pod')}.",
+        facts=list(table(placement).itertuples(index=False, name=None)),
+        notices=tuple(dict.fromkeys([*placement.cluster.notices, *placement.workload.notices])),
+        sections=[*_unschedulable(placement), *_nodes(placement)],
+        methods=placement_methods(placement),
+        manifest=manifest,
+        manifest_json=json.dumps(settings, indent=2),
+    )
+
+
+def _unschedulable(placement: Placement) -> list[dict[str, Any]]:
+    groups = placement.unschedulable(limit=_UNSCHEDULABLE_GROUPS)
+    listed = pd.DataFrame({"first pod": groups["first_pod"], "pods": groups["unplaced"], "reason": groups["message"]})
+    text = "The largest groups of identical pods that have no node."
+    return [section("Unschedulable pods", text, table=listed, plain=True)] if len(groups) else []
+
+
+def _nodes(placement: Placement) -> list[dict[str, Any]]:
+    allocated = placement.allocated_percent()
+    if not allocated:
+        return []
+    fullest = max(allocated, key=allocated.__getitem__)
+    figures = [
+        embed_plot(partial(plots.packing, placement, 60, fullest), 3.9, "Allocation per node"),
+        embed_plot(lambda ax: placement.plot.utilization(ax=ax), 3.6, "Distribution of node utilization"),
+        embed_plot(lambda ax: placement.plot.stranding(ax=ax), 3.6, "Distribution of stranded capacity"),
+    ]
+    return [section("Allocation per node", "Each bar is a node, and each block is a pod.", figures=figures)]

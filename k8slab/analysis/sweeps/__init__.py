@@ -1,0 +1,1 @@
+"""Plots, tables and the report of a parameter sweep."""

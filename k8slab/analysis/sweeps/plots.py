@@ -1,0 +1,244 @@
+"""Plots of a sweep: a metric against one parameter, or against two."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+from matplotlib.axes import Axes
+from matplotlib.axis import Axis
+from matplotlib.ticker import NullLocator
+
+from k8slab.analysis import style
+from k8slab.analysis.sweeps.labels import Label, describe_combination, label_text
+from k8slab.analysis.sweeps.text import NumberFormat, heading
+from k8slab.domain.arrays import Floats
+from k8slab.errors import InputError, UnknownName
+
+if TYPE_CHECKING:
+    from k8slab.experiments.sweeps.result import Sweep
+
+Where = Mapping[str, Label] | None
+_MAX_LINES: Final = 12
+_MAX_TICKS: Final = 12
+_MAX_ANNOTATED_CELLS: Final = 100
+_LOG_AXIS_RATIO: Final = 30
+
+
+class SweepPlots:
+    """The plots of a sweep, available as `sweep.plot`.
+
+    A plot shows up to two parameters. Each other parameter has the value in `where`, or else its first value, as the
+    subtitle states.
+
+    Parameters
+    ----------
+    sweep : Sweep
+        The sweep to plot.
+    """
+
+    def __init__(self, sweep: Sweep) -> None:
+        self._sweep = sweep
+
+    def line(
+        self,
+        metric: str | None = None,
+        x: str | None = None,
+        by: str | None = None,
+        *,
+        where: Where = None,
+        ax: Axes | None = None,
+    ) -> Axes:
+        """Plot the mean of a metric against a parameter, with 95 % confidence intervals.
+
+        Parameters
+        ----------
+        metric : str, optional
+            One of `Sweep.metrics`; by default the first of `Sweep.main_metrics`.
+        x : str, optional
+            The parameter on the x axis; by default the numeric one with the most values. Other values than numbers are
+            shown as points with error bars.
+        by : str, optional
+            The parameter with one line per value; by default the first other one that has 2 to 12 values.
+        where : mapping of str to value, optional
+            The values of the remaining parameters.
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+        """
+        grid = self._sweep.grid
+        free = self._free_parameters(where, x, by)
+        if x is None and not free:
+            raise InputError("nothing to plot: no parameter is left for the x axis. Use summary() instead")
+        if x is None:
+            x = max(free, key=lambda name: (len(grid[name]) > 1, _is_numeric(grid[name]), len(grid[name])))
+        if by is None:
+            by = next((name for name in free if name != x and 1 < len(grid[name]) <= _MAX_LINES), None)
+        return _draw_lines(_Section.of(self._sweep, metric, x, by, where), ax)
+
+    def heatmap(
+        self,
+        metric: str | None = None,
+        x: str | None = None,
+        y: str | None = None,
+        *,
+        where: Where = None,
+        ax: Axes | None = None,
+    ) -> Axes:
+        """Plot the mean of a metric against two parameters. Combinations without a successful run are blank.
+
+        Parameters
+        ----------
+        metric : str, optional
+            One of `Sweep.metrics`; by default the first of `Sweep.main_metrics`.
+        x, y : str, optional
+            The parameters on the axes; by default those with the most values.
+        where : mapping of str to value, optional
+            The values of the remaining parameters.
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure is created.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes of the plot.
+        """
+        free = iter(sorted(self._free_parameters(where, x, y), key=lambda name: -len(self._sweep.grid[name])))
+        x, y = x or next(free, None), y or next(free, None)
+        if x is None or y is None:
+            raise InputError("a heatmap needs two parameters that `where` does not fix. Use plot.line() for one")
+        return _draw_heatmap(_Section.of(self._sweep, metric, x, y, where), ax)
+
+    def _free_parameters(self, where: Where, *chosen: str | None) -> list[str]:
+        """Check the named parameters, and return the others."""
+        named = [name for name in (*chosen, *(where or ())) if name is not None]
+        for name in named:
+            if name not in self._sweep.grid:
+                raise UnknownName("parameter", name, self._sweep.grid)
+            if named.count(name) > 1:
+                raise InputError(f"the parameter {name!r} is named twice; use it for one axis or in `where`")
+        return [name for name in self._sweep.grid if name not in named]
+
+    def __repr__(self) -> str:
+        return "<plots of a sweep: .line() .heatmap()>"
+
+
+@dataclass(frozen=True, eq=False)
+class _Section:
+    """One metric over the values of one or two parameters. `mean`, `low` and `high` are float64[rows, x values]."""
+
+    x: str
+    x_labels: tuple[Label, ...]
+    rows: str | None
+    row_labels: tuple[Label, ...]
+    mean: Floats
+    low: Floats
+    high: Floats
+    heading: str
+    number: NumberFormat
+    seeds: str
+    fixed: str
+
+    @classmethod
+    def of(cls, sweep: Sweep, metric: str | None, x: str, rows: str | None, where: Where) -> _Section:
+        if not sweep.metrics:
+            raise InputError(f"nothing to plot: {sweep.failure_summary()}")
+        metric, grid = metric or sweep.main_metrics[0], sweep.grid
+        fixed = {name: 0 for name in grid if name not in (x, rows)}
+        fixed |= {name: sweep.position(name, value) for name, value in (where or {}).items()}
+        intervals = sweep.intervals(metric)
+        numbers = np.arange(len(intervals)).reshape([len(labels) for labels in grid.values()])
+        numbers = np.atleast_2d(numbers[tuple(fixed.get(name, slice(None)) for name in grid)])
+        if rows is not None and list(grid).index(x) < list(grid).index(rows):
+            numbers = numbers.T
+        mean, low, high, seeds = (intervals[name].to_numpy()[numbers] for name in ("mean", "low", "high", "seeds"))
+        counts = f"{seeds.min():,} to {seeds.max():,}" if np.ptp(seeds) else f"{seeds.max():,}"
+        return cls(
+            x, grid[x], rows, ("",) if rows is None else grid[rows], mean, low, high,
+            style.sentence(heading(sweep, metric)), NumberFormat(intervals),
+            seeds=f"Means over {counts} seeds" if seeds.max() > 1 else "One seed",
+            fixed=describe_combination({name: grid[name][at] for name, at in fixed.items() if len(grid[name]) > 1}),
+        )  # fmt: skip
+
+    def note(self, detail: str = "") -> str:
+        return f"{self.seeds}{detail}{'; ' if self.fixed else ''}{self.fixed}."
+
+
+def _draw_lines(section: _Section, ax: Axes | None) -> Axes:
+    ax = style.new_axes(ax, 7.6, 4.2)
+    numeric = _is_numeric(section.x_labels)
+    positions = np.array(section.x_labels, dtype=np.float64) if numeric else np.arange(len(section.x_labels))
+    order = np.argsort(positions)
+    handles: list[Any] = []
+    for row, label in enumerate(section.row_labels):
+        mean, low, high = (values[row, order] for values in (section.mean, section.low, section.high))
+        marker: dict[str, Any] = {"marker": style.MARKERS[row % len(style.MARKERS)], "markersize": 4}
+        if numeric:
+            ax.fill_between(positions[order], low, high, color=style.color(row), alpha=0.18, linewidth=0)
+            every = max(1, len(order) // 20)
+            handles += ax.plot(positions[order], mean, linewidth=1.4, markevery=every, **marker, **style.line(row))
+        else:
+            shifted = positions + 0.6 * ((row + 0.5) / len(section.row_labels) - 0.5)
+            ax.vlines(shifted, low, high, color=style.color(row), linewidth=1.4)
+            handles += ax.plot(shifted, mean, linestyle="", color=style.color(row), **marker)
+        handles[-1].set_label(label_text(label))
+    if section.rows is not None:
+        style.legend(ax, section.rows, handles)
+    if numeric:
+        _scale_numeric_axis(ax, positions)
+    else:
+        _label_categories(ax.xaxis, section.x_labels)
+        ax.set_xlim(-0.5, len(positions) - 0.5)
+    style.thousands(ax.yaxis)
+    note = section.note(", with 95 % confidence intervals" if np.isfinite(section.low).any() else "")
+    title = f"{section.heading} by {section.x}"
+    return style.finish(ax, title, section.x, section.heading, note=note, grid="both" if numeric else "y")
+
+
+def _scale_numeric_axis(ax: Axes, values: Floats) -> None:
+    """Use a logarithmic axis if the values are spaced geometrically, and put the ticks on them if they are few."""
+    geometric = values.min() > 0 and values.max() >= _LOG_AXIS_RATIO * values.min()
+    if geometric and np.median(values) < values.max() / 4:
+        ax.set_xscale("log")
+        ax.xaxis.set_minor_locator(NullLocator())
+        if len(values) <= 8:
+            ax.set_xticks(values)
+    elif (values == np.round(values)).all():
+        style.whole_ticks(ax.xaxis)
+    style.thousands(ax.xaxis)
+
+
+def _draw_heatmap(section: _Section, ax: Axes | None) -> Axes:
+    ax = style.new_axes(ax, 7.6, 4.6)
+    rows, columns = section.mean.shape
+    edges = np.arange(columns + 1) - 0.5, np.arange(rows + 1) - 0.5
+    mesh = ax.pcolormesh(*edges, np.ma.masked_invalid(section.mean), cmap="viridis")
+    bar = ax.figure.colorbar(mesh, ax=ax, label=section.heading)
+    bar.ax.tick_params(labelsize=9)
+    style.show_literally(bar.ax.yaxis.label)
+    if section.mean.size <= _MAX_ANNOTATED_CELLS and columns <= _MAX_TICKS:
+        for (row, column), value in np.ndenumerate(section.mean):
+            color = "white" if np.isfinite(value) and mesh.norm(value) < 0.55 else style.INK
+            ax.text(column, row, section.number(value), ha="center", va="center", fontsize=9, color=color)
+    _label_categories(ax.xaxis, section.x_labels)
+    _label_categories(ax.yaxis, section.row_labels)
+    title = f"{section.heading} by {section.x} and {section.rows}"
+    return style.finish(ax, title, section.x, section.rows or "", note=section.note(), grid="none")
+
+
+def _label_categories(axis: Axis, labels: Sequence[Label]) -> None:
+    step = -(-len(labels) // _MAX_TICKS) if _is_numeric(labels) else -(-len(labels) // (2 * _MAX_TICKS))
+    texts = [label_text(label) for label in labels[::step]]
+    crowded = axis.axes.xaxis is axis and len(texts) * max(map(len, texts)) > 36
+    slant: dict[str, Any] = {"rotation": 30, "ha": "right", "rotation_mode": "anchor"} if crowded else {}
+    axis.set_ticks(range(0, len(labels), step), texts, **slant)
+
+
+def _is_numeric(labels: Sequence[Label]) -> bool:
+    return all(type(label) in (int, float) for label in labels)

@@ -1,0 +1,151 @@
+"""The `k8slab sweep` command."""
+
+from __future__ import annotations
+
+import json
+from contextlib import nullcontext
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.console import Console
+from rich.table import Table
+
+from k8slab import limits
+from k8slab.cli.console import plain, report_spinner, show_answer
+from k8slab.cli.results import REPORT, result_folder
+from k8slab.errors import InputError, UnknownName
+from k8slab.files.documents import parse_toml
+from k8slab.files.text import read_text
+
+if TYPE_CHECKING:
+    from k8slab.experiments.sweeps.result import Sweep
+
+_MAX_ROWS_PRINTED = 60
+
+
+def sweep_command(
+    scenario: Annotated[Path, typer.Argument(metavar="SCENARIO", help="A TOML scenario file, or - for stdin.")],
+    settings: Annotated[
+        list[str] | None,
+        typer.Option("--set", metavar="KEY=VALUES", help="A key and its values, separated by commas. Can be repeated."),
+    ] = None,
+    seeds: Annotated[
+        int, typer.Option("--seeds", "-s", metavar="N", min=1, help="Number of seeds, starting at the scenario's.")
+    ] = 10,
+    until: Annotated[
+        str | None,
+        typer.Option("--until", metavar="TIME", help="Simulated duration, such as 7d or 90m. Default: the scenario's."),
+    ] = None,
+    metric: Annotated[
+        list[str] | None,
+        typer.Option("--metric", metavar="NAME", help="A metric for the table and the report. Can be repeated."),
+    ] = None,
+    out: Annotated[
+        Path, typer.Option("--out", "-o", metavar="DIR", help="The output folder. Runs stored there are not repeated.")
+    ] = Path("sweep"),
+    workers: Annotated[
+        int | None, typer.Option("--workers", metavar="N", min=1, help="Local processes. Default: one per core.")
+    ] = None,
+    scheduler: Annotated[
+        str | None,
+        typer.Option("--scheduler", metavar="ADDRESS", help="Run on this Dask scheduler instead of local processes."),
+    ] = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print the result as JSON instead of a table.")] = False,
+) -> None:
+    """Simulate a scenario for each combination of values and each seed.
+
+    A key is a path in the scenario file, with dots between its parts. A table
+    in a list, such as a stream or a fault, is chosen by its name, kind or index.
+    Each run is stored as it finishes, and the same command resumes the sweep.
+
+    [bold]Examples[/bold]
+
+      k8slab simulate --example > scenario.toml
+      k8slab sweep scenario.toml --set cluster.nodes=12,14,16
+      k8slab sweep scenario.toml --set policy=kube-default,most-allocated \\
+          --set stream.batch.arrivals.every=20s,26s,40s --seeds 20
+
+    [bold]Output files[/bold]
+
+      report.html       the report, a self-contained page
+      runs.csv          one row per combination and seed
+      summary.csv       means with 95 % confidence intervals
+      differences.csv   paired differences from the first combination
+      failures.csv      the errors of failed runs
+      manifest.json     versions, grid and seeds
+      result.json       format version and checksums, for k8slab.load()
+      runs.jsonl        one line per finished run, for resuming
+
+    [bold]Exit status[/bold]
+
+      0   success
+      1   some runs failed; the others are saved
+      2   an error, or Ctrl-C; finished runs are saved
+    """
+    from k8slab.analysis.sweeps.report import render
+    from k8slab.experiments.execution.dask_pool import connect
+    from k8slab.experiments.sweeps.journal import JOURNAL
+    from k8slab.experiments.sweeps.result import SWEEP_FILES
+    from k8slab.experiments.sweeps.scenario_grid import parse_settings, parse_value, scenario_plan
+    from k8slab.experiments.sweeps.sweep import run_plan
+
+    limits.SEEDS.check(seeds, "--seeds")
+    limits.WORKERS.check(workers, "--workers")
+    grid = parse_settings(settings or ())
+    if until is not None and "until" in grid:
+        raise InputError("--until and --set until=... both set the duration; use one of them")
+    if workers is not None and scheduler is not None:
+        raise InputError("--workers sets the number of local processes, so it cannot be combined with --scheduler")
+    source, folder = ("stdin", None) if str(scenario) == "-" else (str(scenario), scenario.parent)
+    table = parse_toml(read_text(scenario, "the scenario"), source)
+    if until is not None:
+        table["until"] = parse_value(until)
+    plan = scenario_plan(table, source, folder, grid, seeds)
+    with result_folder(out, (*SWEEP_FILES, JOURNAL, REPORT)) as output:
+        with nullcontext() if scheduler is None else connect(scheduler) as client:
+            result = run_plan(plan, output, client, workers, progress=True)
+        shown = _shown_metrics(result, metric)
+        with report_spinner():
+            report = output.write_text(REPORT, render(result, shown))
+    if as_json:
+        _print_json(result, shown, out)
+    else:
+        _print_summary(result, shown, report)
+    if len(result.failures):
+        raise typer.Exit(1)
+
+
+def _shown_metrics(result: Sweep, requested: list[str] | None) -> list[str]:
+    if not requested or not result.metrics:
+        return result.main_metrics
+    for name in requested:
+        if name not in result.metrics:
+            raise UnknownName("metric", name, result.metrics, "The runs are stored, and will not be repeated.")
+    return requested
+
+
+def _print_json(result: Sweep, metrics: list[str], out: Path) -> None:
+    document = {
+        "answer": result.answer(next(iter(metrics), None)),
+        "summary": json.loads(result.summary().to_json(orient="records", double_precision=15)),
+        "failures": json.loads(result.failures.to_json(orient="records")),
+        "folder": str(out),
+        "manifest": result.manifest(),
+    }
+    print(json.dumps(document, indent=2))
+
+
+def _print_summary(result: Sweep, metrics: list[str], report: Path) -> None:
+    cells = result.table(metrics)
+    console, table = Console(), Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
+    for position, heading in enumerate(cells.columns):
+        table.add_column(plain(heading), justify="left" if position < len(result.grid) else "right", no_wrap=True)
+    for row in cells.head(_MAX_ROWS_PRINTED).itertuples(index=False):
+        table.add_row(*map(plain, row))
+    # Rich would otherwise cut names and numbers short in a narrow terminal or a pipe.
+    table.width = console.measure(table, options=console.options.update_width(1000)).maximum
+    console.print(table, crop=False)
+    if len(cells) > _MAX_ROWS_PRINTED:
+        console.print(f"... and {len(cells) - _MAX_ROWS_PRINTED:,} more rows in summary.csv")
+    show_answer(result.answer(next(iter(metrics), None)), report)

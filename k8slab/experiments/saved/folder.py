@@ -1,0 +1,174 @@
+"""Write and read the files of a saved result, with their index result.json."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import zipfile
+from collections.abc import Mapping
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Final
+
+import pandas as pd
+
+from k8slab import __version__
+from k8slab.errors import InputError
+from k8slab.experiments.saved.tables import decode_frame, describe_columns
+from k8slab.files.csv_writer import csv_bytes
+from k8slab.files.output import OutputFolder
+
+FORMAT: Final = "k8slab-result"
+VERSION: Final = 1
+INDEX: Final = "result.json"
+MANIFEST: Final = "manifest.json"
+ARCHIVE: Final = "inputs.zip"
+
+
+class DamagedResult(InputError):
+    """A saved result is incomplete or was changed."""
+
+    def __init__(self, folder: Path, cause: str) -> None:
+        super().__init__(
+            f"the saved result in {str(folder)!r} is damaged: {cause}. Restore the folder from a copy or save the "
+            "result again. pandas.read_csv can still read the tables that are intact"
+        )
+
+
+class ResultWriter:
+    """Adds the files of one result to an open output folder. Equal results give identical files."""
+
+    def __init__(self, output: OutputFolder, kind: str) -> None:
+        self._output = output
+        self._kind = kind
+        self._checksums: dict[str, str] = {}
+        self._frames: dict[str, Any] = {}
+
+    def add_frame(self, name: str, frame: pd.DataFrame, suffix: str = ".csv") -> Path:
+        """Write a table as .csv, .csv.gz or .parquet."""
+        self._frames[name] = {"file": f"{name}{suffix}", "columns": describe_columns(frame)}
+        if suffix == ".parquet":
+            return self._write(f"{name}{suffix}", frame.to_parquet(index=False))
+        return self._write(f"{name}{suffix}", csv_bytes(frame, compress=suffix == ".csv.gz"))
+
+    def add_manifest(self, manifest: Mapping[str, Any]) -> Path:
+        """Write manifest.json."""
+        return self._write(MANIFEST, f"{json.dumps(manifest, indent=2)}\n".encode())
+
+    def add_archive(self, members: Mapping[str, bytes]) -> Path:
+        """Write the files that only `load` reads, as one archive."""
+        content = io.BytesIO()
+        with zipfile.ZipFile(content, "w") as archive:
+            for name in sorted(members):
+                # A ZipInfo has a fixed timestamp.
+                archive.writestr(zipfile.ZipInfo(name), members[name], zipfile.ZIP_DEFLATED, compresslevel=1)
+        return self._write(ARCHIVE, content.getvalue())
+
+    def finish(self, **attributes: Any) -> Path:
+        """Write the index, with the JSON-compatible parts of the result that are in no other file."""
+        index = {
+            "format": FORMAT, "version": VERSION, "k8slab": __version__, "kind": self._kind,
+            "files": self._checksums, "frames": self._frames, "attributes": attributes,
+        }  # fmt: skip
+        return self._output.write_text(INDEX, json.dumps({**index, "sha256": _index_checksum(index)}, indent=1) + "\n")
+
+    def _write(self, name: str, content: bytes) -> Path:
+        with self._output.file(name) as temporary:
+            temporary.write_bytes(content)
+        self._checksums[name] = _checksum(content)
+        return self._output.folder / name
+
+
+class ResultReader:
+    """The verified files of a saved result. Raises InputError if the format is newer or a file is damaged."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._index = self._read_index()
+        self.kind: str = self._index["kind"]
+        self.attributes: dict[str, Any] = self._index["attributes"]
+        self._contents = {name: self._verified(name, checksum) for name, checksum in self._index["files"].items()}
+
+    @property
+    def frame_names(self) -> list[str]:
+        """The names of the tables, in the order in which they were written."""
+        return list(self._index["frames"])
+
+    def frame(self, name: str) -> pd.DataFrame:
+        """Return a table with the column types that it was saved with."""
+        entry = self._index["frames"][name]
+        return decode_frame(self._contents[entry["file"]], entry["file"], entry["columns"])
+
+    @cached_property
+    def manifest(self) -> dict[str, Any]:
+        """The content of manifest.json."""
+        return dict(json.loads(self._contents[MANIFEST]))
+
+    @cached_property
+    def archive(self) -> dict[str, bytes]:
+        """The members of the archive by name."""
+        with zipfile.ZipFile(io.BytesIO(self._contents[ARCHIVE])) as archive:
+            return {name: archive.read(name) for name in archive.namelist()}
+
+    def _read_index(self) -> dict[str, Any]:
+        index = read_json(self.folder, INDEX)
+        if index.get("format") != FORMAT or type(index.get("version")) is not int:
+            raise DamagedResult(self.folder, f"{INDEX} has no format name or version")
+        if index["version"] > VERSION:
+            raise InputError(
+                f"{str(self.folder)!r} was saved in format version {index['version']}, which is newer than version "
+                f"{VERSION} that k8slab {__version__} reads. Upgrade k8slab"
+            )
+        if index.pop("sha256", None) != _index_checksum(index):
+            raise DamagedResult(self.folder, f"{INDEX} was changed after saving")
+        return index
+
+    def _verified(self, name: str, checksum: str) -> bytes:
+        content = read_file(self.folder, name)
+        if _checksum(content) == checksum:
+            return content
+        # Git converts line endings on Windows.
+        content = content.replace(b"\r\n", b"\n")
+        if _checksum(content) != checksum:
+            raise DamagedResult(self.folder, f"{name} was truncated or changed after saving")
+        return content
+
+
+def read_file(folder: Path, name: str) -> bytes:
+    """Return the content of one file of a result."""
+    try:
+        return (folder / Path(name).name).read_bytes()
+    except FileNotFoundError:
+        raise DamagedResult(folder, f"{name} is missing") from None
+    except OSError as error:
+        raise InputError(f"cannot read {str(folder / name)!r}: {error.strerror}") from error
+
+
+def read_json(folder: Path, name: str) -> dict[str, Any]:
+    """Return the JSON object in one file of a result."""
+    content = read_file(folder, name)
+    try:
+        document = json.loads(content)
+    except (ValueError, RecursionError) as error:
+        raise DamagedResult(folder, f"{name} is not valid JSON ({error})") from None
+    if not isinstance(document, dict):
+        raise DamagedResult(folder, f"{name} is not a JSON object")
+    return document
+
+
+def indexed_files(folder: Path) -> list[str]:
+    """Return the files that the index in a folder lists, and the index itself. Empty if there is no readable index."""
+    try:
+        index = read_json(folder, INDEX)
+        return [INDEX, *(Path(name).name for name in index["files"])] if index["format"] == FORMAT else []
+    except (InputError, KeyError, TypeError):
+        return []
+
+
+def _checksum(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()
+
+
+def _index_checksum(index: Mapping[str, Any]) -> str:
+    return _checksum(json.dumps(index, sort_keys=True).encode())

@@ -1,0 +1,67 @@
+"""The cluster and the workload of a saved result, in the formats of `Cluster.save` and `Workload.save`."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+import warnings
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any, Final
+
+from k8slab.datasets import Cluster, Workload
+from k8slab.domain.columns import Codes
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputWarning
+from k8slab.files.inputs import forget_input
+
+_CLUSTER: Final = "cluster.csv"
+_WORKLOAD: Final = "workload.csv"
+# What the two formats omit.
+_DETAILS: Final = "inputs.json"
+
+
+def encode_inputs(cluster: Cluster, workload: Workload) -> dict[str, bytes]:
+    """Return the content of the files by name."""
+    with tempfile.TemporaryDirectory() as temporary:
+        folder = Path(temporary)
+        cluster.save(folder / _CLUSTER)
+        workload.save(folder / _WORKLOAD)
+        files = {file.name: file.read_bytes() for file in folder.iterdir()}
+    current = workload.current_nodes
+    details = {
+        "cluster": _provenance(cluster),
+        "workload": _provenance(workload),
+        "current_nodes": None if current is None else current.to_array().tolist(),
+    }
+    return {**files, _DETAILS: json.dumps(details).encode()}
+
+
+def decode_inputs(files: Mapping[str, bytes]) -> tuple[Cluster, Workload]:
+    """Reverse `encode_inputs`. Other files are ignored."""
+    with tempfile.TemporaryDirectory() as temporary, warnings.catch_warnings():
+        warnings.simplefilter("ignore", InputWarning)  # the result lists the notices of the original inputs
+        folder = Path(temporary)
+        for name, content in files.items():
+            (folder / Path(name).name).write_bytes(content)
+        cluster, workload = Cluster.load(folder / _CLUSTER), Workload.load(folder / _WORKLOAD)
+        for file in folder.iterdir():
+            forget_input(file)
+    details = json.loads(files[_DETAILS])
+    if details["current_nodes"] is not None:
+        workload = replace(workload, current_nodes=Codes.of(details["current_nodes"]))
+    return replace(cluster, **_restored(details["cluster"])), replace(workload, **_restored(details["workload"]))
+
+
+def decode_notices(records: Iterable[Mapping[str, Any]]) -> tuple[Notice, ...]:
+    """Rebuild notices from their fields."""
+    return tuple(Notice(**record) for record in records)
+
+
+def _provenance(dataset: Cluster | Workload) -> dict[str, Any]:
+    return {"source": dataset.source, "notices": [asdict(notice) for notice in dataset.notices]}
+
+
+def _restored(provenance: Mapping[str, Any]) -> dict[str, Any]:
+    return {"source": provenance["source"], "notices": decode_notices(provenance["notices"])}

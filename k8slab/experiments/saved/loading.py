@@ -1,0 +1,205 @@
+"""`load`, which reopens a saved result."""
+
+from __future__ import annotations
+
+import json
+import zipfile
+import zlib
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.errors import InputError, K8slabError, UnknownName
+from k8slab.experiments import manifest as manifests
+from k8slab.experiments.runtime.run import FRAME_NAMES, STORE_FRAMES, check_table_format
+from k8slab.experiments.saved.folder import INDEX, MANIFEST, DamagedResult, ResultReader, read_file, read_json
+from k8slab.experiments.saved.inputs import decode_inputs
+from k8slab.experiments.saved.restored import SavedPlacement, SavedRun, SavedTables, UnavailablePlugin
+from k8slab.experiments.saved.tables import decode_frame, decode_plain_frame
+from k8slab.experiments.saved.writing import DECISIONS
+from k8slab.experiments.scheduling.comparison import Comparison
+from k8slab.experiments.scheduling.orders import order_nodes
+from k8slab.experiments.scheduling.placement import Placement
+from k8slab.experiments.sweeps.journal import JOURNAL
+from k8slab.experiments.sweeps.result import Sweep
+from k8slab.policies import Policy
+from k8slab.policies.results import Eviction
+
+if TYPE_CHECKING:
+    from k8slab.datasets import Cluster, Workload
+
+# The tables that a folder without an index can have.
+_PLAIN_TABLES: Final = {
+    "comparison": ("runs", "curves", "summary", "differences"),
+    "run": (*FRAME_NAMES, *STORE_FRAMES, "summary", "differences"),
+    "reproduction": ("results", "curves", "failures", "differences"),
+}
+_PARSE_ERRORS: Final = (LookupError, TypeError, ValueError, EOFError, OSError, zipfile.BadZipFile, zlib.error)
+
+
+def load(path: str | Path, *, policies: Iterable[Policy] = ()) -> Any:
+    """Reopen a saved placement, comparison, run or sweep, with its frames, plots and report.
+
+    No experiment is run again, and no code from the folder is executed.
+
+    Parameters
+    ----------
+    path : str or Path
+        A folder written by a result's `save`, by `sweep`, or by `k8slab compare`, `simulate` or `sweep`.
+    policies : iterable of Policy, optional
+        The original policies that have custom plugins. They are needed only to replay decisions, as `explain` does.
+
+    Returns
+    -------
+    Placement, Comparison, Run, Sweep or SavedTables
+        The result. A folder from release 0.1.0 or from `k8slab reproduce` gives `SavedTables`.
+
+    Raises
+    ------
+    InputError
+        If the folder holds no result, is damaged, or has a newer format.
+
+    Examples
+    --------
+    >>> import tempfile, k8slab
+    >>> placement = k8slab.schedule(k8slab.Cluster.synthetic(10, seed=1), k8slab.Workload.synthetic(100, seed=1))
+    >>> with tempfile.TemporaryDirectory() as folder:
+    ...     _ = placement.save(folder)
+    ...     k8slab.load(folder).placed
+    100
+    """
+    folder = _result_folder(Path(path))
+    try:
+        if not (folder / INDEX).exists():
+            return _load_tables(folder)
+        reader = ResultReader(folder)
+        if reader.kind not in _LOADERS:
+            raise InputError(f"{str(folder)!r} holds a {reader.kind}, which this version cannot load. Upgrade k8slab")
+        return _LOADERS[reader.kind](reader, tuple(policies))
+    except K8slabError:
+        raise
+    except ImportError:
+        check_table_format(".parquet")
+        raise
+    except _PARSE_ERRORS as error:
+        raise DamagedResult(folder, f"its content is not as expected ({type(error).__name__}: {error})") from error
+
+
+def _result_folder(path: Path) -> Path:
+    folder = path.parent if path.name in (INDEX, MANIFEST) and path.is_file() else path
+    if not folder.exists():
+        raise InputError(f"cannot load {str(path)!r}: it does not exist")
+    if not folder.is_dir():
+        raise InputError(
+            f"cannot load {str(path)!r}: it is a file; expected the folder of a saved result. "
+            "For nodes or pods, use Cluster.load or Workload.load"
+        )
+    if not (folder / INDEX).exists() and not (folder / MANIFEST).exists():
+        if (folder / JOURNAL).exists():
+            raise InputError(f"the experiment in {str(path)!r} has not finished. Start it again to resume it")
+        raise InputError(f"{str(path)!r} is not a saved result: it has neither {INDEX} nor {MANIFEST}")
+    return folder
+
+
+def _load_placement(reader: ResultReader, custom: tuple[Policy, ...]) -> Placement:
+    (policy,) = _policies([reader.attributes["policy"]], custom)
+    placement = _placement(*decode_inputs(reader.archive), policy, json.loads(reader.archive[DECISIONS]))
+    vars(placement)["_versions"] = reader.manifest["versions"]
+    return placement
+
+
+def _load_comparison(reader: ResultReader, custom: tuple[Policy, ...]) -> Comparison:
+    manifest, attributes, frame = reader.manifest, reader.attributes, reader.frame("runs")
+    cluster, workload = decode_inputs(reader.archive)
+    policies = {policy.name: policy for policy in _policies(manifest["policies"], custom)}
+    comparison = Comparison(
+        cluster, workload, tuple(policies.values()), tuple(manifest["seeds"]),
+        departures=np.array(manifest["departures"], dtype=np.int64) if "departures" in manifest else None,
+        dominant=attributes["dominant"], current=attributes["current"],
+        frame=frame, curves=reader.frame("curves"), timings=frame[["policy", "seed"]].assign(seconds=np.nan),
+        **{name: manifest[name] for name in ("order", "baseline", "daemons_first", "node_order", "gpu_model")},
+    )  # fmt: skip
+    examples = {}
+    for name, decisions in json.loads(reader.archive[DECISIONS]).items():
+        ordered = order_nodes(cluster, comparison.node_order, decisions["values"]["seed"])
+        examples[name] = _placement(ordered, workload, policies[name], decisions)
+    vars(comparison).update(_examples=examples, _versions=manifest["versions"])
+    if attributes["sensitivity"] is not None:
+        vars(comparison)["_sensitivity"] = _inline_frame(attributes["sensitivity"])
+    return comparison
+
+
+def _load_run(reader: ResultReader, custom: tuple[Policy, ...]) -> SavedRun:
+    (policy,) = _policies([reader.attributes["policy"]], custom)
+    metrics = {name: (json.loads(value), unit) for name, value, unit in reader.attributes["metrics"]}
+    return SavedRun(reader, policy, metrics)
+
+
+def _load_sweep(reader: ResultReader, custom: tuple[Policy, ...]) -> Sweep:
+    _policies([], custom)
+    return Sweep.from_saved(reader)
+
+
+_LOADERS: Final[dict[str, Callable[[ResultReader, tuple[Policy, ...]], Any]]] = {
+    "placement": _load_placement,
+    "comparison": _load_comparison,
+    "run": _load_run,
+    "sweep": _load_sweep,
+}
+
+
+def _policies(entries: list[dict[str, Any]], custom: tuple[Policy, ...]) -> tuple[Policy, ...]:
+    names = [entry["name"] for entry in entries]
+    for policy in custom:
+        if policy.name not in names:
+            raise UnknownName("policy", policy.name, names, "It is not a policy of the saved result.")
+    return manifests.policies({"policies": entries}, custom, substitute=UnavailablePlugin)
+
+
+def _placement(cluster: Cluster, workload: Workload, policy: Policy, decisions: Mapping[str, Any]) -> Placement:
+    values = {name: tuple(value) if isinstance(value, list) else value for name, value in decisions["values"].items()}
+    values["evictions"] = tuple(Eviction(*eviction) for eviction in values["evictions"])
+    for name, array in decisions["arrays"].items():
+        values[name] = np.array(array["data"], dtype=array["dtype"]).reshape(array["shape"])
+        values[name].setflags(write=False)
+    if "unschedulable" not in decisions:
+        return Placement(cluster, workload, policy, seconds=np.nan, **values)
+    placement = SavedPlacement(cluster, workload, policy, seconds=np.nan, **values)
+    vars(placement)["recorded_reasons"] = _inline_frame(decisions["unschedulable"])
+    return placement
+
+
+def _inline_frame(stored: Mapping[str, Any]) -> pd.DataFrame:
+    return decode_frame(stored["csv"].encode(), ".csv", stored["columns"])
+
+
+def _load_tables(folder: Path) -> SavedTables:
+    manifest = read_json(folder, MANIFEST)
+    if not isinstance(manifest.get("versions"), dict) or "k8slab" not in manifest["versions"]:
+        raise InputError(f"{str(folder)!r} is not a saved result: its {MANIFEST} was not written by k8slab")
+    kind = manifest.get("kind", "reproduction" if "study" in manifest else "run" if "until_ns" in manifest else None)
+    if kind not in _PLAIN_TABLES:
+        raise DamagedResult(folder, f"{INDEX} is missing")
+    frames = {}
+    for name in _PLAIN_TABLES[kind]:
+        files = [name + suffix for suffix in (".csv", ".csv.gz", ".parquet") if (folder / (name + suffix)).exists()]
+        if files:
+            frames[name] = _plain_frame(folder, files[0])
+    if not frames:
+        raise DamagedResult(folder, "its tables are missing")
+    if kind == "comparison" and "runs" in frames and len(frames["runs"]) != manifest["result"]["runs"]:
+        raise DamagedResult(folder, f"runs.csv has {len(frames['runs']):,} of {manifest['result']['runs']:,} rows")
+    return SavedTables(folder, kind, frames, manifest)
+
+
+def _plain_frame(folder: Path, file: str) -> pd.DataFrame:
+    content = read_file(folder, file)
+    if file.endswith(".csv") and not content.endswith(b"\n"):
+        raise DamagedResult(folder, f"{file} ends inside a row")
+    try:
+        return decode_plain_frame(content, file)
+    except _PARSE_ERRORS as error:
+        raise DamagedResult(folder, f"{file} is not a valid table ({error})") from error

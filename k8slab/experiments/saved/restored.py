@@ -1,0 +1,187 @@
+"""The forms that results take after loading, where they differ from new results."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, Never
+
+import pandas as pd
+
+from k8slab.analysis.runtime.input_summary import InputSummary
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError, PluginError
+from k8slab.experiments.runtime.run import Run, RunFrames
+from k8slab.experiments.saved.folder import ResultReader
+from k8slab.experiments.saved.inputs import decode_notices
+from k8slab.experiments.scheduling.placement import Placement
+from k8slab.files.output import write_text
+from k8slab.policies import Policy
+
+_NOT_SAVED = "a loaded run has its frames, metrics, plots and report, but not the simulation. Run that again"
+
+
+@dataclass(frozen=True, eq=False)
+class UnavailablePlugin:
+    """Takes the place of a custom plugin, whose code a saved result does not hold. Running it is an error."""
+
+    entry: Mapping[str, Any]
+
+    highest = float("inf")
+
+    @property
+    def name(self) -> str:
+        """The name of the original plugin."""
+        return str(self.entry["name"])
+
+    def arguments(self) -> dict[str, Any]:
+        """Return the recorded settings of the original plugin."""
+        return {key: value for key, value in self.entry.items() if key not in ("name", "weight")}
+
+    def _fail(self, *_: object) -> Never:
+        raise PluginError(
+            f"this needs the custom plugin {self.name!r}, whose code is not saved with a result. "
+            "Pass its policy, as in k8slab.load(path, policies=[...])"
+        )
+
+    raw = normalize = refuse = _fail
+
+
+class SavedPlacement(Placement):
+    """A loaded placement of a policy with custom plugins. It has the recorded reasons for unschedulable pods."""
+
+    recorded_reasons: pd.DataFrame
+
+    def unschedulable(self, limit: int | None = None) -> pd.DataFrame:
+        """See `Placement.unschedulable`."""
+        return self.recorded_reasons.iloc[:limit].copy()
+
+
+@dataclass(frozen=True, eq=False)
+class _SavedSimulation:
+    """The settings that plots and reports read."""
+
+    policy: Policy
+    seed: int
+    store: SimpleNamespace | None
+
+    def __getattr__(self, name: str) -> Never:
+        raise AttributeError(f"simulation.{name} is not available: {_NOT_SAVED}")
+
+
+class _SavedFrames(RunFrames):
+    def __init__(self, frames: dict[str, pd.DataFrame]) -> None:
+        self._names = tuple(frames)
+        self._cache = frames
+
+
+class SavedRun(Run):
+    """A loaded run. It has no simulation state, and `seconds` is NaN."""
+
+    def __init__(self, reader: ResultReader, policy: Policy, metrics: dict[str, tuple[float, str]]) -> None:
+        self._manifest, self._attributes = reader.manifest, reader.attributes
+        members = self._attributes["store_members"]
+        store = None if members is None else SimpleNamespace(members=members)
+        self.simulation = _SavedSimulation(policy, self._manifest["seed"], store)  # type: ignore[assignment]
+        self.until_ns = self._manifest["until_ns"]
+        self.interrupted = self._manifest["interrupted"]
+        self.seconds = float("nan")
+        self.frames = _SavedFrames({name: reader.frame(name) for name in reader.frame_names if name != "summary"})
+        self.metrics = metrics
+        self.input_summary = InputSummary(**self._attributes["input_summary"])
+
+    @cached_property
+    def _world(self) -> Never:  # type: ignore[override]
+        raise InputError(_NOT_SAVED)
+
+    def counterfactual(self, *_: Any, **__: Any) -> Never:
+        """Raise InputError, because the simulation is not saved."""
+        raise InputError(_NOT_SAVED)
+
+    def nodes_text(self) -> str:
+        """See `Run.nodes_text`."""
+        return str(self._attributes["nodes_text"])
+
+    @property
+    def notices(self) -> tuple[Notice, ...]:
+        """See `Run.notices`."""
+        return decode_notices(self._attributes["notices"])
+
+    def manifest(self) -> dict[str, Any]:
+        """See `Run.manifest`."""
+        return copy.deepcopy(self._manifest)
+
+
+class SavedTables:
+    """The tables of a result folder without result.json: one that release 0.1.0 or `k8slab reproduce` wrote.
+
+    Each table is also an attribute, such as `saved.curves`.
+
+    Parameters
+    ----------
+    folder : Path
+        The folder.
+    kind : {"comparison", "run", "reproduction"}
+        The kind of result.
+    frames : dict of str to pandas.DataFrame
+        The tables, by file name without the suffix.
+    manifest : dict
+        The content of manifest.json.
+
+    Attributes
+    ----------
+    kind : str
+        The kind of result.
+    frames : mapping of str to pandas.DataFrame
+        The tables, accessible by key or as attributes.
+    """
+
+    def __init__(self, folder: Path, kind: str, frames: dict[str, pd.DataFrame], manifest: dict[str, Any]) -> None:
+        self.kind = kind
+        self.frames: Mapping[str, pd.DataFrame] = _SavedFrames(frames)
+        self._folder = folder
+        self._manifest = manifest
+
+    def __getattr__(self, name: str) -> pd.DataFrame:
+        frames: Mapping[str, pd.DataFrame] = vars(self).get("frames", {})
+        table = "runs" if name == "frame" else name
+        if table not in list(frames):
+            raise AttributeError(
+                f"{name!r} is not available: the folder has no result.json, so it opens with only its tables "
+                f"({', '.join(frames)}). For statistics and plots, run the experiment again and save it"
+            )
+        return frames[table]
+
+    def manifest(self) -> dict[str, Any]:
+        """Return the content of manifest.json."""
+        return copy.deepcopy(self._manifest)
+
+    def to_html(self, path: str | Path) -> Path:
+        """Copy the folder's report.
+
+        Parameters
+        ----------
+        path : str or Path
+            The file to write.
+
+        Returns
+        -------
+        Path
+            The file written.
+
+        Raises
+        ------
+        InputError
+            If the folder has no report.
+        """
+        report = self._folder / "report.html"
+        if not report.is_file():
+            raise InputError(f"{str(self._folder)!r} has no report.html, and its tables are not enough to make one")
+        return write_text(path, report.read_text(encoding="utf-8"))
+
+    def __repr__(self) -> str:
+        return f"<Saved tables of a {self.kind}: {', '.join(self.frames)}>"

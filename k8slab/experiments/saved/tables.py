@@ -1,0 +1,80 @@
+"""Exact round trips of frames through CSV, with a JSON description of what CSV cannot express."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from k8slab.files.csv_writer import unescape_cell
+
+Column = dict[str, Any]
+
+
+def describe_columns(frame: pd.DataFrame) -> list[Column]:
+    """Return the name and type of each column, and what its empty cells mean."""
+    return [{"name": name, "dtype": str(column.dtype), **_describe_text(column)} for name, column in frame.items()]
+
+
+def _describe_text(column: pd.Series[Any]) -> Column:
+    if column.dtype.kind != "O":
+        return {}
+    values = column.to_numpy(dtype=object)
+    missing = pd.isna(values)
+    description: Column = {"text": True}
+    if column.dtype.name == "category":
+        description["categories"] = column.cat.categories.tolist()
+    if pd.api.types.infer_dtype(values[~missing]) not in ("string", "empty"):
+        description["values"] = np.where(missing, None, values).tolist()  # type: ignore[call-overload, unused-ignore]
+    elif missing.any():
+        description["empty_strings"] = np.flatnonzero(~missing)[values[~missing] == ""].tolist()
+    return description
+
+
+def decode_frame(content: bytes, file: str, columns: Sequence[Column]) -> pd.DataFrame:
+    """Parse a CSV or Parquet file into the frame that `describe_columns` described."""
+    if file.endswith(".parquet") or not columns:
+        return decode_plain_frame(content, file) if columns else pd.DataFrame()
+    numeric = {at: column["dtype"] for at, column in enumerate(columns) if not column.get("text")}
+    cells = pd.read_csv(
+        io.BytesIO(content),
+        compression="gzip" if file.endswith(".gz") else None,
+        header=0,
+        names=range(len(columns)),
+        # Floats are read as text, because the default parser of older pandas versions does not round exactly.
+        dtype={at: object if numeric.get(at, "float64") == "float64" else numeric[at] for at in range(len(columns))},
+        keep_default_na=False,
+        na_values={at: [""] for at in numeric},
+        skip_blank_lines=False,
+    )
+    return pd.DataFrame({
+        column["name"]: cells[at].astype(numeric[at]) if at in numeric else _decode_text(cells[at], column)
+        for at, column in enumerate(columns)
+    })  # fmt: skip
+
+
+def _decode_text(cells: pd.Series[Any], column: Column) -> pd.Series[Any]:
+    values = np.array(column["values"] if "values" in column else list(map(unescape_cell, cells)), dtype=object)
+    if "empty_strings" in column:
+        values[values == ""] = None
+        values[column["empty_strings"]] = ""
+    if "categories" in column:
+        return pd.Series(pd.Categorical(values, column["categories"]))
+    # "str" is the default type of text in pandas 3, and does not exist in pandas 2.
+    return pd.Series(values, dtype=pd.Series([""]).dtype if column["dtype"] == "str" else column["dtype"])
+
+
+def decode_plain_frame(content: bytes, file: str) -> pd.DataFrame:
+    """Parse a table without a description. The types of CSV columns are inferred."""
+    if file.endswith(".parquet"):
+        return pd.read_parquet(io.BytesIO(content))
+    return pd.read_csv(
+        io.BytesIO(content),
+        compression="gzip" if file.endswith(".gz") else None,
+        keep_default_na=False,
+        na_values=[""],
+        low_memory=False,
+    )

@@ -1,0 +1,109 @@
+"""What each kind of result writes. `loading` reverses it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, fields
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+
+from k8slab.experiments import manifest as manifests
+from k8slab.experiments.saved.folder import ResultWriter
+from k8slab.experiments.saved.inputs import encode_inputs
+from k8slab.experiments.saved.tables import describe_columns
+from k8slab.files.csv_writer import csv_text
+from k8slab.files.output import OutputFolder
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+    from k8slab.experiments.runtime.run import Run
+    from k8slab.experiments.scheduling.comparison import Comparison
+    from k8slab.experiments.scheduling.placement import Placement
+
+DECISIONS: Final = "decisions.json"
+# The inputs are stored separately. Durations are omitted, so that equal results give identical files.
+_NOT_DECISIONS: Final = ("cluster", "workload", "policy", "seconds")
+
+
+def write_placement(placement: Placement, output: OutputFolder) -> list[Path]:
+    """Write the files of `Placement.save`."""
+    writer = ResultWriter(output, "placement")
+    decisions = json.dumps(_decisions(placement)).encode()
+    return [
+        writer.add_frame("placement", placement.to_frame()),
+        writer.add_manifest(placement.manifest()),
+        writer.add_archive({**encode_inputs(placement.cluster, placement.workload), DECISIONS: decisions}),
+        writer.finish(policy=manifests.describe_policy(placement.policy)),
+    ]
+
+
+def write_comparison(
+    comparison: Comparison,
+    output: OutputFolder,
+    frames: Mapping[str, pd.DataFrame],
+    examples: Mapping[str, Placement],
+    sensitivity: pd.DataFrame | None,
+) -> list[Path]:
+    """Write the files of `Comparison.save`, and return the paths of the tables and the manifest.
+
+    `examples` and `sensitivity` are the results of the additional runs that the report shows.
+    """
+    writer = ResultWriter(output, "comparison")
+    paths = [writer.add_frame(name, frame) for name, frame in frames.items()]
+    paths.append(writer.add_manifest(comparison.manifest()))
+    decisions = {name: _decisions(placement) for name, placement in examples.items() if name != comparison.CURRENT}
+    inputs = encode_inputs(comparison.cluster, comparison.workload)
+    writer.add_archive({**inputs, DECISIONS: json.dumps(decisions).encode()})
+    writer.finish(
+        dominant=comparison.dominant,
+        current=None if comparison.current is None else dict(comparison.current),
+        sensitivity=None if sensitivity is None else _inline_frame(sensitivity),
+    )
+    return paths
+
+
+def write_run(run: Run, output: OutputFolder, suffix: str) -> dict[str, Path]:
+    """Write the files of `Run.save`, and return the paths of the tables and the manifest."""
+    writer = ResultWriter(output, "run")
+    frames = {**run.frames, "summary": run.summary()}
+    paths = {name: writer.add_frame(name, frame, suffix) for name, frame in frames.items()}
+    paths["manifest"] = writer.add_manifest(run.manifest())
+    simulation = run.simulation
+    writer.finish(
+        # Text, because JSON has no NaN.
+        metrics=[[name, json.dumps(np.asarray(value).item()), unit] for name, (value, unit) in run.metrics.items()],
+        policy=manifests.describe_policy(simulation.policy),
+        store_members=None if simulation.store is None else simulation.store.members,
+        nodes_text=run.nodes_text(),
+        notices=[asdict(notice) for notice in run.notices],
+        input_summary=run.input_summary._asdict(),
+    )
+    return paths
+
+
+def _decisions(placement: Placement) -> dict[str, Any]:
+    values = {field.name: getattr(placement, field.name) for field in fields(placement)}
+    decisions: dict[str, Any] = {"arrays": {}, "values": {}}
+    for name, value in values.items():
+        if isinstance(value, np.ndarray):
+            decisions["arrays"][name] = {"dtype": value.dtype.name, "shape": value.shape, "data": value.tolist()}
+        elif name not in _NOT_DECISIONS:
+            decisions["values"][name] = _plain(value)
+    if manifests.custom_plugins(manifests.describe_policy(placement.policy)):
+        # Finding the reasons runs the plugins, whose code is not saved.
+        decisions["unschedulable"] = _inline_frame(placement.unschedulable())
+    return decisions
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, tuple):
+        return [_plain(item) for item in value]
+    return value.item() if isinstance(value, np.generic) else value
+
+
+def _inline_frame(frame: pd.DataFrame) -> dict[str, Any]:
+    return {"csv": csv_text(frame), "columns": describe_columns(frame)}

@@ -1,0 +1,81 @@
+"""The methods of `Placement` that write files and text for a paper."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, cast
+
+from k8slab.analysis.methods import placement_methods
+from k8slab.files.output import OutputFolder, write_text
+
+if TYPE_CHECKING:
+    from k8slab.experiments.scheduling.placement import Placement
+
+
+class PlacementOutput:
+    """A base class of `Placement`."""
+
+    def save(self, folder: str | Path) -> list[Path]:
+        """Write placement.csv, manifest.json and what `k8slab.load` needs, which includes the inputs.
+
+        Parameters
+        ----------
+        folder : str or Path
+            The output folder. It is created if it does not exist.
+
+        Returns
+        -------
+        list of Path
+            The files written.
+
+        Raises
+        ------
+        OutputError
+            If the folder cannot be created or written.
+        """
+        from k8slab.experiments.saved.writing import write_placement
+
+        with OutputFolder(folder) as output:
+            return write_placement(cast("Placement", self), output)
+
+    def to_html(self, path: str | Path) -> Path:
+        """Write a report as one self-contained HTML file.
+
+        Parameters
+        ----------
+        path : str or Path
+            The file to write.
+
+        Returns
+        -------
+        Path
+            The file written.
+        """
+        from k8slab.analysis.scheduling.placement_report import render
+
+        return write_text(path, render(cast("Placement", self)))
+
+    def to_latex(
+        self, path: str | Path | None = None, *, caption: str | None = None, label: str | None = None
+    ) -> str:
+        """Return the pod counts and the allocation as a LaTeX table, which needs the package booktabs.
+
+        Parameters
+        ----------
+        path : str or Path, optional
+            A file to write the table to.
+        caption, label : str, optional
+            With either, the table is a float.
+
+        Returns
+        -------
+        str
+        """
+        from k8slab.analysis.latex import latex_table
+        from k8slab.analysis.scheduling.placement_report import table
+
+        return latex_table(table(cast("Placement", self)), path, caption, label)
+
+    def methods(self) -> str:
+        """Return a paragraph that describes the placement for a paper, and cites the data."""
+        return placement_methods(cast("Placement", self))

@@ -1,0 +1,80 @@
+"""The grid of a sweep: the values of each parameter, and the labels by which tables show them."""
+
+from __future__ import annotations
+
+import math
+import re
+import textwrap
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
+from pathlib import PurePath
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab import limits
+from k8slab.analysis.sweeps.labels import Label
+from k8slab.errors import InputError
+
+ERROR: Final = "error"
+RESERVED: Final = ("seed", ERROR)
+_MAX_LABEL_WIDTH: Final = 60
+
+
+def checked_grid(grid: Mapping[str, Iterable[Any]], seeds: int) -> dict[str, dict[Label, Any]]:
+    """Return the values of each parameter by label. Raises InputError if the grid is invalid or too large."""
+    if not isinstance(grid, Mapping):
+        raise InputError(
+            f"grid has type {type(grid).__name__}; expected a mapping from parameter names to lists of values, "
+            "such as {'weight': [1, 2, 4]}"
+        )
+    checked = {name: _labeled_values(name, values) for name, values in grid.items()}
+    limits.RUNS.check(seeds * math.prod(map(len, checked.values())), "the sweep")
+    return checked
+
+
+def _labeled_values(name: str, values: Any) -> dict[Label, Any]:
+    if not isinstance(name, str) or name in RESERVED:
+        remedy = "pass the seeds separately" if name == "seed" else "choose another name"
+        raise InputError(f"{name!r} cannot be a parameter of a sweep; {remedy}")
+    if isinstance(values, str | bytes) or not isinstance(values, Iterable):
+        raise InputError(f"the values of {name!r} must be a list, as in {{{name!r}: [{_label(values)!r}]}}")
+    if isinstance(values, set | frozenset):
+        values = sorted(values, key=lambda value: (isinstance(_label(value), str), _label(value)))
+    listed = list(islice(values, limits.RUNS.maximum + 1))
+    limits.RUNS.check(len(listed), f"the values of {name!r}")
+    if not listed:
+        raise InputError(f"the parameter {name!r} has no values; list at least one")
+    labels = _distinct_labels(name, listed)
+    return dict(zip(labels, values.values() if isinstance(values, Mapping) else listed, strict=True))
+
+
+def _distinct_labels(name: str, values: Sequence[Any]) -> list[Label]:
+    """Label the values. Different objects with the same description are numbered."""
+    labels: dict[Label, Any] = {}
+    for position, value in enumerate(values, 1):
+        label = _label(value)
+        if label in labels:
+            if value is labels[label] or np.isscalar(value):
+                raise InputError(f"the value {label!r} of {name!r} is listed twice; remove one of them")
+            label = f"{label} #{position}"
+        labels[label] = value
+    return list(labels)
+
+
+def _label(value: Any) -> Label:
+    """Return a number or string unchanged, and a name or a short description for any other value."""
+    if isinstance(value, np.generic):
+        value = value.item()
+    for kind in (bool, int, str):
+        if type(value) is kind:
+            return kind(value)
+    if isinstance(value, float) and math.isfinite(value):
+        return float(value)
+    if isinstance(value, PurePath):
+        return str(value)
+    for attribute in ("title", "name", "__name__"):
+        if isinstance(name := getattr(value, attribute, None), str):
+            return name
+    text = re.sub(r" at 0x[0-9a-fA-F]+", "", repr(value))
+    return textwrap.shorten(text, _MAX_LABEL_WIDTH, placeholder="...")

@@ -1,0 +1,125 @@
+"""The journal of a sweep, runs.jsonl: one line for each finished run, so that a killed sweep can resume.
+
+The first line gives the format. A line with "dependencies" defines a version of the function, to which runs refer.
+Lines are never removed, so undoing a change to the function makes its earlier runs valid again.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from k8slab.analysis.sweeps.labels import Label
+from k8slab.errors import InputError
+from k8slab.experiments.sweeps.fingerprint import file_digest
+from k8slab.experiments.sweeps.outcome import Outcome
+from k8slab.files.output import AppendLog
+
+JOURNAL: Final = "runs.jsonl"
+_FORMAT: Final = "k8slab-sweep-journal"
+_VERSION: Final = 1
+_DEFINITION: Final = '{"dependencies":'
+
+
+class Entry(NamedTuple):
+    """One stored run.
+
+    parameters : the labels of its combination
+    inputs     : the hash of the values behind the labels
+    function   : the number of the version of the function that made it
+    """
+
+    parameters: Mapping[str, Label]
+    seed: int
+    inputs: str
+    function: int
+    outcome: Outcome
+
+
+class Journal:
+    """The stored runs in a locked folder.
+
+    `dependencies` has the hashes of the function and of what it reads, by name.
+    """
+
+    def __init__(self, folder: Path, dependencies: Mapping[str, str]) -> None:
+        self._path = folder / JOURNAL
+        self._dependencies = dependencies
+        self._log = self._open()
+        self._versions: dict[int, Mapping[str, str]] = {}
+        matches = []
+        for record in self._records(_DEFINITION):
+            self._versions.setdefault(record["function"], record["dependencies"])
+            if record["dependencies"] == dependencies:
+                matches.append(record["function"])
+        self._function: int = matches[-1] if matches else self._unused_number()
+        if not matches:
+            self._define(dependencies)
+
+    def entries(self) -> Iterator[Entry]:
+        """Yield the successful runs, oldest first. Damaged lines are skipped, so their runs are repeated."""
+        for record in self._records('{"parameters":'):
+            try:
+                entry = Entry(**{**record, "outcome": Outcome(**record["outcome"])})
+            except (KeyError, TypeError):
+                continue
+            if not entry.outcome.error:
+                yield entry
+
+    def changes(self, entry: Entry, inputs: str) -> list[str]:
+        """Name what has changed since a stored run was made. The run is valid if the list is empty."""
+        if entry.function != self._function:
+            earlier, current = self._versions.get(entry.function, {}), self._dependencies
+            return [name for name in current if earlier.get(name) != current[name]] or ["the function"]
+        if entry.inputs != inputs:
+            return ["the content of a parameter value or input"]
+        # A file that only the workers can read cannot be checked.
+        files = entry.outcome.files.items()
+        return [f"the file {path!r}" for path, digest in files if file_digest(path) not in ("", digest)]
+
+    def append(self, parameters: Mapping[str, Label], seed: int, inputs: str, outcome: Outcome) -> None:
+        """Store a finished or failed run."""
+        recorded = {name: value for name, value in vars(outcome).items() if value}
+        self._write({**Entry(parameters, seed, inputs, self._function, outcome)._asdict(), "outcome": recorded})
+
+    def accept(self, dependencies: Mapping[str, str]) -> None:
+        """Record that the runs themselves changed what the function reads, as by filling a cache. They remain valid."""
+        if dependencies != self._dependencies:
+            self._define(dependencies)
+
+    def _unused_number(self) -> int:
+        # Runs are included because the line that defines their version may be damaged.
+        return 1 + max((*self._versions, *(entry.function for entry in self.entries())), default=0)
+
+    def _define(self, dependencies: Mapping[str, str]) -> None:
+        self._write({"dependencies": dependencies, "function": self._function})
+
+    def _write(self, record: Mapping[str, Any]) -> None:
+        self._log.append(f"{json.dumps(record)}\n")
+
+    def _open(self) -> AppendLog:
+        if not self._path.exists() or not self._path.stat().st_size:
+            return AppendLog(self._path, json.dumps({"format": _FORMAT, "version": _VERSION}) + "\n")
+        header = next(self._records('{"format":'), {})
+        if header.get("format") != _FORMAT:
+            raise InputError(
+                f"{str(self._path)!r} is not the journal of a sweep, or its first line is damaged. "
+                "Move it, or choose another output folder"
+            )
+        if header.get("version") != _VERSION:
+            raise InputError(
+                f"{str(self._path)!r} has format version {header.get('version')}, but this k8slab reads version "
+                f"{_VERSION}. Upgrade k8slab, or choose another output folder"
+            )
+        return AppendLog(self._path, None)
+
+    def _records(self, prefix: str) -> Iterator[dict[str, Any]]:
+        with self._path.open(encoding="utf-8", errors="replace") as lines:
+            for line in lines:
+                if line.startswith(prefix):
+                    try:
+                        yield json.loads(line)
+                    except (ValueError, RecursionError):
+                        continue

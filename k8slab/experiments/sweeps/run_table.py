@@ -1,0 +1,106 @@
+"""Collects the outcomes of a sweep in columns, in an order that does not depend on when they finish."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.sweeps.labels import Label
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.experiments.sweeps.grid import ERROR, RESERVED
+from k8slab.experiments.sweeps.outcome import Outcome
+
+
+class RunTable:
+    """The finished runs of a grid. Run number `combination * len(seeds) + k` has the k-th seed."""
+
+    def __init__(self, grid: Mapping[str, Sequence[Label]], seeds: Sequence[int], count: int) -> None:
+        self.finished = np.zeros(count, dtype=np.bool_)
+        self.units: dict[str, str] = {}
+        self.sources: set[str] = set()
+        self._grid = grid
+        self._seeds = seeds
+        self._seconds = np.zeros(count)
+        self._columns: dict[str, Floats] = {}
+        self._fractional: set[str] = set()
+        # The first run that has each metric, and the metric's position in that run.
+        self._first_seen: dict[str, tuple[int, int]] = {}
+        self._failures: dict[int, Outcome] = {}
+        self._first: tuple[int, Outcome] = count, Outcome()
+
+    @property
+    def kind(self) -> str:
+        """What the function returned in the first successful run."""
+        return self._first[1].kind
+
+    @property
+    def featured(self) -> list[str]:
+        """The preferred metrics of the first successful run."""
+        return [self._column_name(name) for name in self._first[1].featured]
+
+    def add(self, run: int, outcome: Outcome) -> None:
+        """Record the outcome of a run."""
+        if outcome.error:
+            self._failures[run] = outcome
+        elif run < self._first[0]:
+            self._first = run, outcome
+        for position, (metric, value) in enumerate(outcome.metrics.items()):
+            name = self._column_name(metric)
+            if name not in self._columns:
+                self._columns[name] = np.full(len(self.finished), np.nan)
+            self._first_seen[name] = min(self._first_seen.get(name, (run, position)), (run, position))
+            self._columns[name][run] = value
+            if not isinstance(value, int) or abs(value) > 2**53:
+                self._fractional.add(name)
+        self.units |= {self._column_name(metric): unit for metric, unit in outcome.units.items()}
+        self.sources.update(outcome.sources)
+        self._seconds[run] = outcome.seconds
+        self.finished[run] = True
+
+    def frame(self) -> pd.DataFrame:
+        """Return one row per finished run: parameters, seed, metrics and error."""
+        runs = np.flatnonzero(self.finished)
+        columns = self._key_columns(runs)
+        for name in sorted(self._columns, key=self._first_seen.__getitem__):
+            values = self._columns[name][runs]
+            whole = name not in self._fractional and not np.isnan(values).any()
+            columns[name] = values.astype(np.int64) if whole else values
+        errors = [self._failures[run].error if run in self._failures else None for run in runs.tolist()]
+        return pd.DataFrame({**columns, ERROR: pd.Series(errors, dtype=object)})
+
+    def timings(self) -> pd.DataFrame:
+        """Return the duration of each finished run."""
+        runs = np.flatnonzero(self.finished)
+        return with_keys(pd.DataFrame(self._key_columns(runs)), pd.DataFrame({"seconds": self._seconds[runs]}))
+
+    def failures(self) -> pd.DataFrame:
+        """Return the error and the traceback of each failed run."""
+        runs = sorted(self._failures)
+        details = [(self._failures[run].error, self._failures[run].traceback) for run in runs]
+        keys = pd.DataFrame(self._key_columns(np.array(runs, dtype=np.int64)))
+        return with_keys(keys, pd.DataFrame(details, columns=[ERROR, "traceback"], dtype=object))
+
+    def _key_columns(self, runs: Ints) -> dict[str, Any]:
+        combinations, positions = np.divmod(runs, len(self._seeds))
+        return {**parameter_columns(self._grid, combinations), "seed": np.array(self._seeds)[positions]}
+
+    def _column_name(self, metric: str) -> str:
+        return f"{metric}_result" if metric in self._grid or metric in RESERVED else metric
+
+
+def parameter_columns(grid: Mapping[str, Sequence[Label]], combinations: Ints) -> dict[str, Any]:
+    """Return the label of each parameter for each combination number. The last parameter varies fastest."""
+    columns = {}
+    for name, labels in reversed(list(grid.items())):
+        combinations, positions = np.divmod(combinations, len(labels))
+        columns[name] = pd.Series(list(labels)).take(positions).reset_index(drop=True)
+    return {name: columns[name] for name in grid}
+
+
+def with_keys(keys: pd.DataFrame, values: pd.DataFrame) -> pd.DataFrame:
+    """Join two frames side by side. A parameter with the name of a value column gets the suffix "_parameter"."""
+    renamed = keys.rename(columns={name: f"{name}_parameter" for name in keys if name in values})
+    return pd.concat([renamed, values], axis="columns")

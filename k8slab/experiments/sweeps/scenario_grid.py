@@ -1,0 +1,125 @@
+"""A sweep over the keys of a scenario file."""
+
+from __future__ import annotations
+
+import copy
+import tomllib
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+from k8slab.analysis.sweeps.labels import describe_combination
+from k8slab.datasets import Workload
+from k8slab.errors import InputError, UnknownName
+from k8slab.experiments.runtime.run import Run
+from k8slab.experiments.runtime.scenario import Scenario, build_scenario
+from k8slab.experiments.seeds import checked_seeds
+from k8slab.experiments.sweeps.grid import checked_grid
+from k8slab.experiments.sweeps.sweep import Plan
+
+
+def parse_settings(settings: Iterable[str]) -> dict[str, list[Any]]:
+    """Parse KEY=VALUE,VALUE... arguments. Values are TOML; plain text needs no quotes.
+
+    >>> parse_settings(["cluster.nodes=10,20", "policy=best-fit, kube-default"])
+    {'cluster.nodes': [10, 20], 'policy': ['best-fit', 'kube-default']}
+    """
+    grid: dict[str, list[Any]] = {}
+    for setting in settings:
+        key, _, text = (part.strip() for part in setting.partition("="))
+        if not key or not text:
+            raise InputError(f"--set {setting}: expected KEY=VALUE,VALUE,..., such as cluster.nodes=10,20,40")
+        if key in grid:
+            raise InputError(f"--set {key} is given twice; list all of its values in one option")
+        values = parse_value(f"[{text}]")
+        grid[key] = values if isinstance(values, list) else [parse_value(item.strip()) for item in text.split(",")]
+    return grid
+
+
+def parse_value(text: str) -> Any:
+    """Return the TOML value in a text, or else the text."""
+    try:
+        return tomllib.loads(f"value = {text}")["value"]
+    except (tomllib.TOMLDecodeError, RecursionError):
+        return text
+
+
+def scenario_plan(
+    table: Mapping[str, Any], source: str, folder: Path | None, grid: Mapping[str, Iterable[Any]], seeds: int
+) -> Plan:
+    """Build and check the scenario of every combination, so that workers need none of its files.
+
+    The seeds are consecutive, and start at the scenario's.
+    """
+    values = checked_grid(grid, seeds)
+    scenarios: list[Scenario] = []
+    datasets: dict[str, Any] = {}
+    for labels in product(*values.values()):
+        combination, changed = dict(zip(values, labels, strict=True)), copy.deepcopy(dict(table))
+        try:
+            for key, label in combination.items():
+                _assign(changed, key, values[key][label])
+            # As in `k8slab simulate`, a policy file on the command line is relative to the working directory.
+            policy = changed["policy"] if "policy" in combination else None
+            scenarios.append(_sharing_datasets(build_scenario(changed, source, folder=folder, policy=policy), datasets))
+        except InputError as error:
+            if not combination:
+                raise
+            raise InputError(f"with {describe_combination(combination)}: {error}") from error
+    first_seed = scenarios[0].simulation.seed
+    return Plan(
+        name=Path(source).name,
+        function=_run_scenario,
+        grid={key: tuple(labeled) for key, labeled in values.items()},
+        argument_names=("simulation", "until"),
+        arguments=[(scenario.simulation.replaced(seed=0), scenario.until) for scenario in scenarios],
+        seeds=checked_seeds(range(first_seed, first_seed + seeds)),
+    )
+
+
+def _run_scenario(simulation: Any, until: str | float, seed: int) -> Run:
+    run: Run = simulation.replaced(seed=seed).run(until)
+    return run
+
+
+def _sharing_datasets(scenario: Scenario, known: dict[str, Any]) -> Scenario:
+    """Replace the cluster and the traces with equal ones from earlier scenarios, so that each is sent only once."""
+    simulation = scenario.simulation
+    cluster = known.setdefault(simulation.cluster.content_hash(), simulation.cluster)
+    parts = [known.setdefault(p.content_hash(), p) if isinstance(p, Workload) else p for p in simulation.parts]
+    return replace(scenario, simulation=simulation.replaced(cluster=cluster, workload=parts))
+
+
+def _assign(table: dict[str, Any], key: str, value: Any) -> None:
+    """Set a dotted key. Missing tables are created; the scenario reader rejects a misspelled one."""
+    steps = key.split(".")
+    node: Any = table
+    while True:
+        if isinstance(node, list):
+            node = _select(node, steps, key)
+        if not isinstance(node, dict) or not steps:
+            raise InputError(f"{key} does not name a key of a table in the scenario")
+        step = steps.pop(0)
+        if not steps:
+            node[step] = value
+            return
+        node = node.setdefault(step, {})
+
+
+def _select(tables: list[Any], steps: list[str], key: str) -> Any:
+    """Choose from an array of tables by name, kind or index, and consume that step. A single table needs no step."""
+    choices = {str(index): [table] for index, table in enumerate(tables)}
+    for table in tables:
+        names = {table[field] for field in ("name", "kind") if isinstance(table, dict) and field in table}
+        for name in names:
+            choices.setdefault(str(name), []).append(table)
+    if len(steps) > 1 and steps[0] in choices:
+        step = steps.pop(0)
+        if len(choices[step]) > 1:
+            raise InputError(f"{key}: several tables match {step!r}. Choose one by its index, starting at 0")
+        return choices[step][0]
+    if len(tables) == 1:
+        return tables[0]
+    raise UnknownName(f"table in {key}", steps[0], choices, "Choose a table by its name, kind or index.")

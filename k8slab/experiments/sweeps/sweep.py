@@ -1,0 +1,263 @@
+"""`sweep`: call a function for each combination of parameter values and each seed."""
+
+from __future__ import annotations
+
+import inspect
+import warnings
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import closing, nullcontext
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from k8slab import limits
+from k8slab.analysis.methods import short_source
+from k8slab.analysis.sweeps.labels import Label
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.errors import InputError, Interrupted, K8slabError
+from k8slab.experiments import manifest as manifests
+from k8slab.experiments.execution.executor import check_workers, execute
+from k8slab.experiments.execution.job import Product
+from k8slab.experiments.progress import progress_bar
+from k8slab.experiments.seeds import checked_seeds
+from k8slab.experiments.sweeps.fingerprint import Fingerprinter, package_digest
+from k8slab.experiments.sweeps.grid import checked_grid
+from k8slab.experiments.sweeps.journal import JOURNAL, Journal
+from k8slab.experiments.sweeps.outcome import WORKER_DIED, CustomMetrics, Outcome, attempt
+from k8slab.experiments.sweeps.result import SWEEP_FILES, Sweep
+from k8slab.experiments.sweeps.run_table import RunTable
+from k8slab.files.output import OutputFolder
+from k8slab.units import counted, joined
+from k8slab.validation import is_integer
+
+if TYPE_CHECKING:
+    from distributed import Client
+
+
+def sweep(
+    function: Callable[..., Any],
+    grid: Mapping[str, Iterable[Any]],
+    seeds: Iterable[int] | int = range(10),
+    *,
+    out: str | Path | None = None,
+    client: Client | None = None,
+    workers: int | None = None,
+    metrics: CustomMetrics | None = None,
+    progress: bool = True,
+) -> Sweep:
+    """Call ``function(**parameters, seed=seed)`` for each combination of parameter values and each seed.
+
+    A run that fails is recorded with its error, and the others continue. The result does not depend on `client` or
+    `workers`, provided that the function depends only on its arguments and on inputs that it does not modify.
+
+    Parameters
+    ----------
+    function : callable
+        Returns a `Placement`, a `Run` or a dict of numbers. It may be defined in a notebook, and may use clusters,
+        workloads and plugins from outside its body. Each worker receives them once.
+    grid : mapping of str to iterable
+        The values of each parameter. Tables show an object, such as a policy, by its name. To choose the names, give
+        the values as a dict: ``{"cluster": {"small": first, "large": second}}``.
+    seeds : iterable of int or int, default range(10)
+        Distinct seeds, or their number. Every combination runs with each, so that differences can be paired.
+    out : str or Path, optional
+        A folder that stores each run as it finishes, and the result at the end. Runs that are already stored there are
+        not repeated, unless they failed or the function or its inputs have changed.
+    client : distributed.Client, optional
+        Make the runs on this Dask cluster instead of in local processes. It needs no shared file system.
+    workers : int, optional
+        The number of local processes; by default one per core. With 1, the runs are made in the calling process.
+    metrics : mapping of str to callable, optional
+        Additional metrics. Each takes the function's result and returns a number.
+    progress : bool, default True
+        Whether to show a progress bar with the remaining time.
+
+    Returns
+    -------
+    Sweep
+        The metrics of all runs, with statistics, plots and the report.
+
+    Raises
+    ------
+    InputError
+        Before the first run, if an argument is invalid.
+    Interrupted
+        After Ctrl-C. Its `partial` attribute is the Sweep of the finished runs, or None.
+
+    Examples
+    --------
+    >>> import k8slab
+    >>> def place(nodes, seed):
+    ...     return k8slab.schedule(k8slab.Cluster.synthetic(nodes), k8slab.Workload.synthetic(50, seed=seed))
+    >>> result = k8slab.sweep(place, {"nodes": [20, 40]}, seeds=range(2), workers=1)
+    >>> result.frame[["nodes", "seed", "placed"]].values.tolist()
+    [[20, 0, 50], [20, 1, 50], [40, 0, 50], [40, 1, 50]]
+    """
+    if is_integer(seeds):
+        limits.SEEDS.check(seeds, "seeds")
+        seeds = range(seeds)  # type: ignore[arg-type]
+    all_seeds = checked_seeds(seeds)  # type: ignore[arg-type]
+    values = checked_grid(grid, len(all_seeds))
+    _check_function(function, list(values), metrics or {})
+    plan = Plan(
+        name=getattr(getattr(function, "func", function), "__name__", type(function).__name__).strip("<>"),
+        function=function,
+        grid={name: tuple(labeled) for name, labeled in values.items()},
+        argument_names=tuple(values),
+        arguments=Product(*(list(labeled.values()) for labeled in values.values())),
+        seeds=all_seeds,
+        metrics=dict(metrics or {}),
+    )
+    with nullcontext() if out is None else OutputFolder(out, (*SWEEP_FILES, JOURNAL)) as output:
+        return run_plan(plan, output, client, workers, progress)
+
+
+def _check_function(function: Any, parameters: Sequence[str], metrics: CustomMetrics) -> None:
+    if not callable(function):
+        raise InputError(f"function has type {type(function).__name__}; expected a function that makes one run")
+    if not isinstance(metrics, Mapping) or not all(map(callable, metrics.values())):
+        raise InputError("metrics must map names to functions that take the result of a run and return a number")
+    try:
+        inspect.signature(function).bind(**dict.fromkeys([*parameters, "seed"]))
+    except TypeError as error:
+        call = ", ".join(f"{name}=..." for name in (*parameters, "seed"))
+        raise InputError(f"the sweep calls function({call}), which the function does not accept: {error}") from None
+    except ValueError:  # a compiled function has no signature
+        pass
+
+
+@dataclass(frozen=True, eq=False)
+class Plan:
+    """The runs of a sweep. Run number `combination * len(seeds) + k` has the k-th seed.
+
+    grid      : the labels of each parameter's values
+    arguments : for each combination, the values of the function's arguments `argument_names`
+    """
+
+    name: str
+    function: Callable[..., Any]
+    grid: Mapping[str, tuple[Label, ...]]
+    argument_names: tuple[str, ...]
+    arguments: Sequence[tuple[Any, ...]]
+    seeds: tuple[int, ...]
+    metrics: CustomMetrics = field(default_factory=dict)
+
+    def run(self, number: int) -> Outcome:
+        """Make one run."""
+        combination, position = divmod(int(number), len(self.seeds))
+        arguments = dict(zip(self.argument_names, self.arguments[combination], strict=True))
+        return attempt(partial(self.function, **arguments, seed=self.seeds[position]), self.metrics)
+
+    def dependencies(self, hasher: Fingerprinter) -> dict[str, str]:
+        """Return the hashes of the code and data that all runs share."""
+        shared = {"a custom metric": hasher.digest(self.metrics), "k8slab or NumPy": package_digest()}
+        return {**hasher.dependencies(self.function), **shared}
+
+
+def run_plan(
+    plan: Plan, output: OutputFolder | None, client: Client | None, workers: int | None, progress: bool
+) -> Sweep:
+    """Make the runs that the folder does not have yet, and save the result there."""
+    check_workers(workers, client)
+    runs = _Runs(plan, output)
+    try:
+        runs.complete(client, workers, progress)
+    except KeyboardInterrupt:
+        remedy = "" if output is None else "; start the sweep again to resume it"
+        message = f"interrupted after {runs.table.finished.sum():,} of {len(runs.table.finished):,} runs{remedy}"
+        raise Interrupted(message, partial=runs.result()) from None
+    except K8slabError as error:
+        error.partial = runs.result()
+        raise
+    result = runs.result()
+    assert result is not None, "a sweep has at least one run"
+    if output is not None:
+        result.write_tables(output)
+        output.commit()
+    if len(result.failures):
+        warnings.warn(result.failure_summary(), RuntimeWarning, stacklevel=3)
+    return result
+
+
+class _Runs:
+    """The runs of a plan that have finished, now or in an earlier call."""
+
+    def __init__(self, plan: Plan, output: OutputFolder | None) -> None:
+        self._plan = plan
+        self._labels = Product(*plan.grid.values())
+        self.table = RunTable(plan.grid, plan.seeds, len(plan.arguments) * len(plan.seeds))
+        hasher = Fingerprinter()
+        dependencies = plan.dependencies(hasher)
+        self._inputs = [_arguments_digest(hasher, plan.argument_names, values) for values in plan.arguments]
+        self._sha256 = hasher.digest((dependencies, self._inputs))
+        self.table.sources.update(map(short_source, hasher.sources))
+        self._journal = None if output is None else Journal(output.folder, dependencies)
+        if self._journal is not None:
+            self._restore(self._journal)
+
+    def complete(self, client: Client | None, workers: int | None, progress: bool) -> None:
+        """Make the missing runs."""
+        plan, finished = self._plan, self.table.finished
+        # Seed by seed, so that an interrupted sweep has paired runs, and the remaining time is a fair estimate.
+        by_seed = np.arange(len(finished)).reshape(-1, len(plan.seeds)).T.ravel()
+        missing: Any = by_seed[~finished[by_seed]]
+        label = f"resuming after {counted(int(finished.sum()), 'run')}" if finished.any() else "sweeping"
+        try:
+            with progress_bar(label, len(missing), show=progress) as bar:
+                outcomes = execute(
+                    plan.run, missing, workers, bar.tick, client=client, local="processes", if_lost=WORKER_DIED
+                )
+                with closing(outcomes):
+                    for index, outcome in outcomes:
+                        self._record(int(missing[index]), outcome)
+                        bar.advance()
+        finally:
+            if self._journal is not None and len(missing):
+                self._journal.accept(plan.dependencies(Fingerprinter()))
+
+    def result(self) -> Sweep | None:
+        """Return the finished runs, or None if there are none."""
+        plan, table = self._plan, self.table
+        if not table.finished.any():
+            return None
+        return Sweep(
+            plan.name, plan.grid, plan.seeds, table.frame(), table.failures(), table.timings(),
+            kind=table.kind, units=dict(sorted(table.units.items())), featured=tuple(table.featured),
+            sources=tuple(sorted(filter(None, table.sources))), fingerprint=self._sha256, versions=manifests.versions(),
+        )  # fmt: skip
+
+    def _record(self, run: int, outcome: Outcome) -> None:
+        if self._journal is not None:
+            combination, position = divmod(run, len(self._plan.seeds))
+            labels = dict(zip(self._plan.grid, self._labels[combination], strict=True))
+            self._journal.append(labels, self._plan.seeds[position], self._inputs[combination], outcome)
+        self.table.add(run, outcome)
+
+    def _restore(self, journal: Journal) -> None:
+        """Take the valid runs from the journal, and warn of those that must be repeated."""
+        plan = self._plan
+        combinations = {frozenset(zip(plan.grid, labels, strict=True)): at for at, labels in enumerate(self._labels)}
+        positions = {seed: position for position, seed in enumerate(plan.seeds)}
+        outdated: dict[int, list[str]] = {}
+        for entry in journal.entries():
+            combination = combinations.get(frozenset(entry.parameters.items()))
+            if combination is None or entry.seed not in positions:
+                continue
+            run = combination * len(plan.seeds) + positions[entry.seed]
+            if changes := journal.changes(entry, self._inputs[combination]):
+                outdated[run] = changes
+            elif not self.table.finished[run]:
+                self.table.add(run, entry.outcome)
+        reasons = [changes for run, changes in outdated.items() if not self.table.finished[run]]
+        if reasons:
+            changed = joined(list(dict.fromkeys(change for changes in reasons for change in changes))[:5])
+            message = f"Repeating {counted(len(reasons), 'stored run')}, because {changed} changed"
+            emit_warnings([Notice("outdated-runs", message, len(reasons))])
+
+
+def _arguments_digest(hasher: Fingerprinter, names: Sequence[str], values: Sequence[Any]) -> str:
+    parts = sorted(name + hasher.digest(value) for name, value in zip(names, values, strict=True))
+    return hasher.digest(" ".join(parts))

@@ -1,0 +1,87 @@
+"""`k8slab sweep` over the keys of a scenario."""
+
+import json
+import tomllib
+
+import pytest
+from typer.testing import CliRunner
+
+import k8slab
+from k8slab.cli import app
+from k8slab.experiments.runtime.scenario import parse_scenario
+from k8slab.experiments.sweeps.scenario_grid import parse_settings, scenario_plan
+
+SCENARIO = """
+until = "10m"
+seed = 4
+[cluster]
+file = "nodes.csv"
+[[stream]]
+name = "batch"
+pods = { requests = { cpu = "1" } }
+arrivals = { kind = "poisson", every = "20s" }
+lifetimes = "2m"
+[[deployment]]
+name = "web"
+requests = { cpu = "1" }
+[[deployment]]
+name = "db"
+requests = { cpu = "1" }
+"""
+
+
+@pytest.fixture
+def sweep(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("k8slab.analysis.sweeps.report.embed_plot", lambda draw, height, alt: {"alt": alt, "src": ""})
+    (tmp_path / "scenario.toml").write_text(SCENARIO)
+    (tmp_path / "nodes.csv").write_text("node,cpu,memory\na,8,16Gi\n")
+    return lambda *options: CliRunner().invoke(app, ["sweep", "scenario.toml", "-s", "2", "--workers", "1", *options])
+
+
+def test_each_run_equals_the_simulation_of_the_edited_scenario(sweep, tmp_path):
+    done = sweep("--set", "stream.arrivals.every=20s,10s", "--set", "deployment.db.replicas=3", "--json")
+    assert done.exit_code == 0, done.output
+    assert json.loads(done.stdout)["manifest"]["seeds"] == [4, 5]
+    edited = parse_scenario(SCENARIO.replace("20s", "10s") + "replicas = 3", seed=5)
+    expected = edited.simulation.run(edited.until).metrics
+    last = k8slab.load("sweep").frame.iloc[-1]
+    assert {name: last[name] for name in expected} == {name: value for name, (value, _) in expected.items()}
+    assert "<h2>Methods</h2>" in (tmp_path / "sweep" / "report.html").read_text(encoding="utf-8")
+
+
+@pytest.mark.filterwarnings("default:Repeating")
+def test_same_command_resumes_until_an_input_changes(sweep, tmp_path):
+    def stored_runs(values):
+        done = sweep("--set", f"policy={values}", "--until", "60")
+        assert done.exit_code == 0, done.output
+        return (tmp_path / "sweep" / "runs.jsonl").read_text().count('{"parameters"'), "Repeating" in done.output
+
+    assert stored_runs("best-fit") == (2, False)
+    assert stored_runs("best-fit,first-fit") == (4, False)
+    (tmp_path / "nodes.csv").write_text("node,cpu,memory\na,9,16Gi\n")
+    assert stored_runs("best-fit") == (6, True)
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("policy", "expected KEY=VALUE"),
+        ("seed=1,2", "pass the seeds separately"),
+        ("polcy=best-fit", "did you mean 'policy'"),
+        ("policy=best-fit,best-fitt", "with policy=best-fitt"),
+        ("deployment.wb.replicas=1", "did you mean 'web'"),
+        ("until.x=1", "does not name a key"),
+    ],
+)
+def test_invalid_setting_stops_before_the_first_run(sweep, tmp_path, setting, message):
+    done = sweep("--set", setting)
+    assert (done.exit_code, (tmp_path / "sweep").exists()) == (2, False)
+    assert message in done.output
+
+
+def test_combinations_share_one_copy_of_the_cluster(sweep, tmp_path):
+    grid = parse_settings(['deployment.0.requests={cpu = "1"}, {cpu = "2", memory = "1Gi"}'])
+    first, second = scenario_plan(tomllib.loads(SCENARIO), "s.toml", tmp_path, grid, 1).arguments
+    assert first[0].cluster is second[0].cluster
+    assert first[0].parts != second[0].parts
