@@ -19,7 +19,7 @@ from k8slab.errors import InputError
 from k8slab.files.documents import parse_json
 from k8slab.files.text import decode
 from k8slab.limits import MAX_NESTING
-from k8slab.validation import is_integer, is_number
+from k8slab.validation import is_number
 
 _CITATION: Final = (
     "Dutot, Mercier, Poquet, Richard: Batsim: a Realistic Language-Independent Resources and Jobs Management Systems "
@@ -66,9 +66,10 @@ def read_batsim(content: bytes, file: str) -> Trace:
     }
     source = " ".join(str(document.get("description") or "not stated in the file").split())
     size = document.get("nb_res")
-    if size is not None and not (is_integer(size) and 0 < size < 2**40):
+    if size is not None and not (_is_finite(size) and 0 < size < 2**40 and size % 1 == 0):
         raise InputError(f"{file}: nb_res is {size!r}; expected a whole number, 1 or more")
-    return replace(rows.finish(columns, "Batsim workload", source, _CITATION), processors=size, counts_processors=True)
+    trace = rows.finish(columns, "Batsim workload", source, _CITATION)
+    return replace(trace, processors=size and int(size), counts_processors=True)
 
 
 def _job_rows(text: str, file: str, jobs: list[Any], content: bytes) -> JobRows:

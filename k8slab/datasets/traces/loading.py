@@ -140,7 +140,7 @@ def _text_format(content: bytes, file: str) -> str | None:
     if content.startswith(b"PAR1") or file.lower().endswith(".parquet"):
         return None
     start = decode(content[:_SNIFFED_BYTES], file, errors="replace")
-    if start.lstrip().startswith(("{", "[")):
+    if start.lstrip().startswith(("{", "[")) or file.lower().endswith((".json", ".json.gz")):
         return "batsim"
     return "swf" if _SWF_START.match(start) else None
 

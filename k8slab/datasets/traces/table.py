@@ -60,6 +60,7 @@ class TraceTable:
         # A column of names such as "007" must stay text, so only `numbers` converts cells.
         parsed = read_rows(text, file, header, lambda heading: False)
         skipped = {"title": header.titles, **find_text_rows(parsed.frame, headings, parsed.frame.index)}
+        skipped.pop("footnote", None)  # in a log, a last line of text is more likely a damaged row
         labels = parsed.frame[0].tail(1).dropna()
         skipped["total"] = [(line, label) for line, label in labels.items() if is_total_label(label)]
         frame = parsed.frame.drop(index=[line for lines in skipped.values() for line, _ in lines], errors="ignore")
