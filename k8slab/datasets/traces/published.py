@@ -26,7 +26,7 @@ _OPENDC_CITATION: Final = (
     "CCGrid 2021. Also cite the provider of the data."
 )
 _SPOT_PRIORITIES: Final = {"hp": 1, "spot": 0}
-_NOT_MODELED: Final = "They are not modeled."
+_NOT_MODELED: Final = "Only times and requests are modeled."
 
 
 def read_dlrm(table: TraceTable) -> Trace:
