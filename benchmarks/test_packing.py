@@ -48,7 +48,7 @@ def test_ffd_is_five_times_as_fast_as_a_plain_compiled_scan(smallest, largest):
     plain_first_fit(sizes[:9], capacity)
     result, seconds = cpu_seconds(lambda: k8slab.pack(sizes, capacity, "ffd-l1"))
     expected, plain = cpu_seconds(lambda: plain_first_fit(sizes[order], capacity), rounds=1)
-    print(f"\nsizes {smallest} to {largest}: {result.bins:,} bins in {seconds:.2f} s, {plain / seconds:.1f} times as fast")
+    print(f"\nsizes {smallest} to {largest}: {seconds:.2f} s, {plain / seconds:.1f} times as fast")
     assert (result.assignment[order] == expected).all()
     assert plain > 5 * seconds
 

@@ -46,7 +46,9 @@ class NodeGroup:
     def limit(self, constraint: int) -> float:
         """Return how much of a constraint all the nodes have together."""
         part, resource = divmod(constraint, len(self.largest))
-        return self.count if part else float(self.total[resource] / max(self.largest[resource], 1))
+        if part or not self.in_use:  # a placement may use only the largest of the optional nodes
+            return self.count
+        return float(self.total[resource] / max(self.largest[resource], 1))
 
     def fits(self, sizes: Ints) -> Mask:
         """Return which pods fit on the largest node."""
