@@ -30,8 +30,8 @@ ELASTIC: Final[dict[str, tuple[Column, ...]]] = {
         Column("node", "string", "", "node name"),
         Column("removable", "bool", "", "all pods of the node fit elsewhere, and nothing blocks its removal"),
         Column("pods", "int64", "count", "pods that would have to move, excluding DaemonSet pods"),
-        Column("held_by", "string", "", "what blocks removal: node, pod, budget, affinity, local storage or room (no "
-               "capacity elsewhere); empty if the node is removable"),
+        Column("held_by", "string", "", "what blocks removal: node, pod, budget, affinity, local storage, volume, "
+               "resource claim, missing objects or room (no capacity elsewhere); empty if the node is removable"),
         Column("reason", "string", "", "explanation of held_by"),
         Column("pod", "string", "", "pod that blocks removal"),
         Column("<resource>_requested_percent", "float64", "percent", "requests as a share of the node's allocatable "

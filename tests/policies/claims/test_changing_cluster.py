@@ -1,0 +1,149 @@
+"""Claims in a cluster state, in drains and under node autoscalers."""
+
+from __future__ import annotations
+
+import pickle
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab.datasets.inputs import read_pending
+from k8slab.policies import policy
+from k8slab.policies.feasibility import with_claim_filters
+from k8slab.policies.incremental.service import PlacementService
+from k8slab.simulation import ClusterAutoscaler, Drain, Health, InstanceType, Karpenter, NodeGroup, NodePool
+from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL
+from tests.support import claims as make
+
+pytestmark = pytest.mark.filterwarnings("ignore:The input has no CSINodes")
+
+SMALL = InstanceType(name="small", resources={"cpu": 8, "memory": "32Gi"}, price_per_hour=1.0)
+WITH_GPU = InstanceType(name="with-gpu", resources={"cpu": 8, "memory": "32Gi"}, price_per_hour=3.0)
+
+
+def node(name, zone="a", kind=SMALL, **labels):
+    return make.node(name, zone, **{make.INSTANCE_TYPE: kind.name}, **labels)
+
+
+def running_on(run):
+    """Return the node of each pod at the end of a run; None for a pending pod."""
+    state = run._world.state
+    rows = np.flatnonzero(state.pod_alive).tolist()
+    names = [*state.node_names, None]
+    return {state.pod_name(row).rpartition("/")[2]: names[state.pod_node[row]] for row in rows}
+
+
+def simulate(objects, until="30m", **settings):
+    cluster, workload = read_pending(objects, objects, ["default-scheduler"])
+    return k8slab.Simulation(cluster, workload or [], **settings).run(until, progress=False)
+
+
+def test_state_remembers_bindings_across_compaction_and_pickling():
+    objects = [node("a1"), node("b1", "b"), make.storage_class(), make.volume_claim("data"), make.device_class()]
+    objects += [make.resource_slice("s", 1), make.claim_template("one")]
+    cluster, workload = k8slab.read_inputs([*objects, *(make.pod(name, ["data"], templates=["one"]) for name in "xy")])
+    state = cluster.new_state()
+    first, _ = workload.add_to(state)
+
+    def node_of_second(state):
+        service = PlacementService(with_claim_filters(policy("kube-default")), state)
+        return service.place(np.array([state.pod_row("default/y")])).item()
+
+    state.bind(first, 1)
+    assert node_of_second(state) == -1
+    state.remove_pods(first)
+    state.compact()
+    assert node_of_second(pickle.loads(pickle.dumps(state))) == 1
+
+
+def test_moved_pods_compete_for_attach_slots():
+    objects = [node("a1"), node("a2"), node("b1", "b"), make.csi_node("a2", {make.DISK: 1})]
+    for name in "xy":
+        objects += [*make.bound_claim(name, zone="a"), make.owned(make.pod(name, [name], on="a1"))]
+    frame = k8slab.removable_nodes(k8slab.Cluster.from_kubernetes(objects), progress=False).frame
+    assert frame.loc[0, ["held_by", "pod"]].tolist() == ["volume", "default/y"]
+    assert "1 node(s) exceed max volume count" in frame.loc[0, "reason"]
+
+
+def test_exclusive_ephemeral_and_device_claims_move_with_their_pod():
+    scratch = make.bound_claim("p-v1", "local", host="a1")
+    scratch[0]["metadata"]["ownerReferences"] = [{"kind": "Pod", "name": "p"}]
+    objects = [node("a1"), node("a2"), *scratch, make.local_class(), make.volume("free", "local", host="a2")]
+    objects += [*make.bound_claim("once", mode="ReadWriteOncePod"), make.device_class()]
+    objects += [make.resource_slice(name, 1, on=name) for name in ("a1", "a2")]
+    objects += [make.allocated_claim("gpu", "a1", ["gpu-0"], "a1", "p")]
+    objects += [make.owned(make.pod("p", ["once", make.ephemeral("local")], claims=["gpu"], on="a1"))]
+    result = k8slab.removable_nodes(k8slab.Cluster.from_kubernetes(objects), progress=False)
+    assert result.moves.to_numpy().tolist() == [["a1", "default/p", "a2"]]
+
+
+def test_drained_pod_waits_for_the_zone_of_the_volume_that_it_was_given():
+    objects = [node("a1"), node("b1", "b"), make.storage_class(), make.volume_claim("data"), make.pod("db", ["data"])]
+    health = Health(drains=[Drain(node="b1", at=0, uncordon="1m"), Drain(node="a1", at="5m", uncordon="10m")])
+    assert running_on(simulate(objects, "10m", health=health)) == {"db": None}
+    assert running_on(simulate(objects, "20m", health=health)) == {"db": "a1"}
+
+
+def cluster_autoscaler():
+    kinds = [("a", SMALL), ("b", SMALL), ("a", WITH_GPU)]
+    groups = [NodeGroup(name=f"{kind.name}-{zone}", instance_type=kind, zone=zone) for zone, kind in kinds]
+    return ClusterAutoscaler(groups=groups, evict_bare_pods=True)
+
+
+def karpenter():
+    return Karpenter(node_pools=[NodePool(instance_types=[SMALL, WITH_GPU], zones=["a", "b"])])
+
+
+AUTOSCALERS = pytest.mark.parametrize("autoscaler", [cluster_autoscaler, karpenter])
+
+
+def new_nodes(run, initial):
+    state = run._world.state
+    labels = [state.node_labels(row) for row in range(initial, state.node_count)]
+    return sorted((item[make.INSTANCE_TYPE], item[make.ZONE]) for item in labels)
+
+
+@AUTOSCALERS
+def test_scale_up_adds_nodes_in_the_zone_of_the_volumes_within_the_attach_limit(autoscaler):
+    own_zone = "topology.disk.example.com/zone"
+    objects = [node("a1", **{own_zone: "a"}), make.csi_node("a1", {make.DISK: 2})]
+    for name in "xyz":
+        affinity = {"required": make.node_selector(own_zone, "b")}
+        objects += [*make.bound_claim(name, nodeAffinity=affinity), make.pod(name, [name], cpu="1")]
+    objects += [node("g1", kind=WITH_GPU, **{own_zone: "a"}), make.csi_node("g1", {make.DISK: 0})]
+    run = simulate(objects, autoscalers=[autoscaler()])
+    assert all(running_on(run).values())
+    assert new_nodes(run, 2) == [("small", "b")] * 2
+
+
+@AUTOSCALERS
+def test_scale_up_adds_nodes_of_a_type_that_has_devices(autoscaler):
+    objects = [node("g1", kind=WITH_GPU), make.device_class(), make.resource_slice("g1", 2, on="g1")]
+    objects += [
+        make.claim_template("one"),
+        *(make.pod(f"p{number}", templates=["one"], cpu="1") for number in range(5)),
+    ]
+    run = simulate(objects, "8m", autoscalers=[autoscaler()])
+    assert all(running_on(run).values())
+    assert [kind for kind, _ in new_nodes(run, 1)] == ["with-gpu"] * 2
+
+
+@AUTOSCALERS
+def test_no_scale_up_for_a_local_volume_on_a_full_node(autoscaler):
+    objects = [node("a1"), *make.bound_claim("data", host="a1"), make.pod("big", cpu="8", on="a1")]
+    run = simulate([*objects, make.pod("db", ["data"], cpu="1")], autoscalers=[autoscaler()])
+    assert (running_on(run)["db"], new_nodes(run, 1)) == (None, [])
+
+
+@AUTOSCALERS
+@pytest.mark.parametrize(("zone", "nodes_left"), [("a", 2), (None, 1)])
+def test_scale_down_keeps_the_nodes_that_volumes_need(autoscaler, zone, nodes_left):
+    scaler = autoscaler()
+    groups = [group for group in scaler.groups if group.instance_type.name == "small"]
+    objects = []
+    for name, pod_zone in zip("xy", (zone, zone and "b"), strict=True):
+        objects += [*make.bound_claim(name, zone=pod_zone), make.pod(name, [name], cpu="1")]
+    objects += [node(f"{group.zone}1", group.zone, **group.labels, **{GROUP_LABEL: group.name}) for group in groups]
+    run = simulate(objects, "1h", autoscalers=[scaler])
+    assert len(set(running_on(run).values()) - {None}) == int(run._world.state.node_alive.sum()) == nodes_left
