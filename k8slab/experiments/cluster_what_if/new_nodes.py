@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import count, cycle, islice
 from typing import Any, Final
 
-from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
+from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
@@ -92,8 +92,7 @@ def _node_copy(model: ApiObject, name: str) -> Content:
 def _attached_objects(dump: Dump, node: str) -> list[ApiObject]:
     """Return the objects that come with a node: its attach limits, its devices, and pods that no controller adds."""
     limits = dump.get("CSINode", node)
-    known = dump.of("ResourceSlice") if "ResourceSlice" in API_VERSIONS else ()
-    slices = [item for item in known if item.spec.get("nodeName") == node]
+    slices = [item for item in dump.of("ResourceSlice") if item.spec.get("nodeName") == node]
     return [*([limits] if limits else []), *slices, *_node_bound_pods(dump, node)]
 
 

@@ -1,0 +1,76 @@
+"""k8slab what-if, and k8slab simulate with a dump."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from typer.testing import CliRunner
+
+from k8slab.cli import app
+from tests.support.cluster_objects import manifest, node, running
+
+OBJECTS = [node("a1", "a"), node("b1", "b", cpu="2"), *running("Deployment", "web", ["a1", "a1", "b1"])]
+
+
+@pytest.fixture(autouse=True)
+def dump(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "dump.json").write_text(json.dumps({"kind": "List", "items": OBJECTS}))
+
+
+def run(*arguments, stdin=None):
+    return CliRunner().invoke(app, list(arguments), input=stdin)
+
+
+def test_pending_pods_are_printed_with_their_reason_and_give_status_1(tmp_path):
+    result = run("what-if", "dump.json", "--drain", "a1")
+    assert result.exit_code == 1
+    reason = "0/2 nodes are available: 1 Insufficient cpu, 1 node(s) were unschedulable."
+    for text in (result.stdout, (tmp_path / "what-if.html").read_text()):
+        assert all(part in text for part in ("Pods that stay Pending (1)", "Pods that move (1)", reason))
+
+
+@pytest.mark.parametrize(
+    ("options", "summary"),
+    [
+        (["--lose-zone", "b"], {"moved": 1, "pending": 0}),
+        (["--drain", "a1,b1", "--add-nodes", "1", "--like", "a1"], {"moved": 3}),
+        (["--apply", "-"], {"scheduled": 1}),
+        (["--more-replicas", "web"], {"more_replicas": 3}),
+        (["--removable-nodes"], {"removable": 1}),
+    ],
+)
+def test_each_question_has_a_json_answer(options, summary, tmp_path):
+    stdin = json.dumps(manifest("Job", "batch"))
+    result = run("what-if", "dump.json", *options, "--json", "-o", "answer.html", stdin=stdin)
+    answer = json.loads(result.stdout)
+    assert (result.exit_code, answer["ok"], answer["version"]) == (0, True, 1)
+    assert answer["summary"].items() >= summary.items()
+    assert answer["answer"] in (tmp_path / "answer.html").read_text()
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ([], "no question is given"),
+        (["--drain", "a2"], "unknown node 'a2'"),
+        (["--like", "a1"], "--like requires --add-nodes"),
+        (["--removable-nodes", "--drain", "a1"], "cannot be combined"),
+        (["--drain", "b1", "-o", "dump.json"], "dump.json"),
+    ],
+)
+def test_invalid_question_gives_status_2(options, message, tmp_path):
+    result = run("what-if", "dump.json", *options)
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert message in result.stderr
+    assert json.loads((tmp_path / "dump.json").read_text())["items"] == OBJECTS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["dump.json", "-"])
+def test_simulate_continues_a_dump_with_further_manifests(source, tmp_path):
+    (tmp_path / "job.yaml").write_text(json.dumps(manifest("Job", "batch")))
+    result = run("simulate", source, "job.yaml", "--until", "1h", "--json", stdin=json.dumps(OBJECTS))
+    summary = json.loads(result.stdout)["summary"]
+    assert (summary["pods_arrived"]["value"], summary["pods_ended"]["value"]) == (4, 1)
