@@ -23,6 +23,7 @@ from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import DrainClassifier
 from k8slab.application.node_autoscaling.scale_down import ScaleDownPlanner, ScaleDownRules
 from k8slab.application.node_autoscaling.scale_up import ScaleUpLimits, ScaleUpPlan, ScaleUpPlanner
+from k8slab.application.node_autoscaling.soft_taints import SoftTainter
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
@@ -51,6 +52,7 @@ class AutoscalerConfig:
     delay_after_failure_ns : scale-down cooldown after a failed scale-down
     delay_after_delete_ns  : scale-down cooldown from the start of a deletion
     provision_ns           : a requested node that has not joined after this time has failed
+    soft_taint_count       : the most nodes that a scan taints or untaints as deletion candidates; 0 for none
     max_unready_percent, ok_unready : the autoscaler halts while the cluster's unready nodes exceed both limits, and
                              does not scale up a group whose unready nodes exceed both
     """
@@ -68,6 +70,7 @@ class AutoscalerConfig:
     limits: ScaleUpLimits = field(default_factory=ScaleUpLimits)
     rules: ScaleDownRules = field(default_factory=ScaleDownRules)
     times: DeletionTimes = field(default_factory=DeletionTimes)
+    soft_taint_count: int = 0
 
 
 class ClusterAutoscaler:
@@ -121,6 +124,8 @@ class ClusterAutoscaler:
             state, provider, self._feasibility, self._snapshot, trial_policy, classifier, budgets, config.rules,
             self._deletion.deleting_nodes
         )
+        managed = np.flatnonzero(provider.group_of() >= 0).tolist()
+        self._tainter = SoftTainter(state, config.soft_taint_count if config.scale_down else 0, managed)
         self._ticks = Ticks(config.scan_ns, config.scan_ns)
         self._reported: dict[int, str] = {}
         # By group: requested nodes that had neither joined nor failed at the last check.
@@ -165,18 +170,20 @@ class ClusterAutoscaler:
             self._deletion.next_action_ns(), self._provider.next_failure_ns(self._config.provision_ns),
             next_ns + _MAX_SCANS_AHEAD * every_ns,
         )  # fmt: skip
-        self._defers_scans = self._down.can_defer
+        # A soft taint affects the next placement, so a scan that may set one cannot be deferred.
+        self._defers_scans = self._down.can_defer and not self._tainter.limit
         if self._defers_scans:
             return self._deferred_schedule(before_ns)
+        thresholds = self._down.eligibility_thresholds(self._up.sizes()) if self._is_idle() else None
+        if thresholds is not None:
+            return ScanSchedule(next_ns, every_ns, min(before_ns, self._down.next_recheck_ns()), *thresholds)
+        return None
+
+    def _is_idle(self) -> bool:
+        """Return whether only a node that becomes eligible, or a new pending pod, can give a scan an effect."""
         # The pods of a draining node may trigger a scale-up.
-        if not self._is_unneeded_current or len(self._unschedulable()) or self._deletion.in_progress()[1]:
-            return None
-        thresholds = self._down.eligibility_thresholds(self._up.sizes())
-        return (
-            None
-            if thresholds is None
-            else ScanSchedule(next_ns, every_ns, min(before_ns, self._down.next_recheck_ns()), *thresholds)
-        )
+        has_work = len(self._unschedulable()) or self._deletion.in_progress()[1] or self._tainter.any_tainted
+        return self._is_unneeded_current and not has_work
 
     def _deferred_schedule(self, before_ns: int) -> ScanSchedule | None:
         """Return a schedule of deferred scans, or None if they cannot be deferred.
@@ -244,8 +251,11 @@ class ClusterAutoscaler:
             self._is_unneeded_current = False
 
     def _scan(self, now_ns: int) -> None:
-        if self._evaluate(self._unschedulable(), now_ns) and now_ns >= self._cooldown_until_ns:
+        if not self._evaluate(self._unschedulable(), now_ns):
+            return
+        if now_ns >= self._cooldown_until_ns:
             self._scale_down(now_ns)
+        self._tainter.update(self._down.unneeded_rows, self._deletion.deleting_nodes())
 
     def _evaluate(self, unschedulable: Ints, now_ns: int) -> bool:
         """Scale up, or else update the unneeded nodes. Return whether scale-down may follow."""

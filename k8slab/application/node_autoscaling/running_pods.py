@@ -10,6 +10,7 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, PodColumns, with_room
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE, SAFE_TO_EVICT
 from k8slab.domain.pod_spec import PodSpec
@@ -18,6 +19,10 @@ from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 DrainStatuses = npt.NDArray[np.int8]
 
 SYSTEM_NAMESPACE: Final = "kube-system"
+# The age from which a kube-system pod does not block a drain (--blocking-system-pod-distruption-timeout).
+SYSTEM_POD_TIMEOUT_NS: Final = 3600 * SECOND_NS
+# The controllers that cluster-autoscaler trusts to replace a pod (--skip-nodes-with-custom-controller-pods).
+_REPLICATING_KINDS: Final = ("ReplicationController", "ReplicaSet", "StatefulSet", "Job")
 
 # Drain statuses. A pod is rescheduled (MOVES), is deleted with its node (STAYS), or blocks the drain.
 MOVES, STAYS, BARE, LOCAL, UNSAFE, SYSTEM_POD = range(6)
@@ -34,6 +39,8 @@ class DrainClassifier:
 
     daemons          : maps pod rows to a mask of DaemonSet pods
     bare_block       : whether a pod without a controller blocks the drain, because nothing would recreate it
+    custom_block     : whether a pod of a custom controller blocks the drain in the same way
+    system_timeout_ns : see `release_old_system_pods`
     protected        : maps pod rows to a mask of pods with a disruption budget; kube-system pods block without one
     expendable_below : pods of a lower priority never block, and are deleted with their node
     """
@@ -44,12 +51,16 @@ class DrainClassifier:
         daemons: Callable[[Ints], npt.NDArray[np.bool_]],
         *,
         bare_block: bool = True,
+        custom_block: bool = False,
+        system_timeout_ns: int = SYSTEM_POD_TIMEOUT_NS,
         protected: Callable[[Ints], npt.NDArray[np.bool_]] | None = None,
         expendable_below: int = -(2**31),
     ) -> None:
         self._state = state
         self._is_daemon = daemons
         self._bare_block = bare_block
+        self._custom_block = custom_block
+        self._system_timeout_ns = system_timeout_ns
         self._protected = protected
         self._expendable_below = expendable_below
         self._statuses: DrainStatuses = np.zeros(0, dtype=np.int8)
@@ -73,6 +84,13 @@ class DrainClassifier:
     def base_statuses(self, rows: Ints) -> DrainStatuses:
         """Return the status, int8[n], that these pods had before any termination or deletion."""
         return self.all_statuses()[rows]
+
+    def release_old_system_pods(self, rows: Ints, statuses: DrainStatuses, now_ns: int) -> None:
+        """In `statuses`, int8[n], let the kube-system pods move that started longer ago than the timeout."""
+        (system,) = (statuses == SYSTEM_POD).nonzero()
+        if len(system):
+            is_old = self._state.pod_started[rows[system]] < now_ns - self._system_timeout_ns
+            statuses[system[is_old]] = MOVES
 
     def needs_node(self, rows: Ints) -> npt.NDArray[np.bool_]:
         """Return which of these pods on draining nodes still need another node, bool[n].
@@ -110,9 +128,13 @@ class DrainClassifier:
         system = pods.namespaces.equals(SYSTEM_NAMESPACE)
         if system.any() and self._protected is not None:
             system &= ~self._protected(rows)
-        if self._bare_block:
-            status[(self._state.pod_owner[rows] < 0) & ~_has_controller(pods.specs)] = BARE
+        # This status can expire, so the lasting ones override it.
         status[system] = SYSTEM_POD
+        is_unowned, has_controller = self._state.pod_owner[rows] < 0, _has_controller(pods.specs)
+        if self._bare_block:
+            status[is_unowned & ~has_controller] = BARE
+        if self._custom_block:
+            status[is_unowned & has_controller & ~_has_controller(pods.specs, *_REPLICATING_KINDS)] = BARE
         status[_has_label(pods, LOCAL_STORAGE, "true")] = LOCAL
         status[safe] = MOVES
         status[unsafe] = UNSAFE

@@ -15,6 +15,7 @@ from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot, Reservations
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
+from k8slab.application.node_autoscaling.plugin_drains import PluginDrains
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS, DrainClassifier, DrainStatuses
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, with_room
@@ -35,9 +36,7 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import Ignore
 from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, is_gpu
-from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.policy import Policy
-from k8slab.policies.trial_placement import without_node
 
 if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.scale_down import EligibilityRules
@@ -115,6 +114,12 @@ class ScaleDownPlanner:
     def unneeded(self) -> dict[int, int]:
         """The unneeded nodes by row, with the time since which each has been unneeded."""
         return {node: self._since_ns.item(node) for node in self._unneeded.tolist()}
+
+    @property
+    def unneeded_rows(self) -> list[int]:
+        """The unneeded nodes, in simulation order."""
+        rows: list[int] = self._unneeded.tolist()
+        return rows
 
     def reset(self) -> None:
         """Clear the unneeded nodes and their timers."""
@@ -236,6 +241,7 @@ class ScaleDownPlanner:
         """Simulate drains in order and return the removable candidates. Delay the recheck of the others."""
         candidates, rows, offsets = self._snapshot.list_pods_to_evict(candidates, reserved)
         statuses = self._classifier.base_statuses(rows)
+        self._classifier.release_old_system_pods(rows, statuses, now_ns)
         protected, allowed = self._disruption_budgets(rows, now_ns)
         classes = self._feasibility.class_of(rows)
         if self._policy.scores or self._feasibility.any_relational(classes[statuses == MOVES]):
@@ -269,31 +275,23 @@ class ScaleDownPlanner:
     ) -> Mask:
         """Return which candidates are removable, bool[K], using the policy's plugins.
 
-        Each node is drained separately onto the nodes that remain.
+        The arguments are as for `ClusterSnapshot.simulate_drains`, but with pod rows instead of classes.
         """
-        node_index, moves = np.repeat(np.arange(len(candidates)), np.diff(offsets)), statuses == MOVES
-        removable = np.ones(len(candidates), dtype=np.bool_)
-        removable[node_index[statuses > STAYS]] = False
-        rows, node_index, protected = rows[moves], node_index[moves], protected[:, moves]
-        state = self._state
-        removed = np.zeros(state.node_count, dtype=np.bool_)
-        removed[self._deleting_nodes()] = True
-        moved = rows[:0]
-        for index, node in enumerate(candidates.tolist()):
-            node_pods = rows[node_index == index]
-            evictions = protected[:, node_index == index].sum(axis=1)
-            removable[index] &= not ((evictions > 0) & (allowed < 1)).any()
-            if removable[index] and len(node_pods):
-                columns = without_node(self._snapshot.node_columns(), node, removed)
-                pods = np.concatenate([reserved.pods[reserved.nodes != node], moved, node_pods])
-                targets = self._policy.place(columns, state.pod_columns(pods)).node_rows
-                removable[index] = (targets >= 0).all()
-            if removable[index]:
-                removed[node] = True
+        reservations = dict(zip(reserved.pods.tolist(), reserved.nodes.tolist(), strict=True))
+        drains = PluginDrains(
+            self._state, self._snapshot.node_columns(), self._policy, self._deleting_nodes(), reservations
+        )
+        index_of = {row: index for index, row in enumerate(rows.tolist())}
+        removable = np.zeros(len(candidates), dtype=np.bool_)
+        for number, node in enumerate(candidates.tolist()):
+            own = slice(offsets[number], offsets[number + 1])
+            if (statuses[own] > STAYS).any():
+                continue
+            pods = drains.pods_to_move(node, rows[own][statuses[own] == MOVES])
+            evictions = protected[:, [index_of[pod] for pod in pods if pod in index_of]].sum(axis=1)
+            if not ((evictions > 0) & (allowed < 1)).any() and drains.drain(node, pods):
+                removable[number] = True
                 allowed -= evictions
-                if tracks_devices(self._policy):
-                    # Two nodes must not both count on the same free device.
-                    moved = np.concatenate([moved, node_pods[~np.isin(node_pods, reserved.pods)]])
         return removable
 
     # -- nodes that are due for deletion ----------------------------------------------------

@@ -10,7 +10,8 @@ SAFE_TO_EVICT: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 LOCAL_STORAGE: Final = "k8slab.io/local-storage"
 # "true" on a node: cluster-autoscaler does not remove it.
 SCALE_DOWN_DISABLED: Final = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
-# "true" on a pod or a node: Karpenter does not disrupt the node.
+# "true" on a pod or a node: Karpenter does not disrupt the node. On a pod, a duration such as "30m" protects
+# the node for that long after the pod's start.
 DO_NOT_DISRUPT: Final = "karpenter.sh/do-not-disrupt"
 # Contributes to a pod's eviction cost, along with its priority. From -2147483647 to 2147483647.
 DELETION_COST: Final = "controller.kubernetes.io/pod-deletion-cost"

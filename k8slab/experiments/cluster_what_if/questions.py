@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any
 
@@ -243,7 +244,7 @@ class ClusterWhatIf:
             The removable nodes and where their pods would move, and what blocks each other node.
         """
         source = self.cluster if self.cluster.bound is not None else self.cluster.new_state()
-        result = removable_nodes(source, self._policy)
+        result = removable_nodes(source, self._policy, now=_time_of(self._dump))
         nodes = result.frame.sort_values("removable", ascending=False, kind="stable", ignore_index=True)
         return RemovalAnswer("Which nodes can be removed?", self._inputs(), self.cluster.notices, nodes, result.moves)
 
@@ -285,6 +286,15 @@ class ClusterWhatIf:
 
 def _adopt(dump: Dump) -> Adoption:
     return adopt(dump, job_duration=FOREVER, pod_autoscalers=False, node_pools=False)
+
+
+def _time_of(dump: Dump) -> datetime | None:
+    """Estimate when a dump was taken, from the latest node heartbeat or pod start in it."""
+    conditions = [condition for node in dump.of("Node") for condition in node.status.items("conditions")]
+    times_ns = [condition.timestamp_ns("lastHeartbeatTime") for condition in conditions]
+    times_ns += [pod.status.timestamp_ns("startTime") for pod in dump.of("Pod")]
+    latest_ns = max(filter(None, times_ns), default=None)
+    return None if latest_ns is None else datetime.fromtimestamp(latest_ns / SECOND_NS, UTC)
 
 
 def _settled_s(steady: SteadyState) -> float:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import datetime
 from functools import cached_property
 from html import escape
 from typing import TYPE_CHECKING, Any, Final
@@ -17,6 +18,8 @@ from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.running_pods import BARE, BLOCK_REASONS, LOCAL, MOVES, STAYS, RunningPods
 from k8slab.domain.arrays import Ints
 from k8slab.domain.claims.subjects import claiming_pods
+from k8slab.domain.columns import NOT_STARTED
+from k8slab.domain.instants import to_ns
 from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import PODS
@@ -50,6 +53,7 @@ def removable_nodes(
     scoring: bool = False,
     progress: bool = True,
     gpu_model: GpuModel = "devices",
+    now: datetime | None = None,
 ) -> RemovableNodes:
     """Check for each node whether it could be removed, with all other nodes unchanged.
 
@@ -64,14 +68,17 @@ def removable_nodes(
     policy : str or Policy, default "kube-default"
         The policy whose filters determine where a pod may move.
     bare_pods_move : bool, default False
-        Whether pods without a controller may move. If False, they block their node, because nothing would recreate
-        them.
+        Whether pods without a controller, or with a custom controller, may move. If False, they block their node, as
+        in cluster-autoscaler.
     scoring : bool, default False
         Whether pods move to the node that the policy scores highest instead of the first node that fits.
     progress : bool, default True
         Whether to show a progress bar.
     gpu_model : {"devices", "pooled"}, default "devices"
         How GPU requests are checked, as in `schedule`.
+    now : datetime, optional
+        The current time. A kube-system pod without a disruption budget blocks its node until it has run for an hour.
+        By default, the latest time that `source` records, such as the start of its newest pod.
 
     Returns
     -------
@@ -93,7 +100,7 @@ def removable_nodes(
     if check_gpu_model(gpu_model) == "devices":
         running = state.pod_columns(np.flatnonzero(state.pod_node >= 0))
         chosen = GpuConstraints.from_pods(state.node_columns().labels, [running]).applied_to(chosen)
-    simulator = _DrainSimulator(state, chosen, bare_block=not bare_pods_move)
+    simulator = _DrainSimulator(state, chosen, bare_block=not bare_pods_move, now_ns=_now_ns(state, now))
     with progress_bar("removable nodes", state.node_count, show=progress) as bar:
         return simulator.evaluate(bar.advance)
 
@@ -161,10 +168,20 @@ def _state_of(source: Any) -> ClusterStatePort:
     raise InputError(f"source has type {type(source).__name__}; expected a Cluster, a Placement or a ClusterState")
 
 
+def _now_ns(state: ClusterStatePort, now: datetime | None) -> int:
+    if now is None:
+        started_ns = state.pod_started[state.pod_started != NOT_STARTED]
+        last_event_ns = state.record(max(state.version - 1, 0)).at_ns
+        return int(np.concatenate([started_ns, last_event_ns]).max(initial=0))
+    if not isinstance(now, datetime):
+        raise InputError(f"now={now!r}; expected a datetime")
+    return to_ns(now)
+
+
 class _DrainSimulator:
     """Simulates the drain of each node, with inputs that are computed once for all nodes."""
 
-    def __init__(self, state: ClusterStatePort, policy: Policy, *, bare_block: bool) -> None:
+    def __init__(self, state: ClusterStatePort, policy: Policy, *, bare_block: bool, now_ns: int) -> None:
         self._state = state
         self._policy = policy
         none = np.full(state.node_count, -1, dtype=np.int32)
@@ -172,12 +189,13 @@ class _DrainSimulator:
         self._budget_of = self._budgets()
         self._running = RunningPods(
             state, lambda rows: np.zeros(len(rows), dtype=np.bool_), bare_block=bare_block,
-            protected=lambda rows: self._budget_of[rows] >= 0,
+            custom_block=bare_block, protected=lambda rows: self._budget_of[rows] >= 0,
         )  # fmt: skip
         rows = self._running.rows()
         self._rows = rows[np.argsort(state.pod_node[rows], kind="stable")]
         self._nodes = state.pod_node[self._rows].astype(np.int64)
         self._statuses = self._running.statuses(self._rows)
+        self._running.release_old_system_pods(self._rows, self._statuses, now_ns)
 
     def _budgets(self) -> npt.NDArray[np.int32]:
         """Return the strictest disruption budget of each pod, int32[P], or -1 if it has none."""

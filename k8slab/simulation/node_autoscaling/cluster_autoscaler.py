@@ -32,13 +32,14 @@ from k8slab.validation import check_integer, check_number
 EXPANDERS: Final = ("least-waste", "most-pods", "least-nodes", "priority", "price", "random")
 _INTEGER_FIELDS: Final = (
     "max_nodes_total", "max_nodes_per_scale_up", "max_scale_down_parallelism", "max_drain_parallelism", "ok_unready",
+    "max_bulk_soft_taint_count",
 )  # fmt: skip
 # Hourly prices of a core and of a GiB in cluster-autoscaler's price model.
 _CORE_PRICE: Final = 0.033174
 _GIB_PRICE: Final = 0.004446
 _DURATION_FIELDS: Final = (
     "scan_interval", "new_pod_delay", "delay_after_add", "delay_after_failure", "delay_after_delete", "unneeded_time",
-    "unready_time", "max_node_provision_time",
+    "unready_time", "max_node_provision_time", "blocking_system_pod_timeout",
 )  # fmt: skip
 
 
@@ -109,6 +110,14 @@ class ClusterAutoscaler:
     evict_bare_pods : bool, default False
         Whether pods without a controller may be evicted, after which they are pending again. Upstream never evicts
         them.
+    skip_nodes_with_custom_controller_pods : bool, default True
+        Whether a pod blocks the removal of its node if its controller is not a ReplicaSet, ReplicationController,
+        StatefulSet, Job or DaemonSet.
+    blocking_system_pod_timeout : str or float, default "1h"
+        How long after its start a kube-system pod without a disruption budget blocks the removal of its node.
+    max_bulk_soft_taint_count : int, default 0
+        Unneeded nodes get the PreferNoSchedule taint ``DeletionCandidateOfClusterAutoscaler``, which steers new pods
+        away from them. This is the most nodes that one scan taints or untaints. 0 disables the taint.
     name : str, default "cluster-autoscaler"
         The name of the autoscaler in results and error messages.
 
@@ -155,6 +164,9 @@ class ClusterAutoscaler:
     max_unready_percent: float = 45.0
     ok_unready: int = 3
     evict_bare_pods: bool = False
+    skip_nodes_with_custom_controller_pods: bool = True
+    blocking_system_pod_timeout: Duration = "1h"
+    max_bulk_soft_taint_count: int = 0
     name: str = "cluster-autoscaler"
 
     def __post_init__(self) -> None:
@@ -210,6 +222,7 @@ class ClusterAutoscaler:
             provision_ns=ns["max_node_provision_time"],
             max_unready_percent=self.max_unready_percent,
             ok_unready=self.ok_unready,
+            soft_taint_count=self.max_bulk_soft_taint_count,
             limits=ScaleUpLimits(self.max_nodes_total, self.max_nodes_per_scale_up),
             rules=ScaleDownRules(
                 self.utilization_threshold,
@@ -245,6 +258,8 @@ class ClusterAutoscaler:
         classifier = DrainClassifier(
             world.state, lambda rows: daemon_pods(world, rows), bare_block=not self.evict_bare_pods,
             protected=budgets.protects, expendable_below=self.expendable_pods_priority_cutoff,
+            custom_block=self.skip_nodes_with_custom_controller_pods,
+            system_timeout_ns=duration_ns(self.blocking_system_pod_timeout),
         )  # fmt: skip
         world.calendar.add(cloud)
         if isinstance(world.calendar.fast_forwarder, FastForwarder):

@@ -329,7 +329,8 @@ class Karpenter:
 
     Notes
     -----
-    A node is not disrupted if it or one of its pods has the label ``karpenter.sh/do-not-disrupt=true``.
+    A node is not disrupted if it or one of its pods has the label ``karpenter.sh/do-not-disrupt=true``. On a
+    pod, the value may also be a duration such as "30m", which counts from the pod's start. Other values have no effect.
 
     In both provisioning and consolidation, a pod's preferences start as requirements, and only the first of several
     required node affinity terms applies. If the pod does not fit, constraints are relaxed one at a time: required node

@@ -142,6 +142,7 @@ class CandidateFinder:
         nodes = eligible.nonzero()[0] if among is None else among[eligible[among]]
         not_before_ns = self._not_before_ns(nodes)
         self.next_change_ns = int(not_before_ns.compress(not_before_ns > now_ns).min(initial=NEVER))
+        self.next_change_ns = min(self.next_change_ns, self._pods.next_protection_end_ns)
         nodes = nodes.compress(not_before_ns <= now_ns)
         self._block_by_pods(eligible, nodes[self._pods.node_costs().is_blocked[nodes]])
         if self._budgets.budgets:

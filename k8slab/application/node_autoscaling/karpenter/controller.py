@@ -224,6 +224,7 @@ class Karpenter:
             self._feasibility.apply_events(record)
             self._node_index.feasibility_version = self._version
             self._finder.apply_events(record)
+        self._pods.end_protections(now_ns)
         self._check_pending()
         if self._has_new_pods or self._next_retry_ns() <= now_ns:
             self._trigger(now_ns)

@@ -17,13 +17,13 @@ from k8slab.application.node_autoscaling.running_pods import (
     DrainClassifier,
     DrainStatuses,
     _has_controller,
-    _has_label,
     is_node_bound,
 )
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import PodColumns, with_room
+from k8slab.domain.columns import NEVER, PodColumns, with_room
 from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import eviction_cost
+from k8slab.domain.node_autoscaling.karpenter.do_not_disrupt import protection_ns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.engine.compiled import group_equal_rows
 
@@ -71,6 +71,26 @@ class DisruptionClassifier(DrainClassifier):
         self._node_costs = NodeDisruptionCosts(np.zeros(0, dtype=np.int64), np.zeros(0), np.zeros(0, dtype=np.bool_))
         # The state version for which the node costs were computed.
         self._costs_version: int | None = None
+        # The pods whose do-not-disrupt is a duration, with that duration and their status once it has passed.
+        self._timed: Ints = np.zeros((3, 0), dtype=np.int64)
+        # When the protection of a bound pod ends next, as of the last `end_protections`.
+        self.next_protection_end_ns = NEVER
+
+    def end_protections(self, now_ns: int) -> None:
+        """Update the statuses of the pods whose do-not-disrupt is a duration. It counts from each start."""
+        statuses = self.all_statuses()
+        if not self._timed.size:
+            return
+        rows, duration_ns, later = self._timed[:, self._state.pod_node[self._timed[0]] >= 0]
+        started_ns = self._state.pod_started[rows]
+        end_ns = np.minimum(started_ns, NEVER - duration_ns) + duration_ns
+        is_protected, stays = now_ns < end_ns, later == STAYS
+        self.next_protection_end_ns = int(end_ns[is_protected].min(initial=NEVER))
+        was_protected = (statuses[rows] == UNSAFE) | self._node_bound_blockers[rows]
+        if (is_protected != was_protected).any():
+            statuses[rows] = np.where(is_protected & ~stays, UNSAFE, later)
+            self._node_bound_blockers[rows] = is_protected & stays
+            self._costs_version = None
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Apply new journal events, and return the result of `PodsByNode.pods_on`."""
@@ -127,7 +147,11 @@ class DisruptionClassifier(DrainClassifier):
         status: DrainStatuses = np.zeros(len(rows), dtype=np.int8)
         if self._bare_block:
             status[(self._state.pod_owner[rows] < 0) & ~_has_controller(pods.specs)] = BARE
-        unsafe, stays = _has_label(pods, DO_NOT_DISRUPT, "true"), self._is_daemon(rows) | is_node_bound(pods.specs)
+        duration_ns, stays = _protections_ns(pods), self._is_daemon(rows) | is_node_bound(pods.specs)
+        unsafe = duration_ns > 0
+        if (timed := unsafe & (duration_ns < NEVER)).any():
+            entries = np.stack([rows, duration_ns, np.where(stays, STAYS, status)])
+            self._timed = np.concatenate([self._timed, entries[:, timed]], axis=1)
         self._node_bound_blockers = np.concatenate([self._node_bound_blockers, unsafe & stays])
         status[unsafe] = UNSAFE
         status[stays] = STAYS
@@ -141,6 +165,14 @@ class DisruptionClassifier(DrainClassifier):
         inverse, first = group_equal_rows(keys.astype(np.int64))
         unique_costs = [eviction_cost(costs[code], priority) for code, priority in keys[first].tolist()]
         return np.array(unique_costs, dtype=np.float64)[inverse]
+
+
+def _protections_ns(pods: PodColumns) -> Ints:
+    """Return how long do-not-disrupt protects each pod, int64[n]."""
+    column = pods.labels.get(DO_NOT_DISRUPT)
+    if column is None:
+        return np.zeros(len(pods), dtype=np.int64)
+    return np.array([*map(protection_ns, column.values), 0], dtype=np.int64)[column.codes]
 
 
 def _parse_deletion_cost(text: str | None) -> int:

@@ -1,0 +1,61 @@
+"""Drain simulation for scale-down with a policy's plugins, for pods whose constraints involve more than one node.
+
+The rules match `simulate_drains` in kernels.node_autoscaling.cluster_snapshot.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NodeColumns
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.policies.policy import Policy
+from k8slab.policies.trial_placement import without_nodes
+
+
+class PluginDrains:
+    """Drains nodes one after another. Moves accumulate, so two nodes never count on the same capacity.
+
+    excluded : the nodes that accept no pods
+    reserved : pod row -> node, for pods that already have capacity reserved
+    """
+
+    def __init__(
+        self, state: ClusterStatePort, nodes: NodeColumns, policy: Policy, excluded: list[int], reserved: dict[int, int]
+    ) -> None:
+        self._state = state
+        self._nodes = nodes
+        self._policy = policy
+        self._removed: Mask = np.zeros(state.node_count, dtype=np.bool_)
+        self._removed[excluded] = True
+        self._targets = dict(reserved)
+
+    def pods_to_move(self, node: int, own: Ints) -> list[int]:
+        """Return a node's own pods, followed by those that earlier drains have moved to it."""
+        return list(dict.fromkeys([*own.tolist(), *(pod for pod, target in self._targets.items() if target == node)]))
+
+    def drain(self, node: int, pods: list[int]) -> bool:
+        """Move the pods and remove the node. If a pod does not fit, change nothing and return False."""
+        self._removed[node] = True
+        staying = {pod: target for pod, target in self._targets.items() if target != node}
+        targets = self._place(pods, staying) if pods else []
+        if targets is None:
+            self._removed[node] = False
+            return False
+        self._targets = staying | dict(zip(pods, targets, strict=True))
+        return True
+
+    def _place(self, pods: list[int], placed: dict[int, int]) -> list[int] | None:
+        columns = self._state.pod_columns(np.array([*placed, *pods], dtype=np.int64))
+        snapshot = self._policy.snapshot(without_nodes(self._nodes, self._removed.copy()), columns)
+        if placed:
+            snapshot.assume_all(np.arange(len(placed)), np.array([*placed.values()], dtype=np.int64))
+        targets = []
+        for index in range(len(placed), len(columns)):
+            target = self._policy.judge(snapshot, index).chosen
+            if target < 0:
+                return None
+            snapshot.assume(index, target)
+            targets.append(target)
+        return targets

@@ -1,0 +1,28 @@
+"""The value of a pod's karpenter.sh/do-not-disrupt annotation. Follows pkg/utils/pod/scheduling.go."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from k8slab.domain.columns import NEVER
+from k8slab.errors import QuantityError
+from k8slab.units import duration_ns
+
+# Go's durations have no unit for days.
+_GO_DURATION: Final = re.compile(r"\+?((?:(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:ns|us|µs|ms|s|m|h))+)")
+
+
+def protection_ns(value: str) -> int:
+    """Return how long after its start a pod is protected: NEVER for "true", and 0 for an invalid value.
+
+    >>> protection_ns("1h30m") // 10**9, protection_ns("true") == NEVER, protection_ns("1d"), protection_ns("-5m")
+    (5400, True, 0, 0)
+    """
+    if value == "true":
+        return NEVER
+    match = _GO_DURATION.fullmatch(value)
+    try:
+        return duration_ns(match[1]) if match else 0
+    except QuantityError:
+        return 0
