@@ -52,8 +52,9 @@ def series_of(responses: Iterable[Any], origin: str) -> pd.Series[float]:
 
 def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
     if isinstance(response, Mapping):
-        if response.get("status", "success") != "success":
-            raise InputError(f"{origin}: the query failed: {response.get('error', 'no reason is given')}")
+        if (status := response.get("status", "success")) != "success":
+            reason = response.get("error", f"its status is {status!r} instead of 'success'")
+            raise InputError(f"{origin}: the query failed: {reason}")
         warnings = response.get("warnings")
         if isinstance(warnings, list):
             emit_warnings(Notice("prometheus-warning", f"{origin}: Prometheus warns: {text}") for text in warnings)
@@ -80,7 +81,7 @@ def _samples_of(series: Mapping[str, Any], origin: str) -> list[Any]:
 
 def _parse_sample(sample: Any, origin: str) -> tuple[float, float]:
     try:
-        time_s, value = sample if isinstance(sample, list) else ()
+        time_s, value = sample if isinstance(sample, list) else (None, None)
         if abs(float(time_s)) < _MAX_TIME_S:
             return float(time_s), np.nan if value is None else float(value)
     except (TypeError, ValueError, OverflowError):

@@ -42,7 +42,7 @@ class ClusterStatus(NamedTuple):
 def cluster_status(orchestrator: ObservedOrchestrator) -> ClusterStatus:
     """Summarize the cluster, from columns if there are any, because building every Pod would delay scheduling."""
     state = getattr(orchestrator.nodes, "state", None)
-    if isinstance(state, ClusterState) and state is getattr(orchestrator.pods, "state", None):
+    if state is getattr(orchestrator.pods, "state", None) and isinstance(state, ClusterState):
         return _from_columns(state)
     return _from_entities(orchestrator.pods, orchestrator.nodes)
 

@@ -142,7 +142,7 @@ class _Encoder:
         return [value if type(value) in _JSON_SCALARS else self.tree(value) for value in values]
 
     def _fields(self, value: Any) -> dict[str, Tree]:
-        names = _field_names(type(value))
+        names = _field_names(value.__class__)
         return dict(zip(names, self._trees([getattr(value, name) for name in names]), strict=True))
 
     def _immutable(self, value: Any, kind: type) -> Tree | None:
