@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +24,8 @@ def print_json(result: Comparison, files: Mapping[str, Path]) -> None:
         "answer": result.answer(),
         "summary": _records(result.summary()),
         "differences": _records(result.differences()),
+        "bound": asdict(result.bound),
+        "gaps": _records(result.gaps()),
         "node_order_sensitivity": _records(result.node_order_sensitivity()),
         "files": {name: str(path) for name, path in files.items()},
         "manifest": result.manifest(),
@@ -42,7 +45,7 @@ def _records(frame: Any) -> list[dict[str, Any]]:
 
 def print_summary(result: Comparison, report: Path) -> None:
     """Print the ranking, the conclusion, its caveats and the path of the report."""
-    from k8slab.analysis.scheduling.comparison_notes import gpu_model_note, node_order_note
+    from k8slab.analysis.scheduling.comparison_notes import bound_note, gpu_model_note, node_order_note
 
     console, table = Console(), _ranking(result)
     # Rich would otherwise cut names and numbers short in a narrow terminal or a pipe.
@@ -51,6 +54,7 @@ def print_summary(result: Comparison, report: Path) -> None:
     node_order = node_order_note(result) if result.node_order != "shuffled" else ""
     paragraphs = [
         result.answer(),
+        bound_note(result),
         node_order and f"{node_order} Use --node-order shuffled to average over node orders.",
         gpu_model_note(result) if result.gpu_model == "pooled" else "",
     ]
@@ -58,21 +62,24 @@ def print_summary(result: Comparison, report: Path) -> None:
 
 
 def _ranking(result: Comparison) -> Table:
+    from k8slab.analysis.scheduling.comparison_notes import gap_texts
     from k8slab.analysis.scheduling.metric_text import cell_text, label_of, number, verdict_text
 
     metric, current = result.headline, result.current
     reference = result.baseline if current is None else result.CURRENT
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for heading in ("policy", f"{label_of(metric)}, CI", "placed", f"vs {reference}"):
-        table.add_column(plain(heading), justify="right" if heading == "placed" else "left", no_wrap=True)
+    for heading in ("policy", f"{label_of(metric)}, CI", "gap", "placed", f"vs {reference}"):
+        table.add_column(plain(heading), justify="right" if heading in ("gap", "placed") else "left", no_wrap=True)
     summary = {(row.policy, row.metric): row for row in result.summary().itertuples()}
-    gaps = {
+    gaps = gap_texts(result)
+    differences = {
         row.policy: f"{number(metric, row.difference, signed=True)} {verdict_text(row)}"
         for row in result.differences(reference, metric).itertuples()
     }
     for name in result.ranked():
         placed = number("placed", summary[name, "placed"].mean)
-        table.add_row(plain(name), cell_text(summary[name, metric]), placed, gaps.get(name, ""))
+        table.add_row(plain(name), cell_text(summary[name, metric]), gaps[name], placed, differences.get(name, ""))
     if current is not None:
-        table.add_row(reference, number(metric, current[metric]), number("placed", current["placed"]), style="italic")
+        cells = number(metric, current[metric]), gaps[reference], number("placed", current["placed"])
+        table.add_row(reference, *cells, style="italic")
     return table

@@ -31,7 +31,7 @@ FEATURES = {
         "scheduling",
         "workloads",
     },
-    "scheduling": {"disruption", "node_autoscaling", "runtime"},
+    "scheduling": {"disruption", "node_autoscaling", "packing", "runtime"},
     "workloads": {"admission", "node_autoscaling", "pod_autoscaling", "runtime", "scheduling"},
 }
 # These two modules write SIMD steps in LLVM IR.

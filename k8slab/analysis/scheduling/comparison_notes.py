@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING
 
 from k8slab.analysis.scheduling.metric_text import label_of, number
@@ -11,6 +12,27 @@ from k8slab.units import joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
+
+
+def bound_note(comparison: Comparison) -> str:
+    """State the bound of the headline metric, and what a gap means."""
+    bound = comparison.bound
+    return (
+        f"{bound.sense.capitalize()} bound on {label_of(bound.metric)}: {number(bound.metric, bound.value)}, from "
+        f"{bound.method}. It considers only resources, so the optimum may be closer than a gap suggests. Gaps are in "
+        "percent of the bound."
+    )
+
+
+def gap_texts(comparison: Comparison) -> dict[str, str]:
+    """The gap of each policy and of the current placement, by name."""
+    frame = comparison.gaps()
+    gaps = dict(zip(frame["policy"], frame["gap_percent"], strict=True))
+    if comparison.current is not None:
+        # The bound assumes feasibility, which a real cluster with overcommitted nodes may lack.
+        gap = comparison.bound.gap(comparison.current[comparison.headline])
+        gaps[comparison.CURRENT] = gap if gap >= 0 else math.nan
+    return {name: "" if math.isnan(gap) else f"{gap:,.1f} %" for name, gap in gaps.items()}
 
 
 def gpu_model_note(comparison: Comparison) -> str:

@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab.analysis import style
 from k8slab.analysis.frames import FRAMES
 from k8slab.analysis.page import template
-from k8slab.analysis.scheduling.comparison_notes import gpu_model_note, node_count_note, node_order_note
+from k8slab.analysis.scheduling.comparison_notes import (
+    bound_note,
+    gap_texts,
+    gpu_model_note,
+    node_count_note,
+    node_order_note,
+)
 from k8slab.analysis.scheduling.metric_text import interval_text, label_of, number, shown_metrics, verdict_text
 from k8slab.analysis.scheduling.report_code import example_code
 from k8slab.analysis.scheduling.report_figures import figure_sections
@@ -35,13 +41,15 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
         answer=comparison.answer(),
         facts=_facts(comparison),
         notices=comparison.notices,
-        notes=[note(comparison) for note in (node_count_note, gpu_model_note, node_order_note)],
+        notes=[note(comparison) for note in (bound_note, node_count_note, gpu_model_note, node_order_note)],
         method=_method(comparison),
         methods=comparison.methods(),
         order_rule=style.sentence(manifest["order_rule"]),
         baseline=comparison.baseline,
         labels=[label_of(metric) for metric in metrics],
         rows=_rows(comparison, metrics),
+        gaps=gap_texts(comparison),
+        bound=f"{comparison.bound.sense} bound {number(comparison.headline, comparison.bound.value)}",
         best=examples[ranked[0]],
         unschedulable=examples[ranked[0]].unschedulable(limit=_UNSCHEDULABLE_GROUPS).to_dict("records"),
         sections=figure_sections(comparison, examples),

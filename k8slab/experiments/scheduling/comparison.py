@@ -22,6 +22,7 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import PluginError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
+from k8slab.experiments.packing.placement_bounds import Bound, bound_for_runs
 from k8slab.experiments.saved.writing import write_comparison
 from k8slab.experiments.scheduling.current_placement import CURRENT, current_placement
 from k8slab.experiments.scheduling.node_order_sensitivity import measure_sensitivity
@@ -220,6 +221,31 @@ class Comparison:
                 for other, gap in zip(others, results, strict=True)
             ]
         return pd.DataFrame(rows, columns=list(_DIFFERENCE_COLUMNS))
+
+    @functools.cached_property
+    def bound(self) -> Bound:
+        """A value of the headline metric that no policy can improve on; see `placement_bound`.
+
+        A node count is bounded for the fewest pods that any run placed.
+        """
+        placed = int(self.frame["placed"].min())
+        return bound_for_runs(self.cluster, self.workload, self.headline, placed, self.policies, self.departures)
+
+    def gaps(self) -> pd.DataFrame:
+        """Return each policy's distance from `bound`, which is an upper limit on its distance from the optimum.
+
+        Returns
+        -------
+        DataFrame
+            One row per policy, best first, with the columns policy, metric, mean, bound, gap (in the unit of the
+            metric) and gap_percent (in percent of the bound).
+        """
+        bound, means = self.bound, self.summary(self.headline).set_index("policy")["mean"]
+        rows = [
+            (name, bound.metric, means[name], bound.value, bound.distance(means[name]), bound.gap(means[name]))
+            for name in self.ranked()
+        ]
+        return pd.DataFrame(rows, columns=["policy", "metric", "mean", "bound", "gap", "gap_percent"])
 
     def node_order_sensitivity(self, *, workers: int | None = None, progress: bool = True) -> pd.DataFrame:
         """Measure how much the headline metric depends on the order of the nodes.

@@ -23,7 +23,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.scheduling.orders import order_nodes
 from k8slab.experiments.scheduling.placement_output import PlacementOutput
-from k8slab.policies import Evaluation, Path, Policy, Ties, as_policy
+from k8slab.policies import FILTERS, Evaluation, Path, Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.plugins.gpu_fit import model_codes
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
     from k8slab.analysis.plots import PlacementPlots
     from k8slab.datasets import Cluster, Workload
+    from k8slab.experiments.packing.placement_bounds import Bound
     from k8slab.experiments.scheduling.explanation import Difference, Explanation
     from k8slab.state import ClusterState
 
@@ -342,6 +343,51 @@ class Placement(PlacementOutput):
     lost_nominations = alias_of("given_up")
     initial_node_rows = alias_of("first_rows")
 
+    @classmethod
+    def from_assignment(
+        cls,
+        cluster: Cluster,
+        workload: Workload,
+        assignment: Any,
+        *,
+        name: str = "assignment",
+        gpu_model: GpuModel = "devices",
+    ) -> Placement:
+        """Validate the answer of an outside solver, and return it with the usual metrics and plots.
+
+        Parameters
+        ----------
+        cluster : Cluster
+            The nodes, including any pods that already run on them.
+        workload : Workload
+            The pods that were assigned.
+        assignment : array-like of shape (pods,), mapping, Series or DataFrame
+            The node name or node row of each pod; None or -1 if it has none. Or a mapping from pods to nodes, or a
+            frame with the columns pod and node. Pods that these omit have no node.
+        name : str, default "assignment"
+            The name to show in place of a policy's.
+        gpu_model : {"devices", "pooled"}, default "devices"
+            How GPU requests are checked; see `schedule`.
+
+        Returns
+        -------
+        Placement
+            The assignment. Its `order` is one in which every pod passes the filters on its node.
+
+        Raises
+        ------
+        InputError
+            If a pod or node is unknown, a node's capacity is exceeded, or a pod violates a hard constraint.
+        """
+        from k8slab.experiments.packing.assignment import feasible_order, read_assignment
+
+        check_inputs(cluster, workload)
+        policy = Policy(name, "An assignment that was computed outside k8slab.", FILTERS, ())
+        checking = effective_policy(policy, check_gpu_model(gpu_model), cluster, workload)
+        rows, order = read_assignment(cluster, workload, assignment)
+        order = feasible_order(checking, *build_columns(cluster, workload), rows, order)
+        return cls(cluster, workload, policy, 0, policy.ties, order, rows, "stepwise", 0.0, gpu_model=gpu_model)
+
     @cached_property
     def effective_policy(self) -> Policy:
         """The policy with the GPU and claim filters that the cluster and the workload need."""
@@ -439,6 +485,48 @@ class Placement(PlacementOutput):
     def arrival(self) -> Ints:
         """int64[P]: the workload rows in arrival order."""
         return np.arange(len(self.workload)) if self.order is None else self.order
+
+    @property
+    def metrics(self) -> dict[str, float]:
+        """The metrics that a comparison records for each run, such as "nodes_used" and "cpu_allocated_percent"."""
+        from k8slab.experiments.scheduling.placement_metrics import measured_row
+
+        row = measured_row(self, {})
+        return {name: value for name, value in row.items() if name not in ("policy", "seed", "pods", "path")}
+
+    def bound(self, metric: str = "nodes_used") -> Bound:
+        """Return a value of a metric that no placement of these pods on these nodes can improve on.
+
+        Parameters
+        ----------
+        metric : str, default "nodes_used"
+            A node count, "placed", or an allocation; see `placement_bound`.
+
+        Returns
+        -------
+        Bound
+            The bound. For a node count, it holds for placements of at least as many pods as this one.
+        """
+        from k8slab.experiments.packing.placement_bounds import bound_for_runs
+
+        return bound_for_runs(self.cluster, self.workload, metric, self.placed, [self.policy], self.departures)
+
+    def gap(self, metric: str = "nodes_used") -> float:
+        """Return the distance from `bound`, which is an upper limit on the distance from the optimum.
+
+        Parameters
+        ----------
+        metric : str, default "nodes_used"
+            A metric that has a bound.
+
+        Returns
+        -------
+        float
+            The gap in percent of the bound.
+        """
+        bound, metrics = self.bound(metric), self.metrics
+        # Without DaemonSet and static pods, workload_nodes is not recorded because it equals nodes_used.
+        return bound.gap(metrics.get(metric, metrics["nodes_used"]))
 
     def utilization(self, by: str = "node") -> pd.DataFrame:
         """Return the requested and allocatable resources at the end of the run.

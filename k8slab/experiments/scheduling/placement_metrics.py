@@ -16,13 +16,13 @@ from k8slab.domain.columns import to_read
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, K8slabError, PluginError
 from k8slab.experiments.scheduling.orders import is_per_node
-from k8slab.experiments.scheduling.placement import Placement
 from k8slab.kernels import utilization as kernels
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
+    from k8slab.experiments.scheduling.placement import Placement
 
-Metrics = Mapping[str, Callable[[Placement], float]]
+Metrics = Mapping[str, Callable[["Placement"], float]]
 
 CURVE_POINTS: Final = 101
 NODE_COUNTS: Final = ("nodes_used", "workload_nodes")
