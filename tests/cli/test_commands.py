@@ -85,7 +85,8 @@ def test_compare_writes_the_report_and_prints_the_result(inputs: list[str], tmp_
 def test_compare_json_is_the_only_output_and_can_be_rerun(inputs: list[str], tmp_path: Path) -> None:
     result = run("compare", *inputs, "-p", "best-fit", "-p", "random", "--seeds", "2", "--out", str(tmp_path), "--json")
     found = json.loads(result.stdout)
-    assert set(found) == {"answer", "summary", "differences", "node_order_sensitivity", "files", "manifest"}
+    tables = {"summary", "differences", "gaps", "node_order_sensitivity"}
+    assert set(found) == {"answer", "bound", "files", "manifest", *tables}
     assert set(found["files"]) == set(FILES) - {"inputs.zip", "result.json"}
     again = k8slab.rerun(
         found["manifest"], k8slab.Cluster.load(inputs[1]), k8slab.Workload.load(inputs[3]), progress=False
