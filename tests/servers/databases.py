@@ -35,22 +35,22 @@ class Postgres:
         command = [postgres, "-D", "data", "-h", "127.0.0.1", "-p", self.port, "-k", ""]
         self.server = Server(command, self.folder / "log", **options)
 
-    def url(self, database="postgres", password=PASSWORD):
-        return f"postgresql://lab:{password}@127.0.0.1:{self.port}/{database}"
+    def url(self, password=PASSWORD):
+        return f"postgresql://lab:{password}@127.0.0.1:{self.port}/postgres"
 
-    def execute(self, statement, database="postgres"):
+    def execute(self, statement, url=None):
         """Run one statement, and return its rows, if any."""
         import psycopg
 
-        with psycopg.connect(self.url(database), autocommit=True, connect_timeout=30) as connection:
+        with psycopg.connect(url or self.url(), autocommit=True, connect_timeout=30) as connection:
             cursor = connection.execute(statement)
             return cursor.fetchall() if cursor.description else None
 
     def new_database(self):
-        """Create an empty database, and return its URL."""
+        """Return a URL that sees no tables. A schema is much faster to create and remove than a database."""
         name = f"test_{next(self._numbers)}"
-        self.execute(f"CREATE DATABASE {name}")
-        return self.url(name)
+        self.execute(f"CREATE SCHEMA {name}")
+        return f"{self.url()}?options=-csearch_path%3D{name}"
 
     def start(self):
         self.server.start()

@@ -1,6 +1,7 @@
 """Seeded sequences of orchestrator calls, and views of their results, for the tests of durable storage."""
 
 import random
+import sys
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -118,6 +119,11 @@ def view(orchestrator):
             "healing": orchestrator.controller_rows("healing"),
             "quotas": orchestrator.quotas("team"),
         }
+
+
+def process_command(*arguments):
+    """Return the command line of a process in `durable_processes`. Run it in `ROOT`."""
+    return [sys.executable, "-m", "tests.support.durable_processes", *map(str, arguments)]
 
 
 class Crash(StateConflict):

@@ -1,0 +1,133 @@
+"""SqlStorage on a real PostgreSQL server, against the bare driver. Run it with `pytest -m servers -s`.
+
+Times are wall-clock times, because they include the server and its disk.
+"""
+
+from __future__ import annotations
+
+import gc
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import numpy as np
+import psycopg
+import pytest
+
+from k8slab import KubernetesOrchestrator, Node, NodeState, Pod, PodPhase
+from k8slab.domain.columns import Codes
+from k8slab.infrastructure import SqlStorage
+from tests.servers.databases import Postgres
+
+pytestmark = pytest.mark.servers
+CALLS = 1_000
+RESTART = """
+import sys
+from k8slab import KubernetesOrchestrator
+from k8slab.infrastructure import SqlStorage
+with KubernetesOrchestrator(storage=SqlStorage(sys.argv[1]), background=False) as orchestrator:
+    assert orchestrator.get_pod_status("pod-149999").node_id
+print(next(line.split()[1] for line in open("/proc/self/status") if line.startswith("VmHWM")))
+"""
+
+
+@pytest.fixture(scope="module")
+def postgres() -> Iterator[Postgres]:
+    with Postgres() as server:
+        yield server
+
+
+def seconds(run: Callable[..., Any], *arguments: Any) -> tuple[Any, float]:
+    start = time.perf_counter()
+    return run(*arguments), time.perf_counter() - start
+
+
+def add_nodes(orchestrator: KubernetesOrchestrator, count: int) -> None:
+    with orchestrator.nodes.state.lock:
+        for number in range(4, count + 1):
+            labels = {"zone": f"zone-{number % 3}", "node-type": "worker"}
+            orchestrator.nodes.save_node(Node(f"node-{number}", f"node-{number}", NodeState.READY, labels=labels))
+
+
+@pytest.mark.parametrize("nodes", [500, 5_000])
+def test_schedule_pod(benchmark: Any, postgres: Postgres, nodes: int) -> None:
+    """Target: at most twice the sum of the in-memory call and a one-row commit."""
+    url = postgres.new_database()
+    times: dict[str, list[float]] = {"in memory": [], "commit": [], "on PostgreSQL": []}
+    with (
+        KubernetesOrchestrator(background=False) as in_memory,
+        KubernetesOrchestrator(storage=SqlStorage(url), background=False) as durable,
+        psycopg.connect(url, autocommit=True) as bare,
+    ):
+        bare.execute("CREATE TABLE bare (id text PRIMARY KEY, node text)")
+        add_nodes(in_memory, nodes)
+        add_nodes(durable, nodes)
+
+        def run() -> None:
+            # Blocks of calls in turn, so that each runs warm and all see the same load on the machine.
+            for first in range(0, CALLS, 100):
+                names = [f"pod-{number}" for number in range(first, first + 100)]
+                placed = []
+                for path, orchestrator in (("in memory", in_memory), ("on PostgreSQL", durable)):
+                    pods = [Pod(name, name, "default", "", PodPhase.PENDING, "nginx") for name in names]
+                    times[path] += [seconds(orchestrator.schedule_pod, pod)[1] for pod in pods]
+                    placed.append([pod.node_id for pod in pods])
+                assert placed[0] == placed[1]
+                assert all(placed[0])
+                for row in zip(names, placed[0], strict=True):
+                    times["commit"].append(seconds(bare.execute, "INSERT INTO bare VALUES (%s, %s)", row)[1])
+
+        benchmark.pedantic(run, rounds=1)
+    ms = {path: round(1e3 * statistics.median(found), 3) for path, found in times.items()}
+    ratio = ms["on PostgreSQL"] / (ms["in memory"] + ms["commit"])
+    benchmark.extra_info.update(ms, ratio=ratio)
+    print(f"\n{nodes} nodes, median ms: {ms}; ratio {ratio:.2f}")
+
+
+def fill(url: str, nodes: int, pods: int) -> None:
+    with KubernetesOrchestrator(storage=SqlStorage(url, timeout_s=120), background=False) as orchestrator:
+        add_nodes(orchestrator, nodes)
+        state, numbers = orchestrator.nodes.state, np.arange(pods)
+        requests = np.stack([50 + numbers % 40 * 10, (64 + numbers % 16 * 64) * 2**20, np.ones_like(numbers)], axis=1)
+        with state.lock:
+            rows = state.add_pods(
+                [f"pod-{number}" for number in range(pods)],
+                requests,
+                namespaces=Codes.of(f"team-{number % 50}" for number in range(pods)),
+                labels={"app": Codes.of(f"app-{number % 1500}" for number in range(pods))},
+            )
+            state.bind(rows, numbers % nodes)
+
+
+def test_restart(benchmark: Any, postgres: Postgres) -> None:
+    """Target: at most 5 times a plain fetch of the rows, and under 1 GB."""
+    url = postgres.new_database()
+    fill(url, 5_000, 150_000)
+
+    def fetch() -> int:
+        with psycopg.connect(url) as connection:
+            return len(connection.execute("SELECT * FROM k8slab_objects").fetchall())
+
+    def restart() -> KubernetesOrchestrator:
+        return KubernetesOrchestrator(storage=SqlStorage(url), background=False)
+
+    def run() -> tuple[float, float]:
+        fetches, restarts = [], []
+        for _ in range(5):
+            rows, fetch_s = seconds(fetch)
+            orchestrator, restart_s = seconds(restart)
+            with orchestrator:
+                assert (rows, np.count_nonzero(orchestrator.pods.state.pod_node >= 0)) == (155_000, 150_000)
+            fetches.append(fetch_s)
+            restarts.append(restart_s)
+            del orchestrator
+            gc.collect()
+        return min(fetches), min(restarts)
+
+    fetch_s, restart_s = benchmark.pedantic(run, rounds=1)
+    peak_mb = int(subprocess.check_output([sys.executable, "-c", RESTART, url])) * 1024 / 1e6
+    benchmark.extra_info.update(fetch_s=fetch_s, restart_s=restart_s, ratio=restart_s / fetch_s, peak_mb=peak_mb)
+    print(f"\nfetch {fetch_s:.3f} s, restart {restart_s:.3f} s; ratio {restart_s / fetch_s:.2f}; {peak_mb:.0f} MB")

@@ -1,0 +1,206 @@
+"""Killed and competing processes, and databases that are down, locked, read-only, newer or damaged."""
+
+import json
+import logging
+import os
+import signal
+import socket
+import sqlite3
+import subprocess
+import traceback
+from contextlib import closing
+
+import pytest
+
+from k8slab import KubernetesOrchestrator
+from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
+from k8slab.errors import InputError
+from k8slab.infrastructure import SqlStorage
+from tests.servers.databases import PASSWORD
+from tests.servers.processes import wait_until
+from tests.support.durable import Lab, pod, process_command, view
+from tests.support.paths import ROOT
+
+SLOW_URLS = [pytest.param("sqlite", marks=pytest.mark.long), pytest.param("postgres", marks=pytest.mark.servers)]
+
+
+def run_processes(*arguments):
+    return json.loads(subprocess.check_output(process_command(*arguments), cwd=ROOT, timeout=600))
+
+
+def execute(sqlite_url, statement):
+    with closing(sqlite3.connect(sqlite_url.removeprefix("sqlite:///"), isolation_level=None)) as connection:
+        connection.execute(statement)
+
+
+def whole_text(error):
+    return "".join(traceback.format_exception(error)[1:]) + repr(error) + repr(error.__cause__)
+
+
+@pytest.mark.parametrize("url", SLOW_URLS, indirect=True)
+def test_kill_at_50_seeded_points_loses_nothing_and_applies_nothing_halfway(url):
+    outcomes = run_processes("kill", url)
+    assert outcomes["kept"] + outcomes["dropped"] == 50
+    assert min(outcomes.values()) > 0
+
+
+@pytest.mark.parametrize("url", SLOW_URLS, indirect=True)
+def test_four_processes_never_bind_a_pod_twice_or_overfill_a_node(url):
+    acknowledged = {tuple(binding) for binding in run_processes("race", url)}
+    with SqlStorage(url) as storage:
+        assert acknowledged == {(one.pod_id, one.node_id) for one in storage.pods.list_pods()}
+        assert [node.cpu_used for node in storage.nodes.list_nodes()] == [15, 15, 15]
+
+
+def test_writer_times_out_while_another_holds_the_lock(url):
+    with SqlStorage(url) as holder, SqlStorage(url, timeout_s=1) as waiter:
+        with holder.transaction():
+            holder.pods.save_pod(pod("first"))
+            assert waiter.pods.list_pods() == []
+            with pytest.raises(StoreUnavailable, match="no result within 1 s"):
+                waiter.pods.save_pod(pod("second"))
+        assert [one.pod_id for one in waiter.pods.list_pods()] == ["first"]
+
+
+def test_newer_schema_is_rejected(sqlite_url):
+    SqlStorage(sqlite_url).close()
+    execute(sqlite_url, "UPDATE k8slab_alembic_version SET version_num = '2'")
+    with pytest.raises(StoreError, match=r"schema version 2, which is newer than version 1 .* Upgrade k8slab"):
+        SqlStorage(sqlite_url)
+
+
+def test_read_only_file_serves_reads_and_rejects_writes(sqlite_url, tmp_path):
+    with SqlStorage(sqlite_url) as storage:
+        storage.pods.save_pod(pod("p"))
+    with SqlStorage(f"sqlite:///file:{tmp_path}/lab.db?mode=ro&uri=true") as storage:
+        for write in (lambda: storage.pods.delete_pod("p"), lambda: KubernetesOrchestrator(storage=storage)):
+            with pytest.raises(AccessDenied, match="the database is read-only"):
+                write()
+        assert storage.pods.list_pods() == [pod("p")]
+
+
+def test_damaged_object_is_named(sqlite_url):
+    with SqlStorage(sqlite_url) as storage:
+        for name in "abc":
+            storage.pods.save_pod(pod(name))
+        execute(sqlite_url, "UPDATE k8slab_objects SET body = '{\"pod\": 1}' WHERE name = 'b'")
+        with pytest.raises(StoreError, match=r"lab\.db: Pod 'b' is damaged"):
+            Lab().open(storage)
+
+
+def test_unusable_file_is_reported(tmp_path):
+    (tmp_path / "text.db").write_text("not a database, " * 100)
+    for name, message in (("text.db", "file is not a database"), ("missing/lab.db", "Check that its folder exists")):
+        with pytest.raises(StoreError, match=message):
+            SqlStorage(f"sqlite:///{tmp_path}/{name}")
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "lab.db",
+        "sqlite://",
+        "sqlite:///:memory:",
+        "sqlite://lab.db",
+        None,
+        "mysql://lab:secret@127.0.0.1/lab",
+        "postgresql:/lab:secret@127.0.0.1/lab",
+        "unknown://lab:se@cret@127.0.0.1/lab",
+        "unknown://lab:secret/x@127.0.0.1/lab",
+        "unknown://lab:12/secret@127.0.0.1/lab",
+        "unknown://lab:secret/lab",
+        "unknown://127.0.0.1/lab?password=secret",
+    ],
+)
+def test_invalid_url_is_rejected_without_its_password(url):
+    with pytest.raises(InputError, match=r"sqlite:///lab\.db") as raised:
+        SqlStorage(url)
+    assert "cret" not in whole_text(raised.value)
+
+
+@pytest.mark.parametrize("listens", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_server_that_refuses_or_never_answers_is_reported(listens):
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))
+        if listens:
+            silent.listen()
+        with pytest.raises(StoreUnavailable, match=r"lab:\*\*\*@127.0.0.1.* that the server is running") as raised:
+            SqlStorage(f"postgresql://lab:{PASSWORD}@127.0.0.1:{silent.getsockname()[1]}/lab", timeout_s=1)
+    assert PASSWORD not in whole_text(raised.value)
+
+
+@pytest.mark.servers
+class TestPostgresql:
+    def test_password_is_in_no_error_log_or_repr(self, postgres, postgres_url, caplog):
+        for name in ("", "sqlalchemy", "psycopg"):
+            caplog.set_level(logging.DEBUG, name or None)
+        with pytest.raises(AccessDenied, match="Check the user name and password") as raised:
+            SqlStorage(postgres.url(f"{PASSWORD}-wrong"))
+        with SqlStorage(postgres_url) as storage, KubernetesOrchestrator(storage=storage) as orchestrator:
+            shown = repr([storage, vars(storage), orchestrator, vars(orchestrator), storage.pods])
+        assert PASSWORD not in whole_text(raised.value) + shown + caplog.text
+
+    def test_newer_schema_is_rejected(self, postgres, postgres_url):
+        SqlStorage(postgres_url).close()
+        postgres.execute("UPDATE k8slab_alembic_version SET version_num = 'future'", postgres_url)
+        with pytest.raises(StoreError, match="schema version future, which is newer"):
+            SqlStorage(postgres_url)
+
+    def test_read_only_database_is_reported(self, postgres_url):
+        read_only = f"{postgres_url}%20-cdefault_transaction_read_only%3Don"
+        with pytest.raises(AccessDenied, match="the database is read-only"):
+            SqlStorage(read_only)
+        SqlStorage(postgres_url).close()
+        with SqlStorage(read_only) as storage, pytest.raises(AccessDenied, match="the database is read-only"):
+            KubernetesOrchestrator(storage=storage)
+
+    def test_orchestrator_continues_after_a_database_crash(self, postgres, postgres_url):
+        lab = Lab()
+        with lab.open(SqlStorage(postgres_url)) as orchestrator, lab.open(SqlStorage(postgres_url)) as idle:
+            orchestrator.deploy("web", pod("web"), 3)
+            lab.run(orchestrator, 5)
+            acknowledged = view(orchestrator)
+            try:
+                with pytest.raises(StoreUnavailable), orchestrator.nodes.write_lock:  # noqa: PT012
+                    orchestrator.schedule_pod(pod("lost"))
+                    orchestrator.deploy("lost", pod("lost"), 1)
+                    orchestrator.heal_as_kubernetes()
+                    orchestrator.drain("node-1")
+                    postgres.crash()
+                with pytest.raises(StoreUnavailable, match="that the server is running"):
+                    orchestrator.get_pod_status("lost")
+            finally:
+                postgres.crash()
+                postgres.start()
+            assert view(orchestrator) == acknowledged
+            assert idle.schedule_pod(pod("new"))  # on a connection that died unnoticed
+            lab.run(orchestrator, 60)
+            assert list(view(orchestrator)["pods"]) == ["web-0", "web-1", "web-2", "new"]
+
+    def test_frozen_server_times_out(self, postgres, postgres_url):
+        with SqlStorage(f"{postgres_url}&application_name=frozen", timeout_s=2) as storage:
+            storage.pods.save_pod(pod("p"))
+            query = "SELECT pid FROM pg_stat_activity WHERE application_name = 'frozen' ORDER BY backend_start DESC"
+            backend = postgres.execute(query)[0][0]
+            os.kill(backend, signal.SIGSTOP)
+            try:
+                with pytest.raises(StoreUnavailable, match="timeout"):
+                    storage.pods.delete_pod("p")
+            finally:
+                os.kill(backend, signal.SIGCONT)
+            assert storage.pods.list_pods() == [pod("p")]
+
+    def test_silent_writer_loses_the_lock_and_its_changes(self, postgres, postgres_url):
+        with SqlStorage(postgres_url) as other, SqlStorage(postgres_url, timeout_s=0.5) as silent:
+
+            def other_writes():
+                try:
+                    other.pods.save_pod(pod("other"))
+                except StoreUnavailable:
+                    return False
+                return True
+
+            with pytest.raises(StoreUnavailable), silent.transaction():  # noqa: PT012
+                silent.pods.save_pod(pod("silent"))
+                wait_until(other_writes, "the lock")
+            assert [one.pod_id for one in other.pods.list_pods()] == ["other"]
