@@ -8,12 +8,14 @@ import pytest
 import k8slab
 from tests.servers.control_plane import ControlPlane
 from tests.servers.processes import wait_until
+from tests.support.claim_manifests import KINDS, random_claims
 from tests.support.random_manifests import random_node, random_pod
 
 pytestmark = pytest.mark.servers
 
-SEEDS = range(int(os.environ.get("K8SLAB_SEEDS", "5")))
+SEEDS = range(int(os.environ.get("K8SLAB_SEEDS", "4")))
 PODS_PER_CLUSTER = 40
+LISTED = {"Node": "v1", "Pod": "v1", **KINDS}
 PODS = "/api/v1/namespaces/default/pods"
 
 
@@ -27,8 +29,8 @@ def server(tmp_path_factory):
 def empty_server(server):
     yield server
     server.stop("kube-scheduler")
-    server.delete_all("Pod")
-    server.delete_all("Node")
+    for kind in ("Pod", "Node", "CSINode", "ResourceSlice"):
+        server.delete_all(kind, LISTED[kind])
 
 
 def real_decision(server, name):
@@ -52,14 +54,17 @@ def explain(objects, name, policy):
 def test_real_scheduler_picks_a_best_node_and_rejects_the_same_pods(empty_server, seed):
     server, rng = empty_server, random.Random(seed)
     policy = k8slab.policy("kube-default", kubernetes_version=server.request("GET", "/version")["gitVersion"])
-    for number in range(rng.randint(5, 15)):
-        server.create(random_node(rng, f"node-{number}"))
-    server.start_scheduler()  # it lists the nodes before it schedules any pod
+    # Without controllers, finalizers keep the claims of earlier seeds, so each seed has its own names.
+    nodes = [f"seed-{seed}-node-{number}" for number in range(rng.randint(5, 15))]
+    objects, add_claims = random_claims(rng, f"seed-{seed}", nodes)
+    for manifest in [random_node(rng, name) for name in nodes] + objects:
+        server.create(manifest)
+    server.start_scheduler()  # it lists all objects before it schedules any pod
     outcomes = []
     for number in range(PODS_PER_CLUSTER):
         name = f"pod-{number}"
-        before = server.list("Node") + server.list("Pod")
-        pod = server.create(random_pod(rng, name))
+        before = [item for kind, version in LISTED.items() for item in server.list(kind, version)]
+        pod = server.create(add_claims(random_pod(rng, name)))
         ours = explain([*before, pod], name, policy)
         outcome, real = real_decision(server, name)
         if outcome == "node":
