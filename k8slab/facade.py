@@ -44,6 +44,7 @@ from k8slab.domain.models import (
     RaftState,
     SelfHealingEvent,
 )
+from k8slab.domain.object_store import VersionConflict
 from k8slab.domain.ports import (
     ClockPort,
     ControllerPort,
@@ -316,7 +317,13 @@ class KubernetesOrchestrator:
         AdmissionRefused
             If the pod violates a quota or limit range of its namespace.
         """
-        with unchanged_on_error(pod), self._acting():
+        if self._durable is not None and (lock := self._durable.optimistic_lock()) is not None:
+            with suppress(VersionConflict):
+                return self._schedule_pod(pod, lock)
+        return self._schedule_pod(pod, self._acting())
+
+    def _schedule_pod(self, pod: Pod, lock: AbstractContextManager[Any]) -> bool:
+        with unchanged_on_error(pod), lock:
             self._compact_if_due()
             if self._admitted_pods is None:
                 return self.scheduler.schedule_pod(pod)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -94,6 +94,11 @@ class DurableCluster:
                 self._undone = False
                 self._take_over(False)
             yield
+
+    def optimistic_lock(self) -> AbstractContextManager[Any] | None:
+        """Return the cache's optimistic lock, if it can stand in for `acting`."""
+        is_ready = self._cache.leader_term() == self._term and not self._undone
+        return self._cache.optimistic_lock if is_ready else None
 
     def step(self, run: Callable[[], None]) -> None:
         """Run a control step as one transaction, if this process leads."""

@@ -111,6 +111,14 @@ class ClusterCachePort(Protocol):
     def write_lock(self) -> AbstractContextManager[Any]:
         """The state's lock, for a transaction that may write: other writers wait, so its commit does not conflict."""
 
+    @property
+    def optimistic_lock(self) -> AbstractContextManager[Any] | None:
+        """The state's lock, for placing one pod without loading changes first. None while other processes write.
+
+        Leaving it raises `VersionConflict` if the block must be repeated under `write_lock`. The first attempt may
+        then have been committed, if the connection was lost.
+        """
+
     def attach(self, parts: list[StoredPartPort], on_loaded: Callable[[int, bool], None]) -> None:
         """Store controller state too, and load what is stored.
 
@@ -119,7 +127,8 @@ class ClusterCachePort(Protocol):
         parts : list of StoredPartPort
             The parts, each after those that it depends on. When one is loaded, so are the later ones.
         on_loaded : callable
-            Called after each load, with the state's earlier version and whether changes of this process were undone.
+            Called after each load, with the state's earlier version and whether to rebuild all derived state, as after
+            a failed transaction.
         """
 
     def follow(self, election: ElectionPort, member_id: str) -> None:

@@ -10,14 +10,15 @@ Undoing changes is the same as loading them: the next transaction reads the affe
 from __future__ import annotations
 
 import gc
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from operator import itemgetter
 from typing import Any, Final
 
 from k8slab.domain.models import ConsensusRole
-from k8slab.domain.object_store import Create, Delete, ObjectKey, Update, Write
+from k8slab.domain.object_store import Create, Delete, ObjectKey, StoreUnavailable, Update, VersionConflict, Write
 from k8slab.domain.ports import TimePort
 from k8slab.domain.ports.storage import ElectionPort, StoragePort, StoredPartPort
 from k8slab.domain.raft.errors import NotLeader
@@ -28,12 +29,14 @@ from k8slab.infrastructure.sql.documents import StoredNode, StoredPod, decode_al
 from k8slab.infrastructure.sql.entities import StoredEntities
 from k8slab.infrastructure.sql.object_store import Head, Row, SqlObjectStore
 from k8slab.infrastructure.sql.repositories import SqlNodeRepository, SqlPodRepository
-from k8slab.infrastructure.sql.transactions import Transactions
+from k8slab.infrastructure.sql.transactions import Mode, Transactions
 
 POD: Final = "Pod"
 NODE: Final = "Node"
 # IDs are unique in the whole cluster, so all objects have the same namespace in their keys.
 _NAMESPACE: Final = ""
+# Optimistic transactions begin after this many in a row have found no changes of other processes.
+_QUIET_TRANSACTIONS: Final = 16
 _KIND, _NAME, _VERSION, _CREATED, _BODY = 0, 2, 3, 4, 5
 
 
@@ -46,25 +49,32 @@ class SqlCache:
     def __init__(self, storage: StoragePort, connect: Callable[[], SqlObjectStore], clock: TimePort) -> None:
         self._store, self._fence = connect(), connect()
         self._transactions = Transactions(self._begin, self._end)
-        self.write_lock = self._transactions.write_lock
-        self._state = CachedState(clock, self._transactions.read_lock)
+        self.write_lock = self._transactions.lock(Mode.WRITE)
+        self._optimistic_lock = self._transactions.lock(Mode.OPTIMISTIC)
+        self._state = CachedState(clock, self._transactions.lock(Mode.READ))
         self._entities = StoredEntities(self._state)
         self.pods = SqlPodRepository(storage, self._entities, self.write_lock)
         self.nodes = SqlNodeRepository(storage, self._entities, self.write_lock)
         self._parts: list[StoredPartPort] = []
-        self._on_loaded: Callable[[int, bool], None] = lambda since, undone: None
+        self._on_loaded: Callable[[int, bool], None] = lambda since, rebuild: None
         self._election: ElectionPort | None = None
         # What the store held when it was last read or written: its head, the version of each object by kind and name,
         # and the objects of each part.
         self._head = Head(0, 0, 0)
         self._versions: dict[str, dict[str, int]] = defaultdict(dict)
         self._stored: dict[str, Mapping[str, Any]] = defaultdict(dict)
-        self._must_undo = False
+        self._must_undo = self._must_rebuild = False
         self._must_list = True
+        self._quiet_transactions = 0
 
     def start(self) -> None:
         """Make the state's lock a transaction. Until then, building services on the state reads nothing."""
         self._transactions.enabled = True
+
+    @property
+    def optimistic_lock(self) -> AbstractContextManager[Any] | None:
+        """A lock that needs only one request, unless other processes write. See `ClusterCachePort`."""
+        return self._optimistic_lock if self._quiet_transactions >= _QUIET_TRANSACTIONS else None
 
     def attach(self, parts: list[StoredPartPort], on_loaded: Callable[[int, bool], None]) -> None:
         """Store controller state too, and load what is stored. See `ClusterCachePort`."""
@@ -101,30 +111,50 @@ class SqlCache:
 
     # -- transactions ----------------------------------------------------------------
 
-    def _begin(self, writes: bool) -> None:
+    def _begin(self, mode: Mode) -> None:
+        is_clean = not (self._must_undo or self._must_list)
+        if mode is Mode.OPTIMISTIC and is_clean:
+            return
         # An elected leader is the only writer. It takes no lock, because a paused leader would block its successor.
-        head = self._store.lock() if writes and self._election is None else self._store.head()
-        if head.revision != self._head.revision or self._must_undo or self._must_list:
+        head = self._store.lock() if mode is Mode.WRITE and self._election is None else self._store.head()
+        self._quiet_transactions += 1
+        if head.revision != self._head.revision or not is_clean:
+            self._quiet_transactions = 0
             with _without_collection():
                 head = self._catch_up(head)
         self._head = head
 
-    def _end(self, writes: bool, error: BaseException | None) -> None:
-        entities = self._entities
+    def _end(self, mode: Mode, error: BaseException | None) -> None:
+        if self._must_undo or self._must_list:  # `_begin` has failed
+            self._store.unlock()
+            return
         # Assume the worst until the outcome is known, because Ctrl-C can end this method anywhere.
-        was_clean, self._must_undo = not (self._must_undo or self._must_list), True
+        self._must_undo = self._must_rebuild = True
         try:
-            entities.collect_changes()
-            touched = bool(entities.changed_pods or entities.changed_nodes)
-            parts = self._changed_parts() if was_clean and (writes or touched) else {}
+            self._entities.collect_changes()
+            touched = bool(self._entities.changed_pods or self._entities.changed_nodes)
+            parts = self._changed_parts() if touched or mode is not Mode.READ else {}
             # A rejection by admission changes nothing but the event that records it.
-            if was_clean and (error is None or (isinstance(error, AdmissionRefused) and not touched)):
-                self._commit(parts)
-            elif touched or parts or not was_clean:
+            if error is None or (isinstance(error, AdmissionRefused) and not touched):
+                self._commit_optimistically(parts) if mode is Mode.OPTIMISTIC else self._commit(parts)
+            elif touched or parts:
                 return
-            self._must_undo = False
+            self._must_undo = self._must_rebuild = False
         finally:
             self._store.unlock()
+
+    def _commit_optimistically(self, parts: dict[str, Mapping[str, Any]]) -> None:
+        """Commit, and raise VersionConflict if the cache was out of date or the connection had been dropped."""
+        revision, started = self._head.revision, time.monotonic()
+        try:
+            self._commit(parts)
+            if self._head.revision == revision and self._store.head().revision != revision:
+                raise VersionConflict("the cache was out of date")
+        except (VersionConflict, StoreUnavailable) as error:
+            self._quiet_transactions, self._must_rebuild = 0, False
+            if isinstance(error, StoreUnavailable) and time.monotonic() - started < self._store.timeout_s / 2:
+                raise VersionConflict(str(error)) from None
+            raise
 
     def _changed_parts(self) -> dict[str, Mapping[str, Any]]:
         changed = {}
@@ -182,6 +212,7 @@ class SqlCache:
     def _catch_up(self, head: Head) -> Head:
         """Load the changes since the cached revision, and undo failed changes. Return the head that was reached."""
         since, entities = self._head.revision, self._entities
+        entities.collect_changes()
         lists = self._must_list or not head.pruned <= since <= head.revision
         rows: Sequence[Row] = ()
         if not lists:
@@ -196,11 +227,11 @@ class SqlCache:
         expected = {POD: set(entities.changed_pods), NODE: set(entities.changed_nodes)}
         if lists:
             expected = {kind: names.union(self._versions[kind]) for kind, names in expected.items()}
-        undone = self._must_undo or (lists and since > 0)
+        self._must_rebuild |= lists and since > 0
         self._must_list = True  # stays set if loading fails halfway
-        self._load(by_kind, expected, undone, lists)
+        self._load(by_kind, expected, lists)
         entities.mark_clean()
-        self._must_list = self._must_undo = False
+        self._must_list = self._must_undo = self._must_rebuild = False
         return head._replace(revision=max(head.revision, max(map(itemgetter(_VERSION), rows), default=0)))
 
     def _rows_to_load(self, since: int) -> list[Row]:
@@ -212,7 +243,7 @@ class SqlCache:
         ]
         return list({(row[_KIND], row[_NAME]): row for row in rows}.values())
 
-    def _load(self, rows: Mapping[str, list[Row]], expected: Mapping[str, set[str]], undone: bool, lists: bool) -> None:
+    def _load(self, rows: Mapping[str, list[Row]], expected: Mapping[str, set[str]], lists: bool) -> None:
         version = self._state.version
         known_pods = self._versions[POD]
         # A pod that was deleted and created again is a new pod, and the last in order.
@@ -222,14 +253,14 @@ class SqlCache:
         self._entities.load(nodes, pods, gone_nodes, gone_pods | recreated)
         loaded: list[StoredPartPort] = []
         for part in self._parts:
-            if loaded or undone or lists or rows[part.kind]:
+            if loaded or self._must_undo or lists or rows[part.kind]:
                 names, values, gone = self._decode(part.kind, part.value_type, rows[part.kind], set())
                 kept = {} if lists else {name: old for name, old in self._stored[part.kind].items() if name not in gone}
                 if lists:
                     self._versions[part.kind] = {name: self._versions[part.kind][name] for name in names}
                 part.load({**kept, **dict(zip(names, values, strict=True))})
                 loaded.append(part)
-        self._on_loaded(version, undone)
+        self._on_loaded(version, self._must_rebuild)
         self._stored.update({part.kind: part.dump() for part in loaded})
 
     def _decode(

@@ -99,7 +99,7 @@ class SqlObjectStore:
     atomic: Final = True
 
     def __init__(self, session: Session) -> None:
-        self.url = session.url
+        self.url, self.timeout_s = session.url, session.timeout_s
         self._session = session
         self._mutex = threading.RLock()
 

@@ -28,7 +28,7 @@ class Session:
         self.is_postgresql = engine.dialect.name == "postgresql"
         self.in_transaction = False
         self._engine = engine
-        self._timeout_s = timeout_s
+        self.timeout_s = timeout_s
         self._open: list[sa.Connection] = []  # at most one; a list that the finalizer shares
         weakref.finalize(self, _close, self._open)
 
@@ -49,7 +49,7 @@ class Session:
         try:
             return request()
         except StoreUnavailable:
-            if time.monotonic() - started > self._timeout_s / 2:
+            if time.monotonic() - started > self.timeout_s / 2:
                 raise
         return request()
 
@@ -84,7 +84,7 @@ class Session:
 
     def call(self, request: Callable[[sa.Connection], Result]) -> Result:
         """Call a function with the connection, waiting up to the timeout while SQLite is locked."""
-        deadline = time.monotonic() + self._timeout_s
+        deadline = time.monotonic() + self.timeout_s
         while True:
             try:
                 if not self._open:
@@ -118,7 +118,7 @@ class Session:
             return AccessDenied(f"{self.url}: {cause}. Check the user name and password")
         if code in ("57014", "55P03", sqlite3.SQLITE_BUSY):
             return StoreUnavailable(
-                f"{self.url}: no result within {self._timeout_s:g} s ({cause}). Another process may hold the write "
+                f"{self.url}: no result within {self.timeout_s:g} s ({cause}). Another process may hold the write "
                 "lock. Try again, or raise timeout_s"
             )
         if code == sqlite3.SQLITE_CANTOPEN:

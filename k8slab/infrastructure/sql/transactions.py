@@ -4,42 +4,51 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from contextlib import AbstractContextManager
+from enum import IntEnum
 from types import TracebackType
+
+
+class Mode(IntEnum):
+    """The kinds of block; see the locks of `ClusterCachePort`."""
+
+    READ = 0
+    WRITE = 1
+    OPTIMISTIC = 2
 
 
 class Transactions:
     """Calls `begin` when a thread takes the lock, and `end` when it lets go. Other threads wait meanwhile.
 
-    begin : called with whether the block asked to write
-    end   : called with whether any block asked to write, and with the block's exception or None. It is also called if
-            `begin` raises
-
-    Attributes
-    ----------
-    read_lock, write_lock : context manager
-        Two entrances to the same lock.
+    begin : called with the mode of the outermost block
+    end   : called with that mode, or WRITE if a READ block held another kind, and with the exception or None. It is
+            also called if `begin` raises
     """
 
-    def __init__(self, begin: Callable[[bool], None], end: Callable[[bool, BaseException | None], None]) -> None:
-        self.read_lock, self.write_lock = _Entrance(self, writes=False), _Entrance(self, writes=True)
+    def __init__(self, begin: Callable[[Mode], None], end: Callable[[Mode, BaseException | None], None]) -> None:
         self.mutex = threading.RLock()
         self.enabled = False
         self._begin, self._end = begin, end
         self._owner = 0
         self._depth = 0
-        self._writes = False
+        self._mode = Mode.READ
         self._ending = False
 
-    def enter(self, writes: bool) -> None:
+    def lock(self, mode: Mode) -> AbstractContextManager[None]:
+        """Return a reusable context manager for blocks of one mode."""
+        return _Entrance(self, mode)
+
+    def enter(self, mode: Mode) -> None:
         """Enter a block."""
         if self._owner == threading.get_ident():
             self._depth += 1
-            self._writes |= writes
+            if mode is not Mode.READ and self._mode is Mode.READ:
+                self._mode = Mode.WRITE
         elif self.enabled:
             self.mutex.acquire()
             try:
-                self._owner, self._depth, self._writes = threading.get_ident(), 1, writes
-                self._begin(writes)
+                self._owner, self._depth, self._mode = threading.get_ident(), 1, mode
+                self._begin(mode)
             except BaseException as error:
                 self._finish(error)
                 raise
@@ -60,18 +69,18 @@ class Transactions:
             return
         try:
             self._ending = True
-            self._end(self._writes, error)
+            self._end(self._mode, error)
         finally:
             self._owner, self._ending = 0, False
             self.mutex.release()
 
 
 class _Entrance:
-    def __init__(self, transactions: Transactions, *, writes: bool) -> None:
-        self._transactions, self._writes = transactions, writes
+    def __init__(self, transactions: Transactions, mode: Mode) -> None:
+        self._transactions, self._mode = transactions, mode
 
     def __enter__(self) -> None:
-        self._transactions.enter(self._writes)
+        self._transactions.enter(self._mode)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

@@ -3,7 +3,7 @@
 import pytest
 
 from k8slab.infrastructure import SqlStorage, compaction
-from k8slab.infrastructure.sql import object_store
+from k8slab.infrastructure.sql import cache, object_store
 from tests.support.durable import Crash, Lab, calls, view
 
 CASES = [(1, False), (2, True), *(pytest.param(seed, seed % 2 == 0, marks=pytest.mark.long) for seed in range(3, 7))]
@@ -15,8 +15,8 @@ def compare(script, next_orchestrator, lab):
     for number, call in enumerate(script):
         orchestrator = next_orchestrator(number)
         # Which terminating pods a nominated pod waits for is not stored, but derived as a new Raft leader derives it.
-        for one in (orchestrator, reference):
-            one.scheduler.preemption.take_over()
+        reference.scheduler.preemption.take_over()
+        orchestrator.scheduler.preemption.take_over()
         assert lab.apply(orchestrator, call) == reference_lab.apply(reference, call), number
         found, expected = view(orchestrator), view(reference)
         for key in expected:
@@ -35,6 +35,7 @@ def test_restart_after_every_call_changes_nothing(sqlite_url, seed, healing):
 def test_two_orchestrators_take_turns_through_compactions_and_pruning(url, healing, monkeypatch):
     monkeypatch.setattr(compaction, "MIN_JOURNAL_ROWS", 10)
     monkeypatch.setattr(compaction, "JOURNAL_ROWS_PER_OBJECT", 1)
+    monkeypatch.setattr(cache, "_QUIET_TRANSACTIONS", 0)  # each placement is first tried on the outdated cache
     monkeypatch.setattr(object_store, "DELETIONS_KEPT", 20)
     lab = Lab()
     with SqlStorage(url) as storage:

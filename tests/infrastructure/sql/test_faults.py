@@ -160,6 +160,7 @@ class TestPostgresql:
             orchestrator.deploy("web", pod("web"), 3)
             lab.run(orchestrator, 5)
             acknowledged = view(orchestrator)
+            assert [idle.get_pod_status("new") for _ in range(20)] == [None] * 20  # its next placement is optimistic
             try:
                 with pytest.raises(StoreUnavailable), orchestrator.nodes.write_lock:  # noqa: PT012
                     orchestrator.schedule_pod(pod("lost"))

@@ -82,6 +82,17 @@ def test_scheduler_on_the_repositories_sees_the_other_process(storage, url):
         assert other.nodes.get_node("n").cpu_used == 15
 
 
+def test_placement_on_an_outdated_cache_is_repeated(storage):
+    orchestrator = Lab().open(storage)
+    for cpu, placed in ((15, False), (0.5, True)):
+        for _ in range(20):  # enough for the next placement to be optimistic
+            orchestrator.get_pod_status("p")
+        for node in storage.nodes.list_nodes():
+            storage.nodes.update_node_resources(node.node_id, cpu, 0)
+        candidate = pod("p")
+        assert (orchestrator.schedule_pod(candidate), bool(candidate.node_id)) == (placed, placed)
+
+
 def test_transaction_keeps_all_or_nothing(storage, monkeypatch):
     monkeypatch.setattr(object_store, "_BATCH", 2)
     with storage.transaction():
