@@ -31,6 +31,7 @@ class ClaimIndex:
     reserved      : by claim, the unbound volumes that name it in their claimRef
     volume_keys   : by storage class, the node labels in the affinity of its volumes
     device_keys   : the node labels that decide which shared devices a node can use
+    attach_limits : by driver and node, the number of volumes that can be attached
     node_of_pool  : by "driver/pool", the node to which a pool is local; "" if several nodes can use it
     """
 
@@ -59,6 +60,11 @@ class ClaimIndex:
         for item in objects.slices.values():
             if self.node_of_pool.setdefault(item.pool_key, item.node) != item.node:
                 self.node_of_pool[item.pool_key] = ""
+        self.attach_limits: dict[str, dict[str, int]] = {}
+        for node, drivers in objects.node_drivers.items():
+            for driver in drivers:
+                if driver.limit is not None:
+                    self.attach_limits.setdefault(driver.name, {})[node] = driver.limit
         self._samples = self._sample_nodes()
         self._selected: dict[tuple[tuple[str, ...], str], list[Device]] = {}
 
@@ -113,7 +119,8 @@ class ClaimIndex:
 
     def like(self, node: NodeFacts) -> str:
         """Return the node whose drivers and devices this node has: itself, unless it joined later."""
-        if node.name in self.objects.instance_types or node.name in self.objects.node_drivers:
+        objects = self.objects
+        if node.name in objects.instance_types or node.name in objects.node_drivers or self.has_devices(node.name):
             return node.name
         return self._samples.get(node.label(INSTANCE_TYPE) or "", node.name)
 
@@ -121,10 +128,14 @@ class ClaimIndex:
         """Return the CSI drivers of a node."""
         return self.objects.node_drivers.get(self.like(node), ())
 
+    def has_devices(self, node: str) -> bool:
+        """Return whether a listed node has devices of its own."""
+        return bool(node) and node in self._slices
+
     def local_slices(self, node: NodeFacts) -> Sequence[DeviceSlice]:
         """Return the slices of a node's own devices."""
         sample = self.like(node)
-        if sample == node.name or node.name in self._slices:
+        if sample == node.name:
             return self._slices.get(node.name, ())
         return [replace(item, node=node.name, pool=f"{item.pool}@{node.name}") for item in self._slices.get(sample, ())]
 
@@ -158,7 +169,7 @@ class ClaimIndex:
     def equipment(self, instance_type: str) -> Hashable:
         """Return a value that is equal for instance types whose new nodes have the same drivers and devices."""
         sample = self._samples.get(instance_type, "")
-        return self.objects.node_drivers.get(sample, ()), sample if sample and sample in self._slices else ""
+        return self.objects.node_drivers.get(sample, ()), self.has_devices(sample) and sample
 
 
 def _pinned_hosts(terms: NodeTerms | None) -> set[str]:

@@ -65,6 +65,12 @@ def plan_volumes(inventory: ClaimInventory, claims: Sequence[tuple[str, VolumeCl
     return plan
 
 
+def still_holds(inventory: ClaimInventory, plan: VolumePlan) -> bool:
+    """Return whether a plan is certain to be unchanged after other claims were bound."""
+    volumes_free = all(inventory.volumes[name].available for name in plan.existing.values())
+    return volumes_free and not any(capacity in inventory.provisioned for capacity in plan.new.values() if capacity)
+
+
 def provision(inventory: ClaimInventory, key: str, request: VolumeRequest, node: NodeFacts) -> Volume:
     """Return the volume that a provisioner creates for a claim whose pod was placed on a node."""
     class_name = request.storage_class or ""

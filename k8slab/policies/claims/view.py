@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from functools import cached_property
+from typing import Final
 
 import numpy as np
 
@@ -13,10 +14,12 @@ from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.objects import VolumeClaim
 from k8slab.domain.claims.subjects import ClaimingPod, NodeFacts, claiming_pods
-from k8slab.domain.claims.volumes import plan_volumes
+from k8slab.domain.claims.volumes import VolumePlan, plan_volumes, still_holds
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.pod_spec import DeviceClaimSpec
 from k8slab.policies.claims.cel import selects_device
+
+_UNLIMITED: Final = 2**63 - 1
 
 
 def claim_ledger(nodes: NodeColumns) -> ClaimLedger:
@@ -40,6 +43,7 @@ class SnapshotClaims:
     def __init__(self, nodes: NodeColumns, incoming: Mask) -> None:
         self.incoming = incoming
         self._nodes = nodes
+        self._plans: dict[Hashable, dict[int, VolumePlan]] = {}
         self._limits: dict[str, Ints] = {}
         # By claims: the shared and the local devices that were in use when a node was evaluated, and the result.
         self._allocatable: dict[tuple[DeviceClaimSpec, ...], dict[int, tuple[object, object, bool]]] = {}
@@ -60,6 +64,7 @@ class SnapshotClaims:
             self.ledger.bind(pod, self._node(node_row))
         else:
             self.ledger.release(pod)
+            self._plans.clear()  # the pod may have freed storage
 
     # -- rules over many nodes. `rows` is int64[n], and so is the shape of each result -------------
 
@@ -69,7 +74,14 @@ class SnapshotClaims:
         keys = {key for _, claim in claims for key in index.binding_keys(claim.request.storage_class or "")}
         selected = [self._nodes.names.row(claim.selected_node) for _, claim in claims if claim.selected_node]
         distinct, inverse = np.unique(self._representatives(keys, selected)[rows], return_inverse=True)
-        failures = np.array([plan_volumes(self.ledger, claims, self._node(row)).failure for row in distinct.tolist()])
+        # A claim's name matters only if a volume is reserved for it, so replicas share their plans.
+        known = self._plans.setdefault(
+            tuple((claim.request, claim.selected_node, key in index.reserved and key) for key, claim in claims), {}
+        )
+        for row in distinct.tolist():
+            if row not in known or not still_holds(self.ledger, known[row]):
+                known[row] = plan_volumes(self.ledger, claims, self._node(row))
+        failures = np.array([known[row].failure for row in distinct.tolist()])
         return {reason: (failures == reason)[inverse] for reason in sorted(set(failures.tolist()) - {""})}
 
     def over_attach_limit(self, pod: ClaimingPod, rows: Ints) -> Mask:
@@ -108,14 +120,17 @@ class SnapshotClaims:
         return list(self._nodes.names)
 
     @cached_property
-    def _facts(self) -> list[NodeFacts]:
-        return [self._node(row) for row in range(len(self._nodes))]
+    def _samples(self) -> list[str]:
+        """For each node, the node whose drivers and devices it has."""
+        index = self.ledger.index
+        listed = index.objects.instance_types
+        return [name if name in listed else index.like(self._node(row)) for row, name in enumerate(self._names)]
 
     @cached_property
     def _device_samples(self) -> Ints:
         """int64[N]: for each node, a node that can use the same devices."""
         index = self.ledger.index
-        with_devices = [row for row, node in enumerate(self._facts) if index.local_slices(node)]
+        with_devices = [row for row, sample in enumerate(self._samples) if index.has_devices(sample)]
         return self._representatives(index.device_keys, with_devices)
 
     def _representatives(self, keys: Iterable[str], apart: Sequence[int]) -> Ints:
@@ -131,10 +146,6 @@ class SnapshotClaims:
     def _attach_limits(self, driver: str) -> Ints:
         """Return int64[N]: how many volumes of a driver each node can attach."""
         if driver not in self._limits:
-            limits = np.full(len(self._nodes), np.iinfo(np.int64).max)
-            for row, node in enumerate(self._facts):
-                for item in self.ledger.index.drivers(node):
-                    if item.name == driver and item.limit is not None:
-                        limits[row] = item.limit
-            self._limits[driver] = limits
+            limits = self.ledger.index.attach_limits.get(driver, {})
+            self._limits[driver] = np.array([limits.get(sample, _UNLIMITED) for sample in self._samples])
         return self._limits[driver]

@@ -1,4 +1,4 @@
-"""The nodes that a pod's claims allow, for the compiled scan.
+"""The nodes that a pod's claims allow, for the compiled scan and groups paths.
 
 The kernel knows nothing of claims. The scan stops before each pod that has some, and places that pod with these nodes
 in place of its static filter results. All other pods run in the kernel without interruption.

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.policies.engine import tree
 from k8slab.policies.engine.compiled import EncodedProblem, fused_scorer, group_equal_rows, in_batches
 from k8slab.policies.engine.grouping import Grouping, table_rows
@@ -37,8 +37,10 @@ class GroupedScan(Scan):
 
     def __init__(self, problem: EncodedProblem, run: PlacementRun) -> None:
         super().__init__(problem, run)
-        self._grouped = False
+        self._grouped = self._bypasses_groups = False
         self._plan: Grouping | None = None
+        # The changes that the forest does not reflect yet; None until the first pod fills it.
+        self._updates: ForestUpdates | None = None
 
     # -- Applicability and cost ---------------------------------------------------------
 
@@ -46,8 +48,6 @@ class GroupedScan(Scan):
         """Return the reason why this path cannot place the pods, or ""."""
         if self._problem.gpu_request is not None:
             return "its pods share GPUs"
-        if self._snapshot.claims is not None:
-            return "some of its pods have volumes or resource claims"
         if len(self.segments()) > 1:
             return "its pods have too many distinct node constraints to fit in memory"
         if self._problem.max_score > np.iinfo(np.int32).max - 8:
@@ -105,16 +105,30 @@ class GroupedScan(Scan):
             self._empty_marks(plan),
             self._forest_inputs(),
         )
-        self._scratch, self._updates = self._allocate_scratch(plan), self._initial_updates()
-        in_batches(0, len(self._problem.pod_class), self.place, report)
+        self._scratch = self._allocate_scratch(plan)
+        in_batches(0, len(self._problem.pod_class), self._batch_placer(), report)
         return self._run.decisions("groups")
 
-    def _advance(self, start: int, stop: int) -> int:
+    def _place_among(self, pod: int, nodes: Mask) -> None:
+        """Place one pod by a plain scan, because its nodes cut across the groups, and queue its node for rescoring."""
         if not self._grouped:
+            return super()._place_among(pod, nodes)
+        if self._updates is not None:
+            self._advance(pod, pod)  # applies them
+        evictions, self._bypasses_groups = len(self._run.evictions), True
+        super()._place_among(pod, nodes)
+        node, self._bypasses_groups = int(self._run.chosen[pod]), False
+        if node >= 0 and evictions == len(self._run.evictions):
+            counts = self._counts_of(self._snapshot.incoming, pod, node)
+            self._on_preemption(node, [(number, slot) for number, slot, _ in counts])
+
+    def _advance(self, start: int, stop: int) -> int:
+        if not self._grouped or self._bypasses_groups:
             return super()._advance(start, stop)
         from k8slab.kernels.scheduling import group_placement as candidates
 
-        updates, self._updates = self._updates, _forest_updates(False, np.zeros(0, dtype=np.int64))
+        updates = self._initial_updates() if self._updates is None else self._updates
+        self._updates = _forest_updates(False, np.zeros(0, dtype=np.int64))
         return int(
             candidates.place_by_groups(
                 (start, stop),
@@ -138,7 +152,7 @@ class GroupedScan(Scan):
 
     def _on_preemption(self, node: int, slots: list[tuple[int, int]]) -> None:
         """Queue the node for rescoring, with the nodes that the changed counts can mark or release."""
-        if self._grouped:
+        if self._updates is not None:
             changed = np.array(sorted(set(slots)), dtype=np.int64).reshape(-1, 2)
             nodes = np.unique(np.concatenate([[node], *self._get_plan().members(changed)]))
             self._updates = _forest_updates(False, nodes.astype(np.int64), slots=changed)

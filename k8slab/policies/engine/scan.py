@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -98,25 +98,32 @@ class Scan:
 
     def place_all(self, report: Callable[[int], None]) -> Decisions:
         """Place all pods by scanning all nodes or the policy's sample, preempting where the policy allows it."""
-        place = self.place if self._snapshot.claims is None else partial(self._place_claiming, ClaimMasks(self._run))
+        place = self._batch_placer()
         for start, stop in self.segments():
             self.load_segment(start, stop)
             in_batches(start, stop, place, report)
         return self._run.decisions("scan")
+
+    def _batch_placer(self) -> Callable[[tuple[int, int]], None]:
+        return self.place if self._snapshot.claims is None else partial(self._place_claiming, ClaimMasks(self._run))
 
     def _place_claiming(self, claims: ClaimMasks, span: tuple[int, int]) -> None:
         """Place the pods in the range (start, stop), of which some have claims."""
         start, stop = span
         while (pod := claims.next_pod(start, stop)) < stop:
             self.place((start, pod))
-            allowed = self._allowed_nodes(pod)
-            static = allowed.copy()
-            allowed &= claims.allowed(pod)
-            self.place((pod, pod + 1))
-            allowed[:] = static
+            self._place_among(pod, claims.allowed(pod))
             claims.record(pod)
             start = pod + 1
         self.place((start, stop))
+
+    def _place_among(self, pod: int, nodes: Mask) -> None:
+        """Place one pod, on these nodes only."""
+        allowed = self._allowed_nodes(pod)
+        static = allowed.copy()
+        allowed &= nodes
+        self.place((pod, pod + 1))
+        allowed[:] = static
 
     def _allowed_nodes(self, pod: int) -> Mask:
         """Return the row of the static table, bool[N], from which the kernel reads a pod's feasible nodes."""
@@ -203,16 +210,19 @@ class Scan:
         usage, slots = self._usage, []
         usage.nonzero[:, node] += sign * (pod_set.nonzero(row) // self._problem.units[:, 0])
         usage.ports[self._snapshot.port_rows(pod_set.pods.spec(row)), node] = sign > 0
-        for number, increment in (
-            self._encoder.increments(int(pod_set.selector_class[row])) if len(usage.totals) else ()
-        ):
-            layout, first, _ = self._inter_pod.counter[number].tolist()
-            slot = self._inter_pod.layout[layout, node]
-            if slot > 0:
-                usage.counts[first + slot] += sign * increment
-                usage.totals[number] += sign * increment
-                slots.append((number, int(slot)))
+        for number, slot, increment in self._counts_of(pod_set, row, node):
+            usage.counts[self._inter_pod.counter[number, 1] + slot] += sign * increment
+            usage.totals[number] += sign * increment
+            slots.append((number, slot))
         return slots
+
+    def _counts_of(self, pod_set: PodSet, row: int, node: int) -> Iterator[tuple[int, int, int]]:
+        """Yield the counter, the slot and the increment of each count to which a pod on a node contributes."""
+        increments = self._encoder.increments(int(pod_set.selector_class[row])) if len(self._usage.totals) else ()
+        for number, increment in increments:
+            slot = int(self._inter_pod.layout[self._inter_pod.counter[number, 0], node])
+            if slot > 0:
+                yield number, slot, increment
 
     def _read_usage(self) -> NodeUsage:
         from k8slab.kernels.scheduling.scan import NodeUsage

@@ -144,7 +144,13 @@ def random_inputs(seed):
         kinds = [{}, {}, {}, {"templates": ["one"]}, {"claims": ["shared"]}, *({"volumes": item} for item in volumes)]
         scheduler = rng.choice(["default-scheduler", "other"])
         settings = {"cpu": str(rng.randint(1, 2)), "priority": rng.randint(0, 2), "schedulerName": scheduler}
-        objects.append(make.pod(f"p{number}", **rng.choice(kinds), **settings))
+        spread = {"maxSkew": 2, "topologyKey": make.ZONE, "whenUnsatisfiable": "DoNotSchedule"}
+        settings["topologySpreadConstraints"] = [spread | {"labelSelector": {"matchLabels": {"app": "x"}}}] * (
+            number % 2
+        )
+        pod = make.pod(f"p{number}", **rng.choice(kinds), **settings)
+        pod["metadata"]["labels"] = {"app": rng.choice("xy")}
+        objects.append(pod)
     return k8slab.read_inputs(objects, schedulers=["default-scheduler", "other"])
 
 
@@ -153,20 +159,20 @@ def routed():
     return RoutedPolicy.of(replace(policy(name), scheduler_name=key) for key, name in profiles.items())
 
 
-@pytest.mark.parametrize("variant", ["preempting", "departing", "sampled", "routed"])
+@pytest.mark.parametrize("variant", ["preempting", "grouped", "departing", "sampled", "routed"])
 @pytest.mark.parametrize("seed", range(2))
-def test_compiled_scan_equals_the_stepwise_path(seed, variant):
+def test_compiled_paths_equal_the_stepwise_path(seed, variant):
     cluster, workload = random_inputs(seed)
     default, number = policy("kube-default"), np.arange(len(workload))
     options = {
         "preempting": {"policy": default},
+        "grouped": {"policy": default},
         "departing": {"policy": "best-fit", "departures": np.where(number < 55, number + 14, -1)},
         "sampled": {"policy": default.sampled(30, at_least=2)},
         "routed": {"policy": routed()},
     }[variant]
-    scan, stepwise = (
-        k8slab.schedule(cluster, workload, path=p, progress=False, **options) for p in ("scan", "stepwise")
-    )
+    paths = ("groups" if variant == "grouped" else "scan", "stepwise")
+    scan, stepwise = (k8slab.schedule(cluster, workload, path=p, progress=False, **options) for p in paths)
     assert 0 < scan.placed < len(workload)
     assert (scan.node_rows.tolist(), scan.evictions) == (stepwise.node_rows.tolist(), stepwise.evictions)
     scan.explain(len(workload) - 1)  # asserts that the replay makes the same decision
