@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 _MIN_QUEUED_TASKS: Final = 64
 _RECOUNT_THREADS_S: Final = 5.0
 _CONNECT_TIMEOUT_S: Final = 10
+_REGISTER_ATTEMPTS: Final = 3
 
 
 def connect(address: str) -> Client:
@@ -71,7 +72,7 @@ class DaskPool:
         self._unfinished: set[Any] = set()
         self._threads = 0
         self._recount_at = 0.0
-        client.register_plugin(_job_plugin(payload), name=self._name)
+        self._register(_job_plugin(payload))
 
     def capacity(self) -> int:
         if self._client.status != "running":
@@ -106,9 +107,18 @@ class DaskPool:
 
     def close(self) -> None:
         if self._client.status == "running":
-            with suppress(OSError):
+            with suppress(OSError, KeyError):  # a worker is leaving, or is too new to have the plugin
                 self._client.cancel(list(self._unfinished))
                 self._client.unregister_worker_plugin(self._name)
+
+    def _register(self, plugin: Any) -> None:
+        for attempts_left in reversed(range(_REGISTER_ATTEMPTS)):
+            try:
+                self._client.register_plugin(plugin, name=self._name)
+                return
+            except OSError as error:  # a worker left during the transfer
+                if not attempts_left:
+                    raise K8slabError(f"cannot send the function to the Dask workers: {error}") from error
 
 
 def _job_plugin(payload: bytes) -> Any:
