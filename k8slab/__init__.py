@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from k8slab import raft as raft
     from k8slab import simulation as simulation
     from k8slab.analysis.figure_export import save_figure as save_figure
+    from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
     from k8slab.datasets.cluster import Cluster as Cluster
     from k8slab.datasets.inputs import read_inputs as read_inputs
     from k8slab.datasets.workload import Workload as Workload
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
     from k8slab.domain.models import SelfHealingEvent as SelfHealingEvent
     from k8slab.domain.resources import ResourceSchema as ResourceSchema
     from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf as ClusterWhatIf
+    from k8slab.experiments.jobs.replay import QueueComparison as QueueComparison
+    from k8slab.experiments.jobs.replay import replay as replay
     from k8slab.experiments.node_autoscaling.backtest import Backtest as Backtest
     from k8slab.experiments.node_autoscaling.backtest import backtest as backtest
     from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes as removable_nodes
@@ -78,6 +81,7 @@ if TYPE_CHECKING:
 
 _EXPORTS = {
     "k8slab.analysis.figure_export": ["save_figure"],
+    "k8slab.application.jobs.queue_policy": ["QueuePolicy"],
     "k8slab.datasets.cluster": ["Cluster"],
     "k8slab.datasets.inputs": ["read_inputs"],
     "k8slab.datasets.workload": ["Workload"],
@@ -93,6 +97,7 @@ _EXPORTS = {
         "SelfHealingEvent",
     ],
     "k8slab.domain.resources": ["ResourceSchema"],
+    "k8slab.experiments.jobs.replay": ["QueueComparison", "replay"],
     "k8slab.experiments.node_autoscaling.backtest": ["Backtest", "backtest"],
     "k8slab.experiments.node_autoscaling.removable_nodes": ["removable_nodes"],
     "k8slab.experiments.packing.pack": ["pack"],

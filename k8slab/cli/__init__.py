@@ -15,6 +15,7 @@ from k8slab.cli.failures import errors_in_one_line
 from k8slab.cli.pack import pack_command
 from k8slab.cli.policies import policies_command
 from k8slab.cli.raft import raft_app, soak_command
+from k8slab.cli.replay import replay_command
 from k8slab.cli.reproduce import reproduce_command
 from k8slab.cli.schedule import schedule_command
 from k8slab.cli.scheduler import scheduler_command
@@ -77,6 +78,7 @@ def _k8slab(
       k8slab simulate --help    simulate a cluster over days or weeks
       k8slab sweep --help       simulate a grid of settings, with many seeds
       k8slab what-if --help     ask what a drain or a zone outage would do
+      k8slab replay --help      replay a job trace under queue policies
       k8slab snapshot --help    save a running cluster to a file
 
     [bold]From Python[/bold]
@@ -97,6 +99,7 @@ raft_app.command("soak")(errors_in_one_line(soak_command))
 app.add_typer(raft_app)
 app.command("simulate")(errors_in_one_line(simulate_command))
 app.command("sweep")(errors_in_one_line(sweep_command))
+app.command("replay")(errors_in_one_line(replay_command))
 app.command("snapshot")(errors_in_one_line(snapshot_command))
 app.command("scheduler")(errors_in_one_line(scheduler_command))
 app.command("what-if")(errors_in_one_line(what_if_command))

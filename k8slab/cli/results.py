@@ -20,6 +20,7 @@ COMPARISON_FILES: Final = (
     REPORT, "runs.csv", "curves.csv", "summary.csv", "differences.csv", "manifest.json", PARTIAL_RUNS,
     "result.json", "inputs.zip",
 )  # fmt: skip
+REPLAY_FILES: Final = (REPORT, "jobs.csv", "summary.csv", "manifest.json")
 REPRODUCTION_FILES: Final = (
     REPORT, "results.csv", "results.parquet", "curves.csv", "failures.csv", "differences.csv", "manifest.json",
     *(f"figures/fig{number}.svg" for number in ("7a", "7b", "9a", "9c", "11", "12", "13", "14")),
@@ -41,7 +42,7 @@ def result_folder(folder: Path, names: Sequence[str]) -> Iterator[OutputFolder]:
         earlier = _earlier_files(folder)
         for name in names:
             # Users give their own data sets these names, and this run need not have read them.
-            if name.startswith(("nodes.", "pods.")) and name not in earlier and (folder / name).exists():
+            if name.startswith(("nodes.", "pods.", "jobs.")) and name not in earlier and (folder / name).exists():
                 raise OutputError(
                     f"cannot write {str(folder / name)!r}: it exists and is not part of an earlier result. "
                     "Move it, or choose another output folder"
@@ -96,8 +97,11 @@ def _earlier_files(folder: Path) -> Sequence[str]:
         from k8slab.experiments.saved.folder import indexed_files
 
         return [*indexed_files(folder), REPORT]
+    if manifest.get("kind") == "replay":
+        return REPLAY_FILES
     if "study" in manifest:
         return REPRODUCTION_FILES
     suffixes = [suffix for suffix in (".csv", ".csv.gz", ".parquet") if (folder / f"summary{suffix}").exists()]
     store = "store" in manifest
-    return [name for suffix in suffixes for name in simulation_files(suffix, store=store, differences=True)]
+    jobs = [f"jobs{suffix}" for suffix in suffixes if "queue" in manifest]
+    return jobs + [name for suffix in suffixes for name in simulation_files(suffix, store=store, differences=True)]

@@ -138,7 +138,7 @@ def simulate_command(
     SEEDS.check(seeds, "--seeds")
     if seeds > 1 and against is None:
         raise InputError(f"--seeds {seeds} requires --against. Name a second policy to compare with")
-    changes: dict[str, Any] = {"until": _parse_until(until), "policy": policy, "seed": seed}
+    changes: dict[str, Any] = {"until": parse_time(until), "policy": policy, "seed": seed}
     second = None if against is None else as_policy(against)
     if second is not None:
         changes["schedulers"] = scheduler_names([second])
@@ -146,6 +146,7 @@ def simulate_command(
     suffix = ".parquet" if parquet else ".csv"
     check_table_format(suffix)
     names = simulation_files(suffix, store=loaded.simulation.store is not None, differences=against is not None)
+    names += [f"jobs{suffix}"] if "queue" in loaded.simulation.manifest() else []
     with result_folder(out, names) as output:
         try:
             run = loaded.simulation.run(loaded.until)
@@ -170,7 +171,7 @@ def simulate_command(
         _print_summary(run, other, files["report"])
 
 
-def _parse_until(text: str | None) -> str | float | None:
+def parse_time(text: str | None) -> str | float | None:
     """Convert a bare number to seconds, and leave other text, such as "7d", unchanged."""
     try:
         return None if text is None else float(text)

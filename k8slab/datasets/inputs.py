@@ -112,6 +112,15 @@ def read_pending(
     return nodes, pods
 
 
+@pipeline.gc_paused()
+def read_cluster(source: Source) -> Cluster:
+    """Read the nodes of tables and Kubernetes objects, with their running pods. Pending pods are reported."""
+    inputs = _Inputs(source, [])
+    nodes, _ = inputs.resolve((DEFAULT_SCHEDULER,), place_again=False)
+    emit_warnings(inputs.dump.report.notices())
+    return nodes
+
+
 def read_workload(source: Source, schedulers: Collection[str]) -> Workload:
     """Read the pending pods of tables and manifests, without a cluster."""
     sources = list(map(classify, split_sources(source)))

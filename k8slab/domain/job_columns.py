@@ -14,5 +14,7 @@ TOPOLOGY_KEY: Final = "k8slab.io/gang-topology-key"
 TENANT: Final = "k8slab.io/tenant"
 # Array of float64: the number of pods that the gang needs to start. NaN means all of them.
 MIN_COUNT: Final = "min_count"
+# Label: the same as a decimal number, for pods of manifests and workload templates.
+MIN_COUNT_LABEL: Final = "k8slab.io/gang-min-count"
 # Array of float64: the run time in seconds that the scheduler expects. NaN means unknown.
 ESTIMATE_S: Final = "estimate_s"

@@ -45,9 +45,9 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
         "bounded_slowdown": np.maximum(jct_s / np.maximum(duration_s, SLOWDOWN_BOUND_S), 1.0),
         "duration_s": duration_s,
         "estimate_s": _seconds(table.estimate_ns[jobs], missing=np.inf),
-        "requeues": table.per_job(np.maximum, outcomes.history.evictions)[jobs],
-        "lost_cpu_s": table.per_job(np.add, outcomes.lost_s * cores)[jobs],
-        "lost_gpu_s": table.per_job(np.add, outcomes.lost_s * gpus)[jobs],
+        "requeues": table.over_all_pods(np.maximum, outcomes.history.evictions, 0)[jobs],
+        "lost_cpu_s": table.over_all_pods(np.add, outcomes.lost_s * cores, 0)[jobs],
+        "lost_gpu_s": table.over_all_pods(np.add, outcomes.lost_s * gpus, 0)[jobs],
         "priority": table.priority[jobs],
         "pods": table.size[jobs],
     }

@@ -61,7 +61,7 @@ class JobOutcomes:
     @cached_property
     def start_ns(self) -> Ints:
         """int64[J]: the first start, or NEVER."""
-        return self.table.per_job(np.minimum, self.history.bound_ns)
+        return self.table.over_all_pods(np.minimum, self.history.bound_ns, NEVER)
 
     @cached_property
     def end_ns(self) -> Ints:

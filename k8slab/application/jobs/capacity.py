@@ -60,7 +60,7 @@ class CapacityModel:
         self._node_class[rows] = np.array(classes)[inverse]
         self._gpu_request[rows] = device_requests(state.schema.names, pods.requests)
         self._largest_job = max(self._largest_job, int(self._table.size[self._table.jobs_of(rows)].max()))
-        if self._needs is not None and len(self._classes) == known:
+        if self._needs is not None and len(self._classes) == known and self._largest_job == len(self._needs.trial_node):
             self._needs = self._needs._replace(
                 request=state.pod_request, gpu_request=self._gpu_request, node_class=self._node_class
             )

@@ -11,7 +11,7 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, PodColumns, with_room
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.job_columns import ESTIMATE_S, GANG, MIN_COUNT, TENANT, TOPOLOGY_KEY
+from k8slab.domain.job_columns import ESTIMATE_S, GANG, MIN_COUNT, MIN_COUNT_LABEL, TENANT, TOPOLOGY_KEY
 from k8slab.errors import InputError
 
 
@@ -28,6 +28,8 @@ class JobTable:
     tenant      : int64[J]     an index into `tenants`
     topology    : int64[J]     an index into `topology_keys`, or -1
     total       : int64[J, R]  the sum of the pods' requests
+
+    A controller can add pods to its gang later. `members` then holds only the first ones, and `pods_of` all.
     """
 
     def __init__(self, resources: Sequence[str]) -> None:
@@ -35,6 +37,7 @@ class JobTable:
         self.count = self.member_count = 0
         self.tenants: dict[str, int] = {}
         self.topology_keys: dict[str, int] = {}
+        self._joined: dict[int, Ints] = {}
         empty: Ints = np.zeros(0, dtype=np.int64)
         self.job_of = self.members = self.first = self.size = self.min_count = empty
         self.submit_ns = self.duration_ns = self.estimate_ns = self.priority = self.tenant = self.topology = empty
@@ -42,6 +45,8 @@ class JobTable:
 
     def pods_of(self, job: int) -> Ints:
         """Return the pod rows of a job, largest first."""
+        if job in self._joined:
+            return self._joined[job]
         first = self.first.item(job)
         return self.members[first : first + self.size.item(job)]
 
@@ -51,9 +56,25 @@ class JobTable:
         return self.job_of[pod_rows]
 
     def per_job(self, operation: np.ufunc, values: npt.NDArray[Any]) -> npt.NDArray[Any]:
-        """Reduce per-pod values, shape [P, ...], to one value per job."""
+        """Reduce per-pod values, shape [P], to one value per job. Pods that were replaced do not count."""
         by_member = values[self.members[: self.member_count]]
-        return np.asarray(operation.reduceat(by_member, self.first[: self.count])) if self.count else by_member
+        result = np.asarray(operation.reduceat(by_member, self.first[: self.count])) if self.count else by_member
+        for job, pods in self._joined.items():
+            result[job] = operation.reduce(values[pods])
+        return result
+
+    def over_all_pods(self, operation: np.ufunc, values: npt.NDArray[Any], initial: float) -> npt.NDArray[Any]:
+        """Like `per_job`, including the pods that were replaced."""
+        jobs, result = self.jobs_of(np.arange(len(values))), np.full(self.count, initial, dtype=values.dtype)
+        operation.at(result, jobs[jobs >= 0], values[jobs >= 0])
+        return result
+
+    def set_pods(self, job: int, pods: PodColumns) -> None:
+        """Make these the pods of a job. Its other pods count as replaced."""
+        self._joined[job] = pods.rows[np.lexsort(-_size_keys(pods))]
+        self.size[job], self.total[job] = len(pods), pods.requests.sum(axis=0)
+        self.jobs_of(pods.rows)
+        self.job_of[pods.rows] = job
 
     def add(self, pods: PodColumns, arrival_ns: Ints, duration_ns: Ints, *, gangs: bool) -> None:
         """Add the jobs of pods that are sorted by arrival. Without `gangs`, each pod is a job."""
@@ -66,7 +87,7 @@ class JobTable:
         leader = order[first]
         longest_ns = np.maximum.reduceat(duration_ns[order], first)
         estimate_s = np.fmax.reduceat(_array(pods, ESTIMATE_S)[order], first)
-        min_count = np.fmax.reduceat(_array(pods, MIN_COUNT)[order], first) if gangs else np.full(len(size), np.nan)
+        min_count = np.fmax.reduceat(_min_counts(pods)[order], first) if gangs else np.full(len(size), np.nan)
         _check(pods, leader, ESTIMATE_S, estimate_s, estimate_s < 0, "0 or more")
         invalid = (min_count < 1) | (np.floor(min_count) < min_count) | (min_count > 2**31)
         _check(pods, leader, MIN_COUNT, min_count, invalid, "a whole number of 1 or more")
@@ -124,6 +145,17 @@ def _size_keys(pods: PodColumns) -> Ints:
 
 def _array(pods: PodColumns, name: str) -> Floats:
     return np.asarray(pods.arrays[name], dtype=np.float64) if name in pods.arrays else np.full(len(pods), np.nan)
+
+
+def _min_counts(pods: PodColumns) -> Floats:
+    """Return each pod's minimum count from its array or else its label, or NaN."""
+    counts, label = _array(pods, MIN_COUNT), pods.labels.get(MIN_COUNT_LABEL)
+    if label is None:
+        return counts
+    for text in label.values:
+        if not text.isdecimal():
+            raise InputError(f"the label {MIN_COUNT_LABEL} is {text!r}; expected a whole number of 1 or more")
+    return np.where(np.isnan(counts), np.array([*map(float, label.values), np.nan])[label.codes], counts)
 
 
 def _check(pods: PodColumns, leader: Ints, name: str, values: Floats, invalid: Mask, expected: str) -> None:

@@ -49,6 +49,7 @@ class JobTracker:
         self._state = state
         self._table = table
         self._broken: dict[int, None] = {}
+        self._terminating: set[int] = set()
         self._charged: dict[int, Ints] = {}
         self.waiting: dict[int, WaitingJob] = {}
         self.running: dict[int, int] = {}
@@ -73,12 +74,15 @@ class JobTracker:
             self.used = with_room(self.used, len(table.tenants))
         is_loss = _is_loss(change)
         for pod, job in zip(pods.tolist(), jobs, strict=True):
-            if is_loss and pod in self.running and table.size[job] > 1:
+            if is_loss and pod in self.running and pod not in self._terminating and table.size[job] > 1:
                 self._broken[job] = None
+            if change.verb == "LEAVING" and is_loss:
+                self._terminating.add(pod)
             if change.verb in ("BOUND", "RESTARTED"):
                 self._record_start(pod, job, change.time_ns if change.verb == "BOUND" else change.value)
             elif change.verb in _RELEASES and self.running.pop(pod, None) is not None:
                 self.used[table.tenant[job]] -= self._charged.pop(pod)
+                self._terminating.discard(pod)
         for job in dict.fromkeys(jobs):
             self._refresh(job)
 
@@ -91,11 +95,12 @@ class JobTracker:
     def _refresh(self, job: int) -> None:
         state, pods = self._state, self._table.pods_of(job)
         phase, nodes = state.pod_phase[pods], state.pod_node[pods]
-        pending = pods[state.pod_alive[pods] & (phase == _PENDING) & (nodes < 0) & (state.pod_leaving[pods] == 0)]
+        stays = state.pod_leaving[pods] == 0
+        pending = pods[state.pod_alive[pods] & (phase == _PENDING) & (nodes < 0) & stays]
         self.waiting.pop(job, None)
         if not len(pending):
             return
-        peer_node = int(nodes.max())
+        peer_node = int(nodes[stays].max())
         needed = self._table.min_count.item(job) - int(np.count_nonzero(phase == _SUCCEEDED))
         self.is_extra[job] = is_extra = peer_node >= 0 or needed <= 0
         needed = 1 if is_extra else needed
@@ -107,7 +112,8 @@ class JobTracker:
     def requeue_broken_gangs(self) -> bool:
         """Stop the remaining pods of each gang that has lost one. Return whether there was such a gang.
 
-        They become pending, or fail if too few pods are left to reach the minimum count.
+        They become pending. Bare pods fail instead if too few are left to reach the minimum count, because no
+        controller replaces the lost ones.
         """
         state, broken, self._broken = self._state, self._broken, {}
         for job in broken:
@@ -115,6 +121,9 @@ class JobTracker:
             was_removed = ~state.pod_alive[pods] & (state.pod_last_node[pods] >= 0)
             lost = np.count_nonzero(was_removed | (state.pod_phase[pods] == _FAILED))
             bound = pods[state.pod_node[pods] >= 0]
+            if state.pod_owner[pods[0]] >= 0:
+                state.unbind(bound[state.pod_leaving[bound] == 0])
+                continue
             if lost and len(pods) - lost < self._table.min_count[job]:
                 is_pending = state.pod_alive[pods] & (state.pod_phase[pods] == _PENDING)
                 state.finish(np.union1d(bound, pods[is_pending]), _FAILED)

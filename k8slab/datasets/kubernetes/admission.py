@@ -13,6 +13,7 @@ from typing import Any
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.pod_groups import with_gang_labels
 from k8slab.datasets.kubernetes.requests import as_stored, effective_requests, integer_amount, is_sidecar
 from k8slab.domain.admission.limit_range import LIMIT_TYPES, LimitRangeItem, admit_pod
 from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_limits
@@ -36,8 +37,8 @@ class Admission:
             self._limits.setdefault(entry.namespace, []).extend(map(_limit_item, entry.spec.items("limits")))
 
     def admit(self, pods: list[ApiObject]) -> Iterator[ApiObject]:
-        """Yield the pods with their defaults. Rejected pods are reported and left out."""
-        for pod in pods:
+        """Yield the pods with their defaults and gang labels. Rejected pods are reported and left out."""
+        for pod in (with_gang_labels(pod, self._dump) for pod in pods):
             changes = self._priority(pod)
             try:
                 if not pod.has_uid:

@@ -33,6 +33,8 @@ API_VERSIONS: Final = {
     "LimitRange": "v1",
     "ResourceQuota": "v1",
     "NodePool": "karpenter.sh/v1",
+    "PodGroup": "scheduling.k8s.io/v1beta1",
+    "Workload": "scheduling.k8s.io/v1alpha1",
     "PersistentVolume": "v1",
     "PersistentVolumeClaim": "v1",
     "StorageClass": "storage.k8s.io/v1",
@@ -45,13 +47,19 @@ API_VERSIONS: Final = {
     "ResourceClaim": "resource.k8s.io/v1",
     "ResourceClaimTemplate": "resource.k8s.io/v1",
 }
-# Earlier versions that agree with the current one in the fields that are read.
+# Other versions that agree with the listed one in the fields that are read.
 _EARLIER_VERSIONS: Final = {
     "apps/v1": ("apps/v1beta1", "apps/v1beta2", "extensions/v1beta1"),
     "autoscaling/v2": ("autoscaling/v1", "autoscaling/v2beta1", "autoscaling/v2beta2"),
     "karpenter.sh/v1": ("karpenter.sh/v1beta1",),
     "node.k8s.io/v1": ("node.k8s.io/v1beta1",),
     "resource.k8s.io/v1": ("resource.k8s.io/v1beta1", "resource.k8s.io/v1beta2"),
+    "scheduling.k8s.io/v1alpha1": tuple(f"scheduling.k8s.io/{name}" for name in ("v1alpha2", "v1alpha3", "v1beta1")),
+    # The PodGroups of other schedulers are told apart by their fields.
+    "scheduling.k8s.io/v1beta1": (
+        "scheduling.k8s.io/v1alpha2", "scheduling.k8s.io/v1alpha3", "scheduling.x-k8s.io/v1alpha1",
+        "scheduling.sigs.k8s.io/v1alpha1", "scheduling.volcano.sh/v1beta1",
+    ),
     "storage.k8s.io/v1": ("storage.k8s.io/v1beta1",),
 }
 # Built-in kinds that create no pods.

@@ -34,6 +34,8 @@ _MESSAGES: Final = {
     "autoscaled": ("controller", "Set the replicas of {0} to the nearest HorizontalPodAutoscaler bound: {1}."),
     "helm-hook": ("Helm hook", "Included {0}: {1}. Use `helm template --no-hooks` to leave hooks out."),
     "missing-class": ("pod", "Ignored a class that is not in the input for {0}: {1}."),
+    "missing-pod-group": ("pod", "The PodGroup of {0} is not in the input, so they form no gang: {1}."),
+    "pod-group-field": ("pod", "Ignored fields of the PodGroups of {0}: {1}."),
     "missing-label": ("pod", "No node has a label that the nodeSelector of {0} requires: {1}."),
     "gpu-name": ("pod", "The nodes and {0} use different resource names for GPUs: {1}. Rename the table column."),
     "volumes": (

@@ -65,7 +65,7 @@ _POD_SPEC: Final = _fields(
     "nodeSelector serviceAccountName serviceAccount automountServiceAccountToken nodeName hostNetwork hostPID hostIPC "
     "shareProcessNamespace securityContext imagePullSecrets hostname subdomain schedulerName hostAliases "
     "priorityClassName priority dnsConfig readinessGates runtimeClassName enableServiceLinks preemptionPolicy "
-    "setHostnameAsFQDN os hostUsers schedulingGates resourceClaims hostnameOverride",
+    "setHostnameAsFQDN os hostUsers schedulingGates resourceClaims hostnameOverride schedulingGroup workloadRef",
     containers=_CONTAINER,
     initContainers=_CONTAINER,
     resources=_RESOURCES,

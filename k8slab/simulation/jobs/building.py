@@ -16,7 +16,6 @@ from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.table import JobTable, gang_keys
 from k8slab.application.jobs.tracker import JobTracker
 from k8slab.application.scheduling.controller import PlacerPort, SchedulingController
-from k8slab.application.workloads.controller import WorkloadController
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.job_columns import GANG, MIN_COUNT, TENANT, TOPOLOGY_KEY
@@ -24,8 +23,8 @@ from k8slab.domain.ports import EventSinkPort
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import Policy
 from k8slab.policies.incremental.service import PlacementService
-from k8slab.simulation.workloads.kubelets import Kubelets
-from k8slab.simulation.workloads.specs import Job, Part, PodStream
+from k8slab.simulation.jobs.sources import JobSources
+from k8slab.simulation.workloads.specs import Part, PodStream
 from k8slab.state.cluster_state import ClusterState
 
 
@@ -39,50 +38,18 @@ class QueueSettings(NamedTuple):
 DEFAULT_QUEUE = QueueSettings(KUBERNETES, {})
 
 
-class BarePods(NamedTuple):
-    """The pods of a trace or a stream, sorted by arrival. rows, arrival_ns : int64[n]"""
-
-    rows: Ints
-    arrival_ns: Ints
-    is_trace: bool
-
-
-class JobSources(NamedTuple):
-    """The pods that form jobs: bare pods, and those of Job workloads."""
-
-    state: ClusterState
-    kubelets: Kubelets
-    workloads: WorkloadController
-    bare: Sequence[BarePods]
-
-    def new_table(self) -> JobTable:
-        """Return a table with the jobs of all bare pods."""
-        table = JobTable(self.state.schema.names)
-        for rows, arrival_ns, is_trace in self.bare:
-            table.add(self.state.pod_columns(rows), arrival_ns, self.kubelets.lifetime(rows), gangs=is_trace)
-        return table
-
-    def of_job_workloads(self, rows: Ints) -> Ints:
-        """Return those of the pods that belong to a Job workload."""
-        is_job = [self.workloads.spec(owner).kind == "Job" for owner in range(len(self.workloads.names))]
-        return np.asarray(rows[np.array([*is_job, False])[self.state.pod_owner[rows]]])
-
-    def register(self, table: JobTable, rows: Ints, arrival_ns: Ints | int) -> Ints:
-        """Add a job for each of these pods that belongs to a Job workload, and return their rows."""
-        added = self.of_job_workloads(rows)
-        at_ns = np.full(len(rows), arrival_ns)[np.isin(rows, added)]
-        table.add(self.state.pod_columns(added), at_ns, self.kubelets.lifetime(added), gangs=False)
-        return added
-
-
 def needs_job_scheduler(queue: QueuePolicy, parts: Sequence[Part]) -> bool:
     """Return whether a run has gangs, or another queue than kube-scheduler's."""
-    traces = (part for part in parts if isinstance(part, Workload))
-    return queue != KUBERNETES or any(
-        any(key in trace.labels and (trace.labels[key].codes >= 0).any() for key in (GANG, TOPOLOGY_KEY))
-        or (MIN_COUNT in trace.arrays and bool((trace.arrays[MIN_COUNT] > 1).any()))
-        for trace in traces
-    )
+    return queue != KUBERNETES or any(map(_has_gangs, parts))
+
+
+def _has_gangs(part: Part) -> bool:
+    if isinstance(part, PodStream):
+        return False
+    if not isinstance(part, Workload):
+        return GANG in part.pod_labels()
+    labeled = any(key in part.labels and (part.labels[key].codes >= 0).any() for key in (GANG, TOPOLOGY_KEY))
+    return labeled or (MIN_COUNT in part.arrays and bool((part.arrays[MIN_COUNT] > 1).any()))
 
 
 def build_job_scheduler(
@@ -96,7 +63,8 @@ def build_job_scheduler(
 ) -> SchedulingController:
     """Return the scheduler, and make the kubelets keep gangs from finishing without a pod."""
     assert isinstance(placer, PlacementService), "jobs need the placement service"
-    table = sources.new_table()
+    table = sources.new_table(with_running_peers=True)
+    sources.register(table, np.flatnonzero(sources.state.pod_owner >= 0), 0)
     sources.kubelets.is_stalled = partial(_has_peer_on_down_node, sources, table)
     return JobScheduler(
         sources.state, placer, sink, policy=policy, queue=queue.policy, table=table, weights=queue.weights,
@@ -152,7 +120,7 @@ def _tenants(part: Part) -> tuple[str, ...]:
     if isinstance(part, Workload | PodStream):
         pods = part if isinstance(part, Workload) else part.pods
         return (*pods.namespaces.values, *(pods.labels[TENANT].values if TENANT in pods.labels else ()))
-    return (part.pod_labels().get(TENANT, part.namespace),) if isinstance(part, Job) else ()
+    return (part.pod_labels().get(TENANT, part.namespace),)
 
 
 def check_positive(value: object, name: str) -> float:

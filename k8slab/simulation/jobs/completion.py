@@ -75,7 +75,8 @@ def run_to_completion(world: World, run_until: Callable[[int], None]) -> bool:
         now_ns, rows = world.clock.now(), _unfinished(world, rows)
         active, next_ns = rows, None
         if has_jobs:
-            owned = world.jobs.of_job_workloads(np.flatnonzero(world.state.pod_owner >= 0))
+            owned = np.flatnonzero(world.state.pod_owner >= 0)
+            owned = owned[world.kubelets.lifetime(owned) < LATEST_NS]
             active, next_ns = np.concatenate([rows, _unfinished(world, owned)]), world.workloads.next_ns(now_ns)
         if not len(active) and next_ns is None:
             return True

@@ -34,13 +34,12 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.simulation.distributions import as_distribution
 from k8slab.simulation.jobs.building import (
     DEFAULT_QUEUE,
-    BarePods,
-    JobSources,
     QueueSettings,
     build_job_scheduler,
     needs_job_scheduler,
     pods_in_run,
 )
+from k8slab.simulation.jobs.sources import BarePods, JobSources
 from k8slab.simulation.runtime.fast_forward import FastForwarder, FastForwardPlacerPort
 from k8slab.simulation.runtime.placement import placer_for_run
 from k8slab.simulation.runtime.world import World

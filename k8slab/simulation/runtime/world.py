@@ -14,7 +14,7 @@ from k8slab.datasets.cluster import Cluster
 from k8slab.domain.arrays import Ints
 from k8slab.domain.streams import Streams
 from k8slab.infrastructure.clocks import VirtualClock
-from k8slab.simulation.jobs.building import JobSources
+from k8slab.simulation.jobs.sources import JobSources
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.specs import Part

@@ -1,0 +1,208 @@
+"""The `k8slab replay` command."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+from rich.console import Console
+from rich.table import Table
+
+from k8slab.cli.console import plain, print_message, report_spinner, show_answer
+from k8slab.cli.results import REPLAY_FILES, REPORT, result_folder, saved_on_interrupt
+from k8slab.cli.simulate import parse_time
+from k8slab.errors import InputError, Interrupted
+
+if TYPE_CHECKING:
+    from k8slab.datasets import Trace
+    from k8slab.experiments.jobs.replay import QueueComparison
+
+_SHOWN_METRICS: Final = (
+    "jobs_completed", "jobs_unfinished", "wait_mean", "wait_p95", "jct_mean", "jct_p95", "bounded_slowdown_mean",
+    "makespan", "cpu_utilization", "gpu_utilization", "jain_slowdown",
+)  # fmt: skip
+_TRACE_PANEL: Final = "Reading the trace"
+
+
+def replay_command(
+    trace: Annotated[
+        Path | None,
+        typer.Argument(metavar="TRACE", help="A job trace, or - for stdin. Default: a generated example."),
+    ] = None,
+    cluster: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--cluster", metavar="FILE",
+            help="The nodes: a table or the output of kubectl get nodes. Default: one pool of the trace's processors.",
+        ),
+    ] = None,
+    queue: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--queue", "-q", metavar="NAME",
+            help="kubernetes, fcfs, sjf, easy, easy-sjbf or drf. Can be repeated. Default: fcfs and easy.",
+        ),
+    ] = None,
+    policy: Annotated[
+        str,
+        typer.Option("--policy", "-p", metavar="NAME", help="The placement policy, or a KubeSchedulerConfiguration."),
+    ] = "kube-default",
+    out: Annotated[
+        Path, typer.Option("--out", "-o", metavar="DIR", help="The output folder. An earlier result is replaced.")
+    ] = Path("replay"),
+    load_factor: Annotated[
+        float, typer.Option("--load-factor", metavar="X", help="Divide the submit times by X; 2 doubles the load.")
+    ] = 1.0,
+    warmup: Annotated[
+        str, typer.Option("--warmup", metavar="TIME", help="Leave earlier submissions out of the metrics, such as 1d.")
+    ] = "0",
+    until: Annotated[
+        str, typer.Option("--until", metavar="TIME", help="Stop at this simulated time, such as 30d.")
+    ] = "completion",
+    weight: Annotated[
+        list[str] | None,
+        typer.Option("--weight", metavar="TENANT=X", help="A tenant's weight under drf; 1 by default. Can be repeated."),
+    ] = None,
+    seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, help="Seed of random ties and the example.")] = 0,
+    as_json: Annotated[bool, typer.Option("--json", help="Print the result as JSON instead of a table.")] = False,
+    trace_format: Annotated[
+        str | None,
+        typer.Option(
+            "--format", metavar="NAME", rich_help_panel=_TRACE_PANEL,
+            help="swf, alibaba-dlrm, alibaba-spot, opendc, batsim or table. Default: detected.",
+        ),
+    ] = None,
+    column: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--column", metavar="FIELD=HEADING", rich_help_panel=_TRACE_PANEL,
+            help="A column of a CSV or Parquet table, such as submit=t0. Can be repeated.",
+        ),
+    ] = None,
+    unit: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--unit", metavar="FIELD=UNIT", rich_help_panel=_TRACE_PANEL,
+            help="The unit of such a column, such as submit=ms. Can be repeated.",
+        ),
+    ] = None,
+    clean: Annotated[
+        bool,
+        typer.Option(
+            "--clean", rich_help_panel=_TRACE_PANEL,
+            help="Drop jobs with a run time of 0, and end each job at its estimate at the latest.",
+        ),
+    ] = False,
+    cores_per_pod: Annotated[
+        int | None,
+        typer.Option(
+            "--cores-per-pod", metavar="N", min=1, rich_help_panel=_TRACE_PANEL,
+            help="The pod size of SWF and Batsim jobs on --cluster. Default: the most common node's cores, up to 16.",
+        ),
+    ] = None,
+) -> None:
+    """Replay a job trace, and compare queue policies by wait and completion time.
+
+    A job with several pods is a gang: all of them start together. Without
+    --cluster, an SWF log runs on one pool of its MaxProcs processors, with no
+    other limit and no latency.
+
+    [bold]Examples[/bold]
+
+      k8slab replay
+      k8slab replay log.swf.gz --queue easy --queue fcfs --out results
+      k8slab replay log.swf --cluster nodes.csv --policy best-fit -q easy
+      k8slab replay log.swf -q drf --weight user-3=2 --load-factor 1.5
+      k8slab replay jobs.csv --column submit=t0 --unit submit=ms
+
+    [bold]Output files[/bold]
+
+      report.html     the comparison, a self-contained page
+      jobs.csv        one row per queue and job
+      summary.csv     one row of metrics per queue
+      manifest.json   versions, inputs and settings
+
+    [bold]Exit status[/bold]
+
+      0   success, even if some jobs could not start
+      2   an error, or Ctrl-C; the tables of the finished queues are saved
+    """
+    from k8slab.application.jobs.queue_policy import as_queue
+    from k8slab.datasets.inputs import read_cluster
+    from k8slab.experiments.jobs.replay import DEFAULT_QUEUES, replay
+
+    queues = list(dict.fromkeys(map(as_queue, queue or DEFAULT_QUEUES)))
+    weights = {tenant: _weight(text) for tenant, text in _pairs(weight, "--weight").items()}
+    jobs = _read_trace(trace, trace_format, _pairs(column, "--column"), _pairs(unit, "--unit"), seed)
+    nodes = read_cluster(cluster) if cluster else None
+    with result_folder(out, REPLAY_FILES) as output:
+        try:
+            comparison = replay(
+                jobs.cleaned() if clean else jobs, nodes, queues, warmup=parse_time(warmup) or 0,
+                until=parse_time(until), cores_per_pod=cores_per_pod, policy=policy, load_factor=load_factor,
+                tenant_weights=weights, seed=seed,
+            )  # fmt: skip
+        except Interrupted as error:
+            if error.partial is not None:
+                error.partial.write_tables(output)
+                output.commit()
+                print_message(f"the tables of the finished queues are saved in {out}")
+            raise
+        files = comparison.write_tables(output)
+        with saved_on_interrupt(output, f"the tables are saved in {out}, without {REPORT}"), report_spinner():
+            from k8slab.analysis.jobs.report import render
+
+            files["report"] = output.write_text(REPORT, render(comparison))
+    if as_json:
+        summary = json.loads(comparison.summary.to_json(orient="records", double_precision=15))
+        paths = {name: str(path) for name, path in files.items()}
+        print(json.dumps({"answer": comparison.answer(), "summary": summary, "files": paths}, indent=2))
+    else:
+        Console().print(plain(f"{jobs.card.credit}\n"))
+        _print_metrics(comparison)
+        show_answer(comparison.answer(), files["report"])
+
+
+def _read_trace(
+    path: Path | None, trace_format: str | None, columns: dict[str, str], units: dict[str, str], seed: int
+) -> Trace:
+    from k8slab.datasets import load_trace
+    from k8slab.experiments.jobs.example import example_trace
+
+    if path is not None:
+        return load_trace(path, trace_format, columns=columns or None, units=units or None)
+    if trace_format or columns or units:
+        raise InputError("--format, --column and --unit describe a trace. Pass its file too")
+    return example_trace(seed=seed)
+
+
+def _pairs(texts: list[str] | None, option: str) -> dict[str, str]:
+    pairs: dict[str, str] = {}
+    for text in texts or ():
+        name, separator, value = text.partition("=")
+        if not (name and separator and value) or name in pairs:
+            raise InputError(f"{option} {text}: expected NAME=VALUE, and each name once")
+        pairs[name] = value
+    return pairs
+
+
+def _weight(text: str) -> float:
+    try:
+        return float(text)
+    except ValueError:
+        raise InputError(f"--weight: {text!r} is not a number; expected a value such as user-3=2") from None
+
+
+def _print_metrics(comparison: QueueComparison) -> None:
+    from k8slab.analysis.jobs.report import metric_rows
+
+    table, rows = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0)), metric_rows(comparison)
+    table.add_column("metric")
+    for name in comparison.runs:
+        table.add_column(plain(name), justify="right", no_wrap=True)
+    for name in _SHOWN_METRICS:
+        if name in rows:
+            table.add_row(*map(plain, rows[name]))
+    Console().print(table)

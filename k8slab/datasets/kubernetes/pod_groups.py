@@ -1,0 +1,82 @@
+"""Turn the PodGroups of Kubernetes, scheduler-plugins and Volcano into the gang labels of their pods."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.pods import is_pending
+from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
+
+# The labels and annotations by which a pod names the PodGroup of a scheduler other than kube-scheduler.
+_GROUP_KEYS: Final = (
+    "scheduling.x-k8s.io/pod-group",
+    "pod-group.scheduling.sigs.k8s.io",
+    "scheduling.k8s.io/group-name",
+    "scheduling.volcano.sh/group-name",
+)
+_UNMODELED_FIELDS: Final = ("minResources", "minTaskMember", "networkTopology", "subGroupPolicy")
+_INT32: Final = 2**31 - 1
+
+
+def with_gang_labels(pod: ApiObject, dump: Dump) -> ApiObject:
+    """Return the pod with the labels of its gang, or unchanged if it has none."""
+    labels = _gang_labels(pod, dump)
+    if not labels:
+        return pod
+    metadata = {**pod.metadata.content, "labels": {**pod.labels, **labels}}
+    return replace(pod, content={**pod.content, "metadata": metadata})
+
+
+def _gang_labels(pod: ApiObject, dump: Dump) -> dict[str, str]:
+    if (reference := pod.spec.child("workloadRef")) is not None:
+        return _workload_labels(pod, reference, dump)
+    name = _group_name(pod)
+    if not name:
+        return {}
+    group = dump.get("PodGroup", f"{pod.namespace}/{name}")
+    if group is None:
+        dump.report.add("missing-pod-group", f"{pod.namespace}/{name}", pod.count * is_pending(pod))
+        return {}
+    for field in _UNMODELED_FIELDS:
+        if group.spec.get(field):
+            dump.report.add("pod-group-field", f"spec.{field}", pod.count * is_pending(pod))
+    if (policy := group.spec.child("schedulingPolicy")) is None:
+        return {GANG: name, MIN_COUNT_LABEL: str(max(group.spec.integer("minMember", 0, _INT32), 1))}
+    labels = _policy_labels(name, policy)
+    topology = group.spec.inside("schedulingConstraints").items("topology")
+    if len(topology) > 1:
+        group.spec.fail("schedulingConstraints.topology", [item.content for item in topology], "one constraint")
+    if topology:
+        labels = {GANG: name, MIN_COUNT_LABEL: "1", **labels, TOPOLOGY_KEY: topology[0].required_text("key")}
+    return labels
+
+
+def _group_name(pod: ApiObject) -> str:
+    if (group := pod.spec.child("schedulingGroup")) is not None:
+        return group.required_text("podGroupName")
+    annotations = pod.metadata.inside("annotations")
+    return next((name for key in _GROUP_KEYS if (name := pod.labels.get(key) or annotations.text(key))), "")
+
+
+def _workload_labels(pod: ApiObject, reference: Fields, dump: Dump) -> dict[str, str]:
+    """Resolve a reference to a pod group inside a Workload, as in Kubernetes 1.35."""
+    name, group_name = reference.required_text("name"), reference.required_text("podGroup")
+    workload = dump.get("Workload", f"{pod.namespace}/{name}")
+    for group in () if workload is None else workload.spec.items("podGroups"):
+        if group.text("name") == group_name:
+            parts = name, group_name, reference.text("podGroupReplicaKey")
+            return _policy_labels("-".join(filter(None, parts)), group.inside("policy"))
+    dump.report.add("missing-pod-group", f"{pod.namespace}/{name}/{group_name}", pod.count * is_pending(pod))
+    return {}
+
+
+def _policy_labels(name: str, policy: Fields) -> dict[str, str]:
+    """Return the labels for the policy "gang", and none for "basic"."""
+    if (gang := policy.child("gang")) is not None:
+        return {GANG: name, MIN_COUNT_LABEL: str(gang.integer("minCount", 1, _INT32))}
+    if policy.get("basic") is None:
+        policy.fail("gang", None, "the policy gang or basic")
+    return {}

@@ -1,0 +1,89 @@
+"""Which pods of a run form jobs, and how they enter the job table."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from k8slab.application.jobs.table import JobTable, gang_keys
+from k8slab.application.workloads.controller import WorkloadController
+from k8slab.domain.arrays import Ints
+from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL
+from k8slab.simulation.workloads.kubelets import Kubelets
+from k8slab.state.cluster_state import ClusterState
+from k8slab.state.columns import FAILED
+
+
+class BarePods(NamedTuple):
+    """The pods of a trace or a stream, sorted by arrival. rows, arrival_ns : int64[n]"""
+
+    rows: Ints
+    arrival_ns: Ints
+    is_trace: bool
+
+
+class JobSources:
+    """The pods that form jobs: bare pods, those of Job workloads, and those of workloads with a gang label."""
+
+    def __init__(
+        self, state: ClusterState, kubelets: Kubelets, workloads: WorkloadController, bare: Sequence[BarePods]
+    ) -> None:
+        self.state = state
+        self.kubelets = kubelets
+        self.bare = bare
+        self._workloads = workloads
+        # The job of each gang of workload pods, by namespace and name.
+        self._gangs: dict[tuple[str | None, str | None], int] = {}
+
+    def new_table(self, *, with_running_peers: bool = False) -> JobTable:
+        """Return a table with the jobs of all bare pods. At time 0, gangs can include the cluster's bound pods."""
+        state, table = self.state, JobTable(self.state.schema.names)
+        for rows, arrival_ns, is_trace in self.bare:
+            if is_trace and with_running_peers and len(peers := self._running_peers(rows, table)):
+                rows, arrival_ns = np.concatenate([peers, rows]), np.concatenate([np.zeros_like(peers), arrival_ns])
+            table.add(state.pod_columns(rows), arrival_ns, self.kubelets.lifetime(rows), gangs=is_trace)
+        return table
+
+    def _running_peers(self, rows: Ints, table: JobTable) -> Ints:
+        bound = np.flatnonzero((self.state.pod_node >= 0) & (self.state.pod_owner < 0))
+        bound = bound[table.jobs_of(bound) < 0]
+        if not len(bound):
+            return bound
+        pods = self.state.pod_columns(np.concatenate([bound, rows]))
+        of_bound, of_new = np.split(gang_keys(pods.labels.get(GANG), pods.namespaces), [len(bound)])
+        return np.asarray(bound[(of_bound >= 0) & np.isin(of_bound, of_new)])
+
+    def owned_job_pods(self, rows: Ints) -> Ints:
+        """Return those of the pods that belong to a workload and form jobs."""
+        specs = map(self._workloads.spec, range(len(self._workloads.names)))
+        forms_jobs = [spec.kind == "Job" or (GANG in spec.labels and spec.kind != "DaemonSet") for spec in specs]
+        return np.asarray(rows[np.array([*forms_jobs, False])[self.state.pod_owner[rows]]])
+
+    def register(self, table: JobTable, rows: Ints, arrival_ns: Ints | int) -> Ints:
+        """Add those of the new pods that belong to a workload and form jobs, and return their rows."""
+        added = self.owned_job_pods(rows)
+        at_ns, pods = np.full(len(rows), arrival_ns)[np.isin(rows, added)], self.state.pod_columns(added)
+        keys = gang_keys(pods.labels.get(GANG), pods.namespaces)
+        for key in np.unique(keys).tolist():
+            (group,) = (keys == key).nonzero()
+            name = None if key < 0 else (pods.namespaces[group[0]], pods.labels[GANG][group[0]])
+            if name in self._gangs:
+                self._join(table, self._gangs[name], added[group])
+                continue
+            table.add(pods.take(group), at_ns[group], self.kubelets.lifetime(added[group]), gangs=key >= 0)
+            if name is not None:
+                self._gangs[name] = table.count - 1
+        return added
+
+    def _join(self, table: JobTable, job: int, rows: Ints) -> None:
+        """Add pods to a gang, each in place of a lost one if there is any."""
+        state, members = self.state, table.pods_of(job)
+        is_lost = ~state.pod_alive[members] | (state.pod_phase[members] == FAILED) | (state.pod_leaving[members] != 0)
+        kept = np.delete(members, np.flatnonzero(is_lost)[: len(rows)])
+        pods = state.pod_columns(np.concatenate([kept, rows]))
+        table.set_pods(job, pods)
+        has_min_count = MIN_COUNT_LABEL in pods.labels and (pods.labels[MIN_COUNT_LABEL].codes >= 0).any()
+        if not has_min_count and (state.pod_last_node[members] < 0).all():
+            table.min_count[job] = len(pods)

@@ -1,0 +1,78 @@
+"""The `k8slab replay` command and its report."""
+
+import json
+
+import pandas as pd
+import pytest
+from typer.testing import CliRunner
+
+from k8slab.cli import app
+
+pytestmark = pytest.mark.filterwarnings("always::k8slab.errors.InputWarning")
+
+
+def swf_line(number, submit, run, size):
+    return " ".join(map(str, [number, submit, -1, run, size, -1, -1, size, run, -1, 1, 1, *[-1] * 6]))
+
+
+@pytest.fixture
+def log(tmp_path):
+    """A log with unsorted rows, and a job that is larger than the machine."""
+    rows = [(12, 1, 50, 4), (11, 0, 100, 3), (13, 2, 20, 1), (14, 2, 5, 9)]
+    path = tmp_path / "log.swf"
+    path.write_text("\n".join(["; MaxProcs: 4", *(swf_line(*row) for row in rows)]))
+    return path
+
+
+def replay(*arguments):
+    return CliRunner().invoke(app, ["replay", *map(str, arguments)])
+
+
+def test_replay_compares_queues_on_one_pool(log, tmp_path):
+    result = replay(log, "--queue", "easy", "--queue", "fcfs", "--out", tmp_path / "out")
+    assert result.exit_code == 0, result.output
+    assert result.stderr.count("too small for 1 job") == 1
+    jobs = pd.read_csv(tmp_path / "out" / "jobs.csv").dropna(subset="start_s")
+    assert jobs[["queue", "job", "submit_s", "start_s", "end_s"]].to_numpy().tolist() == [
+        ["easy", 11, 0, 0, 100], ["easy", 12, 1, 100, 150], ["easy", 13, 2, 2, 22],
+        ["fcfs", 11, 0, 0, 100], ["fcfs", 12, 1, 100, 150], ["fcfs", 13, 2, 150, 170],
+    ]  # fmt: skip
+    assert (tmp_path / "out" / "report.html").read_text().count("<img") == 7
+
+
+@pytest.mark.long
+def test_replay_splits_jobs_into_gangs_on_a_cluster(log, tmp_path):
+    (tmp_path / "nodes.csv").write_text("node,cpu,memory\n" + "".join(f"n{row},2,8Gi\n" for row in range(5)))
+    result = replay(log, "--cluster", tmp_path / "nodes.csv", "-q", "fcfs", "--json", "--out", tmp_path / "out")
+    assert json.loads(result.stdout)["summary"][0]["jobs_completed"] == 4
+    assert pd.read_csv(tmp_path / "out" / "jobs.csv")["pods"].tolist() == [2, 2, 1, 5]
+
+
+@pytest.mark.long
+def test_replay_without_a_trace_runs_the_example(tmp_path):
+    assert replay("--out", tmp_path).exit_code == 0
+    waits = pd.read_csv(tmp_path / "summary.csv", index_col="queue")["wait_mean"]
+    assert waits["easy"] < waits["fcfs"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--queue", "eazy"], "easy"),
+        (["--weight", "user-1"], "expected NAME=VALUE"),
+        (["--load-factor", "-1"], "above 0"),
+        (["--cores-per-pod", "2"], "on a cluster"),
+        (["--warmup", "1d"], "excludes every job"),
+    ],
+)
+def test_invalid_option_is_an_error_and_writes_nothing(log, tmp_path, arguments, message):
+    result = replay(log, *arguments, "--out", tmp_path / "out")
+    assert result.exit_code == 2
+    assert message in result.stderr
+    assert not (tmp_path / "out" / "jobs.csv").exists()
+
+
+def test_replay_keeps_a_users_jobs_file(log, tmp_path):
+    (tmp_path / "jobs.csv").write_text("mine")
+    assert replay(log, "--out", tmp_path).exit_code == 2
+    assert (tmp_path / "jobs.csv").read_text() == "mine"

@@ -1,0 +1,133 @@
+"""Properties of random traces, and the recorded start times."""
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from k8slab.application.jobs.queue_policy import QUEUES
+from k8slab.application.jobs.scheduling_pass import SchedulingPass
+from k8slab.datasets import load_trace
+from k8slab.policies import policy
+from k8slab.simulation import ListedFailures
+from k8slab.simulation.jobs import fast_forward
+from tests.support.jobs import (
+    ZONE,
+    assert_no_partial_gang_or_overcommit,
+    job,
+    nodes,
+    random_jobs,
+    run,
+    run_stepwise,
+    trace,
+)
+from tests.support.paths import SHARED
+
+pytestmark = pytest.mark.filterwarnings("ignore:The cluster is too small")
+CASES = SHARED / "conformance" / "batch" / "public"
+LOGS = SHARED / "data" / "traces"
+RECORDED_QUEUES = ("fcfs", "easy", "easy_sjbf")
+
+
+def assert_equal_runs(compiled, stepwise):
+    assert [use.path for use in compiled.placement_paths] == ["fast-forward"]
+    assert "fast-forward" not in [use.path for use in stepwise.placement_paths]
+    pd.testing.assert_frame_equal(compiled._world.state.journal.to_frame(), stepwise._world.state.journal.to_frame())
+    pd.testing.assert_frame_equal(compiled.frames.events, stepwise.frames.events)
+    pd.testing.assert_frame_equal(compiled.summary(), stepwise.summary())
+
+
+@pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES)))
+def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
+    monkeypatch.setattr(fast_forward, "MAX_EVENTS", 50)
+    inputs = nodes(8, 6, 8, 4), trace(*random_jobs(np.random.default_rng(seed)))
+    settings = {"queue": queue, "tenant_weights": {"t1": 2}, "until": 700 if seed % 2 else "completion"}
+    compiled = run(*inputs, **settings)
+    assert_equal_runs(compiled, run_stepwise(*inputs, **settings))
+    assert_no_partial_gang_or_overcommit(compiled)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(24))
+def test_compiled_loop_equals_step_by_step_run_with_gpus_and_random_ties(seed):
+    inputs = nodes(8, 6, 8, 8, gpus=4), trace(*random_jobs(np.random.default_rng(seed), gpus=True))
+    chosen = policy(("kube-default", "most-allocated")[seed % 2]).with_ties("random")
+    settings = {"queue": list(QUEUES)[seed // 4], "policy": chosen, "seed": seed}
+    compiled = run(*inputs, **settings)
+    assert_equal_runs(compiled, run_stepwise(*inputs, **settings))
+    assert_no_partial_gang_or_overcommit(compiled)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_backfilling_never_delays_the_reservation(seed, monkeypatch):
+    promised, reserve = [], SchedulingPass._reserve
+
+    def recording(self, head):
+        reservation = reserve(self, head)
+        promised.append((head, reservation.shadow_ns))
+        return reservation
+
+    monkeypatch.setattr(SchedulingPass, "_reserve", recording)
+    jobs = random_jobs(np.random.default_rng(seed), gpus=seed > 3)
+    for item in jobs[:: 4 if seed % 2 else 100]:
+        item["topology"] = ZONE
+    cluster = nodes(8, 6, 8, 4, zones="aabb", gpus=4)
+    result = run_stepwise(cluster, trace(*jobs), queue=("easy", "easy-sjbf")[seed % 3 == 0])
+    start_ns = result.frames.job_outcomes.start_ns
+    assert len(promised) > 20
+    assert all(start_ns[head] <= shadow_ns for head, shadow_ns in promised)
+    assert (np.diff(result.frames.jobs["start_s"].dropna()) < 0).any(), "no job was backfilled"
+
+
+@pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES)))
+def test_gangs_stay_whole_under_faults_and_minimum_counts(seed, queue):
+    jobs = random_jobs(np.random.default_rng(seed), 30)
+    for item in jobs[::3]:
+        item["min_count"] = max(len(item["cores"]) - 1, 1)
+    outages = [{"node": "n0", "at": "2m", "duration": "10m"}, {"node": "n2", "at": "15m", "duration": "20s"}]
+    faults = [ListedFailures(events=outages)]
+    result = run(nodes(8, 6, 8, 4), trace(*jobs), queue=queue, faults=faults)
+    assert_no_partial_gang_or_overcommit(result)
+    assert set(result.frames.jobs["status"]) <= {"completed", "too_large"}
+
+
+def test_long_backfill_uses_only_nodes_that_the_head_does_not_need():
+    # The totals leave 2 spare cores at time 100, but the head needs all of n0, the only node with room now.
+    jobs = [job("a", 0, 100, 6), job("b", 0, 500, 4), job("head", 1, 10, 8), job("long", 2, 1000, 2)]
+    for simulate in (run, run_stepwise):
+        result = simulate(nodes(8, 5, 1), trace(*jobs), queue="easy")
+        assert result.frames.jobs["start_s"].tolist() == [0, 0, 100, 110]
+
+
+def recorded_cases():
+    if not CASES.exists():
+        pytest.skip("the recorded cases are not available")
+    for case in pd.read_csv(CASES / "cases.csv").itertuples():
+        yield load_trace(CASES / f"{case.case}.swf").pool(case.processors), CASES / f"{case.case}.starts.csv"
+
+
+@pytest.mark.parametrize("queue", RECORDED_QUEUES)
+def test_start_times_equal_those_of_pyss(queue):
+    for inputs, recorded in recorded_cases():
+        assert run(*inputs, queue=queue).frames.jobs["start_s"].tolist() == pd.read_csv(recorded)[queue].tolist()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("queue", RECORDED_QUEUES)
+def test_step_by_step_start_times_equal_those_of_pyss(queue):
+    for inputs, recorded in list(recorded_cases())[::3]:
+        jobs = run_stepwise(*inputs, queue=queue).frames.jobs
+        assert jobs["start_s"].tolist() == pd.read_csv(recorded)[queue].tolist()
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+@pytest.mark.parametrize(
+    ("log", "tenths", "sums"),
+    [("nasa.swf.zip", 6, [2_989_809_575, 254_406_058]), ("UniLu-Gaia-2014-2.swf.gz", 10, [23_125_601, 9_582_187])],
+)
+def test_whole_logs_have_the_recorded_sums_of_waits(log, tenths, sums):
+    if not (LOGS / log).exists():
+        pytest.skip("the logs are not available")
+    cluster, pods = load_trace(LOGS / log).cleaned().pool()
+    pods = pods.with_times(pods.arrival_ns // 10**9 * tenths // 10 * 10**9, pods.duration_ns)
+    assert [run(cluster, pods, queue=queue).frames.jobs["wait_s"].sum() for queue in ("fcfs", "easy")] == sums
