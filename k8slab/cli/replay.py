@@ -63,7 +63,7 @@ def replay_command(
     ] = "completion",
     weight: Annotated[
         list[str] | None,
-        typer.Option("--weight", metavar="TENANT=X", help="A tenant's weight under drf; 1 by default. Can be repeated."),
+        typer.Option("--weight", metavar="TENANT=X", help="A tenant's weight under drf, by default 1. Repeatable."),
     ] = None,
     seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, help="Seed of random ties and the example.")] = 0,
     as_json: Annotated[bool, typer.Option("--json", help="Print the result as JSON instead of a table.")] = False,

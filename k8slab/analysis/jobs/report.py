@@ -62,8 +62,8 @@ def _sections(comparison: QueueComparison) -> list[dict[str, Any]]:
     return [
         {
             "title": "Distributions",
-            "text": "A job's completion time (JCT) runs from its submission to its end. Its bounded slowdown is its JCT "
-            "divided by its run time, which counts as at least 10 s.",
+            "text": "A job's completion time (JCT) runs from its submission to its end. Its bounded slowdown is its "
+            "JCT divided by its run time, which counts as at least 10 s.",
             "figures": [
                 embed_plot(partial(job_plots.cdf, frames, name, comparison.warmup_ns), 3.4, f"Distribution of {label}")
                 for name, label in _DISTRIBUTIONS.items()

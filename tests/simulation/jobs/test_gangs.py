@@ -84,7 +84,7 @@ def autoscalers():
 
 @pytest.mark.parametrize("autoscaler", autoscalers(), ids=["cluster-autoscaler", "karpenter"])
 def test_autoscaler_adds_nodes_for_a_gang_in_queue_order(autoscaler):
-    workload = trace(job("gang", 0, 300, 3, pods=3), job("small", 1, 60), job("huge", 2, 60, 3, pods=9), job("b", 3, 60))
+    workload = trace(job("gang", 0, 300, 3, pods=3), job("small", 1), job("huge", 2, 60, 3, pods=9), job("b", 3))
     with pytest.warns(InputWarning, match="huge"):
         result = run(nodes(2), workload, queue="fcfs", autoscalers=[autoscaler])
     started = starts(result)
@@ -150,8 +150,8 @@ def test_pod_group_with_topology_or_basic_policy():
 def test_missing_or_invalid_pod_group_is_reported():
     with pytest.warns(InputWarning, match="The PodGroup of 4 pods is not in the input"):
         k8slab.Workload.from_kubernetes(POD_GROUPS["kubernetes"][1:])
+    policy = {"schedulingPolicy": {"gang": {"minCount": 0}}}
     with pytest.raises(InputError, match="minCount"):
-        policy = {"schedulingPolicy": {"gang": {"minCount": 0}}}
         k8slab.Workload.from_kubernetes(manifests("scheduling.k8s.io/v1beta1", policy, pod_spec=LINK))
 
 

@@ -31,7 +31,7 @@ def test_shipped_queues_order_and_backfill(simulate, queue, expected):
 
 
 def test_easy_sjbf_backfills_the_shortest_job_first():
-    assert starts(run(nodes(4), BLOCKED, queue="easy-sjbf")) == {"a": 0, "wide": 100, "long": 150, "mid": 150, "short": 3}
+    assert run(nodes(4), BLOCKED, queue="easy-sjbf").frames.jobs["start_s"].tolist() == [0, 100, 150, 150, 3]
 
 
 def running_by_tenant(result):
