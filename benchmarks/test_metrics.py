@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+from collections.abc import Iterator
 from time import process_time
 
 import pytest
@@ -13,6 +15,14 @@ from tests.support.orchestrators import pod
 
 # Short alternating batches expose both orchestrators to the same noise.
 BATCH, BATCHES_PER_SCRAPE, SCRAPES = 20, 100, 4
+
+
+@pytest.fixture(autouse=True)
+def _without_garbage_collection() -> Iterator[None]:
+    """A full collection would be charged to whichever orchestrator happens to run."""
+    gc.disable()
+    yield
+    gc.enable()
 
 
 def orchestrator_with(nodes: int) -> KubernetesOrchestrator:

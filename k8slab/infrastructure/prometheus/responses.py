@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -80,10 +81,8 @@ def _samples_of(series: Mapping[str, Any], origin: str) -> list[Any]:
 
 
 def _parse_sample(sample: Any, origin: str) -> tuple[float, float]:
-    try:
-        time_s, value = sample if isinstance(sample, list) else (None, None)
-        if abs(float(time_s)) < _MAX_TIME_S:
+    with suppress(TypeError, ValueError, OverflowError):
+        time_s, value = sample
+        if isinstance(sample, list) and abs(float(time_s)) < _MAX_TIME_S:
             return float(time_s), np.nan if value is None else float(value)
-    except (TypeError, ValueError, OverflowError):
-        pass
     raise InputError(f'{origin}: invalid sample {str(sample)[:60]}; expected [UNIX_SECONDS, "VALUE"]')
