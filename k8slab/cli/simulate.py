@@ -116,6 +116,7 @@ def simulate_command(
       summary.csv       one row per metric
       differences.csv   paired differences, with --against
       manifest.json     versions, inputs and seed
+      result.json       format version and checksums, for k8slab.load()
 
     [bold]Exit status[/bold]
 
@@ -190,6 +191,8 @@ def _as_json(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> 
         "manifest": run.manifest(),
     }
     if other is not None:
+        if len(other.pairs) > 1:
+            document["answer"] += f" This summary is for seed {run.simulation.seed} only."
         rows = other.frame.to_dict("records")
         document["differences"] = [
             {key: number(value) if isinstance(value, float) else value for key, value in row.items()} for row in rows
@@ -216,6 +219,6 @@ def _print_summary(run: Run, other: Counterfactual | None, report: Path) -> None
     if other is not None and len(other.pairs) > 1:
         console.print(
             f"\nValues are means over {len(other.pairs)} seeds; the report has confidence intervals. "
-            "The summary below is for the first seed."
+            f"The summary below, the plots and the event tables show only seed {run.simulation.seed}."
         )
     show_answer(run.answer(), report)

@@ -48,7 +48,7 @@ def csv_text(frame: pd.DataFrame) -> str:
 
 def csv_bytes(frame: pd.DataFrame, *, compress: bool = False) -> bytes:
     """Return `csv_text` in UTF-8; with `compress`, as gzip data that has no timestamp."""
-    content = csv_text(frame).encode()
+    content = csv_text(frame).encode("utf-8", "backslashreplace")  # a name from a file name can hold lone surrogates
     return gzip.compress(content, compresslevel=6, mtime=0) if compress else content
 
 

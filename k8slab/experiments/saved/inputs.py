@@ -13,7 +13,7 @@ from typing import Any, Final
 from k8slab.datasets import Cluster, Workload
 from k8slab.domain.columns import Codes
 from k8slab.domain.notices import Notice
-from k8slab.errors import InputWarning
+from k8slab.errors import InputError, InputWarning
 from k8slab.files.inputs import forget_input
 
 _CLUSTER: Final = "cluster.csv"
@@ -24,6 +24,8 @@ _DETAILS: Final = "inputs.json"
 
 def encode_inputs(cluster: Cluster, workload: Workload) -> dict[str, bytes]:
     """Return the content of the files by name."""
+    if not len(workload):
+        raise InputError("nothing to save: the workload has no pods")
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
         cluster.save(folder / _CLUSTER)

@@ -17,6 +17,7 @@ from k8slab.files.csv_writer import csv_bytes
 from tests.support.paths import ROOT
 
 STORED = ROOT / "tests" / "compat" / "stored"
+RELEASED = ROOT / "tests" / "experiments" / "saved" / "released"  # written by release 0.1.0
 
 
 @k8slab.score_plugin(weight=5)
@@ -209,13 +210,14 @@ def test_other_paths_are_rejected(tmp_path):
             k8slab.load(path)
 
 
-def test_folders_without_an_index_open_with_their_tables(comparison, saved, run, tmp_path):
-    folder = shutil.copytree(saved, tmp_path / "copy", ignore=shutil.ignore_patterns("result.json", "inputs.zip"))
-    tables = k8slab.load(folder)
-    assert list(tables.frames) == ["runs", "curves", "summary", "differences"]
-    pd.testing.assert_frame_equal(tables.frame, comparison.frame)
+def test_folders_of_the_release_open_with_their_tables(tmp_path):
+    comparison, run = k8slab.load(RELEASED / "comparison"), k8slab.load(RELEASED / "run")
+    assert list(comparison.frames) == ["runs", "curves", "summary", "differences"]
+    assert comparison.frame[["policy", "seed", "placed"]].values.tolist() == [["first-fit", 0, 6], ["first-fit", 1, 6]]
+    assert (len(run.frames), len(run.frames.pods), run.manifest()["until_ns"]) == (20, 6, 60 * 10**9)
     with pytest.raises(AttributeError, match="opens with only its tables"):
-        _ = tables.plot
-    run.save(tmp_path / "run")
-    (tmp_path / "run" / "result.json").unlink()
-    assert k8slab.load(tmp_path / "run").frames.pods["pod"].tolist() == run.frames.pods["pod"].tolist()
+        _ = comparison.plot
+    runs = shutil.copytree(RELEASED / "comparison", tmp_path / "copy") / "runs.csv"
+    runs.write_text("".join(runs.read_text().splitlines(keepends=True)[:-1]))
+    with pytest.raises(InputError, match=r"damaged: runs.csv has 1 of 2 rows"):
+        k8slab.load(runs.parent)

@@ -1,0 +1,91 @@
+"""The speed-up of a sweep on two workers, and its overhead and memory per run. These are wall-clock times."""
+
+from __future__ import annotations
+
+import time
+import tracemalloc
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab.experiments.runtime.scenario import example_scenario, parse_scenario
+
+RUNS = 10_000
+
+
+@contextmanager
+def two_workers(executor: str) -> Iterator[dict[str, Any]]:
+    """Yield the arguments of `sweep` for two local processes, or for a Dask cluster of two."""
+    if executor == "processes":
+        yield {"workers": 2}
+        return
+    distributed = pytest.importorskip("distributed")
+    with (
+        distributed.LocalCluster(
+            n_workers=2, threads_per_worker=1, host="127.0.0.1", dashboard_address=None,
+            scheduler_kwargs={"dashboard": False, "dashboard_address": "127.0.0.1:0"},
+        ) as cluster,
+        distributed.Client(cluster) as client,
+    ):  # fmt: skip
+        yield {"client": client}
+
+
+def timed(function: Any, grid: dict[str, Any], seeds: int, **options: Any) -> tuple[pd.DataFrame, float]:
+    start = time.perf_counter()
+    frame = k8slab.sweep(function, grid, seeds, progress=False, **options).frame
+    return frame, time.perf_counter() - start
+
+
+def test_two_workers_are_at_least_1_7_times_as_fast() -> None:
+    """The serial sweep has its kernels loaded. The parallel times include the workers' imports and kernel loads."""
+    simulation = parse_scenario(example_scenario()).simulation
+
+    def simulate(policy: str, seed: int) -> Any:
+        return simulation.replaced(policy=policy, seed=seed).run("2d")
+
+    grid = {"policy": ["kube-default", "most-allocated"]}
+    timed(simulate, grid, 1, workers=1)
+    seeds = max(2, round(60 / timed(simulate, grid, 1, workers=1)[1]))  # a minute of work
+    expected, serial = timed(simulate, grid, seeds, workers=1)
+    speedups = {}
+    for executor in ("processes", "dask"):
+        with two_workers(executor) as options:
+            frame, seconds = timed(simulate, grid, seeds, **options)
+        pd.testing.assert_frame_equal(frame, expected, check_exact=True)
+        speedups[executor] = serial / seconds
+        print(f"\n{executor}: {serial / seconds:.2f} times; {len(frame)} runs, {seconds:.1f} s / {serial:.1f} s")
+    assert min(speedups.values()) >= 1.7
+
+
+def trivial(x: int, seed: int) -> dict[str, int]:
+    return {"value": x + seed}
+
+
+@pytest.mark.parametrize("executor", ["processes", "dask"])
+def test_overhead_is_under_10_ms_per_run(executor: str, tmp_path: Path) -> None:
+    with two_workers(executor) as options:
+        frame, seconds = timed(trivial, {"x": range(RUNS // 10)}, 10, out=tmp_path, **options)
+    assert frame["value"].tolist() == [x + seed for x in range(RUNS // 10) for seed in range(10)]
+    print(f"\n{executor}: {1000 * seconds / RUNS:.2f} ms per run over {RUNS:,} runs, with the journal and the tables")
+    assert seconds / RUNS < 0.010
+
+
+def test_memory_grows_only_by_the_rows_of_the_frame() -> None:
+    def peak_bytes(runs: int) -> int:
+        tracemalloc.start()
+        try:
+            assert len(timed(trivial, {"x": range(runs // 10)}, 10, workers=2)[0]) == runs
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    peak_bytes(10)
+    small, large = peak_bytes(RUNS // 10), peak_bytes(RUNS)
+    per_run = (large - small) / (RUNS - RUNS // 10)
+    print(f"\npeak memory {large / 1e6:.1f} MB for {RUNS:,} runs, {per_run:.0f} bytes per additional run")
+    assert per_run < 1000
