@@ -113,7 +113,12 @@ def taints_of(node: Node) -> Taints:
 
 def tolerations_of(pod: Pod) -> Tolerations:
     """Parse a pod's tolerations, ignoring empty strings."""
-    return tuple(parse_toleration(text) for text in map(str.strip, pod.tolerations) if text)
+    return parse_tolerations(pod.tolerations)
+
+
+def parse_tolerations(texts: Sequence[str]) -> Tolerations:
+    """Parse tolerations in the form of `Pod.tolerations`."""
+    return tuple(parse_toleration(text) for text in map(str.strip, texts) if text)
 
 
 def node_columns_of(nodes: Sequence[Node]) -> NodeColumns:

@@ -25,9 +25,9 @@ from k8slab.domain.raft.errors import NotLeader
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import AdmissionRefused
 from k8slab.infrastructure.sql.cached_state import CachedState
-from k8slab.infrastructure.sql.documents import StoredNode, StoredPod, decode_all, encode
+from k8slab.infrastructure.sql.documents import Loaded, PodSummary, StoredNode, decode_all, encode
 from k8slab.infrastructure.sql.entities import StoredEntities
-from k8slab.infrastructure.sql.object_store import Head, Row, SqlObjectStore
+from k8slab.infrastructure.sql.object_store import BODY, CREATED, KIND, NAME, VERSION, Head, Row, SqlObjectStore
 from k8slab.infrastructure.sql.repositories import SqlNodeRepository, SqlPodRepository
 from k8slab.infrastructure.sql.transactions import Mode, Transactions
 
@@ -37,7 +37,6 @@ NODE: Final = "Node"
 _NAMESPACE: Final = ""
 # Optimistic transactions begin after this many in a row have found no changes of other processes.
 _QUIET_TRANSACTIONS: Final = 16
-_KIND, _NAME, _VERSION, _CREATED, _BODY = 0, 2, 3, 4, 5
 
 
 class SqlCache:
@@ -100,8 +99,9 @@ class SqlCache:
         return term
 
     def prepare_compaction(self, rows: RowMap) -> None:
-        """Read the rest of the journal. Changes are tracked by name, so no rows need renumbering."""
+        """Read the rest of the journal, and renumber the pods."""
         self._entities.collect_changes()
+        self._entities.renumber(rows)
 
     def close(self) -> None:
         """Close the connections. The next transaction opens them again."""
@@ -221,8 +221,8 @@ class SqlCache:
         if lists:
             rows = self._store.changes(0)
         by_kind: dict[str, list[Row]] = defaultdict(list)
-        for row in sorted(rows, key=itemgetter(_CREATED)):
-            by_kind[row[_KIND]].append(row)
+        for row in sorted(rows, key=itemgetter(CREATED)):
+            by_kind[row[KIND]].append(row)
         # An object that was expected in the result but has no row does not exist.
         expected = {POD: set(entities.changed_pods), NODE: set(entities.changed_nodes)}
         if lists:
@@ -232,7 +232,7 @@ class SqlCache:
         self._load(by_kind, expected, lists)
         entities.mark_clean()
         self._must_list = self._must_undo = self._must_rebuild = False
-        return head._replace(revision=max(head.revision, max(map(itemgetter(_VERSION), rows), default=0)))
+        return head._replace(revision=max(head.revision, max(map(itemgetter(VERSION), rows), default=0)))
 
     def _rows_to_load(self, since: int) -> list[Row]:
         """Return the rows of the objects that this process changed in vain, and of those that others changed."""
@@ -241,43 +241,43 @@ class SqlCache:
             *self._store.rows(POD, _NAMESPACE, self._versions[POD].keys() & self._entities.changed_pods),
             *self._store.changes(since),
         ]
-        return list({(row[_KIND], row[_NAME]): row for row in rows}.values())
+        return list({(row[KIND], row[NAME]): row for row in rows}.values())
 
     def _load(self, rows: Mapping[str, list[Row]], expected: Mapping[str, set[str]], lists: bool) -> None:
         version = self._state.version
         known_pods = self._versions[POD]
         # A pod that was deleted and created again is a new pod, and the last in order.
-        recreated = {row[_NAME] for row in rows[POD] if row[_CREATED] > known_pods.get(row[_NAME], row[_CREATED])}
-        _, nodes, gone_nodes = self._decode(NODE, StoredNode, rows[NODE], expected[NODE])
-        _, pods, gone_pods = self._decode(POD, StoredPod, rows[POD], expected[POD])
-        self._entities.load(nodes, pods, gone_nodes, gone_pods | recreated)
+        known_rows = [row for row in rows[POD] if row[NAME] in known_pods] if known_pods else []
+        recreated = {row[NAME] for row in known_rows if row[CREATED] > known_pods[row[NAME]]}
+        nodes = self._decode(NODE, StoredNode, rows[NODE], expected[NODE])
+        pods = self._decode(POD, PodSummary, rows[POD], expected[POD])
+        pods.gone.update(recreated)
+        self._entities.load(nodes, pods)
         loaded: list[StoredPartPort] = []
         for part in self._parts:
             if loaded or self._must_undo or lists or rows[part.kind]:
-                names, values, gone = self._decode(part.kind, part.value_type, rows[part.kind], set())
-                kept = {} if lists else {name: old for name, old in self._stored[part.kind].items() if name not in gone}
-                if lists:
-                    self._versions[part.kind] = {name: self._versions[part.kind][name] for name in names}
-                part.load({**kept, **dict(zip(names, values, strict=True))})
+                known = set(self._versions[part.kind]) if lists else set()
+                found = self._decode(part.kind, part.value_type, rows[part.kind], known)
+                kept = {name: value for name, value in self._stored[part.kind].items() if name not in found.gone}
+                part.load(({} if lists else kept) | dict(zip(found.names, found.values, strict=True)))
                 loaded.append(part)
         self._on_loaded(version, self._must_rebuild)
         self._stored.update({part.kind: part.dump() for part in loaded})
 
-    def _decode(
-        self, kind: str, value_type: type, rows: Sequence[Row], expected: set[str]
-    ) -> tuple[list[str], list[Any], set[str]]:
-        """Record the versions. Return the names and values of the existing objects, and the names of the others."""
-        existing = [row for row in rows if row[_BODY] is not None]
-        names = list(map(itemgetter(_NAME), existing))
-        values = decode_all(list(map(itemgetter(_BODY), existing)), names, value_type, f"{self._store.url}: {kind}")
-        gone = expected.difference(names)
+    def _decode(self, kind: str, value_type: type, rows: Sequence[Row], expected: set[str]) -> Loaded[Any]:
+        """Parse the rows of one kind, and record their versions."""
+        existing = [row for row in rows if row[BODY] is not None]
+        names = list(map(itemgetter(NAME), existing))
+        bodies = list(map(itemgetter(BODY), existing))
+        values: list[Any] = decode_all(bodies, names, value_type, f"{self._store.url}: {kind}")
+        gone = expected.difference(names) if expected else set()
         if len(existing) < len(rows):
-            gone.update(row[_NAME] for row in rows if row[_BODY] is None)
+            gone.update(row[NAME] for row in rows if row[BODY] is None)
         versions = self._versions[kind]
-        versions.update(zip(names, map(itemgetter(_VERSION), existing), strict=True))
+        versions.update(zip(names, map(itemgetter(VERSION), existing), strict=True))
         for name in gone:
             versions.pop(name, None)
-        return names, values, gone
+        return Loaded(names, values, bodies, gone)
 
 
 def _differs(stored: object, value: object) -> bool:

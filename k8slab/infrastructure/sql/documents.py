@@ -5,12 +5,12 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 import numpy as np
 
-from k8slab.domain.models import Node, Pod
+from k8slab.domain.models import Node, Pod, PodPhase
 from k8slab.domain.object_store import Body, StoreError
 from k8slab.errors import InputError
 
@@ -24,15 +24,14 @@ class Containers(msgspec.Struct, frozen=True, gc=False):
     limits: tuple[tuple[str, int], ...]
 
 
-class StoredPod(msgspec.Struct, gc=False):
-    """A pod, and the columns of its row that `Pod` has no field for. Names of nodes are "" for none.
+class _PodRow(msgspec.Struct, gc=False):
+    """The columns of a pod's row that `Pod` has no field for. Names of nodes are "" for none.
 
     bound       : whether the pod holds resources on `pod.node_id`
     owner       : the number of its Deployment, or -1
     terminating : an index into `LEAVING`
     """
 
-    pod: Pod
     cpu_milli: int
     memory_bytes: int
     bound: bool
@@ -48,6 +47,28 @@ class StoredPod(msgspec.Struct, gc=False):
     containers: Containers | None
 
 
+class StoredPod(_PodRow):
+    """The body of a pod."""
+
+    pod: Pod
+
+
+class _PodColumns(msgspec.Struct, gc=False):
+    namespace: str
+    node_id: str
+    phase: PodPhase
+    restart_count: int
+    labels: dict[str, str]
+    tolerations: tuple[str, ...]
+    priority: int
+
+
+class PodSummary(_PodRow):
+    """The parts of a `StoredPod` that the state has columns for. Parsing only these halves the time of a restart."""
+
+    pod: _PodColumns
+
+
 class StoredNode(msgspec.Struct):
     """A node. Binding a pod does not rewrite it, so its usage and `pods` are computed again after loading.
 
@@ -61,6 +82,15 @@ class StoredNode(msgspec.Struct):
     unattributed: list[int]
     claims: list[str]
     removed: bool
+
+
+class Loaded(NamedTuple, Generic[Value]):
+    """The objects of one kind that were read, in order of creation, and the names of those that do not exist."""
+
+    names: list[str]
+    values: list[Value]
+    bodies: list[str]
+    gone: set[str]
 
 
 def encode(value: object, what: str) -> Body:

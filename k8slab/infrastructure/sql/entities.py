@@ -4,22 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import repeat
 from operator import attrgetter
 from typing import Any, Final
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, Tolerations
-from k8slab.domain.entity_columns import taints_of, tolerations_of
+from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.entity_columns import parse_tolerations, taints_of
 from k8slab.domain.models import NODE_STATES, POD_PHASES, Pod
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.domain.resources import CPU, MEMORY, PODS
+from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 from k8slab.infrastructure.entity_view import EntityView
 from k8slab.infrastructure.sql.cached_state import CachedState, PodStatus
-from k8slab.infrastructure.sql.documents import Containers, StoredNode, StoredPod
+from k8slab.infrastructure.sql.documents import Containers, Loaded, PodSummary, StoredNode, StoredPod, decode_all
 
 _IS_NODE_EVENT: Final = np.array([event_type.startswith("NODE_") for event_type in EVENT_TYPES])
 
@@ -37,6 +39,12 @@ class StoredEntities(EntityView):
         self._seen_claims: dict[int, set[str]] = {}
         # The latest row of each node name, including removed nodes.
         self._node_rows: dict[str, int] = {}
+        # By row, the bodies of loaded pods. Each is parsed into a record when its pod is first read.
+        self._bodies: dict[int, str] = {}
+
+    def renumber(self, rows: RowMap) -> None:
+        """Follow a compaction."""
+        self._bodies = rows.rekey(self._bodies)
 
     # -- tracking --------------------------------------------------------------------
 
@@ -83,7 +91,7 @@ class StoredEntities(EntityView):
     def _dump_pod(self, row: int, pod: Pod, spec: PodSpec | None) -> StoredPod:
         state = self.state
         containers = None if spec is None else Containers(spec.images, spec.limits)
-        if spec != _spec(containers):
+        if containers is not None and spec != _spec(containers):
             raise InputError(f"cannot store pod {pod.pod_id!r}: it has constraints for which Pod has no field")
         last_node, nominated = state.pod_last_node.item(row), state.pod_nominated.item(row)
         return StoredPod(
@@ -123,20 +131,19 @@ class StoredEntities(EntityView):
 
     # -- loading ---------------------------------------------------------------------
 
-    def load(
-        self, nodes: Sequence[StoredNode], pods: Sequence[StoredPod], gone_nodes: Iterable[str], gone_pods: set[str]
-    ) -> None:
-        """Remove the objects that are gone, and add or update the others, which are in order of creation."""
+    def load(self, nodes: Loaded[StoredNode], pods: Loaded[PodSummary]) -> None:
+        """Remove the objects that are gone, and add or update the others."""
         state = self.state
-        self._load_nodes(nodes)
-        self._forget_pods([row for name in gone_pods if (row := state.pod_row(name)) >= 0])
-        self._load_pods(pods)
-        for name in gone_nodes:
+        self._load_nodes(nodes.values)
+        self._forget_pods([row for name in pods.gone if (row := state.pod_row(name)) >= 0])
+        if pods.names:
+            self._load_pods(pods)
+        for name in nodes.gone:
             self._node_rows.pop(name, None)
             if (row := state.node_row(name)) >= 0:
                 state.update_node(row, labels={})  # a node group must not count it as a former member
                 self._remove_node(row)
-        for stored in nodes:
+        for stored in nodes.values:
             if stored.removed and (row := state.node_row(stored.node.node_id)) >= 0:
                 self._remove_node(row)
 
@@ -149,7 +156,7 @@ class StoredEntities(EntityView):
         state, new = self.state, []
         for stored in nodes:
             name = stored.node.node_id
-            if (row := state.node_row(name)) >= 0:
+            if name in self._node_rows and (row := state.node_row(name)) >= 0:
                 self._update_node(row, stored.node, dict(zip(state.schema.names, stored.allocatable, strict=True)))
                 self._set_foreign(row, np.array(stored.unattributed))
             elif not (stored.removed and name in self._node_rows):
@@ -157,23 +164,23 @@ class StoredEntities(EntityView):
         if new:
             self._add_nodes(new)
         for stored in nodes:
-            row = self._node_rows[stored.node.node_id] = max(
-                state.node_row(stored.node.node_id), self._node_rows.get(stored.node.node_id, -1)
-            )
+            row = self._node_rows[stored.node.node_id]
             self._records.nodes[row] = stored.node
             self._records.claims.pop(row, None)
             if stored.claims and not stored.removed:
                 self._records.claims[row] = set(stored.claims)
 
     def _add_nodes(self, nodes: Sequence[StoredNode]) -> None:
-        self.state.add_nodes(
-            [stored.node.node_id for stored in nodes],
+        names = [stored.node.node_id for stored in nodes]
+        rows = self.state.add_nodes(
+            names,
             np.array([stored.allocatable for stored in nodes]).T,
             states=np.array([NODE_STATES.index(stored.node.state) for stored in nodes], dtype=np.int8),
             taints=Codes.of(taints_of(stored.node) for stored in nodes),
             labels=_label_columns([stored.node.labels for stored in nodes]),
             foreign=np.array([stored.unattributed for stored in nodes]).T,
         )
+        self._node_rows.update(zip(names, rows.tolist(), strict=True))
 
     def _forget_pods(self, rows: Collection[int]) -> None:
         for row in rows:
@@ -181,76 +188,90 @@ class StoredEntities(EntityView):
             self._records.pods.pop(row, None)
         self.state.forget_pods(np.array(sorted(rows), dtype=np.int64))
 
-    def _load_pods(self, pods: Sequence[StoredPod]) -> None:
-        if not pods:
-            return
-        state = self.state
+    def _load_pods(self, loaded: Loaded[PodSummary]) -> None:
+        names, pods = loaded.names, loaded.values
         rows = np.full(len(pods), -1, dtype=np.int64)
-        if state.pod_count:
-            rows[:] = [self._update_stored_pod(stored) for stored in pods]
-        if (is_new := rows < 0).any():
-            rows[is_new] = self._add_pods(pods if is_new.all() else [pods[i] for i in np.flatnonzero(is_new).tolist()])
-        entities = [stored.pod for stored in pods]
-        self._records.pods.update(zip(rows.tolist(), entities, strict=True))
-        named_nodes = self._rows_of(map(attrgetter("node_id"), entities), existing=True)
-        state.restore_pods(rows, self._status(pods, entities, named_nodes))
+        if self.state.pod_count:
+            rows[:] = [self._update_stored_pod(*one) for one in zip(names, pods, loaded.bodies, strict=True)]
+        new = np.flatnonzero(rows < 0).tolist()
+        if len(new) == len(pods):
+            rows = self._add_pods(names, pods)
+        elif new:
+            rows[new] = self._add_pods([names[index] for index in new], [pods[index] for index in new])
+        self._bodies.update(zip(rows.tolist(), loaded.bodies, strict=True))
+        named_nodes = self._rows_of([stored.pod.node_id for stored in pods], existing=True)
+        self.state.restore_pods(rows, self._status(pods, named_nodes))
         for index in np.flatnonzero(named_nodes < 0).tolist():
-            pod = entities[index]
-            if pod.node_id and pod.node_id != pods[index].last_node:
-                self._records.stranded.setdefault(pod.node_id, set()).add(int(rows[index]))
+            if (node_id := pods[index].pod.node_id) not in ("", pods[index].last_node):
+                self._parse_pod(int(rows[index]))
+                self._records.stranded.setdefault(node_id, set()).add(int(rows[index]))
 
-    def _update_stored_pod(self, stored: StoredPod) -> int:
+    def _pod(self, row: int, columns: PodColumns, index: int) -> Pod:
+        self._parse_pod(row)
+        return super()._pod(row, columns, index)
+
+    def _parse_pod(self, row: int) -> None:
+        if row in self._bodies:
+            self._records.pods[row] = _entity(self.state.pod_name(row), self._bodies[row])
+            del self._bodies[row]
+
+    def _update_stored_pod(self, name: str, stored: PodSummary, body: str) -> int:
         """Update the fields that the scheduler reads, and return the pod's row; -1 if it needs a new one."""
-        row = self.state.pod_row(stored.pod.pod_id)
+        row = self.state.pod_row(name)
         if row >= 0 and self.state.pod_owner[row] != stored.owner:
             self._forget_pods([row])
             return -1
         if row >= 0:
             self._unstrand(row)
-            self._update_pod(row, stored.pod, {CPU: stored.cpu_milli, MEMORY: stored.memory_bytes})
+            self._bodies[row] = body
+            self._update_pod(row, _entity(name, body), {CPU: stored.cpu_milli, MEMORY: stored.memory_bytes})
         return row
 
-    def _add_pods(self, pods: Sequence[StoredPod]) -> Ints:
+    def _add_pods(self, names: Sequence[str], pods: Sequence[PodSummary]) -> Ints:
         schema, entities = self.state.schema, [stored.pod for stored in pods]
         requests = np.zeros((len(pods), len(schema)), dtype=np.int64)
         requests[:, self._cpu], requests[:, self._memory] = _ints(pods, "cpu_milli"), _ints(pods, "memory_bytes")
         requests[:, schema.index(PODS)] = 1
         containers = _codes([stored.containers for stored in pods])
+        tolerations = _codes([pod.tolerations for pod in entities])
         return self.state.add_pods(
-            [pod.pod_id for pod in entities],
+            names,
             requests,
             namespaces=_codes([pod.namespace for pod in entities]),
-            tolerations=_toleration_column(entities),
+            tolerations=Codes(tolerations.codes, tuple(map(parse_tolerations, tolerations.values))),
             priority=_ints(entities, "priority"),
             labels=_label_columns([pod.labels for pod in entities]),
-            specs=Codes(containers.codes, tuple(PodSpec(images=c.images, limits=c.limits) for c in containers.values)),
+            specs=Codes(containers.codes, tuple(map(_spec, containers.values))),
             owner=_ints(pods, "owner"),
             startup_ns=_ints(pods, "startup_ns"),
         )
 
-    def _status(self, pods: Sequence[StoredPod], entities: Sequence[Pod], named_nodes: Ints) -> PodStatus:
+    def _status(self, pods: Sequence[PodSummary], named_nodes: Ints) -> PodStatus:
         return PodStatus(
             node=np.where(_ints(pods, "bound"), named_nodes, -1),
-            last_node=self._rows_of(map(attrgetter("last_node"), pods), existing=False),
-            nominated=self._rows_of(map(attrgetter("nominated_node"), pods), existing=True),
-            phase=np.fromiter(map(POD_PHASES.index, map(attrgetter("phase"), entities)), np.int64, len(pods)),
+            last_node=self._rows_of([stored.last_node for stored in pods], existing=False),
+            nominated=self._rows_of([stored.nominated_node for stored in pods], existing=True),
+            phase=np.array([POD_PHASES.index(stored.pod.phase) for stored in pods], dtype=np.int64),
             terminating=_ints(pods, "terminating"),
-            restarts=_ints(entities, "restart_count"),
+            restarts=_ints(pods, "pod.restart_count"),
             started_ns=_ints(pods, "started_ns"),
             runs_ns=_ints(pods, "runs_ns"),
             ready_ns=_ints(pods, "ready_ns"),
             unready_ns=_ints(pods, "unready_ns"),
         )
 
-    def _rows_of(self, node_names: Iterable[str], *, existing: bool) -> Ints:
+    def _rows_of(self, node_names: Sequence[str], *, existing: bool) -> Ints:
         """Return the rows of nodes; -1 for an unknown name, and with `existing` for a removed node."""
-        known = self._node_rows
-        rows = np.array([known.get(name, -1) for name in node_names], dtype=np.int64)
+        rows = np.fromiter(map(self._node_rows.get, node_names, repeat(-1)), np.int64, len(node_names))
         return np.where(np.append(self.state.node_alive, False)[rows], rows, -1) if existing else rows
 
 
-def _spec(containers: Containers | None) -> PodSpec | None:
-    return None if containers is None else PodSpec(images=containers.images, limits=containers.limits)
+def _entity(name: str, body: str) -> Pod:
+    return decode_all([body], [name], StoredPod, "the stored Pod")[0].pod
+
+
+def _spec(containers: Containers) -> PodSpec:
+    return PodSpec(images=containers.images, limits=containers.limits)
 
 
 def _ints(objects: Sequence[object], field: str) -> Ints:
@@ -266,9 +287,3 @@ def _codes(items: Sequence[Any]) -> Codes[Any]:
 
 def _label_columns(labels: Sequence[Mapping[str, str]]) -> dict[str, Codes[str]]:
     return {key: _codes([entry.get(key) for entry in labels]) for key in sorted(set().union(*labels))}
-
-
-def _toleration_column(pods: Sequence[Pod]) -> Codes[Tolerations]:
-    """Parse each distinct list of tolerations once."""
-    texts = _codes([tuple(pod.tolerations) for pod in pods])
-    return Codes(texts.codes, tuple(tolerations_of(replace(pods[0], tolerations=list(one))) for one in texts.values))

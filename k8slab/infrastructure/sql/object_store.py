@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Iterable, Iterator, Sequence
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -48,10 +49,12 @@ class Head(NamedTuple):
     term: int
 
 
-# kind, namespace, name, version, created, body
-Row = tuple[str, str, str, int, int, str | None]
+# A row of the objects table, and the positions of its columns.
+Row = tuple[Any, ...]
+KIND, NAMESPACE, NAME, VERSION, CREATED, BODY = range(6)
 
 _COLUMNS: Final = ("kind", "namespace", "name", "version", "body")
+_PARAMETERS: Final = tuple(f"new_{name}" for name in _COLUMNS)
 _HEAD: Final = sa.select(CLUSTER.c.revision, CLUSTER.c.pruned, CLUSTER.c.term)
 _LOCKED_HEAD: Final = _HEAD.with_for_update()
 _ALL: Final = sa.select(OBJECTS)
@@ -79,17 +82,23 @@ def _replacing(insert: postgresql.Insert | sqlite.Insert) -> Any:
     )
 
 
-def _postgresql_write() -> Any:
-    """Return one statement that advances the revision and writes the objects, or does neither."""
-    arrays = [sa.bindparam(f"{name}_array", type_=postgresql.ARRAY(OBJECTS.c[name].type)) for name in _COLUMNS]
-    new = sa.func.unnest(*arrays).table_valued(*_COLUMNS).render_derived()
+def _postgresql_write(*, many: bool) -> Any:
+    """Return one statement that advances the revision and writes objects, or does neither."""
+    types = [postgresql.ARRAY(OBJECTS.c[name].type) if many else OBJECTS.c[name].type for name in _COLUMNS]
+    values = [sa.bindparam(name, type_=kind) for name, kind in zip(_PARAMETERS, types, strict=True)]
+    new: sa.FromClause
+    if many:
+        new = sa.func.unnest(*values).table_valued(*_COLUMNS).render_derived()
+    else:  # the driver converts scalars much faster than arrays
+        new = sa.select(*(value.label(name) for name, value in zip(_COLUMNS, values, strict=True))).subquery()
     advanced = _ADVANCE.cte("advanced")
     rows = sa.select(*new.c, new.c.version.label("created")).where(sa.select(advanced).exists())
     written = _replacing(postgresql.insert(OBJECTS).from_select([*_COLUMNS, "created"], rows)).cte("written")
     return sa.select(advanced).add_cte(written)
 
 
-_POSTGRESQL_WRITE: Final = _postgresql_write()
+_POSTGRESQL_WRITE_ONE: Final = _postgresql_write(many=False)
+_POSTGRESQL_WRITE_MANY: Final = _postgresql_write(many=True)
 _SQLITE_WRITE: Final = _replacing(sqlite.insert(OBJECTS))
 
 
@@ -113,9 +122,9 @@ class SqlObjectStore:
     def list(self, kind: str) -> Listing:
         """Return all objects of a kind, in order of creation. See `ObjectSourcePort`."""
         revision = self.head().revision
-        rows = sorted(self._read(_OF_KIND, {"kind": kind, "since": 0}), key=lambda row: row.created)
-        revision = max([revision, *(row.version for row in rows)])
-        return Listing([_stored(row) for row in rows if row.body is not None], str(revision))
+        rows = sorted(self._read(_OF_KIND, {"kind": kind, "since": 0}), key=itemgetter(CREATED))
+        revision = max([revision, *(row[VERSION] for row in rows)])
+        return Listing([_stored(row) for row in rows if row[BODY] is not None], str(revision))
 
     def watch(self, kind: str, since: str, timeout_s: float) -> Iterator[WatchEvent]:
         """Poll until objects of a kind have changed, and yield their latest versions. See `ObjectSourcePort`."""
@@ -125,8 +134,8 @@ class SqlObjectStore:
             rows = self._read(_OF_KIND, {"kind": kind, "since": int(since)})
             if not self.head().pruned <= int(since) <= revision:
                 raise VersionExpired(f"{self.url}: the changes since version {since} are not available")
-            for row in sorted(rows, key=lambda row: row.version):
-                yield WatchEvent("deleted" if row.body is None else "saved", _stored(row), str(row.version))
+            for row in sorted(rows, key=itemgetter(VERSION)):
+                yield WatchEvent("deleted" if row[BODY] is None else "saved", _stored(row), str(row[VERSION]))
             if rows:
                 return
             if time.monotonic() >= deadline:
@@ -190,7 +199,7 @@ class SqlObjectStore:
     def _checked(self, write: Write) -> Write:
         """Return the write, with a binding as an update. Raises VersionConflict if its precondition does not hold."""
         key = write.key
-        found = [_stored(row) for row in self.rows(key.kind, key.namespace, [key.name]) if row[-1] is not None]
+        found = [_stored(row) for row in self.rows(key.kind, key.namespace, [key.name]) if row[BODY] is not None]
         if isinstance(write, Create):
             if found:
                 raise VersionConflict(f"{key} already exists")
@@ -225,8 +234,9 @@ class SqlObjectStore:
     def _write_batch(self, rows: Sequence[tuple[Any, ...]], revision: int, term: int) -> bool:
         condition = {"seen": revision, "highest_term": term, "last": revision + len(rows)}
         if self._session.is_postgresql:
-            arrays = {f"{name}_array": [row[index] for row in rows] for index, name in enumerate(_COLUMNS)}
-            return bool(self._session.execute(_POSTGRESQL_WRITE, {**condition, **arrays}))
+            statement = _POSTGRESQL_WRITE_ONE if len(rows) == 1 else _POSTGRESQL_WRITE_MANY
+            values = rows[0] if len(rows) == 1 else [list(column) for column in zip(*rows, strict=True)]
+            return bool(self._session.execute(statement, condition | dict(zip(_PARAMETERS, values, strict=True))))
         if not self._session.execute(_ADVANCE, condition):
             return False
         named = [dict(zip(_COLUMNS, row, strict=True)) for row in rows]

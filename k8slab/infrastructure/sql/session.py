@@ -33,11 +33,12 @@ class Session:
         weakref.finalize(self, _close, self._open)
 
     def execute(self, statement: sa.Executable, parameters: Any = None) -> Sequence[Any]:
-        """Run a statement, and return its rows."""
+        """Run a statement, and return its rows as tuples."""
 
         def run(connection: sa.Connection) -> Sequence[Any]:
-            result = connection.execute(statement, parameters)
-            return result.all() if result.returns_rows else ()
+            with connection.execute(statement, parameters) as result:
+                # The driver's tuples need no conversion, and wrapping them would slow a restart.
+                return result.cursor.fetchall() if result.returns_rows else ()
 
         return self.call(run)
 
