@@ -39,7 +39,8 @@ def incompatible_bound(instance: Instance) -> int:
     compatible = _compatible(instance, largest)
     copies = np.where(compatible.diagonal(), 1, instance.counts[largest])
     np.fill_diagonal(compatible, True)
-    remaining, excluded, total = np.ones(len(largest), dtype=np.bool_), compatible @ copies, 0
+    excluded = (compatible @ copies).astype(np.int64)  # the items that choosing a class rules out
+    remaining, total = np.ones(len(largest), dtype=np.bool_), 0
     while remaining.any():
         chosen = int(np.argmin(np.where(remaining, excluded / copies, np.inf)))
         total += int(copies[chosen])

@@ -93,7 +93,7 @@ def _new_state(instance: Instance, assignment: Ints, seed: int) -> kernels.Searc
         costs=np.full(entries, kernels.UNUSED),
         leaving=zeros(entries, 2),
         counters=np.array([bins, 0, 0]),
-        rng=np.random.SeedSequence(seed).generate_state(1, np.uint64),
+        rng=np.random.SeedSequence(seed).generate_state(1, np.uint64).astype(np.uint64),
         best=assignment.copy(),
     )
     kernels.start_search(state)

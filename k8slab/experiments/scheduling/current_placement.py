@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.experiments.scheduling.placement import Placement
+from k8slab.experiments.scheduling.placement import NODES_GIVEN, Placement
 from k8slab.policies import FILTERS, Policy
 
 if TYPE_CHECKING:
@@ -25,4 +25,4 @@ def current_placement(cluster: Cluster, workload: Workload) -> Placement | None:
     if not running.any() or (rows[running] < 0).any():
         return None
     policy = Policy(CURRENT, "The nodes on which the pods run in the input.", FILTERS, ())
-    return Placement(cluster, workload, policy, 0, policy.ties, None, rows, "stepwise", 0.0)
+    return Placement(cluster, workload, policy, 0, policy.ties, None, rows, "stepwise", 0.0, path_reason=NODES_GIVEN)

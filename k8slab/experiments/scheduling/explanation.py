@@ -362,6 +362,8 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
     """
     row = int(first.arrival[arrival])
     for placement in (first, second):
+        if placement.is_given:
+            return None, f"the nodes of {placement.policy.name} were given"
         eviction = find_eviction(placement, row)
         if eviction is not None:
             preemptor = placement.workload.names[int(placement.arrival[eviction.by])]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
 from html import escape
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -43,6 +43,9 @@ if TYPE_CHECKING:
     from k8slab.experiments.packing.placement_bounds import Bound
     from k8slab.experiments.scheduling.explanation import Difference, Explanation
     from k8slab.state import ClusterState
+
+# The `path_reason` of a placement that has no decisions to replay.
+NODES_GIVEN: Final = "The nodes were given, so no policy ran."
 
 
 def schedule(
@@ -386,7 +389,15 @@ class Placement(PlacementOutput):
         checking = effective_policy(policy, check_gpu_model(gpu_model), cluster, workload)
         rows, order = read_assignment(cluster, workload, assignment)
         order = feasible_order(checking, *build_columns(cluster, workload), rows, order)
-        return cls(cluster, workload, policy, 0, policy.ties, order, rows, "stepwise", 0.0, gpu_model=gpu_model)
+        return cls(
+            cluster, workload, policy, 0, policy.ties, order, rows, "stepwise", 0.0,
+            gpu_model=gpu_model, path_reason=NODES_GIVEN,
+        )  # fmt: skip
+
+    @property
+    def is_given(self) -> bool:
+        """Whether the nodes come from an outside solver or a cluster dump, and not from the policy's decisions."""
+        return self.path_reason == NODES_GIVEN
 
     @cached_property
     def effective_policy(self) -> Policy:
@@ -745,11 +756,16 @@ class Placement(PlacementOutput):
         UnknownName
             If the workload has no pod of that name.
         InputError
-            If the row is not an integer or is out of range.
+            If the row is not an integer or is out of range, or the nodes were given.
         """
         from k8slab.experiments.scheduling.explanation import Explanation
 
         row = self._pod_row(pod)
+        if self.is_given:
+            raise InputError(
+                f"{self.policy.name!r} has no decisions to explain, because its nodes were given. To see which nodes "
+                f"were feasible for the pod, use evaluate({int(self._arrival_of[row])})."
+            )
         return Explanation.of(self, row, int(self._arrival_of[row]))
 
     def diff(self, other: Placement) -> Difference:

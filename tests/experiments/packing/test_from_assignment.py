@@ -56,6 +56,13 @@ def test_infeasible_or_malformed_assignment_is_rejected(assignment, message):
         Placement.from_assignment(NODES, PODS, assignment)
 
 
+def test_assignment_differs_from_a_policy_without_blaming_a_plugin():
+    placement = Placement.from_assignment(NODES, PODS, ["b", "a", "a"], name="solver")
+    assert "the nodes of solver were given" in placement.diff(k8slab.schedule(NODES, PODS, "first-fit")).text
+    with pytest.raises(InputError, match="no decisions to explain"):
+        placement.explain("p")
+
+
 def test_inter_pod_constraints_are_checked_in_an_order_that_satisfies_them():
     term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "db"}}}
     required = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}

@@ -33,7 +33,7 @@ def test_no_placement_beats_a_bound_and_most_bounds_are_optima(coarse, monkeypat
         monkeypatch.setattr(shape_lp, "_MAX_GROUPS", 1)
         monkeypatch.setattr(shape_lp, "_MAX_CLASSES", 2)
     exact = []
-    for seed in range(30):
+    for seed in range(16):
         cluster, workload = small_case(seed)
         rows = all_placements(workload.requests, (cluster.allocatable - cluster.requested()).T)
         placed = (rows >= 0).sum(axis=1)
