@@ -44,7 +44,7 @@ from k8slab.domain.models import (
     RaftState,
     SelfHealingEvent,
 )
-from k8slab.domain.object_store import VersionConflict
+from k8slab.domain.object_store import StoreError, VersionConflict
 from k8slab.domain.ports import (
     ClockPort,
     ControllerPort,
@@ -289,7 +289,10 @@ class KubernetesOrchestrator:
             self._loop.start()
 
     def __repr__(self) -> str:
-        nodes, pods = self.nodes.list_nodes(), self.pods.list_pods()
+        try:
+            nodes, pods = self.nodes.list_nodes(), self.pods.list_pods()
+        except StoreError as error:
+            return f"<KubernetesOrchestrator: {error}>"
         ready, running = (
             sum(node.state is NodeState.READY for node in nodes),
             sum(pod.phase is PodPhase.RUNNING for pod in pods),

@@ -14,6 +14,7 @@ import secrets
 import socket
 import threading
 import time
+import weakref
 from collections.abc import Callable
 from types import TracebackType
 from typing import Any, Final, NamedTuple, TypeVar
@@ -123,7 +124,7 @@ class RedisConsensus:
         self._lease_s, self._lease_ms = lease_s, math.ceil(lease_s * 1000)
         self._lease = _Lease()
         self._heartbeat_ns = UtcTime().now()
-        self._fence: FencePort | None = None
+        self._fence: weakref.ref[FencePort] | None = None
         self._lock = threading.RLock()
         self._stopping = threading.Event()
         self._thread: threading.Thread | None = None
@@ -168,7 +169,7 @@ class RedisConsensus:
             raise InputError(f"{self!r} belongs to another orchestrator; create one RedisConsensus for each")
         with self._lock:
             self.resign()  # a lease from before has not advanced this fence
-            self._fence, self._node_id = fence, self._node_id or member_id
+            self._fence, self._node_id = weakref.ref(fence), self._node_id or member_id
 
     # -- ConsensusPort ---------------------------------------------------------------
 
@@ -231,19 +232,25 @@ class RedisConsensus:
     def conduct_election(self) -> None:
         """Take the lease if it is free, or renew it if this member holds it. A live leader is never displaced."""
         with self._lock:
+            fence = None if self._fence is None else self._fence()
+            if self._fence is not None and fence is None:
+                # The orchestrator was dropped without being closed, so this member must not lead.
+                self._stopping.set()
+                self.resign()
+                return
             if self._renew():
                 return
             known = self._lease.term
             if not self._lease.text or self._request(lambda: not self._client.exists(self._keys[0])):
                 # The database remembers the term even if Redis has lost its data.
-                known = max(known, 0 if self._fence is None else self._fence.term())
+                known = max(known, 0 if fence is None else fence.term())
             sent = time.monotonic()
             text = self._run(_ACQUIRE, f"{self._token} {self.member_id}", self._lease_ms, known)
             term, _, member = text.split(" ", 2)
             lease = self._lease = _Lease(text, int(term), member)
             self._heartbeat_ns = UtcTime().now()
             if self._is_mine(lease):
-                self._take_office(lease, sent)
+                self._begin_term(lease, sent, fence)
 
     def start_consensus_protocol(self) -> None:
         """Stand for election now, and from then on four times per lease period in a daemon thread."""
@@ -304,11 +311,11 @@ class RedisConsensus:
         self._heartbeat_ns = UtcTime().now()
         return True
 
-    def _take_office(self, lease: _Lease, sent: float) -> None:
+    def _begin_term(self, lease: _Lease, sent: float, fence: FencePort | None) -> None:
         """Shut the previous leader out of the database, and only then report leadership."""
         fenced = False
         try:
-            fenced = self._fence is None or self._fence.advance(lease.term)
+            fenced = fence is None or fence.advance(lease.term)
         finally:
             if not fenced:
                 self.resign()

@@ -11,7 +11,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.health.detectors import FailureDetector
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.ports import ClusterStatePort, HealthSourcePort, NodeRepositoryPort
+from k8slab.domain.ports import HealthSourcePort, NodeRepositoryPort, StateReadPort
 
 # The period at which the node lifecycle controller checks its nodes.
 POLL_NS: Final = 5 * SECOND_NS
@@ -26,7 +26,7 @@ class ReportedHeartbeats:
 
     def __init__(
         self,
-        state: ClusterStatePort,
+        state: StateReadPort,
         nodes: NodeRepositoryPort,
         health: HealthSourcePort,
         detector: FailureDetector,

@@ -12,7 +12,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.ports import ClusterStatePort, TimePort
+from k8slab.domain.ports import StateReadPort, TimePort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.infrastructure.recent_reports import RecentReports
@@ -29,7 +29,7 @@ class ReportedMetrics:
 
     Parameters
     ----------
-    state : ClusterStatePort
+    state : StateReadPort
         The state that contains the pods.
     clock : TimePort
         The time source for report timestamps.
@@ -37,7 +37,7 @@ class ReportedMetrics:
 
     window_ns = 15 * SECOND_NS
 
-    def __init__(self, state: ClusterStatePort, clock: TimePort) -> None:
+    def __init__(self, state: StateReadPort, clock: TimePort) -> None:
         self._state = state
         self._clock = clock
         self._lock = threading.Lock()

@@ -26,12 +26,9 @@ class ServerUrl:
             _ = parts.port
         except ValueError:
             raise invalid from None  # the original message can quote a part of the password
-        misplaced = "@" in parts.path + parts.fragment or ("@" in parts.query and ":" in parts.netloc.strip("@"))
-        if parts.netloc.count("@") > 1 or (parts.netloc and "@" not in parts.netloc and misplaced):
+        # Any other "@" suggests that a special character has ended the password early.
+        if parts.netloc and url.count("@") != int("@" in parts.netloc):
             raise invalid
-        if parts.password and "@" in parts.path + parts.query + parts.fragment:
-            raise invalid
-        self.scheme = parts.scheme
         in_query = [value for key, value in parse_qsl(parts.query) if "password" in key.lower()]
         self._secrets = [secret for secret in (unquote(parts.password or ""), *in_query) if secret]
         login = f"{parts.username or ''}{':***' if parts.password else ''}@" if "@" in parts.netloc else ""

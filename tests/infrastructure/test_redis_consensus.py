@@ -1,5 +1,6 @@
 """RedisConsensus on a real server: elections, the log, fencing and faults."""
 
+import gc
 import json
 import logging
 import os
@@ -13,6 +14,7 @@ import pytest
 import redis
 
 from k8slab import ConsensusRole, KubernetesOrchestrator
+from k8slab.application import ConsensusManager
 from k8slab.domain.object_store import AccessDenied, StoreUnavailable
 from k8slab.domain.ports import ConsensusPort
 from k8slab.domain.raft.errors import NotLeader
@@ -54,10 +56,30 @@ def member(stack, redis_url, tmp_path):
     return start
 
 
+@pytest.mark.parametrize("kind", ["raft", pytest.param("redis", marks=servers)])
+def test_sole_member_satisfies_the_consensus_port(kind, request, stack):
+    if kind == "raft":
+        consensus = ConsensusManager("a")
+    else:
+        consensus = RedisConsensus(request.getfixturevalue("redis_url"), "a", lease_s=LONG_LEASE_S)
+    stack.callback(consensus.stop)
+    assert isinstance(consensus, ConsensusPort)
+    assert not consensus.append_log_entry({"too": "early"})
+    consensus.start_consensus_protocol()
+    consensus.conduct_election()
+    consensus.send_heartbeats()
+    entry = {"items": [1]}
+    assert consensus.append_log_entry(entry)
+    entry["items"].append(2)
+    consensus.get_raft_state().log.clear()
+    state = consensus.get_raft_state()
+    assert (state.node_id, state.role, state.commit_index) == ("a", ConsensusRole.LEADER, 1)
+    assert state.log == [{"term": state.term, "index": 1, "items": [1]}]
+
+
 @servers
 def test_only_the_holder_of_the_lease_appends(stack, redis_url, client):
     a, b = (stack.enter_context(RedisConsensus(redis_url, name, lease_s=LONG_LEASE_S, log_entries=2)) for name in "ab")
-    assert isinstance(a, ConsensusPort)
     assert not a.append_log_entry({"n": 0})
     a.conduct_election()
     b.conduct_election()
@@ -96,6 +118,15 @@ def test_follower_reads_rejects_writes_and_continues_the_leaders_work(member):
     member.lab.run(follower, 60)
     assert sorted(one.pod_id for one in leader.pods.list_pods()) == ["web-1", "web-2", "web-3"]
     assert follower.get_cluster_stats()["raft_term"] == 2
+
+
+@servers
+def test_orchestrator_that_was_dropped_gives_up_its_lease(redis_url, client, tmp_path):
+    with RedisConsensus(redis_url, lease_s=LONG_LEASE_S) as consensus:
+        assert KubernetesOrchestrator(storage=SqlStorage(f"sqlite:///{tmp_path}/lab.db"), consensus=consensus).is_leader
+        gc.collect()
+        consensus.conduct_election()
+        assert not client.exists(LEASE_KEY)
 
 
 @servers

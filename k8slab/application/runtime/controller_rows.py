@@ -10,7 +10,7 @@ import numpy as np
 
 from k8slab.application.health.healing_events import healing_event
 from k8slab.domain.models import SelfHealingEvent
-from k8slab.domain.ports import ClusterStatePort, IntentPort
+from k8slab.domain.ports import IntentPort, StateReadPort
 from k8slab.domain.ports.observers import OrchestratorObserver
 from k8slab.domain.replicas import replicate
 from k8slab.domain.run_tables import TABLES
@@ -29,7 +29,7 @@ class ControllerRows:
     MEMORY: Final = ("_recorded", "_rows")
     observer: OrchestratorObserver | None = None
 
-    def __init__(self, state: ClusterStatePort, record: Callable[[SelfHealingEvent], None]) -> None:
+    def __init__(self, state: StateReadPort, record: Callable[[SelfHealingEvent], None]) -> None:
         self._state = state
         self._record = record
         self._recorded = 0

@@ -189,12 +189,13 @@ class LiveCluster:
             if self._preemption is not None:
                 self._preemption.take_over()
 
-    def reloaded(self, pod_rows: Ints, undone: bool) -> None:
-        """Update derived state after durable storage has added or changed these pods, or has undone any changes."""
+    def reloaded(self, added: Ints, updated: Ints, undone: bool) -> None:
+        """Update derived state after durable storage has added and updated these pods, or has undone any changes."""
         if self._admission is not None and undone:
             self._admission.adopt()
         elif self._admission is not None:
-            for row in pod_rows.tolist():
+            self._admission.charge_pods(added)
+            for row in updated.tolist():
                 self._admission.recharge_pod(row)
         if self._preemption is not None:
             self._preemption.take_over()

@@ -7,8 +7,6 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
-import numpy as np
-
 from k8slab.application.health.self_healer import SelfHealer
 from k8slab.application.pod_autoscaling.auto_scaler import AutoScaler
 from k8slab.application.runtime.live_cluster import LiveCluster
@@ -124,7 +122,7 @@ class DurableCluster:
             self._workloads.track_all()
         elif len(added) or len(removed):
             self._workloads.track(added, removed)
-        self.live.reloaded(np.concatenate([added, updated]), undone)
+        self.live.reloaded(added, updated, undone)
         if undone:
             self.healing.rebuild()
             self._undone = True

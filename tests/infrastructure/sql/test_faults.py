@@ -170,6 +170,7 @@ class TestPostgresql:
                     postgres.crash()
                 with pytest.raises(StoreUnavailable, match="that the server is running"):
                     orchestrator.get_pod_status("lost")
+                assert "lab:***@" in repr(orchestrator)
             finally:
                 postgres.crash()
                 postgres.start()
