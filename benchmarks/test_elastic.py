@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import time
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -81,8 +82,9 @@ def autoscaled(pods: int, days: float) -> Simulation:
     every = days * 86_400 / pods
     stream = PodStream("batch", SHAPES, Diurnal(every, swing=0.6), Exponential(28_000 * every))
     autoscaler = ClusterAutoscaler(
-        groups=groups, evict_bare_pods=True, max_drain_parallelism=10, max_scale_down_parallelism=50
-    )
+        groups=groups, evict_bare_pods=True, max_drain_parallelism=10, max_scale_down_parallelism=50,
+        max_bulk_soft_taint_count=0,
+    )  # fmt: skip
     return Simulation(cluster_of(groups), stream, autoscalers=[autoscaler])
 
 
@@ -109,6 +111,15 @@ def test_cluster_autoscaler_with_steady_load(share, record_property):
     assert seconds < MAX_WEEK_S
 
 
+def test_cost_of_soft_taints(record_property):
+    """Soft taints, which are on by default, rule out deferred scans."""
+    without = autoscaled(50_000, 0.7)
+    default = without.replaced(autoscalers=[replace(without.autoscalers[0], max_bulk_soft_taint_count=10)])
+    seconds = [timed(simulation, 0.7, record_property)[0] for simulation in (without, default)]
+    print(f"soft taints: {seconds[1] / seconds[0]:.1f} times the CPU time")
+    assert seconds[1] < 3 * seconds[0]
+
+
 def daily_cycle(pods: int, days: float) -> Simulation:
     """Four-hour pods with a strong daily cycle. About 4,500 nodes are added and removed each day."""
     catalogue = InstanceCatalogue.example()
@@ -119,7 +130,7 @@ def daily_cycle(pods: int, days: float) -> Simulation:
     stream = PodStream("batch", SHAPES, Diurnal(days * 86_400 / pods, swing=0.95), Exponential("4h"))
     autoscaler = ClusterAutoscaler(
         groups=groups, evict_bare_pods=True, max_drain_parallelism=10, max_scale_down_parallelism=50,
-        max_nodes_total=8_000,
+        max_nodes_total=8_000, max_bulk_soft_taint_count=0,
     )  # fmt: skip
     return Simulation(cluster_of(groups), stream, autoscalers=[autoscaler])
 
@@ -163,8 +174,9 @@ def full_autoscaled_simulation() -> Simulation:
     ]
     wave = Diurnal(every, swing=0.62, peak="3d", period="7d")
     autoscaler = ClusterAutoscaler(
-        groups=groups, evict_bare_pods=True, max_drain_parallelism=10, max_scale_down_parallelism=50
-    )
+        groups=groups, evict_bare_pods=True, max_drain_parallelism=10, max_scale_down_parallelism=50,
+        max_bulk_soft_taint_count=0,
+    )  # fmt: skip
     return week.replaced(
         cluster=cluster_of(groups),
         workload=[PodStream("batch", SHAPES, wave, Exponential(CONCURRENT_PODS * every)), *week.parts[1:]],

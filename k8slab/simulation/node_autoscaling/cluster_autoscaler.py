@@ -115,7 +115,7 @@ class ClusterAutoscaler:
         StatefulSet, Job or DaemonSet.
     blocking_system_pod_timeout : str or float, default "1h"
         How long after its start a kube-system pod without a disruption budget blocks the removal of its node.
-    max_bulk_soft_taint_count : int, default 0
+    max_bulk_soft_taint_count : int, default 10
         Unneeded nodes get the PreferNoSchedule taint ``DeletionCandidateOfClusterAutoscaler``, which steers new pods
         away from them. This is the most nodes that one scan taints or untaints. 0 disables the taint.
     name : str, default "cluster-autoscaler"
@@ -166,7 +166,7 @@ class ClusterAutoscaler:
     evict_bare_pods: bool = False
     skip_nodes_with_custom_controller_pods: bool = True
     blocking_system_pod_timeout: Duration = "1h"
-    max_bulk_soft_taint_count: int = 0
+    max_bulk_soft_taint_count: int = 10
     name: str = "cluster-autoscaler"
 
     def __post_init__(self) -> None:

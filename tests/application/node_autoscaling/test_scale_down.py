@@ -202,7 +202,7 @@ def test_removable_nodes_measure_the_age_of_system_pods_against_the_dump_or_a_gi
 
 def soft_tainted(parts, until, nodes, **options):
     groups = [replace(GROUP, initial=nodes)]
-    autoscaler = ClusterAutoscaler(groups=groups, **{"max_bulk_soft_taint_count": 10, **options})
+    autoscaler = ClusterAutoscaler(groups=groups, **options)
     state = k8slab.Simulation(cluster_of(groups), parts, autoscalers=[autoscaler]).run(until)._world.state
     return [row for row in range(nodes) if DELETION_CANDIDATE in state.node_taints(row)], state
 

@@ -686,7 +686,8 @@ def test_fast_forwarded_joins_and_scans_match_stepped_run(monkeypatch, every, le
     for fast_forward in (True, False):
         if not fast_forward:
             monkeypatch.setattr(Calendar, "_try_fast_forward", lambda *_: False)
-        run = simulate(groups, stream, until="90m", evict_bare_pods=True, seed=3, unneeded_time="2m")
+        options = {"evict_bare_pods": True, "unneeded_time": "2m", "max_bulk_soft_taint_count": 0}
+        run = simulate(groups, stream, until="90m", seed=3, **options)
         world = run._world
         columns = {name: column.tolist() for name, column in world.state.journal.columns().items()}
         tables = {name: {k: v.tolist() for k, v in world.sink.columns(name).items()} for name in TABLES}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from copy import copy
 from dataclasses import replace
 from random import Random
 from typing import Any
@@ -57,12 +58,15 @@ def random_node_autoscaler(random: Random) -> sim.ClusterAutoscaler | sim.Karpen
     quick, whole = replace(KINDS[0], name="quick", boot=sim.Exponential("40s")), random.random() < 0.2
     late = sim.NodeGroup(name="c", instance_type=quick, zone="c", initial=0, max_size=4, all_or_nothing=whole)
     groups += some(random, [late])
+    # Scans are deferred only without soft taints. A copy of the generator leaves the other draws unchanged.
+    soft_taints = Random(copy(random).random()).choice([0, 0, 1, 10])
     return sim.ClusterAutoscaler(
         groups=groups, evict_bare_pods=random.random() < 0.8, expander=random.choice(["least-waste", "price"]),
         unneeded_time=random.choice(["2m", "2m", 0]), delay_after_add=random.choice(["2m", "2m", "15s", 0]),
         max_drain_parallelism=3, ignore_daemonsets_utilization=random.random() < 0.2,
         scan_interval=random.choice(["10s", "7s", "30s"]), ok_unready=random.choice([1, 3]),
         new_pod_delay=random.choice([0, 0, "20s"]), max_node_provision_time=random.choice(["15m", "70s"]),
+        max_bulk_soft_taint_count=soft_taints,
     )  # fmt: skip
 
 
@@ -138,7 +142,8 @@ def test_a_growing_cluster_with_faults_does_not_stop_for_each_join_and_scan(monk
     shapes = Workload.from_frame({"pod": ["a"], "cpu": ["100m"], "memory": ["100Mi"]})
     growing = Simulation(
         sim.cluster_of(groups), sim.PodStream("batch", shapes, sim.Poisson("1s"), sim.Exponential("1d")),
-        autoscalers=[sim.ClusterAutoscaler(groups=groups)], faults=[sim.NodeFailures(mtbf="3h", repair="2m")],
+        autoscalers=[sim.ClusterAutoscaler(groups=groups, max_bulk_soft_taint_count=0)],
+        faults=[sim.NodeFailures(mtbf="3h", repair="2m")],
     )  # fmt: skip
     stops, join, scan = Counter(), Cloud.run_once, ClusterAutoscaler._scan
     monkeypatch.setattr(Cloud, "run_once", lambda *args: stops.update(joins=1) or join(*args))
