@@ -65,7 +65,7 @@ EXTENSION_POINTS: Final[dict[str, tuple[str, ...]]] = {
 }
 DEFAULT_WEIGHTS: Final = {"TaintToleration": 3, "NodeAffinity": 2, "PodTopologySpread": 2, "InterPodAffinity": 2}
 VOLUME_FILTERS: Final = ("VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding", "VolumeZone", "DynamicResources")
-# k8slab does not model volumes, claims, binders or other queue orders. These plugins are accepted and ignored.
+# Accepted and ignored: binders and other queue orders are not modeled, and the filters for claims always apply.
 IGNORED_PLUGINS: Final = ("PrioritySort", *VOLUME_FILTERS, "DefaultBinder")
 # The ignored plugins that would score pods with volumes, with their weights in the default profile.
 VOLUME_SCORES: Final = {"VolumeBinding": 1}

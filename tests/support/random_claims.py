@@ -169,11 +169,13 @@ class _Case:
         if rng.random() < 0.3:
             self._slice(2, **self._maybe(0.7, zone=rng.choice("abc")))
         for _ in range(rng.choice([1, 1, 2])):
-            requests = [[self._request(), self._request()] if rng.random() < 0.2 else self._request()]
-            requests += [self._request()] * (rng.random() < 0.4)
             match = {"matchAttribute": f"{self.driver}/numa", **self._maybe(0.3, requests=["r0"])}
-            self.claims.append(self._new_name())
             constraints = [match] * (rng.random() < 0.3)
+            # kube-scheduler 1.34.3 fails on "All" with a violated constraint, and misapplies it within firstAvailable.
+            counts = [1, 1, 1, 2, 2] + ["All"] * (not constraints)
+            requests = [[self._request([1, 2]), self._request([1])] if rng.random() < 0.2 else self._request(counts)]
+            requests += [self._request(counts)] * (rng.random() < 0.4)
+            self.claims.append(self._new_name())
             self.objects.append(make.resource_claim(self.claims[-1], *requests, constraints=constraints))
 
     def _slice(self, count, **fields):
@@ -192,9 +194,9 @@ class _Case:
         ]
         self.objects.append(make.resource_slice(self._new_name(), devices, driver=self.driver, **fields))
 
-    def _request(self):
+    def _request(self, counts):
         rng = self.rng
         expression = rng.choice(_EXPRESSIONS).replace("ATTRIBUTES", f'device.attributes["{self.driver}"]')
         expressions = [expression.replace("CAPACITY", f'device.capacity["{self.driver}"]')] * (rng.random() < 0.6)
         class_name = self.name if rng.random() < 0.98 else "absent"
-        return make.request(rng.choice([1, 1, 1, 2, 2, "All"]), *expressions, class_name=class_name)
+        return make.request(rng.choice(counts), *expressions, class_name=class_name)

@@ -39,12 +39,12 @@ _MESSAGES: Final = {
     "missing-label": ("pod", "No node has a label that the nodeSelector of {0} requires: {1}."),
     "gpu-name": ("pod", "The nodes and {0} use different resource names for GPUs: {1}. Rename the table column."),
     "volumes": (
-        "pod", "The input lacks objects that the volumes of {0} need: {1}. Add `kubectl get pv,pvc,storageclasses,"
-        "csidrivers,csinodes,csistoragecapacities,volumeattachments -A -o json` to the cluster."
+        "pod", "The input lacks objects that the volumes of {0} need: {1}. If the cluster has them, add the output "
+        "of `kubectl get pv,pvc,storageclasses,csidrivers,csinodes,csistoragecapacities,volumeattachments -A -o json`."
     ),
     "resource-claims": (
-        "pod", "The input lacks objects that the resource claims of {0} need: {1}. Add `kubectl get deviceclasses,"
-        "resourceslices,resourceclaims,resourceclaimtemplates -A -o json` to the cluster."
+        "pod", "The input lacks objects that the resource claims of {0} need: {1}. If the cluster has them, add the "
+        "output of `kubectl get deviceclasses,resourceslices,resourceclaims,resourceclaimtemplates -A -o json`."
     ),
     "attach-limits": ("pod", "The input has no CSINodes, so attach limits are ignored for {0} with volumes of {1}."),
     "numeric-toleration": ("pod", "Tolerations with the operators Lt and Gt are not modeled, which affects {0}: {1}."),

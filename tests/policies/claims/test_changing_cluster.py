@@ -9,6 +9,7 @@ import pytest
 
 import k8slab
 from k8slab.datasets.inputs import read_pending
+from k8slab.errors import InputWarning
 from k8slab.policies import policy
 from k8slab.policies.feasibility import with_claim_filters
 from k8slab.policies.incremental.service import PlacementService
@@ -147,3 +148,13 @@ def test_scale_down_keeps_the_nodes_that_volumes_need(autoscaler, zone, nodes_le
     objects += [node(f"{group.zone}1", group.zone, **group.labels, **{GROUP_LABEL: group.name}) for group in groups]
     run = simulate(objects, "1h", autoscalers=[scaler])
     assert len(set(running_on(run).values()) - {None}) == int(run._world.state.node_alive.sum()) == nodes_left
+
+
+@AUTOSCALERS
+def test_scale_down_keeps_nodes_whose_claims_are_not_in_the_input(autoscaler):
+    scaler = autoscaler()
+    groups = [group for group in scaler.groups if group.instance_type.name == "small"]
+    objects = [node(f"{group.zone}1", group.zone, **group.labels, **{GROUP_LABEL: group.name}) for group in groups]
+    with pytest.warns(InputWarning, match="PersistentVolumeClaim default/x"):
+        run = simulate([*objects, *(make.pod(name, [name], cpu="1") for name in "xy")], "1h", autoscalers=[scaler])
+    assert sorted(running_on(run).values()) == ["a1", "b1"]

@@ -1,0 +1,90 @@
+"""Random pods with volumes and resource claims get the same feasible nodes and reasons from kube-scheduler."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import threading
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+import k8slab
+from tests.servers.control_plane import ControlPlane, collection_path
+from tests.servers.processes import wait_until
+from tests.support.random_claims import random_objects
+
+pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
+
+SEED, PODS = int(os.environ.get("K8SLAB_CLAIMS_SEED", 0)), int(os.environ.get("K8SLAB_CLAIMS_PODS", 30))
+
+
+@contextmanager
+def rejecting_extender(feasible):
+    """Serve a scheduler extender that notes the nodes that pass all filters, and rejects them so that no pod binds."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            arguments = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            feasible[arguments["Pod"]["metadata"]["name"]] = sorted(arguments["NodeNames"])
+            body = json.dumps({"FailedAndUnresolvableNodes": dict.fromkeys(arguments["NodeNames"], "feasible")})
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(body.encode())
+
+        def log_message(self, *arguments):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        try:
+            yield {"urlPrefix": f"http://127.0.0.1:{server.server_port}", "filterVerb": "f", "nodeCacheCapable": True}
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def create_with_status(plane, manifest):
+    stored = plane.create(manifest)
+    if "status" in manifest and manifest["kind"] != "Node":
+        path = collection_path(manifest["apiVersion"], manifest["kind"], stored["metadata"].get("namespace"))
+        plane.request("PATCH", f"{path}/{stored['metadata']['name']}/status", {"status": manifest["status"]})
+
+
+def failure_messages(plane):
+    """Return the scheduler's message for each pending pod, or None until it has attempted all of them."""
+    pending = [pod for pod in plane.list("Pod") if "nodeName" not in pod["spec"]]
+    if not all(pod["status"].get("conditions") for pod in pending):
+        return None
+    return {pod["metadata"]["name"]: pod["status"]["conditions"][0]["message"] for pod in pending}
+
+
+def reasons(message):
+    """Return the reasons of a message's first sentence, without the count of feasible nodes."""
+    sentence = re.sub(r"\. (no new claims|still not|preemption:|not found).*|\.$", "", message)
+    return {part for part in sentence.partition(": ")[2].split(", ") if part and not part.endswith(" feasible")}
+
+
+def test_random_claims_get_the_nodes_and_reasons_of_kube_scheduler(tmp_path):
+    manifests, feasible = random_objects(SEED, PODS), {}
+    with rejecting_extender(feasible) as extender, ControlPlane(tmp_path, controllers="", scheduler=False) as plane:
+        for manifest in manifests:
+            create_with_status(plane, manifest)
+        kinds = dict.fromkeys((item["kind"], item["apiVersion"]) for item in manifests)
+        objects = [item for kind, version in kinds for item in plane.list(kind, version)]
+        plane.start_scheduler(extenders=[extender])
+        wait_until(lambda: failure_messages(plane), "an attempt for every pod")
+        messages = failure_messages(plane)
+    cluster, workload = k8slab.read_inputs(objects)
+    differences = []
+    for row, name in enumerate(workload.names):
+        why = k8slab.schedule(cluster, workload.take([row]), progress=False).explain(name)
+        ours = sorted(why.frame.loc[why.frame["feasible"], "node"]), reasons(why.message)
+        message = messages[name.partition("/")[2]]
+        if ours != (feasible.get(name.partition("/")[2], []), reasons(message)):
+            differences.append((name, ours, feasible.get(name.partition("/")[2]), message))
+    assert not differences, "\n".join(map(str, differences))
+    assert PODS / 4 < len(feasible) < PODS
