@@ -32,7 +32,7 @@ class StoredPartPort(Protocol):
     def dump(self) -> Mapping[str, Any]:
         """Return the objects by name. The result must not change later; return the same one to report no change."""
 
-    def load(self, values: Mapping[str, Any]) -> None:
+    def load(self, values: Mapping[str, Any], /) -> object:
         """Replace all objects. The pods and nodes, and the parts that were attached earlier, are already loaded.
 
         Parameters

@@ -18,12 +18,21 @@ from operator import itemgetter
 from typing import Any, Final
 
 from k8slab.domain.models import ConsensusRole
-from k8slab.domain.object_store import Create, Delete, ObjectKey, StoreUnavailable, Update, VersionConflict, Write
+from k8slab.domain.object_store import (
+    Create,
+    Delete,
+    ObjectKey,
+    StoreError,
+    StoreUnavailable,
+    Update,
+    VersionConflict,
+    Write,
+)
 from k8slab.domain.ports import TimePort
 from k8slab.domain.ports.storage import ElectionPort, StoragePort, StoredPartPort
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.domain.row_map import RowMap
-from k8slab.errors import AdmissionRefused
+from k8slab.errors import AdmissionRefused, StateConflict
 from k8slab.infrastructure.sql.cached_state import CachedState
 from k8slab.infrastructure.sql.documents import Loaded, PodSummary, StoredNode, decode_all, encode
 from k8slab.infrastructure.sql.entities import StoredEntities
@@ -63,6 +72,7 @@ class SqlCache:
         self._versions: dict[str, dict[str, int]] = defaultdict(dict)
         self._stored: dict[str, Mapping[str, Any]] = defaultdict(dict)
         self._must_undo = self._must_rebuild = False
+        self._was_interrupted = False
         self._must_list = True
         self._quiet_transactions = 0
 
@@ -121,11 +131,13 @@ class SqlCache:
         if head.revision != self._head.revision or not is_clean:
             self._quiet_transactions = 0
             with _without_collection():
-                head = self._catch_up(head)
+                head = self._recover(head) if self._was_interrupted else self._catch_up(head)
         self._head = head
 
     def _end(self, mode: Mode, error: BaseException | None) -> None:
-        if self._must_undo or self._must_list:  # `_begin` has failed
+        if error is not None and not isinstance(error, Exception) and (mode is not Mode.READ or self._must_list):
+            self._must_list = self._must_rebuild = self._was_interrupted = True
+        if self._must_undo or self._must_list:  # interrupted, or `_begin` has failed
             self._store.unlock()
             return
         # Assume the worst until the outcome is known, because Ctrl-C can end this method anywhere.
@@ -208,6 +220,23 @@ class SqlCache:
         self._head = self._head._replace(revision=seen.revision + len(writes))
 
     # -- loading ---------------------------------------------------------------------
+
+    def _recover(self, head: Head) -> Head:
+        """Load everything and verify the state, because Ctrl-C may have stopped a mutation halfway."""
+        try:
+            self._entities.mark_all_changed()
+            head = self._catch_up(head)
+            self._must_list = True
+            self._state.check()
+        except StoreError:
+            raise
+        except Exception as error:
+            raise StateConflict(
+                f"an interrupt has damaged this process's cache of {self._store.url}. The database is intact: create "
+                "the orchestrator or storage again"
+            ) from error
+        self._must_list = self._was_interrupted = False
+        return head
 
     def _catch_up(self, head: Head) -> Head:
         """Load the changes since the cached revision, and undo failed changes. Return the head that was reached."""

@@ -97,16 +97,17 @@ def encode(value: object, what: str) -> Body:
     """Return a dataclass or struct as JSON values. Raises InputError if they could not be loaded again."""
     try:
         body: Body = _with_finite_floats(msgspec.to_builtins(value, enc_hook=_from_numpy))
-        _decoder(type(value)).decode(msgspec.json.encode(body))
+        value_type: type = type(value)
+        _decoder(value_type).decode(msgspec.json.encode(body))
     except (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError) as error:
         raise InputError(f"cannot store {what}: {error}") from None
     return body
 
 
-def decode_all(bodies: Sequence[str], names: Sequence[str], value_type: type[Value], where: str) -> list[Value]:
+def decode_all(bodies: Sequence[str], names: Sequence[str], value_type: type, where: str) -> list[Any]:
     """Parse the bodies of named objects. Raises StoreError for the first one that is invalid."""
     decode = _decoder(value_type).decode
-    values: list[Value] = []
+    values: list[Any] = []
     try:
         values.extend(map(decode, bodies))
     except msgspec.MsgspecError as error:

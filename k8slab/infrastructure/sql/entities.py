@@ -66,6 +66,11 @@ class StoredEntities(EntityView):
             self.changed_nodes.add(name)
             self._node_rows[name] = max(row, self._node_rows.get(name, row))
 
+    def mark_all_changed(self) -> None:
+        """Treat every pod and node as changed."""
+        self.changed_pods.update(map(self.state.pod_name, np.flatnonzero(self.state.pod_alive).tolist()))
+        self._collect_nodes(np.flatnonzero(self.state.node_alive).tolist())
+
     def mark_clean(self) -> None:
         """Treat the state as equal to the store."""
         self._seen = self.state.version
@@ -267,7 +272,8 @@ class StoredEntities(EntityView):
 
 
 def _entity(name: str, body: str) -> Pod:
-    return decode_all([body], [name], StoredPod, "the stored Pod")[0].pod
+    pod: Pod = decode_all([body], [name], StoredPod, "the stored Pod")[0].pod
+    return pod
 
 
 def _spec(containers: Containers) -> PodSpec:

@@ -40,7 +40,7 @@ OBJECTS: Final = sa.Table(
     sa.Column("body", sa.Text),  # JSON; NULL marks a deleted object, so that other processes learn of the deletion
     sa.Index("k8slab_objects_by_version", "version"),
 )
-_STORED_FORMAT: Final = sa.select(sa.column("version_num")).select_from(sa.table(VERSION_TABLE))
+_STORED_FORMAT: Final = sa.select(sa.column("version_num", sa.Text)).select_from(sa.table(VERSION_TABLE))
 
 
 def upgrade(session: Session) -> None:

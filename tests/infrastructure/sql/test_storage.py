@@ -107,6 +107,25 @@ def test_transaction_keeps_all_or_nothing(storage, monkeypatch):
     assert sorted(names(storage)) == names(Lab().open(storage)) == [*"abcdeg"]
 
 
+def test_interrupt_inside_a_mutation_never_reaches_the_database(storage, monkeypatch):
+    def interrupt(*arguments, **keywords):
+        raise KeyboardInterrupt
+
+    orchestrator = Lab().open(storage)
+    state = orchestrator.pods.state
+    with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):  # noqa: PT012
+        patched.setattr(state, "_log", interrupt)  # the pod has a row, but no journal entry
+        orchestrator.schedule_pod(pod("p"))
+    assert names(orchestrator) == []
+    with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):  # noqa: PT012
+        patched.setattr(state._devices, "hold", interrupt)  # the node is charged, but the pod is not bound
+        orchestrator.schedule_pod(pod("p"))
+    for _ in range(2):
+        with pytest.raises(StateConflict, match="The database is intact"):
+            orchestrator.schedule_pod(pod("q"))
+    assert [node.cpu_used for node in storage.nodes.list_nodes()] == [0, 0, 0]
+
+
 def test_write_under_the_read_lock_conflicts_with_another_process(storage):
     orchestrator, mine = Lab().open(storage), pod("mine")
     with pytest.raises(VersionConflict), orchestrator.pods.state.lock:  # noqa: PT012
