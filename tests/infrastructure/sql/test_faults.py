@@ -52,12 +52,13 @@ def test_four_processes_never_bind_a_pod_twice_or_overfill_a_node(url):
         assert [node.cpu_used for node in storage.nodes.list_nodes()] == [15, 15, 15]
 
 
+@pytest.mark.parametrize("url", SLOW_URLS, indirect=True)
 def test_writer_times_out_while_another_holds_the_lock(url):
-    with SqlStorage(url) as holder, SqlStorage(url, timeout_s=1) as waiter:
+    with SqlStorage(url) as holder, SqlStorage(url, timeout_s=2) as waiter:
         with holder.transaction():
             holder.pods.save_pod(pod("first"))
             assert waiter.pods.list_pods() == []
-            with pytest.raises(StoreUnavailable, match="no result within 1 s"):
+            with pytest.raises(StoreUnavailable, match="no result within 2 s"):
                 waiter.pods.save_pod(pod("second"))
         assert [one.pod_id for one in waiter.pods.list_pods()] == ["first"]
 
@@ -193,7 +194,7 @@ class TestPostgresql:
             assert storage.pods.list_pods() == [pod("p")]
 
     def test_silent_writer_loses_the_lock_and_its_changes(self, postgres, postgres_url):
-        with SqlStorage(postgres_url) as other, SqlStorage(postgres_url, timeout_s=0.5) as silent:
+        with SqlStorage(postgres_url) as other, SqlStorage(postgres_url, timeout_s=1) as silent:
 
             def other_writes():
                 try:
