@@ -21,53 +21,53 @@ from k8slab.application.jobs.scheduling_pass import QueueParts
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.errors import PluginError
-from k8slab.kernels.jobs import queue_loop
+from k8slab.kernels.jobs import loop_state, queue_loop
 from k8slab.kernels.jobs.capacity import FreeCapacity, RunningPods
 from k8slab.kernels.runtime.fast_forward_columns import EventBuffer
+from k8slab.kernels.scheduling.score_index import ScoreIndex, scratch_for
 from k8slab.policies.incremental.indexed_placer import IndexView
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.simulation.runtime.world import World
 from k8slab.state import EVENT_TYPES
 
 _EVENT_CODES: Final = np.array([EVENT_TYPES.index(name) for name in ("POD_ADDED", "BOUND", "FINISHED")], dtype=np.int8)
-_MODES: Final = {"wait": queue_loop.BLOCK, "skip": queue_loop.SKIP, "backfill": queue_loop.BACKFILL}
+_MODES: Final = {"wait": loop_state.BLOCK, "skip": loop_state.SKIP, "backfill": loop_state.BACKFILL}
 # Events per call, so that progress callbacks run regularly.
 MAX_EVENTS: Final = 32_768
+# From this many request classes per node on, scoring all nodes for each pod costs less than updating the index.
+SCAN_CLASSES_PER_NODE: Final = 1.0
 
 
 class QueueFastForwarder:
     """Advances a world like its calendar, with `kernels.jobs.queue_loop`."""
 
     def __init__(
-        self, world: World, scheduler: JobScheduler, service: PlacementService, view: IndexView, loop: queue_loop.Loop
+        self, world: World, scheduler: JobScheduler, service: PlacementService, view: IndexView, loop: loop_state.Loop
     ) -> None:
         self._world = world
         self._scheduler = scheduler
         self._service = service
         self._loop = loop
-        self._index = view.scores
-        if view.scores.gpus is not None:
-            held = np.zeros((world.state.pod_count, view.scores.gpus.free.shape[1]), dtype=np.int64)
-            self._index = view.scores._replace(gpus=view.scores.gpus._replace(held=held))
+        self._placing = _placing(view.scores, world.state.pod_count)
 
     def run_until(self, until_ns: int, on_step: Callable[[int], None]) -> None:
         """Run all time steps up to and including `until_ns`, and call `on_step` with the time now and then."""
         clock, is_done = self._world.clock, False
         while not is_done:
-            is_done = queue_loop.advance(self._loop, self._index, until_ns, MAX_EVENTS)
+            is_done = queue_loop.advance(self._loop, self._placing, until_ns, MAX_EVENTS)
             self._apply()
             on_step(clock.now())
         clock.sleep_until(until_ns)
 
     def _apply(self) -> None:
         counts = self._loop.state.counts
-        at_ns, event_types, pods, nodes = (column[: counts[queue_loop.EVENTS]] for column in self._loop.events)
+        at_ns, event_types, pods, nodes = (column[: counts[loop_state.EVENTS]] for column in self._loop.events)
         if not len(at_ns):
             return
         self._world.state.play(at_ns, _EVENT_CODES.take(event_types), pods, nodes)
         self._world.clock.sleep_until(at_ns.item(-1))
-        attempts = counts.item(queue_loop.ATTEMPTS)
-        delayed_ns, delayed = self._loop.state.delayed[:, : counts[queue_loop.DELAYED]]
+        attempts = counts.item(loop_state.ATTEMPTS)
+        delayed_ns, delayed = self._loop.state.delayed[:, : counts[loop_state.DELAYED]]
         self._scheduler.record_fast_forward(attempts, delayed_ns, delayed)
         self._service.record_fast_forward(attempts)
 
@@ -110,7 +110,7 @@ def _fixed_order(parts: QueueParts) -> tuple[int, Ints, Ints] | None:
     queue, table = parts.queue, parts.table
     jobs = np.argsort(table.submit_ns[: table.count], kind="stable")
     if queue.order is dominant_share and queue.when_blocked == "skip":
-        return queue_loop.BY_SHARE, _ranks(jobs), _ranks(jobs)
+        return loop_state.BY_SHARE, _ranks(jobs), _ranks(jobs)
     inputs = OrderInputs(table, NEVER, lambda: np.ones(len(table.tenants)))
     try:
         jobs = scanned = jobs[sort_positions(queue.order, inputs, jobs)]
@@ -129,26 +129,35 @@ def _ranks(order: Ints) -> Ints:
     return ranks
 
 
+def _placing(index: ScoreIndex, pod_count: int) -> loop_state.Placing:
+    if index.gpus is not None:
+        held = np.zeros((pod_count, index.gpus.free.shape[1]), dtype=np.int64)
+        index = index._replace(gpus=index.gpus._replace(held=held))
+    nodes, single = len(index.allocatable), index._replace(amount=index.amount[:, :, :1].copy())
+    scans = index.amount.shape[2] >= SCAN_CLASSES_PER_NODE * nodes
+    return loop_state.Placing(index, scans, single, np.zeros(nodes, np.int64), scratch_for(single if scans else index))
+
+
 def _loop_jobs(
     world: World, scheduler: JobScheduler, view: IndexView, mode: int, rank: Ints, scan_rank: Ints
-) -> queue_loop.LoopJobs:
+) -> loop_state.LoopJobs:
     table, all_rows = scheduler.parts.table, np.arange(world.state.pod_count)
     column = np.zeros(len(all_rows), dtype=np.int64)
     column[table.members[: table.member_count]] = view.columns
-    return queue_loop.LoopJobs(
+    return loop_state.LoopJobs(
         *world.arrivals.ahead(NEVER), table.jobs_of(all_rows), world.kubelets.lifetime(all_rows), column,
         table.members, table.first, table.size, table.estimate_ns, table.tenant, table.total, rank, scan_rank,
-        share_capacity(world.state), scheduler.tenant_weights(), view.node_rows, mode, *view.tie_break,
+        share_capacity(world.state), scheduler.tenant_weights(), mode, *view.tie_break,
     )  # fmt: skip
 
 
-def _new_loop(parts: QueueParts, jobs: queue_loop.LoopJobs) -> queue_loop.Loop:
+def _new_loop(parts: QueueParts, jobs: loop_state.LoopJobs) -> loop_state.Loop:
     def ints(*shape: int) -> Ints:
         return np.zeros(shape, dtype=np.int64)
 
     model, count, pods, tenants = parts.model, len(jobs.rank), len(jobs.job_of), len(jobs.weight)
-    state = queue_loop.LoopState(
-        counts=ints(queue_loop.COUNTERS), missing=jobs.size.copy(), started=np.zeros(count, dtype=np.bool_),
+    state = loop_state.LoopState(
+        counts=ints(loop_state.COUNTERS), missing=jobs.size.copy(), started=np.zeros(count, dtype=np.bool_),
         timers=ints(2, pods), heads=ints(2, count), listed=ints(count), rejected=np.zeros(count, dtype=np.bool_),
         expected_ns=ints(count), used=ints(tenants, len(jobs.capacity)), share=np.zeros(tenants), delayed=ints(2, pods),
     )  # fmt: skip
@@ -158,4 +167,4 @@ def _new_loop(parts: QueueParts, jobs: queue_loop.LoopJobs) -> queue_loop.Loop:
     events = EventBuffer(ints(size), np.zeros(size, dtype=np.int8), ints(size), ints(size))
     free, future, drained = (FreeCapacity(*(array.copy() for array in model.free())) for _ in range(3))
     domains = model.domains_by(-1)[0]
-    return queue_loop.Loop(jobs, state, model.needs, free, future, drained, domains, running, events)
+    return loop_state.Loop(jobs, state, model.needs, free, future, drained, domains, running, events)

@@ -39,6 +39,7 @@ def assert_equal_runs(compiled, stepwise):
 @pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES)))
 def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
     monkeypatch.setattr(fast_forward, "MAX_EVENTS", 50)
+    monkeypatch.setattr(fast_forward, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
     inputs = nodes(8, 6, 8, 4), trace(*random_jobs(np.random.default_rng(seed)))
     settings = {"queue": queue, "tenant_weights": {"t1": 2}, "until": 700 if seed % 2 else "completion"}
     compiled = run(*inputs, **settings)
@@ -48,7 +49,8 @@ def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(24))
-def test_compiled_loop_equals_step_by_step_run_with_gpus_and_random_ties(seed):
+def test_compiled_loop_equals_step_by_step_run_with_gpus_and_random_ties(seed, monkeypatch):
+    monkeypatch.setattr(fast_forward, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
     inputs = nodes(8, 6, 8, 8, gpus=4), trace(*random_jobs(np.random.default_rng(seed), gpus=True))
     chosen = policy(("kube-default", "most-allocated")[seed % 2]).with_ties("random")
     settings = {"queue": list(QUEUES)[seed // 4], "policy": chosen, "seed": seed}

@@ -1,0 +1,51 @@
+"""Choose a node from the inputs of a score index, without its tree.
+
+Keeping the tree current costs O(C) per binding and completion. A trace with thousands of distinct requests on a few
+hundred nodes is placed faster by scoring the feasible nodes for each pod, in O(N). The choices are the same.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
+from k8slab.kernels.arrays import Floats, Ints
+from k8slab.kernels.scheduling.gpu_fit import gpus_fit
+from k8slab.kernels.scheduling.scan import REQUEST
+from k8slab.kernels.scheduling.score_index import ScoreIndex, _score
+
+Scratch = tuple[Floats, Floats, Floats, npt.NDArray[np.int32]]
+
+
+@inlined_kernel
+def _is_feasible(index: ScoreIndex, single: ScoreIndex, c: int, node: int) -> bool:
+    for r in range(single.amount.shape[1]):
+        if single.amount[REQUEST, r, 0] > max(index.allocatable[node, r] - index.requested[node, r], 0.0):
+            return False
+    return bool(index.allowed[node, c] and gpus_fit(index.gpus, c, node))
+
+
+@no_refcount_kernel
+def scan_best_node(index: ScoreIndex, single: ScoreIndex, scratch: Scratch, tied: Ints, c: int, draw: float) -> int:
+    """Return what `score_index.best_node` would return if the tree were current.
+
+    single  : `index` with an `amount` of one class, which is overwritten
+    scratch : from `scratch_for(single)`
+    tied    : int64[N]  scratch
+    """
+    for kind in range(index.amount.shape[0]):
+        for r in range(index.amount.shape[1]):
+            single.amount[kind, r, 0] = index.amount[kind, r, c]
+    best = count = 0
+    for node in range(index.allocatable.shape[0]):
+        if not _is_feasible(index, single, c, node):
+            continue
+        _score(single, node, single.scoring, single.fused, scratch)
+        score = scratch[3][0, 0] + (index.class_bonus[node, c] if index.class_bonus.shape[0] else 0)
+        if score > best:
+            best, count = score, 0
+        if score == best:
+            tied[count] = node
+            count += 1
+    return int(tied[int(max(draw, 0.0) * count)]) if best > 0 else -1
