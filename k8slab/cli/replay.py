@@ -168,8 +168,7 @@ def replay_command(
 def _read_trace(
     path: Path | None, trace_format: str | None, columns: dict[str, str], units: dict[str, str], seed: int
 ) -> Trace:
-    from k8slab.datasets import load_trace
-    from k8slab.experiments.jobs.example import example_trace
+    from k8slab.datasets import example_trace, load_trace
 
     if path is not None:
         return load_trace(path, trace_format, columns=columns or None, units=units or None)

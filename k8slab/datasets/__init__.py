@@ -6,6 +6,7 @@ from k8slab.datasets.openb import OPENB_CARD, openb
 from k8slab.datasets.snapshots import example_snapshot
 from k8slab.datasets.swf import swf
 from k8slab.datasets.traces.card import TraceCard
+from k8slab.datasets.traces.example import example_trace
 from k8slab.datasets.traces.loading import TRACE_FORMATS, load_trace
 from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.vbp import read_vbp
@@ -15,6 +16,6 @@ from k8slab.domain.pod_spec import ZONE
 
 __all__ = [
     "OPENB_CARD", "TRACE_FORMATS", "ZONE", "Cluster", "Trace", "TraceCard", "Workload", "example_snapshot",
-    "load_trace", "openb", "read_vbp", "swf", "webshop",
+    "example_trace", "load_trace", "openb", "read_vbp", "swf", "webshop",
 ]  # fmt: skip
 __getattr__ = lazy_getattr(__name__)

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
+
+from k8slab.domain.columns import Codes
+from k8slab.domain.notices import Notice
+from k8slab.units import counted
 
 # Label: the job's identifier in its trace. It does not make the job a gang.
 JOB: Final = "job"
@@ -18,3 +23,10 @@ MIN_COUNT: Final = "min_count"
 MIN_COUNT_LABEL: Final = "k8slab.io/gang-min-count"
 # Array of float64: the run time in seconds that the scheduler expects. NaN means unknown.
 ESTIMATE_S: Final = "estimate_s"
+
+
+def ignored_pod_groups(labels: Mapping[str, Codes[str]]) -> list[Notice]:
+    """Return a notice if some of the pods of a static placement belong to PodGroups."""
+    count = int((labels[MIN_COUNT_LABEL].codes >= 0).sum()) if MIN_COUNT_LABEL in labels else 0
+    message = f"Placing {counted(count, 'pod')} of PodGroups one by one. Only a simulation starts gangs all or nothing."
+    return [Notice("ignored-gangs", message, count)] if count else []

@@ -76,3 +76,15 @@ def test_replay_keeps_a_users_jobs_file(log, tmp_path):
     (tmp_path / "jobs.csv").write_text("mine")
     assert replay(log, "--out", tmp_path).exit_code == 2
     assert (tmp_path / "jobs.csv").read_text() == "mine"
+
+
+@pytest.mark.long
+def test_scenario_sets_the_queue_and_runs_to_completion(log, tmp_path):
+    scenario = tmp_path / "scenario.toml"
+    scenario.write_text(
+        'until = "completion"\nqueue = "fcfs"\nload_factor = 2\n[cluster]\nnodes = 2\n[[trace]]\nswf = "log.swf"'
+    )
+    for _ in range(2):  # the second run replaces the result of the first
+        result = CliRunner().invoke(app, ["simulate", str(scenario), "--out", str(tmp_path / "out")])
+        assert result.exit_code == 0, result.output
+    assert pd.read_csv(tmp_path / "out" / "jobs.csv")["submit_s"].tolist() == [0, 0.5, 1, 1]

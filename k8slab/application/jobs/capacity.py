@@ -156,6 +156,21 @@ class CapacityModel:
             found.append(domain)
         return found[1:]
 
+    def fits_on(self, free: FreeCapacity, waiting: WaitingJob, nodes: Mask) -> bool:
+        """Return whether first fit places enough of a job's pods on some nodes, bool[N]."""
+        return bool(kernels.capacity.packs(free, self.needs, waiting.pods, waiting.needed, np.flatnonzero(nodes)))
+
+    def spare_nodes(self, free: FreeCapacity, future: FreeCapacity, head: int, pod: int) -> Mask | None:
+        """Return bool[N]: the nodes that fit a pod now and beside the head later; None if all that fit now do."""
+        waiting, search = self._tracker.waiting[head], kernels.capacity
+        domains, found = self.domains(head, waiting), np.zeros(len(free.resources), dtype=np.int64)
+        domain = max(search.first_domain(future, self.needs, waiting.pods, waiting.needed, domains, 0), 0)
+        nodes = domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]
+        count, is_restricted = search.spare_nodes(
+            free, future, self.needs, waiting.pods, waiting.needed, nodes, pod, found
+        )
+        return np.isin(np.arange(len(found)), found[:count]) if is_restricted else None
+
     def is_exact(self, waiting: WaitingJob) -> bool:
         """Return whether `fits` is exact for a job, apart from inter-pod constraints."""
         if len(waiting.pods) == 1:

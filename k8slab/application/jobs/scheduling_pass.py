@@ -146,12 +146,13 @@ class SchedulingPass:
         if self._waiting:
             self._free = self._parts.model.free()
 
-    def _place(self, job: int) -> tuple[Ints, Ints] | None:
-        """Return the pods that the policy places and their nodes, or None if they are too few."""
-        waiting = self._waiting[job]
+    def _place(self, job: int, nodes: Mask | None = None) -> tuple[Ints, Ints] | None:
+        """Return the pods that the policy places on these nodes, by default any, and where; None if too few."""
+        waiting, placer = self._waiting[job], self._parts.placer
         if self._parts.table.topology[job] >= 0:
-            return self._place_in_domain(job, waiting)
-        return self._accept(waiting, self._parts.placer.place(waiting.pods))
+            return self._place_in_domain(job, waiting, nodes)
+        chosen = placer.place(waiting.pods) if nodes is None else placer.place_within(waiting.pods, nodes)
+        return self._accept(waiting, chosen)
 
     def _accept(self, waiting: WaitingJob, nodes: Ints) -> tuple[Ints, Ints] | None:
         self._parts.attempts += len(nodes)
@@ -161,7 +162,7 @@ class SchedulingPass:
         self._parts.placer.forget(waiting.pods[placed])
         return None
 
-    def _place_in_domain(self, job: int, waiting: WaitingJob) -> tuple[Ints, Ints] | None:
+    def _place_in_domain(self, job: int, waiting: WaitingJob, nodes: Mask | None) -> tuple[Ints, Ints] | None:
         """Try the domains that are large enough, in the order of the policy's preference for the largest pod."""
         model, placer = self._parts.model, self._parts.placer
         domains = model.domains(job, waiting)
@@ -172,6 +173,8 @@ class SchedulingPass:
         domain_of = np.full(len(self._free.resources), -1)
         for domain in candidates:
             domain_of[domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]] = domain
+        if nodes is not None:
+            domain_of[~nodes] = -1
         while (remaining := domain_of >= 0).any():
             preferred = placer.place_within(waiting.pods[:1], remaining).item(0)
             placer.forget(waiting.pods[:1])
@@ -218,9 +221,12 @@ class SchedulingPass:
         return np.asarray((least[jobs] + least[head] <= reservation.future.total).all(axis=-1) & reservation.has_spare)
 
     def _start_on_spare(self, reservation: _Reservation, head: int, job: int) -> None:
-        """Start a job if the head still fits at the shadow time, given the nodes that the policy chooses."""
-        parts, model = self._parts, self._parts.model
-        if self._repels(job, head) or (placed := self._place(job)) is None:
+        """Start a job on nodes that the head does not need at its shadow time."""
+        parts, model, waiting = self._parts, self._parts.model, self._waiting[job]
+        spare = model.spare_nodes(self._free, reservation.future, head, waiting.pods.item(0))
+        if spare is not None and not model.fits_on(self._free, waiting, spare):
+            return
+        if self._repels(job, head) or (placed := self._place(job, spare)) is None:
             return
         pods, nodes = placed
         chosen = parts.placer.devices(pods)

@@ -8,7 +8,8 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.datasets import Trace, load_trace
+from k8slab.datasets.traces.loading import load_trace
+from k8slab.datasets.traces.trace import Trace
 from k8slab.domain.streams import Streams
 from k8slab.validation import check_integer
 

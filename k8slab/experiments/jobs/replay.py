@@ -15,11 +15,10 @@ import pandas as pd
 
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.application.jobs.queue_policy import QueueLike, as_queue
-from k8slab.datasets import Cluster, Trace, Workload, load_trace
+from k8slab.datasets import Cluster, Trace, Workload, example_trace, load_trace
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, InputWarning, Interrupted
-from k8slab.experiments.jobs.example import example_trace
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.files.csv_writer import csv_text
 from k8slab.files.output import OutputFolder

@@ -52,7 +52,8 @@ AUTOSCALERS: Final[dict[str, str]] = {
 
 WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job": Job, "daemonset": DaemonSet}
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
-              "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store")  # fmt: skip
+              "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",
+              "queue", "tenant_weights", "load_factor")  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -135,7 +136,8 @@ def build_scenario(
     if not parts and not cluster.bound:
         raise InputError(f"{source}: nothing to run; expected at least one trace, stream, {', '.join(WORKLOADS)}")
     until = settings.get("until", "1d")
-    reader.checked("until", duration_ns, until, "", least_ns=1)
+    if until != "completion":
+        reader.checked("until", duration_ns, until, "", least_ns=1)
     faults = reader.build_by_kind(settings, "fault", FAULTS)
     autoscalers = reader.build_by_kind(settings, "autoscaler", AUTOSCALERS)
     check_faults(reader, settings, faults, cluster, autoscalers)
@@ -153,6 +155,7 @@ def build_scenario(
         priority_classes=classes,
         seed=settings.get("seed", 0),
         gpu_model=settings.get("gpu_model", "devices"),
+        **{key: settings[key] for key in ("queue", "tenant_weights", "load_factor") if key in settings},
     )  # fmt: skip
     # Some errors, such as an autoscaler with an unknown deployment, appear only at startup. Add the file name to them.
     reader.checked("", simulation.check)

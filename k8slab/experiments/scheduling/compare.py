@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy.typing as npt
 import pandas as pd
 
+from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
 from k8slab.experiments import manifest as manifests
@@ -126,6 +127,7 @@ def compare(
     check_gpu_model(gpu_model)
     chosen = _checked_policies(_default_policies(cluster, workload, gpu_model) if policies is None else policies)
     emit_warnings(notice for item in chosen for notice in missing_profile_notices(item, count_schedulers(workload)))
+    emit_warnings(ignored_pod_groups(workload.labels))
     all_seeds, reference = checked_seeds(seeds), _choose_baseline(baseline, chosen)
     check_workers(workers, client)
     _check_runnable(cluster, workload)

@@ -17,6 +17,7 @@ from k8slab.analysis.scheduling.replay import PlacementReplay
 from k8slab.domain.api_objects import NOTHING
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
@@ -138,7 +139,7 @@ def schedule(
     rule = chosen.ties if ties is None else check_ties(ties)
     if not len(cluster):
         raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
-    emit_warnings(missing_profile_notices(chosen, count_schedulers(workload)))
+    emit_warnings([*missing_profile_notices(chosen, count_schedulers(workload)), *ignored_pod_groups(workload.labels)])
     cluster = order_nodes(cluster, node_order, seed)
     arrival = checked_order(order, len(workload))
     departs_at = checked_departures(departures, arrival, len(workload))

@@ -139,8 +139,8 @@ def _is_identical(needs: PodNeeds, pod: int, other: int) -> bool:
 
 
 @no_refcount_kernel
-def _packs(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: Ints) -> bool:
-    """Return whether first fit places `needed` of the pods on these nodes. `free` is left unchanged."""
+def _pack(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: Ints) -> tuple[int, int]:
+    """Charge up to `needed` of the pods first fit on these nodes. Return how many were placed, and how many tried."""
     placed = tried = position = 0
     while placed < needed <= placed + pods.shape[0] - tried:
         pod = pods[tried]
@@ -155,10 +155,22 @@ def _packs(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: 
             take(free, needs, pod, nodes[position], needs.trial_units[tried])
             placed += 1
         tried += 1
-    for i in range(tried):
+    return placed, tried
+
+
+@inlined_kernel
+def _unpack(free: FreeCapacity, needs: PodNeeds, tried: Ints) -> None:
+    for i in range(tried.shape[0]):
         if needs.trial_node[i] >= 0:
-            add_pod(free, needs, pods[i], needs.trial_node[i], needs.trial_units[i], 1)
-    return placed >= needed
+            add_pod(free, needs, tried[i], needs.trial_node[i], needs.trial_units[i], 1)
+
+
+@no_refcount_kernel
+def packs(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: Ints) -> bool:
+    """Return whether first fit places `needed` of the pods on these nodes. `free` is left unchanged."""
+    placed, tried = _pack(free, needs, pods, needed, nodes)
+    _unpack(free, needs, pods[:tried])
+    return bool(placed >= needed)
 
 
 @inlined_kernel
@@ -174,7 +186,7 @@ def covers(total: Ints, amounts: Ints) -> bool:
 def first_domain(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, domains: Domains, start: int) -> int:
     """Return the first domain from `start` on that fits `needed` of the pods, or -1."""
     for domain in range(start, domains.bounds.shape[0] - 1):
-        if _packs(free, needs, pods, needed, domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]):
+        if packs(free, needs, pods, needed, domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]):
             return domain
     return -1
 
@@ -207,3 +219,43 @@ def shadow_time(
         if first_domain(future, needs, pods, needed, domains, 0) >= 0:
             return int(end_ns)
     return NEVER
+
+
+@no_refcount_kernel
+def spare_nodes(
+    free: FreeCapacity,
+    future: FreeCapacity,
+    needs: PodNeeds,
+    head: Ints,
+    needed: int,
+    domain: Ints,
+    pod: int,
+    out: Ints,
+) -> tuple[int, bool]:
+    """Find the nodes on which a pod fits now, and also beside the head job at its shadow time.
+
+    The head's pods are packed into their `domain`, starting with the nodes that are of no use to the pod. Returns the
+    number of nodes, and whether the pod fits any other node now.
+
+    out : int64[N]  output: the nodes, ascending
+    """
+    front, back = 0, domain.shape[0]
+    for node in domain:
+        if _pod_fits(free, needs, pod, node):
+            back -= 1
+            out[back] = node
+        else:
+            out[front] = node
+            front += 1
+    _, tried = _pack(future, needs, head, needed, out[: domain.shape[0]])
+    count, fits_others = 0, False
+    for node in range(out.shape[0]):
+        if not _pod_fits(free, needs, pod, node):
+            continue
+        if _pod_fits(future, needs, pod, node):
+            out[count] = node
+            count += 1
+        else:
+            fits_others = True
+    _unpack(future, needs, head[:tried])
+    return count, fits_others

@@ -38,16 +38,19 @@ EVENTS, ARRIVED, TIMERS, HEADS, LISTED, RUNNING, DELAYED, ATTEMPTS, COUNTERS = r
 class Placing(NamedTuple):
     """The score index, and how the loop chooses nodes from it.
 
-    scans   : whether to use `scan_best_node`, which leaves the tree stale
-    single, tied : its arguments
-    scratch : from `scratch_for`, for `single` if `scans` is set, and otherwise for `index`
+    scans   : whether to always use `scan_best_node`, and leave the tree stale
+    single, single_scratch, tied : its arguments
+    scratch : from `scratch_for(index)`
+    spare   : int64[N]  scratch for `spare_nodes`
     """
 
     index: ScoreIndex
     scans: bool
     single: ScoreIndex
+    single_scratch: Scratch
     tied: Ints
     scratch: Scratch
+    spare: Ints
 
 
 class LoopJobs(NamedTuple):
@@ -181,17 +184,18 @@ def release_pods(loop: Loop, placing: Placing, pods: Ints) -> None:
 
 
 @no_refcount_kernel
-def place_job(loop: Loop, placing: Placing, job: int) -> bool:
-    """Let the policy choose a node for each pod of a job, and charge them. Charge nothing if one does not fit."""
+def place_job(loop: Loop, placing: Placing, job: int, nodes: Ints) -> bool:
+    """Let the policy choose one of `nodes` for each pod of a job, and charge them. Charge nothing if one fails."""
     jobs, pods = loop.jobs, loop.jobs.members[member_span(loop.jobs, job)]
+    index = placing.index
     loop.state.counts[ATTEMPTS] += pods.shape[0]
     for i in range(pods.shape[0]):
         pod = pods[i]
         column, draw = jobs.column[pod], draw_for(pod, (jobs.random_ties, jobs.seed))
-        if placing.scans:
-            node = scan_best_node(placing.index, placing.single, placing.scratch, placing.tied, column, draw)
+        if placing.scans or nodes.shape[0] < placing.tied.shape[0]:
+            node = scan_best_node(index, placing.single, placing.single_scratch, placing.tied, nodes, column, draw)
         else:
-            node = best_node(placing.index, column, draw)
+            node = best_node(index, column, draw)
         if node < 0:
             release_pods(loop, placing, pods[:i])
             return False

@@ -27,8 +27,10 @@ def _is_feasible(index: ScoreIndex, single: ScoreIndex, c: int, node: int) -> bo
 
 
 @no_refcount_kernel
-def scan_best_node(index: ScoreIndex, single: ScoreIndex, scratch: Scratch, tied: Ints, c: int, draw: float) -> int:
-    """Return what `score_index.best_node` would return if the tree were current.
+def scan_best_node(
+    index: ScoreIndex, single: ScoreIndex, scratch: Scratch, tied: Ints, nodes: Ints, c: int, draw: float
+) -> int:
+    """Return what `score_index.best_node` would return if the tree were current and had only `nodes`, ascending.
 
     single  : `index` with an `amount` of one class, which is overwritten
     scratch : from `scratch_for(single)`
@@ -38,7 +40,7 @@ def scan_best_node(index: ScoreIndex, single: ScoreIndex, scratch: Scratch, tied
         for r in range(index.amount.shape[1]):
             single.amount[kind, r, 0] = index.amount[kind, r, c]
     best = count = 0
-    for node in range(index.allocatable.shape[0]):
+    for node in nodes:
         if not _is_feasible(index, single, c, node):
             continue
         _score(single, node, single.scoring, single.fused, scratch)

@@ -15,7 +15,9 @@ from k8slab.kernels.jobs.capacity import (
     RunningPods,
     add_pod,
     covers,
+    packs,
     shadow_time,
+    spare_nodes,
 )
 from k8slab.kernels.jobs.loop_state import (
     ARRIVED,
@@ -80,15 +82,21 @@ def _drop_started(state: LoopState) -> None:
 
 
 @no_refcount_kernel
+def _try_start(loop: Loop, placing: Placing, job: int, now_ns: int) -> bool:
+    if not (job_fits(loop, loop.free, job) and place_job(loop, placing, job, loop.domains.nodes)):
+        return False
+    start_job(loop, job, now_ns)
+    return True
+
+
+@no_refcount_kernel
 def _start_heads(loop: Loop, placing: Placing, now_ns: int) -> int:
     """Start jobs in order while they fit. Return the first that does not, or -1."""
     state, counts = loop.state, loop.state.counts
     while counts[HEADS] > 0:
         job = state.heads[1, 0]
-        if not state.started[job]:
-            if not (job_fits(loop, loop.free, job) and place_job(loop, placing, job)):
-                return int(job)
-            start_job(loop, job, now_ns)
+        if not state.started[job] and not _try_start(loop, placing, job, now_ns):
+            return int(job)
         counts[HEADS] -= 1
         pop(state.heads, counts[HEADS])
     return -1
@@ -133,6 +141,24 @@ def _keeps_reservation(loop: Loop, head: int, job: int) -> bool:
 
 
 @no_refcount_kernel
+def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: int) -> None:
+    """Start a job on nodes that the head does not need at its shadow time."""
+    jobs, nodes = loop.jobs, loop.domains.nodes
+    pods, head_pods = jobs.members[member_span(jobs, job)], jobs.members[member_span(jobs, head)]
+    count, is_restricted = spare_nodes(
+        loop.free, loop.future, loop.needs, head_pods, head_pods.shape[0], nodes, pods[0], placing.spare
+    )
+    if is_restricted:
+        nodes = placing.spare[:count]
+    if not (packs(loop.free, loop.needs, pods, pods.shape[0], nodes) and place_job(loop, placing, job, nodes)):
+        return
+    if _keeps_reservation(loop, head, job):
+        start_job(loop, job, now_ns)
+    else:
+        release_pods(loop, placing, pods)
+
+
+@no_refcount_kernel
 def _scan(loop: Loop, placing: Placing, head: int, now_ns: int) -> None:
     """Start every listed job that fits and does not delay `head`, which is -1 if there is no reservation."""
     jobs, state = loop.jobs, loop.state
@@ -144,15 +170,10 @@ def _scan(loop: Loop, placing: Placing, head: int, now_ns: int) -> None:
             if not job_fits(loop, loop.free, job):
                 continue
             shadow_ns = _reserve(loop, head, now_ns)
-        overruns = add_time(now_ns, jobs.estimate_ns[job]) > shadow_ns
-        if overruns and not _within_spare(loop, head, job):
-            continue
-        if not (job_fits(loop, loop.free, job) and place_job(loop, placing, job)):
-            continue
-        if overruns and not _keeps_reservation(loop, head, job):
-            release_pods(loop, placing, jobs.members[member_span(jobs, job)])
-        else:
-            start_job(loop, job, now_ns)
+        if add_time(now_ns, jobs.estimate_ns[job]) <= shadow_ns:
+            _try_start(loop, placing, job, now_ns)
+        elif _within_spare(loop, head, job) and job_fits(loop, loop.free, job):
+            _start_on_spare(loop, placing, head, job, now_ns)
 
 
 @no_refcount_kernel
@@ -174,8 +195,7 @@ def _start_by_share(loop: Loop, placing: Placing, now_ns: int) -> None:
         if best < 0:
             return
         state.rejected[best] = True
-        if place_job(loop, placing, state.listed[best]):
-            start_job(loop, state.listed[best], now_ns)
+        _try_start(loop, placing, state.listed[best], now_ns)
 
 
 @no_refcount_kernel

@@ -135,7 +135,8 @@ def _placing(index: ScoreIndex, pod_count: int) -> loop_state.Placing:
         index = index._replace(gpus=index.gpus._replace(held=held))
     nodes, single = len(index.allocatable), index._replace(amount=index.amount[:, :, :1].copy())
     scans = index.amount.shape[2] >= SCAN_CLASSES_PER_NODE * nodes
-    return loop_state.Placing(index, scans, single, np.zeros(nodes, np.int64), scratch_for(single if scans else index))
+    tied, spare = np.zeros((2, nodes), dtype=np.int64)
+    return loop_state.Placing(index, scans, single, scratch_for(single), tied, scratch_for(index), spare)
 
 
 def _loop_jobs(

@@ -162,3 +162,8 @@ def test_pod_group_applies_to_the_controllers_of_a_dump(count, expected):
     dump = [{"kind": "Node", "metadata": {"name": f"n{row}"}, "status": status} for row in range(count)]
     result = k8slab.Simulation.from_kubernetes(dump + POD_GROUPS["kubernetes"]).run("1m")
     assert result.metrics["pods_placed"][0] == expected
+
+
+def test_static_placement_warns_that_it_ignores_pod_groups():
+    with pytest.warns(InputWarning, match="Placing 4 pods of PodGroups one by one"):
+        k8slab.schedule(nodes(4), k8slab.Workload.from_kubernetes(POD_GROUPS["volcano"]))

@@ -100,6 +100,14 @@ def test_long_backfill_uses_only_nodes_that_the_head_does_not_need():
         assert result.frames.jobs["start_s"].tolist() == [0, 0, 100, 110]
 
 
+def test_long_backfill_avoids_the_node_that_the_policy_prefers_if_the_head_needs_it():
+    jobs = [job("a", 0, 100, 6), job("b", 0, 500, 5), job("head", 1, 10, 10), job("long", 2, 1000, 1)]
+    for simulate in (run, run_stepwise):
+        result = simulate(nodes(10, 6), trace(*jobs), queue="easy", policy="least-allocated")
+        assert result.frames.jobs["start_s"].tolist() == [0, 0, 100, 2]
+        assert result.frames.pods["node"].tolist() == ["n0", "n1", "n0", "n1"]
+
+
 def recorded_cases():
     if not CASES.exists():
         pytest.skip("the recorded cases are not available")
