@@ -132,8 +132,8 @@ def policy_from_configuration(
     Notes
     -----
     A percentageOfNodesToScore from 1 to 99 is applied; see `Policy.sampled`. If it is 0 or missing, all nodes are
-    scored. Call `policy.sampled()` for kube-scheduler's adaptive formula. Plugins that need volumes, claims or a
-    binder are ignored.
+    scored. Call `policy.sampled()` for kube-scheduler's adaptive formula. Binders are ignored, and the filters for
+    volumes and resource claims apply whether or not a profile lists them.
 
     Examples
     --------

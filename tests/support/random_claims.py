@@ -1,9 +1,10 @@
-"""Random pods with volumes and resource claims. Each has its own drivers and classes, on one shared set of nodes."""
+"""Random pods with volumes and resource claims."""
 
 from __future__ import annotations
 
 import random
 
+import k8slab
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from tests.support import claims as make
 
@@ -38,11 +39,36 @@ _EXPRESSIONS = [
 
 
 def random_objects(seed, count):
-    """Return nodes, `count` pending pods, and the objects and running pods that concern them."""
+    """Return nodes, `count` pending pods, and for each its own drivers, classes, claims and running pods."""
     rng = random.Random(seed)
     cases = [_Case(rng, f"case{number}") for number in range(count)]
     limits = [make.csi_node(name, {c.driver: c.limits[name] for c in cases if name in c.limits}) for name in _NAMES]
     return [*_NODES, *limits, *(item for case in cases for item in case.objects)]
+
+
+def competing_pods(seed):
+    """Return a cluster and pods that compete for volumes, slots, devices and CPU."""
+    rng = random.Random(seed)
+    names = [f"n{number}" for number in range(8)]
+    objects = [make.storage_class(), make.local_class(), make.device_class(), make.claim_template("one")]
+    objects += [make.resource_claim("shared"), *make.bound_claim("once", mode="ReadWriteOncePod")]
+    objects += [make.volume_claim(f"data{number}") for number in range(4)]
+    for name in names:
+        objects += [make.node(name, rng.choice("ab")), make.csi_node(name, {make.DISK: rng.randint(1, 3)})]
+        objects += [make.resource_slice(name, rng.randint(0, 2), on=name), make.volume(name, "local", host=name)]
+    for number in range(70):
+        volumes = [["once"], [f"data{rng.randrange(4)}"], [make.ephemeral()], [make.ephemeral("local")]]
+        kinds = [{}, {}, {}, {"templates": ["one"]}, {"claims": ["shared"]}, *({"volumes": item} for item in volumes)]
+        scheduler = rng.choice(["default-scheduler", "other"])
+        settings = {"cpu": str(rng.randint(1, 2)), "priority": rng.randint(0, 2), "schedulerName": scheduler}
+        spread = {"maxSkew": 2, "topologyKey": make.ZONE, "whenUnsatisfiable": "DoNotSchedule"}
+        settings["topologySpreadConstraints"] = [spread | {"labelSelector": {"matchLabels": {"app": "x"}}}] * (
+            number % 2
+        )
+        pod = make.pod(f"p{number}", **rng.choice(kinds), **settings)
+        pod["metadata"]["labels"] = {"app": rng.choice("xy")}
+        objects.append(pod)
+    return k8slab.read_inputs(objects, schedulers=["default-scheduler", "other"])
 
 
 class _Case:

@@ -14,7 +14,6 @@ from typing import Any
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import Codes32, NodeColumns, PodColumns, with_room
 from k8slab.domain.devices import device_requests
 from k8slab.domain.models import NODE_STATES, NodeState
@@ -99,7 +98,7 @@ class FeasibilityCache:
 
     def has_claims(self, pod_class: int) -> bool:
         """Return whether the pods of a class have volumes or resource claims."""
-        return bool(has_claims(self._state.pod_specs(np.array([self._sample[pod_class]])))[0])
+        return self._state.pod_columns(np.array([self._sample[pod_class]])).spec(0).claims is not None
 
     def needs_devices(self, requests: Ints) -> Mask:
         """Return which of these requests, int64[n, R], must be checked against single GPU devices."""

@@ -118,7 +118,8 @@ class ClaimInventory:
         # The pod has no claim yet, or it has the spec of the pod that it replaces.
         key = pod.claim_key(f"{POD_NAME}/{use.name}")
         spec = self.index.objects.claim_templates.get(pod.claim_key(use.template), claim.spec if claim else use.spec)
-        return PodDevices(key, self.device_claims.get(key) or (spec and DeviceClaim(spec, owner=pod.name)))
+        new = None if spec is None else DeviceClaim(spec, owner=pod.name)
+        return PodDevices(key, self.device_claims.get(key, new))
 
     # -- missing objects ---------------------------------------------------------------------
 

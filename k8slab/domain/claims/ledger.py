@@ -151,11 +151,9 @@ class ClaimLedger(ClaimInventory):
             self.displaced.add(pod.key)
 
     def _delete_volume_claim(self, key: str) -> None:
-        claim = self.volume_claims.pop(key, None)
+        self.volume_claims.pop(key, None)
         if key in self._capacity_of:
             self.provisioned[self._capacity_of.pop(key)] -= self.volumes.pop(key).size
-        elif claim is not None and claim.volume in self.volumes:  # a released volume is not bound again
-            self.volumes[claim.volume] = replace(self.volumes[claim.volume], available=False)
 
     def _remove_consumer(self, key: str, claim: DeviceClaim, pod_name: str) -> None:
         consumers = tuple(name for name in claim.consumers if name != pod_name)

@@ -203,12 +203,13 @@ class ClaimObjects:
         return ClaimObjects(**merged)
 
     def without_consumers(self) -> ClaimObjects:
-        """Return the objects as they are once all pods are gone: no volume is attached, and no device reserved."""
+        """Return the objects once all pods are gone: without attachments, allocations and ephemeral claims."""
         device_claims = {
             key: replace(claim, allocation=None, consumers=()) if claim.consumers else claim
             for key, claim in self.device_claims.items()
         }
-        return replace(self, attachments={}, device_claims=device_claims)
+        volume_claims = {key: claim for key, claim in self.volume_claims.items() if not claim.owner}
+        return replace(self, attachments={}, volume_claims=volume_claims, device_claims=device_claims)
 
 
 NO_CLAIM_OBJECTS: Final = ClaimObjects()

@@ -44,7 +44,7 @@ def relocate_workloads(cluster: Cluster, nodes: Cluster) -> tuple[Cluster, tuple
         specs = Codes.of(None if spec is None else replace(spec, nominated_to="") for spec in old_specs)
         parts.append(replace(nominated, specs=specs))
     workloads = tuple(part for part in parts if isinstance(part, DaemonSet) or len(part))
-    return replace(nodes, objects=cluster.objects), workloads
+    return replace(nodes, objects=cluster.without_pods().objects), workloads
 
 
 def _without_owned_pods(cluster: Cluster) -> Cluster:

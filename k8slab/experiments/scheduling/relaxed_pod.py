@@ -357,11 +357,12 @@ def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
     )
     nominees = [(row, node) for node in snapshot.nominating_nodes(pod) for row in snapshot.nominated_to(node, pod)]
     rows, node_rows = np.array(nominees, dtype=np.int64).reshape(-1, 2).T
+    ledger = None if snapshot.claims is None else snapshot.claims.ledger
     return replace(
         snapshot.nodes,
         requested=requested,
         bound=lambda: placed,
         bound_specs=placed.pods.specs.values,
         nominated=PlacedPods(snapshot.nominated.pods.take(rows), node_rows),
-        claims=snapshot.nodes.claims if (claims := snapshot.claims) is None else lambda _: claims.ledger.copy(),
+        claims=snapshot.nodes.claims if ledger is None else lambda _: ledger.copy(),
     )

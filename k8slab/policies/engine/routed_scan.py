@@ -48,7 +48,7 @@ class RoutedScan(Scan):
             scan.load_segment(start, stop)
 
     def _allowed_nodes(self, pod: int) -> Mask:
-        return self._scans[self._profile[pod]]._allowed_nodes(pod)
+        return self._scans[int(self._profile[pod])]._allowed_nodes(pod)
 
     def _advance(self, start: int, stop: int) -> int:
         while start < stop:

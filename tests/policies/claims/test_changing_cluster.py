@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import pickle
+from dataclasses import replace
 
 import numpy as np
 import pytest
 
 import k8slab
 from k8slab.datasets.inputs import read_pending
+from k8slab.domain.claims.subjects import NodeFacts, claiming_pods
 from k8slab.errors import InputWarning
 from k8slab.policies import policy
+from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.feasibility import with_claim_filters
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.simulation import ClusterAutoscaler, Drain, Health, InstanceType, Karpenter, NodeGroup, NodePool
 from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL
 from tests.support import claims as make
+from tests.support.random_claims import competing_pods
 
 pytestmark = pytest.mark.filterwarnings("ignore:The input has no CSINodes")
 
@@ -84,6 +88,29 @@ def test_drained_pod_waits_for_the_zone_of_the_volume_that_it_was_given():
     health = Health(drains=[Drain(node="b1", at=0, uncordon="1m"), Drain(node="a1", at="5m", uncordon="10m")])
     assert running_on(simulate(objects, "10m", health=health)) == {"db": None}
     assert running_on(simulate(objects, "20m", health=health)) == {"db": "a1"}
+
+
+@pytest.mark.parametrize("until", ["90s", "7m"])
+def test_simulation_with_preemption_never_overuses_a_claim(until):
+    cluster, workload = competing_pods(0)
+    number = np.arange(len(workload))
+    workload = replace(workload, arrival_ns=number * 10**9, duration_ns=(number % 7 + 1) * 120 * 10**9)
+    state = k8slab.Simulation(cluster, workload).run(until, progress=False)._world.state
+    nodes = state.node_columns()
+    ledger, placed = claim_ledger(nodes), nodes.bound()
+    running = claiming_pods(placed.pods)
+    assert len(running) > 5
+    assert ledger.claim_users["default/once"] <= 1
+    devices = {}
+    for row, pod in running.items():
+        node = NodeFacts.of(nodes, int(placed.node_rows[row]))
+        assert not ledger.unbound(pod)
+        assert all(node.matches(ledger.volumes[claim.volume].node_affinity) for _, claim, _ in ledger.pod_volumes(pod))
+        mounted = {volume for mounts in ledger.mounts[node.name] for volume in mounts.volumes}
+        assert len(mounted) <= ledger.index.attach_limits[make.DISK][node.name]
+        for key, claim in ledger.pod_devices(pod):
+            assert node.matches(claim.allocation.nodes)
+            assert all(devices.setdefault(device, key) == key for device in claim.allocation.devices)
 
 
 def cluster_autoscaler():

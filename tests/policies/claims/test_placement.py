@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import pickle
-import random
 from dataclasses import replace
 
 import numpy as np
@@ -16,6 +15,7 @@ from k8slab.policies import policy, policy_names
 from k8slab.policies.claims import cel
 from k8slab.policies.routing import RoutedPolicy
 from tests.support import claims as make
+from tests.support.random_claims import competing_pods
 
 pytestmark = pytest.mark.filterwarnings("ignore:The input has no CSINodes")
 
@@ -52,6 +52,12 @@ def test_local_volume_serves_one_claim():
     placement = place(*volumes, *claims, *(make.pod(name, [name]) for name in "xyz"))
     assert nodes_of(placement) == ["b2", "b2", None]
     assert "3 node(s) didn't find available persistent volumes to bind" in placement.explain("default/z").message
+
+
+def test_volume_that_a_claim_names_is_not_available_to_another():
+    objects = [make.local_class(), make.volume("pv", "local"), make.volume_claim("x", "local", volumeName="pv")]
+    placement = place(*objects, make.volume_claim("y", "local"), make.pod("y", ["y"]), make.pod("x", ["x"]))
+    assert (placement.node_rows >= 0).tolist() == [False, True]
 
 
 def test_provisioned_volume_stays_in_the_zone_of_its_first_pod():
@@ -129,31 +135,6 @@ def test_smallest_change_names_the_filter_that_rejects_the_claims():
     assert "its claims passed the filter DynamicResources" in why.smallest_change().text
 
 
-def random_inputs(seed):
-    """Return a cluster and pods that compete for volumes, slots, devices and CPU."""
-    rng = random.Random(seed)
-    names = [f"n{number}" for number in range(8)]
-    objects = [make.storage_class(), make.local_class(), make.device_class(), make.claim_template("one")]
-    objects += [make.resource_claim("shared"), *make.bound_claim("once", mode="ReadWriteOncePod")]
-    objects += [make.volume_claim(f"data{number}") for number in range(4)]
-    for name in names:
-        objects += [make.node(name, rng.choice("ab")), make.csi_node(name, {make.DISK: rng.randint(1, 3)})]
-        objects += [make.resource_slice(name, rng.randint(0, 2), on=name), make.volume(name, "local", host=name)]
-    for number in range(70):
-        volumes = [["once"], [f"data{rng.randrange(4)}"], [make.ephemeral()], [make.ephemeral("local")]]
-        kinds = [{}, {}, {}, {"templates": ["one"]}, {"claims": ["shared"]}, *({"volumes": item} for item in volumes)]
-        scheduler = rng.choice(["default-scheduler", "other"])
-        settings = {"cpu": str(rng.randint(1, 2)), "priority": rng.randint(0, 2), "schedulerName": scheduler}
-        spread = {"maxSkew": 2, "topologyKey": make.ZONE, "whenUnsatisfiable": "DoNotSchedule"}
-        settings["topologySpreadConstraints"] = [spread | {"labelSelector": {"matchLabels": {"app": "x"}}}] * (
-            number % 2
-        )
-        pod = make.pod(f"p{number}", **rng.choice(kinds), **settings)
-        pod["metadata"]["labels"] = {"app": rng.choice("xy")}
-        objects.append(pod)
-    return k8slab.read_inputs(objects, schedulers=["default-scheduler", "other"])
-
-
 def routed():
     profiles = {"default-scheduler": "kube-default", "other": "most-allocated"}
     return RoutedPolicy.of(replace(policy(name), scheduler_name=key) for key, name in profiles.items())
@@ -162,7 +143,7 @@ def routed():
 @pytest.mark.parametrize("variant", ["preempting", "grouped", "departing", "sampled", "routed"])
 @pytest.mark.parametrize("seed", range(2))
 def test_compiled_paths_equal_the_stepwise_path(seed, variant):
-    cluster, workload = random_inputs(seed)
+    cluster, workload = competing_pods(seed)
     default, number = policy("kube-default"), np.arange(len(workload))
     options = {
         "preempting": {"policy": default},
@@ -230,7 +211,7 @@ def test_absent_claim_is_ignored_only_for_a_manifest_on_a_cluster_without_storag
 
 
 def test_saved_and_pickled_inputs_keep_their_claims(tmp_path):
-    cluster, workload = random_inputs(0)
+    cluster, workload = competing_pods(0)
     expected = k8slab.schedule(cluster, workload, progress=False)
     cluster.save(tmp_path / "nodes.csv")
     workload.save(tmp_path / "pods.csv")

@@ -84,6 +84,7 @@ class RelationalSimulator:
         self._relaxation = relaxation
         built_in = (NodePorts, PodTopologySpread, InterPodAffinity, *CLAIM_FILTERS)
         self._can_compile = all(type(item) in built_in for item in filters)
+        self._checks_claims = any(type(item) in CLAIM_FILTERS for item in filters)
         self._cached_tables: tuple[ClaimPods, ConstraintTables] | None = None
 
     def run(
@@ -102,7 +103,7 @@ class RelationalSimulator:
         if gpu and not device_requests(state.schema.names, state.pod_request[inputs.rows[queue]]).any():
             gpu = []
         compiles = strict and max_claims == 1 and self._can_compile and not gpu
-        if compiles and not has_claims(state.pod_specs(inputs.rows[queue])).any():
+        if compiles and not self._any_claims(inputs.rows[queue]):
             return self._run_compiled(inputs, queue, marked, closed)
         removed = marked.copy()
         removed[inputs.nodes.row[list(closed)]] = True
@@ -117,6 +118,9 @@ class RelationalSimulator:
         )
         target[queue] = simulation.target
         return result, target, simulation.options()
+
+    def _any_claims(self, pod_rows: Ints) -> bool:
+        return self._checks_claims and bool(has_claims(self._state.pod_columns(pod_rows).specs).any())
 
     def _run_compiled(
         self, inputs: SimulationInput, queue: Ints, marked: Mask, closed: Sequence[int]

@@ -56,9 +56,11 @@ def claim_objects(dump: Dump) -> ClaimObjects:
     # The newest default class wins, and the ledger takes the last.
     classes = sorted(dump.of("StorageClass"), key=lambda obj: str(obj.metadata.get("creationTimestamp") or "~"))
     device_claims = {obj.full_name: _device_claim(_current(obj), dump) for obj in dump.of("ResourceClaim")}
+    volume_claims = {obj.full_name: _volume_claim(_current(obj), dump) for obj in dump.of("PersistentVolumeClaim")}
+    bound = {claim.volume for claim in volume_claims.values() if claim.bound}
     objects = ClaimObjects(
-        volumes={obj.name: _volume(_current(obj), dump) for obj in dump.of("PersistentVolume")},
-        volume_claims={obj.full_name: _volume_claim(_current(obj), dump) for obj in dump.of("PersistentVolumeClaim")},
+        volumes={obj.name: _volume(_current(obj), dump, obj.name in bound) for obj in dump.of("PersistentVolume")},
+        volume_claims=volume_claims,
         storage_classes={obj.name: _storage_class(obj) for obj in classes},
         capacity_drivers={obj.name: obj.spec.flag("storageCapacity") for obj in dump.of("CSIDriver")},
         capacities={obj.full_name: _capacity(obj.root) for obj in dump.of("CSIStorageCapacity")},
@@ -132,10 +134,12 @@ def _owning_pod(obj: ApiObject, dump: Dump) -> str:
 # -- volumes -------------------------------------------------------------------
 
 
-def _volume(obj: ApiObject, dump: Dump) -> Volume:
+def _volume(obj: ApiObject, dump: Dump, is_bound: bool) -> Volume:
     spec, reference = obj.spec, obj.spec.inside("claimRef")
     reserved_for = f"{reference.text('namespace') or 'default'}/{reference.text('name')}" if reference.content else ""
-    if reserved_for:
+    if is_bound or obj.status.get("phase") == "Released" or obj.metadata.get("deletionTimestamp"):
+        available = False
+    elif reserved_for:
         available = not _is_stale(reference, dump.get("PersistentVolumeClaim", reserved_for))
     else:
         available = obj.status.text("phase") in ("Available", "")
@@ -151,7 +155,7 @@ def _volume(obj: ApiObject, dump: Dump) -> Volume:
         driver=driver,
         handle=handle,
         reserved_for=reserved_for,
-        available=available and obj.status.get("phase") != "Released" and not obj.metadata.get("deletionTimestamp"),
+        available=available,
     )
 
 
