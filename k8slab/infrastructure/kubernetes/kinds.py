@@ -50,6 +50,8 @@ RESOURCES: Final = {
     "ResourceClaimTemplate": Resource("resource.k8s.io/v1", "resourceclaimtemplates"),
     "ResourceSlice": Resource("resource.k8s.io/v1", "resourceslices"),
     "NodePool": Resource("karpenter.sh/v1", "nodepools"),
+    "Workload": Resource("scheduling.k8s.io/v1alpha1", "workloads"),
+    "PodGroup": Resource("scheduling.k8s.io/v1beta1", "podgroups"),
     "PodGroup.scheduling.x-k8s.io": Resource("scheduling.x-k8s.io/v1alpha1", "podgroups"),
     "PodGroup.scheduling.volcano.sh": Resource("scheduling.volcano.sh/v1beta1", "podgroups"),
     "Event": Resource("events.k8s.io/v1", "events"),
