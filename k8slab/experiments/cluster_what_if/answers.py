@@ -130,7 +130,7 @@ class ChangeAnswer(Answer):
         One row per node: node, zone, status, and the CPU and memory that is allocatable, and requested before and
         after the change.
     settled_s : float
-        The seconds from the start of a drain or an outage to the last binding, without the startup time of containers.
+        The most seconds from the start of a drain or an outage to the last binding. Containers start instantly.
     """
 
     pods: pd.DataFrame
@@ -183,7 +183,7 @@ class ChangeAnswer(Answer):
             names = joined(down) if len(down) <= _MAX_NAMED else counted(len(down), "workload")
             sentences.append(f"No pod of {names} runs afterward.")
         if self.settled_s and len(self.moved):
-            sentences.append(f"The last pod is scheduled after {format_duration(round(self.settled_s * SECOND_NS))}.")
+            sentences.append(f"The last pod is scheduled within {format_duration(round(self.settled_s * SECOND_NS))}.")
         return " ".join(sentences)
 
     def plot(self, ax: Axes | None = None, resource: str = "cpu") -> Axes:

@@ -25,6 +25,7 @@ RUNNING: Final = "running"
 _STUCK: Final = (
     "its node is unreachable, and a StatefulSet replaces a pod only after the kubelet has confirmed its deletion"
 )
+_CHANGED: Final = "workload changed"
 _BARE: Final = "no controller recreates it"
 
 
@@ -89,6 +90,8 @@ class Comparison:
         self._pending_reasons = dict(zip(pending, after.pending_reasons(pending), strict=True))
         state, healing = after.world.state, after.world.sink.columns("healing")
         self._preempted = {state.pod_name(row) for row in healing["pod_row"][healing["action"] == "preempt"].tolist()}
+        bound = before.world.cluster.bound
+        self._bound_in_dump = set(() if bound is None else bound.names)
         self._drained, self._lost = ({*map(state.node_name, rows.tolist())} for rows in (after.drained, after.lost))
 
     def outcomes(self) -> list[Outcome]:
@@ -97,10 +100,17 @@ class Comparison:
         outcomes = []
         for pod in self.pods_after.values():
             old = self.pods_before.get(pod.name) or predecessors.get(pod.name)
-            if old is None or pod.status == PENDING or old[1:] != pod[1:]:
+            if old is None or self._is_affected(old, pod):
                 outcomes.append(self._outcome(old, pod))
         outcomes += [*self._without_replacement(departed), *self._rejected_pods()]
         return sorted(outcomes, key=lambda item: (OUTCOMES.index(item.outcome), item.workload, item.pod))
+
+    def _is_affected(self, old: Pod, new: Pod) -> bool:
+        if (old.status, new.status) != (RUNNING, RUNNING):
+            return new.status == PENDING or old.status != new.status
+        if old.name not in self._bound_in_dump and self._cause(old) == _CHANGED:
+            return False  # It is scheduled with or without the change, if not to the same node.
+        return (old.name, old.node) != (new.name, new.node)
 
     def _outcome(self, old: Pod | None, new: Pod) -> Outcome:
         name, source = (new.name, "") if old is None else (old.name, old.node)
@@ -132,7 +142,7 @@ class Comparison:
             return "zone lost"
         if pod.node in self._drained:
             return "node drained"
-        return "preempted" if pod.name in self._preempted else "workload changed"
+        return "preempted" if pod.name in self._preempted else _CHANGED
 
     def _has_local_data(self, pod: Pod) -> bool:
         labels = self._before.world.state.pod_columns(np.array([pod.row])).labels

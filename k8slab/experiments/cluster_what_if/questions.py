@@ -16,7 +16,6 @@ from k8slab.datasets.kubernetes.pipeline import gc_paused
 from k8slab.datasets.kubernetes.sources import Source
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.ports import EVENT_TYPES
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError
 from k8slab.experiments import manifest
@@ -24,7 +23,7 @@ from k8slab.experiments.cluster_what_if.answers import ChangeAnswer, RemovalAnsw
 from k8slab.experiments.cluster_what_if.change import Change, Names
 from k8slab.experiments.cluster_what_if.headroom import add_replicas, find_workload
 from k8slab.experiments.cluster_what_if.outcomes import ALREADY_PENDING, NOT_CREATED, PENDING, Comparison, Outcome
-from k8slab.experiments.cluster_what_if.steady_state import FOREVER, START_NS, SteadyState, run_to_steady_state
+from k8slab.experiments.cluster_what_if.steady_state import FOREVER, SteadyState, run_to_steady_state
 from k8slab.experiments.cluster_what_if.tables import node_table, workload_table
 from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes
 from k8slab.policies import Policy, as_policy
@@ -198,7 +197,7 @@ class ClusterWhatIf:
             pods,
             workload_table(outcomes, comparison.pods_before, comparison.pods_after),
             node_table(self._baseline, after),
-            _settled_s(after),
+            after.settled_s,
         )
 
     def more_replicas(self, workload: str, **changes: Any) -> ReplicasAnswer:
@@ -295,9 +294,3 @@ def _time_of(dump: Dump) -> datetime | None:
     times_ns += [pod.status.timestamp_ns("startTime") for pod in dump.of("Pod")]
     latest_ns = max(filter(None, times_ns), default=None)
     return None if latest_ns is None else datetime.fromtimestamp(latest_ns / SECOND_NS, UTC)
-
-
-def _settled_s(steady: SteadyState) -> float:
-    journal = steady.world.state.journal.columns()
-    bound_ns = journal["time_ns"][journal["verb"] == EVENT_TYPES.index("BOUND")]
-    return (int(bound_ns.max(initial=START_NS)) - START_NS) / SECOND_NS

@@ -95,7 +95,7 @@ def _metric_name(source: Fields) -> str:
 
 def _observed(hpa: ApiObject, kind: str, source: Fields) -> tuple[str, Fraction] | None:
     """Return the field name and the value of a metric in the autoscaler's status, if it has one."""
-    status = (hpa.previous or hpa).status
+    status = (hpa if hpa.is_live else hpa.previous or hpa).status
     for entry in status.items("currentMetrics"):
         current = entry.inside(_SOURCES[kind])
         if _metric_name(current) == _metric_name(source):

@@ -128,8 +128,16 @@ def _job_counts(job: ApiObject, pods: list[ApiObject]) -> dict[str, Any]:
     succeeded = max(succeeded, status.integer("succeeded", 0, _INT32, 0))
     completions = job.spec.integer("completions", 0, _INT32, parallelism + succeeded)
     failures_allowed = job.spec.integer("backoffLimit", 0, _INT32, _DEFAULT_BACKOFF_LIMIT)
+    if _ignores_disruptions(job):
+        failures_allowed = _INT32
     return {
         "parallelism": parallelism,
         "completions": completions - succeeded,
         "backoff_limit": max(0, failures_allowed - status.integer("failed", 0, _INT32, 0)),
     }
+
+
+def _ignores_disruptions(job: ApiObject) -> bool:
+    """Return whether a Job's podFailurePolicy keeps evictions from counting toward its backoffLimit."""
+    rules = [rule for rule in job.spec.inside("podFailurePolicy").items("rules") if rule.text("action") == "Ignore"]
+    return any(entry.text("type") == "DisruptionTarget" for rule in rules for entry in rule.items("onPodConditions"))

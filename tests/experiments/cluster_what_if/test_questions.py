@@ -94,6 +94,19 @@ def test_zone_loss_ignores_budgets_and_respects_tolerations():
     assert "No pod of default/db and default/forever runs afterward." in answer.text
 
 
+def test_eviction_fails_a_job_at_its_backoff_limit_unless_its_policy_ignores_disruptions():
+    ignore = {"rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}]}
+    strict = running("Job", "strict", ["a1"], backoffLimit=0)
+    lenient = running("Job", "lenient", ["a1"], backoffLimit=0, podFailurePolicy=ignore)
+    answer = k8slab.ClusterWhatIf([*NODES, *strict, *lenient]).drain("a1")
+    assert outcomes(answer) == {"strict-0": "not created", "lenient-0": "moved"}
+
+
+def test_pending_pod_that_fits_anyway_is_not_reported_as_moved():
+    objects = [*NODES, *running("Deployment", "web", ["a1", "b1", None])]
+    assert outcomes(k8slab.ClusterWhatIf(objects).add_nodes(1)) == {}
+
+
 def test_losing_the_only_zone_evicts_nothing():
     answer = k8slab.ClusterWhatIf([node("a1"), *running("Deployment", "web", ["a1"])]).lose_zone("a")
     assert answer.pods["reason"].tolist() == ["Kubernetes evicts no pods when all nodes are unreachable"]
