@@ -46,7 +46,7 @@ def test_two_workers_are_at_least_1_7_times_as_fast() -> None:
     simulation = parse_scenario(example_scenario()).simulation
 
     def simulate(policy: str, seed: int) -> Any:
-        return simulation.replaced(policy=policy, seed=seed).run("2d")
+        return simulation.replaced(policy=policy, seed=seed).run("6h")
 
     grid = {"policy": ["kube-default", "most-allocated"]}
     timed(simulate, grid, 1, workers=1)

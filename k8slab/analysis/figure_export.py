@@ -11,6 +11,7 @@ import matplotlib as mpl
 import matplotlib.pyplot as plt
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
+from matplotlib.layout_engine import ConstrainedLayoutEngine
 from matplotlib.text import Text
 
 from k8slab.analysis import style
@@ -105,7 +106,7 @@ def _fit(figure: Figure, width: float, height: float | None, font_size: float, t
         _fit_titles(ax, width, font_size, keep=title)
         for label, length in (ax.xaxis.label, 0.8 * width), (ax.yaxis.label, 0.8 * (height or plot_height)):
             _wrap(label, length, font_size)
-        legend_height += _move_legend(ax, width, font_size - 1)
+        legend_height += _move_legend(figure, ax, width, font_size - 1)
     figure.set_size_inches(width, height or plot_height + legend_height + (0.4 if title else 0.0))
     if figure.get_layout_engine() is None:
         figure.set_layout_engine("tight")
@@ -128,7 +129,7 @@ def _wrap(label: Text, length: float, font_size: float) -> None:
         label.set_text(textwrap.fill(label.get_text(), _characters(length, font_size)))
 
 
-def _move_legend(ax: Axes, width: float, font_size: float) -> float:
+def _move_legend(figure: Figure, ax: Axes, width: float, font_size: float) -> float:
     """In a narrow figure, move a legend from the side to a row of its own. Return the height that it needs."""
     legend = ax.get_legend()
     if legend is None or legend.get_gid() != style.SIDE_LEGEND or width >= WIDTHS["page"]:
@@ -137,10 +138,10 @@ def _move_legend(ax: Axes, width: float, font_size: float) -> float:
     columns = max(1, min(len(labels), _characters(width, font_size) // (max(map(len, labels), default=0) + 7)))
     handles: Any = legend.legend_handles
     legend.remove()
-    if len(ax.figure.axes) == 1:
-        owner, place = ax.figure, {"loc": "outside lower center"}
-    else:
-        owner, place = ax, {"loc": "lower center", "bbox_to_anchor": (0.5, 1.0)}  # type: ignore[assignment, dict-item]
+    # Each of several panels keeps its legend, above it.
+    below_figure = len(figure.axes) == 1 and isinstance(figure.get_layout_engine(), ConstrainedLayoutEngine)
+    owner: Any = figure if below_figure else ax
+    place = {"loc": "outside lower center"} if below_figure else {"loc": "lower center", "bbox_to_anchor": (0.5, 1.0)}
     moved = owner.legend(
         handles, [" "] * len(labels), title=heading or None, ncols=columns, frameon=False, fontsize=font_size,
         title_fontsize=font_size, columnspacing=1.0, handlelength=2.4, handletextpad=0.5, borderaxespad=0.0, **place,

@@ -11,7 +11,7 @@ from matplotlib.lines import Line2D
 from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
-from k8slab.analysis.jobs.job_frames import after_warmup, busy_window, tenant_shares
+from k8slab.analysis.jobs.job_frames import after_warmup
 from k8slab.analysis.runtime.time_axis import scale_time_axis
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
@@ -32,7 +32,6 @@ _DISTRIBUTIONS: Final = {
 _MAX_POINTS: Final = 1000
 _MAX_TENANTS: Final = 6
 _MAX_JOB_LABELS: Final = 30
-_BINS: Final = 120
 _WAITING_COLOR: Final = "#c8c8c8"
 
 
@@ -94,17 +93,14 @@ def gantt(run: Run, first: int = 0, count: int = 100, ax: Axes | None = None) ->
 def shares(run: Run, ax: Axes | None = None) -> Axes:
     """Plot the dominant share of the largest tenants over time."""
     _require_jobs(run.frames.jobs)
-    outcomes = run.frames.job_outcomes
-    edges_ns = np.linspace(*busy_window(outcomes), _BINS + 1).astype(np.int64)
-    percent, names = 100 * tenant_shares(outcomes, edges_ns), list(outcomes.table.tenants)
-    edges, unit = scale_time_axis(edges_ns[:-1], edges_ns[1:])
+    curves = run.frames.share_curves
+    edges, unit = scale_time_axis(np.array(curves.edges_ns[:-1]), np.array(curves.edges_ns[1:]))
     ax = style.new_axes(ax, 9.0, 4.0)
-    order = np.argsort(-percent.sum(axis=1), kind="stable")
-    for position, tenant in enumerate(order[:_MAX_TENANTS].tolist()):
-        ax.stairs(percent[tenant], edges, baseline=None, label=names[tenant], linewidth=1.4, **style.line(position))
-    if len(others := order[_MAX_TENANTS:]):
-        label = f"sum of {counted(len(others), 'other')}"
-        ax.stairs(percent[others].sum(axis=0), edges, fill=True, label=label, color=style.RULE, zorder=0)
+    for position, (name, percent) in enumerate(curves.largest):
+        ax.stairs(percent, edges, baseline=None, label=name, linewidth=1.4, **style.line(position))
+    if curves.others:
+        label = f"sum of {counted(curves.others, 'other')}"
+        ax.stairs(curves.others_percent, edges, fill=True, label=label, color=style.RULE, zorder=0)
     style.legend(ax, "Tenant")
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from k8slab.analysis.jobs import job_plots
+from k8slab.analysis.methods import data_sentences, paragraph, software
 from k8slab.analysis.page import embed_plot, template
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
-from k8slab.units import counted, format_duration
+from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
     from k8slab.experiments.jobs.replay import QueueComparison
@@ -41,6 +42,7 @@ def render(comparison: QueueComparison) -> str:
         queues=list(comparison.runs),
         rows=metric_rows(comparison),
         sections=_sections(comparison) if len(run.frames.jobs) else [],
+        methods=_methods(comparison),
         source=source.splitlines(),
         policy=f"{simulation.policy.name}: {simulation.policy.summary}",
         manifest=manifest,
@@ -52,6 +54,17 @@ def metric_rows(comparison: QueueComparison) -> dict[str, list[str]]:
     """Return the label of each metric, followed by its formatted value under each queue policy."""
     every = list(comparison.metrics.values())
     return {name: [metric_label(name), *(format_metric(*metrics[name]) for metrics in every)] for name in every[0]}
+
+
+def _methods(comparison: QueueComparison) -> str:
+    run, warmup = next(iter(comparison.runs.values())), format_duration(comparison.warmup_ns)
+    return paragraph(
+        f"We replayed {counted(len(run.frames.jobs), 'job')} on {run.nodes_text()} with the discrete-event simulator "
+        f"of {software(run.manifest()['versions'])}, once with each queue policy ({joined(comparison.runs)}), using "
+        f"the placement policy {run.simulation.policy.name} and a load factor of {run.simulation.load_factor:g}.",
+        f"The metrics omit the jobs that were submitted in the first {warmup}." if comparison.warmup_ns else "",
+        data_sentences(run.input_summary.sources),
+    )
 
 
 def _sections(comparison: QueueComparison) -> list[dict[str, Any]]:

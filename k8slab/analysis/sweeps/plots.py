@@ -173,7 +173,7 @@ class _Section:
 def _draw_lines(section: _Section, ax: Axes | None) -> Axes:
     ax = style.new_axes(ax, 7.6, 4.2)
     numeric = _is_numeric(section.x_labels)
-    positions = np.array(section.x_labels, dtype=np.float64) if numeric else np.arange(len(section.x_labels))
+    positions = np.array(section.x_labels if numeric else range(len(section.x_labels)), dtype=np.float64)
     order = np.argsort(positions)
     handles: list[Any] = []
     for row, label in enumerate(section.row_labels):
@@ -223,8 +223,9 @@ def _draw_heatmap(section: _Section, ax: Axes | None) -> Axes:
     bar.ax.tick_params(labelsize=9)
     style.show_literally(bar.ax.yaxis.label)
     if section.mean.size <= _MAX_ANNOTATED_CELLS and columns <= _MAX_TICKS:
+        brightness = np.asarray(mesh.norm(section.mean))
         for (row, column), value in np.ndenumerate(section.mean):
-            color = "white" if np.isfinite(value) and mesh.norm(value) < 0.55 else style.INK
+            color = "white" if np.isfinite(value) and brightness[row, column] < 0.55 else style.INK
             ax.text(column, row, section.number(value), ha="center", va="center", fontsize=9, color=color)
     _label_categories(ax.xaxis, section.x_labels)
     _label_categories(ax.yaxis, section.row_labels)

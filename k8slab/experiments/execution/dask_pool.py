@@ -29,7 +29,7 @@ _REGISTER_ATTEMPTS: Final = 3
 def connect(address: str) -> Client:
     """Return a client of the scheduler at this address. Raises InputError if it cannot be reached."""
     try:
-        return _client_type()(address, timeout=_CONNECT_TIMEOUT_S, set_as_default=False)  # type: ignore[no-any-return]
+        return _client_type()(address, timeout=_CONNECT_TIMEOUT_S, set_as_default=False)
     except InputError:
         raise
     except (OSError, ValueError) as error:

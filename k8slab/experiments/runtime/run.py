@@ -32,6 +32,7 @@ from k8slab.units import counted, duration_ns, format_duration
 if TYPE_CHECKING:
     import pandas as pd
 
+    from k8slab.analysis.jobs.share_curves import ShareCurves
     from k8slab.analysis.runtime.run_plots import RunPlots
     from k8slab.domain.models import SelfHealingEvent
     from k8slab.experiments.runtime.counterfactual import Counterfactual
@@ -105,6 +106,13 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         from k8slab.analysis.jobs.job_frames import jobs_frame
 
         return jobs_frame(self.job_outcomes)
+
+    @cached_property
+    def share_curves(self) -> ShareCurves:
+        """The data of `run.plot.tenant_shares()`."""
+        from k8slab.analysis.jobs.share_curves import share_curves
+
+        return share_curves(self.job_outcomes)
 
     def __getitem__(self, name: str) -> pd.DataFrame:
         from k8slab.analysis.node_autoscaling import node_frames

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 _PLAIN_TABLES: Final = {
     "comparison": ("runs", "curves", "summary", "differences"),
     "run": (*FRAME_NAMES, *STORE_FRAMES, "summary", "differences"),
+    "replay": ("jobs", "summary"),
     "reproduction": ("results", "curves", "failures", "differences"),
 }
 _PARSE_ERRORS: Final = (LookupError, TypeError, ValueError, EOFError, OSError, zipfile.BadZipFile, zlib.error)
@@ -55,7 +56,7 @@ def load(path: str | Path, *, policies: Iterable[Policy] = ()) -> Any:
     Returns
     -------
     Placement, Comparison, Run, Sweep or SavedTables
-        The result. A folder from release 0.1.0 or from `k8slab reproduce` gives `SavedTables`.
+        The result. A folder from release 0.1.0, `k8slab reproduce` or `k8slab replay` gives `SavedTables`.
 
     Raises
     ------
@@ -160,7 +161,8 @@ def _policies(entries: list[dict[str, Any]], custom: tuple[Policy, ...]) -> tupl
 
 
 def _placement(cluster: Cluster, workload: Workload, policy: Policy, decisions: Mapping[str, Any]) -> Placement:
-    values = {name: tuple(value) if isinstance(value, list) else value for name, value in decisions["values"].items()}
+    values: dict[str, Any] = dict(decisions["values"])
+    values |= {name: tuple(value) for name, value in values.items() if isinstance(value, list)}
     values["evictions"] = tuple(Eviction(*eviction) for eviction in values["evictions"])
     for name, array in decisions["arrays"].items():
         values[name] = np.array(array["data"], dtype=array["dtype"]).reshape(array["shape"])
@@ -199,6 +201,8 @@ def _plain_frame(folder: Path, file: str) -> pd.DataFrame:
     content = read_file(folder, file)
     if file.endswith(".csv") and not content.endswith(b"\n"):
         raise DamagedResult(folder, f"{file} ends inside a row")
+    if file.endswith(".csv") and b"," not in content.partition(b"\n")[0]:
+        raise DamagedResult(folder, f"{file} does not start with a comma-separated header")
     try:
         return decode_plain_frame(content, file)
     except _PARSE_ERRORS as error:

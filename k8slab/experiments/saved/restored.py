@@ -12,6 +12,7 @@ from typing import Any, Never
 
 import pandas as pd
 
+from k8slab.analysis.jobs.share_curves import ShareCurves
 from k8slab.analysis.runtime.input_summary import InputSummary
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, PluginError
@@ -68,6 +69,7 @@ class _SavedSimulation:
     policy: Policy
     seed: int
     store: SimpleNamespace | None
+    queue: SimpleNamespace
 
     def __getattr__(self, name: str) -> Never:
         raise AttributeError(f"simulation.{name} is not available: {_NOT_SAVED}")
@@ -78,6 +80,12 @@ class _SavedFrames(RunFrames):
         self._names = tuple(frames)
         self._cache = frames
 
+    @cached_property
+    def jobs(self) -> pd.DataFrame:
+        if "jobs" not in self._cache:
+            raise InputError("the saved result has no frame 'jobs': only runs with gangs or a queue policy save it")
+        return self._cache["jobs"]
+
 
 class SavedRun(Run):
     """A loaded run. It has no simulation state, and `seconds` is NaN."""
@@ -86,11 +94,16 @@ class SavedRun(Run):
         self._manifest, self._attributes = reader.manifest, reader.attributes
         members = self._attributes["store_members"]
         store = None if members is None else SimpleNamespace(members=members)
-        self.simulation = _SavedSimulation(policy, self._manifest["seed"], store)  # type: ignore[assignment]
+        queue = SimpleNamespace(name=self._attributes["queue"])
+        self.simulation = _SavedSimulation(policy, self._manifest["seed"], store, queue)  # type: ignore[assignment]
+        self.to_completion = self._attributes["to_completion"]
+        self.end_notices = decode_notices(self._attributes["end_notices"])
         self.until_ns = self._manifest["until_ns"]
         self.interrupted = self._manifest["interrupted"]
         self.seconds = float("nan")
         self.frames = _SavedFrames({name: reader.frame(name) for name in reader.frame_names if name != "summary"})
+        if self._attributes["share_curves"] is not None:
+            self.frames.share_curves = ShareCurves(**self._attributes["share_curves"])
         self.metrics = metrics
         self.input_summary = InputSummary(**self._attributes["input_summary"])
 
@@ -101,6 +114,10 @@ class SavedRun(Run):
     def counterfactual(self, *_: Any, **__: Any) -> Never:
         """Raise InputError, because the simulation is not saved."""
         raise InputError(_NOT_SAVED)
+
+    def job_metrics(self, *_: Any, **__: Any) -> Never:
+        """Raise InputError, because only the job metrics without a warm-up are saved, in `metrics`."""
+        raise InputError(f"use `metrics` for the job metrics without a warm-up: {_NOT_SAVED}")
 
     def nodes_text(self) -> str:
         """See `Run.nodes_text`."""
@@ -117,7 +134,7 @@ class SavedRun(Run):
 
 
 class SavedTables:
-    """The tables of a result folder without result.json: one that release 0.1.0 or `k8slab reproduce` wrote.
+    """The tables of a result folder without result.json: one that release 0.1.0, `reproduce` or `replay` wrote.
 
     Each table is also an attribute, such as `saved.curves`.
 
@@ -125,7 +142,7 @@ class SavedTables:
     ----------
     folder : Path
         The folder.
-    kind : {"comparison", "run", "reproduction"}
+    kind : {"comparison", "run", "reproduction", "replay"}
         The kind of result.
     frames : dict of str to pandas.DataFrame
         The tables, by file name without the suffix.

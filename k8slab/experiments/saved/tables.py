@@ -28,7 +28,7 @@ def _describe_text(column: pd.Series[Any]) -> Column:
     if column.dtype.name == "category":
         description["categories"] = column.cat.categories.tolist()
     if pd.api.types.infer_dtype(values[~missing]) not in ("string", "empty"):
-        description["values"] = np.where(missing, None, values).tolist()  # type: ignore[call-overload, unused-ignore]
+        description["values"] = [None if absent else value for value, absent in zip(values, missing, strict=True)]
     elif missing.any():
         description["empty_strings"] = np.flatnonzero(~missing)[values[~missing] == ""].tolist()
     return description

@@ -22,6 +22,7 @@ import pandas as pd
 import k8slab
 from k8slab.datasets import Cluster, Workload
 from k8slab.experiments.execution.job import is_user_module
+from k8slab.experiments.runtime.run import Run
 from k8slab.policies.node_plugins.function import NodeFunction
 from k8slab.policies.source_code import code_objects, referenced_values
 
@@ -43,7 +44,11 @@ class Fingerprinter:
             return _hash([repr(value.item() if isinstance(value, np.generic) else value)])
         if id(value) not in self._known:
             self._known[id(value)] = value, "cycle"
-            self._known[id(value)] = value, _hash([type(value).__qualname__, *self._parts(value)])
+            try:
+                parts = list(self._parts(value))
+            except RecursionError:  # the far end of a very deep structure counts only by its type
+                parts = []
+            self._known[id(value)] = value, _hash([type(value).__qualname__, *parts])
         return self._known[id(value)][1]
 
     def dependencies(self, function: Callable[..., Any]) -> dict[str, str]:
@@ -59,6 +64,8 @@ class Fingerprinter:
             case Cluster() | Workload():
                 self.sources.add(value.source)
                 return [value.content_hash()]
+            case Run():
+                return [self.digest(value.manifest())]
             case np.ndarray() if value.dtype != object:
                 return [str(value.dtype), str(value.shape), hashlib.sha256(value.tobytes()).hexdigest()]
             case np.ndarray() | pd.Series() | pd.Index():

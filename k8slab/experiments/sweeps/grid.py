@@ -6,6 +6,7 @@ import math
 import re
 import textwrap
 from collections.abc import Iterable, Mapping, Sequence
+from enum import Enum
 from itertools import islice
 from pathlib import PurePath
 from typing import Any, Final
@@ -66,9 +67,8 @@ def _label(value: Any) -> Label:
     """Return a number or string unchanged, and a name or a short description for any other value."""
     if isinstance(value, np.generic):
         value = value.item()
-    for kind in (bool, int, str):
-        if type(value) is kind:
-            return kind(value)
+    if isinstance(value, int | str) and not isinstance(value, Enum):
+        return value
     if isinstance(value, float) and math.isfinite(value):
         return float(value)
     if isinstance(value, PurePath):

@@ -98,7 +98,7 @@ def sweep(
     """
     if is_integer(seeds):
         limits.SEEDS.check(seeds, "seeds")
-        seeds = range(seeds)  # type: ignore[arg-type]
+        seeds = range(seeds)
     all_seeds = checked_seeds(seeds)  # type: ignore[arg-type]
     values = checked_grid(grid, len(all_seeds))
     _check_function(function, list(values), metrics or {})

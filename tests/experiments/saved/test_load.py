@@ -153,6 +153,21 @@ def test_run_has_the_same_report(run, tmp_path):
     assert report(k8slab.load(tmp_path), tmp_path) == report(run, tmp_path)
 
 
+def test_run_with_a_queue_has_the_same_jobs_and_plots(tmp_path):
+    cluster = k8slab.Cluster.from_frame({"node": ["a"], "cpu": [2], "memory": ["8Gi"]})
+    pods = {"pod": ["x", "y", "z"], "cpu": 2, "memory": "1Gi", "tenant": ["p", "q", "p"], "duration_s": [60, 30, 10]}
+    run = k8slab.Simulation(cluster, k8slab.Workload.from_frame(pods), queue="fcfs").run("5m", progress=False)
+    run.save(tmp_path)
+    loaded = k8slab.load(tmp_path)
+    pd.testing.assert_frame_equal(loaded.frames.jobs, run.frames.jobs)
+    assert loaded.answer() == run.answer()
+    plots = [result.plot.tenant_shares() for result in (run, loaded)]
+    shares = [[patch.get_data().values.tolist() for patch in ax.patches] for ax in plots]
+    assert len(shares[0]) == 2
+    assert shares[0] == shares[1]
+    assert [label.get_text() for label in loaded.plot.gantt().get_yticklabels()] == ["x", "y", "z"]
+
+
 def test_sweep_has_the_same_frames_and_text(tmp_path):
     grid = {"x": ["007", "", "=1", 2.5, True], "y": [0.1 + 0.2]}
     original = k8slab.sweep(lambda x, y, seed: {"value": y / (seed + 3)}, grid, 2, out=tmp_path, workers=1)

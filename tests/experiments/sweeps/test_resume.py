@@ -186,3 +186,13 @@ def test_killed_sweep_resumes_in_a_new_process(tmp_path):
     resumed = start("2")
     assert (resumed.stdout, resumed.stderr) == ("2 1\n1 2\n2 2\n", "")
     assert k8slab.load(tmp_path).frame["value"].tolist() == [155, 156, 157, 160, 161, 162]
+
+
+def test_very_deep_value_can_be_hashed():
+    def chain(head):
+        rest = None
+        for number in range(5000):
+            rest = [number, rest]
+        return [head, rest]
+
+    assert Fingerprinter().digest(chain(1)) != Fingerprinter().digest(chain(2))
