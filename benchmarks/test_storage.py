@@ -67,18 +67,14 @@ def test_schedule_pod(benchmark: Any, postgres: Postgres, nodes: int) -> None:
         add_nodes(durable, nodes)
 
         def run() -> None:
-            # Blocks of calls in turn, so that each runs warm and all see the same load on the machine.
-            for first in range(0, CALLS, 100):
-                names = [f"pod-{number}" for number in range(first, first + 100)]
-                placed = []
-                for path, orchestrator in (("in memory", in_memory), ("on PostgreSQL", durable)):
-                    pods = [Pod(name, name, "default", "", PodPhase.PENDING, "nginx") for name in names]
-                    times[path] += [seconds(orchestrator.schedule_pod, pod)[1] for pod in pods]
-                    placed.append([pod.node_id for pod in pods])
-                assert placed[0] == placed[1]
-                assert all(placed[0])
-                for row in zip(names, placed[0], strict=True):
-                    times["commit"].append(seconds(bare.execute, "INSERT INTO bare VALUES (%s, %s)", row)[1])
+            # The three take turns, so that they see the same load on the machine and its disk.
+            for name in map("pod-{}".format, range(CALLS)):
+                first, second = (Pod(name, name, "default", "", PodPhase.PENDING, "nginx") for _ in range(2))
+                times["in memory"].append(seconds(in_memory.schedule_pod, first)[1])
+                times["on PostgreSQL"].append(seconds(durable.schedule_pod, second)[1])
+                assert first.node_id == second.node_id != ""
+                row = name, first.node_id
+                times["commit"].append(seconds(bare.execute, "INSERT INTO bare VALUES (%s, %s)", row)[1])
 
         benchmark.pedantic(run, rounds=1)
     ms = {path: round(1e3 * statistics.median(found), 3) for path, found in times.items()}
