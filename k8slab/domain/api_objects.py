@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Final
 
 from k8slab.domain.claims.objects import NO_CLAIM_OBJECTS, ClaimObjects
@@ -59,6 +60,11 @@ class ApiObjects:
     budgets: tuple[DisruptionBudget, ...] = ()
     # Content hashes are computed from the repr, which must stay the same for clusters without these objects.
     claims: ClaimObjects = field(default=NO_CLAIM_OBJECTS, repr=False)
+
+    @cached_property
+    def controllers_by_owner(self) -> dict[tuple[str | None, Owner | None], Controller]:
+        """The controllers by namespace and owner reference. A real cluster has thousands."""
+        return {(controller.namespace, controller.owner): controller for controller in self.controllers}
 
 
 NOTHING: Final = ApiObjects()

@@ -306,10 +306,9 @@ def _selector_of_owners(
         if service.namespace == namespace and matches(service.selector):
             equal |= {rule.key: rule for rule in service.selector or ()}
     others: Selector = ()
-    for controller in objects.controllers:
-        if (controller.namespace, controller.owner) == (namespace, owner):
-            if controller.owner.kind == "ReplicationController":  # its selector is a plain map, like a service's
-                equal |= {rule.key: rule for rule in controller.selector or ()}
-            else:
-                others = controller.selector or ()
+    if controller := objects.controllers_by_owner.get((namespace, owner)):
+        if controller.owner.kind == "ReplicationController":  # its selector is a plain map, like a service's
+            equal |= {rule.key: rule for rule in controller.selector or ()}
+        else:
+            others = controller.selector or ()
     return (*equal.values(), *others)
