@@ -91,6 +91,7 @@ def test_drained_pod_waits_for_the_zone_of_the_volume_that_it_was_given():
 
 
 @pytest.mark.parametrize("until", ["90s", "7m"])
+@pytest.mark.long
 def test_simulation_with_preemption_never_overuses_a_claim(until):
     cluster, workload = competing_pods(0)
     number = np.arange(len(workload))
@@ -158,6 +159,7 @@ def test_scale_up_adds_nodes_of_a_type_that_has_devices(autoscaler):
 
 
 @AUTOSCALERS
+@pytest.mark.long
 def test_no_scale_up_for_a_local_volume_on_a_full_node(autoscaler):
     objects = [node("a1"), *make.bound_claim("data", host="a1"), make.pod("big", cpu="8", on="a1")]
     run = simulate([*objects, make.pod("db", ["data"], cpu="1")], autoscalers=[autoscaler()])
@@ -166,6 +168,7 @@ def test_no_scale_up_for_a_local_volume_on_a_full_node(autoscaler):
 
 @AUTOSCALERS
 @pytest.mark.parametrize(("zone", "nodes_left"), [("a", 2), (None, 1)])
+@pytest.mark.long
 def test_scale_down_keeps_the_nodes_that_volumes_need(autoscaler, zone, nodes_left):
     scaler = autoscaler()
     groups = [group for group in scaler.groups if group.instance_type.name == "small"]
@@ -178,6 +181,7 @@ def test_scale_down_keeps_the_nodes_that_volumes_need(autoscaler, zone, nodes_le
 
 
 @AUTOSCALERS
+@pytest.mark.long
 def test_scale_down_keeps_nodes_whose_claims_are_not_in_the_input(autoscaler):
     scaler = autoscaler()
     groups = [group for group in scaler.groups if group.instance_type.name == "small"]

@@ -68,6 +68,7 @@ def test_removable_nodes_agrees_with_real_drains(drains, node, held_by):
     ("node", "absent"),
     [("data-c0", "PersistentVolume"), ("data-c0", "PersistentVolumeClaim"), ("gpu-a0", "ResourceSlice")],
 )
+@pytest.mark.long
 def test_node_is_not_removable_if_the_dump_lacks_objects(drains, node, absent):
     objects = [item for item in drains[node]["dump"]["items"] if item["kind"] != absent]
     with pytest.warns(InputWarning, match="as not removable, because the input lacks objects"):
