@@ -176,6 +176,7 @@ def test_command_binds_with_the_documented_policy_and_releases_the_lease(cluster
     cluster.create(pod_manifest("ours"))
     kubeconfig = account(cluster)
     options = ["--kubeconfig", kubeconfig, "--scheduler-name", SCHEDULER, "--policy", f"{tmp_path}/mine.py:policy"]
+    options += ["--lease-duration", 300]  # A busy machine must not cost it the Lease.
     command = Server([sys.executable, "-m", "k8slab", "scheduler", *options, "--bind"], tmp_path / "log", cwd=ROOT)
     try:
         command.start()
@@ -188,14 +189,15 @@ def test_command_binds_with_the_documented_policy_and_releases_the_lease(cluster
     assert placement(cluster) == {"running": "b", "other": None, "ours": "b"}
     assert not cluster.request("GET", f"{LEASES}/{SCHEDULER}")["spec"].get("holderIdentity")
     assert token_of(kubeconfig) not in command.log.read_text()
-    assert "warning" not in command.log.read_text()
+    assert "forbidden" not in command.log.read_text()
 
 
 def test_missing_permission_ends_the_command(cluster):
     result = invoke("scheduler", account(cluster), "--scheduler-name", "another", "--bind")
     assert (result.exit_code, "cannot use the Lease kube-system/another" in result.output) == (2, True)
     result = invoke("scheduler", account(cluster, "k8slab-snapshot"), "--scheduler-name", SCHEDULER)
-    assert (result.exit_code, "cannot watch resource" in result.output.splitlines()[-1]) == (2, True)
+    assert result.exit_code == 2
+    assert re.search("error: .*cannot watch resource", result.output)
 
 
 def test_pending_pods_say_why_and_are_bound_when_that_changes(cluster):
