@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 import uuid
+from collections.abc import Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -21,9 +22,14 @@ if TYPE_CHECKING:
 
 # An adaptive cluster grows with its queue, so some tasks are queued even if there are no workers yet.
 _MIN_QUEUED_TASKS: Final = 64
+# A Dask task costs several milliseconds, so tasks that are about as short are sent in batches.
+_BATCH_S: Final = 0.05
+_MAX_BATCH: Final = 16
 _RECOUNT_THREADS_S: Final = 5.0
 _CONNECT_TIMEOUT_S: Final = 10
 _REGISTER_ATTEMPTS: Final = 3
+
+_Task = tuple[int, Future[Any]]
 
 
 def connect(address: str) -> Client:
@@ -70,6 +76,8 @@ class DaskPool:
         self._client = client
         self._name = f"k8slab-{uuid.uuid4().hex}"
         self._unfinished: set[Any] = set()
+        self._batch_size = 1
+        self._closed = False
         self._threads = 0
         self._recount_at = 0.0
         self._register(_job_plugin(payload))
@@ -81,21 +89,33 @@ class DaskPool:
             with suppress(OSError):  # the status reports a lost connection
                 self._threads = sum(self._client.nthreads().values())
             self._recount_at = time.monotonic() + _RECOUNT_THREADS_S
-        return max(_MIN_QUEUED_TASKS, 3 * self._threads)
+        return max(_MIN_QUEUED_TASKS, 3 * self._threads * self._batch_size)
 
-    def submit(self, index: int) -> Future[Any]:
-        # Client.get_executor() does the same, but can fail if a worker dies just after delivering a result.
-        remote = self._client.submit(k8slab_task, self._name, index, pure=False)
-        local: Future[Any] = Future()
+    def submit(self, indices: Sequence[int]) -> list[Future[Any]]:
+        tasks: list[_Task] = [(index, Future()) for index in indices]
+        size = self._batch_size
+        for start in range(0, len(tasks), size):
+            self._send(tasks[start : start + size])
+        return [future for _, future in tasks]
+
+    def _send(self, batch: list[_Task]) -> None:
+        remote = self._client.submit(k8slab_tasks, self._name, tuple(index for index, _ in batch), pure=False)
         self._unfinished.add(remote)
-        self._client.loop.add_callback(self._forward, remote, local)
-        return local
+        self._client.loop.add_callback(self._forward, remote, batch)
 
-    async def _forward(self, remote: Any, local: Future[Any]) -> None:
+    async def _forward(self, remote: Any, batch: list[_Task]) -> None:
+        """Pass the results of a batch to its futures, and send again what the worker did not get to."""
         try:
-            local.set_result(await remote)
+            results, seconds = await remote
+            self._batch_size = min(2 * len(results), _MAX_BATCH) if seconds < _BATCH_S / 2 else 1
+            for (_, future), result in zip(batch, results, strict=False):
+                future.set_result(result)
+            for task in () if self._closed else batch[len(results) :]:
+                self._send([task])
         except BaseException as error:
-            local.set_exception(error)
+            for _, future in batch:
+                if not future.done():
+                    future.set_exception(error)
         self._unfinished.discard(remote)
 
     def lost_worker(self, future: Future[Any]) -> bool:
@@ -106,6 +126,7 @@ class DaskPool:
         return isinstance(future.exception(), KilledWorker)
 
     def close(self) -> None:
+        self._closed = True
         if self._client.status == "running":
             with suppress(OSError, KeyError):  # a worker is leaving, or is too new to have the plugin
                 self._client.cancel(list(self._unfinished))
@@ -134,9 +155,16 @@ def _job_plugin(payload: bytes) -> Any:
     return JobPlugin(payload)
 
 
-def k8slab_task(plugin: str, index: int) -> Any:
-    """Run one task on a worker. Dask's dashboard and logs show the name of this function."""
+def k8slab_tasks(plugin: str, indices: Sequence[int]) -> tuple[list[Any], float]:
+    """Run tasks on a worker until they have taken `_BATCH_S`, and return their results and the time.
+
+    Dask's dashboard and logs show the name of this function.
+    """
     from distributed import get_worker
 
-    received: Any = get_worker().plugins[plugin]
-    return received.job.run(index)
+    job, results, started = get_worker().plugins[plugin].job, [], time.perf_counter()
+    for index in indices:
+        results.append(job.run(index))
+        if time.perf_counter() - started > _BATCH_S:
+            break
+    return results, time.perf_counter() - started

@@ -167,5 +167,5 @@ class _Dispatcher:
             self._tick()
 
     def _fill(self, pool: Pool) -> None:
-        for index in islice(self.pending, max(pool.capacity() - len(self._running), 0)):
-            self._running[pool.submit(index)] = index
+        indices = list(islice(self.pending, max(pool.capacity() - len(self._running), 0)))
+        self._running.update(zip(pool.submit(indices), indices, strict=True))

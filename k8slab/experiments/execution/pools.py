@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
 from contextlib import contextmanager, suppress
@@ -27,8 +27,8 @@ class Pool(Protocol):
     def capacity(self) -> int:
         """Return the number of unfinished tasks that the pool accepts."""
 
-    def submit(self, index: int) -> Future[Any]:
-        """Start a task. The future has its result or its exception."""
+    def submit(self, indices: Sequence[int]) -> list[Future[Any]]:
+        """Start tasks. Each future has the result or the exception of one."""
 
     def lost_worker(self, future: Future[Any]) -> bool:
         """Return whether a finished future failed because its worker died."""
@@ -60,8 +60,8 @@ class ThreadPool:
     def capacity(self) -> int:
         return 4 * self._workers
 
-    def submit(self, index: int) -> Future[Any]:
-        return self._threads.submit(self._job.run, index)
+    def submit(self, indices: Sequence[int]) -> list[Future[Any]]:
+        return [self._threads.submit(self._job.run, index) for index in indices]
 
     def lost_worker(self, future: Future[Any]) -> bool:
         return False
@@ -84,7 +84,10 @@ class ProcessPool:
     def capacity(self) -> int:
         return self._workers
 
-    def submit(self, index: int) -> Future[Any]:
+    def submit(self, indices: Sequence[int]) -> list[Future[Any]]:
+        return [self._submit_one(index) for index in indices]
+
+    def _submit_one(self, index: int) -> Future[Any]:
         slot = next(slot for slot in range(self._workers) if self._is_idle(slot))
         with _block_sigint():
             try:

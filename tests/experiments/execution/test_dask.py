@@ -76,6 +76,17 @@ def test_pool_contract(pool, client):
         list(execute(lambda task: 1 / task, range(5), **where))
 
 
+def test_slow_task_among_batched_ones_loses_and_repeats_nothing(client):
+    calls = []
+
+    def run(task):
+        time.sleep(0.06 if task % 50 == 49 else 0)
+        calls.append(task)
+        return task, calls.count(task)
+
+    assert sorted(execute(run, range(400), client=client)) == [(task, (task, 1)) for task in range(400)]
+
+
 def test_sweep_of_a_notebook_function_is_identical_everywhere(client, notebook):
     here, processes, remote = (
         k8slab.sweep(notebook["place"], {"target": [0.2, 0.9]}, 3, **where).frame
