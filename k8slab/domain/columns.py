@@ -199,6 +199,8 @@ class Names(Sequence[str]):
             base, rows = self._picked
             if len(np.unique(rows)) == len(rows) and base.repeated() is None:
                 return None
+        if len(set(self)) == len(self):
+            return None
         return next((name for name, count in Counter(self).items() if count > 1), None)
 
     def __repr__(self) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping
+from functools import cached_property
 from typing import Any, Generic, TypeVar
 
 import numpy as np
@@ -120,9 +121,12 @@ class CodeColumn(Generic[V]):
     def __init__(self, rows: int = 0) -> None:
         self._codes = Column(np.int32, fill=-1)
         self._codes.extend(rows)
-        self._index: dict[V, int] = {}
         self._values: list[V] = []
         self._told: Codes[V] = Codes(self._codes.view, ())
+
+    @cached_property
+    def _index(self) -> dict[V, int]:
+        return {value: code for code, value in enumerate(self._values)}
 
     def _intern(self, value: V) -> int:
         code = self._index.setdefault(value, len(self._index))
@@ -142,6 +146,12 @@ class CodeColumn(Generic[V]):
         if count == 1 and len(codes.values) == 1 and codes.codes.item() == 0:  # a single pod from a template
             self._codes.extend(1, self._intern(codes.values[0]))
             return
+        if not self._values and len(set(codes.values)) == len(codes.values):
+            # A trace has a distinct job label on most pods, and few runs ever look one up.
+            self._values = list(codes.values)
+            vars(self).pop("_index", None)
+            self._codes.extend(count, codes.codes)
+            return
         remap = np.array([*map(self._intern, codes.values), -1], dtype=np.int32)
         self._codes.extend(count, remap.take(codes.codes))
 
@@ -151,7 +161,7 @@ class CodeColumn(Generic[V]):
     def get(self) -> Codes[V]:
         # Values are only appended, so the tuple is cached. For a label with a distinct value on each of thousands of
         # nodes, rebuilding it would cost more than the caller's own work.
-        if len(self._told.values) != len(self._index):
+        if len(self._told.values) != len(self._values):
             self._told = Codes(self._codes.view, tuple(self._values))
         elif self._told.codes is not self._codes.view:
             self._told = Codes(self._codes.view, self._told.values)
@@ -159,7 +169,7 @@ class CodeColumn(Generic[V]):
 
     def take(self, rows: npt.NDArray[Any] | slice) -> Codes[V]:
         """Return the column of these rows."""
-        if len(self._told.values) != len(self._index):
+        if len(self._told.values) != len(self._values):
             self.get()
         return Codes(self._codes.view[rows], self._told.values)
 
@@ -169,7 +179,7 @@ class CodeColumn(Generic[V]):
         codes = self._codes.view
         used, codes[codes >= 0] = np.unique(codes[codes >= 0], return_inverse=True)
         self._values = [self._values[code] for code in used.tolist()]
-        self._index = {value: code for code, value in enumerate(self._values)}
+        vars(self).pop("_index", None)
         self._told = Codes(codes, tuple(self._values))
 
 

@@ -34,7 +34,7 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
     cores = state.pod_request[:, state.schema.index(CPU)] / 1000
     gpus = state.pod_request @ milli_units(state.schema.names) / MILLI_PER_GPU
     frame: dict[str, Any] = {
-        "job": np.array(outcomes.names(jobs), dtype=object),
+        "job": outcomes.names(jobs),
         "tenant": np.array(list(table.tenants), dtype=object)[table.tenant[jobs]],
         "status": np.array(STATUSES, dtype=object)[status],
         "submit_s": _seconds(submit_ns),
@@ -54,7 +54,7 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
     for resource, column in enumerate(state.schema.columns):
         if state.schema.names[resource] != PODS:
             frame[column] = table.total[jobs, resource]
-    return pd.DataFrame(frame)
+    return pd.DataFrame(frame, copy=False)
 
 
 def _seconds(time_ns: Ints, missing: float = np.nan) -> Floats:

@@ -6,6 +6,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.table import JobTable
@@ -85,34 +86,41 @@ class JobOutcomes:
             status[too_large_jobs(state, self.world.policy, table)] = TOO_LARGE
         return status
 
-    def names(self, jobs: Ints) -> list[str]:
+    def names(self, jobs: Ints) -> npt.NDArray[np.object_]:
         """Return the trace's id of each job, or else the name of its gang or its pod."""
         pods = self.world.state.pod_columns(self.table.members[self.table.first[jobs]])
-        names = np.full(len(jobs), None, dtype=object)
-        for key in (GANG, JOB):
-            if key in pods.labels:
-                names = np.where(pods.labels[key].codes >= 0, pods.labels[key].to_array(), names)
-        return [pods.names[row] if name is None else name for row, name in enumerate(names.tolist())]
+        names, unnamed = np.empty(len(jobs), dtype=object), np.arange(len(jobs))
+        for key in (JOB, GANG):
+            if key in pods.labels and len(unnamed):
+                column = pods.labels[key].take(unnamed)
+                names[unnamed], unnamed = column.to_array(), unnamed[column.codes < 0]
+        names[unnamed] = pods.names.take(unnamed).to_array()
+        return names
 
     @cached_property
     def lost_s(self) -> Floats:
         """float64[P]: how long each pod held its node in runs that were cut short."""
-        _, verb, pod, node, value = (journal := self.world.state.journal.columns()).values()
-        is_cut = np.isin(verb, [_UNBOUND, _RESTARTED, _REMOVED]) | ((verb == _FINISHED) & (value != SUCCEEDED))
-        is_cut &= (node >= 0) | (verb == _RESTARTED)
+        state = self.world.state
+        if not state.pod_count:
+            return np.zeros(0)
+        verb, pod, node, time_ns = state.record(0)
+        is_cut = (verb == _UNBOUND) | (verb == _REMOVED) | ((verb == _FINISHED) & (state.pod_phase[pod] != SUCCEEDED))
+        is_cut = (is_cut & (node >= 0)) | (verb == _RESTARTED)
+        if not is_cut.any():
+            return np.zeros(state.pod_count)
         # Within one pod's entries, each cut directly follows the start that it ends.
         entries = np.flatnonzero((is_cut | (verb == _BOUND)) & np.isin(pod, pod[is_cut]))
         entries = entries[np.argsort(pod[entries], kind="stable")]
         (cuts,) = is_cut[entries].nonzero()
-        starts, ends, time_ns = entries[cuts - 1], entries[cuts], journal["time_ns"]
+        starts, ends, value = entries[cuts - 1], entries[cuts], state.journal.columns()["value"]
         began_ns = np.where(verb[starts] == _RESTARTED, value[starts], time_ns[starts])
         lost_s = np.maximum(time_ns[ends] - began_ns, 0) / SECOND_NS
-        return np.bincount(pod[ends], weights=lost_s, minlength=self.world.state.pod_count).astype(np.float64)
+        return np.bincount(pod[ends], weights=lost_s, minlength=state.pod_count).astype(np.float64)
 
     def tenant_usage(self, edges_ns: Ints) -> Floats:
         """Return float64[T, B, R]: the mean requests of each tenant's running pods in each bin between the edges."""
         state, table = self.world.state, self.table
-        time_ns, verb, pod, node, _ = state.journal.columns().values()
+        verb, pod, node, time_ns = state.record(0)
         (entries,) = (np.isin(verb, [_BOUND, _UNBOUND, _FINISHED, _REMOVED]) & (node >= 0)).nonzero()
         entries = entries[(table.jobs_of(pod[entries]) >= 0) & (time_ns[entries] < edges_ns[-1])]
         at_ns = np.maximum(time_ns[entries], edges_ns[0])

@@ -24,6 +24,7 @@ from k8slab.kernels.jobs.capacity import (
     take,
 )
 from k8slab.kernels.jobs.node_scan import Scratch, scan_best_node
+from k8slab.kernels.jobs.waiting_tree import remove
 from k8slab.kernels.runtime.fast_forward_columns import BOUND, ENDED, EventBuffer
 from k8slab.kernels.runtime.timers import pop, sift_up
 from k8slab.kernels.scheduling.gpu_fit import charge_gpus
@@ -32,7 +33,7 @@ from k8slab.kernels.scheduling.score_index import ScoreIndex, best_node, charge,
 # What a pass does at a job that does not fit. BY_SHARE skips it too, and orders the jobs by tenant share.
 BLOCK, SKIP, BACKFILL, BY_SHARE = range(4)
 # Indices into LoopState.counts.
-EVENTS, ARRIVED, TIMERS, HEADS, LISTED, RUNNING, DELAYED, ATTEMPTS, COUNTERS = range(9)
+EVENTS, ARRIVED, TIMERS, HEADS, RUNNING, DELAYED, ATTEMPTS, COUNTERS = range(8)
 
 
 class Placing(NamedTuple):
@@ -62,7 +63,9 @@ class LoopJobs(NamedTuple):
     first, size, estimate_ns, tenant : int64[J]
     total       : int64[J, R]  the sum of the job's requests
     rank        : int64[J]     the job's unique position in the queue's order
-    scan_rank   : int64[J]     the same for the order in which a pass visits the jobs behind the head
+    scan_order  : int64[J]     the jobs in the order in which a pass visits them; under BY_SHARE, grouped by tenant
+    scan_rank   : int64[J]     each job's position in it
+    tenant_end  : int64[T]     under BY_SHARE, the position after each tenant's last job
     capacity    : float64[R]   the denominators of shares; infinite for resources that do not count
     weight      : float64[T]
     """
@@ -79,7 +82,9 @@ class LoopJobs(NamedTuple):
     tenant: Ints
     total: Ints
     rank: Ints
+    scan_order: Ints
     scan_rank: Ints
+    tenant_end: Ints
     capacity: Floats
     weight: Floats
     mode: int
@@ -91,12 +96,12 @@ class LoopState(NamedTuple):
     """The state of the loop, which persists between calls.
 
     counts   : int64[COUNTERS]
-    missing  : int64[J]     the pods that have yet to arrive
+    missing  : int64[J]     the pods that have yet to arrive; -1 for a job that is too large
     started  : bool[J]
     timers   : int64[2, n]  a heap of completion time and pod
     heads    : int64[2, J]  a heap of rank and job; it may still hold jobs that were backfilled
-    listed   : int64[J]     the waiting jobs by `scan_rank`; it may still hold jobs that have started
-    rejected : bool[J]      by position in `listed`: the job does not fit in this pass
+    waiting  : int64[2 L, R + 1]  a `waiting_tree` by `scan_rank`
+    spare    : int64[R]     the total capacity that the head leaves free at its shadow time
     expected_ns : int64[J]  the expected end of each started job
     used     : int64[T, R]  the requests of each tenant's running jobs
     share    : float64[T]
@@ -108,8 +113,8 @@ class LoopState(NamedTuple):
     started: npt.NDArray[np.bool_]
     timers: Ints
     heads: Ints
-    listed: Ints
-    rejected: npt.NDArray[np.bool_]
+    waiting: Ints
+    spare: Ints
     expected_ns: Ints
     used: Ints
     share: Floats
@@ -246,6 +251,7 @@ def _drop_first(column: Ints) -> None:
 def start_job(loop: Loop, job: int, now_ns: int) -> None:
     """Bind the pods of a placed job."""
     jobs, state, running, counts = loop.jobs, loop.state, loop.running, loop.state.counts
+    remove(state.waiting, jobs.scan_rank[job])
     state.started[job], state.expected_ns[job] = True, add_time(now_ns, jobs.estimate_ns[job])
     for pod in jobs.members[member_span(jobs, job)]:
         emit(loop, now_ns, BOUND, pod, running.node[pod])

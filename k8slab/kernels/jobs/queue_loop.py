@@ -28,12 +28,10 @@ from k8slab.kernels.jobs.loop_state import (
     DELAYED,
     EVENTS,
     HEADS,
-    LISTED,
     RUNNING,
     SKIP,
     TIMERS,
     Loop,
-    LoopState,
     Placing,
     add_time,
     complete_due,
@@ -45,6 +43,7 @@ from k8slab.kernels.jobs.loop_state import (
     release_pods,
     start_job,
 )
+from k8slab.kernels.jobs.waiting_tree import insert, next_waiting
 from k8slab.kernels.runtime.fast_forward_columns import ADDED
 from k8slab.kernels.runtime.timers import pop
 
@@ -59,26 +58,12 @@ def _admit_due(loop: Loop, now_ns: int) -> None:
         counts[ARRIVED] += 1
         emit(loop, now_ns, ADDED, pod, -1)
         state.missing[job] -= 1
-        if state.missing[job] > 0 or not job_fits(loop, loop.drained, job):
+        if state.missing[job] > 0:
             continue
-        if jobs.mode in (BLOCK, BACKFILL):
+        if not job_fits(loop, loop.drained, job):
+            state.missing[job] = -1
+        elif jobs.mode in (BLOCK, BACKFILL):
             push(state.heads, counts, HEADS, jobs.rank[job], job)
-        if jobs.mode != BLOCK:
-            position = counts[LISTED]
-            while position > 0 and jobs.scan_rank[state.listed[position - 1]] > jobs.scan_rank[job]:
-                state.listed[position] = state.listed[position - 1]
-                position -= 1
-            state.listed[position] = job
-            counts[LISTED] += 1
-
-
-@no_refcount_kernel
-def _drop_started(state: LoopState) -> None:
-    kept = 0
-    for job in state.listed[: state.counts[LISTED]]:
-        state.listed[kept] = job
-        kept += not state.started[job]
-    state.counts[LISTED] = kept
 
 
 @no_refcount_kernel
@@ -119,12 +104,9 @@ def _reserve(loop: Loop, head: int, now_ns: int) -> int:
 
 
 @inlined_kernel
-def _within_spare(loop: Loop, head: int, job: int) -> bool:
-    """Return whether the total free capacity at the shadow time holds both jobs."""
-    total, short = loop.jobs.total, False
-    for r in range(total.shape[1]):
-        short |= total[job, r] + total[head, r] > loop.future.total[r]
-    return not short
+def _update_spare(loop: Loop, head: int) -> None:
+    for r in range(loop.state.spare.shape[0]):
+        loop.state.spare[r] = loop.future.total[r] - loop.jobs.total[head, r]
 
 
 @no_refcount_kernel
@@ -160,42 +142,45 @@ def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: i
 
 @no_refcount_kernel
 def _scan(loop: Loop, placing: Placing, head: int, now_ns: int) -> None:
-    """Start every listed job that fits and does not delay `head`, which is -1 if there is no reservation."""
+    """Start every waiting job that fits and does not delay `head`, which is -1 if there is no reservation."""
     jobs, state = loop.jobs, loop.state
     shadow_ns = NEVER if head < 0 else -1
-    for job in state.listed[: state.counts[LISTED]]:
-        if not covers(loop.free.total, jobs.total[job]) or state.started[job] or job == head:
+    position = -1
+    while True:
+        window_ns = NEVER if shadow_ns in (-1, NEVER) else shadow_ns - now_ns
+        position = next_waiting(state.waiting, position + 1, loop.free.total, state.spare, window_ns)
+        if position < 0:
+            return
+        job = jobs.scan_order[position]
+        if job == head or not job_fits(loop, loop.free, job):
             continue
         if shadow_ns < 0:
-            if not job_fits(loop, loop.free, job):
-                continue
             shadow_ns = _reserve(loop, head, now_ns)
+            _update_spare(loop, head)
         if add_time(now_ns, jobs.estimate_ns[job]) <= shadow_ns:
             _try_start(loop, placing, job, now_ns)
-        elif _within_spare(loop, head, job) and job_fits(loop, loop.free, job):
+        elif covers(state.spare, jobs.total[job]):
             _start_on_spare(loop, placing, head, job, now_ns)
+            _update_spare(loop, head)
 
 
 @no_refcount_kernel
-def _start_by_share(loop: Loop, placing: Placing, now_ns: int) -> None:
-    """Repeatedly start the first job that fits of the tenants with the lowest share."""
-    jobs, state, count = loop.jobs, loop.state, loop.state.counts[LISTED]
-    for position in range(count):
-        state.rejected[position] = False
+def _lowest_share_job(loop: Loop) -> int:
+    """Return the first job that fits of the tenants with the lowest share that have one, or -1."""
+    jobs, state, free = loop.jobs, loop.state, loop.free.total
+    best, lowest, position = -1, (np.inf, 0), 0
     while True:
-        best, lowest = -1, np.inf
-        for position in range(count):
-            job = state.listed[position]
-            if state.rejected[position] or state.share[jobs.tenant[job]] >= lowest:
-                continue
-            if covers(loop.free.total, jobs.total[job]) and job_fits(loop, loop.free, job):
-                best, lowest = position, state.share[jobs.tenant[job]]
-            else:
-                state.rejected[position] = True
-        if best < 0:
-            return
-        state.rejected[best] = True
-        _try_start(loop, placing, state.listed[best], now_ns)
+        position = next_waiting(state.waiting, position, free, free, NEVER)
+        if position < 0:
+            return best
+        job = jobs.scan_order[position]
+        key = state.share[jobs.tenant[job]], jobs.rank[job]
+        if key < lowest and not job_fits(loop, loop.free, job):
+            position += 1
+            continue
+        if key < lowest:
+            best, lowest = job, key
+        position = jobs.tenant_end[jobs.tenant[job]]
 
 
 @no_refcount_kernel
@@ -206,11 +191,16 @@ def _step(loop: Loop, placing: Placing, now_ns: int) -> None:
     complete_due(loop, placing, now_ns)
     _admit_due(loop, now_ns)
     head = _start_heads(loop, placing, now_ns)
+    for pod in jobs.arriving[first_arrival : counts[ARRIVED]]:
+        job = jobs.job_of[pod]
+        if jobs.mode != BLOCK and state.missing[job] == 0 and not state.started[job]:
+            insert(state.waiting, jobs.scan_rank[job], jobs.total[job], jobs.estimate_ns[job])
     if jobs.mode == BY_SHARE:
-        _start_by_share(loop, placing, now_ns)
+        job = _lowest_share_job(loop)
+        while job >= 0 and _try_start(loop, placing, job, now_ns):
+            job = _lowest_share_job(loop)
     elif jobs.mode == SKIP or (jobs.mode == BACKFILL and head >= 0):
         _scan(loop, placing, head, now_ns)
-    _drop_started(state)
     for pod in jobs.arriving[first_arrival : counts[ARRIVED]]:
         if not state.started[jobs.job_of[pod]]:
             state.delayed[0, counts[DELAYED]], state.delayed[1, counts[DELAYED]] = now_ns, pod

@@ -106,11 +106,11 @@ def _has_simple_jobs(world: World, scheduler: JobScheduler) -> bool:
 
 
 def _fixed_order(parts: QueueParts) -> tuple[int, Ints, Ints] | None:
-    """Return the kernel's mode and the two ranks of each job, or None if the order changes in other ways."""
+    """Return the kernel's mode and the jobs in queue order and in scan order, or None if the order changes in other ways."""
     queue, table = parts.queue, parts.table
     jobs = np.argsort(table.submit_ns[: table.count], kind="stable")
     if queue.order is dominant_share and queue.when_blocked == "skip":
-        return loop_state.BY_SHARE, _ranks(jobs), _ranks(jobs)
+        return loop_state.BY_SHARE, jobs, jobs[np.argsort(table.tenant[jobs], kind="stable")]
     inputs = OrderInputs(table, NEVER, lambda: np.ones(len(table.tenants)))
     try:
         jobs = scanned = jobs[sort_positions(queue.order, inputs, jobs)]
@@ -120,7 +120,7 @@ def _fixed_order(parts: QueueParts) -> tuple[int, Ints, Ints] | None:
         return None  # the made-up time may be the cause; a real pass reports a real error
     if inputs.read_time or inputs.read_share:
         return None
-    return _MODES[queue.when_blocked], _ranks(jobs), _ranks(scanned)
+    return _MODES[queue.when_blocked], jobs, scanned
 
 
 def _ranks(order: Ints) -> Ints:
@@ -140,15 +140,17 @@ def _placing(index: ScoreIndex, pod_count: int) -> loop_state.Placing:
 
 
 def _loop_jobs(
-    world: World, scheduler: JobScheduler, view: IndexView, mode: int, rank: Ints, scan_rank: Ints
+    world: World, scheduler: JobScheduler, view: IndexView, mode: int, order: Ints, scan_order: Ints
 ) -> loop_state.LoopJobs:
     table, all_rows = scheduler.parts.table, np.arange(world.state.pod_count)
     column = np.zeros(len(all_rows), dtype=np.int64)
     column[table.members[: table.member_count]] = view.columns
+    tenant_end = np.cumsum(np.bincount(table.tenant[: table.count], minlength=len(table.tenants)))
     return loop_state.LoopJobs(
         *world.arrivals.ahead(NEVER), table.jobs_of(all_rows), world.kubelets.lifetime(all_rows), column,
-        table.members, table.first, table.size, table.estimate_ns, table.tenant, table.total, rank, scan_rank,
-        share_capacity(world.state), scheduler.tenant_weights(), mode, *view.tie_break,
+        table.members, table.first, table.size, table.estimate_ns, table.tenant, table.total, _ranks(order),
+        scan_order, _ranks(scan_order), tenant_end, share_capacity(world.state),
+        scheduler.tenant_weights(), mode, *view.tie_break,
     )  # fmt: skip
 
 
@@ -157,9 +159,10 @@ def _new_loop(parts: QueueParts, jobs: loop_state.LoopJobs) -> loop_state.Loop:
         return np.zeros(shape, dtype=np.int64)
 
     model, count, pods, tenants = parts.model, len(jobs.rank), len(jobs.job_of), len(jobs.weight)
+    waiting = np.full((2 << count.bit_length(), len(jobs.capacity) + 1), NEVER)
     state = loop_state.LoopState(
         counts=ints(loop_state.COUNTERS), missing=jobs.size.copy(), started=np.zeros(count, dtype=np.bool_),
-        timers=ints(2, pods), heads=ints(2, count), listed=ints(count), rejected=np.zeros(count, dtype=np.bool_),
+        timers=ints(2, pods), heads=ints(2, count), waiting=waiting, spare=ints(len(jobs.capacity)),
         expected_ns=ints(count), used=ints(tenants, len(jobs.capacity)), share=np.zeros(tenants), delayed=ints(2, pods),
     )  # fmt: skip
     running = RunningPods(ints(pods), ints(pods), np.arange(pods), ints(pods), ints(pods, model.device_count))

@@ -1,0 +1,23 @@
+"""The tree of waiting jobs finds what a linear scan finds."""
+
+import numpy as np
+
+from k8slab.kernels.jobs.waiting_tree import NEVER, insert, next_waiting, remove
+
+
+def test_search_equals_a_linear_scan():
+    rng, tree, waiting = np.random.default_rng(0), np.full((64, 3), NEVER), {}
+    for _ in range(1000):
+        position = int(rng.integers(30))
+        if waiting.pop(position, None) is None:
+            waiting[position] = rng.integers(0, 9, 2), int(rng.integers(9))
+            insert(tree, position, *waiting[position])
+        else:
+            remove(tree, position)
+        start, window_ns, (free, spare) = int(rng.integers(33)), int(rng.integers(9)), rng.integers(0, 9, (2, 2))
+        expected = [
+            position
+            for position, (total, estimate_ns) in waiting.items()
+            if position >= start and (total <= free).all() and (estimate_ns <= window_ns or (total <= spare).all())
+        ]
+        assert next_waiting(tree, start, free, spare, window_ns) == min(expected, default=-1)
