@@ -276,11 +276,11 @@ class Simulation:
     def _simulate(self, until_ns: int, progress: Progress, *, to_completion: bool) -> tuple[Run, bool]:
         """Return the run, and False if a run to completion reached `until_ns` first."""
         from k8slab.experiments.runtime.run import Run
-        from k8slab.simulation.jobs.completion import earliest_end_ns, run_to_completion
+        from k8slab.simulation.jobs.completion import earliest_end_ns
 
         world = self._build_world(until_ns)
         expected_ns = max(earliest_end_ns(world.workload_parts), 1) if to_completion else until_ns
-        started, is_complete = time.perf_counter(), True
+        started = time.perf_counter()
         show_bar = progress is not False and not callable(progress)
         with (
             progress_bar(f"simulating {format_duration(expected_ns)}", expected_ns, show=show_bar) as bar,
@@ -295,11 +295,7 @@ class Simulation:
 
             try:
                 with _infrequent_gc():
-                    run_until = _event_loop(world)
-                    if to_completion:
-                        is_complete = run_to_completion(world, lambda at_ns: run_until(at_ns, on_step))
-                    else:
-                        run_until(until_ns, on_step)
+                    is_complete = _advance(world, on_step, to_completion=to_completion)
             except KeyboardInterrupt:
                 partial = Run(self, world, time.perf_counter() - started, interrupted=True)
                 message = f"interrupted at {format_duration(partial.until_ns)} of {format_duration(expected_ns)}"
@@ -432,14 +428,21 @@ class Simulation:
         return f"<Simulation {self.policy.name}: {nodes}, {parts}, seed {self.seed}>"
 
 
-def _event_loop(world: World) -> Callable[[int, Callable[[int], None]], None]:
-    """Return the function that advances a world: the compiled queue loop if it applies, or else the calendar."""
+def _advance(world: World, on_step: Callable[[int], None], *, to_completion: bool) -> bool:
+    """Run a world with the compiled queue loop or its calendar. Return False if completion needs a later limit."""
+    from k8slab.simulation.jobs.completion import run_to_completion
+
     if isinstance(world.scheduler, JobScheduler):
         from k8slab.simulation.jobs.fast_forward import queue_fast_forwarder
 
         if (forwarder := queue_fast_forwarder(world)) is not None:
-            return forwarder.run_until
-    return world.calendar.run_until
+            forwarder.run(on_step)
+            world.clock.sleep_until(max(world.clock.now(), 1) if to_completion else world.until_ns)
+            return True
+    if to_completion:
+        return run_to_completion(world, on_step)
+    world.calendar.run_until(world.until_ns, on_step)
+    return True
 
 
 def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:

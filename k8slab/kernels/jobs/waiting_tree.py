@@ -1,8 +1,8 @@
 """A min-tree over the waiting jobs, so that a pass over a long queue visits only jobs that may start.
 
 The tree is int64[2 L, R + 1], with the root in row 1 and L leaves, a power of two. Each job has a fixed leaf, in the
-order of a pass. While the job waits, the leaf holds its total requests and its estimate, and otherwise NEVER. Each inner
-row holds the minima of its two children.
+order of a pass. While the job waits, the leaf holds its total requests and its estimate, and otherwise NEVER. Each
+inner row holds the minima of its two children.
 """
 
 from __future__ import annotations

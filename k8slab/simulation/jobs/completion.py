@@ -64,14 +64,14 @@ def horizons(parts: Sequence[Part], *, draws_ahead: bool) -> Iterator[int]:
         yield min((2 * earliest_end_ns(parts) + DAY_NS) * _HORIZON_GROWTH**attempt, LATEST_NS)
 
 
-def run_to_completion(world: World, run_until: Callable[[int], None]) -> bool:
+def run_to_completion(world: World, on_step: Callable[[int], None]) -> bool:
     """Advance until no pod of a trace or Job can still finish. Return False if the world's time limit came first."""
     parts, rows = world.workload_parts, _finite_trace_pods(world)
     target_ns, stalled_ns = max(last_arrival_ns(parts), 1), 0
     timeout_ns = 0 if world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare) else STALL_TIMEOUT_NS
     has_jobs = any(isinstance(part, Job) for part in parts)
     while True:
-        run_until(min(target_ns, world.until_ns))
+        world.calendar.run_until(min(target_ns, world.until_ns), on_step)
         now_ns, rows = world.clock.now(), _unfinished(world, rows)
         active, next_ns = rows, None
         if has_jobs:

@@ -50,14 +50,13 @@ class QueueFastForwarder:
         self._loop = loop
         self._placing = _placing(view.scores, world.state.pod_count)
 
-    def run_until(self, until_ns: int, on_step: Callable[[int], None]) -> None:
-        """Run all time steps up to and including `until_ns`, and call `on_step` with the time now and then."""
+    def run(self, on_step: Callable[[int], None]) -> None:
+        """Run all time steps up to the world's limit, and leave the clock at the last. `on_step` reports progress."""
         clock, is_done = self._world.clock, False
         while not is_done:
-            is_done = queue_loop.advance(self._loop, self._placing, until_ns, MAX_EVENTS)
+            is_done = queue_loop.advance(self._loop, self._placing, self._world.until_ns, MAX_EVENTS)
             self._apply()
             on_step(clock.now())
-        clock.sleep_until(until_ns)
 
     def _apply(self) -> None:
         counts = self._loop.state.counts
@@ -106,7 +105,7 @@ def _has_simple_jobs(world: World, scheduler: JobScheduler) -> bool:
 
 
 def _fixed_order(parts: QueueParts) -> tuple[int, Ints, Ints] | None:
-    """Return the kernel's mode and the jobs in queue order and in scan order, or None if the order changes in other ways."""
+    """Return the kernel's mode and the jobs in queue and in scan order, or None if the order can change."""
     queue, table = parts.queue, parts.table
     jobs = np.argsort(table.submit_ns[: table.count], kind="stable")
     if queue.order is dominant_share and queue.when_blocked == "skip":
