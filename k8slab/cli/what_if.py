@@ -102,7 +102,7 @@ def what_if_command(
     given = {
         "drain": _split(drain), "lose_zone": _split(lose_zone), "add_nodes": add_nodes, "like": like, "apply": apply,
     }  # fmt: skip
-    changes = {name: value for name, value in given.items() if value}
+    changes: dict[str, Any] = {name: value for name, value in given.items() if value}
     _check_question(changes, more_replicas, removable)
     if Path("-") in dump and Path("-") in (apply or ()):
         raise InputError("the dump and --apply are both stdin. Save one of them to a file")

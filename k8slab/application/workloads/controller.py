@@ -487,7 +487,7 @@ class WorkloadController:
         """Return the nodes that lack a pod of a DaemonSet, and delete its pending pods that have no node to go to."""
         state, spec = self._state, self._specs[owner]
         pending = active[state.pod_node[active] < 0]
-        specs = state.pod_specs(pending)
+        specs = state.pod_columns(pending).specs if len(pending) else Codes.none(0)
         pinned = np.array([state.node_row(pinned_node(specs[k])) for k in range(len(pending))], dtype=np.int64)
         self._remove(owner, pending[pinned < 0])
         # A terminating pod still covers its node. It is replaced once it is gone.

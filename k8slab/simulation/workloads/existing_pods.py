@@ -9,7 +9,7 @@ import numpy as np
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.arrays import Ints
-from k8slab.simulation.workloads.imported import ExistingPods, Imported
+from k8slab.simulation.workloads.imported import ExistingPods, ImportedWorkload
 from k8slab.simulation.workloads.specs import Part
 from k8slab.state.cluster_state import ClusterState
 
@@ -28,7 +28,7 @@ def assign_owners(
 
     `initialize` is called with the rows of each workload's pods, and its index.
     """
-    owners = {part.name: workloads.owner(part.name) for part in parts if isinstance(part, Imported)}
+    owners = {part.name: workloads.owner(part.name) for part in parts if isinstance(part, ImportedWorkload)}
     if not owners:
         return
     rows = np.flatnonzero(state.pod_alive)
