@@ -58,7 +58,10 @@ _MESSAGES: Final = {
     "steady-metric": ("autoscaler metric", "Assumed that {0} without a current value will start on target: {1}."),
     "container-metric": ("ContainerResource metric", "Applied {0} to the whole pod: {1}."),
     "node-pool-setting": ("NodePool setting", "Ignored {0} that no known instance type or resource models: {1}."),
-    "estimated-price": ("instance type", "Estimated the prices of {0} of the nodes. Give a catalog for real prices."),
+    "estimated-price": ("catalog", "No catalog is given, so NodePools launch these types, at estimated prices: {1}."),
+    "no-instance-type": (
+        "NodePool", "Skipped {0} whose requirements no known instance type meets: {1}. Give a catalog with such types."
+    ),
     "unmanaged-node": ("node", "Karpenter does not manage {0} whose NodePool or instance type is unknown: {1}."),
     "kustomization": ("kustomization", "Did not apply {0}: {1}. Use the output of `kubectl kustomize` instead."),
     "finished": ("finished or deleted pod", "Skipped {0}."),

@@ -102,7 +102,7 @@ def adopt(
         autoscalers, workloads = adopt_autoscalers(dump, workloads)
     if node_pools and dump.of("NodePool"):
         karpenter, cluster = adopt_node_pools(dump.of("NodePool"), cluster, catalogue, dump.report)
-        autoscalers.append(karpenter)
+        autoscalers += karpenter
     parts = (*_waiting_parts(waiting, marker, dump.origin), *(item.part for item in workloads))
     notices: list[Notice] = [notice for notice in dump.report.notices() if notice.code not in _SUPERSEDED]
     cluster = replace(cluster, notices=tuple(notices))
@@ -161,7 +161,7 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
         autoscalers.append(read_autoscaler(hpa, name, replicas.get(name, 1), dump.report, has_usage=True))
     if dump.of("NodePool"):
         karpenter, cluster = adopt_node_pools(dump.of("NodePool"), cluster, None, dump.report)
-        autoscalers.append(karpenter)
+        autoscalers += karpenter
     emit_warnings(dump.report.notices())
     return tuple(autoscalers), cluster
 

@@ -33,20 +33,34 @@ _CORE_PRICE, _GIB_PRICE, _GPU_PRICE, _SPOT_FACTOR = 0.033, 0.0045, 0.7, 0.35
 
 def adopt_node_pools(
     pools: Sequence[ApiObject], cluster: Cluster, catalogue: InstanceCatalogue | None, report: Report
-) -> tuple[Karpenter, Cluster]:
+) -> tuple[list[Karpenter], Cluster]:
     """Return a Karpenter with these pools, and the cluster with the nodes of the pools labeled as theirs.
 
-    Without a catalog, the instance types are those of the cluster's nodes, or else those of the example catalog.
+    Pools that no instance type suits are reported and left out. The list is empty if no pool remains.
     """
-    known = list(catalogue.values()) if catalogue is not None else _types_of_nodes(cluster)
-    if catalogue is None:
-        report.add("estimated-price", count=len(known))
-    types = known or list(InstanceCatalogue.example().values())
-    karpenter = Karpenter(node_pools=[_node_pool(pool, types, cluster, report) for pool in pools])
-    return karpenter, _with_groups(cluster, karpenter, report)
+    types = _default_types(cluster, report) if catalogue is None else list(catalogue.values())
+    converted = [pool for item in pools if (pool := _node_pool(item, types, cluster, report))]
+    if not converted:
+        return [], cluster
+    karpenter = Karpenter(node_pools=converted)
+    return [karpenter], _with_groups(cluster, karpenter, report)
 
 
-def _node_pool(pool: ApiObject, types: list[InstanceType], cluster: Cluster, report: Report) -> NodePool:
+def _default_types(cluster: Cluster, report: Report) -> list[InstanceType]:
+    """Return the types of the nodes, or else the example catalog. Each is also offered as spot capacity, TYPE-spot."""
+    types = _types_of_nodes(cluster)
+    report.add("estimated-price", "those of the nodes" if types else "the example catalog")
+    types = types or list(InstanceCatalogue.example().values())
+    return [*types, *map(_as_spot, types)]
+
+
+def _as_spot(on_demand: InstanceType) -> InstanceType:
+    labels = {TYPE_LABEL: on_demand.name, **on_demand.labels, CAPACITY_TYPE: "spot"}
+    price = on_demand.price_per_hour * _SPOT_FACTOR
+    return replace(on_demand, name=f"{on_demand.name}-spot", price_per_hour=price, labels=labels)
+
+
+def _node_pool(pool: ApiObject, types: list[InstanceType], cluster: Cluster, report: Report) -> NodePool | None:
     template, disruption = pool.spec.inside("template"), pool.spec.inside("disruption")
     spec = template.inside("spec")
     requirements = list(map(_requirement, spec.items("requirements")))
@@ -54,10 +68,8 @@ def _node_pool(pool: ApiObject, types: list[InstanceType], cluster: Cluster, rep
     on_types = [rule for rule in requirements if rule.key in described]
     allowed = [item for item in types if _satisfies(_labels_of(item), on_types)]
     if not allowed:
-        raise InputError(
-            f"{pool}: none of the {len(types):,} known instance types meets spec.template.spec.requirements. "
-            "Give a catalog of instance types with the labels that the requirements name."
-        )
+        report.add("no-instance-type", pool.name)
+        return None
     others = [rule for rule in requirements if rule.key not in described and rule.key != ZONE]
     labels = {**_custom_labels(pool, others, report), **(template.inside("metadata").pairs("labels") or {})}
     limits = {name: pool.spec.inside("limits").get(name) for name in pool.spec.quantities("limits")}
@@ -131,7 +143,7 @@ def _node_labels(cluster: Cluster, row: int) -> dict[str, str]:
 
 
 def _types_of_nodes(cluster: Cluster) -> list[InstanceType]:
-    """Return each instance type of the nodes, as on-demand capacity and, under the name TYPE-spot, as spot capacity."""
+    """Return each instance type that a node has."""
     column = cluster.labels.get(TYPE_LABEL)
     if column is None:
         return []
@@ -144,10 +156,7 @@ def _types_of_nodes(cluster: Cluster) -> list[InstanceType]:
         labels = {key: value for key, value in _node_labels(cluster, row).items() if _describes_type(key)}
         resources = {name: f"{value}m" if unit_of(name) == "milli" else value for name, value in amounts.items()}
         name, price = labels[TYPE_LABEL], _estimated_price(amounts)
-        on_demand = InstanceType(name=name, resources=resources, price_per_hour=price, labels=labels)
-        spot_labels = {**labels, CAPACITY_TYPE: "spot"}
-        spot = replace(on_demand, name=f"{name}-spot", price_per_hour=price * _SPOT_FACTOR, labels=spot_labels)
-        types += [on_demand, spot]
+        types.append(InstanceType(name=name, resources=resources, price_per_hour=price, labels=labels))
     return types
 
 

@@ -8,9 +8,18 @@ import pickle
 import pytest
 
 import k8slab
-from k8slab.errors import InputError, InputWarning
+from k8slab.errors import InputWarning
 from k8slab.experiments.runtime.scenario import load_scenario
-from k8slab.simulation import Deployment, Drain, Health, HorizontalAutoscaler, ListedFailures, PodCrashes, Usage
+from k8slab.simulation import (
+    Deployment,
+    Drain,
+    Health,
+    HorizontalAutoscaler,
+    InstanceCatalogue,
+    ListedFailures,
+    PodCrashes,
+    Usage,
+)
 from tests.support.cluster_objects import budget, live_pod, manifest, node, pod_spec, quota, running
 
 NODES = [node("a1", "a"), node("b1", "b"), node("b2", "b")]
@@ -190,17 +199,36 @@ def test_node_pool_launches_allowed_types_and_removes_empty_nodes_of_the_dump():
     ]
     nodes = [pool_node("big", "m.large", "4"), node("tiny", cpu="1", labels={"node.kubernetes.io/instance-type": "t"})]
     job = running("Job", "batch", ["big", None], pod_spec("3"), parallelism=2, completions=2)
-    with pytest.warns(InputWarning, match="Estimated the prices"):
+    with pytest.warns(InputWarning, match="at estimated prices: those of the nodes"):
         run = simulate([*nodes, *job, pool], "1h", job_duration="10m")
     intervals = run.frames.node_intervals
     assert intervals["node"].tolist() == ["big", "main.m.large.a-0"]
     assert (intervals["ended_s"] < 3600).all()
 
 
-def test_node_pool_that_no_type_satisfies_names_the_remedy():
+def test_node_pool_that_no_type_satisfies_is_skipped_with_a_warning():
     pool = node_pool({"key": "kubernetes.io/arch", "operator": "In", "values": ["arm64"]})
-    with pytest.raises(InputError, match=r"NodePool main: none of the .* Give a catalog"):
-        k8slab.Simulation.from_kubernetes([*NODES, pool])
+    with pytest.warns(InputWarning, match="Skipped 1 NodePool whose requirements no known instance type meets: main"):
+        simulation = k8slab.Simulation.from_kubernetes([*NODES, pool], catalogue=InstanceCatalogue.example())
+    assert simulation.autoscalers == ()
+
+
+def test_any_simulation_accepts_a_node_pool_manifest():
+    pool = node_pool(
+        {"key": "karpenter.sh/capacity-type", "operator": "In", "values": ["spot"]}, budgets=[{"nodes": 1}]
+    )
+    web = Deployment("web", {"cpu": "3"}, replicas=2)
+    with pytest.warns(InputWarning, match="the example catalog"):
+        simulation = k8slab.Simulation(k8slab.Cluster.from_kubernetes([node("a1")]), web, autoscalers=[pool])
+    assert simulation.run("10m").frames.node_intervals["instance_type"].tolist() == ["compute-4-spot"]
+
+
+def test_custom_metric_without_a_status_starts_on_target():
+    metric = {"metric": {"name": "queue"}, "target": {"type": "AverageValue", "averageValue": "30"}}
+    hpa = autoscaler(metrics=[{"type": "External", "external": metric}])
+    with pytest.warns(InputWarning, match="queue of default/web"):
+        run = simulate([*NODES, *running("Deployment", "web", ["a1", "b1", "b2"]), hpa])
+    assert set(run.frames.scaling["desired"]) == {3}
 
 
 def test_copies_of_the_simulation_give_the_same_run():
