@@ -114,7 +114,7 @@ def replicated_state(member):
 # Leader-only counters and caches, which may differ between members.
 LOCAL_FIELDS = {
     "_made", "_pods", "_starts", "_succeeded", "_failed", "_bound", "_all",
-    "_values", "_listed", "last_scale_time",
+    "_values", "_listed", "last_scale_time", "controllers_by_owner",
 }  # fmt: skip
 
 
