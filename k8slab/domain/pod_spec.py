@@ -277,6 +277,10 @@ class PodSpec:
     def __hash__(self) -> int:
         return self._hash
 
+    def __setstate__(self, state: dict[str, object]) -> None:
+        self.__dict__.update(state)
+        self.__post_init__()  # strings have other hashes in another process
+
     def naming(self, resources: Collection[str]) -> PodSpec:
         """Return the spec without adjustments for these resources, for a pod that requests them explicitly."""
         remaining = tuple(item for item in self.adjustments if item.resource not in resources)
