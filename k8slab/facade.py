@@ -222,6 +222,7 @@ class KubernetesOrchestrator:
         in_background = background if background is not None else clock is None
         peers = sorted(peer for peer in peers if peer != node_id)
         self._intents = CommandLog(self.clock) if peers else None
+        self._has_remote_peers = bool(getattr(network, "delivers_in_background", False))
         self._durable: DurableCluster | None = None
         cache = open_cache(storage, consensus, pods, nodes, peers, store, self.clock)
         self.pods, self.nodes = (
@@ -834,7 +835,7 @@ class KubernetesOrchestrator:
         return self.consensus.get_raft_state()
 
     def append_log_entry(self, entry: dict[str, Any]) -> bool:
-        """Append an entry to the Raft log.
+        """Append an entry to the Raft log. On a network between processes, also wait until it is committed.
 
         Parameters
         ----------
@@ -850,9 +851,13 @@ class KubernetesOrchestrator:
         ------
         InputError
             If there are peers and the entry has the key "intent", which is reserved for replicated commands.
+        NotCommitted
+            If the commit was not confirmed in time. The entry may still be committed.
         """
         if self._intents is not None and COMMAND_KEY in entry:
             raise InputError(f"the entry key {COMMAND_KEY!r} is reserved for replicated commands; use another key")
+        if self._intents is not None and self._has_remote_peers:
+            return self._intents.commit_entry(entry)
         return self.consensus.append_log_entry(entry)
 
     # -- replication -------------------------------------------------------------
@@ -872,7 +877,8 @@ class KubernetesOrchestrator:
         assert self._state is not None
         assert network is not None
         # Without threads, delivery is synchronous, so waiting for a missing reply cannot help.
-        intents.connect(self._raft, self._state.lock, self._take_over, INTERVAL_S if in_background else 0.0)
+        wait_s = INTERVAL_S if in_background or self._has_remote_peers else 0.0
+        intents.connect(self._raft, self._state.lock, self._take_over, wait_s)
         self._raft.join(network)
         if in_background:
             self.consensus.start_consensus_protocol()

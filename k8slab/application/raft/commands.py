@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.domain.models import ConsensusRole
 from k8slab.domain.ports import TimePort
 from k8slab.domain.raft.errors import NotCommitted, NotLeader
 
@@ -101,6 +102,20 @@ class CommandLog:
             if error is not None:
                 raise error
             return outcome
+
+    def commit_entry(self, entry: dict[str, Any]) -> bool:
+        """Append a caller's entry and wait for its commit. Return False if this member is not the leader."""
+        consensus = self._consensus
+        role, term = standing = consensus.standing
+        if role is not ConsensusRole.LEADER:
+            return False
+        # In a later term, another leader's entry may have been committed at the same index.
+        if not consensus.propose_and_wait(entry, term, self._wait_s) or consensus.standing != standing:
+            raise NotCommitted(
+                f"member {consensus.member_id!r} could not commit the entry: it lost leadership or cannot reach a "
+                "majority. The entry may still be committed, so check the log before retrying"
+            )
+        return True
 
     @contextmanager
     def acting(self) -> Iterator[None]:

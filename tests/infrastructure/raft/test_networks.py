@@ -10,7 +10,7 @@ import zmq
 
 from k8slab import KubernetesOrchestrator, extras
 from k8slab.domain.raft import Entry, Envelope, Membership, Message, Snapshot
-from k8slab.domain.raft.errors import ForeignMessage, PeerUnreachable
+from k8slab.domain.raft.errors import ForeignMessage, NotCommitted, PeerUnreachable
 from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure import LocalNetwork, VirtualClock, ZmqNetwork
 from k8slab.infrastructure.raft import codec, zmq_connection
@@ -236,3 +236,20 @@ def test_unsupported_entry_is_rejected_before_it_enters_the_log(ports):
         with pytest.raises(InputError, match="cannot replicate a value of type object"):
             a.append_log_entry({"value": object()})
         assert a.get_raft_state().log == []
+
+
+def test_appended_entry_is_acknowledged_only_after_its_commit(ports, monkeypatch):
+    monkeypatch.setattr("k8slab.facade.INTERVAL_S", 120)
+    network = ZmqNetwork(ports)
+    options = {"peers": ports, "network": network, "clock": VirtualClock()}
+    with KubernetesOrchestrator("a", **options) as a:
+        with KubernetesOrchestrator("b", **options) as b:
+            network.wait_for_peers(120)
+            a.consensus.conduct_election()
+            eventually(lambda: a.is_leader)
+            assert a.append_log_entry({"value": 1})
+            assert a.get_raft_state().commit_index == a.get_raft_state().log[-1]["index"]
+            assert not b.append_log_entry({"value": 2})
+        monkeypatch.setattr(a._intents, "_wait_s", 0.05)
+        with pytest.raises(NotCommitted, match="cannot reach a majority"):
+            a.append_log_entry({"value": 3})
