@@ -42,6 +42,7 @@ def test_easy_against_the_reference() -> None:
     trace = gaia()
     schedule = runpy.run_path(str(data_path("..", "conformance", "batch", "reference.py")))["schedule"]
     rows = trace.jobs[["submit_s", "duration_s", "pods", "estimate_s"]].astype(int).to_numpy().tolist()
+    easy(*trace.pool())  # load the kernels
     expected, reference_s = cpu_seconds(partial(schedule, rows, 2004, "easy"), rounds=1)
     pool, pool_s = cpu_seconds(partial(easy, *trace.pool()))
     nodes, nodes_s = cpu_seconds(partial(easy, *on_nodes(trace)))
@@ -61,7 +62,7 @@ def test_ten_times_the_jobs(inputs) -> None:
     copies = [jobs.assign(job=jobs["job"] + f"-{k}", submit_s=jobs["submit_s"] + k * period_s) for k in range(10)]
     repeated = inputs(replace(trace, jobs=pd.concat(copies, ignore_index=True)))
     _, small_s = cpu_seconds(partial(easy, *inputs(trace)))
-    large, large_s = cpu_seconds(partial(easy, *repeated), rounds=1)
+    large, large_s = cpu_seconds(partial(easy, *repeated))
     assert (large["status"] == "completed").sum() == 10 * len(trace)
     peak = peak_bytes(partial(easy, *repeated))
     print(f"\n{inputs.__name__}: {large_s / small_s:.1f} times the time, peak allocation {peak / 1e6:,.0f} MB", end="")

@@ -122,12 +122,25 @@ class Journal:
         start = self._length
         self._length += count
         if self._length > len(self._data[0]):
-            capacity = max(self._length, 2 * len(self._data[0]), 64)
-            for k, column in enumerate(self._data):
-                # Zeros, because Raft snapshots include the spare rows and must not contain old memory.
-                self._data[k] = np.zeros(capacity, dtype=column.dtype)
-                self._data[k][:start] = column[:start]
+            self._reallocate(max(self._length, 2 * len(self._data[0]), 64), start)
         return start
+
+    def reserve(self, count: int) -> None:
+        """Allocate space for more rows at once, so that the columns are not copied as they grow.
+
+        Parameters
+        ----------
+        count : int
+            The number of further rows.
+        """
+        if self._length + count > len(self._data[0]):
+            self._reallocate(self._length + count, self._length)
+
+    def _reallocate(self, capacity: int, used: int) -> None:
+        for k, column in enumerate(self._data):
+            # Zeros, because Raft snapshots include the spare rows and must not contain old memory.
+            self._data[k] = np.zeros(capacity, dtype=column.dtype)
+            self._data[k][:used] = column[:used]
 
     def changes(self, since: int) -> list[Change]:
         """Return the entries from number `since` onward.
@@ -252,15 +265,21 @@ class Journal:
         recent = slice(time_ns[: self._length].searchsorted(from_ns), self._length)
         return np.asarray(pods[recent][event_types[recent] == _EVENT_CODES[verb]])
 
-    def columns(self) -> dict[str, npt.NDArray[Any]]:
-        """Return a copy of the journal's columns.
+    def columns(self, *, copy: bool = True) -> dict[str, npt.NDArray[Any]]:
+        """Return the journal's columns.
+
+        Parameters
+        ----------
+        copy : bool, default True
+            If False, return views, which must not be written.
 
         Returns
         -------
         dict of str to ndarray
             The columns described in `Journal`, by name.
         """
-        return {name: column[: self._length].copy() for (name, _), column in zip(_FIELDS, self._data, strict=True)}
+        views = {name: column[: self._length] for (name, _), column in zip(_FIELDS, self._data, strict=True)}
+        return {name: view.copy() for name, view in views.items()} if copy else views
 
     def to_frame(self) -> pd.DataFrame:
         """Return the journal as a DataFrame.

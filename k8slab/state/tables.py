@@ -115,6 +115,10 @@ class Grid:
         self._data, self._length = self.view[rows], len(rows)
 
 
+# Above this number of distinct values, an empty CodeColumn adopts a column's codes instead of interning each value.
+_MANY_VALUES = 4096
+
+
 class CodeColumn(Generic[V]):
     """A growable dictionary-encoded column. Code -1 marks a row without a value."""
 
@@ -146,7 +150,7 @@ class CodeColumn(Generic[V]):
         if count == 1 and len(codes.values) == 1 and codes.codes.item() == 0:  # a single pod from a template
             self._codes.extend(1, self._intern(codes.values[0]))
             return
-        if not self._values and len(set(codes.values)) == len(codes.values):
+        if not self._values and len(codes.values) > _MANY_VALUES:
             # A trace has a distinct job label on most pods, and few runs ever look one up.
             self._values = list(codes.values)
             vars(self).pop("_index", None)

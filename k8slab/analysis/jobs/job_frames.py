@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -35,8 +35,8 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
     gpus = state.pod_request @ milli_units(state.schema.names) / MILLI_PER_GPU
     frame: dict[str, Any] = {
         "job": outcomes.names(jobs),
-        "tenant": np.array(list(table.tenants), dtype=object)[table.tenant[jobs]],
-        "status": np.array(STATUSES, dtype=object)[status],
+        "tenant": _texts(list(table.tenants), table.tenant[jobs]),
+        "status": _texts(STATUSES, status),
         "submit_s": _seconds(submit_ns),
         "start_s": _seconds(start_ns),
         "end_s": _seconds(end_ns),
@@ -55,6 +55,11 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
         if state.schema.names[resource] != PODS:
             frame[column] = table.total[jobs, resource]
     return pd.DataFrame(frame, copy=False)
+
+
+def _texts(values: Sequence[str], codes: Ints) -> Any:
+    """Decode a column. Pandas converts the few distinct values faster than one string per row."""
+    return pd.Series(np.array(values, dtype=object)).array.take(codes)
 
 
 def _seconds(time_ns: Ints, missing: float = np.nan) -> Floats:
@@ -91,7 +96,7 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
     window_ns = busy_window(outcomes, warmup_ns)
     metrics |= _utilization(outcomes, window_ns)
     slowdowns = completed.groupby("tenant")["bounded_slowdown"].mean().to_numpy()
-    shares = tenant_shares(outcomes, np.linspace(*window_ns, _SHARE_BINS + 1).astype(np.int64)).mean(axis=1)
+    shares = tenant_shares(outcomes, bin_edges(window_ns, _SHARE_BINS)).mean(axis=1)
     present = set(jobs["tenant"])
     weighted = [
         share / weights.get(name, 1.0)
@@ -114,6 +119,11 @@ def busy_window(outcomes: JobOutcomes, warmup_ns: int = 0) -> Ints:
     end_ns = outcomes.end_ns[jobs]
     is_busy = np.isin(outcomes.status[jobs], [RUNNING, WAITING]).any() or not (end_ns < NEVER).any()
     return np.array([start_ns, max(until_ns if is_busy else int(end_ns[end_ns < NEVER].max()), start_ns)])
+
+
+def bin_edges(window_ns: Ints, bins: int) -> Ints:
+    """Return the edges of equal time bins that cover a window."""
+    return np.linspace(window_ns.item(0), window_ns.item(1), bins + 1).astype(np.int64)
 
 
 def _utilization(outcomes: JobOutcomes, window_ns: Ints) -> Metrics:

@@ -112,7 +112,7 @@ class JobOutcomes:
         entries = np.flatnonzero((is_cut | (verb == _BOUND)) & np.isin(pod, pod[is_cut]))
         entries = entries[np.argsort(pod[entries], kind="stable")]
         (cuts,) = is_cut[entries].nonzero()
-        starts, ends, value = entries[cuts - 1], entries[cuts], state.journal.columns()["value"]
+        starts, ends, value = entries[cuts - 1], entries[cuts], state.journal.columns(copy=False)["value"]
         began_ns = np.where(verb[starts] == _RESTARTED, value[starts], time_ns[starts])
         lost_s = np.maximum(time_ns[ends] - began_ns, 0) / SECOND_NS
         return np.bincount(pod[ends], weights=lost_s, minlength=state.pod_count).astype(np.float64)

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from k8slab.analysis.jobs.job_frames import busy_window, tenant_shares
+from k8slab.analysis.jobs.job_frames import bin_edges, busy_window, tenant_shares
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 
 _BINS: Final = 120
@@ -36,7 +36,7 @@ class ShareCurves(NamedTuple):
 
 def share_curves(outcomes: JobOutcomes) -> ShareCurves:
     """Compute the curves over the time in which the cluster had jobs."""
-    edges_ns = np.linspace(*busy_window(outcomes), _BINS + 1).astype(np.int64)
+    edges_ns = bin_edges(busy_window(outcomes), _BINS)
     percent, names = 100 * tenant_shares(outcomes, edges_ns), list(outcomes.table.tenants)
     order = np.argsort(-percent.sum(axis=1), kind="stable")
     largest = [(names[tenant], percent[tenant].tolist()) for tenant in order[:_MAX_TENANTS].tolist()]

@@ -58,13 +58,16 @@ class JobTable:
     def per_job(self, operation: np.ufunc, values: npt.NDArray[Any]) -> npt.NDArray[Any]:
         """Reduce per-pod values, shape [P], to one value per job. Pods that were replaced do not count."""
         by_member = values[self.members[: self.member_count]]
-        result = np.asarray(operation.reduceat(by_member, self.first[: self.count])) if self.count else by_member
+        has_gangs = self.member_count > self.count
+        result = np.asarray(operation.reduceat(by_member, self.first[: self.count])) if has_gangs else by_member
         for job, pods in self._joined.items():
             result[job] = operation.reduce(values[pods])
         return result
 
     def over_all_pods(self, operation: np.ufunc, values: npt.NDArray[Any], initial: float) -> npt.NDArray[Any]:
         """Like `per_job`, including the pods that were replaced."""
+        if not self._joined:
+            return self.per_job(operation, values)
         jobs, result = self.jobs_of(np.arange(len(values))), np.full(self.count, initial, dtype=values.dtype)
         operation.at(result, jobs[jobs >= 0], values[jobs >= 0])
         return result
@@ -80,33 +83,37 @@ class JobTable:
         """Add the jobs of pods that are sorted by arrival. Without `gangs`, each pod is a job."""
         if not len(pods):
             return
-        job = _job_numbers(pods) if gangs else np.arange(len(pods))
+        job = _job_numbers(pods) if gangs and GANG in pods.labels else np.arange(len(pods))
         size = np.bincount(job)
-        order = np.arange(len(pods)) if len(size) == len(pods) else np.lexsort((*-_size_keys(pods), job))
+        order = job if len(size) == len(pods) else np.lexsort((*-_size_keys(pods), job))
         first = np.cumsum(size) - size
         leader = order[first]
-        longest_ns = np.maximum.reduceat(duration_ns[order], first)
-        estimate_s = np.fmax.reduceat(_array(pods, ESTIMATE_S)[order], first)
-        min_count = np.fmax.reduceat(_min_counts(pods)[order], first) if gangs else np.full(len(size), np.nan)
+
+        def per_job(operation: np.ufunc, values: npt.NDArray[Any]) -> npt.NDArray[Any]:
+            return values if len(size) == len(pods) else operation.reduceat(values[order], first)
+
+        longest_ns = per_job(np.maximum, duration_ns)
+        estimate_s = per_job(np.fmax, _array(pods, ESTIMATE_S))
+        min_count = per_job(np.fmax, _min_counts(pods)) if gangs else np.full(len(size), np.nan)
         _check(pods, leader, ESTIMATE_S, estimate_s, estimate_s < 0, "0 or more")
         invalid = (min_count < 1) | (np.floor(min_count) < min_count) | (min_count > 2**31)
         _check(pods, leader, MIN_COUNT, min_count, invalid, "a whole number of 1 or more")
         tenant = _renumber(pods.labels.get(TENANT), leader, self.tenants)
         unnamed = np.flatnonzero(tenant < 0)
         tenant[unnamed] = _renumber(pods.namespaces, leader[unnamed], self.tenants)
-        topology = _renumber(pods.labels.get(TOPOLOGY_KEY), order, self.topology_keys)
+        topology = _renumber(pods.labels.get(TOPOLOGY_KEY), np.arange(len(pods)), self.topology_keys)
         self._append(
             self.count,
             first=first + self.member_count,
             size=size,
             min_count=np.where(np.isnan(min_count), size, min_count).astype(np.int64),
-            submit_ns=np.minimum.reduceat(arrival_ns[order], first),
+            submit_ns=per_job(np.minimum, arrival_ns),
             duration_ns=longest_ns,
             estimate_ns=np.where(np.isnan(estimate_s), longest_ns, _nanoseconds(estimate_s)),
-            priority=np.maximum.reduceat(pods.priority[order], first),
+            priority=per_job(np.maximum, pods.priority),
             tenant=tenant,
-            topology=np.maximum.reduceat(topology, first),
-            total=np.add.reduceat(pods.requests[order], first),
+            topology=per_job(np.maximum, topology),
+            total=per_job(np.add, pods.requests),
         )
         self._append(self.member_count, members=pods.rows[order])
         self.job_of = with_room(self.job_of, int(pods.rows.max()) + 1, -1)
@@ -115,6 +122,9 @@ class JobTable:
 
     def _append(self, start: int, **columns: npt.NDArray[Any]) -> None:
         for name, values in columns.items():
+            if not start:
+                setattr(self, name, np.array(values, dtype=np.int64, order="C"))
+                continue
             column = with_room(getattr(self, name), start + len(values))
             column[start : start + len(values)] = values
             setattr(self, name, column)
@@ -176,6 +186,6 @@ def _renumber(column: Codes[str] | None, rows: Ints, numbers: dict[str, int]) ->
     if column is None:
         return np.full(len(rows), -1)
     codes, translation = column.codes[rows], np.full(len(column.values) + 1, -1)
-    for code in np.unique(codes[codes >= 0]).tolist():
+    for code in np.flatnonzero(np.bincount(codes + 1)[1:]).tolist():
         translation[code] = numbers.setdefault(column.values[code], len(numbers))
     return translation[codes]

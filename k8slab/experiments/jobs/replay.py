@@ -20,7 +20,7 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, InputWarning, Interrupted
 from k8slab.experiments.runtime.simulation import Simulation
-from k8slab.files.csv_writer import csv_text
+from k8slab.files.csv_writer import csv_bytes, csv_text
 from k8slab.files.output import OutputFolder
 from k8slab.units import counted, duration_ns
 
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 DEFAULT_QUEUES: Final = ("fcfs", "easy")
 _MAX_CORES_PER_POD: Final = 16
+_ROWS_PER_WRITE: Final = 20_000
 
 
 def replay(
@@ -84,7 +85,8 @@ def replay(
     >>> bool(waits["easy"] < waits["fcfs"])
     True
     """
-    policies = [as_queue(queue) for queue in (queues if isinstance(queues, list | tuple) else [queues])]  # type: ignore[list-item]
+    listed = queues if isinstance(queues, Sequence) and not isinstance(queues, str) else [queues]
+    policies = [as_queue(queue) for queue in listed]
     names = [policy.name for policy in policies]
     if not names or len(set(names)) < len(names):
         raise InputError(f"the queues are named {names}; expected at least one queue, and each name once")
@@ -254,8 +256,12 @@ class QueueComparison:
         dict of str to Path
             The files that were written, by name.
         """
+        with output.file("jobs.csv") as temporary, temporary.open("wb") as stream:
+            for first in range(0, max(len(self.jobs), 1), _ROWS_PER_WRITE):
+                content = csv_bytes(self.jobs.iloc[first : first + _ROWS_PER_WRITE])
+                stream.write(content.partition(b"\n")[2] if first else content)
         return {
-            "jobs": output.write_text("jobs.csv", csv_text(self.jobs)),
+            "jobs": output.folder / "jobs.csv",
             "summary": output.write_text("summary.csv", csv_text(self.summary)),
             "manifest": output.write_text("manifest.json", json.dumps(self.manifest(), indent=2) + "\n"),
         }

@@ -41,11 +41,11 @@ class Placing(NamedTuple):
 
     scans   : whether to always use `scan_best_node`, and leave the tree stale
     single, single_scratch, tied : its arguments
-    scratch : from `scratch_for(index)`
+    scratch : from `scratch_for(scores)`
     spare   : int64[N]  scratch for `spare_nodes`
     """
 
-    index: ScoreIndex
+    scores: ScoreIndex
     scans: bool
     single: ScoreIndex
     single_scratch: Scratch
@@ -175,10 +175,10 @@ def job_fits(loop: Loop, free: FreeCapacity, job: int) -> bool:
 @no_refcount_kernel
 def _charge_index(loop: Loop, placing: Placing, pod: int, sign: float) -> None:
     node, column = loop.running.node[pod], loop.jobs.column[pod]
-    charge(placing.index, node, column, sign)
-    charge_gpus(placing.index.gpus, pod, column, node, sign)
+    charge(placing.scores, node, column, sign)
+    charge_gpus(placing.scores.gpus, pod, column, node, sign)
     if not placing.scans:
-        rescore_one(placing.index, node, placing.scratch)
+        rescore_one(placing.scores, node, placing.scratch)
 
 
 @no_refcount_kernel
@@ -192,7 +192,7 @@ def release_pods(loop: Loop, placing: Placing, pods: Ints) -> None:
 def place_job(loop: Loop, placing: Placing, job: int, nodes: Ints) -> bool:
     """Let the policy choose one of `nodes` for each pod of a job, and charge them. Charge nothing if one fails."""
     jobs, pods = loop.jobs, loop.jobs.members[member_span(loop.jobs, job)]
-    index = placing.index
+    index = placing.scores
     loop.state.counts[ATTEMPTS] += pods.shape[0]
     for i in range(pods.shape[0]):
         pod = pods[i]

@@ -52,6 +52,7 @@ class QueueFastForwarder:
 
     def run(self, on_step: Callable[[int], None]) -> None:
         """Run all time steps up to the world's limit, and leave the clock at the last. `on_step` reports progress."""
+        self._world.state.journal.reserve(3 * len(self._loop.jobs.arriving))
         clock, is_done = self._world.clock, False
         while not is_done:
             is_done = queue_loop.advance(self._loop, self._placing, self._world.until_ns, MAX_EVENTS)
@@ -60,10 +61,11 @@ class QueueFastForwarder:
 
     def _apply(self) -> None:
         counts = self._loop.state.counts
-        at_ns, event_types, pods, nodes = (column[: counts[loop_state.EVENTS]] for column in self._loop.events)
+        events, used = self._loop.events, slice(counts[loop_state.EVENTS])
+        at_ns = events.at_ns[used]
         if not len(at_ns):
             return
-        self._world.state.play(at_ns, _EVENT_CODES.take(event_types), pods, nodes)
+        self._world.state.play(at_ns, _EVENT_CODES.take(events.event_type[used]), events.pod[used], events.node[used])
         self._world.clock.sleep_until(at_ns.item(-1))
         attempts = counts.item(loop_state.ATTEMPTS)
         delayed_ns, delayed = self._loop.state.delayed[:, : counts[loop_state.DELAYED]]

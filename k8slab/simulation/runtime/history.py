@@ -88,12 +88,14 @@ class History:
         self._initial_states = node_states
         self._resizes = resizes
         self.until_ns = until_ns
-        journal = state.journal.columns()
+        journal = state.journal.columns(copy=False)
         self._time, self._event_type = journal["time_ns"], journal["verb"]
         self._pod, self._node, self._value = journal["pod_row"], journal["node_row"], journal["value"]
 
     def _where(self, *event_types: str) -> npt.NDArray[np.bool_]:
-        return np.isin(self._event_type, [_EVENT_CODES[event_type] for event_type in event_types])
+        # np.isin would widen the column to int64.
+        masks = [self._event_type == _EVENT_CODES[event_type] for event_type in event_types]
+        return np.asarray(np.logical_or.reduce(masks))
 
     # -- pods ----------------------------------------------------------------------------
 
