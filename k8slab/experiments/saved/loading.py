@@ -193,7 +193,8 @@ def _load_tables(folder: Path) -> SavedTables:
     if not frames:
         raise DamagedResult(folder, "its tables are missing")
     if kind == "comparison" and "runs" in frames and len(frames["runs"]) != manifest["result"]["runs"]:
-        raise DamagedResult(folder, f"runs.csv has {len(frames['runs']):,} of {manifest['result']['runs']:,} rows")
+        rows = f"{len(frames['runs']):,} instead of {manifest['result']['runs']:,} rows"
+        raise DamagedResult(folder, f"runs.csv has {rows}")
     return SavedTables(folder, kind, frames, manifest)
 
 

@@ -234,5 +234,5 @@ def test_folders_of_the_release_open_with_their_tables(tmp_path):
         _ = comparison.plot
     runs = shutil.copytree(RELEASED / "comparison", tmp_path / "copy") / "runs.csv"
     runs.write_text("".join(runs.read_text().splitlines(keepends=True)[:-1]))
-    with pytest.raises(InputError, match=r"damaged: runs.csv has 1 of 2 rows"):
+    with pytest.raises(InputError, match=r"damaged: runs.csv has 1 instead of 2 rows"):
         k8slab.load(runs.parent)
