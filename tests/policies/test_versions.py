@@ -118,3 +118,11 @@ def test_rerun_keeps_the_version():
 def test_invalid_version_is_rejected(name, version, message):
     with pytest.raises(InputError, match=message):
         k8slab.policy(name, kubernetes_version=version)
+
+
+@pytest.mark.parametrize("path", ["tree", "groups", "scan"])
+def test_compiled_paths_use_the_formula_of_the_version(path):
+    cluster, workload = k8slab.Cluster.synthetic(30), k8slab.Workload.synthetic(300)
+    compiled = k8slab.schedule(cluster, workload, "kube-default@1.36", path=path).node_rows.tolist()
+    assert compiled == k8slab.schedule(cluster, workload, "kube-default@1.36", path="stepwise").node_rows.tolist()
+    assert compiled != k8slab.schedule(cluster, workload, "kube-default", path=path).node_rows.tolist()

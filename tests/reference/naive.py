@@ -124,6 +124,13 @@ def balanced_allocation(used, allocatable, request, rows, scalar) -> list[int]:
     return scores
 
 
+def balance_improvement(used, allocatable, request, rows, scalar) -> list[int]:
+    """BalancedAllocation as of Kubernetes 1.36: 75 if the pod leaves the balance unchanged."""
+    after = balanced_allocation(used, allocatable, request, rows, scalar)
+    before = balanced_allocation(used - request, allocatable, request, rows, scalar)
+    return [50 + int((50 + new - old) / 2) if new else 0 for new, old in zip(after, before, strict=True)]
+
+
 def worst_fit(used, allocatable, weight, largest) -> list[int]:
     """Score the remaining capacity in units of 1/10,000 of the largest node. A missing resource counts as 0."""
     return [

@@ -29,8 +29,8 @@ from k8slab.kernels.arrays import Floats, Ints, Mask
 
 # Indices into `plugin_weight`, in the order of the branches in `score_pairs`.
 LEAST_ALLOCATED, MOST_ALLOCATED, REQUESTED_TO_CAPACITY, BALANCED_ALLOCATION = 0, 1, 2, 3
-BEST_FIT, WORST_FIT, DOT_PRODUCT = 4, 5, 6
-PLUGINS = 7
+BEST_FIT, WORST_FIT, DOT_PRODUCT, BALANCE_IMPROVEMENT = 4, 5, 6, 7
+PLUGINS = 8
 FINE = 10_000.0  # the maximum best-fit, worst-fit or dot product score
 
 
@@ -213,6 +213,26 @@ def balanced_allocation(used, allocatable, request, rows, scalar, score):
 
 
 @kernel
+def balance_improvement(
+    used: Floats, allocatable: Floats, request: Floats, rows: Ints, scalar: Mask, score: Floats
+) -> None:
+    """Score 50..100 by how much the pod improves `balanced_allocation`, which has the same arguments.
+
+    NodeResourcesBalancedAllocation as of Kubernetes 1.36: 50 + floor((50 + with the pod - without the pod) / 2). A pod
+    that requests none of these resources scores 0.
+    """
+    used_before, score_before = np.empty(used.shape), np.empty(score.shape[0])
+    for r in range(used.shape[0]):
+        for i in range(score.shape[0]):
+            used_before[r, i] = used[r, i] - request[r, i]
+    balanced_allocation(used_before, allocatable, request, rows, scalar, score_before)
+    balanced_allocation(used, allocatable, request, rows, scalar, score)
+    for i in range(score.shape[0]):
+        # The balance is 0 only for a pod without requests.
+        score[i] = 50.0 + np.trunc((50.0 + score[i] - score_before[i]) / 2.0) if score[i] > 0.0 else 0.0
+
+
+@kernel
 def worst_fit(used, allocatable, weight, largest, score):
     """Score the remaining capacity, from 0 (none) to 10,000 (an idle node of the largest size).
 
@@ -286,7 +306,9 @@ def score_pairs(inputs, allocatable, scoring, part, total):
             best_fit(inputs.used, allocatable, weight, scoring.largest, part)
         elif p == WORST_FIT:
             worst_fit(inputs.used, allocatable, weight, scoring.largest, part)
-        else:
+        elif p == DOT_PRODUCT:
             dot_product(inputs.used, allocatable, weight, inputs.request, scoring.largest, part)
+        else:
+            balance_improvement(inputs.held_used, allocatable, inputs.held, scoring.balanced, scalar, part)
         for i in range(total.shape[0]):
             total[i] += plugin_weight * part[i]

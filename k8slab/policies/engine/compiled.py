@@ -40,6 +40,7 @@ KERNEL_INDEX: Final[dict[type, int]] = {
     plugins.BestFit: 4,
     plugins.WorstFit: 5,
     plugins.DotProduct: 6,
+    plugins.BalanceImprovement: 7,
 }
 NORMALIZED: Final[dict[type, int]] = {
     plugins.TaintToleration: 0,

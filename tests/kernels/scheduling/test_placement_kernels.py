@@ -68,6 +68,7 @@ def test_balanced_allocation_equals_naive(case, data):
     rows = data.draw(st.permutations(np.flatnonzero(case.weight).tolist()))
     arguments = (case.used, case.allocatable, case.request, np.array(rows, dtype=np.int64), case.scalar)
     assert kernel_scores(fast.balanced_allocation, *arguments) == naive.balanced_allocation(*arguments)
+    assert kernel_scores(fast.balance_improvement, *arguments) == naive.balance_improvement(*arguments)
 
 
 @given(pairs(), shapes())
@@ -129,6 +130,9 @@ def test_score_pairs_is_the_weighted_sum(case, data, shape, plugin_weights):
         fast.MOST_ALLOCATED: naive.most_allocated(*use),
         fast.REQUESTED_TO_CAPACITY: naive.requested_to_capacity(*use, *shape),
         fast.BALANCED_ALLOCATION: naive.balanced_allocation(
+            held.used, case.allocatable, held.request, rows, case.scalar
+        ),
+        fast.BALANCE_IMPROVEMENT: naive.balance_improvement(
             held.used, case.allocatable, held.request, rows, case.scalar
         ),
         fast.BEST_FIT: naive.best_fit(*case.of_rest),
