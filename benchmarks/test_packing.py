@@ -11,7 +11,7 @@ import pytest
 import k8slab
 from benchmarks.measuring import cpu_seconds
 from k8slab.datasets import read_vbp
-from k8slab.experiments.packing.heuristics import HEURISTICS
+from k8slab.experiments.bin_packing.heuristics import HEURISTICS
 from tests.support.paths import SHARED
 
 CASES = SHARED / "conformance" / "bin-packing" / "public"

@@ -39,16 +39,16 @@ if TYPE_CHECKING:
     from k8slab.domain.models import ScalingDirection as ScalingDirection
     from k8slab.domain.models import SelfHealingEvent as SelfHealingEvent
     from k8slab.domain.resources import ResourceSchema as ResourceSchema
+    from k8slab.experiments.bin_packing.pack import pack as pack
+    from k8slab.experiments.bin_packing.placement_bounds import Bound as Bound
+    from k8slab.experiments.bin_packing.placement_bounds import placement_bound as placement_bound
+    from k8slab.experiments.bin_packing.result import Packing as Packing
     from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf as ClusterWhatIf
     from k8slab.experiments.jobs.replay import QueueComparison as QueueComparison
     from k8slab.experiments.jobs.replay import replay as replay
     from k8slab.experiments.node_autoscaling.backtest import Backtest as Backtest
     from k8slab.experiments.node_autoscaling.backtest import backtest as backtest
     from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes as removable_nodes
-    from k8slab.experiments.packing.pack import pack as pack
-    from k8slab.experiments.packing.placement_bounds import Bound as Bound
-    from k8slab.experiments.packing.placement_bounds import placement_bound as placement_bound
-    from k8slab.experiments.packing.result import Packing as Packing
     from k8slab.experiments.runtime.simulation import Simulation as Simulation
     from k8slab.experiments.saved.loading import load as load
     from k8slab.experiments.scheduling.compare import compare as compare
@@ -100,9 +100,9 @@ _EXPORTS = {
     "k8slab.experiments.jobs.replay": ["QueueComparison", "replay"],
     "k8slab.experiments.node_autoscaling.backtest": ["Backtest", "backtest"],
     "k8slab.experiments.node_autoscaling.removable_nodes": ["removable_nodes"],
-    "k8slab.experiments.packing.pack": ["pack"],
-    "k8slab.experiments.packing.placement_bounds": ["Bound", "placement_bound"],
-    "k8slab.experiments.packing.result": ["Packing"],
+    "k8slab.experiments.bin_packing.pack": ["pack"],
+    "k8slab.experiments.bin_packing.placement_bounds": ["Bound", "placement_bound"],
+    "k8slab.experiments.bin_packing.result": ["Packing"],
     "k8slab.experiments.runtime.simulation": ["Simulation"],
     "k8slab.experiments.saved.loading": ["load"],
     "k8slab.experiments.scheduling.compare": ["compare", "rerun"],

@@ -4,6 +4,7 @@
     ├── InputError (ValueError)         an invalid frame, file or option
     │   ├── QuantityError               an invalid Kubernetes quantity, such as "1.5Gib"
     │   ├── UnknownName                 an unknown policy, column or node; suggests the closest name
+    │   ├── DamagedResult               a saved result that is incomplete or was changed
     │   ├── MembershipError             a Raft membership change that is not currently allowed
     │   ├── EntryTooLarge               a proposal that exceeds the configured Raft entry size
     │   └── ForeignMessage              a Raft message from another cluster or from a non-member
@@ -13,8 +14,16 @@
     │   ├── LogConflict                 a Raft log would contradict committed entries; the member must stop
     │   ├── StoreCorrupted              a Raft member's store holds data that the member cannot have written
     │   ├── MemberStopped               a call to a stopped Raft member
+    │   ├── PeerUnreachable             a Raft member in another process is not connected
     │   └── NotLeader                   a command sent to a member that is not the leader
     │       └── NotCommitted            the leader could not reach a majority; the outcome is unknown
+    ├── StoreError                      a request to a database or to the Kubernetes API failed
+    │   ├── StoreUnavailable            the server is unreachable, overloaded or too slow
+    │   ├── AccessDenied                the credentials do not permit the request
+    │   │   └── Unauthenticated         the caller or the server could not prove its identity
+    │   ├── UnknownKind                 the server does not serve this kind of object
+    │   ├── VersionExpired              the changes since this version are not available; list again
+    │   └── VersionConflict (StateConflict) a write was based on an outdated version
     ├── MetricUnavailable               an autoscaler metric cannot be evaluated; `code` gives the reason
     ├── InvariantViolated               the Raft lab detected a safety violation; `rule` names the invariant
     ├── PluginError                     a custom plugin returned NaN or a wrong shape, or failed to compile
@@ -22,6 +31,7 @@
     └── Interrupted (KeyboardInterrupt) Ctrl-C; `partial` holds the finished results
 
 Errors that are specific to one subsystem are defined there: in `k8slab.domain.raft.errors`,
+`k8slab.domain.object_store`, `k8slab.experiments.saved.folder`,
 `k8slab.domain.pod_autoscaling.horizontal.values` and `k8slab.simulation.raft.invariants`.
 
 An unschedulable pod is a result, not an error.

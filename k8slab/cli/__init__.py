@@ -38,7 +38,7 @@ def main() -> None:
     try:
         errors_in_one_line(app.__call__)()  # also covers --help and --version
     except SystemExit as exit_request:
-        if any(thread.name.startswith("k8slab-compare") for thread in threading.enumerate()):
+        if any(thread.name.startswith("k8slab-worker") for thread in threading.enumerate()):
             # A compilation in another thread cannot be canceled, and Python would wait for it. The results are already
             # on disk.
             sys.stdout.flush()

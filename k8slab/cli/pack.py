@@ -15,7 +15,7 @@ from k8slab.files.output import check_output_file, output_file, write_text
 
 if TYPE_CHECKING:
     from k8slab.datasets import Workload
-    from k8slab.experiments.packing.result import Packing
+    from k8slab.experiments.bin_packing.result import Packing
 
 _FILE_HELP = "A .vbp instance or, with --node or --cluster, the pods. Use - for stdin. Default: a generated example."
 _NODE_HELP = "The node shape, such as cpu=16,memory=64Gi,gpu=4. It holds 110 pods unless pods= is given."
@@ -58,7 +58,7 @@ def pack_command(
       k8slab pack instance.vbp --time-limit 1
       k8slab pack --workload pods.csv --node cpu=16,memory=64Gi --out bins.csv
     """
-    from k8slab.experiments.packing.pack import pack
+    from k8slab.experiments.bin_packing.pack import pack
 
     if plot is not None and plot.suffix.lower() not in _PLOT_SUFFIXES:
         raise InputError(f"--plot {str(plot)!r}: expected a name that ends in .png, .pdf or .svg")

@@ -11,13 +11,13 @@ from tests.support.imports import all_imports, module_of_file, modules, sources
 # Each feature, and the other features that it may import, in any layer.
 FEATURES = {
     "admission": {"disruption", "runtime"},
+    "bin_packing": {"scheduling"},
     "conformance": {"admission", "disruption", "health", "node_autoscaling", "pod_autoscaling", "raft", "scheduling"},
     "disruption": {"health", "node_autoscaling", "runtime", "scheduling"},
     "fgd": {"scheduling"},
     "health": {"disruption", "runtime", "scheduling", "workloads"},
     "jobs": {"runtime", "scheduling", "workloads"},
     "node_autoscaling": {"admission", "disruption", "runtime", "scheduling", "workloads"},
-    "packing": {"scheduling"},
     "pod_autoscaling": {"admission", "disruption", "node_autoscaling", "runtime", "workloads"},
     "raft": {"runtime", "workloads"},
     "runtime": {
@@ -31,7 +31,7 @@ FEATURES = {
         "scheduling",
         "workloads",
     },
-    "scheduling": {"disruption", "node_autoscaling", "packing", "runtime"},
+    "scheduling": {"bin_packing", "disruption", "node_autoscaling", "runtime"},
     "workloads": {"admission", "node_autoscaling", "pod_autoscaling", "runtime", "scheduling"},
 }
 # These two modules write SIMD steps in LLVM IR.

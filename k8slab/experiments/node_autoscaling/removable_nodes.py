@@ -133,7 +133,8 @@ class RemovableNodes:
         bare = int((self.frame["reason"] == BLOCK_REASONS[BARE]).sum())
         if not bare:
             return ""
-        return f"; {counted(bare, 'node')} blocked by pods without a controller (pass bare_pods_move=True to move them)"
+        advice = "pass bare_pods_move=True to move them"
+        return f"; {counted(bare, 'node')} blocked by pods without a built-in controller ({advice})"
 
     def __repr__(self) -> str:
         text = f"{int(self.frame['removable'].sum()):,} of {len(self.frame):,} nodes are removable"

@@ -22,7 +22,7 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import PluginError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
-from k8slab.experiments.packing.placement_bounds import Bound, bound_for_runs
+from k8slab.experiments.bin_packing.placement_bounds import Bound, bound_for_runs
 from k8slab.experiments.saved.writing import write_comparison
 from k8slab.experiments.scheduling.current_placement import CURRENT, current_placement
 from k8slab.experiments.scheduling.node_order_sensitivity import measure_sensitivity

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
     from k8slab.analysis.plots import PlacementPlots
     from k8slab.datasets import Cluster, Workload
-    from k8slab.experiments.packing.placement_bounds import Bound
+    from k8slab.experiments.bin_packing.placement_bounds import Bound
     from k8slab.experiments.scheduling.explanation import Difference, Explanation
     from k8slab.state import ClusterState
 
@@ -383,7 +383,7 @@ class Placement(PlacementOutput):
         InputError
             If a pod or node is unknown, a node's capacity is exceeded, or a pod violates a hard constraint.
         """
-        from k8slab.experiments.packing.assignment import feasible_order, read_assignment
+        from k8slab.experiments.bin_packing.assignment import feasible_order, read_assignment
 
         check_inputs(cluster, workload)
         policy = Policy(name, "An assignment that was computed outside k8slab.", FILTERS, ())
@@ -519,7 +519,7 @@ class Placement(PlacementOutput):
         Bound
             The bound. For a node count, it holds for placements of at least as many pods as this one.
         """
-        from k8slab.experiments.packing.placement_bounds import bound_for_runs
+        from k8slab.experiments.bin_packing.placement_bounds import bound_for_runs
 
         return bound_for_runs(self.cluster, self.workload, metric, self.placed, [self.policy], self.departures)
 

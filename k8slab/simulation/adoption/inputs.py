@@ -151,6 +151,11 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
     """
     dump, autoscalers = Dump(), [item for item in items if not is_manifest(item)]
     for source in filter(is_manifest, items):
+        if isinstance(source, str) and not os.path.exists(source) and not any(mark in source for mark in "./\n"):
+            raise InputError(
+                f"autoscalers contains an item of type str; expected HorizontalAutoscaler, another autoscaler or the "
+                f"path of a manifest, but there is no file {source!r}"
+            )
         dump.add_source(source)
     if not dump.of("HorizontalPodAutoscaler") and not dump.of("NodePool"):
         raise InputError(f"autoscalers: no HorizontalPodAutoscaler or NodePool in {dump.origin}")

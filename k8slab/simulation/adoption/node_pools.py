@@ -78,6 +78,10 @@ def _node_pool(pool: ApiObject, types: list[InstanceType], cluster: Cluster, rep
         del limits[name]
     if pool.spec.get("replicas") is not None:
         report.add("node-pool-setting", f"replicas of {pool.name}")
+    if spec.get("startupTaints"):
+        report.add("node-pool-setting", f"startupTaints of {pool.name}")
+    if any(entry.get("minValues") is not None for entry in spec.items("requirements")):
+        report.add("node-pool-setting", f"minValues of {pool.name}")
     policy = disruption.text("consolidationPolicy") or UNDERUTILIZED
     arguments: dict[str, Any] = {
         "weight": pool.spec.integer("weight", 0, 100, 0),

@@ -12,9 +12,9 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Names
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import column_of
-from k8slab.experiments.packing.instance import Instance
-from k8slab.experiments.packing.lower_bounds import quick_bounds
-from k8slab.experiments.packing.pattern_lp import lp_bound
+from k8slab.experiments.bin_packing.instance import Instance
+from k8slab.experiments.bin_packing.lower_bounds import quick_bounds
+from k8slab.experiments.bin_packing.pattern_lp import lp_bound
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -136,7 +136,7 @@ class Packing:
         matplotlib.axes.Axes
             The axes of the plot.
         """
-        from k8slab.analysis.packing.fill_plot import fill_plot
+        from k8slab.analysis.bin_packing.fill_plot import fill_plot
 
         return fill_plot(self, ax)
 

@@ -11,7 +11,7 @@ from k8slab.analysis import style
 from k8slab.units import counted
 
 if TYPE_CHECKING:
-    from k8slab.experiments.packing.result import Packing
+    from k8slab.experiments.bin_packing.result import Packing
 
 
 def fill_plot(packing: Packing, ax: Axes | None = None) -> Axes:

@@ -9,9 +9,9 @@ from scipy.sparse import csr_matrix
 from scipy.sparse.csgraph import connected_components, maximum_bipartite_matching
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.experiments.packing.instance import Instance
-from k8slab.kernels.packing.bounds import select_without_triples
-from k8slab.kernels.packing.words import to_words
+from k8slab.experiments.bin_packing.instance import Instance
+from k8slab.kernels.bin_packing.bounds import select_without_triples
+from k8slab.kernels.bin_packing.words import to_words
 
 # The bounds that compare pairs consider this many of the largest classes or items.
 _MAX_COMPARED: Final = 1000

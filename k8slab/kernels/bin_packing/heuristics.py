@@ -13,7 +13,7 @@ import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel
 from k8slab.kernels.arrays import Ints
-from k8slab.kernels.packing.words import fits
+from k8slab.kernels.bin_packing.words import fits
 
 BLOCK: Final = 128
 

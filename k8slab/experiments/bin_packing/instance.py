@@ -12,8 +12,8 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.errors import InputError
+from k8slab.kernels.bin_packing.words import to_words
 from k8slab.kernels.groups import group_rows
-from k8slab.kernels.packing.words import to_words
 
 MAX_AMOUNT: Final = 2**62 - 1
 
@@ -91,7 +91,7 @@ class Instance:
 
     @cached_property
     def words(self) -> tuple[Ints, Ints, Ints]:
-        """The packed sizes, empty bin and guards; see `kernels.packing.words`."""
+        """The packed sizes, empty bin and guards; see `kernels.bin_packing.words`."""
         return to_words(self.sizes, self.capacity)
 
     @cached_property

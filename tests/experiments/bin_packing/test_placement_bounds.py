@@ -10,7 +10,7 @@ from k8slab import Cluster, Workload, placement_bound
 from k8slab.analysis.scheduling.comparison_notes import bound_note
 from k8slab.analysis.scheduling.report import render
 from k8slab.errors import InputError
-from k8slab.experiments.packing import shape_lp
+from k8slab.experiments.bin_packing import shape_lp
 from k8slab.experiments.scheduling.placement_metrics import measured_row
 from tests.reference.naive_packing import all_placements
 

@@ -16,8 +16,8 @@ from k8slab.analysis.frames import percent_column
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.resources import PODS, ResourceSchema, is_extended
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.packing import shape_lp
-from k8slab.experiments.packing.instance import distinct_rows
+from k8slab.experiments.bin_packing import shape_lp
+from k8slab.experiments.bin_packing.instance import distinct_rows
 from k8slab.experiments.scheduling.orders import is_per_node
 from k8slab.policies import Policy
 from k8slab.policies.plugins import NodeResourcesFit

@@ -8,7 +8,7 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
-from k8slab.kernels.packing.words import fits
+from k8slab.kernels.bin_packing.words import fits
 
 MAX_PATTERN_ITEMS: Final = 128
 

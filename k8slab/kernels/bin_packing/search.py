@@ -18,8 +18,8 @@ import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints
+from k8slab.kernels.bin_packing.words import fits
 from k8slab.kernels.choice import mix
-from k8slab.kernels.packing.words import fits
 
 BLOCK: Final = 32
 UNUSED: Final = 2**62  # the cost of a table entry that holds no exchange

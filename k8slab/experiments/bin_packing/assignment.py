@@ -12,7 +12,7 @@ from k8slab.domain.columns import Names, NodeColumns, PodColumns
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.packing.instance import Instance
+from k8slab.experiments.bin_packing.instance import Instance
 from k8slab.policies import Policy
 from k8slab.policies.feasibility import gpu_filters
 from k8slab.policies.filtering import filter_node
@@ -156,7 +156,7 @@ def _alternate_zones(nodes: NodeColumns, rows: Ints, pods: Ints) -> Ints:
 
 def _by_device(pods: PodColumns, rows: Ints, order: Ints, crowded: set[int]) -> Ints:
     """Pack the GPU shares of some nodes into devices, and order them device by device, which any-fit rules follow."""
-    from k8slab.experiments.packing.search import search
+    from k8slab.experiments.bin_packing.search import search
 
     milli, order = pods.requests @ milli_units(pods.schema.names), order.copy()
     for node in crowded:
