@@ -19,6 +19,7 @@ from k8slab.experiments import manifest as manifests
 from k8slab.experiments.execution.executor import check_workers
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.progress import progress_bar
+from k8slab.experiments.released_inputs import recorded_inputs
 from k8slab.experiments.scheduling.comparison import Comparison
 from k8slab.experiments.scheduling.comparison_runs import Runner, Task
 from k8slab.experiments.scheduling.current_placement import current_placement
@@ -208,6 +209,7 @@ def rerun(
         If the manifest is invalid, or an input or policy does not match it.
     """
     recorded = manifests.read(manifest)
+    cluster, workload = recorded_inputs(recorded, cluster, workload)
     manifests.check_inputs(recorded, cluster, workload)
     result = compare(
         cluster, workload, manifests.policies(recorded, policies), recorded["seeds"],
@@ -225,13 +227,19 @@ def rerun(
 def _has_hash(result: Comparison, sha256: str) -> bool:
     """Return whether the result has this content hash.
 
-    The hash covers the `path` column, and older manifests record "stepwise" for a user's GpuDevices filter.
+    The hash covers the `path` column. Older manifests record "stepwise" for a user's GpuDevices filter, for random
+    ties among GPU nodes, and for all FGD policies if the input has other constraints.
     """
     if result.content_hash() == sha256:
         return True
-    names = {policy.name for policy in result.policies if "GpuDevices" in policy.plugin_names} - {*gpu_policy_names()}
-    paths = result.frame["path"].mask(result.frame["policy"].isin(names), "stepwise")
-    return replace(result, frame=result.frame.assign(path=paths)).content_hash() == sha256
+    by_devices = [policy for policy in result.policies if "GpuDevices" in policy.plugin_names]
+    custom = {policy.name for policy in by_devices} - {*gpu_policy_names()}
+    with_random_ties = {policy.name for policy in by_devices if policy.ties == "random"}
+    for names in (custom, with_random_ties, custom | with_random_ties, {policy.name for policy in by_devices}):
+        paths = result.frame["path"].mask(result.frame["policy"].isin(names), "stepwise")
+        if replace(result, frame=result.frame.assign(path=paths)).content_hash() == sha256:
+            return True
+    return False
 
 
 def _current_metrics(runner: Runner) -> dict[str, float] | None:

@@ -1,0 +1,41 @@
+"""Manifests that release 0.1.0 wrote for inputs of which later releases read more."""
+
+import warnings
+from pathlib import Path
+
+import pytest
+
+import k8slab
+from k8slab.errors import InputError, InputWarning
+
+FOLDER = Path(__file__).parent / "manifests"
+
+
+def inputs(name):
+    with warnings.catch_warnings(action="ignore"):
+        nodes = k8slab.Cluster.load(FOLDER / "nodes.csv")
+        if name == "claims":
+            return tuple(kind.from_kubernetes(FOLDER / "claims.yaml") for kind in (k8slab.Cluster, k8slab.Workload))
+        if name == "gpus":
+            cluster, pods = k8slab.datasets.openb()
+            return cluster, pods.take(range(600))
+        return nodes, k8slab.datasets.swf(FOLDER / "log.swf") if name == "log" else k8slab.Workload.load(
+            FOLDER / "jobs.csv"
+        )
+
+
+@pytest.mark.parametrize(("name", "pods"), [("claims", 1), ("jobs", 2), ("log", 3)])
+def test_rerun_repeats_the_recorded_result_without_what_the_release_skipped(name, pods):
+    with pytest.warns(InputWarning, match="repeated without them"):  # another result would give a RuntimeWarning
+        again = k8slab.rerun(FOLDER / f"{name}.json", *inputs(name), progress=False)
+    assert again.frame["pods"].tolist() == [pods]
+
+
+def test_rerun_rejects_another_workload():
+    with pytest.raises(InputError, match="the workload does not match the manifest"):
+        k8slab.rerun(FOLDER / "jobs.json", *inputs("log"), progress=False)
+
+
+def test_rerun_accepts_a_result_from_a_faster_path():
+    again = k8slab.rerun(FOLDER / "gpus.json", *inputs("gpus"), progress=False)
+    assert again.frame["path"].tolist() == ["scan"]
