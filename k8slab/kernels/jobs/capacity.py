@@ -192,6 +192,14 @@ def first_domain(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, d
 
 
 @no_refcount_kernel
+def _fits_any(free: FreeCapacity, needs: PodNeeds, pods: Ints, node: int) -> bool:
+    i = 0
+    while i < pods.shape[0] and not _pod_fits(free, needs, pods[i], node):
+        i += 1
+    return bool(i < pods.shape[0])
+
+
+@no_refcount_kernel
 def shadow_time(
     future: FreeCapacity,
     needs: PodNeeds,
@@ -209,15 +217,18 @@ def shadow_time(
 
     least : int64[R]  a lower bound on the total request of `needed` of the pods
     """
-    count = running.row.shape[0]
+    count, may_fit = running.row.shape[0], True
     for i in range(count):
         end_ns, row = max(running.end_ns[i], now_ns), running.row[i]
         add_pod(future, needs, running.pod[row], running.node[row], running.units[row], 1)
+        # After a failed test, only a node that fits one of the pods can change the answer.
+        may_fit = may_fit or _fits_any(future, needs, pods, running.node[row])
         is_last_at_this_time = i + 1 == count or running.end_ns[i + 1] > end_ns
-        if not is_last_at_this_time or not covers(future.total, least):
+        if not (may_fit and is_last_at_this_time and covers(future.total, least)):
             continue
         if first_domain(future, needs, pods, needed, domains, 0) >= 0:
             return int(end_ns)
+        may_fit = False
     return NEVER
 
 
