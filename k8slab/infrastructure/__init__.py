@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from k8slab.infrastructure.raft.sqlite_log_store import SqliteLogStore
     from k8slab.infrastructure.raft.zmq_network import ZmqNetwork
     from k8slab.infrastructure.redis_consensus import RedisConsensus
-    from k8slab.infrastructure.sql.storage import SqlStorage
+    from k8slab.infrastructure.sql_storage import SqlStorage
 
 # These adapters are loaded on first use.
 _EXPORTS = {
@@ -26,7 +26,7 @@ _EXPORTS = {
     "k8slab.infrastructure.raft.sqlite_log_store": ["SqliteLogStore"],
     "k8slab.infrastructure.raft.zmq_network": ["ZmqNetwork"],
     "k8slab.infrastructure.redis_consensus": ["RedisConsensus"],
-    "k8slab.infrastructure.sql.storage": ["SqlStorage"],
+    "k8slab.infrastructure.sql_storage": ["SqlStorage"],
 }
 __all__ = [
     "FaultModel",

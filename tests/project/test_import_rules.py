@@ -61,7 +61,8 @@ PURE = {"kernels", "domain"}
 EXTRAS = {"celpy", "kubernetes", "urllib3", "distributed", "pyarrow", "ipywidgets", "prometheus_client", "zmq"}
 EXTRAS |= {"sqlalchemy", "alembic", "psycopg", "msgspec", "redis"}
 # Modules that may import an extra at module level, because they are loaded only after `extras.require`.
-EXTRA_MODULES = ("infrastructure/sql/", "infrastructure/prometheus/metrics.py", "infrastructure/raft/zmq_connection.py")
+# The folder has no __init__.py, so that tools which import every module of the package work without the extra.
+EXTRA_MODULES = ("infrastructure/sql/",)
 EXTRAS_IN = {"infrastructure", "datasets", "policies", "experiments", "analysis", "cli"}
 
 CLOCKS = {"infrastructure/clocks.py"}

@@ -15,11 +15,7 @@ import socket
 import threading
 from collections.abc import Callable, Mapping
 from time import monotonic
-from typing import Final, NamedTuple, get_args
-
-import zmq
-from zmq.utils import z85
-from zmq.utils.monitor import recv_monitor_message
+from typing import TYPE_CHECKING, Final, NamedTuple, get_args
 
 from k8slab.domain.raft import Entry, Envelope, Message, Snapshot
 from k8slab.domain.raft.errors import MemberStopped
@@ -28,8 +24,12 @@ from k8slab.errors import InputError
 from k8slab.infrastructure.addresses import Address
 from k8slab.infrastructure.raft import codec
 
+if TYPE_CHECKING:
+    import zmq
+
+    Socket = zmq.Socket[bytes]
+
 _LOG: Final = logging.getLogger("k8slab")
-Socket = zmq.Socket[bytes]
 
 WIRE_HEADER: Final = b"k8slab-raft/1\n"
 MAX_MESSAGE_BYTES: Final = 2**30
@@ -39,11 +39,15 @@ _RETRY_REJECTED_S: Final = 1.0
 _WARN_AFTER_S: Final = 5.0
 _DEAD_PEER_MS: Final = 10_000
 _MAX_DISTINCT_WARNINGS: Final = 100
-_HANDSHAKE_FAILED: Final = (
-    zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL | zmq.EVENT_HANDSHAKE_FAILED_AUTH
-)
 _NO_ANSWER: Final = "it does not answer. Check that it is running and that the address is right."
 _REJECTED: Final = "the handshake failed. Check that it is a Raft member and that all members have the same secret."
+
+
+def _handshake_failures() -> int:
+    """Return the mask of the monitor events for a failed handshake."""
+    import zmq
+
+    return zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL | zmq.EVENT_HANDSHAKE_FAILED_AUTH
 
 
 class _KeyPair(NamedTuple):
@@ -54,6 +58,9 @@ class _KeyPair(NamedTuple):
 
     @classmethod
     def of(cls, material: bytes) -> _KeyPair:
+        import zmq
+        from zmq.utils import z85
+
         private = z85.encode(material)
         return cls(zmq.curve_public(private), private)
 
@@ -76,6 +83,8 @@ class _Peer:
         self.connect()
 
     def connect(self) -> None:
+        import zmq
+
         self.retry_at_s: float | None = None
         self.socket = self._context.socket(zmq.PUSH)
         self.socket.immediate = True  # Queue nothing while the peer is down.
@@ -85,16 +94,19 @@ class _Peer:
         if self._keys is not None:
             self.socket.curve_serverkey = self._keys.server.public
             self.socket.curve_publickey, self.socket.curve_secretkey = self._keys.client
-        events = zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | _HANDSHAKE_FAILED
+        events = zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | _handshake_failures()
         # The default address contains a file descriptor, which the next socket may reuse before it is released.
         self.monitor = self.socket.get_monitor_socket(events, f"inproc://monitor-{self.address}-{monotonic()}")
         self.socket.connect(f"tcp://{self.address}")
 
     def read_event(self) -> None:
+        import zmq
+        from zmq.utils.monitor import recv_monitor_message
+
         event = recv_monitor_message(self.monitor)["event"]
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             self.problem, self.reported, self.retry_at_s = "", "", None
-        elif event & _HANDSHAKE_FAILED:
+        elif event & _handshake_failures():
             # ZeroMQ does not reconnect after a protocol error, but the peer may come back with the right secret.
             self.problem = _REJECTED
             self.retry_at_s = self.retry_at_s or monotonic() + _RETRY_REJECTED_S
@@ -118,6 +130,8 @@ class ZmqConnection:
         key: bytes | None,
         receive: Callable[[Envelope], None],
     ) -> None:
+        import zmq
+
         self.is_open = True
         self._member, self._receive = member, receive
         self._keys = None if key is None else _Keys(_KeyPair.of(key[:32]), _KeyPair.of(key[32:]))
@@ -140,6 +154,8 @@ class ZmqConnection:
         self._thread.start()
 
     def _bind(self, address: Address) -> None:
+        import zmq
+
         inbox = self._inbox
         inbox.maxmsgsize = MAX_MESSAGE_BYTES
         inbox.tcp_keepalive = 1
@@ -161,6 +177,8 @@ class ZmqConnection:
 
     def send(self, envelope: Envelope) -> None:
         """Queue a message, or drop it if its recipient is not connected."""
+        import zmq
+
         target = envelope.message.target
         peer = self._peers.get(target)
         if peer is None:
@@ -207,6 +225,8 @@ class ZmqConnection:
                 self._context.destroy()
 
     def _poll(self) -> None:
+        import zmq
+
         sockets = [self._inbox, self._authenticator, *(peer.monitor for peer in self._peers.values())]
         readable = dict(zmq.zmq_poll([(one, zmq.POLLIN) for one in sockets], _POLL_MS))
         if self._authenticator in readable:
@@ -218,6 +238,8 @@ class ZmqConnection:
             self._deliver(self._inbox.recv())
 
     def _authenticate(self) -> None:
+        from zmq.utils import z85
+
         version, request, _domain, _address, _identity, mechanism, *credentials = self._authenticator.recv_multipart()
         accepted = (
             self._keys is not None
