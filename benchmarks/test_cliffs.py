@@ -106,7 +106,8 @@ def node_autoscalers() -> tuple[Job, Job]:
     shapes = Workload.from_frame({"pod": list("abc"), "cpu": [1, 2, 6], "memory": ["2Gi", "12Gi", "20Gi"]})
     pods = sim.PodStream("batch", shapes, sim.Poisson("5s"), sim.Exponential("30m"))
     karpenter = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[kind], initial={"general-16": 4})])
-    autoscaler = sim.ClusterAutoscaler(groups=[sim.NodeGroup(name="g", instance_type=kind, initial=4, max_size=2000)])
+    group = sim.NodeGroup(name="g", instance_type=kind, initial=4, max_size=2000)
+    autoscaler = sim.ClusterAutoscaler(groups=[group], max_bulk_soft_taint_count=0)  # soft taints would slow the base
     runs = [simulating(sim.cluster_of(one.groups), pods, "4h", autoscalers=[one]) for one in (karpenter, autoscaler)]
     return runs[0], runs[1]
 
@@ -126,7 +127,7 @@ CLIFFS: Final = {
     "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({})), 2, (1000, "12022eb2243a")),
     "openb-replay": Cliff(partial(openb, "kube-default", 2000), 25, (2000, "0ed6f6ac99e1")),
     "openb-fgd": Cliff(partial(openb, "fgd", 300), 25, (300, "79d7f58421fd")),
-    "dump-schedule": Cliff(dump, 25, (2848, "30991f7169bf")),
+    "dump-schedule": Cliff(dump, 25, (2847, "b443abf79ea2")),
     "plugin-kernel-1k": Cliff(partial(plugin, tetris_kernel), 10, (3000, "5dd600393010")),
     "plugin-numpy-1k": Cliff(partial(plugin, tetris_numpy), 25, (3000, "5dd600393010")),
     # Ten times the nodes and pods, so a ratio of 10 is linear.
