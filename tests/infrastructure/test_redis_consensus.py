@@ -136,7 +136,7 @@ def test_terms_keep_rising_after_redis_has_lost_its_data(member, redis_server):
     redis_server.crash()
     with pytest.raises(StoreUnavailable):
         old.append_log_entry({"n": 2})
-    assert old.schedule_pod(pod("during"))  # its lease has not ended, and nobody else can lead
+    assert old.schedule_pod(pod("during"))  # its lease has not ended, and no other member can lead
     redis_server.start()
     third = member("third")
     assert (third.is_leader, third.get_raft_state().term, third.get_raft_state().log) == (True, 2, [])

@@ -55,7 +55,7 @@ _EARLIER_VERSIONS: Final = {
     "node.k8s.io/v1": ("node.k8s.io/v1beta1",),
     "resource.k8s.io/v1": ("resource.k8s.io/v1beta1", "resource.k8s.io/v1beta2"),
     "scheduling.k8s.io/v1alpha1": tuple(f"scheduling.k8s.io/{name}" for name in ("v1alpha2", "v1alpha3", "v1beta1")),
-    # The PodGroups of other schedulers are told apart by their fields.
+    # The PodGroups of other schedulers are distinguished by their fields.
     "scheduling.k8s.io/v1beta1": (
         "scheduling.k8s.io/v1alpha2", "scheduling.k8s.io/v1alpha3", "scheduling.x-k8s.io/v1alpha1",
         "scheduling.sigs.k8s.io/v1alpha1", "scheduling.volcano.sh/v1beta1",

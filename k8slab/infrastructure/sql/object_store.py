@@ -217,7 +217,7 @@ class SqlObjectStore:
         session = self._session
         horizon = (seen.revision + len(rows)) // DELETIONS_KEPT * DELETIONS_KEPT - DELETIONS_KEPT
         prunes = horizon > seen.pruned
-        # A single statement holds no lock between requests, so pausing its process blocks nobody.
+        # A single statement holds no lock between requests, so pausing its process blocks no other writer.
         single_statement = session.is_postgresql and len(rows) <= _BATCH and not prunes
         if not (session.in_transaction or single_statement):
             session.begin()
