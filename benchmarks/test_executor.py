@@ -59,8 +59,7 @@ def test_two_workers_are_at_least_1_7_times_as_fast() -> None:
         pd.testing.assert_frame_equal(frame, expected, check_exact=True)
         speedups[executor] = serial / seconds
         print(f"\n{executor}: {serial / seconds:.2f} times; {len(frame)} runs, {seconds:.1f} s / {serial:.1f} s")
-    if min(speedups.values()) < 1.7:
-        pytest.xfail(f"the speed-ups {speedups} are below the target of 1.7")
+    assert min(speedups.values()) >= 1.7
 
 
 def trivial(x: int, seed: int) -> dict[str, int]:
