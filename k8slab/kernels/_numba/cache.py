@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from numba.core import config
 from numba.core.caching import FunctionCache, IndexDataCacheFile, NullCache
 
 from k8slab.kernels._numba import compile_notice
@@ -61,6 +62,9 @@ class _KernelCache(FunctionCache):
     def __init__(self, function: Callable[..., Any]) -> None:
         super().__init__(function)
         stamp = source_hash(Path(function.__code__.co_filename))
+        if config.CACHE_DIR:
+            # Numba names the folder after the source's path. The hash lets installations at other paths share it.
+            self._cache_path = str(Path(config.CACHE_DIR, f"k8slab-{stamp[:16]}"))
         self._cache_file = _VerifiedFiles(self._cache_path, self._impl.filename_base, stamp)
 
     def load_overload(self, sig: Any, target_context: Any) -> Any:
@@ -74,6 +78,7 @@ class _KernelCache(FunctionCache):
 
     def save_overload(self, sig: Any, data: Any) -> None:
         with suppress(OSError):
+            Path(self._cache_path).mkdir(parents=True, exist_ok=True)
             super().save_overload(sig, data)
 
 
