@@ -11,14 +11,18 @@ from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
+from itertools import pairwise
 from pathlib import Path
-from time import perf_counter
+from time import perf_counter, sleep
 from typing import Any
 
 import pytest
 
 from benchmarks.measuring import publish
+from k8slab.application import ConsensusManager
+from k8slab.infrastructure import SqliteLogStore
 from tests.servers.processes import Server, free_port, program, wait_until
+from tests.support.orchestrator.orchestrators import pod
 from tests.support.raft.raft_processes import ProcessCluster, run_in_threads
 
 COMMITS, VALUE_BYTES, PODS = 1600, 100, 500
@@ -86,6 +90,32 @@ def test_commits_per_second_beside_etcd(tmp_path: Path) -> None:
             ours, theirs = k8slab_rate(cluster, clients), etcd_rate(port, clients)
             name = f"Three processes on disk, {clients} writing at a time, against three etcd members (wall time)"
             publish("Raft", name, f"{ours:,.0f} commits/s; {ours / theirs:.2f} times as many")
+        assert ours >= theirs
         start = perf_counter()
         assert len(list(cluster.ask(leader, "schedule", "pod", PODS))) == PODS
         print(f"schedule_pod: {PODS / (perf_counter() - start):,.0f} calls/s")
+
+
+def longest_commit_s(path: Path, state: list[Any], *, background: bool) -> float:
+    """Return the longest time between two commits of a member that takes one snapshot."""
+    with SqliteLogStore(path) as store:
+        manager = ConsensusManager("a", store=store, apply=id, snapshot_every=1)
+        manager.start_consensus_protocol()
+        assert manager.propose_and_wait({"value": 0}, 1, 30)
+        times = [perf_counter()]
+        assert manager.compact(lambda: state, background=background)
+        while len(times) == 1 or manager.get_raft_state().log[0]["index"] == 1:
+            assert manager.propose_and_wait({"value": 0}, 1, 30)
+            times.append(perf_counter())
+            sleep(0.005)
+        manager.stop()
+        assert store.load()[1].snapshot.data == state
+    return max(later - earlier for earlier, later in pairwise(times))
+
+
+@pytest.mark.published
+def test_pause_for_a_snapshot(tmp_path: Path) -> None:
+    state = [pod(f"pod-{number}") for number in range(20_000)]
+    blocking, pause = (longest_commit_s(tmp_path / f"{mode}.db", state, background=mode) for mode in (False, True))
+    name = "Longest time between commits during a snapshot of 20,000 `Pod` objects (wall time)"
+    publish("Raft", name, f"{pause * 1e3:.0f} ms; {pause / blocking:.2f} times the time of the snapshot")

@@ -50,9 +50,9 @@ class ReplicatedCoordinator(Coordinator):
         commands.register("heal_as_kubernetes", self._apply_healing)
         commands.register("nodes.add", services.added_nodes.add)
         commands.register("nodes.remove", services.remove_node)
-        self._has_remote_peers = bool(getattr(network, "delivers_in_background", False))
+        commands.has_remote_peers = bool(getattr(network, "delivers_in_background", False))
         # Without threads, delivery is synchronous, so waiting for a missing reply cannot help.
-        wait_s = options.interval_s if options.background or self._has_remote_peers else 0.0
+        wait_s = options.interval_s if options.background or commands.has_remote_peers else 0.0
         commands.connect(self._raft, state.lock, self._take_over, wait_s)
         self._raft.join(network)
         if options.background:
@@ -78,7 +78,8 @@ class ReplicatedCoordinator(Coordinator):
     def append_log_entry(self, entry: dict[str, Any]) -> bool:
         if COMMAND_KEY in entry:
             raise InputError(f"the entry key {COMMAND_KEY!r} is reserved for replicated commands; use another key")
-        return self.commands.commit_entry(entry) if self._has_remote_peers else super().append_log_entry(entry)
+        commands = self.commands
+        return commands.commit_entry(entry) if commands.has_remote_peers else super().append_log_entry(entry)
 
     def step(self) -> None:
         if not self.loop.running:

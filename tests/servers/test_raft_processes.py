@@ -1,10 +1,12 @@
 """Three orchestrator processes lose nothing that they acknowledged when they are killed during writes."""
 
 import itertools
+from collections import Counter
 
 import numpy as np
 import pytest
 
+from k8slab.infrastructure import SqliteLogStore
 from tests.servers.processes import wait_until
 from tests.support.orchestrator.orchestrators import NAMES
 from tests.support.raft.raft_processes import SECRET, ProcessCluster
@@ -49,6 +51,21 @@ class Client:
         for node, (cpu_used, listed) in state["nodes"].items():
             assert listed == sorted(name for name, bound_to in state["pods"].items() if bound_to == node)
             assert cpu_used == pytest.approx(0.01 * len(listed))
+
+
+def test_concurrent_acknowledged_entries_survive_kill_of_all_members(tmp_path):
+    with ProcessCluster(tmp_path, extra_tick_s=0.1) as cluster:
+        acknowledged = []
+        for value in cluster.ask(cluster.leader(), "append", 16):
+            acknowledged.append(value)
+            if len(acknowledged) == 500:
+                acknowledged += cluster.kill(*NAMES)
+    copies = Counter()
+    for name in NAMES:
+        with SqliteLogStore(tmp_path / f"{name}.db") as store:
+            copies.update(entry.data.get("value") for entry in store.load()[1].entries if entry.data)
+    assert len(set(acknowledged)) >= 500
+    assert min(copies[value] for value in acknowledged) >= 2
 
 
 def test_acknowledged_writes_survive_kill_of_each_member_and_of_all(tmp_path):

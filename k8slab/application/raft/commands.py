@@ -35,6 +35,8 @@ class CommandLog:
     extended `resources`, if it has any.
     """
 
+    has_remote_peers = False
+
     def __init__(self, clock: TimePort, resources: tuple[str, ...] = ()) -> None:
         self._clock = clock
         self._header = {"resources": resources} if resources else {}
@@ -179,7 +181,7 @@ class CommandLog:
                     self._apply_command(entry)
                 elif _SNAPSHOT_KEY in entry:
                     self._restore_snapshot(entry[_SNAPSHOT_KEY])
-            self._consensus.compact(self._take_snapshot)
+            self._consensus.compact(self._take_snapshot, background=self.has_remote_peers)
 
     def _check_compatible(self, entry: dict[str, Any]) -> None:
         """Raise IncompatibleLog for an entry that this member cannot apply. Skipping it would give another state."""

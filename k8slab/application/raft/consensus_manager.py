@@ -9,6 +9,8 @@ from copy import deepcopy
 from typing import Any, Final, TypeVar
 
 from k8slab._aliases import alias_of
+from k8slab.application.raft.group_commit import GroupCommit, Proposal
+from k8slab.application.raft.snapshots import Snapshotter
 from k8slab.application.runtime.background import BackgroundLoop
 from k8slab.domain.instants import SECOND_NS, UtcTime, from_ns
 from k8slab.domain.models import ConsensusRole, RaftState
@@ -28,6 +30,7 @@ from k8slab.domain.raft import (
 )
 from k8slab.domain.raft.errors import MemberStopped
 from k8slab.domain.raft.messages import NO_MEMBER
+from k8slab.domain.raft.replication import check_entry_sizes
 from k8slab.domain.raft.store import ClaimableStorePort, SerializingPort
 from k8slab.errors import InputError
 from k8slab.validation import check_integer
@@ -170,8 +173,6 @@ class ConsensusManager:
         if send is not None and transport is not None:
             raise InputError("send and transport are mutually exclusive: pass one of them, not both")
         check_integer(snapshot_every, "snapshot_every", 1)
-        self._snapshot_every = snapshot_every
-        self._failed_snapshot_index = 0
         self._alone_with_log = apply is None
         # Disable the no-op entry, so that the log contains only the caller's entries.
         default_config = RaftConfig(
@@ -194,6 +195,8 @@ class ConsensusManager:
             config=config if config is not None else default_config,
         )
         self._raft = self._node.raft
+        self._proposals = GroupCommit(self._node)
+        self._snapshots = Snapshotter(self._node, store, snapshot_every, self._run_locked)
         self._line: ConnectionPort | None = None
         self._clock = clock if clock is not None else UtcTime()
         self._lock = threading.RLock()
@@ -280,6 +283,8 @@ class ConsensusManager:
     def propose_and_wait(self, entry: dict[str, Any], term: int, wait_s: float) -> bool:
         """Propose a copy of an entry, and wait until its log index is applied.
 
+        The entries of concurrent callers are replicated and flushed to disk together.
+
         Parameters
         ----------
         entry : dict
@@ -295,18 +300,13 @@ class ConsensusManager:
             Whether the index was applied in time. If leadership was lost, a different entry may have been applied
             there.
         """
-        raft = self._raft
-
-        def propose() -> int:
-            leads = raft.role == "leader" and raft.term == term
-            return raft.log.last_index if leads and self._node.propose(self._copy(entry)) else 0
-
-        index = self._run_locked(propose)
-        if not index:
-            return False
-        with self._changed:
-            self._changed.wait_for(lambda: raft.log.applied >= index or raft.term != term, wait_s)
-            return raft.log.applied >= index
+        proposal = Proposal(self._copy(entry), term)
+        check_entry_sizes(self._raft.config, (proposal.data,))
+        self._proposals.queued.append(proposal)
+        self._run_locked(lambda: None)
+        if not proposal.done.wait(wait_s):
+            self._run_locked(lambda: self._proposals.abandon(proposal))
+        return 0 < proposal.index <= self._raft.log.applied
 
     def append_log_entry(self, entry: dict[str, Any]) -> bool:
         """Propose a copy of an entry without waiting for the commit.
@@ -328,7 +328,7 @@ class ConsensusManager:
         """Send heartbeats if leader. Followers that respond receive any missing entries."""
         self._run_locked(self._node.heartbeat)
 
-    def compact(self, take: Callable[[], Any]) -> bool:
+    def compact(self, take: Callable[[], Any], *, background: bool = False) -> bool:
         """Take a snapshot and compact the log, if a snapshot is due.
 
         Parameters
@@ -336,32 +336,16 @@ class ConsensusManager:
         take : callable
             Returns the applied state in the form that `restore` accepts, or None if it is not available now. No entry
             is applied during the call.
+        background : bool, default False
+            Whether to encode and store the snapshot in another thread, while the member continues. `take` must then
+            return a copy that nothing changes later.
 
         Returns
         -------
         bool
             Whether a snapshot was taken. Always False inside `apply`, where an entry is only partly applied.
         """
-        return self._run_locked(lambda: self._compact(take))
-
-    def _compact(self, take: Callable[[], Any]) -> bool:
-        log = self._raft.log
-        snapshot_index = log.snapshot.index if log.snapshot is not None else 0
-        since_attempt = log.applied - max(snapshot_index, self._failed_snapshot_index)
-        if since_attempt < self._snapshot_every or self._node.stopped or self._node.working:
-            return False
-        data = take()
-        if data is None:
-            return False
-        try:
-            # Discard entries only for a snapshot that can be read back.
-            data = data if self._copy is deepcopy else self._copy(data)
-        except InputError as error:
-            self._failed_snapshot_index = log.applied
-            _LOG.error("member %r cannot take a snapshot, so its log keeps growing: %s", self.member_id, error)
-            return False
-        self._node.compact(data, keep=self._snapshot_every // 2)
-        return True
+        return self._run_locked(lambda: self._snapshots.take_if_due(take, self._copy, background=background))
 
     def conduct_election(self) -> None:
         """Start an election. A sole member wins at once; others need a majority of votes."""
@@ -418,6 +402,7 @@ class ConsensusManager:
     def stop(self) -> None:
         """Stop participating, and wait for the background thread to end."""
         self._loop.stop()
+        self._snapshots.wait()
         with self._lock:
             if self._raft.peers:
                 # Step down, because a stopped member would never learn of a newer leader.
@@ -439,13 +424,15 @@ class ConsensusManager:
             was_running = not self._node.stopped
             try:
                 result = event()
+                self._proposals.advance()
                 if self._alone_with_log:
-                    self._compact(dict)
+                    self._snapshots.take_if_due(dict, self._copy, background=False)
             except MemberStopped as stopped:
                 if was_running:
                     # Log the error, because the caller may be a network thread that discards it.
                     _LOG.error("%s", stopped)
                 self._loop.request_stop()
+                self._proposals.advance()
                 raise
             if self._raft.role == "leader":
                 self._heartbeat_ns = self._clock.now()

@@ -11,7 +11,6 @@ from typing import Any, Final, Literal
 
 from k8slab.domain.raft import election, replication
 from k8slab.domain.raft.config import RaftConfig
-from k8slab.domain.raft.errors import EntryTooLarge
 from k8slab.domain.raft.follower import CANDIDATE_HANDLERS, FOLLOWER_HANDLERS, Handler
 from k8slab.domain.raft.leader import LEADER_HANDLERS
 from k8slab.domain.raft.log import Log
@@ -27,7 +26,6 @@ from k8slab.domain.raft.messages import (
     Snapshot,
     StoreToken,
 )
-from k8slab.domain.raft.progress import NO_LIMIT
 from k8slab.domain.raft.quorum import MemberId
 from k8slab.domain.raft.reads import PendingReads
 from k8slab.domain.raft.timeouts import ElectionTimeouts
@@ -212,10 +210,7 @@ class Raft:
         EntryTooLarge
             If a payload exceeds `RaftConfig.max_entry_bytes`.
         """
-        size, limit = self.config.payload_bytes, self.config.max_entry_bytes
-        if limit < NO_LIMIT and any(size(payload) > limit for payload in data):
-            largest = max(size(payload) for payload in data)
-            raise EntryTooLarge(f"cannot propose an entry of {largest:,} bytes: max_entry_bytes is {limit:,}")
+        replication.check_entry_sizes(self.config, data)
         return self.step(Message("propose", self.member_id, entries=tuple(Entry(0, 0, payload) for payload in data)))
 
     def propose_change(self, changes: Iterable[Change], transition: Transition = "auto") -> bool:

@@ -251,12 +251,22 @@ class RaftNode:
         The last `keep` entries that the snapshot covers stay in the log, so that slightly lagging followers do not
         need the snapshot.
         """
-        self._ensure_running()
+        snapshot = self.snapshot_of(data)
+        self.compact_to(snapshot, keep=keep)
+        return snapshot
+
+    def snapshot_of(self, data: Any) -> Snapshot:
+        """Return `data` as a snapshot at the applied index."""
         log = self.raft.log
         term = log.term(log.applied)
         assert term is not None, f"entry {log.applied} was applied but is not in the log"
-        snapshot = Snapshot(log.applied, term, self.raft.tracker.membership, data)
-        if log.snapshot is None or log.applied > log.snapshot.index:
+        return Snapshot(log.applied, term, self.raft.tracker.membership, data)
+
+    def compact_to(self, snapshot: Snapshot, *, keep: int = 0) -> None:
+        """Like `compact`, for an earlier result of `snapshot_of`. Do nothing if the member has a later snapshot."""
+        self._ensure_running()
+        log = self.raft.log
+        if log.snapshot is None or snapshot.index > log.snapshot.index:
             self.raft.offer_snapshot(snapshot)
             first = snapshot.index - keep
             try:
@@ -267,7 +277,6 @@ class RaftNode:
                 raise self._stop(f"its store failed: {type(failure).__name__}: {failure}") from failure
             if first > log.base_index:
                 self.raft.compact(first)
-        return snapshot
 
     # -- validation ------------------------------------------------------------
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from k8slab.domain.raft.config import RaftConfig
+from k8slab.domain.raft.errors import EntryTooLarge
 from k8slab.domain.raft.log import total_payload_size
 from k8slab.domain.raft.messages import Entry, Message
 from k8slab.domain.raft.progress import NO_LIMIT, Progress
@@ -11,6 +13,13 @@ from k8slab.domain.raft.quorum import MemberId
 
 if TYPE_CHECKING:
     from k8slab.domain.raft.core import Raft
+
+
+def check_entry_sizes(config: RaftConfig, data: tuple[Any, ...]) -> None:
+    """Raise EntryTooLarge if a payload exceeds `max_entry_bytes`."""
+    limit = config.max_entry_bytes
+    if limit < NO_LIMIT and (largest := max(map(config.payload_bytes, data), default=0)) > limit:
+        raise EntryTooLarge(f"cannot propose an entry of {largest:,} bytes: max_entry_bytes is {limit:,}")
 
 
 def append_entries(raft: Raft, entries: tuple[Entry, ...]) -> bool:

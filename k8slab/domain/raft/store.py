@@ -90,6 +90,22 @@ class ClaimableStorePort(Protocol):
 
 
 @runtime_checkable
+class StagingStorePort(Protocol):
+    """An optional addition to `LogStorePort`, for a store that takes long to encode a snapshot."""
+
+    def stage_snapshot(self, snapshot: Snapshot) -> Snapshot:
+        """Encode a snapshot for `keep_snapshot`, and return it as it would be read back.
+
+        It is called from another thread, while the member uses the store. Raise InputError for unsupported data.
+
+        Parameters
+        ----------
+        snapshot : Snapshot
+            The snapshot. `keep_snapshot` receives the returned copy.
+        """
+
+
+@runtime_checkable
 class SerializingPort(Protocol):
     """An optional addition to `LogStorePort` and `NetworkPort`, for adapters that support only some types of data."""
 

@@ -84,6 +84,7 @@ class SqliteLogStore:
         self.path = Path(path).expanduser().absolute()
         self._lock = threading.Lock()
         self._flushes = True
+        self._staged: tuple[Snapshot, tuple[str, int]] | None = None
         with self._clear_errors():
             self._db = sqlite3.connect(self.path, timeout=timeout_s, isolation_level=None, check_same_thread=False)
         self._close = weakref.finalize(self, self._db.close)
@@ -193,8 +194,28 @@ class SqliteLogStore:
         return base_index, last_index
 
     def _write_snapshot(self, snapshot: Snapshot) -> None:
+        staged = self._staged
+        row = staged[1] if staged is not None and staged[0] is snapshot else _with_crc(snapshot)
         self._db.execute("DELETE FROM snapshot")
-        self._db.execute("INSERT INTO snapshot VALUES (?, ?, ?)", (snapshot.index, *_with_crc(snapshot)))
+        self._db.execute("INSERT INTO snapshot VALUES (?, ?, ?)", (snapshot.index, *row))
+
+    def stage_snapshot(self, snapshot: Snapshot) -> Snapshot:
+        """Encode a snapshot ahead of `keep_snapshot`, without locking the file.
+
+        Parameters
+        ----------
+        snapshot : Snapshot
+            The snapshot to encode.
+
+        Returns
+        -------
+        Snapshot
+            The copy that would be read back. Pass it to `keep_snapshot`.
+        """
+        row = _with_crc(snapshot)
+        copy: Snapshot = codec.decode(row[0])
+        self._staged = copy, row
+        return copy
 
     def keep_snapshot(self, snapshot: Snapshot) -> None:
         """Store a snapshot of the local state, unless a later one is stored. No entry is discarded.
@@ -207,6 +228,7 @@ class SqliteLogStore:
         with self._transaction() as db:
             if db.execute("SELECT 1 FROM snapshot WHERE position > ?", (snapshot.index,)).fetchone() is None:
                 self._write_snapshot(snapshot)
+        self._staged = None
 
     def compact(self, index: int) -> None:
         """Discard a prefix of the log.

@@ -177,8 +177,6 @@ class ZmqConnection:
 
     def send(self, envelope: Envelope) -> None:
         """Queue a message, or drop it if its recipient is not connected."""
-        import zmq
-
         target = envelope.message.target
         peer = self._peers.get(target)
         if peer is None:
@@ -186,6 +184,14 @@ class ZmqConnection:
             return
         if peer.problem:
             return
+        if envelope.message.snapshot is None:
+            self._send_to(peer, envelope)
+        else:  # Encoding takes long, and the caller holds the member's lock.
+            threading.Thread(target=self._send_to, args=(peer, envelope), daemon=True).start()
+
+    def _send_to(self, peer: _Peer, envelope: Envelope) -> None:
+        import zmq
+
         frame = WIRE_HEADER + codec.encode(envelope).encode("ascii")
         if len(frame) > MAX_MESSAGE_BYTES:
             self._warn_once(f"member {self._member!r} cannot send a {envelope.message.kind} message of over 1 GiB")

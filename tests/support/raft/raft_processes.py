@@ -3,6 +3,7 @@
 Each process reads one JSON command per line and prints JSON lines, the last of which is `null`.
 """
 
+import itertools
 import json
 import subprocess
 import sys
@@ -10,6 +11,7 @@ import threading
 import time
 from contextlib import suppress
 from pathlib import Path
+from queue import SimpleQueue
 
 from k8slab import KubernetesOrchestrator
 from k8slab.domain.raft.errors import NotLeader
@@ -97,6 +99,19 @@ class Commands:
                 "pods": {one.pod_id: one.node_id for one in orchestrator.pods.list_pods()},
                 "nodes": {one.node_id: [one.cpu_used, sorted(one.pods)] for one in orchestrator.nodes.list_nodes()},
             }
+
+    def append(self, clients):
+        """Yield the value of each entry that concurrent clients have committed, until the process is killed."""
+        acknowledged, values = SimpleQueue(), itertools.count()
+
+        def client():
+            while self._orchestrator.append_log_entry({"value": (value := next(values))}):
+                acknowledged.put(value)
+
+        for _ in range(clients):
+            threading.Thread(target=client, daemon=True).start()
+        while True:
+            yield acknowledged.get(timeout=60)
 
     def commit(self, count, size, clients):
         """Yield the seconds that concurrent clients need for `count` commits each, and the number of commits."""
