@@ -8,11 +8,15 @@ from __future__ import annotations
 
 import gc
 import hashlib
+import os
 import statistics
 import time
 import tracemalloc
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final, NamedTuple
+
+import pytest
 
 import k8slab
 
@@ -36,6 +40,14 @@ def publish(section: str, measurement: str, result: str) -> None:
     """Print a figure and record it for docs/performance.md. Call this after asserting the computed answer."""
     FIGURES.append((section, measurement, result))
     print(f"\n{measurement}: {result}")
+
+
+def data_path(*parts: str) -> Path:
+    """Return a path in the folder K8SLAB_DATA, or skip the benchmark."""
+    path = Path(os.environ.get("K8SLAB_DATA", ""), *parts)
+    if "K8SLAB_DATA" not in os.environ or not path.exists():
+        pytest.skip(f"set K8SLAB_DATA to a folder that contains {Path(*parts)}")
+    return path
 
 
 def cpu_seconds(run: Callable[[], Any], rounds: int = ROUNDS) -> tuple[Any, float]:

@@ -6,19 +6,17 @@ A case fails if its answer changes, and is an expected failure while its ratio i
 
 from __future__ import annotations
 
-import os
 import time
 import warnings
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import numpy as np
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, digest, publish
+from benchmarks.measuring import cpu_seconds, data_path, digest, publish
 from k8slab import Cluster, Workload
 from k8slab import simulation as sim
 from k8slab.errors import InputWarning
@@ -45,13 +43,6 @@ def tetris_kernel(free, allocatable, request, score):
     cpu, memory = request[0] / float(allocatable[0].max()) ** 2, request[1] / float(allocatable[1].max()) ** 2
     for node in range(len(score)):
         score[node] = cpu * free[0, node] + memory * free[1, node]
-
-
-def data_path(*parts: str) -> Path:
-    path = Path(os.environ.get("K8SLAB_DATA", ""), *parts)
-    if "K8SLAB_DATA" not in os.environ or not path.exists():
-        pytest.skip(f"set K8SLAB_DATA to a folder that contains {Path(*parts)}")
-    return path
 
 
 def scheduling(cluster: Cluster, pods: Workload, policy: Any = "kube-default") -> Job:

@@ -1,0 +1,337 @@
+"""CPU time in realistic use, each case against a comparable fast run or a tenth of its size.
+
+In a `-growth` case, a ratio of 10 is linear. Times exclude generating the inputs, and compiling or loading kernels.
+Each case asserts a digest of its results, so that an optimization cannot change a decision.
+"""
+
+import gc
+import hashlib
+import time
+from collections.abc import Callable
+from functools import cache, partial
+from typing import NamedTuple
+
+import numpy as np
+import pytest
+from numba.core import event
+
+import k8slab
+from benchmarks.generated import DAEMONS, constraint, dump, gpu_cluster, gpu_jobs, manifest
+from benchmarks.measuring import data_path, digest, publish
+from k8slab import Cluster, Workload
+from k8slab import simulation as sim
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump or trace lacks
+MOVES = ["pod", "outcome", "to_node"]
+BINDINGS = ["pod", "node", "bound_s"]
+NODE_TYPE = sim.InstanceType(name="m-16", resources={"cpu": 16, "memory": "64Gi"}, price_per_hour=0.77)
+
+
+# -- Measuring ---------------------------------------------------------------------------
+
+
+class CompilerTime(event.Listener):
+    """Sums the CPU time in which numba compiles or loads kernels."""
+
+    depth = seconds = 0
+
+    def on_start(self, _):
+        self.seconds -= 0 if self.depth else time.process_time()
+        self.depth += 1
+
+    def on_end(self, _):
+        self.depth -= 1
+        self.seconds += 0 if self.depth else time.process_time()
+
+
+class Timing(NamedTuple):
+    seconds: float
+    answer: str
+
+
+def cpu(job):
+    """Time a job: the best of up to three runs, which stop after a second in total.
+
+    The job returns its answer as a text or a frame, or a function that computes the answer outside the timing.
+    """
+    times = []
+    gc.freeze()  # so that the inputs of earlier cases do not lengthen garbage collections
+    while len(times) < 3 and sum(times) < 1:
+        with event.install_listener("numba:compiler_lock", CompilerTime()) as compiler:
+            start = time.process_time()
+            result = job()
+            times.append(time.process_time() - start - compiler.seconds)
+    result = result() if callable(result) else result
+    text = result if isinstance(result, str) else result.to_csv(index=False)
+    return Timing(min(times), hashlib.sha256(text.encode()).hexdigest()[:6])
+
+
+# -- What-if questions -------------------------------------------------------------------
+
+
+@cache
+def what_if(nodes):
+    """Return a loaded dump that has answered one question, so that its baseline is known."""
+    cluster = k8slab.ClusterWhatIf(dump(nodes))
+    assert cluster.drain("node-0").ok
+    return cluster
+
+
+@cache
+def drain(nodes):
+    """Drain a tenth of the nodes."""
+    def job():
+        answer = cluster.drain([f"node-{row}" for row in range(nodes // 10)])
+        assert answer.ok
+        assert (answer.pods["outcome"] == "moved").sum() > nodes
+        return answer.pods[MOVES]
+
+    cluster = what_if(nodes)
+    return cpu(job)
+
+
+@cache
+def lose_zone(nodes):
+    def job():
+        pods = cluster.lose_zone("a").pods
+        outcomes = pods["outcome"].value_counts()
+        assert outcomes["moved"] > 4 * nodes
+        assert outcomes["terminating"] > 0
+        return pods[MOVES]
+
+    cluster = what_if(nodes)
+    return cpu(job)
+
+
+def removable(nodes):
+    def job():
+        names = list(cluster.removable_nodes().removable)
+        assert names
+        return " ".join(names)
+
+    cluster = what_if(nodes)
+    return cpu(job)
+
+
+def add_nodes(nodes):
+    def job():
+        pods = cluster.add_nodes(3).pods
+        assert (pods["outcome"] == "scheduled").sum() == 3 * len(DAEMONS)
+        return pods[MOVES]
+
+    cluster = what_if(nodes)
+    return cpu(job)
+
+
+def drain_one(nodes):
+    cluster = what_if(nodes)
+    return cpu(lambda: cluster.drain("node-1").pods[MOVES])
+
+
+def unplaced(nodes):
+    """Return the empty nodes of a dump, and all its pods."""
+    objects = dump(nodes, volumes=False)
+    return Cluster.from_kubernetes(objects).without_pods(), Workload.from_kubernetes(objects, "all")
+
+
+def place(cluster, pods, policy="kube-default", least=0.95):
+    def job():
+        placement = k8slab.schedule(cluster, pods, policy, progress=False)
+        assert placement.placed >= least * len(pods)
+        return digest(placement.node_rows)
+
+    return cpu(job)
+
+
+def schedule_dump(nodes):
+    cluster, pods = unplaced(nodes)
+    return place(Cluster.synthetic(nodes), Workload.synthetic(len(pods)), least=0.5), place(cluster, pods)
+
+
+@k8slab.node_score
+def tetris(node, pod):
+    return (pod.cpu_milli * node.free_cpu_milli / node.allocatable_cpu_milli**2
+            + pod.memory_bytes * node.free_memory_bytes / node.allocatable_memory_bytes**2)
+
+
+# -- Simulations of a dump ---------------------------------------------------------------
+
+
+def simulate(simulation, until, least_placed):
+    def job():
+        run = simulation.run(until, progress=False)
+        assert run.metrics["pods_placed"][0] >= least_placed
+        return lambda: run.frames.pods[BINDINGS]
+
+    return cpu(job)
+
+
+@cache
+def batch_work(nodes, as_jobs, policy="kube-default"):
+    """Simulate an hour of a dump with 12 short pods per node: bare, or in Jobs of 100."""
+    requests, count = {"cpu": "500m", "memory": "1Gi"}, 12 * nodes
+    if as_jobs:
+        work = [sim.Job(f"job-{number}", requests, completions=100, parallelism=4, durations=sim.Exponential("2m"))
+                for number in range(count // 100)]
+    else:
+        shape = Workload.from_frame({"pod": ["batch"], "cpu": ["500m"], "memory": ["1Gi"]})
+        work = sim.PodStream("batch", shape, sim.Poisson(3600 / count), sim.Exponential("2m"))
+    return simulate(k8slab.Simulation.from_kubernetes(dump(nodes), workload=work, policy=policy), "1h", 0.8 * count)
+
+
+@cache
+def daily_load(nodes, until="6h", policy="kube-default"):
+    """Simulate a dump with one more Deployment per five nodes, each under an HPA, whose load rises until 14:00."""
+    names = [f"web-{number}" for number in range(nodes // 5)]
+    web = [
+        sim.Deployment(name, {"cpu": "250m", "memory": "512Mi"}, labels={"app": name}, replicas=10, startup="20s",
+                       load=sim.Load(cpu=3 + number % 7 / 5, swing=0.6),
+                       spec=constraint(("", "", "soft-anti", "hard-spread")[number % 4], name))
+        for number, name in enumerate(names)
+    ]
+    scalers = [sim.HorizontalAutoscaler(name, 2, 60) for name in names]
+    simulation = k8slab.Simulation.from_kubernetes(dump(nodes), workload=web, autoscalers=scalers, policy=policy)
+    return simulate(simulation, until, 10 * len(names))
+
+
+def karpenter(nodes, until="10m"):
+    """Simulate a dump with a NodePool that consolidates, and without it."""
+    disruption = {"consolidationPolicy": "WhenEmptyOrUnderutilized", "consolidateAfter": "1m"}
+    pool = manifest("NodePool", "default", apiVersion="karpenter.sh/v1",
+                    spec={"template": {"spec": {"requirements": []}}, "disruption": disruption})
+
+    def job():
+        run = managed.run(until, progress=False)
+        assert len(run.frames.disruptions) > 0
+        return lambda: run.frames.pods[BINDINGS]
+
+    managed = k8slab.Simulation.from_kubernetes([*dump(nodes), pool])
+    return simulate(k8slab.Simulation.from_kubernetes(dump(nodes)), until, 0), cpu(job)
+
+
+# -- Job queues --------------------------------------------------------------------------
+
+
+def replay(cluster, jobs, **settings):
+    def job():
+        run = k8slab.Simulation(cluster, jobs, **settings).run("completion", progress=False)
+        assert (run.frames.jobs["status"] == "completed").mean() > 0.95
+        return lambda: run.frames.pods[BINDINGS]
+
+    return cpu(job)
+
+
+def against_easy(nodes=64, jobs=500, load=0.85, columns=None, **settings):
+    """Replay GPU jobs under plain `easy`, and with one more feature."""
+    cluster = gpu_cluster(nodes)
+    base = replay(cluster, gpu_jobs(nodes, jobs, load), queue="easy")
+    return base, replay(cluster, gpu_jobs(nodes, jobs, load, **columns or {}), **{"queue": "easy", **settings})
+
+
+def with_autoscaler(nodes=64, jobs=500):
+    kind = sim.InstanceType(name="gpu-8", resources={"cpu": 96, "memory": "768Gi", "gpu": 8}, price_per_hour=30)
+    groups = [sim.NodeGroup(name="gpu", instance_type=kind, initial=nodes // 2, min_size=nodes // 4, max_size=nodes)]
+    workload, scaler = gpu_jobs(nodes, jobs), sim.ClusterAutoscaler(groups=groups)
+    base = replay(gpu_cluster(nodes), workload, queue="easy")
+    return base, replay(sim.cluster_of(groups), workload, queue="easy", autoscalers=[scaler])
+
+
+def overloaded(nodes, jobs, **settings):
+    return replay(gpu_cluster(nodes), gpu_jobs(nodes, jobs, load=1.5), queue="easy", **settings)
+
+
+def dlrm(until="1m"):
+    """Start the 7,280 instances that run at the beginning of the DLRM trace: by `schedule()`, and under `easy`."""
+    trace = k8slab.datasets.load_trace(data_path("traces", "dlrm2025.csv"))
+    cluster = Cluster.load(data_path("traces", "spot2026_nodes.csv"))
+    pods = trace.select(trace.jobs["submit_s"] == 0).workload()
+    queued = k8slab.Simulation(cluster, pods, queue="easy")
+    return place(cluster, pods, least=0.5), simulate(queued, until, len(pods) / 2)
+
+
+def preemption(nodes, priorities):
+    """Simulate an hour of a cluster that is asked for a third more than it has."""
+    shape = {"pod": list("abc"), "cpu": [1, 2, 4], "memory": ["2Gi", "4Gi", "8Gi"]}
+    cluster = sim.cluster_of([sim.NodeGroup(name="general", instance_type=NODE_TYPE, initial=nodes, max_size=nodes)])
+    every = 3 * 600 * (7 / 3) / (16 * nodes * 4 / 3)
+    streams = [
+        sim.PodStream(f"tier-{tier}", Workload.from_frame({**shape, "priority": [priority] * 3}), sim.Poisson(every),
+                      sim.Exponential("10m"))
+        for tier, priority in enumerate(priorities)
+    ]
+    return simulate(k8slab.Simulation(cluster, streams), "1h", 20 * nodes)
+
+
+FAULTS = [sim.NodeFailures(mtbf="30d")]
+AGING = k8slab.QueuePolicy(lambda job: job.estimate_s - job.wait_s / 2, when_blocked="backfill", name="aging")
+RACKS = {"topology_key": lambda jobs: np.where(jobs["pods"] > 1, "rack", "")}
+PRIORITIES = {"priority": lambda jobs: np.arange(len(jobs)) % 3}
+WITH_TETRIS = k8slab.policy("kube-default").with_score(tetris, weight=500)
+
+
+class Case(NamedTuple):
+    """`measure` returns the timings of the base and of the case. A ratio above `required` is a failure."""
+
+    description: str
+    measure: Callable[[], tuple[Timing, Timing]]
+    answer: str
+    target: float = np.inf
+    required: float = np.inf
+
+
+CASES = {
+    "drain-growth": Case("Drain a tenth of 500 nodes, against 50 nodes", lambda: (drain(50), drain(500)), "?"),
+    "zone-growth": Case("Lose a zone of 500 nodes, against 50 nodes", lambda: (lose_zone(50), lose_zone(500)), "?"),
+    "add-nodes": Case("Add three nodes to 200, against draining one", lambda: (drain_one(200), add_nodes(200)), "?"),
+    "removable-growth": Case(
+        "Removable nodes among 200, against 20", lambda: (removable(20), removable(200)), "?", 15),
+    "dump-schedule": Case(
+        "`schedule()` all pods of a dump of 500 nodes, against synthetic pods", partial(schedule_dump, 500),
+        "?", 30, 75),
+    "dump-jobs": Case(
+        "An hour of a dump of 100 nodes with Jobs, against bare pods",
+        lambda: (batch_work(100, False), batch_work(100, True)), "?"),
+    "dump-hpa-growth": Case(
+        "Six hours of a dump of 200 nodes with HPAs, against 20 nodes", lambda: (daily_load(20), daily_load(200)),
+        "?"),
+    "dump-node-score": Case(
+        "The same on 50 nodes with a `node_score`, against none",
+        lambda: (daily_load(50), daily_load(50, policy=WITH_TETRIS)), "?"),
+    "dump-karpenter": Case(
+        "Ten minutes of a dump of 50 nodes with a NodePool, against none", partial(karpenter, 50), "?", 15),
+    "replay-faults": Case(
+        "500 GPU jobs with rare node failures, against plain `easy`", partial(against_easy, faults=FAULTS),
+        "?", 5, 15),
+    "replay-own-order": Case(
+        "Those jobs with a custom order that reads `wait_s`", partial(against_easy, queue=AGING), "?", 10),
+    "replay-topology": Case(
+        "Those jobs with each gang in one rack", partial(against_easy, columns=RACKS), "?", 5),
+    "replay-priorities": Case(
+        "Those jobs with three priorities and preemption",
+        partial(against_easy, columns=PRIORITIES, queue="kubernetes"), "?", 10),
+    "replay-autoscaler": Case("Those jobs under cluster-autoscaler", with_autoscaler, "?", 15),
+    "overload-faults": Case(
+        "1,200 GPU jobs on 80 nodes at 150 % load with node failures, against none",
+        lambda: (overloaded(80, 1200), overloaded(80, 1200, faults=FAULTS)), "?", 5, 15),
+    "overload-growth": Case(
+        "10,000 such jobs on 640 nodes without failures, against a tenth of both",
+        lambda: (overloaded(64, 1000), overloaded(640, 10_000)), "?", 25, 40),
+    "preemption": Case(
+        "An overloaded hour of 30 nodes with three priorities, against one",
+        lambda: (preemption(30, (0, 0, 0)), preemption(30, (0, 10, 20))), "?", 30),
+    "dlrm-easy": Case("The first instant of the DLRM trace under `easy`, against `schedule()`", dlrm, "?", 5),
+}  # fmt: skip
+
+
+@pytest.mark.published
+@pytest.mark.parametrize("name", CASES)
+def test_ratio(name):
+    case = CASES[name]
+    base, measured = case.measure()
+    ratio = measured.seconds / base.seconds
+    print(f"\n{name}: base {base.seconds:.3f} s, case {measured.seconds:.3f} s, ratio {ratio:.1f}")
+    assert base.answer + measured.answer == case.answer
+    publish("Realistic input", case.description, f"{measured.seconds:.2f} s; {ratio:.1f} times the time")
+    assert ratio <= case.required
+    if ratio > case.target:
+        pytest.xfail(f"ratio {ratio:.1f} is above the target of {case.target}")
