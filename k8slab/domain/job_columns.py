@@ -17,6 +17,8 @@ GANG: Final = "k8slab.io/gang"
 TOPOLOGY_KEY: Final = "k8slab.io/gang-topology-key"
 # Label: the owner of the job for fair sharing. Without it, the namespace is the tenant.
 TENANT: Final = "k8slab.io/tenant"
+# Label: the jobs, separated by semicolons, that must complete before the pod arrives.
+DEPENDS_ON: Final = "k8slab.io/depends-on"
 # Array of float64: the number of pods that the gang needs to start. NaN means all of them.
 MIN_COUNT: Final = "min_count"
 # Label: the same as a decimal number, for pods of manifests and workload templates.
@@ -26,11 +28,15 @@ ESTIMATE_S: Final = "estimate_s"
 
 
 def ignored_pod_groups(labels: Mapping[str, Codes[str]]) -> list[Notice]:
-    """Return a notice if some of the pods of a static placement belong to gangs, such as PodGroups."""
+    """Return notices if pods of a static placement belong to gangs, such as PodGroups, or depend on other jobs."""
     counts = {key: int((labels[key].codes >= 0).sum()) for key in (GANG, MIN_COUNT_LABEL) if key in labels}
     count, in_groups = max(counts.values(), default=0), counts.get(MIN_COUNT_LABEL)
     message = (
         f"Placing {counted(count, 'pod')} of {'PodGroups' if in_groups == count else 'gangs'} one by one, so a gang "
         "may be placed in part. Only a simulation or a replay starts gangs all or nothing."
     )
-    return [Notice("ignored-gangs", message, count)] if count else []
+    notices = [Notice("ignored-gangs", message, count)] if count else []
+    if DEPENDS_ON in labels and (count := int((labels[DEPENDS_ON].codes >= 0).sum())):
+        message = f"Placing {counted(count, 'pod')} regardless of dependencies. Only a simulation or a replay has them."
+        notices.append(Notice("ignored-dependencies", message, count))
+    return notices

@@ -39,8 +39,9 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
     "run_jobs": (
         Column("job", "string", "", "the trace's id; without one, the name of the gang or the pod"),
         Column("tenant", "string", "", "the job's tenant; by default its namespace"),
-        Column("status", "string", "", "completed, running, waiting, too_large, incomplete_gang, failed or rejected"),
-        Column("submit_s", "float64", "s", "arrival of the first pod"),
+        Column("status", "string", "", "completed, running, waiting, too_large, incomplete_gang, failed, rejected, "
+               "or blocked by a parent"),
+        Column("submit_s", "float64", "s", "arrival time of the first pod"),
         Column("start_s", "float64", "s", "first start; missing if the job never started"),
         Column("end_s", "float64", "s", "end of the last pod; missing if a pod has not ended"),
         Column("wait_s", "float64", "s", "start_s - submit_s"),
@@ -53,6 +54,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("lost_gpu_s", "float64", "GPU-seconds", "GPUs that the job held in runs that were cut short"),
         Column("priority", "int64", "", "highest priority of a pod"),
         Column("pods", "int64", "count", "number of pods"),
+        Column("eligible_s", "float64", "s", "only with dependencies: entry into the queue, after the last parent"),
         Column("<amount>", "int64", UNITS, "the request of all pods together, for every resource except pods"),
     ),
     # Run.frames.nodes: one row per node.

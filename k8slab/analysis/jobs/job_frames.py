@@ -67,6 +67,8 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
         "priority": table.priority[jobs],
         "pods": table.size[jobs],
     }
+    if outcomes.world.parts.dependencies is not None:
+        frame["eligible_s"] = _seconds(table.over_all_pods(np.minimum, outcomes.history.arrived_ns, NEVER)[jobs])
     for resource, column in enumerate(state.schema.columns):
         if state.schema.names[resource] != PODS:
             frame[column] = table.total[jobs, resource]

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.history import History
     from k8slab.simulation.runtime.world import World
 
-STATUSES: Final = ("completed", "running", "waiting", "too_large", "incomplete_gang", "failed", "rejected")
-COMPLETED, RUNNING, WAITING, TOO_LARGE, INCOMPLETE_GANG, FAILED, REJECTED = range(len(STATUSES))
+STATUSES: Final = ("completed", "running", "waiting", "too_large", "incomplete_gang", "failed", "rejected", "blocked")
+COMPLETED, RUNNING, WAITING, TOO_LARGE, INCOMPLETE_GANG, FAILED, REJECTED, BLOCKED = range(len(STATUSES))
 _BOUND, _UNBOUND, _RESTARTED, _FINISHED, _REMOVED = (
     EVENT_TYPES.index(name) for name in ("BOUND", "UNBOUND", "RESTARTED", "FINISHED", "POD_REMOVED")
 )
@@ -33,6 +33,7 @@ _NAMES_LISTED: Final = 5
 _UNSTARTED: Final = {
     TOO_LARGE: ("too-large", "The cluster is too small for {0}, which did not block the queue: {1}."),
     INCOMPLETE_GANG: ("incomplete-gang", "Fewer pods than the minimum count arrived for {0}: {1}."),
+    BLOCKED: ("blocked", "A parent of {0} did not complete: {1}."),
 }
 
 
@@ -74,10 +75,13 @@ class JobOutcomes:
         """int64[J]: an index into STATUSES."""
         state, table = self.world.state, self.table
         arrived = table.per_job(np.add, (self.history.arrived_ns < NEVER).astype(np.int64))
+        is_held = np.zeros(state.pod_count, dtype=np.bool_)
+        is_held[self._held_rows] = True
         conditions = {
             COMPLETED: table.per_job(np.logical_and, state.pod_phase == SUCCEEDED),
             FAILED: self.end_ns < NEVER,
             RUNNING: table.per_job(np.logical_or, state.pod_node >= 0),
+            BLOCKED: table.per_job(np.logical_or, is_held),
             REJECTED: arrived == 0,
             INCOMPLETE_GANG: arrived < table.min_count[: table.count],
         }
@@ -85,6 +89,11 @@ class JobOutcomes:
         if (status == WAITING).any():
             status[too_large_jobs(state, self.world.policy, table)] = TOO_LARGE
         return status
+
+    @property
+    def _held_rows(self) -> Ints:
+        dependencies = self.world.parts.dependencies
+        return np.zeros(0, dtype=np.int64) if dependencies is None else dependencies.held_rows
 
     def names(self, jobs: Ints) -> npt.NDArray[np.object_]:
         """Return the trace's id of each job, or else the name of its gang or its pod."""
@@ -139,7 +148,7 @@ class JobOutcomes:
 
     def notices(self, *, to_completion: bool) -> list[Notice]:
         """Describe the jobs that could not start."""
-        if not len(self.world.state.pending_rows()):
+        if not len(self.world.state.pending_rows()) and not len(self._held_rows):
             return []
         kinds = dict(_UNSTARTED)
         if to_completion:

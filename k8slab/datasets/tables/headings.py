@@ -195,7 +195,7 @@ PODS: Final = Layout(
         "gang": "podgroup",
         "min_count": "minmember|minavailable",
         "estimate_s": "estimate|runtimeestimates?|walltimes?",
-        **dict.fromkeys(("estimate_ns", "topology_key", "tenant"), ""),
+        **dict.fromkeys(("estimate_ns", "topology_key", "tenant", "depends_on"), ""),
         LABEL + GPU_SPEC: "gpuspec|gpumodel|gputype",
     },
     ("namespace", "priority", "tolerations"),

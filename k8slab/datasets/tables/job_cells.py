@@ -1,4 +1,4 @@
-"""Read the times and the job columns of a table of pods: job, gang, minimum count, topology, tenant and estimate."""
+"""Read the times and the job columns of a table of pods: gang, topology, tenant, estimate, parents and others."""
 
 from __future__ import annotations
 
@@ -7,14 +7,15 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.datasets.dependencies import SEPARATOR, filled_cells, job_names, read_dependencies
 from k8slab.datasets.tables.cells import NO_VALUE
 from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.reader import FrameReader
 from k8slab.datasets.tables.times import check_seconds, read_durations, read_times
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, Codes
+from k8slab.domain.columns import NEVER, Codes, Names
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.job_columns import ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY
+from k8slab.domain.job_columns import DEPENDS_ON, ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 
 _TOPOLOGY_KEYS: Final = {"zone": ZONE, "hostname": HOSTNAME, "node": HOSTNAME}
@@ -55,6 +56,11 @@ def read_job_labels(reader: FrameReader) -> dict[str, Codes[str]]:
     if "topology_key" in reader:
         labels[TOPOLOGY_KEY] = Codes.of(key and topology_key(key) for key in reader.texts("topology_key").to_array())
         _require_gang(reader, labels, "topology_key", labels[TOPOLOGY_KEY].codes >= 0)
+    if "depends_on" in reader:
+        table, cells = reader.table, filled_cells(reader.texts("depends_on"))
+        names = job_names(labels, Names(reader.texts(table.layout.key).to_array().tolist()))
+        parents = read_dependencies(names, cells, lambda row: f"{table.origin}, {table.locate(row)}")
+        labels[DEPENDS_ON] = Codes.of(SEPARATOR.join(parents.get(name, ())) or None for name in names)
     return labels
 
 

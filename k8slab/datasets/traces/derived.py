@@ -79,12 +79,19 @@ def batch_tasks(table: TraceTable) -> Derived:
     rows.drop(~(start > 0), "that did not start within the trace", "task")
     rows.drop(~(end >= start), "that did not end within the trace", "task")
     rows.drop(np.isnan(table.cells("plan_cpu").numbers()), "without a CPU request", "task")
-    names = table.texts("task_name", keep=True)
-    depends = names.str.match(r"[A-Za-z]+[0-9]+_[0-9]", na=False).to_numpy(dtype=np.bool_)
-    text = "the dependencies of {} are not modeled: each arrives at its recorded start, even if its inputs are late"
-    rows.note(depends, text, noun="task")
-    job = table.texts("job_name", keep=True) + "/" + names
-    return {"job": job, "submit": start, "duration": end - start, "min_count": np.ones(len(rows))}
+    names, groups = table.texts("task_name", keep=True), table.texts("job_name", keep=True)
+    job = groups + "/" + names
+    numbers = names.str.extract(r"^[A-Za-z]+([0-9]+)((?:_[0-9]+)*)").dropna()
+    tasks = list(zip(numbers.index, groups[numbers.index], numbers[0], numbers[1], job[numbers.index], strict=True))
+    task_named = {(group, number): task for _, group, number, _, task in tasks}
+    parents, is_absent = np.full(len(rows), None), np.zeros(len(rows), dtype=np.bool_)
+    for row, group, _, listed, _ in tasks:
+        found = [task_named.get((group, number)) for number in listed.split("_")[1:]]
+        parents[row], is_absent[row] = ";".join(filter(None, found)) or None, None in found
+    # Any part of the published file splits some jobs, so this is no error.
+    rows.impute(is_absent, "{} will not wait for a parent that is not in the file", "task")
+    times = {"submit": start, "duration": end - start}
+    return {"job": job, **times, "min_count": np.ones(len(rows)), "depends_on": parents}
 
 
 def azure_vms(table: TraceTable) -> Derived:

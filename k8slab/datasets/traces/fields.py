@@ -21,7 +21,7 @@ from k8slab.units import parse_quantity
 
 RESOURCES: Final = (CPU, MEMORY, GPU)
 INSTANTS: Final = ("submit", "start", "end")
-TEXT_FIELDS: Final = ("job", "gpu_model", "tenant", "topology_key")
+TEXT_FIELDS: Final = ("job", "gpu_model", "tenant", "topology_key", "depends_on")
 HOW_TO_MAP: Final = "with --column {0}=HEADING, or columns={{{0!r}: HEADING}} in Python"
 
 _COUNT: Final = "(?:n|num|numberof|req|requested)?(?:{})(?:num|count|requests?|requested|req)?"
@@ -55,6 +55,7 @@ FIELDS: Final[dict[str, tuple[str, ...]]] = {
     "min_count": ("mincount|minmember|minavailable",),
     "topology_key": ("topologykey",),
     "max_per_node": ("maxpernode",),
+    "depends_on": ("dependson", "parents|parentids|dependencies"),
 }  # fmt: skip
 
 

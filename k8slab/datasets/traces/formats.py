@@ -177,7 +177,7 @@ FORMATS: Final = {
         "Datacenters. CCGrid 2021. Also cite the provider of the data.",
         signature="id submission_time duration cpu_count mem_capacity",
         columns={"job": "id", "submit": "submission_time", "duration": "duration"}
-        | {"cpu": "cpu_count", "memory": "mem_capacity", "gpu": "gpu_count"},
+        | {"cpu": "cpu_count", "memory": "mem_capacity", "gpu": "gpu_count", "depends_on": "parents"},
         units={"submit": "ms", "duration": "ms", "memory": "kb"},  # as in OpenDC's own loader
         per_pod=True,
     ),

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
+from k8slab.datasets.dependencies import SEPARATOR, filled_cells, job_names, parents_in
 from k8slab.datasets.openb import OPENB_CITATION, OPENB_SOURCE
 from k8slab.datasets.tables.column import Numbers
 from k8slab.datasets.tables.frames import read_workload
@@ -20,7 +22,7 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.job_columns import ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY
+from k8slab.domain.job_columns import DEPENDS_ON, ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 
@@ -77,9 +79,23 @@ def read_listed(table: Table) -> Trace:
     }
     rows = JobRows(table.origin, first, "pod", notices=list(pods.notices))
     credit = (OPENB_SOURCE, OPENB_CITATION) if table.layout is OPENB_PODS else ("not stated in the file", "")
-    trace = rows.finish(columns, "table of pods", *credit)
+    trace = rows.finish(columns, "table of pods", *credit, _parents(pods, job, columns["job"]))
     pods = replace(pods, arrival_ns=pods.arrival_ns - pods.arrival_ns.min(), source=trace.card.credit)
     return replace(trace, listed_pods=ListedPods(pods, first[job]))
+
+
+def _parents(pods: Workload, job: Ints, names: Any) -> dict[str, Any]:
+    """Return the column `depends_on` of the jobs, if pods have parents. One parent may stand for several jobs."""
+    if DEPENDS_ON not in pods.labels:
+        return {}
+    members = defaultdict[str, dict[str, None]](dict)
+    for name, row in zip(job_names(pods.labels, pods.names), job.tolist(), strict=True):
+        members[name][names[row]] = None
+    parents = [dict[str, None]() for _ in names]
+    for pod, text in filled_cells(pods.labels[DEPENDS_ON]):
+        for parent in parents_in(text, members):
+            parents[job[pod]] |= members[parent]
+    return {"depends_on": [SEPARATOR.join(jobs) or None for jobs in parents]}
 
 
 def _group(pods: Workload) -> tuple[Ints, Ints, Ints]:

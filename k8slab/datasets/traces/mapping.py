@@ -12,6 +12,7 @@ from k8slab.datasets.tables.column import Cells, Numbers, unused_columns
 from k8slab.datasets.tables.job_cells import topology_key
 from k8slab.datasets.tables.times import DATE_FORMS, TIME_UNITS, check_seconds, read_durations, read_times
 from k8slab.datasets.traces.fields import FIELDS, INSTANTS, RESOURCES, TEXT_FIELDS, Fields, TraceFormat
+from k8slab.datasets.traces.parents import read_parents
 from k8slab.datasets.traces.table import TraceTable, as_texts
 from k8slab.datasets.traces.trace import Trace
 from k8slab.domain.resources import CPU, GPU, MEMORY
@@ -42,9 +43,12 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
         fields.cells("min_count").reject(too_many, "at most the number of pods", jobs["min_count"])
     if "priority" in fields:
         jobs["priority"] = np.nan_to_num(fields.whole_numbers("priority", minimum=1 - 2**31))
+    parents = jobs.pop("depends_on", None)
     others = table.other_columns(lambda heading: format.is_text(heading, columns))
     remedy = "" if format.citation else f" To use one, map it to a field: {', '.join(FIELDS)}."
     rows.notices += unused_columns(f"{rows.file}: the column mapping", list(others), _OTHER_COLUMNS + remedy)
+    if parents is not None:
+        others["depends_on"] = read_parents(rows, as_texts(names), parents)
     trace = rows.finish(jobs, format.title, format.source, format.citation, others, fields.derived.get("first_task"))
     states_cpu = CPU in fields or "processors" in fields
     return replace(trace, counts_processors="processors" in fields, has_totals=has_totals, states_cpu=states_cpu)

@@ -40,6 +40,10 @@ class TraceTable:
     def __init__(self, frame: pd.DataFrame, rows: JobRows, separator: str = "") -> None:
         self.frame, self.rows, self._separator = frame.reset_index(drop=True), rows, separator
         self.headings = [str(heading) for heading in frame.columns]
+        for at in np.flatnonzero(frame.dtypes.to_numpy() == np.dtype(object)).tolist():
+            column = self.frame.iloc[:, at]
+            if isinstance(column.get(column.first_valid_index()), list | tuple | np.ndarray):  # as in Parquet
+                self.frame.isetitem(at, column.map(_list_text, na_action="ignore").to_numpy())
         self._used: set[int] = set()
         self._cells: dict[int, Cells] = {}
         if not len(frame):
@@ -141,6 +145,10 @@ class TraceTable:
         cells = self.frame.head(2000).to_numpy(dtype=object).ravel().tolist()
         numeric = (cell for cell in cells if isinstance(cell, str) and cell[:1].isdigit() and ":" not in cell)
         return NumberFormat.infer(numeric, self._separator)
+
+
+def _list_text(cell: Any) -> str | None:
+    return ";".join(cell_text(item) or "" for item in np.ravel(cell).tolist()) or None
 
 
 def _has_integer_keys(text: str, header: Header) -> bool:

@@ -12,6 +12,8 @@ from k8slab.datasets._parts import html_table
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.traces import pods as conversion
 from k8slab.datasets.traces.card import DROPPED, IMPUTED, TraceCard
+from k8slab.datasets.traces.parents import with_parents
+from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.units import Quantity, counted, format_duration, memory_bytes
@@ -40,7 +42,8 @@ class Trace:
         - `imputed`: whether a value of the row was assumed or changed.
         - `line`: the line in a text file, or else the position from 0.
 
-        The file's other columns follow. They become the arrays and labels of the workload.
+        The file's other columns follow. They become the arrays and labels of the workload. If the trace has
+        dependencies, `depends_on` has the jobs that must complete first, separated by semicolons.
     card : TraceCard
         The source, the citation, and the rows that were dropped or imputed.
     origin_s : float, default 0
@@ -126,8 +129,8 @@ class Trace:
         if cluster is not None and not isinstance(cluster, Cluster):
             raise InputError(f"cluster has type {type(cluster).__name__}; expected a k8slab.Cluster")
         if self.listed_pods is not None:
-            return self.listed_pods.of_jobs(self.jobs, self.card)
-        return conversion.split_jobs(self, cluster, cores, gpus, default_bytes)
+            return with_parents(self.listed_pods.of_jobs(self.jobs, self.card), self.card.file, DEPENDS_ON)
+        return with_parents(conversion.split_jobs(self, cluster, cores, gpus, default_bytes), self.card.file)
 
     def pool(self, processors: int | None = None, gpus: int | None = None) -> tuple[Cluster, Workload]:
         """Return one pool of processors and GPUs as a single node, and one pod for each job.
@@ -156,7 +159,8 @@ class Trace:
         """
         size = self.processors if processors is None else check_integer(processors, "processors", 1, 2**40)
         devices = None if gpus is None else check_integer(gpus, "gpus", 1, 2**40)
-        return conversion.pool_jobs(self, size, devices)
+        cluster, pods = conversion.pool_jobs(self, size, devices)
+        return cluster, with_parents(pods, self.card.file)
 
     def select(self, mask: npt.ArrayLike) -> Trace:
         """Keep some of the jobs. Their submit times do not change.

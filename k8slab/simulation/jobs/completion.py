@@ -72,12 +72,12 @@ def run_to_completion(world: World, on_step: Callable[[int], None]) -> bool:
     has_jobs = any(isinstance(part, Job) for part in parts)
     while True:
         world.calendar.run_until(min(target_ns, world.until_ns), on_step)
-        now_ns, rows = world.clock.now(), _unfinished(world, rows)
-        active, next_ns = rows, None
+        now_ns, active, next_ns = world.clock.now(), _unfinished(world, rows), None
+        rows = np.concatenate([active, _held(world, rows)])
         if has_jobs:
             owned = np.flatnonzero(world.state.pod_owner >= 0)
             owned = owned[world.kubelets.lifetime(owned) < LATEST_NS]
-            active, next_ns = np.concatenate([rows, _unfinished(world, owned)]), world.workloads.next_ns(now_ns)
+            active, next_ns = np.concatenate([active, _unfinished(world, owned)]), world.workloads.next_ns(now_ns)
         if not len(active) and next_ns is None:
             return True
         target_ns = max(_latest_end_ns(world, active), next_ns or 0)
@@ -102,6 +102,12 @@ def _unfinished(world: World, rows: Ints) -> Ints:
     return np.asarray(rows[world.state.pod_alive[rows] & ((phase == PENDING) | (phase == RUNNING))])
 
 
+def _held(world: World, rows: Ints) -> Ints:
+    """Return those of the pods that wait for a parent."""
+    dependencies = world.parts.dependencies
+    return rows[:0] if dependencies is None else rows[np.isin(rows, dependencies.held_rows)]
+
+
 def _latest_end_ns(world: World, rows: Ints) -> int:
     """Return the latest time at which one of these pods, if it runs, is due to finish; 0 if none runs."""
     start_ns = world.state.pod_runs_ns[rows]
@@ -116,7 +122,8 @@ def early_end_notices(world: World, *, to_completion: bool) -> list[Notice]:
     now_ns = world.clock.now()
     times = [part.arrival_ns for part in traces if part.arrival_ns is not None]
     absent = sum(int(np.count_nonzero(at_ns >= world.until_ns)) for at_ns in times)
-    unfinished = _unfinished(world, _finite_trace_pods(world))
+    rows = _finite_trace_pods(world)
+    unfinished = np.concatenate([_unfinished(world, rows), _held(world, rows)])
     running = int(np.count_nonzero(world.state.pod_node[unfinished] >= 0))
     if not absent and not running:
         return []

@@ -13,6 +13,7 @@ from k8slab.application.custom_controllers.protocol import Controller, read_sett
 from k8slab.application.jobs.queue_policy import QueuePolicy
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets import Cluster, Workload
+from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.runtime.fast_paths import FAST_FORWARD
 from k8slab.errors import InputError
 from k8slab.policies import Policy
@@ -21,6 +22,7 @@ from k8slab.simulation.disruption.evictor import adopt_terminating_pods, ensure_
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.specs import Health, build_health, build_preemption
 from k8slab.simulation.jobs.building import QueueSettings
+from k8slab.simulation.jobs.dependencies import Dependencies
 from k8slab.simulation.jobs.load_factor import with_load_factor
 from k8slab.simulation.node_autoscaling.node_labels import launch_labels
 from k8slab.simulation.runtime.engine import new_world, pod_templates, workload_spec
@@ -100,6 +102,13 @@ def _admission(world: World, inputs: RunInputs) -> None:
         build_admission(world, inputs.namespaces, inputs.priority_classes)
 
 
+def _dependencies(world: World, inputs: RunInputs) -> None:
+    columns = (part.labels.get(DEPENDS_ON) for part in inputs.parts if isinstance(part, Workload))
+    if any(column is not None and (column.codes >= 0).any() for column in columns):
+        world.parts.dependencies = Dependencies(world)
+        world.calendar.add(world.parts.dependencies)
+
+
 def _updates(world: World, inputs: RunInputs) -> None:
     applied = [
         workload_spec(part, world.state.schema)
@@ -137,7 +146,15 @@ def _store(world: World, inputs: RunInputs) -> None:
 
 
 # The store comes last, because it wraps the controllers of the others.
-COMPONENTS: Final[tuple[Component, ...]] = (_health, _admission, _updates, _autoscalers, _custom_controllers, _store)
+COMPONENTS: Final[tuple[Component, ...]] = (
+    _health,
+    _admission,
+    _dependencies,
+    _updates,
+    _autoscalers,
+    _custom_controllers,
+    _store,
+)
 
 
 def build_autoscalers(autoscalers: Sequence[Any], world: World) -> None:

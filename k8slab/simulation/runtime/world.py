@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.health.node_faults import NodeFaults
     from k8slab.simulation.health.node_timelines import NodeTimelines
     from k8slab.simulation.health.specs import Health
+    from k8slab.simulation.jobs.dependencies import Dependencies
     from k8slab.simulation.node_autoscaling.cloud import Cloud
     from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
     from k8slab.simulation.raft.commit_delay import CommitRecord
@@ -60,6 +61,7 @@ class Parts:
     cloud: Cloud | None = None
     store: CommitRecord | None = None
     updater: Updater | None = None
+    dependencies: Dependencies | None = None
 
 
 @dataclass(eq=False)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import numpy as np
 
 from k8slab.application.admission.controller import AdmissionController
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.ports import ClusterStatePort
 
 
@@ -19,6 +21,8 @@ class ArrivalController:
 
     # Admission control, if enabled. A rejected pod never arrives.
     gate: AdmissionController | None = None
+    # Takes the due pods, and returns those that its owner will `admit` later.
+    hold: Callable[[Ints], Mask] | None = None
     name = "arrivals"
     rank: int = Rank.ARRIVALS
 
@@ -46,9 +50,13 @@ class ArrivalController:
     def run_once(self, now_ns: int) -> None:
         first, last = self._next, int(np.searchsorted(self._at, now_ns, side="right"))
         rows = self._rows[first:last]
+        self.admit(rows if self.hold is None else rows[~self.hold(rows)], now_ns)
+        self.advance(last - first)
+
+    def admit(self, rows: Ints, now_ns: int) -> None:
+        """Make pods arrive now, unless admission control rejects them."""
         if self.gate is not None:
             rows = rows[self.gate.screen(rows, now_ns)]
         self._state.arrive(rows)
         if self.gate is not None:
             self.gate.apply_defaults(rows)
-        self.advance(last - first)

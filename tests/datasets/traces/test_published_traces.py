@@ -85,8 +85,7 @@ def test_pai_tasks_are_the_pods_of_one_gang():
     assert len(trace.select([False, True, True]).workload()) == 2
 
 
-def test_dependencies_and_training_steps_are_not_ignored_silently():
-    assert "dependencies of 1 task are not modeled" in str(load_trace(SAMPLES / "alibaba2018_batch_task.csv").card)
+def test_training_steps_are_not_ignored_silently():
     with pytest.raises(InputError, match="a Gavel trace states training steps"):
         load_trace(SAMPLES / "gavel.trace")
 

@@ -1,0 +1,70 @@
+"""Dependencies between jobs: read lists of parents, and reject unknown parents and cycles."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from graphlib import CycleError, TopologicalSorter
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.columns import Codes, Names
+from k8slab.domain.job_columns import GANG, JOB
+from k8slab.errors import InputError
+
+SEPARATOR: Final = ";"
+_NO_PARENT: Final = frozenset({"", "-", "-1", "none", "null", "(null)", "nan", "n/a"})
+
+
+def job_names(labels: Mapping[str, Codes[str]], pod_names: Names) -> list[str]:
+    """Return the name of each pod's job: its label `job`, or else its gang, or else its own name."""
+    names = pod_names.to_array().astype(object)
+    for key in (GANG, JOB):
+        if key in labels:
+            names = np.where(labels[key].codes >= 0, labels[key].to_array(), names)
+    return list(names.tolist())
+
+
+def parents_in(text: str, jobs: Container[str]) -> list[str]:
+    """Split a list of jobs at semicolons, commas, bars and spaces, except within the name of a known job.
+
+    >>> parents_in("['a', 'b c'] ; 7 8", {"a", "b c", "7", "8"}), parents_in("-1", {"a"})
+    (['a', 'b c', '7', '8'], [])
+    """
+    names = [text]
+    for separators in (SEPARATOR, r"[,|\[\]{}'\"]", r"\s"):
+        split = ([name] if name in jobs else re.split(separators, name) for name in names)
+        names = [name.strip() for parts in split for name in parts]
+    return [name for name in dict.fromkeys(names) if name in jobs or name.lower() not in _NO_PARENT]
+
+
+def read_dependencies(
+    names: Sequence[str], cells: Iterable[tuple[int, str]], locate: Callable[[int], str]
+) -> dict[str, list[str]]:
+    """Return the parents of each job that has any. Raises InputError for an unknown parent or a cycle.
+
+    `names` has the job of each row, `cells` the rows with a list of parents, and `locate` describes a row.
+    """
+    known, parents, row_of = set(names), dict[str, list[str]](), dict[str, int]()
+    for row, text in cells:
+        job = names[row]
+        for parent in parents_in(text, known):
+            if parent not in known:
+                raise InputError(f"{locate(row)}: job {job!r} depends on {parent[:80]!r}, which is not a known job")
+            if parent not in parents.setdefault(job, []):
+                parents[job].append(parent)
+                row_of.setdefault(job, row)
+    try:
+        TopologicalSorter(parents).prepare()
+    except CycleError as error:
+        cycle = error.args[1][::-1]
+        shown = " -> ".join(cycle if len(cycle) <= 10 else [*cycle[:8], "...", cycle[-1]])
+        raise InputError(f"{locate(row_of[cycle[0]])}: the dependencies form a cycle: {shown}") from None
+    return parents
+
+
+def filled_cells(column: Codes[str]) -> list[tuple[int, str]]:
+    """Return the row and the text of each cell that has a value."""
+    rows = np.flatnonzero(column.codes >= 0)
+    return list(zip(rows.tolist(), column.take(rows).to_array().tolist(), strict=True))
