@@ -280,46 +280,50 @@ class Case(NamedTuple):
 
 
 CASES = {
-    "drain-growth": Case("Drain a tenth of 500 nodes, against 50 nodes", lambda: (drain(50), drain(500)), "?"),
-    "zone-growth": Case("Lose a zone of 500 nodes, against 50 nodes", lambda: (lose_zone(50), lose_zone(500)), "?"),
-    "add-nodes": Case("Add three nodes to 200, against draining one", lambda: (drain_one(200), add_nodes(200)), "?"),
+    "drain-growth": Case(
+        "Drain a tenth of 500 nodes, against 50 nodes", lambda: (drain(50), drain(500)), "faed7c603e36"),
+    "zone-growth": Case(
+        "Lose a zone of 500 nodes, against 50 nodes", lambda: (lose_zone(50), lose_zone(500)), "d3d063a93f35"),
+    "add-nodes": Case(
+        "Add three nodes to 200, against draining one", lambda: (drain_one(200), add_nodes(200)), "cf811d59a378"),
     "removable-growth": Case(
-        "Removable nodes among 200, against 20", lambda: (removable(20), removable(200)), "?", 15),
+        "Removable nodes among 200, against 20", lambda: (removable(20), removable(200)), "cc7a5139d6c8", 15),
     "dump-schedule": Case(
         "`schedule()` all pods of a dump of 500 nodes, against synthetic pods", partial(schedule_dump, 500),
-        "?", 30, 75),
+        "f60c4b13d700", 30, 75),
     "dump-jobs": Case(
         "An hour of a dump of 100 nodes with Jobs, against bare pods",
-        lambda: (batch_work(100, False), batch_work(100, True)), "?"),
+        lambda: (batch_work(100, False), batch_work(100, True)), "f9ae5734c500"),
     "dump-hpa-growth": Case(
         "Six hours of a dump of 200 nodes with HPAs, against 20 nodes", lambda: (daily_load(20), daily_load(200)),
-        "?"),
+        "041d0dccdad8"),
     "dump-node-score": Case(
         "The same on 50 nodes with a `node_score`, against none",
-        lambda: (daily_load(50), daily_load(50, policy=WITH_TETRIS)), "?"),
+        lambda: (daily_load(50), daily_load(50, policy=WITH_TETRIS)), "43a08a3d176c"),
     "dump-karpenter": Case(
-        "Ten minutes of a dump of 50 nodes with a NodePool, against none", partial(karpenter, 50), "?", 15),
+        "Ten minutes of a dump of 50 nodes with a NodePool, against none", partial(karpenter, 50), "6d495866a75b", 15),
     "replay-faults": Case(
         "500 GPU jobs with rare node failures, against plain `easy`", partial(against_easy, faults=FAULTS),
-        "?", 5, 15),
+        "54e57a3f8d19", 5, 15),
     "replay-own-order": Case(
-        "Those jobs with a custom order that reads `wait_s`", partial(against_easy, queue=AGING), "?", 10),
+        "Those jobs with a custom order that reads `wait_s`", partial(against_easy, queue=AGING), "54e57a1465ea", 10),
     "replay-topology": Case(
-        "Those jobs with each gang in one rack", partial(against_easy, columns=RACKS), "?", 5),
+        "Those jobs with each gang in one rack", partial(against_easy, columns=RACKS), "54e57a337920", 5),
     "replay-priorities": Case(
         "Those jobs with three priorities and preemption",
-        partial(against_easy, columns=PRIORITIES, queue="kubernetes"), "?", 10),
-    "replay-autoscaler": Case("Those jobs under cluster-autoscaler", with_autoscaler, "?", 15),
+        partial(against_easy, columns=PRIORITIES, queue="kubernetes"), "54e57aeab921", 10),
+    "replay-autoscaler": Case("Those jobs under cluster-autoscaler", with_autoscaler, "54e57a7ed6a5", 15),
     "overload-faults": Case(
         "1,200 GPU jobs on 80 nodes at 150 % load with node failures, against none",
-        lambda: (overloaded(80, 1200), overloaded(80, 1200, faults=FAULTS)), "?", 5, 15),
+        lambda: (overloaded(80, 1200), overloaded(80, 1200, faults=FAULTS)), "f1b834eab577", 5, 15),
     "overload-growth": Case(
         "10,000 such jobs on 640 nodes without failures, against a tenth of both",
-        lambda: (overloaded(64, 1000), overloaded(640, 10_000)), "?", 25, 40),
+        lambda: (overloaded(64, 1000), overloaded(640, 10_000)), "4a4678653409", 25, 40),
     "preemption": Case(
         "An overloaded hour of 30 nodes with three priorities, against one",
-        lambda: (preemption(30, (0, 0, 0)), preemption(30, (0, 10, 20))), "?", 30),
-    "dlrm-easy": Case("The first instant of the DLRM trace under `easy`, against `schedule()`", dlrm, "?", 5),
+        lambda: (preemption(30, (0, 0, 0)), preemption(30, (0, 10, 20))), "33a451f398e3", 30),
+    "dlrm-easy": Case(
+        "The first instant of the DLRM trace under `easy`, against `schedule()`", dlrm, "95c64ffef60d", 5),
 }  # fmt: skip
 
 
