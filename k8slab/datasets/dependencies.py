@@ -29,13 +29,16 @@ def job_names(labels: Mapping[str, Codes[str]], pod_names: Names) -> list[str]:
 def parents_in(text: str, jobs: Container[str]) -> list[str]:
     """Split a list of jobs at semicolons, commas, bars and spaces, except within the name of a known job.
 
-    >>> parents_in("['a', 'b c'] ; 7 8", {"a", "b c", "7", "8"}), parents_in("-1", {"a"})
+    >>> parents_in("['a', 'b c'] ; 7 8.0", {"a", "b c", "7", "8"}), parents_in("-1", {"a"})
     (['a', 'b c', '7', '8'], [])
     """
     names = [text]
     for separators in (SEPARATOR, r"[,|\[\]{}'\"]", r"\s"):
         split = ([name] if name in jobs else re.split(separators, name) for name in names)
         names = [name.strip() for parts in split for name in parts]
+    # Pandas writes a column of integers with empty cells as 1.0, 2.0.
+    spellings = ((name, name.removesuffix(".0"), f"{name}.0") for name in names)
+    names = [next((form for form in forms if form in jobs), forms[0]) for forms in spellings]
     return [name for name in dict.fromkeys(names) if name in jobs or name.lower() not in _NO_PARENT]
 
 
