@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
@@ -16,6 +17,8 @@ from k8slab.domain.pod_spec import NodeTerm, NodeTerms, Requirement, Selector
 _LABEL_VALUE: Final = re.compile(r"(?:[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?)?")
 _INTEGER: Final = re.compile(r"[+-]?[0-9]+")
 _INT64: Final = 2**63
+# Stands for the namespace among the labels of a pod. It is not a valid label key.
+NAMESPACE: Final = "(namespace)"
 
 
 def value_matches(rule: Requirement, value: str | None) -> bool:
@@ -59,6 +62,40 @@ def node_value_matches(rule: Requirement, value: str | None) -> bool:
 def selects(selector: Selector | None, labels: Mapping[str, str]) -> bool:
     """Return whether a label selector matches these labels. None matches nothing, and () matches everything."""
     return selector is not None and all(value_matches(rule, labels.get(rule.key)) for rule in selector)
+
+
+def in_namespaces(namespaces: tuple[str, ...], selector: Selector | None) -> Selector | None:
+    """Restrict a selector to these namespaces, for labels that include NAMESPACE."""
+    return None if selector is None else (*selector, Requirement(NAMESPACE, "In", namespaces))
+
+
+class SelectorIndex:
+    """An index from labels to selectors. Each selector is listed under the rarest values that it requires.
+
+    >>> index = SelectorIndex([(Requirement("app", "In", ("db",)),), (Requirement("app", "In", ("web",)),), (), None])
+    >>> index.matching({"app": "web"})
+    [1, 2]
+    """
+
+    def __init__(self, selectors: Sequence[Selector | None]) -> None:
+        self._selectors = selectors
+        self._by_label: dict[tuple[str, str], list[int]] = {}
+        self._unlisted: list[int] = []
+        uses = Counter((rule.key, rule.values) for selector in selectors for rule in selector or ())
+        for number, selector in enumerate(selectors):
+            if rules := [(rule.key, rule.values) for rule in selector or () if rule.operator == "In"]:
+                key, values = min(rules, key=uses.__getitem__)
+                for value in set(values):
+                    self._by_label.setdefault((key, value), []).append(number)
+            elif selector is not None:
+                self._unlisted.append(number)
+
+    def matching(self, labels: Mapping[str, str]) -> list[int]:
+        """Return the positions of the selectors that match these labels, in ascending order."""
+        candidates = list(self._unlisted)
+        for label in labels.items():
+            candidates += self._by_label.get(label, ())
+        return [number for number in sorted(candidates) if selects(self._selectors[number], labels)]
 
 
 @lru_cache(maxsize=1024)  # called with the same argument for each value of a column

@@ -14,7 +14,7 @@ from k8slab.domain.devices import MAX_DEVICES, MILLI_PER_GPU, SPEC_LABEL, milli_
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
 from k8slab.kernels.scheduling.gpu import PodShapes, TypicalPods
-from k8slab.policies.snapshot import number_distinct_rows
+from k8slab.policies.selection.classes import number_distinct_rows
 from k8slab.units import counted
 
 TYPICAL_PERCENT: Final = 95

@@ -1,95 +1,31 @@
 """The state that a scheduling cycle needs in addition to the node columns: pods by node, host ports and counters.
 
-Pods with the same namespace, spec, tolerations, termination state and values of the labels that some selector uses form
-a selector equivalence class. Each selector is evaluated once per class. The number of matching pods in each topology
-domain is updated as pods are added and removed, so a scheduling decision never compares labels.
+The number of matching pods in each topology domain is counted when a pod first needs it, and updated as pods are added
+and removed; see `policies.selection`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import has_claims
-from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Tolerations
-from k8slab.domain.pod_spec import PLAIN, HostPort, PodSpec, Selector
-from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
-from k8slab.domain.selectors import selector_mask
+from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.pod_spec import HostPort, PodSpec
+from k8slab.domain.resources import ResourceSchema
 from k8slab.policies.claims.view import SnapshotClaims
 from k8slab.policies.sampling import node_order
-
-
-@dataclass(frozen=True, eq=False)
-class SelectorClasses:
-    """The G selector equivalence classes of a snapshot's pods, one row per class.
-
-    terminating : bool[G]  topology spread does not count terminating pods
-    labels      : key -> Codes[str], for the keys that some selector uses
-    """
-
-    namespaces: Codes[str]
-    specs: Codes[PodSpec]
-    tolerations: Codes[Tolerations]
-    terminating: Mask
-    labels: Mapping[str, Codes[str]]
-    # Cached, because hundreds of classes evaluate the same selectors.
-    _selected: dict[Selector | None, Mask] = field(default_factory=dict)
-
-    def __len__(self) -> int:
-        return len(self.terminating)
-
-    def spec(self, class_id: int) -> PodSpec:
-        """Return the spec shared by the pods of a class."""
-        return self.specs[class_id] or PLAIN
-
-    def selected(self, selector: Selector | None) -> Mask:
-        """Return which classes, bool[G], match a selector."""
-        if selector not in self._selected:
-            self._selected[selector] = selector_mask(selector, self.labels, len(self))
-        return self._selected[selector]
-
-    def in_namespaces(self, predicate: Callable[[str], bool]) -> Mask:
-        """Return which classes, bool[G], are in a namespace that satisfies the predicate."""
-        return np.array([*map(predicate, self.namespaces.values), False], dtype=np.bool_)[self.namespaces.codes]
-
-    @classmethod
-    def from_pods(cls, parts: list[PodColumns], keys: set[str]) -> tuple[SelectorClasses, npt.NDArray[np.int32]]:
-        """Return the classes of the concatenated pod sets, and the class of each pod, int32[P]."""
-        namespaces, specs = _concatenate(p.namespaces for p in parts), _concatenate(p.specs for p in parts)
-        tolerations = _concatenate(p.tolerations for p in parts)
-        terminating = np.concatenate([part.leaving for part in parts]) > 0
-        labels = {key: _concatenate(p.labels.get(key) or Codes.none(len(p)) for p in parts) for key in sorted(keys)}
-        codes = [column.codes for column in (namespaces, specs, tolerations, *labels.values())]
-        number, first = number_distinct_rows([*codes, terminating])
-        distinct = {key: column.take(first) for key, column in labels.items()}
-        classes = cls(namespaces.take(first), specs.take(first), tolerations.take(first), terminating[first], distinct)
-        return classes, number
-
-
-def _concatenate(columns: Iterable[Codes[Any]]) -> Codes[Any]:
-    first, *rest = columns
-    for other in rest:
-        first = first.joined(other)
-    return first
-
-
-def number_distinct_rows(columns: list[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.int32], Ints]:
-    """Number the distinct rows. Return each row's number, int32[P], and each number's first row, int64[G]."""
-    count = len(columns[0])
-    number = np.zeros(count, dtype=np.int64)
-    for column in columns:
-        if count and (column != column[0]).any():
-            values, codes = np.unique(column, return_inverse=True)
-            number = np.unique(number * len(values) + codes, return_inverse=True)[1]
-    first = np.unique(number, return_index=True)[1]
-    return number.astype(np.int32), first
+from k8slab.policies.selection.classes import RowsByCode, SelectorClasses, number_distinct_rows
+from k8slab.policies.selection.counters import ClassPlacements, DomainCounter, Gains, Layout
+from k8slab.policies.selection.specs import SpecTable, spec_table
 
 
 def filter_classes(pods: PodColumns) -> npt.NDArray[np.int32]:
@@ -97,23 +33,6 @@ def filter_classes(pods: PodColumns) -> npt.NDArray[np.int32]:
     codes = [pods.tolerations.codes, pods.specs.codes, pods.namespaces.codes]
     labels = [column.codes for column in pods.labels.values()]
     return number_distinct_rows([pods.priority, *pods.requests.T, *codes, *labels])[0]
-
-
-@dataclass(eq=False)
-class DomainCounter:
-    """The number of matching pods in each topology domain.
-
-    amounts    : int64[D]  the count per domain
-    domain     : int32[N]  each node's domain; -1 if it has none or is excluded
-    gain       : int64[G]  the contribution of one pod of each selector class
-    trial_gain : int64[G]  the contribution of a pod that is added or removed within a cycle, as for nominated
-                 pods and preemption dry runs, where kube-scheduler checks fewer conditions
-    """
-
-    amounts: Ints
-    domain: npt.NDArray[np.int32]
-    gain: Ints
-    trial_gain: Ints
 
 
 @dataclass(frozen=True, eq=False)
@@ -165,16 +84,10 @@ class PodSet:
     def __init__(self, pods: PodColumns, schema: ResourceSchema) -> None:
         self.pods = pods
         self.selector_class: npt.NDArray[np.int32] = np.zeros(0, dtype=np.int32)
-        tables = np.zeros((3, len(pods.specs.values) + 1, len(schema)), dtype=np.int64)
-        for code, spec in enumerate(pods.specs.values):
-            for item in spec.adjustments:
-                if item.resource in schema.names:
-                    # Only cpu and memory have a separate NonZeroRequested. Other resources use Requested.
-                    nonzero = item.nonzero if item.resource in (CPU, MEMORY) else item.held
-                    tables[:, code, schema.index(item.resource)] = item.held, nonzero, item.scored
-        self._tables = tables
+        table = spec_table(pods.specs.values)
+        self._tables = table.adjustments(schema)
         # Whether any pod is charged an amount other than its request.
-        self.adjusted = bool(tables.any())
+        self.adjusted = bool(table.adjusted) and bool(self._tables.any())
 
     def held(self, pod: int) -> Ints:
         """Return the pod's contribution, int64[R], to a node's Requested."""
@@ -215,7 +128,7 @@ class SchedulingSnapshot:
     pods : PodColumns
         The pods to schedule.
     plugins : iterable, default ()
-        The policy's plugins. The snapshot maintains the counters that their `prepare` methods register.
+        The policy's plugins. The snapshot maintains the counters that they register.
 
     Attributes
     ----------
@@ -232,8 +145,8 @@ class SchedulingSnapshot:
         The nodes' GPU devices, if a plugin tracks them.
     claims : SnapshotClaims or None
         The volumes and resource claims, if a pod to schedule has any.
-    allowed : dict of DisruptionBudget to int
-        The remaining disruptions of each budget; see `preemption.charge_budgets`.
+    placements : ClassPlacements or None
+        The nodes of the pods of each selector class, if a plugin needs the classes.
     seed : int
         The run's seed, for the random choice of devices.
     """
@@ -242,13 +155,12 @@ class SchedulingSnapshot:
         self.nodes = nodes
         self.incoming = PodSet(pods, nodes.schema)
         self._counters: dict[Hashable, DomainCounter] = {}
-        self._counters_by_class: dict[int, list[DomainCounter]] = {}
+        self.placements: ClassPlacements | None = None
         self._prepared: dict[Any, Any] = {}
         self._cached: dict[Hashable, Any] = {}
         self.devices: Any = None
         claiming = has_claims(pods.specs) if pods.specs.values else None
         self.claims = SnapshotClaims(nodes, claiming) if claiming is not None and claiming.any() else None
-        self.allowed = {budget: budget.allowed for budget in nodes.objects.budgets}
         # The position in `search_order` at which a sampling policy starts; see sampling.Sampling.
         self.search_start = 0
         self.seed = 0
@@ -268,6 +180,8 @@ class SchedulingSnapshot:
         active = [item for item in stateful if not item.idle(self)]
         if active:
             self.selector_classes = self._build_classes({key for item in active for key in item.label_keys(self)})
+            bound = RowsByCode(self.bound.selector_class, len(self.selector_classes), self.placed.node_rows)
+            self.placements = ClassPlacements(bound)
         for item in active:
             self._prepared[item] = item.prepare(self)
 
@@ -279,10 +193,15 @@ class SchedulingSnapshot:
         return self.incoming.pods
 
     @cached_property
-    def specs(self) -> tuple[PodSpec, ...]:
-        """The distinct specs of all bound, nominated and pending pods."""
-        others = (*self.nodes.bound_specs, *self.nominated.pods.specs.values)
-        return tuple(dict.fromkeys((*others, *self.pods.specs.values)))
+    def spec_tables(self) -> tuple[SpecTable, ...]:
+        """The tables of the specs that bound, nominated and pending pods may have."""
+        parts = (self.nodes.bound_specs, self.nominated.pods.specs.values, self.pods.specs.values)
+        return tuple(dict.fromkeys(spec_table(specs) for specs in parts if specs))
+
+    @cached_property
+    def allowed(self) -> dict[DisruptionBudget, int]:
+        """The remaining disruptions of each budget; see `preemption.charge_budgets`."""
+        return {budget: budget.allowed for budget in self.nodes.objects.budgets}
 
     @cached_property
     def placed(self) -> PlacedPods:
@@ -308,10 +227,10 @@ class SchedulingSnapshot:
             start += len(pod_set.pods)
         return classes
 
-    @property
+    @cached_property
     def incoming_classes(self) -> list[int]:
         """The selector classes that contain pods to schedule."""
-        return [int(class_id) for class_id in np.unique(self.incoming.selector_class)]
+        return list(np.unique(self.incoming.selector_class).tolist())
 
     def prepared(self, plugin: object) -> Any:
         """Return the result of a plugin's `prepare`, or None if the plugin is idle."""
@@ -319,54 +238,36 @@ class SchedulingSnapshot:
 
     def cached(self, key: Hashable, compute: Callable[[], Any]) -> Any:
         """Return the result of `compute`, which is called once per key. It must not depend on assumed pods."""
-        if key not in self._cached:
-            self._cached[key] = compute()
-        return self._cached[key]
+        if (result := self._cached.get(key, self)) is self:
+            result = self._cached[key] = compute()
+        return result
 
     # -- counts by topology domain ----------------------------------------------
 
-    def counter(
-        self,
-        identity: Hashable,
-        domains: tuple[npt.NDArray[np.int32], int],
-        gain: npt.NDArray[Any],
-        *,
-        node_filter: Callable[[], Mask] | None = None,
-        trial_gain: npt.NDArray[Any] | None = None,
-    ) -> DomainCounter:
-        """Return the counter with this identity, creating it if necessary.
-
-        domains          : each node's domain, int32[N] with -1 for none, and the number of domains
-        gain, trial_gain : int64[G] or bool[G]; see DomainCounter
-        node_filter      : returns bool[N], the nodes to include
-        """
-        if identity not in self._counters:
-            included = self.nodes.alive if node_filter is None else self.nodes.alive & node_filter()
-            domain = np.where(included, domains[0], -1).astype(np.int32)
-            gains = np.asarray(gain, dtype=np.int64)
-            trial_gains = gains if trial_gain is None else np.asarray(trial_gain, dtype=np.int64)
-            counter = DomainCounter(np.zeros(domains[1], dtype=np.int64), domain, gains, trial_gains)
-            self._fill(counter)
-            self._counters[identity] = counter
-        return self._counters[identity]
-
-    def _fill(self, counter: DomainCounter) -> None:
-        if len(self.placed.pods) and counter.gain.any():
-            self._tally(counter, self.bound.selector_class, self.placed.node_rows)
-
-    @staticmethod
-    def _tally(counter: DomainCounter, class_ids: npt.NDArray[np.int32], node_rows: Ints) -> None:
-        domains, gains = counter.domain[node_rows], counter.gain[class_ids]
-        counted = (domains >= 0) & (gains != 0)
-        np.add.at(counter.amounts, domains[counted], gains[counted])
+    def counter(self, identity: Hashable, layout: Layout, gain: Gains, trial: Gains | None = None) -> DomainCounter:
+        """Return the counter with this identity and layout, creating it if necessary. See `DomainCounter`."""
+        assert self.placements is not None, "only a plugin that was prepared has counters"
+        counter = DomainCounter(self.placements, layout, gain, gain if trial is None else trial)
+        return self._counters.setdefault((identity, layout), counter)
 
     def domains(self, key: str) -> Codes[str]:
         """Return each node's value of a label."""
         return self.nodes.labels.get(key) or Codes.none(len(self.nodes))
 
-    @property
+    def layout(self, key: str, *, alive: bool = False) -> Layout:
+        """Return the layout of a label's values, on all nodes or only on those that are alive."""
+        if (layout := self._cached.get((Layout, key, alive))) is None:
+            column = self.domains(key)
+            layout = Layout(column.codes, len(column.values), self.nodes.alive if alive else True)
+            self._cached[Layout, key, alive] = layout
+        return layout
+
+    @cached_property
     def counters(self) -> tuple[DomainCounter, ...]:
-        """All registered counters."""
+        """The counters that the pods to schedule depend on."""
+        for item in self._prepared:
+            for class_id in self.incoming_classes if hasattr(item, "class_state") else ():
+                item.class_state(self, class_id)
         return tuple(self._counters.values())
 
     # -- initial amounts and ports --------------------------------------------------
@@ -374,25 +275,29 @@ class SchedulingSnapshot:
     def _charged(self, requested: Ints) -> tuple[Ints, Ints]:
         """Return Requested and NonZeroRequested, including the adjustments of bound pods."""
         held, nonzero = requested.copy(), requested.copy()
-        if any(spec.adjustments for spec in self.nodes.bound_specs):
+        if spec_table(self.nodes.bound_specs).adjusted:
             for amounts, extra in zip((held, nonzero), self.bound.extras(), strict=True):
                 for row in range(len(amounts)):
                     np.add.at(amounts[row], self.placed.node_rows, extra[:, row])
         return held, nonzero
 
     def _all_ports(self) -> list[HostPort]:
-        return list(dict.fromkeys(port for spec in self.specs for port in spec.ports))
+        listed = (ports for table in self.spec_tables for ports in table.ports.values())
+        return list(dict.fromkeys(port for ports in listed for port in ports))
 
     def _used_ports(self) -> Mask:
         used = np.zeros((len(self._port_rows), len(self.nodes)), dtype=np.bool_)
-        if any(spec.ports for spec in self.nodes.bound_specs):
-            specs = self.placed.pods.specs
-            for code, spec in enumerate(specs.values):
-                if spec.ports:
-                    rows = self.placed.node_rows[specs.codes == code]
-                    for port in spec.ports:
-                        used[self._port_rows[port], rows] = True
+        if spec_table(self.nodes.bound_specs).ports:
+            self._occupy_ports(used, self.placed.pods.specs, self.placed.node_rows)
         return used
+
+    def _occupy_ports(self, used: Mask, specs: Codes[PodSpec], node_rows: Ints) -> None:
+        """Mark the host ports of pods with these specs on these nodes."""
+        if ports := spec_table(specs.values).ports:
+            pods = np.flatnonzero(np.isin(specs.codes, list(ports)))
+            for code, node_row in zip(specs.codes[pods].tolist(), node_rows[pods].tolist(), strict=True):
+                for port in ports[code]:
+                    used[self._port_rows[port], node_row] = True
 
     def conflicting(self, spec: PodSpec) -> Ints:
         """Return the rows of `ports` that conflict with the host ports of a spec."""
@@ -434,13 +339,9 @@ class SchedulingSnapshot:
             charge = requests + extras[table].T if extras else requests
             for row in range(len(amounts)):
                 np.add.at(amounts[row], node_rows, charge[row])
-        for code, spec in enumerate(pod_set.pods.specs.values):
-            if spec.ports:
-                port_nodes = node_rows[pod_set.pods.specs.codes[pods] == code]
-                for port in spec.ports:
-                    self.ports[self._port_rows[port], port_nodes] = True
-        for counter in self._counters.values():
-            self._tally(counter, pod_set.selector_class[pods], node_rows)
+        self._occupy_ports(self.ports, pod_set.pods.specs.take(pods), node_rows)
+        if self.placements is not None:
+            self.placements.add_all(pod_set.selector_class[pods], node_rows)
         self._assumed_batches.append((pods, node_rows))
         self.clear_nominations(pods)
 
@@ -525,19 +426,8 @@ class SchedulingSnapshot:
             self.devices.move(pod_set, pod, node_row, sign)
         if self.claims is not None:
             self.claims.move(pod_set.pods, pod, node_row, sign, permanent=permanent)
-        if not self._counters:
-            return
-        class_id = int(pod_set.selector_class[pod])
-        if class_id not in self._counters_by_class:
-            self._counters_by_class[class_id] = [
-                c for c in self._counters.values() if c.gain[class_id] or c.trial_gain[class_id]
-            ]
-        for counter in self._counters_by_class[class_id]:
-            domain = counter.domain[node_row]
-            if domain >= 0:
-                counter.amounts[domain] += sign * (
-                    counter.gain[class_id] if permanent else counter.trial_gain[class_id]
-                )
+        if self.placements is not None:
+            self.placements.move(pod_set.selector_class.item(pod), node_row, sign, permanent)
 
 
 class NodeTrial:

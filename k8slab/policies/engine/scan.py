@@ -10,10 +10,10 @@ import math
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, partial
+from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
@@ -30,9 +30,10 @@ from k8slab.policies.engine.compiled import (
 from k8slab.policies.engine.preemption import BatchPreemptor, may_preempt
 from k8slab.policies.engine.static_tables import DistinctRows, static_tables
 from k8slab.policies.engine.stepwise import PlacementRun
-from k8slab.policies.plugins.inter_pod_affinity import AffinityState, TermCount
-from k8slab.policies.plugins.pod_topology_spread import SpreadCount, SpreadState
+from k8slab.policies.plugins.inter_pod_affinity import TermCount
+from k8slab.policies.plugins.pod_topology_spread import SpreadCount
 from k8slab.policies.results import Decisions
+from k8slab.policies.selection.counters import Layout
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 
 if TYPE_CHECKING:
@@ -43,8 +44,6 @@ if TYPE_CHECKING:
     from k8slab.policies.policy import Policy
 
 STATIC_TABLE_BYTES: Final = int(os.environ.get("K8SLAB_SITE_BYTES", 2**28))
-_NO_SPREADS: Final = SpreadState((), (), np.zeros(0, dtype=np.bool_))
-_NO_AFFINITY: Final = AffinityState()
 Row = tuple[int, ...]
 
 
@@ -228,13 +227,13 @@ class Scan:
         from k8slab.kernels.scheduling.scan import NodeUsage
 
         snapshot, units = self._snapshot, self._problem.units
-        amounts = [np.append(0, counter.amounts) for counter in snapshot.counters]
+        counts, totals = self._encoder.counts()
         return NodeUsage(
             requested=in_units(snapshot.nodes.requested, units),
             nonzero=in_units(snapshot.nonzero, units),
             ports=snapshot.ports.copy(),
-            counts=np.concatenate([np.zeros(0, dtype=np.int64), *amounts]),
-            totals=np.array([counts.sum() for counts in amounts], dtype=np.int64),
+            counts=counts,
+            totals=totals,
             gpus=self._run.gpus,
         )
 
@@ -265,8 +264,10 @@ class InterPodEncoder:
         self._selector_classes = snapshot.incoming_classes or [0]
         self._ports, self._port_specs = group_by_spec(snapshot.pods, first, lambda spec: spec.ports)
         self._layouts = DistinctRows()
-        self._increments_cache: dict[int, list[Row]] = {}
-        self._numbers = {id(counter): number for number, counter in enumerate(snapshot.counters)}
+        self._layout_rows: dict[Layout, int] = {}
+        self._numbers = {counter: number for number, counter in enumerate(snapshot.counters)}
+        # The first slot of each counter, and the total number of slots.
+        self._first_slot = [0, *accumulate(1 + counter.layout.size for counter in snapshot.counters)]
 
     def classes(self, problem: EncodedProblem) -> PodClasses:
         """Return the pod classes. The caller fills in their rows in the static tables."""
@@ -297,12 +298,13 @@ class InterPodEncoder:
         from k8slab.kernels.scheduling.inter_pod import InterPodTables
 
         scores = [score for score, _ in self._policy.scores]
-        hard, soft = self._spreads(self._policy.filters), self._spreads(scores)
-        required, preferred = self._affinities(self._policy.filters), self._affinities(scores)
+        filters, spread, affinity = self._policy.filters, plugins.PodTopologySpread, plugins.InterPodAffinity
+        hard, soft = self._states(filters, spread), self._states(scores, spread)
+        required, preferred = self._states(filters, affinity), self._states(scores, affinity)
         # In the order of the table constants in kernels.scheduling.inter_pod.
         tables: list[list[list[Row]]] = [
             [[self._hard(spread) for spread in prepared.hard] for prepared in hard],
-            [[self._soft(spread, prepared.usable) for spread in prepared.soft] for prepared in soft],
+            [[self._soft(spread, prepared.scored) for spread in prepared.soft] for prepared in soft],
             [
                 [self._counter_and_layout(item) for item in (*prepared.existing, *prepared.anti_affinity)]
                 for prepared in required
@@ -329,67 +331,67 @@ class InterPodEncoder:
 
     # -- Constraints by selector class ------------------------------------------------
 
-    def _spreads(self, items: Iterable[object]) -> list[SpreadState]:
-        return self._prepared(items, plugins.PodTopologySpread, _NO_SPREADS)
-
-    def _affinities(self, items: Iterable[object]) -> list[AffinityState]:
-        return self._prepared(items, plugins.InterPodAffinity, _NO_AFFINITY)
-
-    def _prepared(self, items: Iterable[object], kind: type, default: Any) -> list[Any]:
-        """Return the data that a plugin type prepared for each selector class with pods to schedule."""
-        results = [self._snapshot.prepared(item) or {} for item in items if type(item) is kind]
-        return [
-            results[0].get(selector_class, default) if results else default for selector_class in self._selector_classes
-        ]
+    def _states(self, items: Iterable[Any], kind: type) -> list[Any]:
+        """Return the state of each selector class with pods to schedule under a type of plugin; [] without one."""
+        for item in items:
+            if type(item) is kind and self._snapshot.prepared(item) is not None:
+                return [item.class_state(self._snapshot, class_id) for class_id in self._snapshot.incoming_classes]
+        return []
 
     def _hard(self, spread: SpreadCount) -> Row:
         limit = spread.constraint.max_skew - spread.self_match
-        return (*self._counter_and_layout(spread), limit, spread.constraint.min_domains, int(spread.eligible.sum()))
+        eligible = int(np.count_nonzero(spread.counter.layout.has_nodes))
+        return (*self._counter_and_layout(spread), limit, spread.constraint.min_domains, eligible)
 
-    def _soft(self, spread: SpreadCount, usable: npt.NDArray[np.bool_]) -> Row:
-        index = self._layout(np.where(spread.has_key, spread.domain, -1))
-        domain_layout = -1 if spread.constraint.topology_key == HOSTNAME else self._layout(spread.domain)
-        usable_layout = self._layout(np.where(usable, 0, -1))
-        return self._numbers[id(spread.counter)], index, domain_layout, spread.constraint.max_skew - 1, usable_layout
+    def _soft(self, spread: SpreadCount, scored: Layout) -> Row:
+        domain_layout = -1 if spread.constraint.topology_key == HOSTNAME else self._layout(spread.layout)
+        skew = spread.constraint.max_skew - 1
+        return self._numbers[spread.counter], self._layout(spread.keyed), domain_layout, skew, self._layout(scored)
 
     def _counter_and_layout(self, item: SpreadCount | TermCount) -> Row:
-        return self._numbers[id(item.counter)], self._layout(item.domain)
+        return self._numbers[item.counter], self._layout(item.layout)
 
     def _conflicting(self, spec: PodSpec) -> list[Row]:
         checked = any(type(item) is plugins.NodePorts for item in self._policy.filters)
         return _column(self._snapshot.conflicting(spec)) if checked else []
 
-    def _layout(self, domain: npt.NDArray[Any]) -> int:
-        return self._layouts.add((1 + domain).astype(np.int32))
+    def _layout(self, layout: Layout) -> int:
+        if layout not in self._layout_rows:
+            self._layout_rows[layout] = self._layouts.add(layout.slot)
+        return self._layout_rows[layout]
 
     # -- Counters ---------------------------------------------------------------------
 
     def increments(self, selector_class: int) -> list[Row]:
         """Return the (counter, increment) pairs for a pod of a selector class."""
-        if not self._numbers:
-            return []
-        if selector_class not in self._increments_cache:
-            gains = self._gains[selector_class].tolist()
-            self._increments_cache[selector_class] = [(number, gain) for number, gain in enumerate(gains) if gain]
-        return self._increments_cache[selector_class]
+        return self._increments.get(selector_class, [])
 
     @cached_property
-    def _gains(self) -> Ints:
-        """int64[G, K]: what a pod of each selector class adds to each counter."""
-        return np.array([counter.gain for counter in self._snapshot.counters], dtype=np.int64).T
+    def _increments(self) -> dict[int, list[Row]]:
+        increments: dict[int, list[Row]] = {}
+        for counter, number in self._numbers.items():
+            for selector_class, gain in counter.gain.items():
+                increments.setdefault(selector_class, []).append((number, gain))
+        return increments
 
-    def _counter(self) -> tuple[Ints, npt.NDArray[np.bool_]]:
-        rows, seen = [], [np.zeros(0, dtype=np.bool_)]
-        first = 0
-        for counter in self._snapshot.counters:
-            rows.append((self._layout(counter.domain), first, len(counter.amounts)))
-            seen.append(np.zeros(len(counter.amounts) + 1, dtype=np.bool_))
-            seen[-1][1 + counter.domain[counter.domain >= 0]] = True
-            first += len(seen[-1])
-        return np.array(rows, dtype=np.int64).reshape(-1, 3), np.concatenate(seen)
+    def counts(self) -> tuple[Ints, Ints]:
+        """Return the current counts in the slots of all counters, int64[A], and the sum of each counter, int64[T]."""
+        first, placements = self._first_slot, self._snapshot.placements
+        counts = np.zeros(first[-1], dtype=np.int64)
+        if placements is None or not self._numbers:
+            return counts, np.zeros(0, dtype=np.int64)
+        for counter, number in self._numbers.items() if placements else ():
+            placements.tally(counter, counter.layout.slot, counts[first[number] : first[number + 1]])
+        return counts, np.add.reduceat(counts, first[:-1])
+
+    def _counter(self) -> tuple[Ints, Mask]:
+        layouts = [counter.layout for counter in self._numbers]
+        rows = [(self._layout(layout), self._first_slot[k], layout.size) for k, layout in enumerate(layouts)]
+        seen = np.concatenate([np.zeros(0, dtype=np.bool_), *(layout.has_nodes for layout in layouts)])
+        return np.array(rows, dtype=np.int64).reshape(-1, 3), seen
 
     def _max_domains(self) -> int:
-        return max(len(self._snapshot.nodes), *(len(counter.amounts) + 1 for counter in self._snapshot.counters), 0)
+        return max(len(self._snapshot.nodes), *(counter.layout.size + 1 for counter in self._numbers), 0)
 
 
 def _column(numbers: Ints) -> list[Row]:
@@ -399,8 +401,12 @@ def _column(numbers: Ints) -> list[Row]:
 def _flatten(tables: list[list[list[Row]]]) -> tuple[Ints, Ints]:
     """Concatenate the lists of all tables. Return `start` and `rows` of the kernel's `InterPodTables`."""
     longest = max(map(len, tables))
-    lists = [rows for table in tables for rows in (*table, *([[]] * (longest + 1 - len(table))))]
-    start = np.cumsum([0, *map(len, lists[:-1])], dtype=np.int64).reshape(len(tables), longest + 1)
-    width = 5
-    rows = [(*row, *([0] * (width - len(row)))) for rows in lists for row in rows]
-    return start, np.array(rows, dtype=np.int64).reshape(-1, width)
+    sizes = np.zeros((len(tables), longest + 1), dtype=np.int64)
+    for number, table in enumerate(tables):
+        sizes[number, : len(table)] = [*map(len, table)]
+    rows = np.zeros((sizes.sum(), 5), dtype=np.int64)
+    start = np.cumsum(sizes).reshape(sizes.shape) - sizes
+    for first, table in zip(start[:, 0].tolist(), tables, strict=True):
+        if listed := [row for each in table for row in each]:
+            rows[first : first + len(listed), : len(listed[0])] = listed
+    return start, rows

@@ -139,7 +139,8 @@ class VictimFinder:
         selector_classes = np.unique(bound.selector_class[lower]) if len(bound.selector_class) else bound.selector_class
         codes = np.unique(bound.pods.specs.codes[lower]) if spec.ports else ()
         taken = (port for code in codes if code >= 0 for port in bound.pods.specs.values[code].ports)
-        return any(counter.trial_gain[selector_classes].any() for counter in snapshot.counters) or any(
+        counted = {class_id for counter in snapshot.counters for class_id in counter.trial_gain}
+        return not counted.isdisjoint(selector_classes.tolist()) or any(
             port.conflicts(own_port) for port in taken for own_port in spec.ports
         )
 

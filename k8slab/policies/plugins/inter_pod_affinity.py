@@ -2,47 +2,46 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.pod_spec import PodSpec, PodTerm, Selector
-from k8slab.domain.selectors import selects
+from k8slab.domain.pod_spec import PodTerm, Requirement, Selector
+from k8slab.domain.selectors import NAMESPACE, in_namespaces, selects
 from k8slab.policies.plugins.base import Decision, Rejection
-from k8slab.policies.snapshot import DomainCounter, SchedulingSnapshot
+from k8slab.policies.selection.classes import SelectorClasses
+from k8slab.policies.selection.counters import DomainCounter, Gains, Layout
+from k8slab.policies.selection.specs import spec_table
+from k8slab.policies.snapshot import SchedulingSnapshot
 
-Weighted = tuple[int, PodTerm]
 
-
-@dataclass(frozen=True, eq=False)
-class TermCount:
+class TermCount(NamedTuple):
     """The pod count of an affinity term in each domain of its topology key.
 
-    domain : int32[N]  each node's domain; -1 if the node lacks the key
+    layout : the domains of all nodes, including removed ones
     weight : the score contribution of each pod
     """
 
     counter: DomainCounter
-    domain: npt.NDArray[np.int32]
+    layout: Layout
     weight: int = 0
 
     @property
     def per_node(self) -> Ints:
         """int64[N]: the count in each node's domain."""
-        return np.append(self.counter.amounts, 0)[self.domain]
+        return self.counter.counts.take(self.layout.slot)
 
     @property
     def anywhere(self) -> bool:
         """Whether any domain has a nonzero count."""
-        return bool(self.counter.amounts.any())
+        return bool(np.count_nonzero(self.counter.counts))
 
 
-@dataclass(frozen=True, eq=False)
-class AffinityState:
+class AffinityState(NamedTuple):
     """The counts that the pods of one selector class depend on.
 
     existing      : pods whose required anti-affinity terms match this class
@@ -84,19 +83,48 @@ class InterPodAffinity:
 
     def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no pod has affinity or anti-affinity terms."""
-        return not any(spec.pod_terms for spec in snapshot.specs)
+        return not any(table.terms for table in snapshot.spec_tables)
 
     def label_keys(self, snapshot: SchedulingSnapshot) -> set[str]:
         """Return the label keys that the terms' selectors use."""
-        return {rule.key for spec in snapshot.specs for term in spec.pod_terms for rule in term.selector or ()}
+        return {key for table in snapshot.spec_tables for key in table.term_keys}
 
     def prepare(self, snapshot: SchedulingSnapshot) -> dict[int, AffinityState]:
-        """Register the counters, and return the state of each selector class with pods to schedule."""
-        return _StateBuilder(snapshot, self.hard_weight, self.ignore_preferred_of_existing).build()
+        """Return the store for the results of `class_state`."""
+        return {}
+
+    def class_state(self, snapshot: SchedulingSnapshot, class_id: int) -> AffinityState:
+        """Return the state of a selector class. The first call registers its counters."""
+        states: dict[int, AffinityState] | None = snapshot.prepared(self)
+        if states is None:
+            return _NO_TERMS
+        if class_id not in states:
+            states[class_id] = self._build_state(snapshot, class_id)
+        return states[class_id]
+
+    def _build_state(self, snapshot: SchedulingSnapshot, class_id: int) -> AffinityState:
+        spec = snapshot.selector_classes.spec(class_id)
+        existing, scoring = _existing_terms(snapshot, class_id, self.hard_weight)
+        preferred = (*spec.near_preferred, *((-weight, term) for weight, term in spec.far_preferred))
+        if not (existing or scoring or preferred or spec.affinity or spec.anti_affinity):
+            return _NO_TERMS
+        matched = [_matched(snapshot, term) for term in spec.affinity]
+        by_all = {other: 1 for other in (matched[0] if matched else ()) if all(other in each for each in matched)}
+        keys = dict.fromkeys(term.topology_key for term in spec.affinity)
+        return AffinityState(
+            existing=tuple(existing),
+            affinity=tuple(_term_count(snapshot, ("all", spec.affinity), key, by_all) for key in keys),
+            matches_self=class_id in by_all,
+            anti_affinity=tuple(_incoming_term(snapshot, term, 0) for term in spec.anti_affinity),
+            # With ignorePreferredTermsOfExistingPods, a pod without preferred terms is not scored at all.
+            scored=(*(_incoming_term(snapshot, term, weight) for weight, term in preferred), *scoring)
+            if preferred or not self.ignore_preferred_of_existing
+            else (),
+        )
 
     def _state_for(self, decision: Decision) -> AffinityState:
-        prepared: dict[int, AffinityState] | None = decision.snapshot.prepared(self)
-        return prepared[decision.kin] if prepared else _NO_TERMS
+        snapshot = decision.snapshot
+        return _NO_TERMS if snapshot.placements is None else self.class_state(snapshot, decision.kin)
 
     def heeds_others(self, decision: Decision) -> bool:
         """Return whether the pod has terms, or matches a term of another pod, bound or not."""
@@ -130,7 +158,7 @@ class InterPodAffinity:
     def _satisfied(decision: Decision, state: AffinityState) -> Mask:
         has_keys, has_match = (np.ones(len(decision.nodes), dtype=np.bool_) for _ in range(2))
         for item in state.affinity:
-            has_keys &= decision.at(item.domain) >= 0
+            has_keys &= decision.at(item.layout.slot) > 0
             has_match &= decision.at(item.per_node) > 0
         # The first pod of a group with affinity to itself may go to any node that has the topology keys.
         first = state.matches_self and not any(item.anywhere for item in state.affinity)
@@ -164,111 +192,52 @@ class InterPodAffinity:
         return changed | ignoring
 
 
-class _StateBuilder:
-    """Registers the counters of all terms, and assigns them to selector classes."""
+def _existing_terms(
+    snapshot: SchedulingSnapshot, class_id: int, hard_weight: int
+) -> tuple[list[TermCount], list[TermCount]]:
+    """Count the pods whose terms match a class: for required anti-affinity, and for the terms that are scored."""
+    classes = snapshot.selector_classes
+    table, labels = spec_table(classes.specs.values), classes.labels_of(class_id)
+    repelling: list[TermCount] = []
+    scoring: list[TermCount] = []
+    for number in table.term_index.matching(labels) if NAMESPACE in labels else ():
+        (kind, weight, term), owners = table.terms[number]
+        # An unknown namespace has no labels.
+        namespace_labels = snapshot.nodes.objects.namespaces.get(labels[NAMESPACE], {})
+        reaches = labels[NAMESPACE] in term.namespaces or selects(term.among, namespace_labels)
+        if reaches and (kind != "hard" or hard_weight > 0):
+            gain = snapshot.cached(("owners", number), partial(_classes_of_specs, classes, owners))
+            count = _term_count(snapshot, number, term.topology_key, gain, hard_weight if kind == "hard" else weight)
+            (repelling if kind == "anti" else scoring).append(count)
+    return repelling, scoring
 
-    def __init__(self, snapshot: SchedulingSnapshot, hard_weight: int, ignore_preferred: bool) -> None:
-        self._snapshot = snapshot
-        self._classes = snapshot.selector_classes
-        self._hard_weight = hard_weight
-        self._ignore_preferred = ignore_preferred
-        self._namespace_labels = snapshot.nodes.objects.namespaces
-        self._matches: dict[PodTerm, Mask] = {}
 
-    def build(self) -> dict[int, AffinityState]:
-        """Return the state of each selector class with pods to schedule."""
-        hard = self._hard_weight
-        existing = self._existing_terms("anti", lambda spec: [(1, term) for term in spec.anti_affinity])
-        scoring = self._existing_terms("near", lambda spec: spec.near_preferred)
-        scoring += self._existing_terms("far", lambda spec: [(-weight, term) for weight, term in spec.far_preferred])
-        if hard > 0:
-            scoring += self._existing_terms("hard", lambda spec: [(hard, term) for term in spec.affinity])
-        repelling, scoring_matches = self._matching_classes(existing), self._matching_classes(scoring)
-        states: dict[int, AffinityState] = {}
-        shared: dict[object, AffinityState] = {}
-        for class_id in self._snapshot.incoming_classes:
-            repels, scores = repelling[:, class_id], scoring_matches[:, class_id]
-            # Classes without terms of their own differ only in the existing terms that match them.
-            key = class_id if self._classes.spec(class_id).pod_terms else (repels.tobytes(), scores.tobytes())
-            if key not in shared:
-                shared[key] = self._build_class(
-                    class_id,
-                    tuple(existing[i][1] for i in np.flatnonzero(repels)),
-                    tuple(scoring[i][1] for i in np.flatnonzero(scores)),
-                )
-            states[class_id] = shared[key]
-        return states
+def _classes_of_specs(classes: SelectorClasses, occurrences: Mapping[int, int]) -> Gains:
+    return {class_id: times for code, times in occurrences.items() for class_id in classes.by_spec[code].tolist()}
 
-    def _build_class(
-        self, class_id: int, existing: tuple[TermCount, ...], scoring: tuple[TermCount, ...]
-    ) -> AffinityState:
-        spec = self._classes.spec(class_id)
-        preferred = (*spec.near_preferred, *((-weight, term) for weight, term in spec.far_preferred))
-        matches_all = np.logical_and.reduce([self._matched(term) for term in spec.affinity])
-        keys = dict.fromkeys(term.topology_key for term in spec.affinity)
-        return AffinityState(
-            existing=existing,
-            affinity=tuple(self._term_count(("all", spec.affinity, key), key, matches_all) for key in keys),
-            matches_self=bool(spec.affinity) and bool(matches_all[class_id]),
-            anti_affinity=tuple(self._incoming_term(term, 0) for term in spec.anti_affinity),
-            # With ignorePreferredTermsOfExistingPods, a pod without preferred terms is not scored at all.
-            scored=(*(self._incoming_term(term, weight) for weight, term in preferred), *scoring)
-            if preferred or not self._ignore_preferred
-            else (),
-        )
 
-    # -- terms of existing pods, matched against the incoming pod ----------------------
+def _incoming_term(snapshot: SchedulingSnapshot, term: PodTerm, weight: int) -> TermCount:
+    return _term_count(snapshot, term, term.topology_key, _matched(snapshot, term), weight)
 
-    def _existing_terms(
-        self, kind: str, terms_of: Callable[[PodSpec], Sequence[Weighted]]
-    ) -> list[tuple[PodTerm, TermCount]]:
-        """Return each distinct term with a count of the pods that have it, once per occurrence."""
-        specs = self._classes.specs
-        occurrences: dict[Weighted, Ints] = {}
-        for code, spec in enumerate(specs.values):
-            for weighted in terms_of(spec):
-                occurrences.setdefault(weighted, np.zeros(len(specs.values) + 1, dtype=np.int64))[code] += 1
-        return [
-            (term, self._term_count((kind, weight, term), term.topology_key, owners[specs.codes], weight))
-            for (weight, term), owners in occurrences.items()
-        ]
 
-    def _matching_classes(self, terms: list[tuple[PodTerm, TermCount]]) -> Mask:
-        """Return which classes each existing term matches, bool[T, G]. An unknown namespace has no labels."""
-        matches = np.zeros((len(terms), len(self._classes)), dtype=np.bool_)
-        for row, (term, _) in enumerate(terms):
+def _matched(snapshot: SchedulingSnapshot, term: PodTerm) -> Gains:
+    """Return the classes that a term of the incoming pod matches."""
 
-            def reaches(namespace: str, term: PodTerm = term) -> bool:
-                return namespace in term.namespaces or selects(term.among, self._namespace_labels.get(namespace, {}))
+    def search() -> Gains:
+        # A quirk of v1.34: the namespace selector is resolved to names, and then evaluated again against an empty label
+        # set. A selector with only negative requirements therefore matches every namespace.
+        if term.selector is not None and selects(term.among, {}):
+            selector: Selector | None = (*term.selector, Requirement(NAMESPACE, "Exists"))
+        else:
+            known = snapshot.nodes.objects.namespaces.items() if term.among else ()
+            names = (*term.namespaces, *(name for name, labels in known if selects(term.among, labels)))
+            selector = in_namespaces(names, term.selector)
+        return dict.fromkeys(snapshot.selector_classes.selected(selector), 1)
 
-            matches[row] = self._classes.in_namespaces(reaches) & self._classes.selected(term.selector)
-        return matches
+    matched: Gains = snapshot.cached(term, search)
+    return matched
 
-    # -- terms of the incoming pod ------------------------------------------------
 
-    def _incoming_term(self, term: PodTerm, weight: int) -> TermCount:
-        return self._term_count(("term", term), term.topology_key, self._matched(term), weight)
-
-    def _matched(self, term: PodTerm) -> Mask:
-        """Return which classes, bool[G], a term of the incoming pod matches."""
-        if term in self._matches:
-            return self._matches[term]
-        names = {*term.namespaces, *self._selected_namespaces(term.among)}
-        # A quirk of v1.34: the namespace selector, already resolved to names above, is evaluated again against an empty
-        # label set. A selector with only negative requirements therefore matches every namespace.
-        everywhere = selects(term.among, {})
-        in_scope = self._classes.in_namespaces(lambda name: everywhere or name in names)
-        self._matches[term] = in_scope & self._classes.selected(term.selector)
-        return self._matches[term]
-
-    def _selected_namespaces(self, namespace_selector: Selector | None) -> list[str]:
-        return [
-            name
-            for name, labels in self._namespace_labels.items()
-            if namespace_selector and selects(namespace_selector, labels)
-        ]
-
-    def _term_count(self, identity: tuple[Any, ...], key: str, gain: npt.NDArray[Any], weight: int = 0) -> TermCount:
-        column = self._snapshot.domains(key)
-        counter = self._snapshot.counter(("pods", *identity), (column.codes, len(column.values)), gain)
-        return TermCount(counter, column.codes, weight)
+def _term_count(snapshot: SchedulingSnapshot, identity: Hashable, key: str, gain: Gains, weight: int = 0) -> TermCount:
+    counter = snapshot.counter(("pods", identity), snapshot.layout(key, alive=True), gain)
+    return TermCount(counter, snapshot.layout(key), weight)

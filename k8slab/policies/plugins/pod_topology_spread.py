@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import asdict, dataclass, replace
-from functools import cached_property, partial
-from typing import Any, Final
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any, Final, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Owner, Requirement, Selector, SpreadConstraint
 from k8slab.domain.scheduling.queueing import PodInfo
-from k8slab.domain.selectors import selects
+from k8slab.domain.selectors import NAMESPACE, in_namespaces, selects
 from k8slab.policies.plugins.base import Decision, Rejection
 from k8slab.policies.plugins.node_affinity import matching_nodes
 from k8slab.policies.plugins.taint_toleration import tainted
-from k8slab.policies.snapshot import DomainCounter, SchedulingSnapshot
+from k8slab.policies.selection.counters import DomainCounter, Gains, Layout
+from k8slab.policies.selection.specs import selector_keys, service_index, spec_table
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 SYSTEM_DEFAULTS: Final = (
     SpreadConstraint(HOSTNAME, 3, False, None),
@@ -28,47 +28,50 @@ SYSTEM_DEFAULTS: Final = (
 SKEWED: Final = "node(s) didn't match pod topology spread constraints"
 # The minimum count when there is no eligible domain.
 _NO_DOMAIN_MINIMUM: Final = 2**31 - 1
+# The label keys that a node must have to be counted, or None if it needs none.
+Scope = tuple[str, ...] | None
 
 
-@dataclass(frozen=True, eq=False)
-class SpreadCount:
+class SpreadCount(NamedTuple):
     """The pod counts of one constraint of one selector class.
 
-    counter    : matching pods per domain; per node for a soft hostname constraint
-    domain     : int32[N]  each node's domain, even if the node is excluded from counting; -1 if it lacks the key
-    has_key    : bool[N]
-    self_match : 1 if the pod matches its own selector, otherwise 0
+    counter    : matching pods per domain, on the eligible nodes; per node for a soft hostname constraint
+    layout     : each node's domain, even if the node is not eligible
+    keyed      : the same, without the nodes that lack the key
+    self_match : 1 if the pod matches its own selector, otherwise 0; always 0 for a soft constraint
     """
 
     constraint: SpreadConstraint
     counter: DomainCounter
-    domain: npt.NDArray[np.int32]
-    has_key: Mask
+    layout: Layout
+    keyed: Layout
     self_match: int
 
-    @cached_property
-    def eligible(self) -> Mask:
-        """bool[D]: the domains that contain an eligible node."""
-        eligible = np.zeros(len(self.counter.amounts), dtype=np.bool_)
-        eligible[self.counter.domain[self.counter.domain >= 0]] = True
-        return eligible
+    @property
+    def has_key(self) -> Mask:
+        """bool[N]: the nodes that have the topology key."""
+        return self.keyed.slot > 0
 
     @property
     def per_node(self) -> Ints:
         """int64[N]: the number of matching pods in each node's domain."""
-        return np.append(self.counter.amounts, 0)[self.domain]
+        return self.counter.counts.take(self.layout.slot)
 
 
-@dataclass(frozen=True, eq=False)
-class SpreadState:
-    """The constraints of one selector class. `usable`, bool[N], marks the nodes that are scored."""
+class SpreadState(NamedTuple):
+    """The constraints of one selector class. `scored` has one domain, which holds the nodes that are scored."""
 
     hard: tuple[SpreadCount, ...]
     soft: tuple[SpreadCount, ...]
-    usable: Mask
+    scored: Layout
+
+    @property
+    def usable(self) -> Mask:
+        """bool[N]: the nodes that are scored."""
+        return self.scored.slot > 0
 
 
-_NO_SPREADS: Final = SpreadState((), (), np.ones(0, dtype=np.bool_))
+_NO_SPREADS: Final = SpreadState((), (), Layout(np.zeros(0, dtype=np.int32), 1))
 
 
 @dataclass(frozen=True)
@@ -98,44 +101,50 @@ class PodTopologySpread:
     def label_keys(self, snapshot: SchedulingSnapshot) -> set[str]:
         """Return the label keys that the constraints' selectors may use."""
         objects = snapshot.nodes.objects
-        selectors = [service.selector for service in objects.services]
-        selectors += [controller.selector for controller in objects.controllers]
-        explicit = [constraint.selector for spec in snapshot.pods.specs.values for constraint in spec.spread]
-        return {rule.key for selector in (*selectors, *explicit) for rule in selector or ()}
+        explicit = spec_table(snapshot.pods.specs.values).spread_keys
+        return selector_keys(objects.services) | selector_keys(objects.controllers) | explicit
 
     def prepare(self, snapshot: SchedulingSnapshot) -> dict[int, SpreadState]:
-        """Register the counters, and return the state of each selector class that has constraints."""
-        spreads = {class_id: self._spreads(snapshot, class_id) for class_id in snapshot.incoming_classes}
-        return {class_id: state for class_id, state in spreads.items() if state is not None}
+        """Return the store for the results of `class_state`."""
+        return {}
 
-    def _spreads(self, snapshot: SchedulingSnapshot, class_id: int) -> SpreadState | None:
-        explicit = snapshot.selector_classes.spec(class_id).spread
-        constraints = explicit or self._defaults(snapshot, class_id)
-        if not constraints:
-            return None
-        hard, soft = (tuple(c for c in constraints if c.hard is is_hard) for is_hard in (True, False))
-        scope = _keys(soft) if explicit or self.defaults is not None else None
-        return SpreadState(
-            tuple(_count_by_domain(snapshot, class_id, constraint, _keys(hard)) for constraint in hard),
-            tuple(_count_for_score(snapshot, class_id, constraint, scope) for constraint in soft),
-            _nodes_with_keys(snapshot, scope),
-        )
+    def class_state(self, snapshot: SchedulingSnapshot, class_id: int) -> SpreadState:
+        """Return the state of a selector class. The first call registers its counters."""
+        states: dict[int, SpreadState] | None = snapshot.prepared(self)
+        if states is None:
+            return _NO_SPREADS
+        if class_id not in states:
+            states[class_id] = self._build_state(snapshot, class_id)
+        return states[class_id]
 
-    def _defaults(self, snapshot: SchedulingSnapshot, class_id: int) -> tuple[SpreadConstraint, ...]:
+    def _build_state(self, snapshot: SchedulingSnapshot, class_id: int) -> SpreadState:
+        spec, labels = snapshot.selector_classes.spec(class_id), snapshot.selector_classes.labels_of(class_id)
         defaults = SYSTEM_DEFAULTS if self.defaults is None else self.defaults
-        return _with_selector(defaults, default_selector(snapshot, class_id))
+        objects = snapshot.nodes.objects
+        constraints = spec.spread or _with_selector(defaults, _owner_selector(objects, labels, spec.owner))
+        if not constraints:
+            return _NO_SPREADS
+        hard, soft = [c for c in constraints if c.hard], [c for c in constraints if not c.hard]
+        scope = _keys(soft) if spec.spread or self.defaults is not None else None
+        return SpreadState(
+            tuple([_count(snapshot, class_id, labels, constraint, _keys(hard)) for constraint in hard]),
+            tuple([_count(snapshot, class_id, labels, constraint, scope) for constraint in soft]),
+            snapshot.cached(
+                ("scored", scope),
+                lambda: Layout(np.zeros(len(snapshot.nodes), dtype=np.int32), 1, _nodes_with_keys(snapshot, scope)),
+            ),
+        )
 
     def hard_defaults(self, pod: PodInfo, objects: ApiObjects) -> tuple[SpreadConstraint, ...]:
         """Return the default DoNotSchedule constraints for a pod that has no constraints."""
         hard = [constraint for constraint in self.defaults or () if constraint.hard]
         if not hard:
             return ()
-        matches = partial(selects, labels=pod.labels)
-        return _with_selector(hard, _selector_of_owners(objects, pod.namespace, pod.spec.owner, matches))
+        return _with_selector(hard, _owner_selector(objects, {**pod.labels, NAMESPACE: pod.namespace}, pod.spec.owner))
 
     def _state_for(self, decision: Decision) -> SpreadState:
-        prepared: dict[int, SpreadState] = decision.snapshot.prepared(self) or {}
-        return prepared.get(decision.kin, _NO_SPREADS) if prepared else _NO_SPREADS
+        snapshot = decision.snapshot
+        return _NO_SPREADS if snapshot.placements is None else self.class_state(snapshot, decision.kin)
 
     def heeds_others(self, decision: Decision) -> bool:
         """Return whether the pod has constraints other than those that `soft_alone` returns."""
@@ -164,7 +173,7 @@ class PodTopologySpread:
         for spread in self._state_for(decision).hard:
             has_key = decision.at(spread.has_key)
             missing_key |= ~has_key & ~skewed
-            constraint, counts = spread.constraint, spread.counter.amounts[spread.eligible]
+            constraint, counts = spread.constraint, spread.counter.counts[spread.counter.layout.has_nodes]
             minimum = int(counts.min(initial=_NO_DOMAIN_MINIMUM)) if len(counts) >= constraint.min_domains else 0
             skew = decision.at(spread.per_node) + spread.self_match - minimum
             skewed |= has_key & ~missing_key & (skew > constraint.max_skew)
@@ -183,7 +192,7 @@ class PodTopologySpread:
         total = np.zeros(len(decision.nodes))
         for spread in spreads.soft:
             by_host = spread.constraint.topology_key == HOSTNAME
-            size = int(candidates.sum()) if by_host else len(np.unique(decision.at(spread.domain)[candidates]))
+            size = int(candidates.sum()) if by_host else len(np.unique(decision.at(spread.layout.slot)[candidates]))
             amount = decision.at(spread.per_node).astype(np.float64) * math.log(size + 2)
             amount += float(spread.constraint.max_skew - 1)
             total += np.where(decision.at(spread.has_key), amount, 0.0)
@@ -206,14 +215,14 @@ class PodTopologySpread:
 
 
 def _with_selector(defaults: Iterable[SpreadConstraint], selector: Selector) -> tuple[SpreadConstraint, ...]:
-    return tuple(replace(constraint, selector=selector) for constraint in defaults) if selector else ()
+    return tuple([SpreadConstraint(**vars(item) | {"selector": selector}) for item in defaults]) if selector else ()
 
 
 def _keys(constraints: Iterable[SpreadConstraint]) -> tuple[str, ...]:
     return tuple(sorted({constraint.topology_key for constraint in constraints}))
 
 
-def _nodes_with_keys(snapshot: SchedulingSnapshot, keys: tuple[str, ...] | None) -> Mask:
+def _nodes_with_keys(snapshot: SchedulingSnapshot, keys: Scope) -> Mask:
     """Return the nodes, bool[N], that have all these label keys; all nodes if `keys` is None."""
     mask = np.ones(len(snapshot.nodes), dtype=np.bool_)
     for key in keys or ():
@@ -221,92 +230,70 @@ def _nodes_with_keys(snapshot: SchedulingSnapshot, keys: tuple[str, ...] | None)
     return mask
 
 
-def _count_by_domain(
-    snapshot: SchedulingSnapshot, class_id: int, constraint: SpreadConstraint, scope: tuple[str, ...] | None
+def _count(
+    snapshot: SchedulingSnapshot, class_id: int, labels: Mapping[str, str], constraint: SpreadConstraint, scope: Scope
 ) -> SpreadCount:
-    """Count a constraint's pods by domain, on the nodes that it includes and that have the keys in `scope`.
+    """Count a constraint's pods: per node for a soft hostname constraint, and otherwise per domain."""
+    classes, selector = snapshot.selector_classes, constraint.selector
+
+    def gains() -> tuple[Gains, Gains]:
+        namespaces = (labels[NAMESPACE],) if NAMESPACE in labels else ()
+        selected = classes.selected(in_namespaces(namespaces, selector))
+        # Two quirks of v1.34. An empty selector matches all pods but counts none. Pods that are added or removed within
+        # a cycle count even if the selector is empty or they are terminating.
+        counted = {other: 1 for other in selected if not classes.terminating[other]} if selector else {}
+        return counted, dict.fromkeys(selected, 1)
+
+    gain, trial_gain = snapshot.cached(("spread", labels.get(NAMESPACE), selector), gains)
+    if constraint.topology_key == HOSTNAME and not constraint.hard:
+        counted, layout, keyed = snapshot.cached("node layouts", lambda: _node_layouts(snapshot))
+        return SpreadCount(constraint, snapshot.counter(("node", id(gain)), counted, gain), layout, keyed, 0)
+    counted, layout = _domain_layouts(snapshot, class_id, constraint, scope)
+    counter = snapshot.counter(("spread", id(gain)), counted, gain, trial_gain)
+    self_match = constraint.hard and selects(selector, labels)
+    return SpreadCount(constraint, counter, layout, snapshot.layout(constraint.topology_key), int(self_match))
+
+
+def _node_layouts(snapshot: SchedulingSnapshot) -> tuple[Layout, ...]:
+    """Return layouts with one domain per node: for the nodes that are alive, all nodes, and those with a hostname."""
+    rows = np.arange(len(snapshot.nodes), dtype=np.int32)
+    masks: tuple[Mask | bool, ...] = snapshot.nodes.alive, True, snapshot.domains(HOSTNAME).codes >= 0
+    return tuple(Layout(rows, len(rows), included) for included in masks)
+
+
+def _domain_layouts(
+    snapshot: SchedulingSnapshot, class_id: int, constraint: SpreadConstraint, scope: Scope
+) -> tuple[Layout, Layout]:
+    """Return a constraint's domains: on the nodes that it includes and that have the keys in `scope`, and on all nodes.
 
     If `scope` is None, a node without the topology key belongs to the domain of the empty value.
     """
-    column = snapshot.domains(constraint.topology_key)
-    has_key, domain = column.codes >= 0, column.codes
-    if scope is None and "" in column.values:
-        domain = np.where(has_key, domain, column.values.index("")).astype(np.int32)
-    classes, spec = snapshot.selector_classes, snapshot.selector_classes.spec(class_id)
-    namespace = classes.namespaces[class_id]
-    tolerations = classes.tolerations[class_id] or ()
-    identity = (
-        "spread",
-        namespace,
-        constraint.selector,
-        constraint.topology_key,
-        scope,
-        (spec.node_selector, spec.node_required) if constraint.honor_affinity else None,
-        tolerations if constraint.honor_taints else None,
-    )
+    key, spec = constraint.topology_key, snapshot.selector_classes.spec(class_id)
+    affinity = (spec.node_selector, spec.node_required) if constraint.honor_affinity else None
+    tolerations = (snapshot.selector_classes.tolerations[class_id] or ()) if constraint.honor_taints else None
 
-    def included_nodes() -> Mask:
-        mask = _nodes_with_keys(snapshot, scope)
-        if constraint.honor_affinity:
-            mask &= matching_nodes(spec, snapshot.nodes)
-        if constraint.honor_taints:
-            mask &= ~tainted(snapshot.nodes, tolerations)
-        return mask
+    def build() -> tuple[Layout, Layout]:
+        column, layout = snapshot.domains(key), snapshot.layout(key)
+        if scope is None and "" in column.values:
+            layout = Layout(np.where(column.codes >= 0, column.codes, column.values.index("")), layout.size)
+        included = snapshot.nodes.alive & _nodes_with_keys(snapshot, scope)
+        if affinity is not None:
+            included &= matching_nodes(spec, snapshot.nodes)
+        if tolerations is not None:
+            included &= ~tainted(snapshot.nodes, tolerations)
+        return Layout(layout.slot - 1, layout.size, included), layout
 
-    same_namespace, selected = (
-        classes.in_namespaces(lambda name: name == namespace),
-        classes.selected(constraint.selector),
-    )
-    counter = snapshot.counter(
-        identity,
-        (domain, len(column.values)),
-        # A quirk of v1.34: an empty selector matches all pods but counts none.
-        same_namespace & selected & ~classes.terminating & bool(constraint.selector),
-        node_filter=included_nodes,
-        # Another quirk: pods added or removed within a cycle count even if the selector is empty or they are
-        # terminating.
-        trial_gain=same_namespace & selected,
-    )
-    return SpreadCount(constraint, counter, domain, has_key, int(selected[class_id]))
+    layouts: tuple[Layout, Layout] = snapshot.cached(("domain layouts", key, scope, affinity, tolerations), build)
+    return layouts
 
 
-def _count_for_score(
-    snapshot: SchedulingSnapshot, class_id: int, constraint: SpreadConstraint, scope: tuple[str, ...] | None
-) -> SpreadCount:
-    """Count a soft constraint's pods: per node for the hostname key, otherwise per domain."""
-    if constraint.topology_key != HOSTNAME:
-        return _count_by_domain(snapshot, class_id, constraint, scope)
-    classes = snapshot.selector_classes
-    namespace, selected = classes.namespaces[class_id], classes.selected(constraint.selector)
-    same_namespace = classes.in_namespaces(lambda name: name == namespace)
-    gain = same_namespace & selected & ~classes.terminating & bool(constraint.selector)
-    rows = np.arange(len(snapshot.nodes), dtype=np.int32)
-    counter = snapshot.counter(("node", namespace, constraint.selector), (rows, len(rows)), gain)
-    return SpreadCount(constraint, counter, rows, snapshot.domains(HOSTNAME).codes >= 0, int(selected[class_id]))
-
-
-def default_selector(snapshot: SchedulingSnapshot, class_id: int) -> Selector:
-    """Return the merged selectors of a class's services and controller, or () if it has none."""
-    classes = snapshot.selector_classes
-
-    def matches(selector: Selector | None) -> bool:
-        return bool(classes.selected(selector)[class_id])
-
-    return _selector_of_owners(
-        snapshot.nodes.objects, classes.namespaces[class_id], classes.spec(class_id).owner, matches
-    )
-
-
-def _selector_of_owners(
-    objects: ApiObjects, namespace: str | None, owner: Owner | None, matches: Callable[[Selector | None], bool]
-) -> Selector:
-    """Merge the selectors of a pod's controller and of the services for which `matches` is true."""
+def _owner_selector(objects: ApiObjects, labels: Mapping[str, str], owner: Owner | None) -> Selector:
+    """Merge the selectors of a pod's services and controller. The labels include NAMESPACE."""
     equal: dict[str, Requirement] = {}
-    for service in objects.services:
-        if service.namespace == namespace and matches(service.selector):
-            equal |= {rule.key: rule for rule in service.selector or ()}
+    for number in service_index(objects.services).matching(labels):
+        equal |= {rule.key: rule for rule in objects.services[number].selector or ()}
     others: Selector = ()
-    if controller := objects.controllers_by_owner.get((namespace, owner)):
+    if controller := objects.controllers_by_owner.get((labels.get(NAMESPACE), owner)):
         if controller.owner.kind == "ReplicationController":  # its selector is a plain map, like a service's
             equal |= {rule.key: rule for rule in controller.selector or ()}
         else:

@@ -75,7 +75,7 @@ def build_inter_pod_tables(
         np.argsort(offerings.price, kind="stable"), _host_contributions(snapshot),
     )  # fmt: skip
     steps = _encode_steps(snapshot, template_columns(options, nodes.schema), related.keys(), kind, pods, first)
-    return ConstraintTables(steps, hosts, relations, _encode_counts(snapshot, len(relations.rows)))
+    return ConstraintTables(steps, hosts, relations, _encode_counts(snapshot, related, len(relations.rows)))
 
 
 def _encode_steps(
@@ -105,24 +105,18 @@ def _encode_steps(
     )  # fmt: skip
 
 
-def _encode_counts(snapshot: SchedulingSnapshot, rows: int) -> TopologyCounts:
+def _encode_counts(snapshot: SchedulingSnapshot, encoder: InterPodEncoder, rows: int) -> TopologyCounts:
     from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TopologyCounts
 
-    empty: Ints = np.zeros(0, dtype=np.int64)
-    amounts = [np.append(0, counter.amounts) for counter in snapshot.counters]
-    hosts = [
-        np.bincount(1 + counter.domain[counter.domain >= 0], minlength=len(counter.amounts) + 1)
-        for counter in snapshot.counters
-    ]
-    return TopologyCounts(
-        np.concatenate([empty, *amounts]), np.array([part.sum() for part in amounts], dtype=np.int64),
-        snapshot.ports.copy(), np.concatenate([empty, *hosts]), np.zeros(rows, dtype=np.int64),
-    )  # fmt: skip
+    hosts = np.concatenate([np.zeros(0, dtype=np.int64), *(counter.layout.nodes for counter in snapshot.counters)])
+    return TopologyCounts(*encoder.counts(), snapshot.ports.copy(), hosts, np.zeros(rows, dtype=np.int64))
 
 
 def _host_contributions(snapshot: SchedulingSnapshot) -> Ints:
     """Return the contribution of each host's pods to each counter, int64[T, H]."""
-    contribution = np.zeros((len(snapshot.counters), len(snapshot.nodes)), dtype=np.int64)
+    contribution = np.zeros((len(snapshot.counters), 1 + len(snapshot.nodes)), dtype=np.int64)
+    slot = np.arange(1, contribution.shape[1], dtype=np.int32)
     for row, counter in zip(contribution, snapshot.counters, strict=True):
-        np.add.at(row, snapshot.placed.node_rows, counter.gain[snapshot.bound.selector_class])
-    return contribution
+        assert snapshot.placements is not None
+        snapshot.placements.tally(counter, slot, row)
+    return np.ascontiguousarray(contribution[:, 1:])

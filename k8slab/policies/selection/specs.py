@@ -1,0 +1,123 @@
+"""What snapshots need to know about all pod specs and API objects of a cluster, computed once for all of them.
+
+A state hands out the same tuple of specs until a new one appears, and the same tuple of services until one changes.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable
+from functools import cached_property, lru_cache
+from typing import Any, Final, Literal, TypeVar
+
+import numpy as np
+
+from k8slab.domain.api_objects import Controller, Service
+from k8slab.domain.arrays import Ints
+from k8slab.domain.pod_spec import HostPort, PodSpec, PodTerm
+from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
+from k8slab.domain.selectors import SelectorIndex, in_namespaces
+
+_T = TypeVar("_T")
+_R = TypeVar("_R")
+# A term with its field in the spec, and with its weight, which is negative for anti-affinity and 1 if it is required.
+ListedTerm = tuple[Literal["anti", "near", "far", "hard"], int, PodTerm]
+_KEPT: Final = 8
+
+
+class _Identity:
+    """A cache key that compares by identity, because hashing thousands of objects would cost as much as a miss."""
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+
+    def __hash__(self) -> int:
+        return id(self.value)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Identity) and self.value is other.value
+
+
+def _cached_by_identity(function: Callable[[_T], _R]) -> Callable[[_T], _R]:
+    cached = lru_cache(maxsize=_KEPT)(lambda key: function(key.value))
+    return lambda value: cached(_Identity(value))
+
+
+class SpecTable:
+    """The host ports, adjustments and inter-pod terms in a tuple of specs. Get one from `spec_table`."""
+
+    def __init__(self, specs: tuple[PodSpec, ...]) -> None:
+        self._specs = specs
+        self._adjustments: dict[tuple[str, ...], Ints] = {}
+
+    @cached_property
+    def ports(self) -> dict[int, tuple[HostPort, ...]]:
+        """The host ports by spec code, for the specs that have some."""
+        return {code: spec.ports for code, spec in enumerate(self._specs) if spec.ports}
+
+    @cached_property
+    def adjusted(self) -> list[int]:
+        """The codes of the specs that have adjustments."""
+        return [code for code, spec in enumerate(self._specs) if spec.adjustments]
+
+    def adjustments(self, schema: ResourceSchema) -> Ints:
+        """Return int64[3, S + 1, R]: the offsets `held`, `nonzero` and `scored` by spec code. Do not write to it."""
+        if schema.names not in self._adjustments:
+            tables = np.zeros((3, len(self._specs) + 1, len(schema)), dtype=np.int64)
+            for code in self.adjusted:
+                for item in self._specs[code].adjustments:
+                    if item.resource in schema.names:
+                        # Only cpu and memory have a separate NonZeroRequested. Other resources use Requested.
+                        nonzero = item.nonzero if item.resource in (CPU, MEMORY) else item.held
+                        tables[:, code, schema.index(item.resource)] = item.held, nonzero, item.scored
+            self._adjustments[schema.names] = tables
+        return self._adjustments[schema.names]
+
+    @cached_property
+    def spread_keys(self) -> set[str]:
+        """The label keys in the selectors of spread constraints."""
+        return {rule.key for spec in self._specs for item in spec.spread for rule in item.selector or ()}
+
+    @cached_property
+    def terms(self) -> list[tuple[ListedTerm, Counter[int]]]:
+        """Each distinct affinity or anti-affinity term, with its number of occurrences by spec code."""
+        owners: defaultdict[ListedTerm, Counter[int]] = defaultdict(Counter)
+        for code, spec in enumerate(self._specs):
+            if spec.anti_affinity or spec.near_preferred or spec.far_preferred or spec.affinity:
+                for term in spec.anti_affinity:
+                    owners["anti", 1, term][code] += 1
+                for weight, term in spec.near_preferred:
+                    owners["near", weight, term][code] += 1
+                for weight, term in spec.far_preferred:
+                    owners["far", -weight, term][code] += 1
+                for term in spec.affinity:
+                    owners["hard", 1, term][code] += 1
+        return list(owners.items())
+
+    @cached_property
+    def term_keys(self) -> set[str]:
+        """The label keys in the selectors of `terms`."""
+        return {rule.key for (_, _, term), _ in self.terms for rule in term.selector or ()}
+
+    @cached_property
+    def term_index(self) -> SelectorIndex:
+        """The index of `terms`. It does not check the namespaces of a term that has a namespace selector."""
+        terms = [term for (_, _, term), _ in self.terms]
+        return SelectorIndex(
+            [in_namespaces(term.namespaces, term.selector) if term.among is None else term.selector for term in terms]
+        )
+
+
+spec_table: Final = _cached_by_identity(SpecTable)
+
+
+@_cached_by_identity
+def service_index(services: tuple[Service, ...]) -> SelectorIndex:
+    """Return the index of the services' selectors."""
+    return SelectorIndex([in_namespaces((service.namespace,), service.selector) for service in services])
+
+
+@_cached_by_identity
+def selector_keys(owners: tuple[Service | Controller, ...]) -> set[str]:
+    """Return the label keys in the selectors of services or controllers."""
+    return {rule.key for owner in owners for rule in owner.selector or ()}
