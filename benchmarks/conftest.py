@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 import numba
@@ -9,6 +10,9 @@ import numpy as np
 import pytest
 
 from benchmarks.measuring import FIGURES
+
+# A warm-up round must compile the kernels, however small its input is.
+os.environ.setdefault("K8SLAB_INTERPRET", "0")
 
 WALL_TIME = ("cluster_scheduler", "executor", "raft_processes", "startup", "storage", "utilization", "what_if")
 

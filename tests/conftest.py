@@ -19,6 +19,8 @@ from tests.servers.prometheus import Prometheus
 os.environ["MPLBACKEND"] = "Agg"
 # Other pytest workers use the remaining cores, so experiments run in one process by default.
 os.environ.setdefault("LOKY_MAX_CPU_COUNT", "1")
+# Tests have small inputs, and must run the compiled kernels on them.
+os.environ.setdefault("K8SLAB_INTERPRET", "0")
 
 # No deadline: a kernel's first call compiles it. The default and CI profiles draw the same examples in every run.
 # `--hypothesis-profile=random` searches for new failures.

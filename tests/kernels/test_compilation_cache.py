@@ -63,6 +63,7 @@ def run_in_subprocess(package: Path, setup: str = "", **folders: Path) -> list[s
     """Return the output of a new process: "compiling" if it compiles, and the result."""
     environment = {**os.environ, "PYTHONPATH": str(package.parent), "PYTHONDONTWRITEBYTECODE": "1"}
     environment.pop("NUMBA_CACHE_DIR", None)
+    environment["XDG_CACHE_HOME"] = str(package.parent / "user-cache")
     environment |= {name: str(path) for name, path in folders.items()}
     command = [sys.executable, "-c", setup + SCRIPT]
     run = subprocess.run(command, env=environment, cwd=package.parent, capture_output=True, text=True, check=False)
@@ -162,6 +163,50 @@ def test_code_for_another_signature_is_never_run(cache_folder):
     for_int, for_float = sorted(cache_folder.rglob("*.nbc"))
     for_float.write_bytes(for_int.read_bytes())
     assert doubled(0.25) == (0.5, False)
+
+
+def test_signatures_saved_by_concurrent_processes_are_all_kept(cache_folder):
+    doubled(21)
+    saved = {file: file.read_bytes() for file in cache_folder.rglob("*.nb?")}
+    for file in saved:
+        file.unlink()
+    doubled(0.25)
+    # The first process finishes last.
+    for file, data in saved.items():
+        file.write_bytes(data)
+    assert [doubled(21), doubled(0.25)] == [(42, True), (0.5, True)]
+
+
+def test_read_only_cache_folder_is_read_and_user_cache_gets_the_rest(cache_folder, tmp_path_factory, monkeypatch):
+    home = tmp_path_factory.mktemp("home")
+    monkeypatch.setenv("HOME", str(home))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(home))
+    assert doubled(21) == (42, False)
+    files = {*cache_folder.rglob("*")}
+
+    def open_file(path, mode="r"):
+        # Permission bits do not stop root.
+        if "w" in mode and cache_folder in Path(path).parents:
+            raise PermissionError(path)
+        return Path(path).open(mode)
+
+    monkeypatch.setattr("numba.core.caching.open", open_file, raising=False)
+    assert [doubled(21), doubled(0.25), doubled(0.25)] == [(42, True), (0.5, False), (0.5, True)]
+    assert {*cache_folder.rglob("*")} == files
+    assert len([*home.rglob("*.nbc")]) == 1
+
+
+@pytest.mark.long
+def test_cache_folder_serves_read_only_install_at_another_path(package, tmp_path):
+    assert run_in_subprocess(package, NUMBA_CACHE_DIR=tmp_path / "cache") == ["compiling", "41"]
+    moved = shutil.copytree(package, tmp_path / "elsewhere" / "k8slab", copy_function=shutil.copy)
+    (moved / "kernels" / "__pycache__").write_text("")
+    folders = {"NUMBA_CACHE_DIR": (tmp_path / "cache").rename(tmp_path / "restored")}
+    assert run_in_subprocess(moved, **folders) == ["41"]
+    # Installations with different sources do not replace each other's entries.
+    write(moved, "inner", INNER.format(3))
+    assert run_in_subprocess(moved, **folders) == ["compiling", "61"]
+    assert run_in_subprocess(package, **folders) == ["41"]
 
 
 @pytest.mark.long

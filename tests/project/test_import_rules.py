@@ -71,7 +71,7 @@ CLOCKS = {"infrastructure/clocks.py"}
 CLOCKS |= {f"infrastructure/{name}.py" for name in ("sql/session", "sql/object_store", "redis_consensus")}
 DEFAULT_FACTORIES = {"domain/models.py"}
 # These only measure elapsed time. No decision depends on them, so results remain a function of the seed.
-ELAPSED_TIMERS = {"time.perf_counter", "time.monotonic"}
+ELAPSED_TIMERS = {"time.perf_counter", "time.monotonic", "time.thread_time"}
 
 
 def format_imports(violations: list[Import]) -> str:

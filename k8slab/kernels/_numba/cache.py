@@ -3,6 +3,9 @@
 Numba writes its index before the data file and reuses data file names. After a failed write, or a race between two
 processes, the index can point to machine code for an older source or another signature. Here each data file records
 what it was compiled for and carries a checksum. An entry that fails either check is a cache miss.
+
+The cache is in NUMBA_CACHE_DIR, or else next to the source. If that folder is read-only, it is still read, and
+additional entries go to the user's cache folder.
 """
 
 from __future__ import annotations
@@ -15,14 +18,24 @@ from pathlib import Path
 from typing import Any
 
 from numba.core import config
-from numba.core.caching import FunctionCache, IndexDataCacheFile, NullCache
+from numba.core.caching import (
+    CompileResultCacheImpl,
+    FunctionCache,
+    IndexDataCacheFile,
+    InTreeCacheLocator,
+    NullCache,
+)
+from numba.misc.appdirs import AppDirs
 
 from k8slab.kernels._numba import compile_notice
 from k8slab.kernels._numba.sources import source_hash
 
+# The folder that received each kernel that this process compiled, or None if no folder was writable.
+saved_in: list[Path | None] = []
+
 
 def cache_for(function: Callable[..., Any]) -> Any:
-    """Return the cache for a kernel, or one that stores nothing if no folder is writable."""
+    """Return the cache for a kernel, or one that stores nothing if its source is not a file."""
     try:
         return _KernelCache(function)
     except (RuntimeError, OSError):
@@ -56,30 +69,80 @@ class _VerifiedFiles(IndexDataCacheFile):
             return {}
 
 
+class _Folders:
+    """The entries of one kernel in several folders. All are read, and the first writable one is written.
+
+    Each entry has an index file of its own, so that processes that compile different signatures lose none of them.
+    """
+
+    def __init__(self, folders: list[Path], name: str, stamp: str) -> None:
+        self._folders = folders
+        self._name = name
+        self._stamp = stamp
+
+    def load(self, key: Any) -> Any:
+        for folder in self._folders:
+            with suppress(Exception):  # a damaged data file
+                if (data := self._files(folder, key).load(key)) is not None:
+                    return data
+        return None
+
+    def contains(self, key: Any) -> bool:
+        return any(key in self._files(folder, key)._load_index() for folder in self._folders)
+
+    def save(self, key: Any, data: Any) -> None:
+        for folder in self._folders:
+            with suppress(OSError):
+                folder.mkdir(parents=True, exist_ok=True)
+                self._files(folder, key).save(key, data)
+                saved_in.append(folder)
+                return
+        saved_in.append(None)
+
+    def _files(self, folder: Path, key: Any) -> _VerifiedFiles:
+        digest = hashlib.sha256(repr(key).encode()).hexdigest()[:12]
+        return _VerifiedFiles(str(folder), f"{self._name}-{digest}", self._stamp)
+
+
+class _Locator(InTreeCacheLocator):
+    """Accepts a folder that cannot be written, which Numba's own locators reject."""
+
+    def ensure_cache_path(self) -> None:
+        """Leave that to `_Folders`."""
+
+
+class _Serializer(CompileResultCacheImpl):
+    _locator_classes = (_Locator,)  # type: ignore[assignment]
+
+
 class _KernelCache(FunctionCache):
     """Numba's function cache, keyed by all the kernel's source files instead of only the one that defines it."""
 
+    _impl_class = _Serializer
+
     def __init__(self, function: Callable[..., Any]) -> None:
         super().__init__(function)
-        stamp = source_hash(Path(function.__code__.co_filename))
-        if config.CACHE_DIR:
-            # Numba names the folder after the source's path. The hash lets installations at other paths share it.
-            self._cache_path = str(Path(config.CACHE_DIR, f"k8slab-{stamp[:16]}"))
-        self._cache_file = _VerifiedFiles(self._cache_path, self._impl.filename_base, stamp)
+        source = Path(function.__code__.co_filename)
+        stamp = source_hash(source)
+        # Numba names a folder after the source's path. The hash lets installations at other paths share it.
+        name = f"k8slab-{stamp[:16]}"
+        preferred = Path(config.CACHE_DIR, name) if config.CACHE_DIR else source.with_name("__pycache__")
+        fallback = Path(AppDirs(appname="numba", appauthor=False).user_cache_dir, name)
+        self._cache_path = str(preferred)
+        self._cache_file: Any = _Folders([preferred, fallback], self._impl.filename_base, stamp)
+
+    def contains(self, sig: Any, target_context: Any) -> bool:
+        """Return whether there is an entry for a signature, without loading it."""
+        return bool(self._cache_file.contains(self._index_key(sig, target_context.codegen())))
 
     def load_overload(self, sig: Any, target_context: Any) -> Any:
         try:
             overload = super().load_overload(sig, target_context)
-        except Exception:  # a damaged data file
+        except Exception:  # machine code that cannot be loaded
             overload = None
         if overload is None:
             compile_notice.notify()
         return overload
-
-    def save_overload(self, sig: Any, data: Any) -> None:
-        with suppress(OSError):
-            Path(self._cache_path).mkdir(parents=True, exist_ok=True)
-            super().save_overload(sig, data)
 
 
 class _NoCache(NullCache):

@@ -17,11 +17,13 @@ from contextlib import contextmanager
 from typing import Any
 
 from numba.core import compiler
+from numba.core.caching import NullCache
 from numba.core.codegen import JITCodeLibrary
-from numba.core.dispatcher import _FunctionCompiler  # type: ignore[attr-defined]
+from numba.core.dispatcher import OmittedArg, _FunctionCompiler  # type: ignore[attr-defined]
 from numba.core.registry import CPUDispatcher
-from numba.core.types.misc import unliteral
+from numba.core.types.misc import Omitted, unliteral
 
+from k8slab.kernels._numba.interpreter import Interpreter
 from k8slab.kernels._numba.pipeline import Pipeline
 from k8slab.kernels._numba.struct_passing import by_reference, by_value_type
 from k8slab.kernels._numba.typing_cache import CachingTypingContext
@@ -138,6 +140,17 @@ class Kernel(CPUDispatcher):
         options = self.targetoptions
         self._compiler = _EntryCompiler(function, self.targetdescr, options, {}, Pipeline)
         self._callee = _CalleeDispatcher(function, options)
+        self._interpreter = Interpreter(function)
+
+    def _compile_for_args(self, *args: Any, **kws: Any) -> Any:
+        """Return the function to call with arguments for which no machine code is loaded."""
+        return self._interpreter.select(args, self._is_cached, super()._compile_for_args)
+
+    def _is_cached(self, *args: Any) -> bool:
+        if isinstance(self._cache, NullCache):
+            return False
+        signature = tuple(Omitted(arg.value) if isinstance(arg, OmittedArg) else self.typeof_pyval(arg) for arg in args)
+        return bool(self._cache.contains(signature, self.targetctx))
 
     def get_call_template(self, args: Any, kws: Any) -> Any:
         """Type a call from another kernel, dropping literal types so that constants do not cause recompilation."""

@@ -14,6 +14,8 @@ from typing import Final
 
 _KERNELS: Final = Path(__file__).parents[1]
 _PACKAGE: Final = "k8slab.kernels"
+# Modules that cannot affect machine code.
+_IGNORED: Final = (f"{_PACKAGE}._numba.interpreter", f"{_PACKAGE}._numba.compile_notice", f"{_PACKAGE}._numba.cache")
 # Every process reads these files at start-up, and a regular expression is much cheaper than parsing them.
 _IMPORT: Final = re.compile(r"^[ \t]*(?:from\s+([\w.]+)\s+)?import\s+(\([^)]*\)|(?:\\\n|[^\n])*)", re.MULTILINE)
 
@@ -42,7 +44,7 @@ def _imported_by(file: Path, root: Path) -> frozenset[Path]:
     for parent, names in _IMPORT.findall(code):
         prefix = f"{parent}." if parent.strip(".") else parent
         modules |= {parent, *(prefix + name for name in re.findall(r"[\w.]+", names))}
-    return frozenset(path for module in modules if (path := _module_file(module, file, root)))
+    return frozenset(path for module in modules - {*_IGNORED} if (path := _module_file(module, file, root)))
 
 
 def _module_file(module: str, importer: Path, root: Path) -> Path | None:

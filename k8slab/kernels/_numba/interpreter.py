@@ -1,0 +1,169 @@
+"""Running a kernel as plain Python while that is cheaper than compiling it.
+
+A kernel that is not in the disk cache gets a time budget of about a third of its compile time. A call that exhausts the
+budget, overflows, or raises any other exception is undone: its arrays are restored, and the compiled kernel repeats it.
+So a small input compiles nothing, and a large one loses little. K8SLAB_INTERPRET=0 compiles every kernel.
+
+Only the modules in `INTERPRETED` qualify, because Python and Numba differ without an error in some operations: sorting
+ties, array sums, transcendental NumPy functions, float32, sums and `~` of booleans, and shifts of narrow integers.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Callable, Iterator
+from functools import cache, partial
+from types import FunctionType
+from typing import Any, Final
+
+import numpy as np
+
+# Kernel modules and packages, relative to k8slab.kernels.
+INTERPRETED: Final = (
+    "choice", "groups", "jobs", "runtime", "node_autoscaling.cluster_snapshot", "node_autoscaling.repacking",
+    "node_autoscaling.scale_down", "scheduling.fused_score", "scheduling.gpu_fit", "scheduling.inter_pod",
+    "scheduling.node_plugins", "scheduling.preemption", "scheduling.scan", "scheduling.score_index",
+    "scheduling.scores", "scheduling.spreading",
+)  # fmt: skip
+# The modules whose unsigned arithmetic is meant to wrap around.
+_WRAPPING: Final = ("choice", "runtime.keyed_random")
+# Compiling takes about 0.3 ms per byte of bytecode, and a second more for the first kernel of a process.
+_BUDGET_PER_BYTE_S: Final = 1e-4
+_MIN_BUDGET_S: Final = 0.5
+# The limit on the arrays of a call, which are copied before it.
+_MAX_BYTES: Final = 2**24
+_CALLS_PER_CLOCK_READ: Final = 256
+Function = Callable[..., Any]
+
+
+class _NeedsCompiling(Exception):
+    """The time is up, or the call has reached a kernel that cannot be interpreted."""
+
+
+class _Deadline(threading.local):
+    """The CPU time at which this thread's call is abandoned, and a count of the calls between kernels."""
+
+    at_s = 0.0
+    calls = 0
+
+
+_deadline = _Deadline()
+
+
+class Interpreter:
+    """Decides whether to interpret or to compile each call of one kernel."""
+
+    def __init__(self, function: Function) -> None:
+        self._function = function
+        self._spent_s = 0.0
+
+    def select(self, args: tuple[Any, ...], is_cached: Function, compile_for: Function) -> Any:
+        """Return the function to call with `args`. `is_cached` and `compile_for` take the same arguments."""
+        function = self._function
+        if (
+            os.environ.get("K8SLAB_INTERPRET") == "0"
+            or not _is_in(function, INTERPRETED)
+            or (self._spent_s >= _budget_s(function) if self._spent_s else is_cached(*args))
+        ):
+            return compile_for(*args)
+        return partial(self._call, compile_for)
+
+    def _call(self, compile_for: Function, *args: Any) -> Any:
+        start_s, arrays = time.thread_time(), list(_writable_arrays(args))
+        if sum(array.nbytes for array in arrays) <= _MAX_BYTES:
+            copies = [array.copy() for array in arrays]
+            _deadline.at_s = start_s + _budget_s(self._function) - self._spent_s
+            try:
+                with np.errstate(all="ignore", over="raise", invalid="raise"):
+                    result = _as_returned(_in_python(self._function)(*args))
+            except BaseException as error:
+                for array, copy in zip(arrays, copies, strict=True):
+                    array[...] = copy
+                if not isinstance(error, Exception):  # Ctrl-C
+                    raise
+            else:
+                self._spent_s += time.thread_time() - start_s
+                return result
+        self._spent_s = np.inf
+        return compile_for(*args)(*args)
+
+
+def _is_in(function: Function, modules: tuple[str, ...]) -> bool:
+    return f"{function.__module__}.".startswith(tuple(f"k8slab.kernels.{module}." for module in modules))
+
+
+@cache
+def _budget_s(function: Function) -> float:
+    """Return the time for which a kernel may be interpreted, from the size of all kernels that it can call."""
+    pending, found = [function], {function}
+    while pending:
+        caller = pending.pop()
+        callees = {getattr(caller.__globals__.get(name), "py_func", caller) for name in caller.__code__.co_names}
+        pending += callees - found
+        found |= callees
+    return max(_MIN_BUDGET_S, _BUDGET_PER_BYTE_S * sum(len(each.__code__.co_code) for each in found))
+
+
+def _writable_arrays(values: tuple[Any, ...]) -> Iterator[np.ndarray]:
+    for value in values:
+        if isinstance(value, tuple):
+            yield from _writable_arrays(value)
+        elif isinstance(value, np.ndarray) and value.flags.writeable:
+            yield value
+
+
+def _as_returned(value: Any) -> Any:
+    """Convert NumPy scalars to Python numbers, as a compiled kernel does with its result."""
+    if isinstance(value, tuple):
+        return tuple.__new__(type(value), map(_as_returned, value))
+    return value.item() if isinstance(value, np.generic) else value
+
+
+@cache
+def _in_python(function: Function) -> Function:
+    """Return a copy of a kernel's function that calls the Python versions of other kernels."""
+    if not _is_in(function, INTERPRETED):
+        raise _NeedsCompiling
+    if function.__name__ in _EQUIVALENTS:
+        return _EQUIVALENTS[function.__name__]
+    names = dict(function.__globals__)
+    for name in function.__code__.co_names:
+        if hasattr(names.get(name), "py_func"):
+            names[name] = partial(_call_kernel, names[name].py_func)
+        elif name in _EQUIVALENTS:
+            names[name] = _EQUIVALENTS[name]
+    copy = FunctionType(function.__code__, names, argdefs=function.__defaults__)
+    return np.errstate(over="ignore")(copy) if _is_in(function, _WRAPPING) else copy
+
+
+def _call_kernel(function: Function, *args: Any) -> Any:
+    _deadline.calls += 1
+    if not _deadline.calls % _CALLS_PER_CLOCK_READ and time.thread_time() > _deadline.at_s:
+        raise _NeedsCompiling
+    return _in_python(function)(*args)
+
+
+def _group_rows(rows: np.ndarray, group: np.ndarray, first: np.ndarray) -> int:
+    numbers: dict[bytes, int] = {}
+    group[:] = [numbers.setdefault(row.tobytes(), len(numbers)) for row in rows]
+    first[: len(numbers)] = np.unique(group, return_index=True)[1]
+    return len(numbers)
+
+
+def _recompute_parent(
+    rows: np.ndarray, child: int, row: int, child_counts: np.ndarray | None, below: int, counts: np.ndarray | None,
+    above: int, old_best: None, old_counts: None,
+) -> bool:  # fmt: skip
+    siblings = rows[child : child + 8]
+    best = siblings.max(axis=0)
+    changed, rows[row] = (best != rows[row]).any(), best
+    if counts is not None:
+        ties = ((siblings == best) * (1 if child_counts is None else child_counts[below : below + 8])).sum(axis=0)
+        changed, counts[above] = changed or (ties != counts[above]).any(), ties
+    return bool(changed)
+
+
+# NumPy versions of an LLVM intrinsic, and of a kernel that is slow in Python. Any other intrinsic raises an exception.
+_EQUIVALENTS: Final[dict[str, Function]] = {"recompute_parent": _recompute_parent, "group_rows": _group_rows}
