@@ -134,6 +134,7 @@ def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
     settings = [f"the scheduling policy {simulation.policy.name}"]
     settings += [f"the queue policy {simulation.queue.name}"] if "queue" in manifest else []
     settings += [f"a load factor of {manifest['load_factor']:g}"] if "load_factor" in manifest else []
+    settings += ["the manual actions listed in the manifest"] if "actions" in manifest else []
     return paragraph(
         f"We simulated {format_duration(run.until_ns)} of a cluster of {run.nodes_text()} with the discrete-event "
         f"simulator of {software(manifest['versions'])}, using {', '.join(settings)} and {seeds_text(used)}.",

@@ -6,6 +6,7 @@ import re
 from collections import deque
 from collections.abc import Iterable, Sequence
 from copy import deepcopy
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -90,26 +91,37 @@ def build_controllers(world: World, controllers: Sequence[Controller], autoscale
     """Add fresh copies of the controllers to a run, after its autoscalers. Stores them in `world.controllers`."""
     copies = fresh_copies(controllers)
     settings = [read_settings(copy) for copy in copies]
-    has_node_autoscaler = world.parts.cloud is not None
-    cloud = _ensure_cloud(world, settings)
-    evictor, _ = ensure_evictor(world)
-    has_karpenter = any(isinstance(autoscaler, Karpenter) for autoscaler in autoscalers)
-    nodes = NodeManager(
-        world.state, world.sink, evictor, cloud, partial(node_bound_pods, world),
-        report_failures=not has_node_autoscaler,
-        launch_error="Karpenter launches all nodes of this run. Create pending pods instead." if has_karpenter else "",
-    )  # fmt: skip
-    world.calendar.add(nodes)
-    allow_rounds = partial(_allow_rounds, world, {})
+    shared = ensure_components(world, autoscalers, settings)
     for copy, own in zip(copies, settings, strict=True):
-        metrics = metrics_of(world, own.metric_sources)
-        components = Components(world.state, world.sink, world.workloads, evictor, nodes, metrics, allow_rounds)
+        components = replace(shared, metrics=metrics_of(world, own.metric_sources))
         rng = world.streams.generator(f"controllers/{own.name}")
         try:
             world.calendar.add(ControllerRunner(copy, own, components, rng, 0, format_duration))
         except StateConflict:
             raise InputError(f"controller {own.name!r} has the name of a built-in controller; rename it") from None
         world.controllers[own.name] = copy
+
+
+def ensure_components(
+    world: World, autoscalers: Sequence[object], settings: Sequence[ControllerSettings] = ()
+) -> Components:
+    """Return the components of views and actions, without custom metrics. Those that the run lacks are added to it."""
+    has_node_autoscaler = world.parts.cloud is not None
+    cloud = _ensure_cloud(world, settings)
+    evictor, _ = ensure_evictor(world)
+    # A store wraps the controllers.
+    controllers = (getattr(item, "loop", item) for item in world.calendar.controllers)
+    nodes = next((item for item in controllers if isinstance(item, NodeManager)), None)
+    if nodes is None:
+        has_karpenter = any(isinstance(autoscaler, Karpenter) for autoscaler in autoscalers)
+        error = "Karpenter launches all nodes of this run. Create pending pods instead." if has_karpenter else ""
+        nodes = NodeManager(
+            world.state, world.sink, evictor, cloud, partial(node_bound_pods, world),
+            report_failures=not has_node_autoscaler, launch_error=error,
+        )  # fmt: skip
+        world.calendar.add(nodes)
+    allow_rounds = partial(_allow_rounds, world, {})
+    return Components(world.state, world.sink, world.workloads, evictor, nodes, metrics_of(world, {}), allow_rounds)
 
 
 def _allow_rounds(world: World, allowed: dict[int, int], owner: int, replicas: int) -> None:

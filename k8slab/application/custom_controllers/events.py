@@ -56,13 +56,13 @@ class ClusterEvent:
 class EventWatcher:
     """Collects the watched events from the journal. It stores names, which stay valid after a compaction."""
 
-    def __init__(self, state: ClusterStatePort, watches: Collection[str]) -> None:
+    def __init__(self, state: ClusterStatePort, watches: Collection[str], since: int | None = None) -> None:
         self._state = state
         self._watches = frozenset(watches)
         self._types = {WATCHABLE_EVENTS[event] for event in watches}
         self._is_watched = np.array([event_type in self._types for event_type in EVENT_TYPES])
         self._events: list[ClusterEvent] = []
-        self._seen = state.version
+        self._seen = state.version if since is None else since
 
     def poll(self) -> bool:
         """Read the new journal entries, and return whether any event is waiting."""

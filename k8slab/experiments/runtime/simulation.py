@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import gc
 import os
-import signal
-import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from copy import copy
+from typing import TYPE_CHECKING, Any
 
 from k8slab.analysis.runtime.reporter import Reporter, checked_reporters
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
@@ -18,7 +15,7 @@ from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, Interrupted, UnknownName
-from k8slab.experiments.progress import progress_bar
+from k8slab.experiments.runtime.supervision import Progress, supervised
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.routing import missing_profile_notices
@@ -32,19 +29,17 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster
     from k8slab.datasets.kubernetes import Source
     from k8slab.experiments.runtime.run import Run
+    from k8slab.experiments.runtime.stepping import ManualActions, SteppedRun
     from k8slab.simulation.distributions import Distribution, Duration
     from k8slab.simulation.health.fault_base import Fault
     from k8slab.simulation.health.specs import Health
     from k8slab.simulation.namespaces import Namespace
     from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+    from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
     from k8slab.simulation.raft.store import Store
     from k8slab.simulation.runtime.world import World
     from k8slab.simulation.workloads.specs import Part
     from k8slab.simulation.workloads.updates import WorkloadUpdate
-
-# The number of allocations between cyclic garbage collections during a run. Python's default is 700.
-_GC_THRESHOLD: Final = 200_000
-Progress = bool | Callable[[int], None]
 
 
 class Simulation:
@@ -123,6 +118,8 @@ class Simulation:
     updates: tuple[WorkloadUpdate, ...] = ()
     # Whether `from_kubernetes` created the simulation.
     _continues_dump = False
+    # The manual actions of the stepped run whose result holds this simulation.
+    _actions: tuple[ManualActions, ...] = ()
 
     def __init__(
         self,
@@ -272,13 +269,15 @@ class Simulation:
         InputWarning
             If the run ends before its trace does, or if jobs cannot start.
         """
+        if self._actions:
+            stepped = self.start(until, progress=progress)
+            try:
+                return stepped.finish()
+            except Interrupted as error:
+                error.partial = stepped._result(interrupted=True)
+                raise
         if until is None or until == "completion":
-            from k8slab.simulation.jobs.completion import horizons
-            from k8slab.simulation.workloads.specs import PodStream
-
-            streams = any(isinstance(part, PodStream) for part in self.parts)
-            draws_ahead = any((streams, self.faults, self.health, self.autoscalers, self.store, self.controllers))
-            for horizon_ns in horizons(with_load_factor(self.parts, self.load_factor), draws_ahead=draws_ahead):
+            for horizon_ns in self._horizons():
                 run, is_complete = self._simulate(horizon_ns, progress, to_completion=True)
                 if is_complete:
                     break
@@ -286,6 +285,57 @@ class Simulation:
             run, _ = self._simulate(duration_ns(until, "until", least_ns=1), progress, to_completion=False)
         emit_warnings(run.end_notices)
         return run
+
+    def start(
+        self, until: str | int | float | None = "1d", *, node_groups: Sequence[NodeGroup] = (),
+        progress: Progress = True,
+    ) -> SteppedRun:  # fmt: skip
+        """Begin a run that advances in steps, and can be inspected, changed and forked in between.
+
+        Parameters
+        ----------
+        until : str, int, float or None, default "1d"
+            The end of the run, as in `run`. Arrivals and faults are drawn for this duration.
+        node_groups : sequence of NodeGroup, default ()
+            The groups for ``actions.add_node``, unless an autoscaler or a custom controller declares them.
+        progress : bool or callable, default True
+            As in `run`, for each advance.
+
+        Returns
+        -------
+        SteppedRun
+            The run after the events of time 0.
+
+        Raises
+        ------
+        InputError
+            If `until` is not a positive duration, or the inputs are inconsistent.
+
+        Examples
+        --------
+        >>> import k8slab
+        >>> web = k8slab.simulation.Deployment("web", {"cpu": 1})
+        >>> run = k8slab.Simulation(k8slab.Cluster.synthetic(nodes=3), web).start("1h").advance("10m")
+        >>> run.actions.scale("web", 4)
+        >>> run.advance("1m")
+        <SteppedRun at 11m, until 1h: 3 nodes, 4 pods bound, 0 pending>
+        """
+        from k8slab.experiments.runtime.stepping import ManualNodeGroups, SteppedRun
+
+        inputs, to_completion = self, until is None or until == "completion"
+        if groups := expect_list(node_groups, "node_groups", "NodeGroups"):
+            inputs = copy(self)
+            inputs.controllers = (*self.controllers, ManualNodeGroups(groups))
+        until_ns = next(inputs._horizons()) if to_completion else duration_ns(until or 0, "until", least_ns=1)
+        return SteppedRun(inputs, until_ns, to_completion=to_completion, progress=progress).advance(0)
+
+    def _horizons(self) -> Iterator[int]:
+        from k8slab.simulation.jobs.completion import horizons
+        from k8slab.simulation.workloads.specs import PodStream
+
+        streams = any(isinstance(part, PodStream) for part in self.parts)
+        draws_ahead = any((streams, self.faults, self.health, self.autoscalers, self.store, self.controllers))
+        return horizons(with_load_factor(self.parts, self.load_factor), draws_ahead=draws_ahead)
 
     def _simulate(self, until_ns: int, progress: Progress, *, to_completion: bool) -> tuple[Run, bool]:
         """Return the run, and False if a run to completion reached `until_ns` first."""
@@ -295,25 +345,13 @@ class Simulation:
         world = self._build_world(until_ns)
         expected_ns = max(earliest_end_ns(world.workload_parts), 1) if to_completion else until_ns
         started = time.perf_counter()
-        show_bar = progress is not False and not callable(progress)
-        with (
-            progress_bar(f"simulating {format_duration(expected_ns)}", expected_ns, show=show_bar) as bar,
-            _interrupt_event() as stop,
-        ):
-            report_progress = progress if callable(progress) else lambda at: bar.set_completed(min(at, expected_ns))
-
-            def on_step(at_ns: int) -> None:
-                report_progress(at_ns)
-                if stop.is_set():
-                    raise KeyboardInterrupt
-
-            try:
-                with _infrequent_gc():
-                    is_complete = _advance(world, on_step, to_completion=to_completion)
-            except KeyboardInterrupt:
-                partial = Run(self, world, time.perf_counter() - started, interrupted=True)
-                message = f"interrupted at {format_duration(partial.until_ns)} of {format_duration(expected_ns)}"
-                raise Interrupted(message, partial=partial) from None
+        try:
+            with supervised(progress, expected_ns) as on_step:
+                is_complete = _advance(world, on_step, to_completion=to_completion)
+        except KeyboardInterrupt:
+            partial = Run(self, world, time.perf_counter() - started, interrupted=True)
+            message = f"interrupted at {format_duration(partial.until_ns)} of {format_duration(expected_ns)}"
+            raise Interrupted(message, partial=partial) from None
         return Run(self, world, time.perf_counter() - started, to_completion=to_completion), is_complete
 
     def check(self) -> None:
@@ -349,7 +387,10 @@ class Simulation:
         overrides = {name: value for name, value in changes.items() if value is not None}
         cluster, workload = overrides.pop("cluster", self.cluster), overrides.pop("workload", self.parts)
         create = Simulation._continuing if self._continues_dump else Simulation
-        return create(cluster, workload, **{**arguments, **overrides})
+        simulation = create(cluster, workload, **{**arguments, **overrides})
+        if self._actions:
+            simulation._actions = self._actions
+        return simulation
 
     def manifest(self) -> dict[str, Any]:
         """Return the versions, inputs and settings that determine the result.
@@ -387,6 +428,7 @@ class Simulation:
             **({"tenant_weights": dict(self.tenant_weights)} if self.tenant_weights else {}),
             **({} if self.load_factor == 1 else {"load_factor": self.load_factor}),
             **({"reporters": self._describe_reporters()} if self.reporters else {}),
+            **({"actions": [[at, *map(str, actions)] for at, actions in self._actions]} if self._actions else {}),
         }  # fmt: skip
 
     def _describe_controllers(self) -> dict[str, str]:
@@ -461,34 +503,3 @@ def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:
                 known = {CPU, MEMORY, EPHEMERAL_STORAGE, *available}
                 hint = f'Check the requests of {part.name!r}. Extended resources have names like "nvidia.com/gpu".'
                 raise UnknownName("resource", name, known, hint)
-
-
-@contextmanager
-def _infrequent_gc() -> Iterator[None]:
-    """Run the cyclic garbage collector less often.
-
-    The objects of a run are long-lived and have no cycles. Rescanning them at the default threshold takes a fifth of
-    the run time.
-    """
-    previous = gc.get_threshold()
-    if previous[0]:
-        gc.set_threshold(max(previous[0], _GC_THRESHOLD), *previous[1:])
-    try:
-        yield
-    finally:
-        gc.set_threshold(*previous)
-
-
-@contextmanager
-def _interrupt_event() -> Iterator[threading.Event]:
-    """Yield an event that Ctrl-C sets, so that the run stops between time steps and not during one."""
-    stop = threading.Event()
-    if threading.current_thread() is not threading.main_thread():
-        yield stop
-        return
-    previous = signal.getsignal(signal.SIGINT)
-    signal.signal(signal.SIGINT, lambda number, frame: stop.set())
-    try:
-        yield stop
-    finally:
-        signal.signal(signal.SIGINT, previous)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final
 
 import numpy as np
@@ -66,12 +66,23 @@ def horizons(parts: Sequence[Part], *, draws_ahead: bool) -> Iterator[int]:
 
 def run_to_completion(world: World, on_step: Callable[[int], None]) -> bool:
     """Advance until no pod of a trace or Job can still finish. Return False if the world's time limit came first."""
+    targets = completion_targets(world)
+    while True:
+        try:
+            target_ns = next(targets)
+        except StopIteration as end:
+            return bool(end.value)
+        world.calendar.run_until(target_ns, on_step)
+
+
+def completion_targets(world: World) -> Generator[int, None, bool]:
+    """Yield the times to which the caller must advance the world. The result is that of `run_to_completion`."""
     parts, rows = world.workload_parts, _finite_trace_pods(world)
     target_ns, stalled_ns = max(last_arrival_ns(parts), 1), 0
     timeout_ns = 0 if world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare) else STALL_TIMEOUT_NS
     has_jobs = any(isinstance(part, Job) for part in parts)
     while True:
-        world.calendar.run_until(min(target_ns, world.until_ns), on_step)
+        yield min(target_ns, world.until_ns)
         now_ns, active, next_ns = world.clock.now(), _unfinished(world, rows), None
         rows = np.concatenate([active, _held(world, rows)])
         if has_jobs:

@@ -1,0 +1,165 @@
+"""Record the actions of custom controllers and of users, so that a run can be repeated without calling them."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Callable, Iterator, Sequence
+from copy import copy, deepcopy
+from dataclasses import dataclass
+from functools import wraps
+from types import BuiltinMethodType, CellType, FunctionType, ModuleType
+from typing import Any, TypeVar
+
+import numpy as np
+
+from k8slab.application.custom_controllers.actions import ClusterActions
+from k8slab.application.custom_controllers.context import Call
+from k8slab.application.custom_controllers.protocol import Controller, read_settings
+from k8slab.application.custom_controllers.view import ClusterView
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True)
+class Action:
+    """A call of a method of `ClusterActions`."""
+
+    method: str
+    args: tuple[Any, ...]
+    keywords: tuple[tuple[str, Any], ...]
+
+    def apply(self, actions: ClusterActions) -> None:
+        """Repeat the call."""
+        getattr(actions, self.method)(*self.args, **dict(self.keywords))
+
+    def __str__(self) -> str:
+        arguments = [*map(repr, self.args), *(f"{key}={value!r}" for key, value in self.keywords)]
+        return f"{self.method}({', '.join(arguments)})"
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Action:
+        return self
+
+
+class RecordingActions(ClusterActions):
+    """Passes each successful action to `on_action`. `before` is called ahead of each action, and may raise."""
+
+    def __init__(
+        self, call: Call, on_action: Callable[[Action], None], before: Callable[[], None] | None = None
+    ) -> None:
+        super().__init__(call)
+        self._on_action = on_action
+        self._before = before
+
+
+def _recording(method: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(method)
+    def record(self: RecordingActions, *args: Any, **keywords: Any) -> Any:
+        if self._before is not None:
+            self._before()
+        result = method(self, *args, **keywords)
+        named = tuple((key, _plain(value)) for key, value in keywords.items())
+        self._on_action(Action(method.__name__, tuple(map(_plain, args)), named))
+        return result
+
+    return record
+
+
+def _plain(value: object) -> object:
+    """Return an argument as an immutable value. Actions take integers and text."""
+    return int(value) if isinstance(value, int | np.integer) else str(value)
+
+
+for _name, _method in vars(ClusterActions).items():
+    if not _name.startswith("_"):
+        setattr(RecordingActions, _name, _recording(_method))
+
+
+class RecordedController:
+    """A controller that records the actions of another. A copy first repeats them instead of calling it."""
+
+    def __init__(self, controller: Controller) -> None:
+        settings = read_settings(controller)
+        self.controller = controller
+        self.name, self.watches, self.node_groups = settings.name, settings.watches, settings.groups
+        self.period, self.metric_sources = getattr(controller, "period", None), settings.metric_sources
+        self._rng: np.random.Generator | None = None
+        self._calls: list[list[Action]] = []
+        self._position = 0
+
+    @staticmethod
+    def copies(originals: Sequence[RecordedController]) -> tuple[RecordedController, ...]:
+        """Return independent controllers in the same state, for a run that starts again from time 0."""
+        copies = tuple(map(copy, originals))
+        for new, attributes in zip(copies, _copy_with_closures([*map(vars, originals)]), strict=True):
+            vars(new).update(attributes, _position=0)
+        return copies
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> RecordedController:
+        # A run would otherwise copy it again, and separate the controller from its closures.
+        return self
+
+    def reconcile(self, cluster: ClusterView, actions: ClusterActions) -> None:
+        self._position += 1
+        if self._position <= len(self._calls):
+            for action in self._calls[self._position - 1]:
+                action.apply(actions)
+            return
+        # Repeated calls draw nothing, so the stream is part of the controller's state.
+        cluster.rng = self._rng = self._rng or cluster.rng
+        self._calls.append([])
+        self.controller.reconcile(cluster, RecordingActions(actions._call, self._calls[-1].append))
+
+
+def _copy_with_closures(value: _T) -> _T:
+    """Return a deep copy that also has its own closure variables, and its own targets of built-in bound methods.
+
+    `deepcopy` shares both. Globals stay shared, as do closure variables that cannot be copied, such as open files.
+    """
+    memo: dict[int, Any] = {}
+    callables = list(_bound_callables(value))
+    functions = [item for item in callables if isinstance(item, FunctionType)]
+    cells = {id(cell): (cell, CellType()) for function in functions for cell in function.__closure__ or ()}
+    for function in functions:
+        closure = tuple(cells[id(cell)][1] for cell in function.__closure__ or ())
+        memo[id(function)] = FunctionType(function.__code__, function.__globals__, function.__name__, None, closure)
+    for method in callables:
+        if isinstance(method, BuiltinMethodType):
+            memo[id(method)] = getattr(_copy_or_share(method.__self__, memo), method.__name__)
+    copied = deepcopy(value, memo)
+    for cell, new_cell in cells.values():
+        for contents in gc.get_referents(cell):  # none if the cell is empty
+            new_cell.cell_contents = _copy_or_share(contents, memo)
+    for function in functions:
+        for name in ("__defaults__", "__kwdefaults__", "__dict__"):
+            setattr(memo[id(function)], name, _copy_or_share(getattr(function, name), memo))
+    return copied
+
+
+def _copy_or_share(value: Any, memo: dict[int, Any]) -> Any:
+    known = set(memo)
+    try:
+        return deepcopy(value, memo)
+    except (TypeError, RuntimeError):
+        for key in memo.keys() - known - {id(memo)}:  # incomplete copies
+            del memo[key]
+        return value
+
+
+def _bound_callables(value: object) -> Iterator[FunctionType | BuiltinMethodType]:
+    """Yield the local functions and the built-in bound methods that a value refers to, not via classes or globals."""
+    seen, stack = set(), [value]
+    while stack:
+        item = stack.pop()
+        if id(item) in seen or isinstance(item, type | ModuleType):
+            continue
+        seen.add(id(item))
+        if isinstance(item, FunctionType):
+            if "<" in item.__code__.co_qualname:  # a lambda, or defined in a function
+                yield item
+                stack += [item.__closure__, item.__defaults__, item.__kwdefaults__, vars(item)]
+        elif isinstance(item, BuiltinMethodType):
+            if not isinstance(item.__self__, type | ModuleType | None):
+                yield item
+                stack.append(item.__self__)
+        else:
+            stack += gc.get_referents(item)

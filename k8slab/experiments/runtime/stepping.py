@@ -1,0 +1,447 @@
+"""A simulation that advances in steps, and can be inspected, changed and forked in between.
+
+A fork does not copy the built-in controllers, which hold closures, array views and compiled state. It builds the run
+again and repeats it, with the recorded actions of the user and of the custom controllers. It then compares the
+journals. A feature therefore needs nothing but determinism to support forks.
+"""
+
+from __future__ import annotations
+
+import time
+import warnings
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from copy import copy
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Never
+
+import numpy as np
+
+from k8slab.analysis.runtime.record import RunFrames
+from k8slab.application.custom_controllers.actions import ClusterActions
+from k8slab.application.custom_controllers.context import Call
+from k8slab.application.custom_controllers.events import WATCHABLE_EVENTS, ClusterEvent, EventWatcher
+from k8slab.application.custom_controllers.recording import (
+    Action,
+    RecordedController,
+    RecordingActions,
+)
+from k8slab.application.custom_controllers.view import ClusterView
+from k8slab.application.runtime.calendar import Calendar
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import emit_warnings
+from k8slab.errors import InputError, InputWarning, Interrupted, StateConflict
+from k8slab.experiments.runtime.run import Run
+from k8slab.experiments.runtime.supervision import Progress, supervised
+from k8slab.simulation.custom_controllers import ensure_components, fresh_copies
+from k8slab.simulation.jobs.completion import completion_targets, earliest_end_ns
+from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS, metrics_of
+from k8slab.units import counted, duration_ns, format_duration
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+    from k8slab.experiments.runtime.simulation import Simulation
+    from k8slab.simulation.distributions import Duration
+    from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
+
+# The name of the user in frames.
+MANUAL: Final = "manual"
+
+
+class ManualActions(NamedTuple):
+    """The actions of a user between two advances. They follow all other events of their time."""
+
+    at_ns: int
+    actions: tuple[Action, ...]
+
+
+class _Position(NamedTuple):
+    """A point of a run: the time, the earlier actions, and those since the last advance."""
+
+    at_ns: int
+    earlier: tuple[ManualActions, ...]
+    latest: tuple[Action, ...]
+
+
+@dataclass(frozen=True)
+class ManualNodeGroups:
+    """A controller that only declares the node groups to which a user can add nodes."""
+
+    node_groups: Sequence[NodeGroup]
+    name = "manual-node-groups"
+    watches = ("node_removed",)
+
+    def reconcile(self, cluster: ClusterView, actions: ClusterActions) -> None:
+        """Do nothing."""
+
+
+class _CurrentView(ClusterView):
+    """A view that follows the run. Its events are read on demand, because a long advance has millions."""
+
+    def __init__(self, call: Call, rng: np.random.Generator) -> None:
+        self._call, self.rng = call, rng
+        self._since = call.parts().state.version
+
+    @property
+    def time_s(self) -> float:  # type: ignore[override]
+        return self._call.now_ns / SECOND_NS
+
+    @property
+    def events(self) -> tuple[ClusterEvent, ...]:  # type: ignore[override]
+        return EventWatcher(self._call.parts().state, WATCHABLE_EVENTS, self._since).take()
+
+
+class SteppedRun:
+    """A simulation in progress. `Simulation.start` creates it.
+
+    Advancing in steps gives the same result as `Simulation.run`.
+
+    Parameters
+    ----------
+    simulation : Simulation
+        The inputs.
+    until_ns : int
+        The latest end time, in nanoseconds.
+    to_completion : bool
+        Whether the run ends once its traces and Jobs are done.
+    progress : bool or callable
+        As in `Simulation.run`.
+
+    Attributes
+    ----------
+    view : ClusterView
+        The cluster at the current time. Its `events` are those since the start of the last advance, or of the last step
+        of `advance_until`.
+    actions : ClusterActions
+        The operations of a custom controller. Frames show them under the name "manual". The other controllers react at
+        the current time when the next advance begins; ``advance(0)`` runs only that reaction.
+    """
+
+    def __init__(self, simulation: Simulation, until_ns: int, *, to_completion: bool, progress: Progress) -> None:
+        self._simulation, self._to_completion, self._progress = simulation, to_completion, progress
+        inputs = copy(simulation)
+        inputs.controllers = tuple(
+            item if isinstance(item, RecordedController) else RecordedController(item)
+            for item in fresh_copies(simulation.controllers)
+        )
+        self._world = world = inputs._build_world(until_ns)
+        self._recorded: tuple[RecordedController, ...] = tuple(world.controllers.values())
+        world.controllers = {item.name: item.controller for item in self._recorded}
+        self._targets = completion_targets(world) if to_completion else iter([until_ns])
+        self._target_ns: int | None = next(self._targets)
+        self._planned = deque(simulation._actions)
+        self._earlier: tuple[ManualActions, ...] = ()
+        self._latest: list[Action] = []
+        self._latest_frames: tuple[_Position, RunFrames] | None = None
+        self._failure, self._seconds = "", 0.0
+        sources = {name: source for item in self._recorded for name, source in item.metric_sources.items()}
+        self._metrics = metrics_of(world, sources)
+        # Until the first action, the evictor stays out of the run, because it would rule out fast paths.
+        detached = replace(world, calendar=Calendar(world.clock), parts=copy(world.parts))
+        components = ensure_components(world if self._recorded else detached, simulation.autoscalers)
+        self._call = Call(MANUAL, 0, replace(components, metrics=self._metrics))
+        self._view = _CurrentView(self._call, world.streams.generator(f"controllers/{MANUAL}"))
+        self.view: ClusterView = self._view
+        self.actions: ClusterActions = RecordingActions(self._call, self._latest.append, self._before_action)
+
+    @property
+    def time_s(self) -> float:
+        """The current time, in seconds."""
+        return self._world.clock.now() / SECOND_NS
+
+    @property
+    def is_done(self) -> bool:
+        """Whether the run has reached its end."""
+        return self._target_ns is None
+
+    @property
+    def controllers(self) -> dict[str, Any]:
+        """This run's copies of the custom controllers, by name. Changes to them affect their later calls."""
+        return dict(self._world.controllers)
+
+    @property
+    def frames(self) -> Mapping[str, pd.DataFrame]:
+        """The frames of `Run.frames` up to the current time, by key or as attributes. Advances do not change them."""
+        return _FramesSoFar(self, self._position)
+
+    def advance(self, duration: Duration) -> SteppedRun:
+        """Simulate a duration, or until the end of the run if that comes first.
+
+        Parameters
+        ----------
+        duration : str or float
+            Text such as "10m", or a number of seconds.
+
+        Returns
+        -------
+        SteppedRun
+            This object.
+
+        Raises
+        ------
+        StateConflict
+            If the run has ended or failed.
+        Interrupted
+            After Ctrl-C. The run can continue from where it stopped.
+        """
+        goal_ns = self._world.clock.now() + duration_ns(duration, "duration")
+        self._check_running()
+        with self._advancing(goal_ns) as on_step:
+            self._run_to(goal_ns, on_step)
+        return self
+
+    def advance_until(
+        self, condition: Callable[[ClusterView], object], *, timeout: Duration | None = None,
+        every: Duration | None = None,
+    ) -> bool:  # fmt: skip
+        """Simulate until a condition holds. If it holds already, the time does not change.
+
+        Parameters
+        ----------
+        condition : callable
+            Takes `view`, and returns whether to stop.
+        timeout : str or float, optional
+            The longest time to simulate. By default, until the end of the run.
+        every : str or float, optional
+            The time between checks. By default, the condition is checked after every time step and every usage sample
+            (15 s). Fixed intervals are faster, because the run can fast-forward, but can miss a brief state.
+
+        Returns
+        -------
+        bool
+            True if the condition holds, and False if the timeout or the end came first.
+
+        Raises
+        ------
+        StateConflict
+            If the run has ended or failed.
+        Interrupted
+            After Ctrl-C. The run can continue from where it stopped.
+        """
+        if not callable(condition):
+            raise InputError(f"condition is {condition!r}; expected a function of the view, such as lambda view: ...")
+        world = self._world
+        goal_ns = world.until_ns if timeout is None else world.clock.now() + duration_ns(timeout, "timeout")
+        every_ns = None if every is None else duration_ns(every, "every", least_ns=1)
+        self._check_running()
+        next_ns = world.clock.now()
+        with self._advancing(goal_ns) as on_step:
+            while True:
+                self._run_to(min(next_ns, goal_ns), on_step)
+                now_ns = world.clock.now()
+                if condition(self.view):
+                    return True
+                if self.is_done or now_ns >= goal_ns:
+                    return False
+                on_step(now_ns)
+                if every_ns is None:
+                    next_ns = min(world.calendar.next_ns(), (now_ns // RESOLUTION_NS + 1) * RESOLUTION_NS)
+                else:
+                    next_ns = now_ns + every_ns
+
+    def fork(self) -> SteppedRun:
+        """Return an independent run in the same state, with the same future arrivals and faults.
+
+        It takes about as long as one advance from time 0 to the current time. Custom controllers are not called
+        again: they are copied, including the closures that they hold.
+
+        Returns
+        -------
+        SteppedRun
+
+        Raises
+        ------
+        StateConflict
+            If the run has failed, or a plugin, queue order or metric source depends on more than its arguments.
+        """
+        fork = self._repeat(self._position)
+        ours, theirs = (run._world.state.journal.columns(copy=False) for run in (self, fork))
+        if not all(np.array_equal(ours[name], theirs[name]) for name in ours):
+            raise StateConflict(
+                "cannot fork: repeating the run gave different events. Plugins, queue orders and metric sources must "
+                "depend only on their arguments; keep state and random choices in a custom controller."
+            )
+        fork._planned, fork._seconds = self._planned.copy(), self._seconds
+        fork._view.rng.bit_generator.state = self._view.rng.bit_generator.state
+        fork._view._since = self._view._since
+        return fork
+
+    def finish(self) -> Run:
+        """Simulate the rest of the run.
+
+        Returns
+        -------
+        Run
+            The result. Its manifest lists the manual actions, and its `simulation` and counterfactuals repeat them.
+
+        Raises
+        ------
+        StateConflict
+            If the run has failed.
+        Interrupted
+            After Ctrl-C. The run can continue from where it stopped.
+
+        Warns
+        -----
+        InputWarning
+            If the run ends before its trace does, or if jobs cannot start.
+        """
+        self._check_intact()
+        with self._advancing(self._world.until_ns) as on_step:
+            self._run_to(self._world.until_ns, on_step)
+        run = self._result()
+        emit_warnings(run.end_notices)
+        return run
+
+    def __repr__(self) -> str:
+        state, now = self._world.state, format_duration(self._world.clock.now())
+        end = "completion" if self._to_completion else format_duration(self._world.until_ns)
+        return (
+            f"<SteppedRun at {now}, {'done' if self.is_done else f'until {end}'}: "
+            f"{counted(int(state.node_alive.sum()), 'node')}, {counted(int((state.pod_node >= 0).sum()), 'pod')} "
+            f"bound, {len(state.pending_rows()):,} pending>"
+        )
+
+    def __reduce__(self) -> Never:
+        raise TypeError("a SteppedRun cannot be pickled or copied, because it holds live controllers. Use fork()")
+
+    # -- Advancing -----------------------------------------------------------------------
+
+    @contextmanager
+    def _advancing(self, goal_ns: int) -> Iterator[Callable[[int], None]]:
+        end_ns = self._expected_end_ns if goal_ns >= self._world.until_ns else goal_ns
+        started = time.perf_counter()
+        try:
+            with supervised(self._progress, max(end_ns, 1)) as on_step:
+                yield on_step
+        except KeyboardInterrupt:
+            raise Interrupted(f"interrupted at {format_duration(self._world.clock.now())}", partial=self) from None
+        finally:
+            self._seconds += time.perf_counter() - started
+
+    @cached_property
+    def _expected_end_ns(self) -> int:
+        return earliest_end_ns(self._world.workload_parts) if self._to_completion else self._world.until_ns
+
+    def _run_to(self, goal_ns: int, on_step: Callable[[int], None]) -> None:
+        """Run all time steps and planned actions up to `goal_ns`, or to the end of the run."""
+        world, planned, call = self._world, self._planned, self._call
+        self._view._since = world.state.version
+        while self._target_ns is not None:
+            if self._latest:
+                self._earlier += (ManualActions(call.now_ns, tuple(self._latest)),)
+                self._latest.clear()
+            stop_ns = min(goal_ns, self._target_ns, planned[0].at_ns if planned else goal_ns)
+            try:
+                world.calendar.run_until(stop_ns, on_step)
+            except Exception as error:
+                self._failure = f"the run failed in the middle of a time step ({error}). Start it again."
+                raise
+            finally:
+                call.now_ns = world.clock.now()
+            while self._target_ns is not None and self._target_ns <= stop_ns:
+                self._target_ns = next(self._targets, None)
+            if planned and planned[0].at_ns == stop_ns and not self.is_done:
+                for action in planned.popleft().actions:
+                    action.apply(self.actions)
+            elif stop_ns == goal_ns:
+                return
+
+    def _before_action(self) -> None:
+        self._check_running()
+        components = ensure_components(self._world, self._simulation.autoscalers)
+        self._call.components = replace(components, metrics=self._metrics)
+
+    def _check_intact(self) -> None:
+        if self._failure:
+            raise StateConflict(self._failure)
+
+    def _check_running(self) -> None:
+        self._check_intact()
+        if self.is_done:
+            raise StateConflict(
+                f"the run ended at {format_duration(self._world.clock.now())}. Call finish() for its result, or pass a "
+                "later until to start()."
+            )
+
+    # -- Repeating -----------------------------------------------------------------------
+
+    @property
+    def _position(self) -> _Position:
+        return _Position(self._world.clock.now(), self._earlier, tuple(self._latest))
+
+    def _repeat(self, position: _Position) -> SteppedRun:
+        """Return a new run at a position that this one has reached."""
+        self._check_intact()
+        inputs = copy(self._simulation)
+        try:
+            recorded = RecordedController.copies(self._recorded)
+        except Exception as error:
+            raise StateConflict(f"a controller cannot be copied ({error}); define __deepcopy__") from error
+        inputs.controllers, inputs._actions = recorded, position.earlier
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", InputWarning)  # this run has issued them
+            run = SteppedRun(inputs, self._world.until_ns, to_completion=self._to_completion, progress=self._progress)
+        run._simulation = self._simulation
+        with run._advancing(position.at_ns) as on_step:
+            run._run_to(position.at_ns, on_step)
+        for action in position.latest:
+            action.apply(run.actions)
+        return run
+
+    def _result(self, *, interrupted: bool = False) -> Run:
+        simulation = self._simulation
+        if self._earlier != simulation._actions:
+            simulation = copy(simulation)
+            simulation._actions = self._earlier
+        return Run(simulation, self._world, self._seconds, interrupted=interrupted, to_completion=self._to_completion)
+
+    def _frames(self) -> RunFrames:
+        if self._latest_frames is None or self._latest_frames[0] != self._position:
+            self._latest_frames = self._position, self._result(interrupted=not self.is_done).frames
+        return self._latest_frames[1]
+
+
+class _FramesSoFar(Mapping[str, "pd.DataFrame"]):
+    """The frames at one position. They are built on first access, from a repeated run if the run has moved on."""
+
+    def __init__(self, run: SteppedRun, position: _Position) -> None:
+        self._run, self._position = run, position
+        self._built: dict[str, pd.DataFrame] = {}
+
+    def _source(self) -> RunFrames:
+        if self._run._position != self._position:
+            self._run = self._run._repeat(self._position)
+        return self._run._frames()
+
+    def __getitem__(self, name: str) -> pd.DataFrame:
+        if name not in self._built:
+            frame, now_ns = self._source()[name], self._position.at_ns
+            if name == "faults" and not self._run.is_done:  # faults are drawn in advance
+                frame = frame[frame["start_ns"] <= now_ns].reset_index(drop=True)
+                frame["end_ns"] = frame["end_ns"].clip(upper=now_ns)
+            self._built[name] = frame
+        return self._built[name]
+
+    def __getattr__(self, name: str) -> pd.DataFrame:
+        if name.startswith("_") or name not in self:
+            raise AttributeError(name if name.startswith("_") else f"no frame {name!r}; expected {', '.join(self)}")
+        return self[name]
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._built or name in self._source()
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._source())
+
+    def __len__(self) -> int:
+        return len(self._source())
+
+    def __dir__(self) -> list[str]:
+        return [*super().__dir__(), *self]
+
+    def __repr__(self) -> str:
+        return f"<frames until {format_duration(self._position.at_ns)}: .{' .'.join(self)}>"

@@ -1,0 +1,67 @@
+"""Progress, Ctrl-C and garbage collection while a simulation advances."""
+
+from __future__ import annotations
+
+import gc
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from k8slab.experiments.progress import progress_bar
+from k8slab.units import format_duration
+
+# The number of allocations between cyclic garbage collections during a run. Python's default is 700.
+_GC_THRESHOLD: Final = 200_000
+Progress = bool | Callable[[int], None]
+
+
+@contextmanager
+def supervised(progress: Progress, expected_ns: int) -> Iterator[Callable[[int], None]]:
+    """Yield the function to call after each time step. It reports progress, and raises KeyboardInterrupt on Ctrl-C."""
+    show_bar = progress is not False and not callable(progress)
+    with (
+        progress_bar(f"simulating {format_duration(expected_ns)}", expected_ns, show=show_bar) as bar,
+        _interrupt_event() as stop,
+        _infrequent_gc(),
+    ):
+        report_progress = progress if callable(progress) else lambda at: bar.set_completed(min(at, expected_ns))
+
+        def on_step(at_ns: int) -> None:
+            report_progress(at_ns)
+            if stop.is_set():
+                raise KeyboardInterrupt
+
+        yield on_step
+
+
+@contextmanager
+def _infrequent_gc() -> Iterator[None]:
+    """Run the cyclic garbage collector less often.
+
+    The objects of a run are long-lived and have no cycles. Rescanning them at the default threshold takes a fifth of
+    the run time.
+    """
+    previous = gc.get_threshold()
+    if previous[0]:
+        gc.set_threshold(max(previous[0], _GC_THRESHOLD), *previous[1:])
+    try:
+        yield
+    finally:
+        gc.set_threshold(*previous)
+
+
+@contextmanager
+def _interrupt_event() -> Iterator[threading.Event]:
+    """Yield an event that Ctrl-C sets, so that the run stops between time steps and not during one."""
+    stop = threading.Event()
+    if threading.current_thread() is not threading.main_thread():
+        yield stop
+        return
+    previous = signal.getsignal(signal.SIGINT)
+    signal.signal(signal.SIGINT, lambda number, frame: stop.set())
+    try:
+        yield stop
+    finally:
+        signal.signal(signal.SIGINT, previous)
