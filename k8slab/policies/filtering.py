@@ -84,6 +84,17 @@ def fit_message(available: int, nodes: int, messages: Iterable[str]) -> str:
     return f"{available}/{nodes} nodes are available{': ' if reasons else ''}{reasons}."
 
 
+def passing_nodes(filters: Sequence[Filter], decision: Decision) -> Mask:
+    """Return `FilterResult.feasible` without the reasons, on a snapshot without nominated pods."""
+    rejected = ~decision.nodes.alive
+    if (prefilter := _run_prefilters(filters, decision)) is not None:
+        rejected |= prefilter.outside
+    for item in filters:
+        for rejection in () if call_optional(item, "skips", decision) else item.refuse(decision):
+            rejected |= rejection.nodes
+    return ~rejected
+
+
 def run_filters(filters: Sequence[Filter], active: Sequence[int], decision: Decision) -> Rejections:
     """Return the rejections of the active filters for the decision's nodes."""
     return tuple((index, rejection) for index in active for rejection in filters[index].refuse(decision))
@@ -146,8 +157,8 @@ def _run_prefilters(filters: Sequence[Filter], decision: Decision) -> PreFilter 
     for item in filters:
         narrowing = call_optional(item, "narrow", decision)
         if narrowing and (result is None or narrowing.reason):
-            remaining = set(narrowing.names)
-            outside = np.array([name not in remaining for name in decision.nodes.names], dtype=np.bool_)
+            outside = np.ones(len(decision.nodes), dtype=np.bool_)
+            outside[[row for row in map(decision.nodes.names.row, narrowing.names) if row >= 0]] = False
             result = PreFilter(item.name, narrowing.names, narrowing.reason, outside)
             if result.reason:
                 break

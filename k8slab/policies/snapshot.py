@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
+from copy import copy
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
@@ -152,15 +153,8 @@ class SchedulingSnapshot:
     """
 
     def __init__(self, nodes: NodeColumns, pods: PodColumns, plugins: Iterable[Any] = ()) -> None:
-        self.nodes = nodes
-        self.incoming = PodSet(pods, nodes.schema)
-        self._counters: dict[Hashable, DomainCounter] = {}
+        self._start(nodes, pods)
         self.placements: ClassPlacements | None = None
-        self._prepared: dict[Any, Any] = {}
-        self._cached: dict[Hashable, Any] = {}
-        self.devices: Any = None
-        claiming = has_claims(pods.specs) if pods.specs.values else None
-        self.claims = SnapshotClaims(nodes, claiming) if claiming is not None and claiming.any() else None
         # The position in `search_order` at which a sampling policy starts; see sampling.Sampling.
         self.search_start = 0
         self.seed = 0
@@ -173,9 +167,6 @@ class SchedulingSnapshot:
         self.ports = self._used_ports()
         requested, self.nonzero = self._charged(nodes.requested)
         self.nodes = replace(nodes, requested=requested)
-        self._assumed_batches: list[tuple[Ints, Ints]] = []
-        self._assumed_by_node: dict[int, list[int]] = {}
-        self._evicted: set[int] = set()
         stateful = dict.fromkeys(item for item in plugins if hasattr(item, "prepare"))
         active = [item for item in stateful if not item.idle(self)]
         if active:
@@ -184,6 +175,39 @@ class SchedulingSnapshot:
             self.placements = ClassPlacements(bound)
         for item in active:
             self._prepared[item] = item.prepare(self)
+
+    def _start(self, nodes: NodeColumns, pods: PodColumns) -> None:
+        """Set the attributes that `without_nodes` does not share."""
+        self.nodes = nodes
+        self.incoming = PodSet(pods, nodes.schema)
+        self._counters: dict[Hashable, DomainCounter] = {}
+        self._prepared: dict[Any, Any] = {}
+        self._cached: dict[Hashable, Any] = {}
+        self.devices: Any = None
+        claiming = has_claims(pods.specs) if pods.specs.values else None
+        self.claims = SnapshotClaims(nodes, claiming) if claiming is not None and claiming.any() else None
+        self._assumed_batches: list[tuple[Ints, Ints]] = []
+        self._assumed_by_node: dict[int, list[int]] = {}
+        self._evicted: set[int] = set()
+
+    def without_nodes(self, remaining: NodeColumns, pods: Ints) -> SchedulingSnapshot:
+        """Return a snapshot in which some nodes are removed, for some of the pods to schedule.
+
+        It shares the selector classes, so its cost does not depend on the number of pods. This snapshot must be
+        unchanged, and have neither nominated pods nor `devices`.
+
+        remaining : the same nodes, of which fewer are alive; see `trial_placement.without_nodes`
+        """
+        other = copy(self)
+        for name in ("allowed", "counters", "incoming_classes", "search_order"):
+            vars(other).pop(name, None)
+        other._start(replace(remaining, requested=self.nodes.requested.copy()), self.pods.take(pods))
+        other.nonzero, other.ports = self.nonzero.copy(), self.ports.copy()
+        if self.placements is not None:
+            other.incoming.selector_class = self.incoming.selector_class[pods]
+            other.placements = ClassPlacements(self.placements.bound)
+        other._prepared = {item: item.prepare(other) for item in self._prepared}
+        return other
 
     # -- pod sets -------------------------------------------------------------
 

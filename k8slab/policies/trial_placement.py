@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import cache
 
 import numpy as np
 
@@ -22,6 +23,7 @@ from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.policies.plugins.pod_topology_spread import SKEWED
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Evaluation
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 
 def filters_only(policy: Policy, *, scoring: bool) -> Policy:
@@ -139,8 +141,28 @@ def drain_by_policy(
     snapshot = policy.snapshot(without_nodes(nodes, removed), pods)
     if reserved:
         snapshot.assume_all(np.arange(len(reserved)), np.array(reserved, dtype=np.int64))
+    return _place_in_order(policy, snapshot, len(reserved))
+
+
+class SeparateDrains:
+    """Drains single nodes, each from the same cluster. `pods` are all pods that may have to move."""
+
+    def __init__(self, policy: Policy, nodes: NodeColumns, pods: PodColumns) -> None:
+        self._policy = policy
+        self._nodes = replace(nodes, nominated=None, bound=None if nodes.bound is None else cache(nodes.bound))
+        self._snapshot = policy.snapshot(self._nodes, pods)
+
+    def drain(self, node: int, pods: Ints) -> tuple[list[int], Evaluation | None]:
+        """Return `drain_by_policy` for one node, and for the pods with these indices."""
+        removed = np.arange(len(self._nodes)) == node
+        if self._snapshot.devices is not None:  # GPU plugins read all running pods.
+            return drain_by_policy(self._policy, self._nodes, removed, self._snapshot.pods.take(pods))
+        return _place_in_order(self._policy, self._snapshot.without_nodes(without_nodes(self._nodes, removed), pods), 0)
+
+
+def _place_in_order(policy: Policy, snapshot: SchedulingSnapshot, first: int) -> tuple[list[int], Evaluation | None]:
     targets: list[int] = []
-    for pod in range(len(reserved), len(pods)):
+    for pod in range(first, len(snapshot.pods)):
         evaluation = policy.judge(snapshot, pod)
         if evaluation.chosen < 0:
             return targets, evaluation

@@ -135,6 +135,7 @@ class Grid:
 
 # Above this number of distinct values, an empty CodeColumn adopts a column's codes instead of interning each value.
 _MANY_VALUES = 4096
+_FEW_NAMES = 32
 
 
 class CodeColumn(Generic[V]):
@@ -329,7 +330,12 @@ class NameTable:
 
     def take(self, rows: npt.NDArray[Any]) -> Names:
         """Return the names of these rows. Generated names stay lazy if the table has only one batch."""
-        return Names([self[row] for row in rows.tolist()]) if self._later else self._first.take(rows)
+        if not self._later:
+            return self._first.take(rows)
+        # A snapshot of the cluster selects all bound pods, but reads few of their names.
+        if len(rows) > _FEW_NAMES and 8 * len(rows) > len(self) - len(self._listed):
+            return self.snapshot().take(rows.copy())
+        return Names([self[row] for row in rows.tolist()])
 
     def keep(self, rows: Ints) -> None:
         """Drop all but these rows."""

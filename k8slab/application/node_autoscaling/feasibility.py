@@ -23,7 +23,8 @@ from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 from k8slab.domain.taints import any_untolerated, soft_tainted_nodes, soft_taints
 from k8slab.policies.claims.filters import ClaimFilter
-from k8slab.policies.engine.compiled import allowed_nodes, group_equal_rows, is_static, unsupported_field
+from k8slab.policies.engine.compiled import group_equal_rows, is_static, unsupported_field
+from k8slab.policies.engine.static_tables import allowed_nodes_of_all
 from k8slab.policies.feasibility import gpu_feasible, tracks_devices
 from k8slab.policies.incremental.node_classes import ignores_node_labels, node_key
 from k8slab.policies.plugins import GpuDeviceFit, InterPodAffinity, NodePorts, NodeResourcesFit, PodTopologySpread
@@ -221,9 +222,7 @@ class FeasibilityCache:
         )
         pods = self._state.pod_columns(sample)
         snapshot = policy.snapshot(ready, pods)
-        feasible = np.array([allowed_nodes(policy, snapshot, pod) for pod in range(len(sample))]).reshape(
-            len(sample), -1
-        )
+        feasible = allowed_nodes_of_all(policy, snapshot)
         if self.relaxation is not None and not self.relaxation.taints and soft_taints(nodes.taints.values):
             # These taints are never relaxed.
             feasible &= [~soft_tainted_nodes(nodes.taints, pods.tolerations[pod] or ()) for pod in range(len(sample))]

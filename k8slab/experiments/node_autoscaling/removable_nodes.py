@@ -24,7 +24,7 @@ from k8slab.application.node_autoscaling.running_pods import (
     SYSTEM_NAMESPACE,
     RunningPods,
 )
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.columns import NEVER, NOT_STARTED
 from k8slab.domain.instants import to_ns
@@ -40,8 +40,7 @@ from k8slab.policies.claims.filters import ClaimFilter, DynamicResources
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.feasibility import NO_GPUS, GpuConstraints, GpuModel, check_gpu_model, with_required_filters
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.results import Evaluation
-from k8slab.policies.trial_placement import drain_by_policy, filters_only
+from k8slab.policies.trial_placement import SeparateDrains, filters_only
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -235,7 +234,7 @@ class _DrainSimulator:
         nodes = np.flatnonzero(self._state.node_alive)
         held_by, reasons, blocking = self._static_blockers(nodes)
         self._block_undecidable(nodes, held_by, reasons, blocking)
-        target, unplaced = self._simulate(nodes, report)
+        target, unplaced = self._simulate(nodes, np.array(held_by) == EMPTY, report)
         for index in np.flatnonzero(unplaced >= 0).tolist():
             if not held_by[index]:
                 held_by[index], reasons[index] = self._explain_no_fit(int(unplaced[index]), int(nodes[index]))
@@ -312,10 +311,10 @@ class _DrainSimulator:
 
     # -- drain simulation --------------------------------------------------------------------
 
-    def _simulate(self, nodes: Ints, report: Callable[[int], None]) -> tuple[Ints, Ints]:
+    def _simulate(self, nodes: Ints, unblocked: Mask, report: Callable[[int], None]) -> tuple[Ints, Ints]:
         """Return each pod's destination, and each node's first pod that does not fit (an index into `_rows`).
 
-        In both arrays, -1 means none.
+        In both arrays, -1 means none. Only the results for the `unblocked` nodes are valid.
         """
         from k8slab.kernels.node_autoscaling.repacking import link_pods_by_node, simulate_each_drain
 
@@ -340,24 +339,30 @@ class _DrainSimulator:
                 feasibility.is_open(), target, failed,
             )  # fmt: skip
             unplaced[batch] = failed
+            report(len(batch))
             for index in part[~use_kernel[part]].tolist():
-                unplaced[index] = self._simulate_with_plugins(int(nodes[index]), movers, target)
-            report(len(part))
+                if unblocked[index]:
+                    unplaced[index] = self._simulate_with_plugins(int(nodes[index]), target)
+                report(1)
         return target, unplaced
 
-    def _simulate_with_plugins(self, node: int, movers: Ints, target: Ints) -> int:
+    def _simulate_with_plugins(self, node: int, target: Ints) -> int:
         """Simulate one node's drain with the policy's plugins, for inter-pod constraints or scoring."""
-        node_pods = movers[self._nodes[movers] == node]
-        targets, _ = self._drain(node, self._rows[node_pods])
+        node_pods = self._movers_on(node)
+        targets, _ = self._drains.drain(node, node_pods)
         if len(targets) < len(node_pods):
             return int(node_pods[len(targets)])
         target[node_pods] = targets
         return -1
 
-    def _drain(self, node: int, pod_rows: Ints) -> tuple[list[int], Evaluation | None]:
-        state = self._state
-        removed = np.arange(state.node_count) == node
-        return drain_by_policy(self._policy, state.node_columns(), removed, state.pod_columns(pod_rows))
+    def _movers_on(self, node: int) -> Ints:
+        """Return the pods that must move off a node, as indices into `_rows`."""
+        start, stop = self._nodes.searchsorted([node, node + 1]).tolist()
+        return np.asarray(start + np.flatnonzero(self._statuses[start:stop] == MOVES))
+
+    @cached_property
+    def _drains(self) -> SeparateDrains:
+        return SeparateDrains(self._policy, self._state.node_columns(), self._state.pod_columns(self._rows))
 
     def _explain_no_fit(self, index: int, node: int) -> tuple[str, str]:
         """Return the kind of blocker and the reason for a pod that fits on no other node."""
@@ -393,8 +398,8 @@ class _DrainSimulator:
         state = self._state
         if state.pod_columns(self._rows[index : index + 1]).spec(0).claims is None:
             return None
-        earlier = (self._nodes == node) & (self._statuses == MOVES) & (np.arange(len(self._rows)) <= index)
-        _, evaluation = self._drain(node, self._rows[earlier])
+        movers = self._movers_on(node)
+        _, evaluation = self._drains.drain(node, movers[movers <= index])
         if evaluation is None:
             return None
         filters = self._policy.for_pod(state.pod_columns(self._rows[index : index + 1]), 0).filters

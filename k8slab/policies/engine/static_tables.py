@@ -16,8 +16,9 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import active_scores, is_static
+from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Decision
-from k8slab.policies.plugins.base import Filter, call_optional
+from k8slab.policies.plugins.base import Filter
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.plugins.node_affinity import matching_nodes
 from k8slab.policies.snapshot import SchedulingSnapshot
@@ -94,7 +95,18 @@ def _allowed_nodes(policy: Policy, snapshot: SchedulingSnapshot, samples: list[i
     allowed: Mask = np.array([not spec.gates for spec in specs], dtype=np.bool_)[:, None] & snapshot.nodes.alive
     for item in filter(is_static, policy.filters) if samples else ():
         key = keys.get(type(item), [None] * len(samples))
-        allowed &= np.array(_once_per_key(samples, key, partial(_passing_nodes, item, snapshot)))
+        passing = _once_per_key(samples, key, partial(_passing_nodes, item, snapshot))
+        allowed &= passing[0] if all(mask is passing[0] for mask in passing) else np.array(passing)
+    return allowed
+
+
+def allowed_nodes_of_all(policy: Policy, snapshot: SchedulingSnapshot) -> Mask:
+    """Return bool[P, N]: `_allowed_nodes` for all pods of a snapshot, each under its own profile."""
+    allowed = np.zeros((len(snapshot.pods), len(snapshot.nodes)), dtype=np.bool_)
+    profiles = policy.profile_indices(snapshot.pods)
+    for number in np.unique(profiles).tolist():
+        pods = np.flatnonzero(profiles == number).tolist()
+        allowed[pods] = _allowed_nodes(policy.for_pod(snapshot.pods, pods[0]), snapshot, pods)
     return allowed
 
 
@@ -102,11 +114,7 @@ def _passing_nodes(item: Filter, snapshot: SchedulingSnapshot, pod: int) -> Mask
     """Return bool[N]: the nodes that pass one filter. NodeAffinity also rejects those that its PreFilter excludes."""
     if type(item) is plugins.NodeAffinity and item.added_required is None:
         return matching_nodes(snapshot.pods.spec(pod), snapshot.nodes)
-    decision, rejected = Decision.on(snapshot, pod), np.zeros(len(snapshot.nodes), dtype=np.bool_)
-    if not call_optional(item, "skips", decision):
-        for rejection in item.refuse(decision):
-            rejected |= rejection.nodes
-    return ~rejected
+    return passing_nodes([item], Decision.on(snapshot, pod))
 
 
 def _once_per_key(pods: list[int], keys: Sequence[Hashable], compute: Callable[[int], _T]) -> list[_T]:

@@ -165,7 +165,8 @@ class PodTopologySpread:
 
     def skips(self, decision: Decision) -> bool:
         """Return whether the pod has no DoNotSchedule constraint."""
-        return not self._state_for(decision).hard
+        may_be_hard = any(constraint.hard for constraint in decision.spec.spread or self.defaults or ())
+        return not (may_be_hard and self._state_for(decision).hard)
 
     def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject the nodes that lack a topology key, and those where the pod would exceed maxSkew."""

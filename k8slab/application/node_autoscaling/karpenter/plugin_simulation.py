@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import reduce
+from operator import and_
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
@@ -35,7 +37,7 @@ from k8slab.policies.claims.filters import CLAIM_FILTERS
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.engine.compiled import is_static
 from k8slab.policies.feasibility import gpu_filters, tracks_devices
-from k8slab.policies.filtering import FilterResult
+from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import (
     Filter,
     GpuDeviceFit,
@@ -174,6 +176,7 @@ class _SimulationState:
         gpu_filters: Sequence[Filter],
     ) -> None:  # fmt: skip
         self._policy = policy
+        self._without_claims = [item for item in policy.filters if type(item) not in CLAIM_FILTERS]
         self._nodes = nodes
         self._pods = pods
         self._offerings = offerings
@@ -258,10 +261,8 @@ class _SimulationState:
         options = inputs.options.on_option[c] & matching_nodes(step.node, self._templates)
         if not (nodes.any() or options.any()):
             return None
-        decisions = [Decision.on(self._snapshot, row) for row in step.rows]
-        columns = np.logical_and.reduce(
-            [FilterResult.compute(self._policy.filters, decision).feasible for decision in decisions]
-        )
+        filters = self._policy.filters if self._pods.columns.spec(step.rows[0]).claims else self._without_claims
+        columns = reduce(and_, [passing_nodes(filters, Decision.on(self._snapshot, row)) for row in step.rows])
         return _FeasibleTargets(columns, nodes & columns[inputs.nodes.row], options)
 
     def _try_claims(self, pod: int, c: int, feasible: _FeasibleTargets) -> bool:
