@@ -31,7 +31,7 @@ def conform_command(
     suite: Annotated[
         str,
         typer.Argument(
-            metavar="SUITE", autocompletion=_complete_suite, help="kube-scheduler, controllers or raft."
+            metavar="SUITE", autocompletion=_complete_suite, help="kube-scheduler, controllers, raft or kueue."
         ),
     ],
     files: Annotated[
@@ -64,7 +64,8 @@ def conform_command(
     membership changes, logs, single messages and whole clusters. Stochastic
     cases, such as simulated elections, have a tolerance. The controllers suite
     runs the Kubernetes tests for autoscalers, disruption budgets and the node
-    lifecycle.
+    lifecycle. The kueue suite simulates the workloads of each case, and compares
+    the admissions and preemptions with those of Kueue v0.19.2.
 
     Prints passed/total for each category and overall. A case counts once, even
     if its file is listed twice. A case that raises an exception fails.
@@ -77,6 +78,7 @@ def conform_command(
       k8slab conform kube-scheduler spread.jsonl --actual computed.jsonl
       k8slab conform raft cases/*.json
       k8slab conform controllers cases/*.jsonl
+      k8slab conform kueue cases/*.jsonl.gz
 
     [bold]Exit status[/bold]
 

@@ -113,6 +113,12 @@ class JobScheduler(SchedulingController):
         self.parts.attempts += attempts
         self._emit_failed(failed_rows, failed_ns)
 
+    def set_held(self, job: int, is_held: bool) -> None:
+        """Keep a job's pending pods from the queue and the node autoscalers, or stop doing so."""
+        self._read_journal()
+        self._tracker.set_held(job, is_held)
+        self._needs_pass, self._waiting_rows = True, None
+
     # -- Controller interface ------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:

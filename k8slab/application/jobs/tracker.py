@@ -42,6 +42,7 @@ class JobTracker:
     is_extra   : bool[J]      see `WaitingJob`
     running    : pod row -> the time at which the pod is expected to end
     used       : int64[T, R]  the requests of each tenant's running pods
+    held       : the jobs that are kept out of `waiting`, although their pods are pending
     new_rows   : the pods that became pending since the caller last cleared this list
     """
 
@@ -52,6 +53,7 @@ class JobTracker:
         self._terminating: set[int] = set()
         self._charged: dict[int, Ints] = {}
         self.waiting: dict[int, WaitingJob] = {}
+        self.held: set[int] = set()
         self.running: dict[int, int] = {}
         self.new_rows: list[Ints] = []
         self.least = np.zeros((table.count, len(state.schema)), dtype=np.int64)
@@ -69,7 +71,7 @@ class JobTracker:
         jobs = table.jobs_of(change.pod_rows)
         pods, jobs = change.pod_rows[jobs >= 0], jobs[jobs >= 0].tolist()
         if change.verb in ("POD_ADDED", "UNBOUND"):
-            self.new_rows.append(pods)
+            self.new_rows.append(pods[[job not in self.held for job in jobs]] if self.held and jobs else pods)
             self.least, self.is_extra = with_room(self.least, table.count), with_room(self.is_extra, table.count)
             self.used = with_room(self.used, len(table.tenants))
         is_loss = _is_loss(change)
@@ -92,7 +94,20 @@ class JobTracker:
             self.used[self._table.tenant[job]] += self._charged[pod]
         self.running[pod] = min(at_ns + self._table.estimate_ns.item(job), NEVER)
 
+    def set_held(self, job: int, is_held: bool) -> None:
+        """Take a job out of the queue, or let it enter."""
+        if is_held:
+            self.held.add(job)
+            self.waiting.pop(job, None)
+            return
+        self.held.discard(job)
+        self._refresh(job)
+        if job in self.waiting:
+            self.new_rows.append(self.waiting[job].pods)
+
     def _refresh(self, job: int) -> None:
+        if job in self.held:
+            return
         state, pods = self._state, self._table.pods_of(job)
         phase, nodes = state.pod_phase[pods], state.pod_node[pods]
         stays = state.pod_leaving[pods] == 0

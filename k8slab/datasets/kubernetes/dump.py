@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from copy import deepcopy
@@ -33,6 +34,7 @@ from k8slab.datasets.kubernetes.sources import (
     split_sources,
 )
 from k8slab.errors import InputError
+from k8slab.files.documents import parse_documents
 
 # The kinds that are read. The version matters because other API groups also have a Service, Node or Job.
 API_VERSIONS: Final = {
@@ -94,6 +96,13 @@ _ADMISSION_KINDS: Final = (
     "MutatingWebhookConfiguration", "MutatingAdmissionPolicy", "MutatingAdmissionPolicyBinding",
     "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding",
 )  # fmt: skip
+# Kueue's objects are kept apart from the others, because its kind Workload also exists in scheduling.k8s.io.
+KUEUE_KINDS: Final = (
+    "ResourceFlavor", "Cohort", "ClusterQueue", "LocalQueue", "WorkloadPriorityClass", "Configuration", "Workload",
+)  # fmt: skip
+_KUEUE_VERSION: Final = re.compile(r"(config\.)?kueue\.x-k8s\.io/(v1alpha1|v1beta1|v1beta2)")
+# The key under which a ConfigMap holds Kueue's Configuration.
+_KUEUE_SETTINGS: Final = "controller_manager_config.yaml"
 # The kinds through which operators run pods.
 _OWNED_KINDS: Final = ("ReplicaSet", "StatefulSet", "Deployment", "Job", "Pod")
 
@@ -113,6 +122,7 @@ class Dump:
         self.others: Counter[str] = Counter()
         self.report = Report()
         self._objects: dict[str, dict[str, ApiObject]] = {kind: {} for kind in API_VERSIONS}
+        self._kueue: dict[tuple[str, str], ApiObject] = {}
         self._names: list[str] = []
         self._numbers = count()
         self._snapshot_ns: int | None = None
@@ -133,7 +143,7 @@ class Dump:
         other.others, other.report = self.others.copy(), deepcopy(self.report)
         other._objects = {kind: dict(objects) for kind, objects in self._objects.items()}
         other._names, other._numbers = list(self._names), count(next(self._numbers))
-        other._snapshot_ns = self._snapshot_ns
+        other._snapshot_ns, other._kueue = self._snapshot_ns, dict(self._kueue)
         other._custom_kinds, other._unknown_kinds = self._custom_kinds, self._unknown_kinds
         return other
 
@@ -210,10 +220,17 @@ class Dump:
         """Return the object of a kind and a name (namespace/name), if there is one."""
         return self._objects.get(kind, {}).get(full_name)
 
+    def kueue_objects(self, *kinds: str) -> list[ApiObject]:
+        """Return Kueue's objects of some of the `KUEUE_KINDS`, in input order. They also count among `others`."""
+        return [obj for (kind, _), obj in self._kueue.items() if kind in kinds]
+
+    def kind_counts(self) -> Counter[str]:
+        """Return the number of objects of each kind."""
+        return Counter({kind: len(found) for kind, found in self._objects.items()}) + self.others
+
     def describe_counts(self) -> str:
         """Return the number of objects of each kind, for messages."""
-        counts = Counter({kind: len(found) for kind, found in self._objects.items()}) + self.others
-        return ", ".join(f"{number:,} {kind}" for kind, number in counts.items()) or "it is empty"
+        return ", ".join(f"{number:,} {kind}" for kind, number in self.kind_counts().items()) or "it is empty"
 
     def _add(self, obj: ApiObject) -> None:
         check_fields(obj, self.report)
@@ -229,7 +246,10 @@ class Dump:
         qualified = f"{obj.kind}.{api_version.partition('/')[0]}"
         entry = self._custom_kinds.get(qualified)
         name = f"{api_version} {obj.kind}" if obj.kind in API_VERSIONS else obj.kind
-        if name in _UNUSED_KINDS or (entry is not None and not entry["pods"]):
+        if kueue_object := _as_kueue_object(obj, api_version):
+            self._add_kueue_object(kueue_object)
+            name = kueue_object.kind
+        elif name in _UNUSED_KINDS or (entry is not None and not entry["pods"]):
             self.report.add("unused-kind", name)
         elif name in _ADMISSION_KINDS:
             self.report.add("admission-kind", name)
@@ -241,6 +261,12 @@ class Dump:
         elif self._expand(_named(obj), entry):
             return
         self.others[name] += 1
+
+    def _add_kueue_object(self, obj: ApiObject) -> None:
+        old = self._kueue.get((obj.kind, obj.full_name))
+        self._kueue[obj.kind, obj.full_name] = replace(obj, previous=old and (old.previous or old))
+        self.report.add("kueue-object", obj.kind, old is None)
+        self.report.add("replaced", obj.title, old is not None and old.content != obj.content)
 
     def _expand(self, obj: ApiObject, entry: Entry) -> bool:
         """Add the controllers that stand for a custom object. Return False if it cannot be expanded."""
@@ -284,6 +310,20 @@ class Dump:
 def _is_read(item: Item) -> bool:
     version = API_VERSIONS.get(item.kind)
     return version is not None and item.api_version in ("", version, *_EARLIER_VERSIONS.get(version, ()))
+
+
+def _as_kueue_object(obj: ApiObject, api_version: str) -> ApiObject | None:
+    """Return an object of Kueue with its apiVersion and a name, or None for any other. A ConfigMap may hold one."""
+    data = obj.content.get("data") if obj.kind == "ConfigMap" else None
+    text = data.get(_KUEUE_SETTINGS) if isinstance(data, Mapping) else None
+    if isinstance(text, str) and "config.kueue.x-k8s.io/" in text:
+        content = next(iter(parse_documents(text, f"{obj}: {_KUEUE_SETTINGS}")), None)
+        if isinstance(content, Mapping):
+            obj, api_version = replace(obj, kind="Configuration", content=content), str(content.get("apiVersion"))
+    if obj.kind not in KUEUE_KINDS or not _KUEUE_VERSION.fullmatch(api_version):
+        return None
+    name = {"metadata": {"name": "kueue"}} if obj.kind == "Configuration" else {}
+    return _named(replace(obj, content={**obj.content, "apiVersion": api_version, **name}))
 
 
 def _named(obj: ApiObject) -> ApiObject:

@@ -19,7 +19,8 @@ ExactAmounts: TypeAlias = dict[str, Fraction]
 
 _CLUSTER_SCOPED: Final = (
     "Node", "NodePool", "Namespace", "PriorityClass", "RuntimeClass", "PersistentVolume", "StorageClass", "CSIDriver",
-    "CSINode", "VolumeAttachment", "DeviceClass", "ResourceSlice", "DeviceTaintRule",
+    "CSINode", "VolumeAttachment", "DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceFlavor", "Cohort",
+    "ClusterQueue", "WorkloadPriorityClass", "Configuration",
 )  # fmt: skip
 _LARGEST: Final = 2**63 - 1
 _BINARY: Final = re.compile(r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)[KMGTPE]i")

@@ -168,6 +168,11 @@ _RULES: Final = {
     **dict.fromkeys(
         ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job"), _CONTROLLER
     ),
+    "Workload": _without(
+        metadata=_METADATA,
+        spec=_without(podSets=_without(template=_without(metadata=_METADATA, spec=_POD_SPEC))),
+        status=_without("admissionChecks", conditions=_CONDITION),
+    ),
     "Service": _without("status", metadata=_METADATA, spec=_only("selector")),
     "PersistentVolume": _without(metadata=_METADATA, spec=_without(**_VOLUME_SOURCES)),
     "StorageClass": _without("parameters mountOptions", metadata=_METADATA),

@@ -15,6 +15,18 @@ _MESSAGES: Final = {
     "immovable": ("running pod", "Kept {0} in place: {1}."),
     "unknown-field": ("unknown field", "Ignored {0}: {1}."),
     "unknown-kind": ("object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}."),
+    "kueue-object": ("Kueue object", "Only `replay --kueue` and `what-if --apply` use the {0} in the input: {1}."),
+    "kueue-other": ("object", "Ignored {0} that Kueue's quotas and queues do not include: {1}."),
+    "kueue-defaults": (
+        "", "The input has no Kueue Configuration, so its defaults apply. Judging by the status of the ClusterQueues, "
+        "fair sharing is {1}."
+    ),
+    "unused-weight": (
+        "fair sharing weight", "Ignored {0}, because no Kueue Configuration in the input turns fair sharing on: {1}."
+    ),
+    "assumed-selected": (
+        "LocalQueue", "Assumed that the namespaceSelector selects the namespace of {0}, which is not in the input: {1}."
+    ),
     "unmodeled-field": ("field", "Ignored {0} whose effect is not modeled: {1}."),
     "unexpanded": ("custom workload", "Created no pods for {0}: {1}."),
     "expanded": (

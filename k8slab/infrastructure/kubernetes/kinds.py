@@ -69,6 +69,12 @@ RESOURCES: Final = {
     "PodGroup": Resource("scheduling.k8s.io/v1beta1", "podgroups"),
     "PodGroup.scheduling.x-k8s.io": Resource("scheduling.x-k8s.io/v1alpha1", "podgroups"),
     "PodGroup.scheduling.volcano.sh": Resource("scheduling.volcano.sh/v1beta1", "podgroups"),
+    "ResourceFlavor": Resource("kueue.x-k8s.io/v1beta2", "resourceflavors"),
+    "Cohort": Resource("kueue.x-k8s.io/v1beta2", "cohorts"),
+    "ClusterQueue": Resource("kueue.x-k8s.io/v1beta2", "clusterqueues"),
+    "LocalQueue": Resource("kueue.x-k8s.io/v1beta2", "localqueues"),
+    "WorkloadPriorityClass": Resource("kueue.x-k8s.io/v1beta2", "workloadpriorityclasses"),
+    "Workload.kueue.x-k8s.io": Resource("kueue.x-k8s.io/v1beta2", "workloads"),
     "Event": Resource("events.k8s.io/v1", "events"),
     "Lease": Resource("coordination.k8s.io/v1", "leases"),
 }

@@ -7,6 +7,7 @@ a run uses them, because loading their kernels takes time.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from k8slab.application.custom_controllers.protocol import Controller, read_settings
@@ -32,6 +33,7 @@ from k8slab.simulation.workloads.specs import Job, Part, StatefulSet
 from k8slab.simulation.workloads.updates import Updater, WorkloadUpdate, with_hash_labels
 
 if TYPE_CHECKING:
+    from k8slab.simulation.kueue.settings import Kueue
     from k8slab.simulation.namespaces import Namespace
     from k8slab.simulation.raft.store import Store
 
@@ -55,6 +57,7 @@ class RunInputs(Protocol):
     tenant_weights: Mapping[str, float]
     load_factor: float
     updates: tuple[WorkloadUpdate, ...]
+    kueue: Kueue | None
 
 
 # Adds one feature to a world, if the inputs ask for it. It may use the `world.parts` of earlier components.
@@ -65,7 +68,9 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
     """Return a run at time 0 with all its controllers. Raises InputError if the inputs are inconsistent."""
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *map(pod_templates, inputs.parts))
     parts = with_hash_labels(with_load_factor(inputs.parts, inputs.load_factor), inputs.updates)
-    queue = QueueSettings(inputs.queue, inputs.tenant_weights)
+    # Under any name but its own, the default queue gets the job scheduler, which Kueue needs.
+    order = inputs.queue if inputs.kueue is None else replace(inputs.queue, name=f"{inputs.queue.name} after Kueue")
+    queue = QueueSettings(order, inputs.tenant_weights)
     world = new_world(inputs.cluster, parts, policy, inputs.seed, until_ns, queue=queue)
     world.launch_labels = launch_labels_of(inputs)
     world.calendar.extra_rounds = _sequential_pods(inputs.parts)
@@ -109,6 +114,13 @@ def _dependencies(world: World, inputs: RunInputs) -> None:
         world.calendar.add(world.parts.dependencies)
 
 
+def _kueue(world: World, inputs: RunInputs) -> None:
+    if inputs.kueue is not None:
+        from k8slab.simulation.kueue.building import build_kueue
+
+        build_kueue(world, inputs.kueue)
+
+
 def _updates(world: World, inputs: RunInputs) -> None:
     applied = [
         workload_spec(part, world.state.schema)
@@ -150,6 +162,7 @@ COMPONENTS: Final[tuple[Component, ...]] = (
     _health,
     _admission,
     _dependencies,
+    _kueue,
     _updates,
     _autoscalers,
     _custom_controllers,

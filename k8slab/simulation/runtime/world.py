@@ -23,6 +23,7 @@ from k8slab.state.cluster_state import ClusterState
 
 if TYPE_CHECKING:
     from k8slab.application.disruption.evictor import Evictor
+    from k8slab.application.kueue.controller import KueueController
     from k8slab.policies import Policy
     from k8slab.simulation.health.node_faults import NodeFaults
     from k8slab.simulation.health.node_timelines import NodeTimelines
@@ -62,6 +63,7 @@ class Parts:
     store: CommitRecord | None = None
     updater: Updater | None = None
     dependencies: Dependencies | None = None
+    kueue: KueueController | None = None
 
 
 @dataclass(eq=False)

@@ -232,7 +232,40 @@ _NODE_POOL: Final = _fields(
     ),
 )
 
+# -- Kueue -------------------------------------------------------------------------------------------------------------
+
+_QUOTA: Final = _fields("name nominalQuota borrowingLimit lendingLimit")
+_QUOTAS: Final = _fields(
+    resourceGroups=_fields("coveredResources", flavors=_fields("name", resources=_QUOTA)), fairSharing=_fields("weight")
+)
+_CLUSTER_QUEUE: Final = _QUOTAS | _fields(
+    "cohort cohortName queueingStrategy stopPolicy",
+    not_modeled=dict.fromkeys(("admissionChecks", "admissionChecksStrategy", "concurrentAdmissionPolicy"))
+    | {"admissionScope": {"admissionMode": "NoAdmissionFairSharing"}},
+    namespaceSelector=_SELECTOR,
+    flavorFungibility=_fields("whenCanBorrow whenCanPreempt preference"),
+    preemption=_fields(
+        "withinClusterQueue reclaimWithinCohort", borrowWithinCohort=_fields("policy maxPriorityThreshold")
+    ),
+)
+_KUEUE_CONFIGURATION: Final = _fields(
+    irrelevant="namespace internalCertManagement clientConnection integrations objectRetentionPolicies webhook tls "
+    "visibilityServer queueVisibility leaderElection metrics health pprofBindAddress controller "
+    "managedJobsNamespaceSelector",
+    not_modeled="manageJobsWithoutQueueName waitForPodsReady multiKueue admissionFairSharing featureGates",
+    fairSharing=_fields("enable preemptionStrategies"),
+    resources=_fields("excludeResourcePrefixes", not_modeled="quotaCheckStrategy transformations deviceClassMappings"),
+)
+
 SCHEMAS: Final = {
+    "ResourceFlavor": _object(
+        _fields("nodeLabels", not_modeled="topologyName", nodeTaints=_TAINT, tolerations=_TOLERATION)
+    ),
+    "Cohort": _object(_QUOTAS | _fields("parent parentName")),
+    "ClusterQueue": _object(_CLUSTER_QUEUE),
+    "LocalQueue": _object(_fields("clusterQueue stopPolicy", not_modeled="fairSharing")),
+    "WorkloadPriorityClass": _without_spec(_fields("value", irrelevant="description")),
+    "Configuration": _without_spec(_KUEUE_CONFIGURATION),
     "Pod": _object(POD_SPEC),
     "Node": _object(
         _fields("unschedulable", irrelevant="podCIDR podCIDRs providerID configSource externalID", taints=_TAINT),

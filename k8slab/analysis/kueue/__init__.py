@@ -1,0 +1,1 @@
+"""The frames, metrics and report sections of a run with Kueue."""

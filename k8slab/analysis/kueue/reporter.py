@@ -1,0 +1,129 @@
+"""The reporter of runs with Kueue. Its sections need only the frames, so saved runs and replays have them too."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.runtime.metric_text import format_metric
+from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
+from k8slab.analysis.runtime.time_axis import scale_time_axis
+from k8slab.domain.instants import SECOND_NS
+from k8slab.units import format_amount
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
+    from k8slab.analysis.runtime.record import RunRecord
+
+KUEUE_FRAMES: Final = ("kueue_queues", "kueue_jobs", "kueue_events", "kueue_usage")
+_HEADINGS: Final = {
+    "cluster_queue": "ClusterQueue", "pending": "pending at the end", "quota_wait_mean_s": "mean wait for quota",
+    "quota_wait_p95_s": "p95 wait for quota", "no_room": "had quota but no room", "node_wait_mean_s": "mean wait for room",
+}  # fmt: skip
+_MAX_LANES: Final = 60
+_BINS: Final = 240
+
+
+class KueueReporter(Reporter):
+    """Reports admissions, preemptions and the usage of quotas, if the run has a Kueue configuration."""
+
+    def frames(self, run: RunRecord) -> Frames:
+        if run.world.parts.kueue is None:
+            return {}
+        from k8slab.analysis.kueue.outcomes import queues_frame
+
+        builders = (
+            lambda: queues_frame(run.kueue_outcomes.jobs), lambda: run.kueue_outcomes.jobs,
+            lambda: run.kueue_outcomes.events(), lambda: run.kueue_outcomes.usage(),
+        )  # fmt: skip
+        return dict(zip(KUEUE_FRAMES, builders, strict=True))
+
+    def metrics(self, run: RunRecord) -> Metrics:
+        if run.world.parts.kueue is None:
+            return {}
+        jobs = run.frames["kueue_jobs"]
+        return {
+            "quota_wait_mean": (float(jobs["quota_wait_s"].mean()), "s"),
+            "node_wait_mean": (float(jobs["node_wait_s"].mean()), "s"),
+            "jobs_without_quota": (int((jobs["state"] == "pending").sum()), "count"),
+            "kueue_preemptions": (int(jobs.filter(regex="^In").to_numpy().sum()), "count"),
+        }
+
+    def sections(self, run: RunRecord) -> list[Section]:
+        return kueue_sections(run.frames) if "kueue_queues" in run.frames else []
+
+
+def kueue_sections(frames: Mapping[str, pd.DataFrame]) -> list[Section]:
+    """Return the sections for the frames of one run, or for those of a replay, whose first column is `queue`."""
+    waits, preemptions = queue_tables(frames["kueue_queues"])
+    usage = frames["kueue_usage"]
+    parts = usage.groupby("queue", sort=False) if "queue" in usage else [("", usage)]
+    figures = {f"Quota usage {name}".strip(): partial(_usage_figure, part, str(name)) for name, part in parts}
+    text = "Waits add up over a job's admissions. An admitted job waits for room until its pods fit on its flavor's nodes."
+    victims = "The jobs of each ClusterQueue that were preempted, by reason." if len(preemptions) else "There were none."
+    return [
+        Section("Waits by ClusterQueue", text, table=waits),
+        Section("Preemptions by Kueue", victims, table=preemptions if len(preemptions) else None),
+        Section("Quota usage", "Each row is one quota of a ClusterQueue, on a scale of its own.", figures=figures),
+    ]
+
+
+def queue_tables(queues: pd.DataFrame) -> tuple[pd.DataFrame, pd.DataFrame]:
+    """Return the waits of all queues and the preemptions of those that had any, as text."""
+    queues = queues.sort_values("cluster_queue", kind="stable")
+    keys, reasons = [key for key in ("cluster_queue", "queue") if key in queues], list(queues.filter(regex="^In"))
+    text = queues[keys].assign(**{
+        name: [format_metric(value, "s" if name.endswith("_s") else "count") for value in queues[name]]
+        for name in queues.columns.drop(keys)
+    })  # fmt: skip
+    headings = {**_HEADINGS, "queue": "configuration"}
+    tables = text.drop(columns=reasons), text.loc[queues[reasons].any(axis=1), [*keys, *reasons]]
+    return tables[0].rename(columns=headings), tables[1].rename(columns=headings)
+
+
+def plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> Axes:
+    """Plot each quota of the frame `kueue_usage` in a row, with its own and its borrowed usage."""
+    from k8slab.analysis import style
+
+    lanes = [lane for _, lane in usage.groupby(["cluster_queue", "flavor", "resource"], sort=False)]
+    shown = ([lane for lane in lanes if lane["usage"].any()] or lanes)[:_MAX_LANES]
+    ax = style.new_axes(ax, 10.0, _height(usage))
+    edges_s = np.linspace(0, max([1.0, *usage["time_s"].nlargest(1)]), _BINS + 1)
+    edges, unit = scale_time_axis(edges_s[:-1] * SECOND_NS, edges_s[1:] * SECOND_NS)
+    labels = []
+    for row, lane in enumerate(shown):
+        (queue, flavor, resource, nominal), peak = lane.iloc[0][["cluster_queue", "flavor", "resource", "nominal"]], lane["usage"].max()
+        scale, times = 0.85 / max(nominal, peak, 1), lane["time_s"].to_numpy()
+        areas = np.cumsum(np.diff(times, prepend=0.0) * lane[["usage", "borrowed"]].shift(fill_value=0).to_numpy().T, axis=1)
+        total, borrowed = (np.diff(np.interp(edges_s, times, area)) / np.diff(edges_s) * scale for area in areas)
+        own = total - borrowed - row
+        for position, (label, low, high) in enumerate((("within nominal quota", -row, own), ("borrowed", own, total - row))):
+            color = style.line(position)["color"]
+            ax.stairs(high, edges, baseline=low, fill=True, color=color, linewidth=0, label="_" * bool(row) + label)
+        ax.plot(edges[[0, -1]], [nominal * scale - row] * 2, "--", color=style.INK, linewidth=0.8, label="_" * bool(row) + "nominal quota")
+        labels.append(f"{queue}, {flavor}\n{resource}: nominal {format_amount(resource, nominal)}, peak {format_amount(resource, peak)}")
+    ax.set_yticks(0.42 - np.arange(len(shown)), labels, fontsize=8)
+    ax.set(xlim=edges[[0, -1]], ylim=(0.95 - max(len(shown), 1), 1))
+    if shown:
+        style.legend(ax)
+    note = f"{name}{': ' * bool(name)}{len(shown):,} of {len(lanes):,} quotas, without unused ones. Means per time bin."
+    return style.finish(ax, "Quota usage", f"Simulated time ({unit})", "", note=note, grid="x")
+
+
+def _height(usage: pd.DataFrame) -> float:
+    used = usage.loc[usage["usage"] > 0, ["cluster_queue", "flavor", "resource"]].drop_duplicates()
+    return 1.6 + 0.55 * int(np.clip(len(used), 2, _MAX_LANES))
+
+
+def _usage_figure(usage: pd.DataFrame, name: str) -> Figure:
+    from matplotlib.figure import Figure
+
+    figure = Figure(figsize=(10.0, _height(usage)), layout="constrained")
+    plot_usage(usage, figure.subplots(), name)
+    return figure

@@ -1,0 +1,202 @@
+"""The tree of cohorts and ClusterQueues, and the workloads that use its quota.
+
+A slot is the index of a (flavor, resource) pair. Source: pkg/cache/scheduler in Kueue.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from k8slab.domain.kueue.config import ClusterQueue, Cohort, KueueConfig
+
+# Amounts by slot.
+Usage = Mapping[int, int]
+# By pod set, the flavor of each resource.
+Flavors = Mapping[str, Mapping[str, str]]
+# Whether a node borrows with a weight of 0, which ranks above all others, and its dominant resource share.
+Share = tuple[bool, float]
+
+
+class PodSet(NamedTuple):
+    """Identical pods of a workload: their total request by resource, and the flavors that do not suit them."""
+
+    name: str
+    size: int
+    requests: tuple[tuple[str, int], ...]
+    unsuitable: frozenset[str] = frozenset()
+
+
+@dataclass(eq=False, slots=True)
+class Workload:
+    """A job as Kueue sees it. `number` is unique, and breaks ties as the UID does.
+
+    usage  : the quota that it holds; None unless it is admitted
+    resume : the flavor at which each scan of its next attempt starts; () for the first flavors
+    resume_stamp : the cycle and the generation of its queue when `resume` was recorded
+    """
+
+    number: int
+    queue: Queue
+    priority: int
+    created_ns: int
+    pod_sets: tuple[PodSet, ...]
+    usage: Usage | None = None
+    admitted_ns: int = 0
+    is_evicting: bool = False
+    resume: tuple[int, ...] = ()
+    resume_stamp: tuple[int, int] = (0, 0)
+
+    def victim_order(self) -> tuple[int, int, int]:
+        """Return the sort key among candidates for preemption."""
+        return self.priority, -self.admitted_ns, self.number
+
+
+class Node:
+    """A cohort or a ClusterQueue. The lists are indexed by slot.
+
+    quota     : its own nominal quota, and what its children lend
+    local     : the part of `quota` that it never lends
+    usage     : that of its workloads, or what its children use beyond their `local`
+    ceiling   : `quota` plus the borrowing limit
+    potential : what it could use if nothing else ran
+    lendable  : by resource, the `potential` of its parent in all flavors
+    path      : the node and its ancestors
+    memo      : on a root, results that hold until a workload of the tree is admitted, preempted or released
+    """
+
+    def __init__(self, config: Cohort, parent: Node | None, slots: Mapping[tuple[str, str], int]) -> None:
+        self.name, self.weight, self.parent, self.slots = config.name, config.weight, parent, slots
+        self.path: tuple[Node, ...] = (self, *(parent.path if parent else ()))
+        self.root = self.path[-1]
+        self.children: list[Node] = []
+        self.queues: list[Queue] = []
+        self.height = 0
+        self.quota, self.local, self.usage, self.potential = ([0] * len(slots) for _ in range(4))
+        self.ceiling: list[float] = [math.inf] * len(slots)
+        self.lendable: list[tuple[list[int], int]] = []
+        self.memo: dict[Any, Any] = {}
+        self._declared = {slots[quota.flavor, quota.resource]: quota for quota in config.quotas}
+        if parent:
+            parent.children.append(self)
+
+    def add(self, usage: Usage, sign: int = 1) -> None:
+        """Add usage, or remove it with a sign of -1."""
+        for slot, amount in usage.items():
+            change = sign * amount
+            for node in self.path:
+                before = node.usage[slot]
+                node.usage[slot] = before + change
+                if local := node.local[slot]:
+                    change = max(before + change, local) - max(before, local)
+
+    def available(self, slot: int) -> int:
+        """Return the amount that can be added without preemption. It is negative if the quota is overdrawn."""
+        used = self.usage[slot]
+        if self.parent is None:
+            return self.quota[slot] - used
+        amount = self.parent.available(slot)
+        if self.local[slot] > used:
+            amount += self.local[slot] - used
+        return amount if used + amount <= self.ceiling[slot] else int(self.ceiling[slot]) - used
+
+    def fits(self, usage: Usage, *, may_borrow: bool = True) -> bool:
+        """Return whether usage can be added without preemption."""
+        for slot, amount in usage.items():
+            if amount > self.available(slot) and amount:
+                return False
+        return may_borrow or self.within_quota(usage)
+
+    def within_quota(self, usage: Usage) -> bool:
+        """Return whether usage can be added without borrowing from the parent."""
+        return all(self.usage[slot] + amount <= self.quota[slot] for slot, amount in usage.items())
+
+    def borrows(self, slots: Iterable[int]) -> bool:
+        """Return whether the usage exceeds the quota in any of these slots."""
+        for slot in slots:  # noqa: SIM110  # three times as fast as any()
+            if self.usage[slot] > self.quota[slot]:
+                return True
+        return False
+
+    def borrow_level(self, slot: int, amount: int) -> tuple[int, bool]:
+        """Return the height of the lowest node whose quota holds an amount, and whether that node has a parent."""
+        for node in self.path:
+            used = node.usage[slot]
+            if used + amount <= node.quota[slot]:
+                return node.height, node.parent is not None
+            if node.local[slot] > used:
+                amount -= node.local[slot] - used
+        return self.root.height, False
+
+    def share(self) -> Share:
+        """Return the weighted share of the parent's lendable resources that the node borrows, in thousandths."""
+        ratio = 0.0
+        for slots, lendable in self.lendable:
+            borrowed = 0
+            for slot in slots:
+                if self.usage[slot] > self.quota[slot]:
+                    borrowed += self.usage[slot] - self.quota[slot]
+            ratio = max(ratio, borrowed * 1000.0 / lendable)
+        return (False, ratio / self.weight) if self.weight else (ratio > 0, ratio)
+
+    def _sum_quotas(self) -> None:
+        for child in self.children:
+            child._sum_quotas()
+            self.height = max(self.height, child.height + 1)
+            self.queues += child.queues
+            self.quota = [own + quota - local for own, quota, local in zip(self.quota, child.quota, child.local, strict=True)]
+        self.height = max(self.height, int(not isinstance(self, Queue)))
+        for slot, declared in self._declared.items():
+            self.quota[slot] += declared.nominal
+            if declared.lending_limit is not None:
+                self.local[slot] = max(0, self.quota[slot] - declared.lending_limit)
+            if declared.borrowing_limit is not None:
+                self.ceiling[slot] = self.quota[slot] + declared.borrowing_limit
+
+    def _derive_limits(self, slots_by_resource: list[list[int]]) -> None:
+        self.potential = [self.available(slot) for slot in range(len(self.quota))]
+        if self.parent:
+            totals = [sum(self.parent.potential[slot] for slot in slots) for slots in slots_by_resource]
+            self.lendable = [(slots, total) for slots, total in zip(slots_by_resource, totals, strict=True) if total]
+        for child in self.children:
+            child._derive_limits(slots_by_resource)
+
+
+class Queue(Node):
+    """A ClusterQueue.
+
+    admitted   : its workloads that hold quota, in `Workload.victim_order`
+    generation : counts their admissions and releases
+    """
+
+    def __init__(self, config: ClusterQueue, parent: Node | None, slots: Mapping[tuple[str, str], int]) -> None:
+        super().__init__(config, parent, slots)
+        self.config, self.queues = config, [self]
+        self.admitted: list[Workload] = []
+        self.generation = 0
+
+
+def build_queues(config: KueueConfig) -> dict[str, Queue]:
+    """Return the ClusterQueues by name, without usage."""
+    pairs = dict.fromkeys((quota.flavor, quota.resource) for quota in config.quotas)
+    slots = {pair: slot for slot, pair in enumerate(pairs)}
+    cohorts: dict[str, Node] = {}
+
+    def cohort(name: str) -> Node | None:
+        if name and name not in cohorts:
+            declared = config.cohorts.get(name, Cohort(name))
+            cohorts[name] = Node(declared, cohort(declared.parent), slots)
+        return cohorts.get(name)
+
+    for name in config.cohorts:
+        cohort(name)
+    queues = {name: Queue(queue, cohort(queue.parent), slots) for name, queue in config.cluster_queues.items()}
+    by_resource: dict[str, list[int]] = {}
+    for (_, resource), slot in slots.items():
+        by_resource.setdefault(resource, []).append(slot)
+    for root in dict.fromkeys(queue.root for queue in queues.values()):
+        root._sum_quotas()
+        root._derive_limits(list(by_resource.values()))
+    return queues

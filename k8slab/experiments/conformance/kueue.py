@@ -1,0 +1,111 @@
+"""Run recorded Kueue admissions through `Simulation`, on a cluster in which only quota limits."""
+
+from __future__ import annotations
+
+import json
+import warnings
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab.datasets import Cluster, Workload
+from k8slab.domain.columns import Codes
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.job_columns import GANG
+from k8slab.domain.kueue.config import POD_SET_LABEL, QUEUE_LABEL
+from k8slab.domain.resources import PODS, ResourceSchema
+from k8slab.errors import InputError, InputWarning
+from k8slab.experiments.conformance.runner import Case, Difference, Outcome, records
+from k8slab.experiments.runtime.simulation import Simulation
+from k8slab.simulation.kueue.settings import Kueue
+from k8slab.units import amount
+
+_KEYS: Final = ("id", "manifests", "workloads")
+
+
+class KueueSuite:
+    """The admissions and preemptions of Kueue."""
+
+    name = "kueue"
+    noun = "case"
+    source = "recorded from Kueue v0.19.2"
+    rule = (
+        "A case passes if each instant has the recorded admissions with their flavors, and the recorded preemptions "
+        "with their preemptors and reasons, and if the same workloads are pending at the end."
+    )
+    counting = "Each entry of a recorded log counts once. Preemptions are listed by reason."
+    facts: Mapping[str, tuple[str, ...]] = {"admissions": ("admit",), "preemptions": ("preempt",)}
+    verdicts = False
+
+    def cases(self, paths: Iterable[Path]) -> Iterator[Case]:
+        """Yield the cases in these files."""
+        for where, record in records(paths):
+            if missing := [key for key in _KEYS if key not in record]:
+                raise InputError(f"{where}: no {missing[0]!r}; expected a Kueue case with {', '.join(_KEYS)}")
+            name = str(record["id"])
+            yield Case(name.rpartition("-")[0] or self.name, name, record, where)
+
+    def judge(self, case: Case) -> Outcome:
+        """Simulate a case, and compare the logs as multisets."""
+        actual = simulate(case.given)
+        if "log" not in case.given or "pending" not in case.given:
+            return Outcome(False, actual, (Difference("the case has no recorded log or pending workloads", "", ""),))
+        expected, got = (Counter(map(_key, result["log"])) for result in (case.given, actual))
+        differences = [Difference(f"at {key[0]} s", key[-1], "nothing") for key in expected - got]
+        differences += [Difference(f"at {key[0]} s", "nothing", key[-1]) for key in got - expected]
+        differences.sort(key=lambda difference: float(difference.where.split()[1]))
+        if sorted(case.given["pending"]) != sorted(actual["pending"]):
+            differences.append(Difference("pending", str(case.given["pending"]), str(actual["pending"])))
+        compared, equal = (Counter(key[1] for key in keys.elements()) for keys in (expected, expected & got))
+        return Outcome(not differences, actual, tuple(differences), compared, equal)
+
+
+def _key(entry: Mapping[str, Any]) -> tuple[int, tuple[str, str], str]:
+    text = json.dumps({key: value for key, value in entry.items() if key not in ("time", "cycle")}, sort_keys=True)
+    return entry["time"], (entry.get("reason", ""), entry["event"]), text
+
+
+def simulate(case: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the log and the pending workloads of a case."""
+    settings = {"apiVersion": "config.kueue.x-k8s.io/v1beta2", "kind": "Configuration"}
+    pods = _pods(case["workloads"])
+    cluster = Cluster.of(["pool"], np.maximum(pods.requests.sum(axis=0), 1)[:, None], pods.schema)
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", InputWarning)
+        kueue = Kueue([*case["manifests"], {**settings, "fairSharing": case.get("fairSharing")}])
+        run = Simulation(cluster, pods, kueue=kueue, gpu_model="pooled").run("completion", progress=False)
+    assert run.world.parts.kueue is not None
+    outcomes, log = run.frames.job_outcomes, []
+    names = outcomes.names(np.arange(outcomes.table.count))
+    for event in run.world.parts.kueue.kueue.log:
+        entry = {"time": event.time_ns // SECOND_NS, "event": event.kind, "workload": names[event.workload.number]}
+        if event.kind == "admit":
+            log.append({**entry, "flavors": event.flavors})
+        elif event.preemptor is not None:
+            log.append({**entry, "preemptor": names[event.preemptor.number], "reason": event.reason})
+    jobs = run.frames.jobs
+    return {"log": log, "pending": sorted(jobs.loc[jobs["status"] != "completed", "job"])}
+
+
+def _pods(workloads: list[Mapping[str, Any]]) -> Workload:
+    """Return one gang for each workload."""
+    pods = [(job, pod_set) for job in workloads for pod_set in job["podSets"] for _ in range(pod_set["count"])]
+    schema = ResourceSchema.of(sorted({resource for _, pod_set in pods for resource in pod_set["requests"]}))
+    requests = [{key: amount(key, text) for key, text in pod_set["requests"].items()} for _, pod_set in pods]
+    labels = {
+        GANG: Codes.of(job["name"] for job, _ in pods),
+        QUEUE_LABEL: Codes.of(job["queue"] for job, _ in pods),
+        POD_SET_LABEL: Codes.of(pod_set["name"] for _, pod_set in pods),
+    }
+    return Workload.of(
+        [f"pod-{row}" for row in range(len(pods))],
+        np.array([schema.vector({**request, PODS: 1}) for request in requests]),
+        schema,
+        labels=labels,
+        priority=[job["priority"] for job, _ in pods],
+        arrival_ns=[job["submit"] * SECOND_NS for job, _ in pods],
+        duration_ns=[job["duration"] * SECOND_NS for job, _ in pods],
+    )

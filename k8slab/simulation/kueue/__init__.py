@@ -1,0 +1,1 @@
+"""Kueue as a part of a simulation."""

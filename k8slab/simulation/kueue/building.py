@@ -1,0 +1,83 @@
+"""Add Kueue to a run: find the queue and the priority of each job, and the quota that its pods count against."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+from typing import Final
+
+import numpy as np
+
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.kueue.controller import KueueController, ManagedJobs, Template
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS, SPEC_LABEL
+from k8slab.domain.kueue.config import POD_SET_LABEL, PRIORITY_LABEL, QUEUE_LABEL, KueueConfig
+from k8slab.domain.kueue.scheduler import KueueScheduler
+from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
+from k8slab.domain.resources import GPU, PODS, is_gpu
+from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.kueue.settings import Kueue
+from k8slab.simulation.runtime.world import World
+
+_QUEUE_COLUMNS: Final = (QUEUE_LABEL, "queue")
+_PRIORITY_COLUMNS: Final = (PRIORITY_LABEL, "priority_class")
+
+
+def build_kueue(world: World, settings: Kueue) -> None:
+    """Let Kueue manage the jobs of traces and streams. Raises InputError if one has no LocalQueue."""
+    scheduler, state, config = world.scheduler, world.state, settings.config
+    assert isinstance(scheduler, JobScheduler)
+    for owner, name in enumerate(world.workloads.names):
+        if QUEUE_LABEL in world.workloads.spec(owner).labels:
+            raise InputError(f"{name} has the label {QUEUE_LABEL}, but only the jobs of a trace or stream can be queued")
+    table, pods = scheduler.parts.table, state.pod_columns(np.arange(state.pod_count))
+    jobs = np.flatnonzero(~table.per_job(np.logical_or, state.pod_alive))
+    leaders, tenants = table.members[table.first[jobs]], list(table.tenants)
+    local_queue_of, queues = cache(settings.local_queue_of), {}
+    named = zip(_texts(pods, leaders, _QUEUE_COLUMNS), _texts(pods, leaders, _PRIORITY_COLUMNS), strict=True)
+    for job, (queue, priority_class) in zip(jobs.tolist(), named, strict=True):
+        if priority_class and priority_class not in config.priority_classes:
+            hint = f"Pod {state.pod_name(table.pods_of(job).item(0))} names it."
+            raise UnknownName("WorkloadPriorityClass", priority_class, config.priority_classes, hint)
+        if local_queue := local_queue_of(tenants[table.tenant[job]], queue):
+            queues[job] = local_queue, config.priority_classes.get(priority_class or "", table.priority.item(job))
+    managed = ManagedJobs(queues, *_templates(pods, config), quota_resources(state.schema.names, config))
+    world.parts.kueue = KueueController(KueueScheduler(config, settings.eviction_delay_ns), scheduler, managed)
+    world.calendar.add(world.parts.kueue)
+
+
+def quota_resources(names: Sequence[str], config: KueueConfig) -> list[tuple[int, str, int]]:
+    """Return `ManagedJobs.resources`. The milli-GPUs of traces count as whole units of the quotas' GPU resource."""
+    covered = dict.fromkeys(quota.resource for quota in config.quotas)
+    gpus = sorted(filter(is_gpu, covered), key=lambda name: name != "nvidia.com/gpu")
+    renamed = {GPU: (gpus[0], MILLI_PER_GPU)} if gpus and GPU not in covered else {}
+    resources = [(column, *renamed.get(name, (name, 1))) for column, name in enumerate(names) if name != PODS]
+    return [entry for entry in resources if not entry[1].startswith(config.excluded_prefixes)]
+
+
+def _texts(pods: PodColumns, rows: Ints, keys: Sequence[str]) -> list[str | None]:
+    """Return for each row the first value that it has among these labels and numeric columns."""
+    found: list[str | None] = [None] * len(rows)
+    for key in keys:
+        if key in pods.labels:
+            found = [old or new for old, new in zip(found, pods.labels[key].take(rows).to_array(), strict=True)]
+        elif key in pods.arrays:
+            numbers = [None if np.isnan(number) else f"{number:.15g}" for number in pods.arrays[key][rows].tolist()]
+            found = [old or new for old, new in zip(found, numbers, strict=True)]
+    return found
+
+
+def _templates(pods: PodColumns, config: KueueConfig) -> tuple[Ints, list[Template]]:
+    names, models = (pods.labels.get(key, Codes.none(len(pods))) for key in (POD_SET_LABEL, SPEC_LABEL))
+    keys = np.column_stack([column.codes for column in (names, models, pods.tolerations, pods.specs)])
+    _, first, inverse = np.unique(keys, axis=0, return_index=True, return_inverse=True)
+    templates = []
+    for row in first.tolist():
+        tolerations, spec, accepted = pods.tolerations[row] or (), pods.specs[row] or PodSpec(), models[row]
+        rules = [Requirement(key, "In", tuple(accepted.split("|"))) for key in MODEL_LABELS] if accepted else []
+        specs = spec, PodSpec(node_required=(NodeTerm(tuple(rules)),))
+        unsuitable = [name for name, flavor in config.flavors.items() if not all(flavor.suits(tolerations, one) for one in specs)]
+        templates.append(Template(names[row] or "", tolerations, spec, frozenset(unsuitable)))
+    return inverse.reshape(-1), templates

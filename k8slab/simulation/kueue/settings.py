@@ -1,0 +1,145 @@
+"""`Kueue`: the quotas and queues that admit the jobs of a simulation."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import Any, Final
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.datasets.kubernetes.sources import UNNAMED, Source
+from k8slab.datasets.kueue.manifests import CONFIG_KINDS, read_config
+from k8slab.domain.notices import emit_warnings
+from k8slab.errors import InputError, UnknownName
+from k8slab.units import counted, duration_ns
+
+_OTHERS: Final = "*"
+# The notices of the dump that concern Kueue's objects too.
+_KEPT: Final = ("forbidden-kind", "damaged-file", "replaced", "kustomization", "other-document")
+
+
+class Kueue:
+    """A Kueue configuration, for ``Simulation(kueue=...)`` and `replay`.
+
+    A job enters the LocalQueue that its label kueue.x-k8s.io/queue-name or its column `queue` names. Without these, it
+    enters the one with the name of its tenant, or else the one in the namespace of that name.
+
+    Parameters
+    ----------
+    source : path, open file, parsed objects, or a list of these
+        ResourceFlavor, Cohort, ClusterQueue, LocalQueue and WorkloadPriorityClass manifests, and optionally Kueue's
+        Configuration. A snapshot also works.
+    eviction_delay : str or float, default 0
+        How long a preempted job keeps its quota and its nodes, as a duration or in seconds.
+    fair_sharing : bool, optional
+        Whether fair sharing is on. By default, as the Configuration says.
+    local_queues : mapping of str to str, optional
+        The LocalQueue, as NAME or NAMESPACE/NAME, for a tenant or a value of `queue`. The key "*" stands for all that
+        match no LocalQueue. With the value None, the jobs bypass Kueue.
+    name : str, optional
+        The name in results. By default, that of the file.
+
+    Attributes
+    ----------
+    notices : tuple of Notice
+        The parts of the manifests that were skipped or are not modeled.
+
+    Raises
+    ------
+    InputError
+        If an object is invalid, or refers to a missing one. The message names the object.
+
+    Warns
+    -----
+    InputWarning
+        For each of the `notices`.
+    """
+
+    def __init__(
+        self,
+        source: Source,
+        *,
+        eviction_delay: str | float = 0,
+        fair_sharing: bool | None = None,
+        local_queues: Mapping[str, str | None] | None = None,
+        name: str | None = None,
+    ) -> None:
+        if not isinstance(fair_sharing, bool | None):
+            raise InputError(f"fair_sharing={fair_sharing!r}; expected True, False or None")
+        if not isinstance(local_queues, Mapping | None):
+            raise InputError(f"local_queues={local_queues!r}; expected a mapping such as {{'alice': 'team-a'}}")
+        self.eviction_delay_ns = duration_ns(eviction_delay, "eviction_delay")
+        dump, report = Dump.read(source), Report()
+        self.config = read_config(dump, report, fair_sharing)
+        self.name = name or ("kueue" if dump.origin == UNNAMED else dump.origin.partition(",")[0].rsplit(".", 1)[0])
+        self.local_queues = {
+            key: value and self._find(value, "", f"It is given for {key!r}.")
+            for key, value in (local_queues or {}).items()
+        }
+        for kind, count in dump.kind_counts().items():
+            report.add("kueue-other", kind, count * (kind not in (*CONFIG_KINDS, "Namespace")))
+        self.notices = (*(notice for notice in dump.report.notices() if notice.code in _KEPT), *report.notices())
+        emit_warnings(self.notices)
+
+    def local_queue_of(self, tenant: str, queue: str | None = None) -> str | None:
+        """Return the LocalQueue of a job.
+
+        Parameters
+        ----------
+        tenant : str
+            The job's tenant.
+        queue : str, optional
+            The queue that the job names.
+
+        Returns
+        -------
+        str or None
+            NAMESPACE/NAME, or None if the job bypasses Kueue.
+
+        Raises
+        ------
+        InputError
+            If no LocalQueue matches, or several do.
+        """
+        key = queue or tenant
+        if key in self.local_queues:
+            return self.local_queues[key]
+        in_namespace = [name for name in self.config.local_queues if name.startswith(f"{tenant}/")]
+        if not queue and in_namespace and not self._named(tenant, tenant):
+            if len(in_namespace) == 1 or f"{tenant}/default" in in_namespace:
+                return in_namespace[0] if len(in_namespace) == 1 else f"{tenant}/default"
+        elif _OTHERS in self.local_queues and not self._named(key, tenant):
+            return self.local_queues[_OTHERS]
+        remedy = f"Map it with --local-queue {key}=NAME, or all others with '*=NAME' (in Python, local_queues)."
+        return self._find(key, tenant, f"{self.name} has none for the {'queue' if queue else 'tenant'}. {remedy}")
+
+    def _named(self, name: str, namespace: str) -> list[str]:
+        known = self.config.local_queues
+        exact = [full_name for full_name in (name, f"{namespace}/{name}") if full_name in known]
+        return exact or [full_name for full_name in known if full_name.endswith(f"/{name}")]
+
+    def _find(self, name: str, namespace: str, hint: str) -> str:
+        found = self._named(name, namespace)
+        if not found:
+            raise UnknownName("LocalQueue", name, self.config.local_queues, hint)
+        if len(found) > 1:
+            raise InputError(f"{self.name}: several LocalQueues are named {name!r}; use one of {', '.join(found)}")
+        return found[0]
+
+    def describe(self) -> dict[str, Any]:
+        """Return the settings for a manifest.
+
+        Returns
+        -------
+        dict
+            The name, a hash of the configuration, the eviction delay and `local_queues`.
+        """
+        return {
+            "name": self.name, "sha256": hashlib.sha256(repr(self.config).encode()).hexdigest(),
+            "eviction_delay_ns": self.eviction_delay_ns, "local_queues": dict(self.local_queues),
+        }  # fmt: skip
+
+    def __repr__(self) -> str:
+        queues, flavors = len(self.config.cluster_queues), len(self.config.flavors)
+        return f"<Kueue {self.name}: {counted(queues, 'ClusterQueue')}, {counted(flavors, 'flavor')}>"
