@@ -67,7 +67,9 @@ class KueueOutcomes:
         """The consecutive states of each job that has arrived."""
         verb, pods, _, time_ns = self._run.world.state.record(0)
         is_bound, bindings = verb == EVENT_TYPES.index("BOUND"), defaultdict(list)
-        for job, at_ns in zip(self._jobs.table.jobs_of(pods[is_bound]).tolist(), time_ns[is_bound].tolist(), strict=True):
+        for job, at_ns in zip(
+            self._jobs.table.jobs_of(pods[is_bound]).tolist(), time_ns[is_bound].tolist(), strict=True
+        ):
             bindings[job].append(at_ns)
         events: dict[int, list[Event]] = {job: [] for job in self._arrivals}
         for event in self._kueue.log:

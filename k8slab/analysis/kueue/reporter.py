@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 KUEUE_FRAMES: Final = ("kueue_queues", "kueue_jobs", "kueue_events", "kueue_usage")
 _HEADINGS: Final = {
     "cluster_queue": "ClusterQueue", "pending": "pending at the end", "quota_wait_mean_s": "mean wait for quota",
-    "quota_wait_p95_s": "p95 wait for quota", "no_room": "had quota but no room", "node_wait_mean_s": "mean wait for room",
+    "quota_wait_p95_s": "p95 wait for quota", "no_room": "had quota but no room",
+    "node_wait_mean_s": "mean wait for room",
 }  # fmt: skip
 _MAX_LANES: Final = 60
 _BINS: Final = 240
@@ -65,8 +66,12 @@ def kueue_sections(frames: Mapping[str, pd.DataFrame]) -> list[Section]:
     usage = frames["kueue_usage"]
     parts = usage.groupby("queue", sort=False) if "queue" in usage else [("", usage)]
     figures = {f"Quota usage {name}".strip(): partial(_usage_figure, part, str(name)) for name, part in parts}
-    text = "Waits add up over a job's admissions. An admitted job waits for room until its pods fit on its flavor's nodes."
-    victims = "The jobs of each ClusterQueue that were preempted, by reason." if len(preemptions) else "There were none."
+    text = (
+        "Waits add up over a job's admissions. An admitted job waits for room until its pods fit on its flavor's nodes."
+    )
+    victims = (
+        "The jobs of each ClusterQueue that were preempted, by reason." if len(preemptions) else "There were none."
+    )
     return [
         Section("Waits by ClusterQueue", text, table=waits),
         Section("Preemptions by Kueue", victims, table=preemptions if len(preemptions) else None),
@@ -98,16 +103,31 @@ def plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> A
     edges, unit = scale_time_axis(edges_s[:-1] * SECOND_NS, edges_s[1:] * SECOND_NS)
     labels = []
     for row, lane in enumerate(shown):
-        (queue, flavor, resource, nominal), peak = lane.iloc[0][["cluster_queue", "flavor", "resource", "nominal"]], lane["usage"].max()
+        (queue, flavor, resource, nominal), peak = (
+            lane.iloc[0][["cluster_queue", "flavor", "resource", "nominal"]],
+            lane["usage"].max(),
+        )
         scale, times = 0.85 / max(nominal, peak, 1), lane["time_s"].to_numpy()
-        areas = np.cumsum(np.diff(times, prepend=0.0) * lane[["usage", "borrowed"]].shift(fill_value=0).to_numpy().T, axis=1)
+        areas = np.cumsum(
+            np.diff(times, prepend=0.0) * lane[["usage", "borrowed"]].shift(fill_value=0).to_numpy().T, axis=1
+        )
         total, borrowed = (np.diff(np.interp(edges_s, times, area)) / np.diff(edges_s) * scale for area in areas)
         own = total - borrowed - row
-        for position, (label, low, high) in enumerate((("within nominal quota", -row, own), ("borrowed", own, total - row))):
+        for position, (label, low, high) in enumerate(
+            (("within nominal quota", -row, own), ("borrowed", own, total - row))
+        ):
             color = style.line(position)["color"]
             ax.stairs(high, edges, baseline=low, fill=True, color=color, linewidth=0, label="_" * bool(row) + label)
-        ax.plot(edges[[0, -1]], [nominal * scale - row] * 2, "--", color=style.INK, linewidth=0.8, label="_" * bool(row) + "nominal quota")
-        labels.append(f"{queue}, {flavor}\n{resource}: nominal {format_amount(resource, nominal)}, peak {format_amount(resource, peak)}")
+        ax.plot(
+            edges[[0, -1]],
+            [nominal * scale - row] * 2,
+            "--",
+            color=style.INK,
+            linewidth=0.8,
+            label="_" * bool(row) + "nominal quota",
+        )
+        amounts = f"nominal {format_amount(resource, nominal)}, peak {format_amount(resource, peak)}"
+        labels.append(f"{queue}, {flavor}\n{resource}: {amounts}")
     ax.set_yticks(0.42 - np.arange(len(shown)), labels, fontsize=8)
     ax.set(xlim=edges[[0, -1]], ylim=(0.95 - max(len(shown), 1), 1))
     if shown:

@@ -66,7 +66,7 @@ def read_config(dump: Dump, report: Report, fair_sharing: bool | None = None) ->
     return KueueConfig(
         flavors, cohorts, queues,
         {name: _local_queue(obj, objects["ClusterQueue"], dump, report) for name, obj in objects["LocalQueue"].items()},
-        {name: obj.root.integer("value", -_INT32 - 1, _INT32) for name, obj in objects["WorkloadPriorityClass"].items()},
+        {obj.name: obj.root.integer("value", -_INT32 - 1, _INT32) for obj in objects["WorkloadPriorityClass"].values()},
         strategies, settings.inside("resources").texts("excludeResourcePrefixes"),
     )  # fmt: skip
 
@@ -83,7 +83,9 @@ def _reference(fields: Fields, key: str, kind: str, known: Collection[str]) -> s
 
 def _fair_strategies(settings: Fields) -> tuple[str, ...]:
     fair = settings.child("fairSharing")
-    if fair is None or not (fair.flag("enable") or (fair.get("enable") is None and _version(settings.owner) != "v1beta1")):
+    if fair is None or not (
+        fair.flag("enable") or (fair.get("enable") is None and _version(settings.owner) != "v1beta1")
+    ):
         return ()
     strategies = fair.texts("preemptionStrategies") or FAIR_STRATEGIES
     if strategies not in (FAIR_STRATEGIES, FAIR_STRATEGIES[:1], FAIR_STRATEGIES[1:]):
@@ -95,7 +97,9 @@ def _flavor(obj: ApiObject) -> Flavor:
     taints = obj.spec.items("nodeTaints")
     return Flavor(
         obj.spec.pairs("nodeLabels") or {},
-        tuple(Taint(taint.required_text("key"), taint.text("value"), taint.choice("effect", EFFECTS)) for taint in taints),
+        tuple(
+            Taint(taint.required_text("key"), taint.text("value"), taint.choice("effect", EFFECTS)) for taint in taints
+        ),
         tolerations_of(obj),
     )
 
@@ -160,7 +164,9 @@ def _cluster_queue(obj: ApiObject, flavors: Collection[str]) -> ClusterQueue:
     return ClusterQueue(
         **_quota_fields(obj, spec.text(key), flavors),
         is_strict=spec.choice("queueingStrategy", ("StrictFIFO", "BestEffortFIFO"), "BestEffortFIFO") == "StrictFIFO",
-        within_queue=preemption.choice("withinClusterQueue", (NEVER, "LowerPriority", "LowerOrNewerEqualPriority"), NEVER),
+        within_queue=preemption.choice(
+            "withinClusterQueue", (NEVER, "LowerPriority", "LowerOrNewerEqualPriority"), NEVER
+        ),
         reclaim=reclaim,
         borrow_threshold=threshold,
         stops_at_borrowing=stops_at_borrowing,

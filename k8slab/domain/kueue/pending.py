@@ -43,7 +43,9 @@ class PendingWorkloads:
     def add(self, workload: Workload) -> None:
         """Add a workload, which is parked if its shape is."""
         shape = self._shapes.setdefault((workload.priority, workload.pod_sets), [])
-        entry = self.entries[workload] = _Entry(-workload.priority, workload.created_ns, workload.number, workload, shape)
+        entry = self.entries[workload] = _Entry(
+            -workload.priority, workload.created_ns, workload.number, workload, shape
+        )
         self._deactivate(shape)
         insort(shape, entry)
         self._activate(shape)

@@ -146,7 +146,9 @@ class Node:
             child._sum_quotas()
             self.height = max(self.height, child.height + 1)
             self.queues += child.queues
-            self.quota = [own + quota - local for own, quota, local in zip(self.quota, child.quota, child.local, strict=True)]
+            self.quota = [
+                own + quota - local for own, quota, local in zip(self.quota, child.quota, child.local, strict=True)
+            ]
         self.height = max(self.height, int(not isinstance(self, Queue)))
         for slot, declared in self._declared.items():
             self.quota[slot] += declared.nominal

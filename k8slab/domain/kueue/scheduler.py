@@ -92,7 +92,11 @@ class KueueScheduler:
             while self._evictions and self._evictions[0][0] <= now_ns:
                 if (victim := self._evictions.popleft()[1]).is_evicting:
                     self.evict(victim, now_ns)
-            heads = [(head := queue.head(), head.resume, len(queue.active)) for queue in self.pending.values() if queue.active]
+            heads = [
+                (head := queue.head(), head.resume, len(queue.active))
+                for queue in self.pending.values()
+                if queue.active
+            ]
             if not heads or (state := tuple(heads)) in seen:
                 return
             seen.add(state)

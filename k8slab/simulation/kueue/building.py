@@ -31,7 +31,9 @@ def build_kueue(world: World, settings: Kueue) -> None:
     assert isinstance(scheduler, JobScheduler)
     for owner, name in enumerate(world.workloads.names):
         if QUEUE_LABEL in world.workloads.spec(owner).labels:
-            raise InputError(f"{name} has the label {QUEUE_LABEL}, but only the jobs of a trace or stream can be queued")
+            raise InputError(
+                f"{name} has the label {QUEUE_LABEL}, but only the jobs of a trace or stream can be queued"
+            )
     table, pods = scheduler.parts.table, state.pod_columns(np.arange(state.pod_count))
     jobs = np.flatnonzero(~table.per_job(np.logical_or, state.pod_alive))
     leaders, tenants = table.members[table.first[jobs]], list(table.tenants)
@@ -78,6 +80,8 @@ def _templates(pods: PodColumns, config: KueueConfig) -> tuple[Ints, list[Templa
         tolerations, spec, accepted = pods.tolerations[row] or (), pods.specs[row] or PodSpec(), models[row]
         rules = [Requirement(key, "In", tuple(accepted.split("|"))) for key in MODEL_LABELS] if accepted else []
         specs = spec, PodSpec(node_required=(NodeTerm(tuple(rules)),))
-        unsuitable = [name for name, flavor in config.flavors.items() if not all(flavor.suits(tolerations, one) for one in specs)]
+        unsuitable = [
+            name for name, flavor in config.flavors.items() if not all(flavor.suits(tolerations, one) for one in specs)
+        ]
         templates.append(Template(names[row] or "", tolerations, spec, frozenset(unsuitable)))
     return inverse.reshape(-1), templates
