@@ -69,7 +69,7 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *map(pod_templates, inputs.parts))
     parts = with_hash_labels(with_load_factor(inputs.parts, inputs.load_factor), inputs.updates)
     # Under any name but its own, the default queue gets the job scheduler, which Kueue needs.
-    order = inputs.queue if getattr(inputs, "kueue", None) is None else replace(inputs.queue, name=f"{inputs.queue.name} after Kueue")
+    order = inputs.queue if getattr(inputs, "kueue", None) is None else replace(inputs.queue, name="kueue")
     queue = QueueSettings(order, inputs.tenant_weights)
     world = new_world(inputs.cluster, parts, policy, inputs.seed, until_ns, queue=queue)
     world.launch_labels = launch_labels_of(inputs)
