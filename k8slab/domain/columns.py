@@ -383,6 +383,8 @@ class NodeColumns:
     time_s      : the time since the start of a simulation; 0 outside one
     usage_offset : returns measured usage minus `requested`, int64[R, N]; None if usage is not measured
     claims      : returns the volumes and devices that pods hold; None to derive them from `objects` and `bound`
+    now_ns      : the time on the clock of the pods' `started_ns`; 0 without a clock
+    seen        : returns the pods seen so far, as an estimate of the workload; None if they are not tracked
     """
 
     schema: ResourceSchema
@@ -403,9 +405,15 @@ class NodeColumns:
     time_s: float = 0.0
     usage_offset: Callable[[], Ints] | None = None
     claims: LedgerSource | None = None
+    now_ns: int = 0
+    seen: Callable[[], PodColumns | None] | None = None
 
     def __len__(self) -> int:
         return int(self.allocatable.shape[1])
+
+    def pods_seen(self) -> PodColumns | None:
+        """Return the estimate of the workload, if there is one. It is the same object until it is renewed."""
+        return None if self.seen is None else self.seen()
 
     def only(self, node_row: int) -> NodeColumns:
         """Return the columns of one node as views, which reflect later writes to the full arrays."""

@@ -180,7 +180,7 @@ def _builtin_plugins() -> dict[str, Any]:
     from k8slab.policies.preemption import DefaultPreemption
 
     filters = (p.NodeUnschedulable, p.NodeName, p.TaintToleration, p.NodeAffinity, p.NodePorts, p.NodeResourcesFit,
-               p.PodTopologySpread, p.InterPodAffinity, p.GpuDevices)
+               p.PodTopologySpread, p.InterPodAffinity, p.GpuDevices, p.GpuDeviceFit, p.GpuModelFit)
     scores = (p.LeastAllocated, p.MostAllocated, p.RequestedToCapacityRatio, p.BalancedAllocation, p.ImageLocality,
               p.BestFit, p.WorstFit, p.DotProduct, *p.GPU_SCORES)
     return {plugin.name: plugin for plugin in (*filters, *scores, DefaultPreemption)}
@@ -191,7 +191,8 @@ def _shipped_score(plugin: Mapping[str, Any]) -> Any:
     from k8slab.policies.node_plugins.shipped import SCORES
 
     score = SCORES.get(plugin["name"])
-    return score if score is not None and score.arguments()["code_sha256"] == plugin.get("code_sha256") else None
+    hashes = ("code_sha256", "prepare_sha256")
+    return score if score is not None and all(score.arguments().get(key) == plugin.get(key) for key in hashes) else None
 
 
 def _build_plugin(plugin: Mapping[str, Any], builtin: Mapping[str, Any]) -> Any:

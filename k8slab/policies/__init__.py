@@ -15,6 +15,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.policies import plugins
 from k8slab.policies.node_plugins import shipped
 from k8slab.policies.node_plugins.plugin import NodeScore, node_filter, node_score
+from k8slab.policies.node_plugins.stranded import least_stranded
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.results import Decisions, Evaluation, Path
@@ -180,12 +181,19 @@ def _trimaran(target: float = 0.4) -> Policy:
     return _with_default_filters("trimaran", summary, ((score, 1),))
 
 
-# Written with `node_score`. Each is compiled on first use in a process, so `policy_names` omits them.
+def _least_stranded() -> Policy:
+    filters = (*FILTERS, plugins.GpuModelFit(), plugins.GpuDeviceFit())
+    summary = "Least GPU capacity lost to fragmentation and to a lack of CPU or memory."
+    return Policy("least-stranded", summary, filters, ((least_stranded, 1),))
+
+
+# Written with `node_score`. Each is compiled on first use, so `policy_names` omits them.
 _BUILT_IN_PLUGIN: Final[dict[str, Callable[..., Policy]]] = {
     "tetris": _plugin_factory("tetris", "Largest dot product of the request and the free resources.", shipped.tetris),
     "l2-norm": _plugin_factory("l2-norm", "Packs: smallest L2 norm of the remaining resources.", shipped.l2_norm),
     "cosine": _plugin_factory("cosine", "Smallest angle between the request and the free resources.", shipped.cosine),
     "trimaran": _trimaran,
+    "least-stranded": _least_stranded,
 }
 _FACTORIES: Final = {**_BUILT_IN, **_BUILT_IN_GPU, **_BUILT_IN_PLUGIN}
 
@@ -202,7 +210,7 @@ def policy_names() -> tuple[str, ...]:
 
 
 def gpu_policy_names() -> tuple[str, ...]:
-    """Return the names of the built-in GPU sharing policies.
+    """Return the names of the GPU sharing policies of the FGD study.
 
     Returns
     -------
@@ -239,10 +247,11 @@ def policy(name: str, *, kubernetes_version: str | None = None, **arguments: Any
         - ``resources``: the weight of each resource in the scores, such as ``{"cpu": 1, "nvidia.com/gpu": 5}``.
         - ``shape``: the (utilization, score) points of "requested-to-capacity", such as ``[(0, 0), (100, 10)]``.
         - ``target``, for "trimaran": the share of a node's CPU up to which pods are packed; 0.4 by default.
-        - ``typical``, for GPU policies: the target workload against which fragmentation is measured, as a Workload or
-          as rows of (mCPU, milli per GPU, GPUs, models, pods). By default the pods to schedule.
-        - ``largest_cpu_milli`` and ``largest_gpus``, for GPU policies: the node size by which scores are normalized. By
-          default that of the cluster's largest node.
+        - ``typical``, for the "fgd" policies: the target workload against which fragmentation is measured, as a
+          Workload or as rows of (mCPU, milli per GPU, GPUs, models, pods). By default the pods to schedule, or in a
+          simulation or a running scheduler the pods seen so far.
+        - ``largest_cpu_milli`` and ``largest_gpus``, for the "fgd" policies: the node size by which scores are
+          normalized. By default that of the cluster's largest node.
 
     Returns
     -------

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes
-from k8slab.domain.devices import GPU_MEMORY, MAX_DEVICES, MILLI_PER_GPU, MODEL_LABELS, milli_units
+from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.devices import GPU_MEMORY, MAX_DEVICES, MILLI_PER_GPU, milli_units
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
 from k8slab.kernels.scheduling import gpu as kernels
@@ -20,8 +22,10 @@ from k8slab.policies.gpu_shapes import (
     count_pods_by_shape,
     distinct_shapes,
     most_frequent,
+    pod_shapes,
     to_kernel_shapes,
 )
+from k8slab.policies.plugins.gpu_fit import model_of_nodes
 
 if TYPE_CHECKING:
     from k8slab.policies.plugins.gpu import GpuDevices
@@ -30,6 +34,14 @@ if TYPE_CHECKING:
 _RULES: Final = {"fullest": kernels.BEST_FIT, "fragmented": kernels.FGD, "random": kernels.RANDOM}
 # A salt that makes the random choice of a device independent of the choice of a node for the same seed and pod.
 _DEVICE_SALT: Final = 0x6465766963650000
+_SEEN_COUNTS: Final[WeakKeyDictionary[PodColumns, list[tuple[Shape, int]]]] = WeakKeyDictionary()
+
+
+def _count_seen(pods: PodColumns | None) -> list[tuple[Shape, int]]:
+    """Return the shapes of the pods seen so far with their counts, which many snapshots share."""
+    if pods is not None and pods not in _SEEN_COUNTS:
+        _SEEN_COUNTS[pods] = list(Counter(pod_shapes(pods)).items())
+    return [] if pods is None else _SEEN_COUNTS[pods]
 
 
 class DeviceTable(GpuAllocation):
@@ -37,7 +49,8 @@ class DeviceTable(GpuAllocation):
 
     nodes   : free GPU and free CPU, on which fragmentation also depends. The snapshot tracks memory.
     shapes, shape_names : the distinct requests of all pending, bound and nominated pods
-    typical : the most frequent shapes, covering 95 % of the pods to schedule or of the policy's target workload
+    typical : the most frequent shapes, covering 95 % of the policy's target workload, of the pods seen so far, or of
+              the pods to schedule
     largest : the node size that normalizes scores: the cluster's largest node, or the policy's setting
     """
 
@@ -55,16 +68,17 @@ class DeviceTable(GpuAllocation):
             self._shape_of[pod_set] = np.array([index.setdefault(shape, len(index)) for shape in shapes], np.int64)[
                 rows
             ]
-        models = self._models()
+        models = model_of_nodes(columns)
         model_names = (*models.values, "")  # nodes without a model label get the empty model name
         self.shape_names = tuple(index)
         self.shapes = to_kernel_shapes(self.shape_names, model_names)
         configured = plugin.typical and [
             ((cpu, milli, gpus, spec), pods) for cpu, milli, gpus, spec, pods in plugin.typical
         ]
-        counts = configured or count_pods_by_shape(self.shape_names, self.incoming_shapes)
-        self.typical = build_typical(most_frequent(counts), sum(pods for _, pods in counts), model_names)
         self._rule = _RULES[plugin.choice]
+        self._given_counts = configured or _count_seen(columns.pods_seen())
+        counts = self._given_counts or count_pods_by_shape(self.shape_names, self.incoming_shapes)
+        self.typical = build_typical(most_frequent(counts), sum(pods for _, pods in counts), model_names)
         if self._rule == kernels.FGD and not self.typical.total:
             self._rule = kernels.BEST_FIT  # fragmentation is undefined without a target workload
         self.nodes = self._idle_nodes(models)
@@ -77,11 +91,6 @@ class DeviceTable(GpuAllocation):
     def _resource_names(self) -> tuple[str, ...]:
         # Fragmentation is defined for milli-GPU only.
         return tuple("" if name == GPU_MEMORY else name for name in super()._resource_names())
-
-    def _models(self) -> Codes[str]:
-        """Return each node's GPU model, from the first model label that it has."""
-        columns = (self._snapshot.domains(label).to_array() for label in MODEL_LABELS)
-        return Codes.of(next((name for name in names if name), None) for names in zip(*columns, strict=True))
 
     def _idle_nodes(self, models: Codes[str]) -> GpuNodes:
         columns = self._snapshot.nodes

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
@@ -54,7 +55,11 @@ class GpuAllocation:
     slots   : int64[N, D]  occupied MIG slots, as bits
     slicing : the MIG layout of each node that has one
     pods    : the requests and allocations of the snapshot's pending, bound and nominated pods
+    chooser : takes a pending pod that requests a share, its node, and the node's requested amounts without it.
+              Returns the device, or -1 for the default rule
     """
+
+    chooser: Callable[[int, int, Ints], int] | None = None
 
     def __init__(self, snapshot: SchedulingSnapshot) -> None:
         self._snapshot = snapshot
@@ -131,7 +136,7 @@ class GpuAllocation:
 
     def choice(self, pod: int, node_row: int) -> Ints:
         """Return the units, int64[D], that a pending pod would get on a node."""
-        return self._choose(self._snapshot.incoming, pod, node_row)[0]
+        return self._allocate(self._snapshot.incoming, pod, node_row, charged=False)[0]
 
     def compiled(self, request: npt.ArrayLike) -> Gpus:
         """Return a copy of the state for a placement kernel whose classes have these GPU requests."""
@@ -144,7 +149,7 @@ class GpuAllocation:
     @property
     def depends_on_other_resources(self) -> bool:
         """Whether the device that a pod gets may depend on more than the free devices."""
-        return False
+        return self.chooser is not None
 
     def move(self, pod_set: PodSet, pod: int, node_row: int, sign: int) -> None:
         """Add a pod to a node (sign=1) or remove it (sign=-1)."""
@@ -152,7 +157,7 @@ class GpuAllocation:
         if not pods.request[pod]:
             return
         if sign > 0 and not self._can_return(pod_set, pod, node_row):
-            pods.amounts[pod], pods.slots[pod] = self._choose(pod_set, pod, node_row)
+            pods.amounts[pod], pods.slots[pod] = self._allocate(pod_set, pod, node_row, charged=True)
             pods.node[pod] = node_row
         self.free[node_row] -= sign * pods.amounts[pod]
         self.slots[node_row] += sign * pods.slots[pod]
@@ -172,6 +177,16 @@ class GpuAllocation:
     def _can_return(self, pod_set: PodSet, pod: int, node: int) -> bool:
         """Return whether the pod keeps its devices, because only a dry run removed it from this node."""
         return pod_set is not self._snapshot.nominated and bool(self.pods[pod_set].node[pod] == node)
+
+    def _allocate(self, pod_set: PodSet, pod: int, node: int, *, charged: bool) -> tuple[Ints, Ints]:
+        """Like `_choose`, but ask the `chooser`. charged : whether the node's requested amounts include the pod"""
+        if self.chooser is not None and pod_set is self._snapshot.incoming and node not in self.slicing:
+            free, request = self.free[node], self.incoming.request.item(pod)
+            if 0 < request < self.size[node] and request <= free.max():
+                device = self.chooser(pod, node, self._snapshot.nodes.requested[:, node] - charged * pod_set.held(pod))
+                if device >= 0:
+                    return np.where(np.arange(len(free)) == device, request, 0), np.zeros_like(free)
+        return self._choose(pod_set, pod, node)
 
     def _choose(self, pod_set: PodSet, pod: int, node: int) -> tuple[Ints, Ints]:
         """Return the units and the MIG slots, int64[D] each, that a pod gets on a node."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -21,6 +22,7 @@ from k8slab.policies.plugins import (
     Decision,
     Filter,
     GpuDeviceFit,
+    GpuDevices,
     NodeResourcesFit,
     SchedulingGates,
     Score,
@@ -499,7 +501,23 @@ class Policy:
         SchedulingSnapshot
             The cluster, with the counters that this policy's plugins need.
         """
-        return SchedulingSnapshot(nodes, pods, (*self.filters, *(score for score, _ in self.scores)))
+        items = [item for one in self.profiles for item in (*one.filters, *(score for score, _ in one.scores))]
+        snapshot = SchedulingSnapshot(nodes, pods, items)
+        if snapshot.devices is not None and list(filter(None, map(Policy._gpu_chooser, self.profiles))):
+            snapshot.devices.chooser = partial(self._choose_gpu, snapshot)
+        return snapshot
+
+    def _gpu_chooser(self) -> NodeScore | None:
+        """Return the score that chooses GPUs. Raises PluginError if another plugin does so too."""
+        scores = [score for score, _ in self.scores if isinstance(score, NodeScore) and score.source.chooses_gpu]
+        others = [item.name for item in (*scores[1:], *(item for item in self.filters if isinstance(item, GpuDevices)))]
+        if scores and others:
+            raise PluginError(f"policy {self.name!r}: both {scores[0].name!r} and {others[0]!r} choose GPUs; keep one")
+        return scores[0] if scores else None
+
+    def _choose_gpu(self, snapshot: SchedulingSnapshot, pod: int, node: int, requested: Ints) -> int:
+        score = self.for_pod(snapshot.pods, pod)._gpu_chooser()
+        return -1 if score is None else score.choose_gpu(snapshot, pod, node, requested)
 
     def judge(self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
         """Evaluate one pod like `evaluate`, but on an existing snapshot.

@@ -100,12 +100,6 @@ class RoutedPolicy(Policy):
     def for_nodes(self, nodes: NodeColumns) -> Policy:
         return self if self.sampling is None else self.map_profiles(lambda profile: profile.for_nodes(nodes))
 
-    def snapshot(self, nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
-        plugins = [
-            item for profile in self.routes for item in (*profile.filters, *(score for score, _ in profile.scores))
-        ]
-        return SchedulingSnapshot(nodes, pods, plugins)
-
     def judge(self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
         return self.for_pod(snapshot.pods, pod).judge(snapshot, pod, seed=seed, ties=ties or self.ties)
 

@@ -19,7 +19,7 @@ from k8slab.domain.resources import ResourceSchema
 from k8slab.state.bound_rows import BoundRows
 from k8slab.state.devices import DeviceLedger
 from k8slab.state.journal import Journal
-from k8slab.state.plugin_inputs import Measurements, PodArrays
+from k8slab.state.plugin_inputs import Measurements, PodArrays, SeenPods
 from k8slab.state.tables import CodeColumn, Column, LabelTable, NameTable, Rows2D
 
 READY: Final = NODE_STATES.index(NodeState.READY)
@@ -41,6 +41,7 @@ class StateColumns:
     _node_arrays: Mapping[str, npt.NDArray[Any]] = {}
     _pod_arrays: PodArrays | None = None
     _measurements: Measurements | None = None
+    _seen_pods: SeenPods | None = None
 
     def __init__(self, schema: ResourceSchema | None = None, *, clock: _Clock | None = None) -> None:
         self.schema = schema if schema is not None else ResourceSchema()

@@ -1,14 +1,17 @@
-"""The parts of a state that only user plugins read: custom arrays, and the measurements of a simulation."""
+"""The parts of a state that only plugins read: custom arrays, the pods seen so far, and a simulation's measurements."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import PodColumns
+from k8slab.domain.devices import device_requests
+from k8slab.state.journal import Journal
 from k8slab.state.tables import Column
 
 
@@ -20,6 +23,42 @@ class Measurements(Protocol):
 
     def usage_offset(self) -> Ints:
         """Return int64[R, N]: each node's current usage minus its requests."""
+
+
+class SeenPods:
+    """The pods that have arrived in a state, as an estimate of its workload.
+
+    Policies derive tables from the estimate, so it is renewed only when the number of pods, or of GPU pods, has grown
+    by a quarter. The result depends on the journal alone, not on when it is read.
+    """
+
+    _GROWTH: Final = 1.25
+
+    def __init__(self, state: Any) -> None:
+        self.journal: Journal = state.journal
+        self._version = self.journal.entries
+        self._rows = Column(np.int64)
+        # The numbers of pods and of GPU pods that have arrived, and those in the estimate.
+        self._arrived = self._included = (0, 0)
+        self._estimate: PodColumns | None = None
+        self._add(state, np.flatnonzero(state.pod_alive))
+
+    def estimate(self, state: Any) -> PodColumns | None:
+        """Return the pods of the current estimate, or None if there are none."""
+        for change in self.journal.changes(self._version):
+            if change.verb == "POD_ADDED":
+                self._add(state, change.pod_rows)
+        self._version = self.journal.entries
+        if self._estimate is None and self._included[0]:
+            self._estimate = state.pod_columns(self._rows.view[: self._included[0]].copy())
+        return self._estimate
+
+    def _add(self, state: Any, rows: Ints) -> None:
+        self._rows.extend(len(rows), rows)
+        gpu_pods = np.count_nonzero(device_requests(state.schema.names, state.pod_request[rows]))
+        self._arrived = len(self._rows.view), self._arrived[1] + int(gpu_pods)
+        if any(now > self._GROWTH * before for now, before in zip(self._arrived, self._included, strict=True)):
+            self._included, self._estimate = self._arrived, None
 
 
 class PodArrays:

@@ -19,7 +19,7 @@ from k8slab.domain.runtime.fast_paths import PLACEMENT
 from k8slab.errors import StateConflict
 from k8slab.state.claims import ClaimTracker
 from k8slab.state.columns import PENDING, PodRows, StateColumns
-from k8slab.state.plugin_inputs import padded
+from k8slab.state.plugin_inputs import SeenPods, padded
 
 # Up to this many rows are processed in Python, because one NumPy call costs as much as several iterations.
 SMALL_BATCH: Final = 8
@@ -242,7 +242,23 @@ class StateQueries(StateColumns):
                 time_s=0.0 if measured is None else self._now() / 1e9,
                 usage_offset=None if measured is None else measured.usage_offset,
                 claims=self._claim_ledger,
+                now_ns=self._now(),
+                seen=None if self._seen_pods is None else self._pods_seen,
             )
+
+    def estimate_workload(self) -> None:
+        """Make policies that depend on the workload estimate it from the pods that exist now or arrive later.
+
+        By default they take each batch of pods for the workload.
+        """
+        with self.lock:
+            self._seen_pods = self._seen_pods or SeenPods(self)
+
+    def _pods_seen(self) -> PodColumns | None:
+        with self.lock:
+            if self._seen_pods is None or self._seen_pods.journal is not self.journal:
+                self._seen_pods = SeenPods(self)  # compaction has renumbered the pods
+            return self._seen_pods.estimate(self)
 
     def _claim_ledger(self, matcher: DeviceMatcher) -> ClaimLedger:
         with self.lock:

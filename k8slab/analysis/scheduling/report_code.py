@@ -6,7 +6,7 @@ import json
 import textwrap
 from typing import TYPE_CHECKING, Any
 
-from k8slab.policies import gpu_policy_names, policy_names
+from k8slab.policies import gpu_policy_names, plugin_policy_names, policy_names
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
@@ -41,7 +41,7 @@ k8slab.compare(cluster, workload, [{best}, custom]).to_html("custom.html")
 def _compare_call(comparison: Comparison) -> str:
     """The call to compare(), with the options that differ from their defaults."""
     names = [policy.name for policy in comparison.policies]
-    built_in = [name for name in names if name in (*policy_names(), *gpu_policy_names())]
+    built_in = [name for name in names if name in (*policy_names(), *gpu_policy_names(), *plugin_policy_names())]
     lines = textwrap.wrap(f"policies = {json.dumps(built_in)}", 96, subsequent_indent=" " * 12, break_on_hyphens=False)
     if len(built_in) < len(names):
         lines.append(f"# add your own policies: {', '.join(name for name in names if name not in built_in)}")

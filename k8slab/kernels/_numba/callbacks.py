@@ -11,8 +11,12 @@ from typing import Any, Final
 
 from llvmlite import ir
 from numba import cfunc, cloudpickle, njit, typeof, types
+from numba.core import cgutils
+from numba.core.ccallback import CFunc
 from numba.core.errors import NumbaError, UnsupportedBytecodeError
 from numba.extending import intrinsic
+
+from k8slab.kernels._numba.cache import cache_for
 
 _FLOATS, _INT = types.CPointer(types.float64), types.int64
 # nodes, gpus, pods, rows, parameters and out, followed by the three strides, node, pod and count.
@@ -32,20 +36,25 @@ class CompileError(Exception):
         self.locations = locations
 
 
-def compile_inlined(function: Callable[..., Any], samples: tuple[Any, ...]) -> tuple[Any, str]:
-    """Compile a function for arguments like `samples`, to be inlined into a callback.
+def inlined(function: Callable[..., Any]) -> Any:
+    """Return a function in the form that a callback can call. It is compiled on first use."""
+    return njit(error_model="numpy", boundscheck=True, forceinline=True, no_cpython_wrapper=True)(function)
 
-    Returns the compiled function and its result type: "bool", "number", or else Numba's name for the type.
-    Raises CompileError.
+
+def result_type(compiled: Any, samples: tuple[Any, ...]) -> str:
+    """Compile the result of `inlined` for arguments like `samples`. Raises CompileError.
+
+    Returns "bool", "number", "pair" for two numbers, or else Numba's name for the type.
     """
-    compiled = njit(error_model="numpy", boundscheck=True, forceinline=True, no_cpython_wrapper=True)(function)
     try:
         compiled.compile(tuple(map(typeof, samples)))
     except (NumbaError, UnsupportedBytecodeError) as error:
         raise _compile_error(error) from None
     result = types.unliteral(compiled.nopython_signatures[0].return_type)
-    kinds = {"bool": types.Boolean, "number": (types.Integer, types.Float)}
-    return compiled, next((name for name, kind in kinds.items() if isinstance(result, kind)), str(result))
+    number = types.Integer, types.Float
+    if isinstance(result, types.BaseTuple) and [isinstance(part, number) for part in result] == [True, True]:
+        return "pair"
+    return "bool" if isinstance(result, types.Boolean) else "number" if isinstance(result, number) else str(result)
 
 
 def _compile_error(error: Exception) -> CompileError:
@@ -57,9 +66,34 @@ def _compile_error(error: Exception) -> CompileError:
     return CompileError(cause, [(name, int(line)) for name, line in found])
 
 
-def compile_callback(function: Callable[..., None]) -> Any:
-    """Compile a function with the arguments of `call_plugin`. The result has `address` and `ctypes`."""
-    return cfunc(types.void(*_ARGUMENTS), error_model="numpy")(function)
+def compile_callback(function: Callable[..., None], *, cached: bool) -> Any:
+    """Compile a function with the arguments of `call_plugin`. The result has `address` and `ctypes`.
+
+    cached : whether to keep it on disk. Its name and the file of its code object must then determine its behavior
+    """
+    if not cached:
+        return cfunc(types.void(*_ARGUMENTS), error_model="numpy")(function)
+    compiled = CFunc(function, (_ARGUMENTS, types.void), locals={}, options={"error_model": "numpy"})
+    compiled._cache = cache_for(function)
+    compiled.compile()
+    return compiled
+
+
+@intrinsic
+def array_at(typing: Any, pointer: Any, offset: Any, shape: Any) -> Any:
+    """Return a read-only, C-contiguous view of the float64 values from `pointer[offset]` on."""
+    kind = types.Array(types.float64, len(shape), "C", readonly=True)
+
+    def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
+        sizes, itemsize = cgutils.unpack_tuple(builder, args[2]), context.get_constant(types.intp, 8)
+        strides = [itemsize]
+        for size in sizes[:0:-1]:
+            strides.insert(0, builder.mul(strides[0], size))
+        array, data = context.make_array(kind)(context, builder), builder.gep(args[0], [args[1]])
+        context.populate_array(array, data=data, shape=sizes, strides=strides, itemsize=itemsize, meminfo=None)
+        return array._getvalue()
+
+    return kind(pointer, _INT, shape), generate
 
 
 def pickle_by_value(value: object) -> bytes:
@@ -74,7 +108,8 @@ def call_plugin(
 ) -> Any:  # fmt: skip
     """Call a callback on C-contiguous arrays. See `kernels.scheduling.node_plugins.NodePlugins` for their shapes.
 
-    Either `node` or `pod` is -1. The callback writes its result for the first `count` of those to `out`.
+    If `node` or `pod` is -1, the callback writes its result for the first `count` of those to `out`. Otherwise the pod
+    was bound to the node, and the callback writes the GPU that it chooses, or -1.
     """
 
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:

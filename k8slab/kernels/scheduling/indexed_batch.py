@@ -10,7 +10,7 @@ import numpy.typing as npt
 from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.scheduling.gpu_fit import charge_gpus
-from k8slab.kernels.scheduling.node_plugins import FAILED, select_total
+from k8slab.kernels.scheduling.node_plugins import FAILED, report_binding, select_total
 from k8slab.kernels.scheduling.score_index import (
     ScoreIndex,
     best_node,
@@ -49,6 +49,9 @@ def place_by_index(
         if node >= 0:
             charge(index, node, c, 1.0)
             charge_gpus(index.gpus, pod, c, node, 1.0)
+            if not report_binding(index.plugins, index.gpus, node, pod, c, c):
+                chosen[pod] = FAILED
+                return pod
             rescore_one(index, node, scratch)
         elif node == FAILED or stops[pod]:
             return pod

@@ -1,7 +1,8 @@
 """Evaluation of per-node plugins, which users write and `policies.node_plugins` compiles to callbacks.
 
 A callback evaluates one node for many pods (the index), or many nodes for one pod (the scans). Results accumulate in a
-float64 total, which is -inf for an infeasible pair, and NaN if a plugin failed or returned a non-finite score.
+float64 total, which is -inf for an infeasible pair, and NaN if a plugin failed or returned a non-finite score. A call
+with one node and one pod reports a binding; see `report_binding`.
 
 K plugins, N nodes, R resources, D GPUs per node, M pods or pod classes.
 """
@@ -15,7 +16,7 @@ import numpy as np
 from k8slab.kernels._numba.callbacks import call_plugin
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
-from k8slab.kernels.scheduling.gpu_fit import Gpus
+from k8slab.kernels.scheduling.gpu_fit import Gpus, request_limit
 
 # Returned instead of a node if a plugin failed on a feasible node.
 FAILED = -2
@@ -78,6 +79,30 @@ def add_scores(plugins: NodePlugins, node: int, pod: int, count: int) -> None:
             added = total[i] + weight * part[i]
             # x - x is 0, or NaN if x is infinite.
             total[i] = added + (added - added) if total[i] > -np.inf else total[i]
+
+
+@no_refcount_kernel
+def report_binding(plugins: NodePlugins, gpus: Gpus | None, node: int, pod: int, column: int, c: int) -> bool:
+    """Tell the callbacks that a pod of class `c` was charged to a node, and move its share to the GPU that one returns.
+
+    Returns False if that GPU cannot hold the share. Call this before the node's inputs are read again.
+
+    column : the pod's column in `plugins.pods`
+    """
+    for k in range(plugins.functions.shape[0]):
+        _call(plugins, k, node, column, 1)
+        device = plugins.part[0]
+        if gpus is not None and device != -1.0 and 0.0 < gpus.request[c] < gpus.size[node]:
+            free, held, request = gpus.free[node], gpus.held[pod], int(gpus.request[c])
+            for other in range(free.shape[0]):
+                free[other] += held[other]
+                held[other] = 0
+            if not (0.0 <= device < free.shape[0] and device == int(device) and free[int(device)] >= request):
+                return False
+            free[int(device)] -= request
+            held[int(device)] = request
+            gpus.limit[node] = request_limit(free, gpus.size[node])
+    return True
 
 
 @inlined_kernel

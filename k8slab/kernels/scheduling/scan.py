@@ -25,7 +25,7 @@ from k8slab.kernels.scheduling.inter_pod import (
     score_affinity,
     score_spread,
 )
-from k8slab.kernels.scheduling.node_plugins import FAILED, filter_scanned, select_scanned
+from k8slab.kernels.scheduling.node_plugins import FAILED, filter_scanned, report_binding, select_scanned
 from k8slab.kernels.scheduling.scores import ScoreInputs, resource_fit, score_pairs
 
 # Indices into Scoring.normalized.
@@ -176,6 +176,9 @@ def place_by_scan(
             return pod
         charge(usage, classes, inter_pod, c, row, 1)
         charge_gpus(gpus, pod, c, row, 1)
+        if plugins is not None and not report_binding(plugins, gpus, row, pod, pod, np.int64(c)):
+            chosen[pod] = FAILED
+            return pod
     return pods[1]
 
 

@@ -15,6 +15,7 @@ from k8slab.kernels.scheduling.gpu_rescoring import add_scores
 from k8slab.policies.devices import _DEVICE_SALT, DeviceTable
 from k8slab.policies.gpu_shapes import build_typical, count_pods_by_shape, most_frequent
 from k8slab.policies.plugins.gpu import GpuDevices, GpuScore
+from k8slab.policies.plugins.gpu_fit import model_of_nodes
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 from k8slab.policies.ties import draw01
 
@@ -30,8 +31,10 @@ class ScoredDevices(DeviceTable):
         super().__init__(snapshot, plugin)
         self._scores = [(getattr(gpu, score.kernel), float(weight)) for score, weight in scores]
         uses_target = self._rule == gpu.FGD or any(kernel == gpu.FGD for kernel, _ in self._scores)
-        self._targets_batch = uses_target and not plugin.typical
-        self._model_names = (*self._models().values, "")
+        # Whether the tables hold only until the state renews its estimate of the workload.
+        self.follows_estimate = uses_target and not plugin.typical
+        self._targets_batch = uses_target and not self._given_counts
+        self._model_names = (*model_of_nodes(snapshot.nodes).values, "")
         self._target_of = lru_cache(maxsize=1024)(self._build_target)
         # The number of changes to nodes so far, and that number after each node's last change.
         self._changes, self._changed_at = 0, np.zeros(len(snapshot.nodes), dtype=np.int64)
@@ -39,7 +42,7 @@ class ScoredDevices(DeviceTable):
         self._cached: dict[int, tuple[Floats, int]] = {}
 
     def start_batch(self, pods: Ints) -> None:
-        """Make these pods of the snapshot the target workload, unless the policy has its own."""
+        """Make these pods of the snapshot the target workload, unless the policy or the state provides one."""
         if self._targets_batch:
             self.typical = self._target_of(tuple(sorted(self.incoming_shapes[pods].tolist())))
 

@@ -37,12 +37,13 @@ from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices,
 from k8slab.policies.engine.gpu import place_by_devices
 from k8slab.policies.engine.groups import GroupedScan
 from k8slab.policies.engine.index import IndexedBatch, index_fits
-from k8slab.policies.engine.node_plugins import PluginEncoder, without_node_plugins
+from k8slab.policies.engine.node_plugins import PluginEncoder, follows_bindings, node_plugins_of, without_node_plugins
 from k8slab.policies.engine.preemption import max_dry_runs, may_preempt
 from k8slab.policies.engine.routed_scan import RoutedScan
 from k8slab.policies.engine.scan import Scan
 from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.engine.tree import place_by_tree, tree_is_faster
+from k8slab.policies.node_plugins.inputs import reads_lifetimes
 from k8slab.policies.results import Decisions, Path
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.ties import Ties
@@ -187,7 +188,7 @@ def _place_with_node_plugins(
 ) -> tuple[Decisions, str]:
     """Place pods by the score index or the scan. built_in : the run's policy without its per-node plugins"""
     reason = _SAMPLED if built_in.sampling is not None else _cannot_scan(built_in, run.snapshot)
-    reason = reason or _cannot_apply_departures(run)
+    reason = reason or _cannot_apply_departures(run) or _cannot_report_changes(run)
     problem = None if reason else EncodedProblem.from_snapshot(built_in, run.snapshot)
     reason = reason or (_INEXACT if problem is None else "")
     no_tree = reason if problem is None else _cannot_use_tree(problem, run)
@@ -222,6 +223,14 @@ def _place_routed(run: PlacementRun, path: Path | None, report: Callable[[int], 
 def _cannot_apply_departures(run: PlacementRun) -> str:
     if run.departures is not None and may_preempt(run).any():
         return "pod departures are combined with preemption"
+    return ""
+
+
+def _cannot_report_changes(run: PlacementRun) -> str:
+    if follows_bindings(run.policy) and may_preempt(run).any():
+        return "preemption is combined with a plugin that chooses GPUs or reads when pods end"
+    if run.departures is not None and any(reads_lifetimes(item.source) for item in node_plugins_of(run.policy)):
+        return "pod departures are combined with a plugin that reads when pods end"
     return ""
 
 

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import EncodedProblem
-from k8slab.policies.node_plugins.compiler import input_rows
-from k8slab.policies.node_plugins.inputs import Layout
+from k8slab.policies.node_plugins.compiler import input_rows, pack_parameters
+from k8slab.policies.node_plugins.inputs import Layout, reads_lifetimes
 from k8slab.policies.node_plugins.plugin import NodeFilter, NodePlugin, NodeScore, check_devices
 from k8slab.policies.snapshot import SchedulingSnapshot
 
@@ -28,6 +28,16 @@ def node_plugins_of(policy: Policy) -> list[NodePlugin]:
         for item in (*items, *(score for profile in policy.profiles for score, _ in profile.scores))
         if isinstance(item, NodePlugin)
     ]
+
+
+def follows_bindings(policy: Policy) -> bool:
+    """Return whether a plugin acts on `report_binding`, which only the scan and the batch index call."""
+    return any(item.source.chooses_gpu or reads_lifetimes(item.source) for item in node_plugins_of(policy))
+
+
+def prepares(policy: Policy) -> bool:
+    """Return whether a plugin derives parameters from the workload."""
+    return any(item.source.prepare is not None for item in node_plugins_of(policy))
 
 
 def without_node_plugins(policy: Policy) -> Policy:
@@ -52,7 +62,7 @@ class PluginEncoder:
         self._policy = policy
         self._snapshot = snapshot
         self._plugins = node_plugins_of(policy)
-        self.layout = Layout([item.source for item in self._plugins], snapshot.pods)
+        self.layout = Layout([item.source for item in self._plugins], snapshot)
         check_devices(self.layout, snapshot)
 
     def encode(self, problem: EncodedProblem, pods: Ints | slice = slice(None)) -> NodePlugins:
@@ -61,7 +71,8 @@ class PluginEncoder:
 
         layout, nodes, devices = self.layout, self._snapshot.nodes, self._snapshot.devices
         fields = list(zip(layout.node_fields, layout.pod_fields, strict=True))
-        callbacks = [item.callback(*used) for item, used in zip(self._plugins, fields, strict=True)]
+        values = [item.values(self._snapshot) for item in self._plugins]
+        callbacks = [item.callback(*used, own) for item, used, own in zip(self._plugins, fields, values, strict=True)]
         weights = [float(weight) for score, weight in self._policy.scores if isinstance(score, NodeScore)]
         filters, pod_values = len(self._plugins) - len(weights), layout.pod_values(self._snapshot.pods, pods)
         part, total = np.empty((2, max(len(nodes), pod_values.shape[1])))
@@ -70,7 +81,7 @@ class PluginEncoder:
             filters=filters,
             weights=np.array([0.0] * filters + weights),
             rows=_padded([input_rows(*used) for used in fields]).astype(np.int64),
-            parameters=_padded([[nodes.time_s, *item.parameters.values()] for item in self._plugins]),
+            parameters=_padded([pack_parameters(nodes.time_s, own) for own in values]),
             nodes=layout.node_values(nodes),
             gpus=np.zeros((len(nodes), devices.free.shape[1] if layout.reads_gpus and devices is not None else 0)),
             pods=pod_values,
@@ -82,7 +93,9 @@ class PluginEncoder:
         )
 
 
-def _padded(rows: list[list[int]] | list[list[float]]) -> np.ndarray:
+def _padded(rows: list[list[int]] | list[Floats]) -> np.ndarray:
     """Stack lists as float64 rows, padded with zeros."""
-    width = max(map(len, rows))
-    return np.array([[*row, *[0] * (width - len(row))] for row in rows], dtype=np.float64)
+    table = np.zeros((len(rows), max(map(len, rows))))
+    for padded, row in zip(table, rows, strict=True):
+        padded[: len(row)] = row
+    return table

@@ -144,7 +144,9 @@ class PlacementRun:
             self.catch_up(pod)
             self.apply_departures(pod)
             # The stepwise evaluation identifies the plugin and the node.
-            self.policy.judge(self.snapshot, pod)
+            node = self.policy.judge(self.snapshot, pod, seed=self.seed, ties=self.ties).chosen
+            if node >= 0 and self.snapshot.devices is not None:
+                self.snapshot.devices.choice(pod, node)
             name = self.snapshot.pods.names[pod]
             raise PluginError(f"a per-node plugin failed for pod {name!r}, or the sum of the scores is not finite")
 

@@ -33,7 +33,7 @@ from k8slab.kernels.runtime.fast_forward_columns import (
 from k8slab.policies.engine.compiled import EncodedProblem, constraint_classes, group_equal_rows
 from k8slab.policies.engine.dispatch import INDEXED, cannot_index, is_node_local
 from k8slab.policies.engine.index import allocate_index
-from k8slab.policies.engine.node_plugins import without_node_plugins
+from k8slab.policies.engine.node_plugins import follows_bindings, prepares, without_node_plugins
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.incremental.match_counts import MatchCounts
 from k8slab.policies.incremental.node_classes import (
@@ -189,6 +189,9 @@ class IndexedPlacer:
         self._table: _IndexState | None = None
         self._supported = policy.checks_fit
         self._unsupported_reason = "it has no NodeResourcesFit filter"
+        if follows_bindings(policy) or prepares(policy):
+            self._supported = False
+            self._unsupported_reason = "a per-node plugin depends on the workload or on when pods end, or chooses GPUs"
         self._has_nominations = state.node_columns().nominated is not None
         self._synced_version = state.version
         # Nodes to read from the state again, even if the journal does not mention them.

@@ -44,7 +44,7 @@ class PluginInputs:
         """Return the arrays of an index for `capacity` nodes, of which `nodes` come first, with a column per pod."""
         encoder = PluginEncoder(self._policy, snapshot)
         self._layout = layout = encoder.layout
-        varying = [f"pod.{name}" for name in layout.pod_attributes if name != PRIORITY]
+        varying = [f"pod.{getattr(name, '__name__', name)}" for name in layout.pod_attributes if name != PRIORITY]
         varying += [f"node.{TIME}" for fields in layout.node_fields if TIME in fields]
         self.scan_reason = "measured usage" if self.reads_usage else next(iter(varying), "")
         plugins = encoder.encode(problem, pods)

@@ -3,7 +3,7 @@
 The tables are built from a snapshot whose pods to schedule are one sample of each pod class. Before each decision,
 the pods that the journal mentions are counted on their current nodes, and the usage of those nodes is read again. A
 decision then costs O(N), whatever the number of running pods. The tables expire when a node or an API object changes,
-or when a pod of an unknown class is bound.
+when a pod of an unknown class is bound, or when the estimate of the workload that the policy reads is renewed.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.policies.engine.compiled import EncodedProblem, tie_break_args, unsupported_field
 from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices, scan_inputs, split_device_plugins
 from k8slab.policies.engine.dispatch import _cannot_scan
-from k8slab.policies.engine.node_plugins import PluginEncoder, node_plugins_of, without_node_plugins
+from k8slab.policies.engine.node_plugins import PluginEncoder, node_plugins_of, prepares, without_node_plugins
 from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.incremental.pod_classes import PodClassTable
-from k8slab.policies.node_plugins.inputs import reads_usage
+from k8slab.policies.node_plugins.inputs import reads_lifetimes, reads_usage
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
@@ -52,7 +52,9 @@ class ResidentScan(DeviceScan):
     ) -> None:
         snapshot, node_plugins = run.snapshot, node_plugins_of(run.policy)
         self._plugin_encoder = PluginEncoder(run.policy, snapshot) if node_plugins else None
-        self._reads_usage = any(reads_usage(item.source) for item in node_plugins)
+        self._rereads_nodes = any(reads_usage(item.source) or reads_lifetimes(item.source) for item in node_plugins)
+        self._follows_estimate = prepares(run.policy) or (devices is not None and devices.follows_estimate)
+        self._estimate = snapshot.nodes.pods_seen() if self._follows_estimate else None
         encoded = None if self._plugin_encoder is None else self._plugin_encoder.encode(problem)
         super().__init__(problem, run, devices, encoded)
         self._state = state
@@ -89,7 +91,7 @@ class ResidentScan(DeviceScan):
     def sync(self, nodes: NodeColumns) -> bool:
         """Apply the changes to the state, whose columns are `nodes`. Return False if the tables have expired."""
         state = self._state
-        if state.objects is not self._objects:
+        if state.objects is not self._objects or (self._follows_estimate and nodes.pods_seen() is not self._estimate):
             return False
         if state.version == self.version:
             return True
@@ -212,7 +214,7 @@ class ResidentScan(DeviceScan):
         if not pods.arrays.keys() >= self._snapshot.pods.arrays.keys():
             return False
         inputs.parameters[:, 0] = nodes.time_s
-        values = encoder.layout.node_values(nodes) if self._reads_usage else inputs.nodes
+        values = encoder.layout.node_values(nodes) if self._rereads_nodes else inputs.nodes
         part, total = np.empty((2, max(len(nodes), len(pods))))
         self._node_plugins = inputs._replace(nodes=values, pods=encoder.layout.pod_values(pods), part=part, total=total)
         return True
@@ -240,4 +242,6 @@ def cannot_keep_scan(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> st
     reason = "" if device_filter is None else cannot_score_devices(nodes, device_scores)
     if policy.sampling is not None and node_plugins_of(policy):
         return "it samples nodes and has per-node plugins"
+    if prepares(policy) and nodes.pods_seen() is None:
+        return "a per-node plugin is prepared for each batch"
     return reason or _cannot_scan(without_node_plugins(policy), SchedulingSnapshot(nodes, pods))

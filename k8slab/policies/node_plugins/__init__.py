@@ -3,6 +3,8 @@
     plugin    the decorators, and the plugin objects that the stepwise path calls
     function  what a function reads, found from its bytecode
     inputs    the attributes of `node` and `pod`, and the arrays that hold them
+    lifetimes when the pods of a node are expected to end
     compiler  the callback that is generated around a function
     shipped   Tetris, L2 norm, cosine and target load packing
+    stranded  the score of "least-stranded"
 """

@@ -1,31 +1,44 @@
 """Generates and compiles the callback that runs a user's function over many nodes or many pods.
 
 The callback reads its inputs from the rows that the caller names, so it depends on the attributes that the function
-reads, but not on the cluster, the parameters or the other plugins. Callbacks are kept for the life of the process.
+reads, but not on the cluster, the parameters or the other plugins. Callbacks are kept for the life of the process,
+and those of shipped plugins also on disk.
 """
 
 from __future__ import annotations
 
 import ctypes
+import hashlib
 import threading
 from collections import namedtuple
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
 
 from k8slab.domain.arrays import Floats
+from k8slab.domain.columns import to_read
 from k8slab.errors import PluginError
-from k8slab.policies.node_plugins.function import NodeFunction
-from k8slab.policies.node_plugins.inputs import Field
+from k8slab.policies.node_plugins.function import NodeFunction, Parameter
+from k8slab.policies.node_plugins.inputs import BOUND_POD, Field
 from k8slab.policies.source_code import referenced_values
 
-# Both loops are plain counted loops with the function inlined, which LLVM vectorizes.
 _SOURCE: Final = """
 def callback(nodes, gpus, pods, rows, parameters, out, node_stride, gpu_stride, pod_stride, node, pod, count):
     time_s = parameters[0]
     {setup}
-    if node >= 0:
+    binding = node >= 0 and pod >= 0
+    {loops}
+    if binding:
+        i, j = node, pod
+        {updates}
+"""
+# Both loops are plain counted loops with the function inlined, which LLVM vectorizes.
+_LOOPS: Final = """
+    if binding:
+        out[0] = -1.0
+    elif node >= 0:
         i = node
         one_node = {node}
         for j in range(count):
@@ -42,6 +55,16 @@ def callback(nodes, gpus, pods, rows, parameters, out, node_stride, gpu_stride, 
             except Exception:
                 out[i] = nan
 """
+# A search among GPUs cannot be vectorized, so one loop serves every kind of call, and compiles faster.
+_CHOOSING_LOOP: Final = """
+    for n in range(count):
+        i, j = node if node >= 0 else n, pod if pod >= 0 else n
+        try:
+            score, gpu = function({node}, {pod}{parameters})
+            out[n] = float(gpu) if binding else float(score)
+        except Exception:
+            out[n] = nan
+"""
 _RUN: Final = ctypes.CFUNCTYPE(None, *[ctypes.c_void_p] * 6, *[ctypes.c_int64] * 6)
 _CALLBACKS: Final[dict[Hashable, Callback]] = {}
 _LOCK: Final = threading.Lock()
@@ -51,13 +74,15 @@ class Callback:
     """A compiled function.
 
     address : for `kernels.scheduling.node_plugins`
-    result  : what the function returns: "bool" or "number"
+    result  : what the function returns: "bool", "number", or "pair" for a score and a GPU
     """
 
-    def __init__(self, function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field]) -> None:
+    def __init__(
+        self, function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field], dimensions: Sequence[int]
+    ) -> None:
         from numba import carray
 
-        from k8slab.kernels._numba.callbacks import compile_callback
+        from k8slab.kernels._numba import callbacks
 
         # The cache key has the ids of these values, so they must stay alive.
         self._referenced = referenced_values(function.function)
@@ -65,32 +90,64 @@ class Callback:
         kinds: dict[str, Any] = {
             name: namedtuple(name, [*fields, "end_"]) for name, fields in (("Node", node), ("Pod", pod))
         }
-        samples = kinds["Node"](*map(_sample, node.values()), 0.0), kinds["Pod"](*map(_sample, pod.values()), 0.0)
-        inlined, self.result = _compile_function(function, (*samples, *function.defaults.values()))
-        scope = {**kinds, "function": inlined, "carray": carray, "nan": np.nan, "__name__": __name__}
-        exec(_callback_source(node, pod, len(function.defaults)), scope)
-        self._compiled = compile_callback(scope["callback"])
+        inlined, source = callbacks.inlined(function.function), _callback_source(function, node, pod, dimensions)
+        self.result = "pair" if function.chooses_gpu else "number"
+        if not function.is_shipped:
+            samples = kinds["Node"](*map(_sample, node.values()), 0.0), kinds["Pod"](*map(_sample, pod.values()), 0.0)
+            parameters = [to_read(np.zeros((1,) * count)) if count else 0.0 for count in dimensions]
+            self.result = _check_function(function, inlined, (*samples, *parameters))
+        scope = {**kinds, "function": inlined, "carray": carray, "array_at": callbacks.array_at, "__name__": __name__}
+        scope |= {"nan": np.nan, "inf": np.inf}
+        exec(compile(source, function.function.__code__.co_filename, "exec"), scope)
+        # The disk cache knows the function's file. The name stands for everything else that shapes the code.
+        identity = repr((source, [*node], [*pod], Path(callbacks.__file__).read_bytes())).encode()
+        scope["callback"].__qualname__ = f"{function.function.__name__}_{hashlib.sha256(identity).hexdigest()[:16]}"
+        self._compiled = callbacks.compile_callback(scope["callback"], cached=function.is_shipped)
         self.address: int = self._compiled.address
         self._run = _RUN(self.address)
 
-    def over_nodes(self, nodes: Floats, gpus: Floats, pod: Floats, rows: list[int], parameters: list[float]) -> Floats:
-        """Return the result, float64[N], for each node and one pod; NaN where the function raises an exception."""
+    def run(
+        self, nodes: Floats, gpus: Floats, pod: Floats, rows: list[int], parameters: Floats, *, binding: bool = False
+    ) -> Floats:
+        """Return the result, float64[N], for each node and one pod; NaN where the function raises an exception.
+
+        binding : whether to return the GPU that the function chooses on the only node, instead of its score
+        """
         out = np.empty(nodes.shape[1])
-        arrays = (*map(np.ascontiguousarray, (nodes, gpus, pod)), np.array(rows, np.int64), np.array(parameters), out)
-        self._run(*(array.ctypes.data for array in arrays), len(out), gpus.shape[1], pod.shape[1], -1, 0, len(out))
+        arrays = (*map(np.ascontiguousarray, (nodes, gpus, pod)), np.array(rows, np.int64), parameters, out)
+        strides = len(out), gpus.shape[1], pod.shape[1]
+        self._run(*(array.ctypes.data for array in arrays), *strides, 0 if binding else -1, 0, len(out))
         return out
 
 
-def callback_for(function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field]) -> Callback:
+def callback_for(
+    function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field], parameters: Sequence[Parameter]
+) -> Callback:
     """Return a function's callback, which is compiled on first use. Raises PluginError if numba rejects it."""
     # Numba treats globals as constants, so a new value needs a new callback.
     constants = tuple((name, _fingerprint(value)) for name, value in referenced_values(function.function).items())
-    shapes = tuple(tuple((name, field.length) for name, field in fields.items()) for fields in (node, pod))
-    key = function.function.__code__, frozenset(constants), shapes
+    shapes = tuple(tuple((name, field._replace(rows=())) for name, field in fields.items()) for fields in (node, pod))
+    dimensions = tuple(map(np.ndim, parameters))
+    key = function.function.__code__, frozenset(constants), shapes, dimensions, function.chooses_gpu
     with _LOCK:
         if key not in _CALLBACKS:
-            _CALLBACKS[key] = Callback(function, node, pod)
+            _CALLBACKS[key] = Callback(function, node, pod, dimensions)
         return _CALLBACKS[key]
+
+
+def pack_parameters(time_s: float, parameters: Sequence[Parameter]) -> Floats:
+    """Return the `parameters` argument of a callback.
+
+    The time is followed by one value per parameter. That of an array is the position of its shape and its elements.
+    """
+    head, arrays = [time_s], list[Floats]()
+    for value in parameters:
+        if isinstance(value, np.ndarray):
+            head.append(1 + len(parameters) + sum(map(len, arrays)))
+            arrays += [np.array(value.shape, dtype=np.float64), value.ravel()]
+        else:
+            head.append(value)
+    return np.concatenate([np.array(head, dtype=np.float64), *arrays])
 
 
 def input_rows(node: Mapping[str, Field], pod: Mapping[str, Field]) -> list[int]:
@@ -108,11 +165,11 @@ def _sample(field: Field) -> Any:
     return np.zeros(0) if field.length < 0 else (0.0,) * field.length if field.length else 0.0
 
 
-def _compile_function(function: NodeFunction, samples: tuple[Any, ...]) -> tuple[Any, str]:
-    from k8slab.kernels._numba.callbacks import CompileError, compile_inlined
+def _check_function(function: NodeFunction, inlined: Any, samples: tuple[Any, ...]) -> str:
+    from k8slab.kernels._numba.callbacks import CompileError, result_type
 
     try:
-        inlined, result = compile_inlined(function.function, samples)
+        result = result_type(inlined, samples)
     except CompileError as error:
         own_name = function.function.__code__.co_filename.replace("\\", "/").rpartition("/")[2]
         line = next((line for file, line in error.locations if file.endswith(own_name)), None)
@@ -121,17 +178,23 @@ def _compile_function(function: NodeFunction, samples: tuple[Any, ...]) -> tuple
             "Use numbers, tuples, math and NumPy, and decorate helper functions with numba.njit. For arbitrary Python, "
             "use k8slab.score_plugin or k8slab.filter_plugin."
         ) from None
-    if result not in ("bool", "number"):
+    if result not in (("pair",) if function.chooses_gpu else ("bool", "number")):
         raise PluginError(
-            f"plugin {function.name!r} returns {result}; every branch must return a number, or a bool for a filter\n"
+            f"plugin {function.name!r} returns {'two numbers' if result == 'pair' else result}; every branch must "
+            "return a number, or a bool for a filter, or (score, GPU index) with chooses_gpu=True\n"
             f"{function.location()}"
         )
-    return inlined, result
+    return result
 
 
-def _callback_source(node: Mapping[str, Field], pod: Mapping[str, Field], parameters: int) -> str:
-    setup = [f"p{k} = parameters[{k + 1}]" for k in range(parameters)]
-    constructors, slot = [], 0
+def _callback_source(
+    function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field], dimensions: Sequence[int]
+) -> str:
+    setup = [f"p{k} = parameters[{k + 1}]" for k in range(len(dimensions))]
+    for k, count in enumerate(dimensions):
+        shape = "".join(f"int(parameters[int(p{k}) + {axis}]), " for axis in range(count))
+        setup += [f"a{k} = array_at(parameters, int(p{k}) + {count}, ({shape}))"] if count else []
+    constructors, reads, slot = [], [], 0
     for kind, fields, array, at in (("Node", node, "node", "i"), ("Pod", pod, "pod", "j")):
         values = []
         for field in fields.values():
@@ -140,5 +203,16 @@ def _callback_source(node: Mapping[str, Field], pod: Mapping[str, Field], parame
             values.append(field.expression.format(*(f"{array}s[r{k} + {at}]" for k in slots)))
             slot = slots.stop
         constructors.append(f"{kind}({', '.join([*values, '0.0'])})")
-    names = "".join(f", p{k}" for k in range(parameters))
-    return _SOURCE.format(setup="\n    ".join(setup), node=constructors[0], pod=constructors[1], parameters=names)
+        reads.append(dict(zip(fields, values, strict=True)))
+    names = "".join(f", {'a' if count else 'p'}{k}" for k, count in enumerate(dimensions))
+    loops = _CHOOSING_LOOP if function.chooses_gpu else _LOOPS
+    updates = [
+        f"{reads[0][name]} = {field.update.format(reads[0][name], reads[1][BOUND_POD])}"
+        for name, field in node.items()
+        if field.update
+    ]
+    return _SOURCE.format(
+        setup="\n    ".join(setup),
+        loops=loops.format(node=constructors[0], pod=constructors[1], parameters=names),
+        updates="\n        ".join(updates),
+    )

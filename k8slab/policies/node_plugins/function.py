@@ -8,15 +8,21 @@ import linecache
 import pickle
 import types
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from itertools import pairwise
 from numbers import Real
 from typing import Any, NamedTuple
 
 import numpy as np
 
+from k8slab.domain.arrays import Floats
+from k8slab.domain.columns import to_read
 from k8slab.errors import PluginError
 from k8slab.policies.source_code import code_objects, referenced_values
 from k8slab.policies.user import NodeInput
+
+Parameter = float | Floats
+Prepare = Callable[..., Mapping[str, Any]]
 
 
 class Reads(NamedTuple):
@@ -38,11 +44,16 @@ class Reads(NamedTuple):
 class NodeFunction:
     """A function ``f(node, pod, **parameters)`` and its declared node inputs.
 
-    defaults  : the default of each parameter
+    arguments : the names of its parameters, in order
+    defaults  : the default of each parameter that has one, including those of `prepare`
     node, pod : the attributes that it reads
+    prepare, chooses_gpu : see `node_score`
     """
 
-    def __init__(self, function: Callable[..., Any], name: str | None, declared: Mapping[str, NodeInput]) -> None:
+    def __init__(
+        self, function: Callable[..., Any], name: str | None, declared: Mapping[str, NodeInput],
+        prepare: Prepare | None = None, chooses_gpu: bool = False,
+    ) -> None:  # fmt: skip
         function = getattr(function, "py_func", function)
         if not isinstance(function, types.FunctionType):
             raise PluginError(f"{function!r} is not a Python function; expected a function of (node, pod)")
@@ -52,7 +63,10 @@ class NodeFunction:
         arguments = list(inspect.signature(function).parameters.values())
         if len(arguments) < 2 or any(item.kind > item.POSITIONAL_OR_KEYWORD for item in arguments[:2]):
             raise PluginError(f"plugin {self.name!r} must take a node and a pod, as in def {self.name}(node, pod)")
-        self.defaults = {item.name: self._default(item) for item in arguments[2:]}
+        self.prepare, self.chooses_gpu = prepare, chooses_gpu
+        self.arguments = [item.name for item in arguments[2:]]
+        given = [item for item in arguments[2:] if prepare is None or item.default is not item.empty]
+        self.defaults = {item.name: self._default(item) for item in (*self.prepare_parameters, *given)}
         self.node, self.pod = (_reads(function, item.name) for item in arguments[:2])
         for key, value in self.declared.items():
             if not isinstance(value, NodeInput):
@@ -63,18 +77,38 @@ class NodeFunction:
             if key not in self.node.names:
                 raise PluginError(f"plugin {self.name!r} declares {key!r} but never reads {arguments[0].name}.{key}")
 
-    def _default(self, parameter: inspect.Parameter) -> float:
+    @property
+    def prepare_parameters(self) -> list[inspect.Parameter]:
+        """The parameters of `prepare` after the workload."""
+        if self.prepare is None:
+            return []
+        if not (callable(self.prepare) and (parameters := inspect.signature(self.prepare).parameters)):
+            raise PluginError(f"plugin {self.name!r}: prepare={self.prepare!r}; expected a function of the workload")
+        return list(parameters.values())[1:]
+
+    @property
+    def is_shipped(self) -> bool:
+        """Whether the function is part of k8slab."""
+        return str(self.function.__module__).startswith("k8slab.policies.")
+
+    def _default(self, parameter: inspect.Parameter) -> Parameter:
         if parameter.default is parameter.empty:
             raise PluginError(
                 f"plugin {self.name!r}: parameter {parameter.name!r} needs a default, as in {parameter.name}=1.0"
             )
         return self.check_parameter(parameter.name, parameter.default)
 
-    def check_parameter(self, name: str, value: Any) -> float:
-        """Return a parameter's value as a float. Raises PluginError if it is not a finite number."""
-        if not isinstance(value, Real | np.bool_) or not np.isfinite(float(value)):
-            raise PluginError(f"plugin {self.name!r}: parameter {name}={value!r} is not a finite number")
-        return float(value)
+    def check_parameter(self, name: str, value: Any) -> Parameter:
+        """Return a parameter's value as a float or a read-only copy. Raises PluginError unless it is finite."""
+        if isinstance(value, Real | np.bool_) and np.isfinite(float(value)):
+            return float(value)
+        with suppress(ValueError):  # rows of different lengths
+            array = np.asarray(value)
+            if array.ndim and array.dtype.kind in "biuf" and np.isfinite(array).all():
+                return to_read(array.astype(np.float64))
+        raise PluginError(
+            f"plugin {self.name!r}: parameter {name}={value!r} is not a finite number, or an array of finite numbers"
+        )
 
     def location(self, line: int | None = None, file: str | None = None) -> str:
         """Format a line of the function's file as a traceback does. By default its `def` line."""
@@ -87,7 +121,7 @@ class NodeFunction:
         # pickle stores a function by name, but that name refers to the plugin, or exists only in a notebook.
         from k8slab.kernels._numba.callbacks import pickle_by_value
 
-        return _restore, (pickle_by_value((self.function, self.name, self.declared)),)
+        return _restore, (pickle_by_value((self.function, self.name, self.declared, self.prepare, self.chooses_gpu)),)
 
 
 def _restore(data: bytes) -> NodeFunction:

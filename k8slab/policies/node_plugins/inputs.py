@@ -1,29 +1,37 @@
 """The attributes of a plugin's `node` and `pod`, and the float64 arrays that hold them.
 
 The node array has R rows each of allocatable, requested, and measured usage minus requested, then the number of GPUs,
-then the declared inputs. The pod array has one row for each input that some plugin reads.
+then each function's own inputs, such as declared ones. The pod array has one row for each input that a plugin reads.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property, lru_cache
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER, NodeColumns, PodColumns
-from k8slab.domain.devices import tracked_devices
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import Codes, NodeColumns, PodColumns
+from k8slab.domain.devices import MILLI_PER_GPU, SPEC_LABEL, milli_units, tracked_devices
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import PluginError, UnknownName
 from k8slab.policies.node_plugins.function import NodeFunction, Reads
+from k8slab.policies.node_plugins.lifetimes import duration_s, expected_s, remaining_times
+from k8slab.policies.plugins.gpu_fit import model_of_nodes
+from k8slab.policies.snapshot import SchedulingSnapshot
 
 TIME: Final = "time_s"
 DURATION: Final = "duration_s"
 PRIORITY: Final = "priority"
 GPU_FREE: Final = "gpu_free"
+GPU_MODEL: Final = "gpu_model"
+# The inputs from `lifetimes.remaining_times`, and how each changes when a pod with an expected run time is bound.
+LIFETIMES: Final = {"remaining_s": "max({0}, {1}) if {1} < inf else {0}", "indefinite_pods": "{0} + ({1} == inf)"}
+# The pod field that holds this run time.
+BOUND_POD: Final = "expected_s_"
 # How each amount is computed from the rows allocatable, requested and usage offset.
 _AMOUNTS: Final = {
     "allocatable": ("{}", (0,)),
@@ -39,11 +47,23 @@ class Field(NamedTuple):
     expression : Python source, with {} for each value that it reads
     rows       : the row of each value in the node or pod array
     length     : the length of a tuple, -1 for an array, or 0 for a number
+    update     : Python source of a node field's value after a binding, from its value {0} and the pod's BOUND_POD {1}
     """
 
     expression: str
     rows: tuple[int, ...]
     length: int = 0
+    update: str = ""
+
+
+def gpu_request(pods: PodColumns, rows: Ints | slice) -> Floats:
+    """Return the requests of some pods in GPUs, float64[n]."""
+    return np.asarray(pods.requests[rows] @ milli_units(pods.schema.names) / MILLI_PER_GPU)
+
+
+# A resource's index, PRIORITY, DURATION, the name of a workload array, or a function like `gpu_request`.
+PodSource = int | str | Callable[[PodColumns, Ints | slice], Floats]
+_DERIVED: Final = {"gpu_request": gpu_request, "expected_s": expected_s}
 
 
 def _identifiers(schema: ResourceSchema) -> list[str]:
@@ -78,44 +98,115 @@ def reads_usage(function: NodeFunction) -> bool:
     return any(name.partition("_")[0] == "usage" for name in function.node.names - function.declared.keys())
 
 
+def reads_lifetimes(function: NodeFunction) -> bool:
+    """Return whether a function reads when a node's pods are expected to end."""
+    return not (function.node.names - function.declared.keys()).isdisjoint(LIFETIMES)
+
+
+def _pod_sources(function: NodeFunction, pods: PodColumns) -> dict[str, PodSource]:
+    """Return the source of each pod attribute except `request`. In a user's function, an array hides a derived one."""
+    arrays: dict[str, PodSource] = {name: name for name in pods.arrays}
+    resources = {name: r for r, name in enumerate(_identifiers(pods.schema))}
+    custom = {**arrays, **_DERIVED} if function.is_shipped else {**_DERIVED, **arrays}
+    return {**custom, **resources, PRIORITY: PRIORITY, DURATION: DURATION}
+
+
+def workload_of(snapshot: SchedulingSnapshot) -> PodColumns:
+    """Return the pods that `prepare` sees: those seen so far if the state tracks them, or else those to schedule."""
+    return snapshot.nodes.pods_seen() or snapshot.pods
+
+
+class WorkloadInputs:
+    """The argument of a plugin's `prepare`: each attribute of `pod`, as an array with one row per pod."""
+
+    def __init__(self, function: NodeFunction, pods: PodColumns) -> None:
+        self._pods, self._sources = pods, _pod_sources(function, pods)
+
+    def __len__(self) -> int:
+        return len(self._pods)
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        if name == "request":
+            return np.delete(self._pods.requests[self._order], self._pods.schema.index(PODS), axis=1).astype(np.float64)
+        if name not in self._sources:
+            raise UnknownName("workload attribute", name, [*self._sources, "request", "gpu_models", "accepts_model"])
+        return pod_input(self._pods, self._sources[name], self._order)
+
+    @cached_property
+    def _order(self) -> Ints:
+        # A run and its explanation hold the pods in different orders, which would round sums differently.
+        return np.argsort(self._pods.rows, kind="stable")
+
+    @cached_property
+    def _specs(self) -> Codes[str]:
+        return self._pods.labels.get(SPEC_LABEL) or Codes.none(len(self))
+
+    @cached_property
+    def gpu_models(self) -> tuple[str, ...]:
+        """The G models that some pod names, sorted. `node.gpu_model` is an index into them, or G for any other."""
+        specs = [self._specs.values[code] for code in np.unique(self._specs.codes).tolist() if code >= 0]
+        return tuple(sorted({model for spec in specs for model in spec.split("|") if model}))
+
+    @property
+    def accepts_model(self) -> Mask:
+        """bool[P, G + 1]: whether each pod accepts each value of `node.gpu_model`."""
+        named = [set(spec.split("|")) - {""} for spec in (*self._specs.values, "")]
+        table = np.array([[not models or model in models for model in (*self.gpu_models, "")] for models in named])
+        return np.asarray(table[self._specs.codes[self._order]])
+
+
 class Layout:
     """The rows that hold the inputs of some functions.
 
     node_fields, pod_fields : for each function, the attributes that it reads
-    pod_inputs : what each row of the pod array holds: a resource's index, PRIORITY, DURATION or a workload array's name
+    pod_inputs    : what each row of the pod array holds
+    lifetime_rows : the rows of the node array that hold one of LIFETIMES, with its name
     """
 
-    def __init__(self, functions: Sequence[NodeFunction], pods: PodColumns) -> None:
+    def __init__(self, functions: Sequence[NodeFunction], snapshot: SchedulingSnapshot) -> None:
+        pods = snapshot.pods
         self._functions = functions
+        self._workload = workload_of(snapshot) if any(function.prepare for function in functions) else pods
         self._schema = pods.schema
-        self.pod_inputs: list[int | str] = []
+        self.pod_inputs: list[PodSource] = []
+        self.lifetime_rows: dict[int, str] = {}
+        self._own_inputs: list[tuple[NodeFunction, str]] = []
         self.node_fields: list[dict[str, Field]] = []
         self.pod_fields = [self._pod_fields(function, pods) for function in functions]
         standard, row = _standard_node_fields(pods.schema), 3 * len(pods.schema) + 1
         for function in functions:
             for name in function.declared.keys() & standard.keys():
                 raise PluginError(f"plugin {function.name!r} declares {name!r}, a standard input; use another name")
-            declared = {name: Field("{}", (row + i,)) for i, name in enumerate(function.declared)}
-            row += len(declared)
-            fields = {**standard, **declared}
+            optional = [*LIFETIMES, *([GPU_MODEL] if function.prepare else [])]
+            fields = dict(standard)
+            for name in dict.fromkeys([*function.declared, *filter(function.node.names.__contains__, optional)]):
+                update = "" if name in function.declared else LIFETIMES.get(name, "")
+                fields[name] = Field("{}", (row,), update=update)
+                self._own_inputs.append((function, name))
+                self.lifetime_rows |= {row: name} if update else {}
+                row += 1
             hint = "Declare labels and arrays in the decorator, as in @node_score(rack=k8slab.label('rack').number())."
-            self.node_fields.append({name: fields[name] for name in _used(function, "node", fields, hint)})
+            known = {*fields, *optional}
+            self.node_fields.append({name: fields[name] for name in _used(function, "node", known, hint)})
 
     def _pod_fields(self, function: NodeFunction, pods: PodColumns) -> dict[str, Field]:
-        resources = {name: r for r, name in enumerate(_identifiers(pods.schema))}
-        standard = [*resources, "request", PRIORITY, DURATION]
+        sources, standard = _pod_sources(function, pods), [*_identifiers(pods.schema), "request", PRIORITY, DURATION]
         for name in function.pod.lines.keys() & pods.arrays.keys() & {*standard}:
             raise PluginError(f"plugin {function.name!r}: pod.{name} is a standard input; rename the workload's array")
         fields = {}
         hint = "Attach your own columns with workload.with_arrays(...)."
-        for name in _used(function, "pod", [*standard, *pods.arrays], hint):
+        for name in _used(function, "pod", {*sources, "request"}, hint):
             if name == "request":
                 fields[name] = _vector([self._pod_row(r) for r in range(len(pods.schema))], pods.schema)
             else:
-                fields[name] = self._pod_row(resources.get(name, name))
+                fields[name] = self._pod_row(sources[name])
+        if reads_lifetimes(function):
+            fields[BOUND_POD] = self._pod_row(expected_s)
         return fields
 
-    def _pod_row(self, source: int | str) -> Field:
+    def _pod_row(self, source: PodSource) -> Field:
         if source not in self.pod_inputs:
             self.pod_inputs.append(source)
         return Field("{}", (self.pod_inputs.index(source),))
@@ -126,9 +217,14 @@ class Layout:
         return any(GPU_FREE in fields for fields in self.node_fields)
 
     @property
-    def pod_attributes(self) -> list[str]:
-        """The pod inputs other than requests."""
-        return [source for source in self.pod_inputs if isinstance(source, str)]
+    def uses_gpus(self) -> bool:
+        """Whether a function reads the GPUs or chooses one."""
+        return self.reads_gpus or any(function.chooses_gpu for function in self._functions)
+
+    @property
+    def pod_attributes(self) -> list[PodSource]:
+        """The pod inputs that do not follow from the requests."""
+        return [source for source in self.pod_inputs if not isinstance(source, int) and source is not gpu_request]
 
     def node_values(self, nodes: NodeColumns) -> Floats:
         """Return the node array, float64[., N]."""
@@ -139,8 +235,18 @@ class Layout:
             values[2 * count : 3 * count] = nodes.usage_offset()
         if self.reads_gpus:
             values[3 * count] = (tracked_devices(self._schema.names, nodes.allocatable)[0] > 0).sum(axis=1)
-        declared = [_declared(function, name, nodes) for function in self._functions for name in function.declared]
-        return np.vstack([values, *declared]) if declared else values
+        lifetimes = dict(zip(LIFETIMES, remaining_times(nodes), strict=True)) if self.lifetime_rows else {}
+        own = [self._own_values(function, name, nodes, lifetimes) for function, name in self._own_inputs]
+        return np.vstack([values, *own]) if own else values
+
+    def _own_values(self, function: NodeFunction, name: str, nodes: NodeColumns, known: dict[str, Floats]) -> Floats:
+        if name in function.declared:
+            return _declared(function, name, nodes)
+        if name in known:
+            return known[name]
+        named, models = WorkloadInputs(function, self._workload).gpu_models, model_of_nodes(nodes)
+        codes = [named.index(model) if model in named else len(named) for model in (*models.values, "")]
+        return np.array(codes, dtype=np.float64)[models.codes]
 
     def pod_values(self, pods: PodColumns, rows: Ints | slice = slice(None)) -> Floats:
         """Return the pod array, float64[., n], for some of the pods."""
@@ -150,17 +256,15 @@ class Layout:
         return values
 
 
-def pod_input(pods: PodColumns, source: int | str, rows: Ints | slice = slice(None)) -> Floats:
-    """Return one input, float64[n], of some pods. source : see `Layout.pod_inputs`"""
+def pod_input(pods: PodColumns, source: PodSource, rows: Ints | slice = slice(None)) -> Floats:
+    """Return one input, float64[n], of some pods."""
+    if callable(source):
+        return source(pods, rows)
     if isinstance(source, int):
         return pods.requests[rows, source].astype(np.float64)
     if source == PRIORITY:
         return pods.priority[rows].astype(np.float64)
-    if source != DURATION:
-        return pods.arrays[source][rows].astype(np.float64)
-    if pods.duration_ns is None:
-        return np.full(len(pods.priority[rows]), np.inf)
-    return np.where(pods.duration_ns[rows] == NEVER, np.inf, pods.duration_ns[rows] / 1e9)
+    return duration_s(pods, rows) if source == DURATION else pods.arrays[source][rows].astype(np.float64)
 
 
 def _used(function: NodeFunction, argument: str, known: Iterable[str], hint: str) -> list[str]:

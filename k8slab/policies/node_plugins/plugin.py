@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, ClassVar, Self, overload
+from typing import Any, ClassVar, Final, Self, overload
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
-from k8slab.domain.arrays import Floats, Mask
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import PodColumns
 from k8slab.domain.devices import has_device_resources
-from k8slab.errors import PluginError, UnknownName
-from k8slab.policies.node_plugins.compiler import Callback, callback_for, input_rows
-from k8slab.policies.node_plugins.function import NodeFunction
-from k8slab.policies.node_plugins.inputs import GPU_FREE, Field, Layout
+from k8slab.errors import K8slabError, PluginError, UnknownName
+from k8slab.policies.node_plugins.compiler import Callback, callback_for, input_rows, pack_parameters
+from k8slab.policies.node_plugins.function import NodeFunction, Parameter, Prepare
+from k8slab.policies.node_plugins.inputs import GPU_FREE, LIFETIMES, Field, Layout, WorkloadInputs, workload_of
+from k8slab.policies.node_plugins.lifetimes import current_remaining_times
 from k8slab.policies.plugins import Decision, Rejection
+from k8slab.policies.plugins.base import Rows
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.source_code import code_hash
 from k8slab.policies.user import NodeInput, _check_weight
+
+# The results of `prepare`. All decisions of a simulation share a workload until its estimate is renewed.
+_PREPARED: Final[WeakKeyDictionary[PodColumns, dict[NodePlugin, dict[str, Parameter]]]] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -25,7 +33,7 @@ class NodePlugin:
     """A function of one node and one pod, with values for its parameters."""
 
     source: NodeFunction
-    parameters: Mapping[str, float]
+    parameters: Mapping[str, Parameter]
 
     _decorator: ClassVar[str]
 
@@ -38,28 +46,33 @@ class NodePlugin:
     def title(self) -> str:
         """The name, followed by the parameters that differ from their defaults."""
         defaults = self.source.defaults
-        changed = [f"{key}={value:.12g}" for key, value in self.parameters.items() if value != defaults[key]]
+        changed = [
+            f"{key}={_described(value) if np.ndim(value) else format(value, '.12g')}"
+            for key, value in self.parameters.items()
+            if not np.array_equal(value, defaults[key])
+        ]
         return f"{self.name}({', '.join(changed)})" if changed else self.name
 
     @property
     def reads_gpus(self) -> bool:
-        """Whether the function reads the free share of each GPU."""
-        return GPU_FREE in self.source.node.names
+        """Whether the function reads the free share of each GPU, or chooses one."""
+        return GPU_FREE in self.source.node.names or self.source.chooses_gpu
 
     def __repr__(self) -> str:
         return f"<k8slab.{self._decorator} {self.title}>"
 
-    def __call__(self, node: Any, pod: Any) -> Any:
+    def __call__(self, node: Any, pod: Any, **prepared: Any) -> Any:
         """Run the function as plain Python on any objects with the attributes that it reads, as in a unit test."""
-        return self.source.function(node, pod, **self.parameters)
+        own = {key: value for key, value in self.parameters.items() if key in self.source.arguments}
+        return self.source.function(node, pod, **own, **prepared)
 
-    def with_parameters(self, **parameters: float) -> Self:
+    def with_parameters(self, **parameters: Any) -> Self:
         """Return a copy with other parameter values. It shares the compiled code.
 
         Parameters
         ----------
-        **parameters : float
-            Values for the function's parameters after `node` and `pod`.
+        **parameters : float or array-like
+            Values for the function's parameters after `node` and `pod`, or for those of its `prepare`.
 
         Returns
         -------
@@ -70,7 +83,7 @@ class NodePlugin:
         UnknownName
             If the function has no such parameter.
         PluginError
-            If a value is not a finite number.
+            If a value is not a finite number or an array of them.
         """
         for key in parameters:
             if key not in self.parameters:
@@ -80,25 +93,48 @@ class NodePlugin:
 
     def arguments(self) -> dict[str, Any]:
         """Return the declared inputs, the parameters and a hash of the code, for manifests."""
-        inputs = {name: item.describe for name, item in self.source.declared.items()}
-        return {"inputs": inputs, "parameters": dict(self.parameters), "code_sha256": code_hash(self.source.function)}
+        source = self.source
+        inputs = {name: item.describe for name, item in source.declared.items()}
+        parameters = {key: _described(value) for key, value in self.parameters.items()}
+        described = {"inputs": inputs, "parameters": parameters, "code_sha256": code_hash(source.function)}
+        return described if source.prepare is None else {**described, "prepare_sha256": code_hash(source.prepare)}
 
-    def callback(self, node: Mapping[str, Field], pod: Mapping[str, Field]) -> Callback:
-        """Return the compiled function for these attributes."""
-        return callback_for(self.source, node, pod)
+    def values(self, snapshot: SchedulingSnapshot) -> list[Parameter]:
+        """Return the function's arguments after the node and the pod. Runs `prepare` once per workload."""
+        values = self.parameters
+        if self.source.prepare is not None:
+            workload = workload_of(snapshot)
+            prepared = _PREPARED.setdefault(workload, {})
+            if self not in prepared:
+                prepared[self] = self._run_prepare(self.source.prepare, workload)
+            values = {**values, **prepared[self]}
+        return [values[name] for name in self.source.arguments]
+
+    def _run_prepare(self, prepare: Prepare, workload: PodColumns) -> dict[str, Parameter]:
+        source = self.source
+        options = {item.name: self.parameters[item.name] for item in source.prepare_parameters}
+        try:
+            result = prepare(WorkloadInputs(source, workload), **options)
+        except K8slabError:
+            raise
+        except Exception as error:
+            raise PluginError(f"prepare of plugin {self.name!r} raised {type(error).__name__}: {error}") from error
+        expected = [name for name in source.arguments if name not in self.parameters]
+        if not isinstance(result, Mapping) or set(result) != set(expected):
+            raise PluginError(
+                f"prepare of plugin {self.name!r} returned "
+                f"{f'the keys {list(result)}' if isinstance(result, Mapping) else f'a {type(result).__name__}'}; "
+                f"expected a dict with the parameters that have no default, {expected}\n{source.location()}"
+            )
+        return {name: source.check_parameter(name, value) for name, value in result.items()}
+
+    def callback(self, node: Mapping[str, Field], pod: Mapping[str, Field], values: Sequence[Parameter]) -> Callback:
+        """Return the compiled function for these attributes, and for parameters like these."""
+        return callback_for(self.source, node, pod, values)
 
     def _evaluate(self, decision: Decision, checked: Mask) -> Floats:
         """Return the result, float64[N], on each node. Raises PluginError unless it is finite on the `checked` ones."""
-        snapshot, resources = decision.snapshot, len(decision.schema)
-        layout, callback, values = snapshot.cached(self, lambda: self._prepare(snapshot))
-        nodes = decision.at(values).copy()
-        nodes[resources : 2 * resources] = decision.nodes.requested
-        gpus = np.zeros((len(decision.nodes), 0))
-        if self.reads_gpus and snapshot.devices is not None:
-            gpus = snapshot.devices.free[decision.rows] / np.maximum(snapshot.devices.size[decision.rows, None], 1)
-        pod = layout.pod_values(decision.pods, slice(decision.pod, decision.pod + 1))
-        rows = input_rows(layout.node_fields[0], layout.pod_fields[0])
-        result: Floats = callback.over_nodes(nodes, gpus, pod, rows, [snapshot.nodes.time_s, *self.parameters.values()])
+        result = self._run(decision.snapshot, decision.pod, decision.rows, decision.nodes.requested, binding=False)
         for node in np.flatnonzero(checked & ~np.isfinite(result))[:1].tolist():
             raise PluginError(
                 f"plugin {self.name!r} {self._failure(result[node])} for pod {decision.pods.names[decision.pod]!r} on "
@@ -107,19 +143,46 @@ class NodePlugin:
             )
         return result
 
+    def _run(self, snapshot: SchedulingSnapshot, pod: int, rows: Rows, requested: Ints, *, binding: bool) -> Floats:
+        """Run the callback for a pod on some nodes, which have these requested amounts, int64[R, n]."""
+        layout, callback, values, parameters = snapshot.cached(self, lambda: self._inputs(snapshot))
+        nodes = values[:, rows].copy()
+        nodes[len(requested) : 2 * len(requested)] = requested
+        if layout.lifetime_rows:
+            lifetimes = dict(zip(LIFETIMES, current_remaining_times(snapshot), strict=True))
+            nodes[list(layout.lifetime_rows)] = [lifetimes[name][rows] for name in layout.lifetime_rows.values()]
+        gpus = np.zeros((nodes.shape[1], 0))
+        if self.reads_gpus and snapshot.devices is not None:
+            gpus = snapshot.devices.free[rows] / np.maximum(snapshot.devices.size[rows, None], 1)
+        pods = layout.pod_values(snapshot.pods, slice(pod, pod + 1))
+        inputs = input_rows(layout.node_fields[0], layout.pod_fields[0])
+        result: Floats = callback.run(nodes, gpus, pods, inputs, parameters, binding=binding)
+        return result
+
     def _failure(self, result: float) -> str:
         return "returned NaN or raised an exception" if np.isnan(result) else f"returned {result}"
 
-    def _prepare(self, snapshot: SchedulingSnapshot) -> tuple[Layout, Callback, Floats]:
-        layout = Layout([self.source], snapshot.pods)
+    def _inputs(self, snapshot: SchedulingSnapshot) -> tuple[Layout, Callback, Floats, Floats]:
+        layout = Layout([self.source], snapshot)
         check_devices(layout, snapshot)
-        return layout, self.callback(layout.node_fields[0], layout.pod_fields[0]), layout.node_values(snapshot.nodes)
+        values = self.values(snapshot)
+        callback = self.callback(layout.node_fields[0], layout.pod_fields[0], values)
+        return layout, callback, layout.node_values(snapshot.nodes), pack_parameters(snapshot.nodes.time_s, values)
+
+
+def _described(value: Parameter) -> float | str:
+    """Return a number, or the shape and hash of an array."""
+    if not isinstance(value, np.ndarray):
+        return value
+    return f"array{list(value.shape)}:{hashlib.sha256(value.tobytes()).hexdigest()[:16]}"
 
 
 def check_devices(layout: Layout, snapshot: SchedulingSnapshot) -> None:
     """Raise PluginError if a plugin reads the GPUs of a snapshot that does not track them."""
-    if layout.reads_gpus and snapshot.devices is None and has_device_resources(snapshot.nodes.schema.names):
-        raise PluginError(f"a plugin reads node.{GPU_FREE}, which needs the filter GpuDeviceFit; keep it in the policy")
+    if layout.uses_gpus and snapshot.devices is None and has_device_resources(snapshot.nodes.schema.names):
+        raise PluginError(
+            f"a plugin reads node.{GPU_FREE} or chooses a GPU, which needs the filter GpuDeviceFit in the policy"
+        )
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -140,6 +203,18 @@ class NodeScore(NodePlugin):
         """Return the raw scores, because normalizing would make a node's score depend on other nodes."""
         return raw
 
+    def choose_gpu(self, snapshot: SchedulingSnapshot, pod: int, node: int, requested: Ints) -> int:
+        """Return the GPU for a pod's share, or -1. requested : int64[R], the node's amounts without the pod"""
+        device = float(self._run(snapshot, pod, slice(node, node + 1), requested[:, None], binding=True)[0])
+        fitting = np.flatnonzero(snapshot.devices.free[node] >= snapshot.devices.incoming.request[pod]).tolist()
+        if device not in (-1, *fitting):
+            raise PluginError(
+                f"plugin {self.name!r} chose GPU {device:g} for pod {snapshot.pods.names[pod]!r} on node "
+                f"{snapshot.nodes.names[node]!r}; expected one that can hold the pod's share, {fitting}, or -1\n"
+                f"{self.source.location()}"
+            )
+        return int(device)
+
 
 @dataclass(frozen=True, eq=False, repr=False)
 class NodeFilter(NodePlugin):
@@ -147,9 +222,9 @@ class NodeFilter(NodePlugin):
 
     _decorator = "node_filter"
 
-    def callback(self, node: Mapping[str, Field], pod: Mapping[str, Field]) -> Callback:
+    def callback(self, node: Mapping[str, Field], pod: Mapping[str, Field], values: Sequence[Parameter]) -> Callback:
         """Return the compiled function. Raises PluginError if it does not return a bool."""
-        callback = super().callback(node, pod)
+        callback = super().callback(node, pod, values)
         if callback.result != "bool":
             raise PluginError(f"filter {self.name!r} returns a number; expected a bool\n{self.source.location()}")
         return callback
@@ -166,15 +241,18 @@ class NodeFilter(NodePlugin):
 
 @overload
 def node_score(
-    function: Callable[..., Any], *, weight: float = 1, name: str | None = None, **inputs: NodeInput
-) -> NodeScore: ...
+    function: Callable[..., Any], *, weight: float = 1, name: str | None = None, prepare: Prepare | None = None,
+    chooses_gpu: bool = False, **inputs: NodeInput,
+) -> NodeScore: ...  # fmt: skip
 @overload
 def node_score(
-    function: None = None, *, weight: float = 1, name: str | None = None, **inputs: NodeInput
-) -> Callable[[Callable[..., Any]], NodeScore]: ...
+    function: None = None, *, weight: float = 1, name: str | None = None, prepare: Prepare | None = None,
+    chooses_gpu: bool = False, **inputs: NodeInput,
+) -> Callable[[Callable[..., Any]], NodeScore]: ...  # fmt: skip
 def node_score(
-    function: Callable[..., Any] | None = None, *, weight: float = 1, name: str | None = None, **inputs: NodeInput
-) -> Any:
+    function: Callable[..., Any] | None = None, *, weight: float = 1, name: str | None = None,
+    prepare: Prepare | None = None, chooses_gpu: bool = False, **inputs: NodeInput,
+) -> Any:  # fmt: skip
     """Decorator that turns a function of one node and one pod into a compiled score plugin.
 
     The function returns a number. Higher is better, and scores are neither rounded nor normalized. It is compiled by
@@ -183,11 +261,13 @@ def node_score(
     - `node.allocatable_X`, `node.requested_X`, `node.free_X` and `node.usage_X` for each resource X, such as
       `cpu_milli`, `memory_bytes` or `nvidia_com_gpu`. Without `_X`, a tuple of all resources except pods.
     - `node.pod_count`, `node.gpu_free` (an array of each GPU's free share), `node.time_s`, and the names in `inputs`.
-    - `pod.X` for each resource, the tuple `pod.request`, `pod.priority`, `pod.duration_s`, and the names of the
-      workload's arrays.
+    - `node.remaining_s`, the time until its pods are expected to have ended, and `node.indefinite_pods`, the number
+      of pods that are not expected to end.
+    - `pod.X` for each resource, the tuple `pod.request`, `pod.gpu_request` in GPUs, `pod.priority`, `pod.duration_s`,
+      `pod.expected_s`, and the names of the workload's arrays.
 
-    Further arguments of the function are parameters. They need defaults, and the plugin's `with_parameters` changes
-    them without recompiling. See docs/node-plugins.md.
+    Further arguments of the function are parameters: numbers or arrays. They need defaults, unless `prepare` returns
+    them, and the plugin's `with_parameters` changes them without recompiling. See docs/node-plugins.md.
 
     Parameters
     ----------
@@ -197,6 +277,13 @@ def node_score(
         The non-negative weight of the score.
     name : str, optional
         The plugin's name. By default the function's name.
+    prepare : callable, optional
+        A Python function of the workload, which returns a dict with the parameters that have no default. The workload
+        has the attributes of `pod` as arrays. It holds the pods to place, or in a simulation or a running scheduler
+        the pods seen so far. Further arguments of `prepare` are parameters of the plugin.
+    chooses_gpu : bool, default False
+        Whether the function returns (score, GPU). A pod that requests a share of one GPU gets this index into
+        `node.gpu_free`, or for -1 the fullest GPU that can hold it.
     **inputs : NodeInput
         Additional boolean or numeric attributes of `node`, from `label`, `taint` or `array`.
 
@@ -223,7 +310,7 @@ def node_score(
     _check_weight(name or "node score", weight)
 
     def wrap(wrapped: Callable[..., Any]) -> NodeScore:
-        source = NodeFunction(wrapped, name, inputs)
+        source = NodeFunction(wrapped, name, inputs, prepare, chooses_gpu)
         return NodeScore(source, source.defaults, weight)
 
     return wrap if function is None else wrap(function)

@@ -9,7 +9,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Mask
-from k8slab.domain.columns import Codes32, NodeColumns, PodColumns
+from k8slab.domain.columns import Codes, Codes32, NodeColumns, PodColumns
 from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL, device_requests, has_device_resources
 from k8slab.policies.gpu_allocation import GpuAllocation
 from k8slab.policies.plugins.base import Decision, Rejection
@@ -72,6 +72,14 @@ def has_accepted_model(nodes: NodeColumns, pods: PodColumns, pod: int) -> Mask:
             named = np.array([*map(bool, column.values), False])[column.codes]
             accepted[named] = np.array([value in models for value in column.values])[column.codes[named]]
     return accepted
+
+
+def model_of_nodes(nodes: NodeColumns) -> Codes[str]:
+    """Return each node's GPU model, from the first model label that it has."""
+    columns = [nodes.labels[label].to_array() for label in MODEL_LABELS if label in nodes.labels]
+    if not columns:
+        return Codes.none(len(nodes))
+    return Codes.of(next(filter(None, names), None) for names in zip(*columns, strict=True))
 
 
 def model_codes(pods: PodColumns) -> Codes32:

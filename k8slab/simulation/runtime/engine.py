@@ -85,6 +85,7 @@ def new_world(
     initializer.workloads = workloads
     workloads.daemon_sets.node_filter = partial(_admits_daemon, policy, state)
     initializer.usage = usage = PodUsage(state, workloads)
+    state.estimate_workload()
     if node_plugins_of(policy):
         state.set_measurements(_Measurements(clock, kubelets, usage))
     bare = _BarePods(state, streams, until_ns)

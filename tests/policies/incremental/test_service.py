@@ -55,7 +55,7 @@ POLICIES = {
     "per-node plugins": with_gpu_filters(policy("kube-default").with_score(tetris).with_filter(keeps_headroom)),
     "fgd and a per-node plugin": policy("fgd").with_score(tetris),
     "sampled": with_gpu_filters(policy("kube-default").sampled(1, at_least=3)),
-    **{name: policy(name) for name in gpu_policy_names()},
+    **{name: policy(name) for name in (*gpu_policy_names(), "least-stranded")},
     "fgd with a target": policy("fgd", typical=TARGET),
     "fgd and kube-default": replace(policy("kube-default"), post_filter=None)
     .with_filter(plugins.GpuDevices("fragmented"))
@@ -134,6 +134,9 @@ def attempts(service: PlacementService, *paths: str) -> int:
 def test_compiled_paths_equal_numpy_on_a_changing_state(name, seed):
     rule, cluster = POLICIES[name], RandomCluster(seed)
     state, start = cluster.state, 0
+    if name == "least-stranded" or (name == "fgd" and seed):
+        state.arrive(np.array([cluster.future.pop() for _ in range(40)]))
+        state.estimate_workload()
     service = PlacementService(rule, state, seed=seed)
     for _ in range(60):
         rows = cluster.arrive()
