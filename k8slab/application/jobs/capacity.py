@@ -28,6 +28,8 @@ class CapacityModel:
     """Prepares the inputs of `kernels.jobs.capacity` from the state.
 
     The caller reports changes with `add_pods` and `nodes_changed`. Nodes are numbered by their rows in the state.
+
+    changed_jobs : the jobs whose pods were added or changed since the caller last cleared this set
     """
 
     def __init__(self, state: ClusterStatePort, policy: Policy, table: JobTable, tracker: JobTracker) -> None:
@@ -43,10 +45,15 @@ class CapacityModel:
         self._needs: PodNeeds | None = None
         self._domains: dict[int, tuple[Domains, Ints]] = {}
         self._device_capacity = np.zeros((0, 0), dtype=np.int64)
-        self.add_pods(table.members[: table.member_count])
+        self.changed_jobs: set[int] = set()
+        self._read_pods(table.members[: table.member_count])
 
     def add_pods(self, rows: Ints) -> None:
         """Read the requests and node constraints of pods that are new or have changed."""
+        self.changed_jobs.update(self._table.jobs_of(rows).tolist())
+        self._read_pods(rows)
+
+    def _read_pods(self, rows: Ints) -> None:
         if not len(rows):
             return
         state, pods = self._state, self._state.pod_columns(rows)
@@ -106,7 +113,7 @@ class CapacityModel:
     def drained(self) -> FreeCapacity:
         """Return the free capacity if no job ran."""
         free, pods = self.free(), np.fromiter(self._tracker.running, dtype=np.int64)
-        kernels.capacity.add_pods(free, self.needs, pods, *self._held(pods), 1)
+        kernels.capacity.add_pods(free, self.needs, pods, *self.held(pods), 1)
         return free
 
     def running(self) -> RunningPods:
@@ -115,9 +122,9 @@ class CapacityModel:
         end_ns = np.fromiter(running.values(), dtype=np.int64, count=len(running))
         order = np.argsort(end_ns)
         pods = np.fromiter(running, dtype=np.int64, count=len(running))
-        return kernels.capacity.RunningPods(end_ns[order], order, pods, *self._held(pods))
+        return kernels.capacity.RunningPods(end_ns[order], order, pods, *self.held(pods))
 
-    def _held(self, pods: Ints) -> tuple[Ints, Ints]:
+    def held(self, pods: Ints) -> tuple[Ints, Ints]:
         """Return the node, int64[n], and the device units, int64[n, D], of bound pods."""
         state: Any = self._state
         units = state.pod_devices.amounts[pods, : self.device_count]

@@ -42,6 +42,10 @@ class Timers:
             self._taken = np.empty_like(self._heap)
         self._size = kernels.timers.put(self._heap, self._size, self._due.view, at_ns, rows)
 
+    def due_ns(self, rows: Ints) -> Ints:
+        """Return the timers of the rows, int64[n], with NEVER for none."""
+        return np.asarray(self._due.view[rows])
+
     def cancel(self, rows: Ints) -> None:
         """Clear the timers of the rows."""
         self._due.view[rows] = NEVER

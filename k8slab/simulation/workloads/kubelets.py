@@ -147,6 +147,18 @@ class Kubelets:
         self._grow()
         return np.asarray(self._lifetime.view[pod_rows])
 
+    def due_ns(self, pod_rows: Ints) -> Ints:
+        """Return int64[n]: when the pods will finish, or NEVER."""
+        self._grow()
+        return self._timers.due_ns(pod_rows)
+
+    def at_risk(self) -> npt.NDArray[np.bool_]:
+        """Return bool[P]: the pods whose next start may matter to a watcher. Requires `predictable`."""
+        self._grow()
+        if self._watchers and not self._is_predicted:
+            self._predict_all()
+        return np.asarray(self._at_risk.view & self.watched)
+
     def take_before(self, before_ns: int) -> tuple[tuple[Ints, Ints], int]:
         """Remove the next completions, and return ((times, rows), exclusive end time of the batch).
 
