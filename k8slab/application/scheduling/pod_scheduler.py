@@ -95,8 +95,8 @@ class PodScheduler:
     seed : int, default 0
         The seed for the policy's random choices.
     numpy_decisions : int, default 4096
-        The number of initial decisions that use NumPy. Later ones use a compiled scan if the policy supports it. The
-        first of those loads the kernels, and compiles them if they are not cached yet.
+        The number of initial decisions that use NumPy. Later ones use a compiled scan if the policy supports it. If
+        that is not cached yet, a thread compiles it while NumPy goes on. With 0, the first decision waits for it.
 
     Attributes
     ----------
@@ -125,6 +125,7 @@ class PodScheduler:
         self._service = PlacementService(
             self._effective_policy, self._state, seed=seed,
             numpy_decisions=check_integer(numpy_decisions, "numpy_decisions", 0),
+            waits_for_kernels=numpy_decisions == 0,
         )  # fmt: skip
         self._host_names: Codes[str] = Codes.none(0)
         self._seed = seed

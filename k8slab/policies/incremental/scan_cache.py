@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import Final
 
 import numpy as np
@@ -10,6 +11,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.kernels._numba.background import KernelNotReady, without_compiling
 from k8slab.policies.engine.dispatch import SMALL_PODS
 from k8slab.policies.incremental.pod_classes import class_label_keys, group_pods
 from k8slab.policies.incremental.resident_scan import ResidentScan, cannot_keep_scan
@@ -26,6 +28,7 @@ _MAX_PAUSE: Final = 256
 _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 SHORT: Final = "The run is so short that NumPy finishes before the compiled kernels would have loaded."
+_COMPILING: Final = "The compiled scan is being compiled in the background."
 _UNSTABLE: Final = "Nodes or pod classes change so often that building the compiled tables would take longer."
 _CLAIMS: Final = "A pod has volumes or resource claims, which are checked on a snapshot."
 _NOMINATED: Final = "A pending pod has a nominated node, which the compiled scan does not support."
@@ -35,10 +38,14 @@ class ScanCache:
     """Keeps a `ResidentScan` for one profile, and rebuilds it when it expires.
 
     numpy_decisions : the number of initial calls that are declined, so that they load no kernel
+    waits           : whether to wait for a compilation. If not, calls are declined while a thread compiles
     reason          : why the last call was declined, or "" if the batch is better placed on its own snapshot
     """
 
-    def __init__(self, policy: Policy, state: ClusterStatePort, seed: int, ties: Ties, numpy_decisions: int) -> None:
+    def __init__(
+        self, policy: Policy, state: ClusterStatePort, seed: int, ties: Ties, numpy_decisions: int, waits: bool = True
+    ) -> None:
+        self._running_kernels = nullcontext if waits else without_compiling
         self._policy = policy
         self._state = state
         self._seed = seed
@@ -72,10 +79,16 @@ class ScanCache:
         elif not (len(nodes) and (known := len(self._state.pod_node)) and self._calls + known > SHORT_RUN):
             self.reason = SHORT
         else:
-            decisions = self._decide(nodes, pods, search_start)
-            if decisions is None and self._calls > self._paused_until:
-                self._build(nodes)
+            try:
                 decisions = self._decide(nodes, pods, search_start)
+                if decisions is None and self._calls > self._paused_until:
+                    self._build(nodes)
+                    decisions = self._decide(nodes, pods, search_start)
+            except KernelNotReady:
+                if self._running_kernels is nullcontext:
+                    raise  # for a caller that cannot wait either
+                decisions = self._scan = None
+                self._back_off(_COMPILING)
             self.reason = self._pause_reason
             return decisions
         return None
@@ -85,7 +98,8 @@ class ScanCache:
         scan = self._scan
         if scan is None:
             return None
-        decisions = scan.decide(nodes, pods, search_start) if scan.sync(nodes) else None
+        with self._running_kernels():
+            decisions = scan.decide(nodes, pods, search_start) if scan.sync(nodes) else None
         if decisions is None:
             touched = self._state.record(scan.version).pod
             self._scan, self._samples = None, np.concatenate([self._samples, touched[touched >= 0]])
@@ -120,4 +134,5 @@ class ScanCache:
         self._samples = rows[group_pods(state.pod_columns(rows), label_keys)[1]]
         self._known_pods = len(state.pod_node)
         samples = state.pod_columns(self._samples)
-        return ResidentScan.build(self._policy, state, nodes, samples, label_keys, self._seed, self._ties)
+        with self._running_kernels():
+            return ResidentScan.build(self._policy, state, nodes, samples, label_keys, self._seed, self._ties)

@@ -68,6 +68,8 @@ class PlacementService:
         The seed for random choices.
     numpy_decisions : int, default 1
         The number of initial calls of `choose` that use NumPy, and so load no compiled kernel.
+    waits_for_kernels : bool, default True
+        Whether `choose` waits while the scan is compiled. If not, a thread compiles it, and NumPy decides meanwhile.
 
     Examples
     --------
@@ -82,8 +84,10 @@ class PlacementService:
     """
 
     def __init__(
-        self, policy: Policy, state: ClusterStatePort | None, *, seed: int = 0, numpy_decisions: int = 1
-    ) -> None:
+        self, policy: Policy, state: ClusterStatePort | None, *, seed: int = 0, numpy_decisions: int = 1,
+        waits_for_kernels: bool = True,
+    ) -> None:  # fmt: skip
+        self._waits_for_kernels = waits_for_kernels
         self._preempting_policy = policy
         self._policy = policy.map_profiles(lambda profile: replace(profile, post_filter=None))
         self._state = state
@@ -272,8 +276,9 @@ class PlacementService:
         profile, reason = self._policy.for_pods(pods), _NO_STATE
         if self._state is not None:
             if profile not in self._scans:
-                ties = self._policy.ties
-                self._scans[profile] = ScanCache(profile, self._state, self._seed, ties, self._numpy_decisions)
+                self._scans[profile] = ScanCache(
+                    profile, self._state, self._seed, self._policy.ties, self._numpy_decisions, self._waits_for_kernels
+                )
             decisions = self._scans[profile].place(nodes, pods, search_start)
             if decisions is not None:
                 return self._record(decisions, _NOT_STORED)

@@ -1,0 +1,74 @@
+"""Compilation in a background thread, for callers that hold a lock or a Lease and so cannot wait for it.
+
+Numba announces each compilation after it has missed its disk cache. Inside `without_compiling`, a listener answers by
+passing the kernel and its argument types to a thread and aborting the call. This module imports Numba on first use.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cache
+from typing import Any, Final
+
+_LOG: Final = logging.getLogger("k8slab")
+_ACTIVE: Final = threading.local()
+_COMPILING: Final[set[Any]] = set()
+_FAILED: Final[set[Any]] = set()
+
+
+class KernelNotReady(Exception):
+    """A kernel is being compiled in the background. Discard what the call has changed, and use NumPy for now."""
+
+
+@contextmanager
+def without_compiling() -> Iterator[None]:
+    """Raise KernelNotReady instead of compiling a kernel, or of waiting for the compiler. Cached kernels are loaded."""
+    if _COMPILING:
+        raise KernelNotReady
+    _listen()
+    _ACTIVE.defers = True
+    try:
+        yield
+    finally:
+        _ACTIVE.defers = False
+
+
+@cache
+def _listen() -> None:
+    from numba.core import event
+
+    class Listener(event.Listener):
+        def on_start(self, event: Any) -> None:
+            _ACTIVE.depth = getattr(_ACTIVE, "depth", 0) + 1
+            if _ACTIVE.depth == 1 and getattr(_ACTIVE, "defers", False):
+                _defer(event.data["dispatcher"], event.data["args"])
+
+        def on_end(self, event: Any) -> None:
+            _ACTIVE.depth = max(getattr(_ACTIVE, "depth", 0) - 1, 0)
+
+    event.register("numba:compile", Listener())
+
+
+def _defer(kernel: Any, types: Any) -> None:
+    # The NumPy path needs a user's plugin too. A kernel that has failed is compiled again, to raise its error.
+    if kernel in _FAILED or not (kernel.py_func.__module__ or "").startswith("k8slab.kernels."):
+        return
+    _COMPILING.add(kernel)
+    threading.Thread(target=_compile, args=[kernel, types], name="k8slab-worker-compile", daemon=False).start()
+    raise KernelNotReady
+
+
+def _compile(kernel: Any, types: Any) -> None:
+    name, started_s = kernel.py_func.__name__, time.monotonic()
+    _LOG.info("Compiling the kernel %s in the background. NumPy makes the same decisions until it is ready.", name)
+    try:
+        kernel.compile(types)
+        _LOG.info("Compiled the kernel %s in %.0f s.", name, time.monotonic() - started_s)
+    except Exception:
+        _FAILED.add(kernel)
+    finally:
+        _COMPILING.discard(kernel)
