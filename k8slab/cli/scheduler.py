@@ -31,6 +31,9 @@ def scheduler_command(
     ],
     policy: PolicyOption = "kube-default",
     bind: Annotated[bool, typer.Option("--bind", help="Bind the pods. Without it, nothing is written.")] = False,
+    preempt: Annotated[
+        bool, typer.Option("--preempt", help="Delete pods of lower priority to make room, as kube-scheduler does.")
+    ] = False,
     kubeconfig: KubeconfigOption = None,
     context: ContextOption = None,
     once: Annotated[bool, typer.Option("--once", help="Exit when every pending pod has been tried.")] = False,
@@ -63,8 +66,9 @@ def scheduler_command(
     """Run a policy as a second scheduler of a Kubernetes cluster.
 
     Without --bind, this is a dry run that only logs its decisions. With
-    --bind, it elects a leader by Lease, binds pods and records Events. It
-    does not preempt, and it leaves pods with unbound claims Pending.
+    --bind, it elects a leader by Lease, binds pods and their volumes, and
+    records Events. Gangs are bound all or nothing. It preempts only with
+    --preempt, and it leaves pods with unreserved ResourceClaims Pending.
     Ctrl-C or SIGTERM stops it.
 
     [bold]Examples[/bold]
@@ -81,7 +85,8 @@ def scheduler_command(
 
     _check_name("--scheduler-name", scheduler_name)
     _check_name("--lease-namespace", lease_namespace)
-    settings = SchedulerSettings(scheduler_name, load_policy(policy), bind, seed, lease_namespace, lease_duration)
+    chosen = load_policy(policy)
+    settings = SchedulerSettings(scheduler_name, chosen, bind, seed, lease_namespace, lease_duration, preempt)
     if bind and scheduler_name == "default-scheduler":
         warn("kube-scheduler also binds the pods of default-scheduler. Stop it, or use another --scheduler-name.")
     with (
@@ -91,7 +96,7 @@ def scheduler_command(
         version = api.server_version()
         print_message(
             f"Scheduling pods with schedulerName {scheduler_name} on {api.server} (Kubernetes {version}), with the "
-            f"policy {settings.policy.name}{' without preemption' if settings.policy.post_filter else ''}."
+            f"policy {chosen.name} {'and' if preempt else 'without'} preemption."
         )
         if not bind:
             print_message("This is a dry run: nothing is written. Add --bind to bind the pods.")

@@ -24,19 +24,15 @@ from k8slab.infrastructure.kubernetes.api import KubernetesApi
 from tests.servers.control_plane import ControlPlane
 from tests.servers.fault_proxy import FaultProxy
 from tests.servers.processes import Server, wait_until
+from tests.servers.scheduling import account, documented, placement, wait_for_binding, wait_for_event
 from tests.support.kubernetes.kubernetes_api import SCHEDULER, node_manifest, pod_manifest, running_scheduler
 from tests.support.orchestrator.object_store_contract import CHECKS
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.servers
 
-PAGE = (ROOT / "docs" / "kubernetes.md").read_text(encoding="utf-8")
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 POD_WATCH = "/pods?watch"
-
-
-def documented(name):
-    return re.search(rf"```\w+\n# {name}\n(.*?)```", PAGE, re.DOTALL)[1]
 
 
 @pytest.fixture(scope="module")
@@ -66,35 +62,12 @@ def proxy(cluster):
         yield started
 
 
-def account(server, name="k8slab-scheduler", url=None):
-    """Return the kubeconfig of a service account."""
-    answer = server.request("POST", f"/api/v1/namespaces/kube-system/serviceaccounts/{name}/token", {"spec": {}})
-    return server.write_kubeconfig(name, answer["status"]["token"], url)
-
-
 def token_of(kubeconfig):
     return json.loads(kubeconfig.read_text())["users"][0]["user"]["token"]
 
 
 def invoke(command, kubeconfig, *arguments):
     return CliRunner().invoke(app, [command, "--kubeconfig", str(kubeconfig), *map(str, arguments)])
-
-
-def placement(server):
-    return {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in server.list("Pod")}
-
-
-def wait_for_binding(server, *names):
-    wait_until(lambda: all(map(placement(server).get, names)), f"the binding of {names}")
-    return placement(server)
-
-
-def wait_for_event(server, pod, reason):
-    def messages():
-        events = server.list("Event", namespace="default")
-        return [e["message"] for e in events if (e["involvedObject"]["name"], e["reason"]) == (pod, reason)]
-
-    return wait_until(messages, f"a {reason} Event of {pod}")[0]
 
 
 @pytest.mark.parametrize("check", CHECKS)
@@ -190,6 +163,7 @@ def test_command_binds_with_the_documented_policy_and_releases_the_lease(cluster
     assert not cluster.request("GET", f"{LEASES}/{SCHEDULER}")["spec"].get("holderIdentity")
     assert token_of(kubeconfig) not in command.log.read_text()
     assert "forbidden" not in command.log.read_text()
+    assert re.search("Compiling the kernels.*kernels are ready.*Acquired the Lease", command.log.read_text(), re.DOTALL)
 
 
 def test_missing_permission_ends_the_command(cluster):
@@ -198,13 +172,18 @@ def test_missing_permission_ends_the_command(cluster):
     result = invoke("scheduler", account(cluster, "k8slab-snapshot"), "--scheduler-name", SCHEDULER)
     assert result.exit_code == 2
     assert re.search("error: .*cannot watch resource", result.output)
+    result = invoke("scheduler", account(cluster), "--scheduler-name", SCHEDULER, "--preempt")
+    assert (result.exit_code, 'cannot list resource "poddisruptionbudgets"' in result.output) == (2, True)
 
 
 def test_pending_pods_say_why_and_are_bound_when_that_changes(cluster):
     cluster.create(pod_manifest("large", "8"))
     cluster.create(pod_manifest("gated", schedulingGates=[{"name": "wait"}]))
     with running_scheduler(account(cluster)):
-        assert wait_for_event(cluster, "large", "FailedScheduling") == "0/2 nodes are available: 2 Insufficient cpu."
+        assert wait_for_event(cluster, "large", "FailedScheduling") == (
+            "0/2 nodes are available: 2 Insufficient cpu. "
+            "preemption: this scheduler does not preempt without --preempt."
+        )
         path = "/api/v1/namespaces/default/pods/"
         (condition,) = wait_until(lambda: cluster.request("GET", path + "large")["status"].get("conditions"))
         assert (condition["status"], condition["reason"]) == ("False", "Unschedulable")
@@ -221,7 +200,7 @@ def test_pod_waits_for_its_claim_and_then_follows_the_volume(cluster):
     cluster.create(pod_manifest("db", volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]))
     cluster.create(pod_manifest("trainer", resourceClaims=[{"name": "gpu", "resourceClaimName": "gpu"}]))
     with running_scheduler(account(cluster)):
-        assert "unbound claims: default/data." in wait_for_event(cluster, "db", "FailedScheduling")
+        assert "unbound immediate PersistentVolumeClaims." in wait_for_event(cluster, "db", "FailedScheduling")
         assert "unbound claims: default/gpu." in wait_for_event(cluster, "trainer", "FailedScheduling")
         on_b = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["b"]}]}
         spec = {"accessModes": ["ReadWriteOnce"], "capacity": size, "local": {"path": "/data"}}

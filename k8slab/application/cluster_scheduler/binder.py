@@ -1,11 +1,12 @@
-"""Send bindings, Events and pod conditions from background threads, so that placement never waits for a request."""
+"""Send bindings, patches, deletions and Events from background threads, so that placement never waits for a request."""
 
 from __future__ import annotations
 
 import logging
 import queue
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -14,6 +15,7 @@ from k8slab.application.cluster_scheduler.timestamps import micro_time, second_t
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.object_store import (
     Bind,
+    Body,
     Create,
     ObjectKey,
     StoredObject,
@@ -23,7 +25,10 @@ from k8slab.domain.object_store import (
 )
 from k8slab.domain.ports import TimePort
 
+Done = Callable[[StoreError | None], None]
+
 _LOG: Final = logging.getLogger("k8slab")
+NO_NOMINATION: Final[Body] = {"status": {"nominatedNodeName": None}}
 _BIND_THREADS: Final = 16
 _REPORT_THREADS: Final = 2
 _MAX_QUEUED_REPORTS: Final = 50_000
@@ -34,25 +39,18 @@ _MAX_NOTE_BYTES: Final = 1024
 _MAX_NAME_PREFIX: Final = 230
 
 
-class Binding(NamedTuple):
-    """The decision to bind one version of a pod, and when its attempt began."""
+class Answer(NamedTuple):
+    """The outcome of a request, and the function that takes it on the scheduling thread. None is a success."""
 
-    pod: StoredObject
-    node: str
-    started_ns: int
-
-
-class BindResult(NamedTuple):
-    """The outcome of a binding. `error` is None for a success."""
-
-    binding: Binding
+    done: Done
     error: StoreError | None
 
 
 class Binder:
     """The writes of one term of leadership. Nothing is sent once `may_write` returns False.
 
-    Events and conditions are best effort: they are retried a few times, and dropped if too many are waiting.
+    Events and conditions are best effort: they are retried a few times, and dropped if too many are waiting. The
+    other writes are sent once, and `in_flight` counts those whose answer has not been received.
     """
 
     def __init__(
@@ -62,29 +60,57 @@ class Binder:
         identity: str,
         clock: TimePort,
         may_write: Callable[[], bool],
-        deliver: Callable[[BindResult | Exception], None],
+        deliver: Callable[[Answer | Exception], None],
     ) -> None:
         self._api, self._clock, self._may_write, self._deliver = api, clock, may_write, deliver
         self._reporter = {"reportingController": scheduler_name, "reportingInstance": identity[-128:]}
         self._bindings: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._reports: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._closed = threading.Event()
+        self.in_flight = 0
         self._throttled_until_ns = self._next_warning_ns = 0
         self._bind_threads = self._start(self._bindings, _BIND_THREADS)
         self._report_threads = self._start(self._reports, _REPORT_THREADS)
 
-    def bind(self, binding: Binding) -> None:
-        """Send a binding, record an Event if it succeeds, and deliver the result."""
-        self._bindings.put(partial(self._bind, binding))
+    def bind(self, pod: StoredObject, node: str, done: Done) -> None:
+        """Bind one version of a pod, and record an Event if that succeeds."""
 
-    def report_failure(self, pod: StoredObject, reason: str, message: str) -> None:
+        def request() -> None:
+            self._api.write([Bind(pod.key, pod.version, node)])
+            note = f"Successfully assigned {pod.key.namespace}/{pod.key.name} to {node}"
+            self._record(pod, "Normal", "Scheduled", "Binding", note)
+
+        self._submit(done, request)
+
+    def check_binding(self, key: ObjectKey, node: str, done: Done) -> None:
+        """Ask whether a binding would be accepted."""
+        self._submit(done, partial(self._api.check_binding, key, node))
+
+    def patch(self, stored: StoredObject, patch: Body, done: Done) -> None:
+        """Patch one version of an object."""
+        self._submit(done, partial(self._patch, stored, patch))
+
+    def preempt(self, pod: StoredObject, node: str, message: str, victims: Sequence[StoredObject], done: Done) -> None:
+        """Nominate a node for one version of a pod, and then delete the victims. It stops at the first failure."""
+        self._record(pod, "Warning", "FailedScheduling", "Scheduling", message)
+        status = {"nominatedNodeName": node, "conditions": [self._unscheduled(pod, "Unschedulable", message)]}
+        evictions = (partial(self._evict, victim, pod, node) for victim in victims)
+        self._submit(done, partial(self._patch, pod, {"status": status}), *evictions)
+
+    def clear_nomination(self, pod: StoredObject) -> None:
+        """Remove the nominated node from one version of a pod."""
+        self._report(partial(self._patch, pod, NO_NOMINATION))
+
+    def report_failure(self, pod: StoredObject, reason: str, message: str, ends_nomination: bool) -> None:
         """Record a FailedScheduling Event, and set the pod's PodScheduled condition, on which node autoscalers act."""
         self._record(pod, "Warning", "FailedScheduling", "Scheduling", message)
-        condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": message}
-        conditions = (pod.body.get("status") or {}).get("conditions") or ()
-        if not any(old.get("type") == "PodScheduled" and old.get("status") == "False" for old in conditions):
-            condition["lastTransitionTime"] = second_time(self._clock.now())
-        self._report(partial(self._api.set_pod_condition, pod.key, pod.version, condition))
+        status, condition = NO_NOMINATION["status"] if ends_nomination else {}, self._unscheduled(pod, reason, message)
+        self._report(partial(self._patch, pod, {"status": {**status, "conditions": [condition]}}))
+
+    def receive(self, answer: Answer) -> None:
+        """Handle a delivered answer. Call this from the thread that submits requests."""
+        self.in_flight -= 1
+        answer.done(answer.error)
 
     def close(self, timeout_s: float) -> None:
         """Wait for the queued writes, and drop those that remain after the timeout."""
@@ -123,29 +149,52 @@ class Binder:
             return error
         return None
 
-    def _bind(self, binding: Binding) -> None:
-        key = binding.pod.key
-        error = self._send(partial(self._api.write, [Bind(key, binding.pod.version, binding.node)]))
-        if error is None:
-            note = f"Successfully assigned {key.namespace}/{key.name} to {binding.node}"
-            self._record(binding.pod, "Normal", "Scheduled", "Binding", note)
-        self._deliver(BindResult(binding, error))
+    def _submit(self, done: Done, *requests: Callable[[], object]) -> None:
+        self.in_flight += 1
+        self._bindings.put(lambda: self._deliver(Answer(done, next(filter(None, map(self._send, requests)), None))))
 
-    def _record(self, pod: StoredObject, event_type: str, reason: str, action: str, note: str) -> None:
+    def _patch(self, stored: StoredObject, patch: Body) -> None:
+        metadata = {**patch.get("metadata", {}), "resourceVersion": stored.version}
+        self._api.patch(stored.key, {**patch, "metadata": metadata})
+
+    def _unscheduled(self, pod: StoredObject, reason: str, message: str) -> Body:
+        condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": message}
+        conditions = (pod.body.get("status") or {}).get("conditions") or ()
+        if not any(old.get("type") == "PodScheduled" and old.get("status") == "False" for old in conditions):
+            condition["lastTransitionTime"] = second_time(self._clock.now())
+        return condition
+
+    def _evict(self, victim: StoredObject, preemptor: StoredObject, node: str) -> None:
+        """Delete a victim as kube-scheduler does: not through the Eviction API, and with a condition that says why."""
+        uid = victim.body["metadata"]["uid"]
+        condition = {
+            "type": "DisruptionTarget",
+            "status": "True",
+            "reason": "PreemptionByScheduler",
+            "message": f"{self._reporter['reportingController']}: preempting to accommodate a higher priority pod",
+            "lastTransitionTime": second_time(self._clock.now()),
+        }
+        with suppress(VersionConflict):  # The victim is gone already.
+            self._api.patch(victim.key, {"metadata": {"uid": uid}, "status": {"conditions": [condition]}})
+            self._api.delete(victim.key, uid)
+            note = f"Preempted by pod {preemptor.body['metadata']['uid']} on node {node}"
+            self._record(victim, "Normal", "Preempted", "Preempting", note, related=_reference(preemptor))
+
+    def _record(self, pod: StoredObject, event_type: str, reason: str, action: str, note: str, **more: Body) -> None:
         now_ns, (_, namespace, pod_name) = self._clock.now(), pod.key
         name = f"{pod_name[:_MAX_NAME_PREFIX].rstrip('.-')}.{now_ns:x}"
-        regarding = {"apiVersion": "v1", "kind": "Pod", "namespace": namespace, "name": pod_name}
         event = {
             "apiVersion": "events.k8s.io/v1",
             "kind": "Event",
             "metadata": {"name": name, "namespace": namespace},
-            "regarding": {**regarding, "uid": pod.body["metadata"].get("uid")},
+            "regarding": _reference(pod),
             "eventTime": micro_time(now_ns),
             "type": event_type,
             "reason": reason,
             "action": action,
             "note": note.encode()[:_MAX_NOTE_BYTES].decode(errors="ignore"),
             **self._reporter,
+            **more,
         }
         self._report(partial(self._api.write, [Create(ObjectKey("Event", namespace, name), event)]))
 
@@ -168,3 +217,8 @@ class Binder:
         if self._clock.now() >= self._next_warning_ns:
             self._next_warning_ns = self._clock.now() + _WARNING_INTERVAL_NS
             _LOG.warning("Dropped an Event or a pod condition: %s", cause)
+
+
+def _reference(pod: StoredObject) -> Body:
+    names = {"namespace": pod.key.namespace, "name": pod.key.name, "uid": pod.body["metadata"].get("uid")}
+    return {"apiVersion": "v1", "kind": "Pod", **names}

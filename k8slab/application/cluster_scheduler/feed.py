@@ -39,7 +39,8 @@ class Listed(NamedTuple):
 class Feed:
     """Passes one list, and then every change, to `deliver`. It lists again if changes were lost.
 
-    An exception is delivered instead if the first list or watch is denied repeatedly, and ends the feed.
+    An exception is delivered instead if the first list or watch is denied repeatedly, and ends the feed. If the kind
+    `is_optional`, it counts as empty until the permission is granted.
     """
 
     def __init__(
@@ -48,7 +49,9 @@ class Feed:
         kind: str,
         deliver: Callable[[Listed | WatchEvent | Exception], None],
         stop: threading.Event,
+        is_optional: bool = False,
     ) -> None:
+        self._is_optional = is_optional
         self._source, self._kind, self._deliver, self._stop = source, kind, deliver, stop
         self._version: str | None = None
         self._has_listed = self._has_watched = False
@@ -104,7 +107,14 @@ class Feed:
             return _UNKNOWN_KIND_DELAY_S
         self._denials = self._denials + 1 if isinstance(error, AccessDenied | UnknownKind) else 0
         if self._denials >= _MAX_DENIALS and not self._has_watched:
-            raise AccessDenied(f"{error}. docs/kubernetes.md has the roles that the scheduler needs.") from None
+            message = f"{error}. docs/kubernetes.md has the roles that the scheduler needs."
+            if not self._is_optional:
+                raise AccessDenied(message) from None
+            if self._denials == _MAX_DENIALS:
+                _LOG.warning("Scheduling without the objects of kind %s: %s", self._kind, message)
+            self._deliver(Listed(self._kind, ()))
+            self._version = None
+            return _UNKNOWN_KIND_DELAY_S
         if not self._stop.is_set() and (self._kind in _REQUIRED_KINDS or self._delay_s == _MAX_DELAY_S):
             _LOG.warning("Cannot watch %s; retrying: %s", self._kind, error)
         return max(self._back_off(), getattr(error, "retry_after_s", 0.0))

@@ -5,30 +5,26 @@ from __future__ import annotations
 import logging
 import queue
 import threading
-from collections import Counter
-from collections.abc import Callable
+from collections import Counter, deque
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
-from k8slab.application.cluster_scheduler.binder import Binder, Binding, BindResult
+from k8slab.application.cluster_scheduler.binder import NO_NOMINATION, Answer, Binder
+from k8slab.application.cluster_scheduler.bindings import Bindings
 from k8slab.application.cluster_scheduler.feed import Feed, Listed
-from k8slab.application.cluster_scheduler.placing import CachePlacer
-from k8slab.application.cluster_scheduler.ports import Cache, PodEntry
+from k8slab.application.cluster_scheduler.placing import CachePlacer, Diagnosis
+from k8slab.application.cluster_scheduler.ports import Cache, Gang, PodEntry
+from k8slab.application.cluster_scheduler.preemptions import Preemptions
 from k8slab.application.cluster_scheduler.queue import PendingQueue
+from k8slab.application.cluster_scheduler.volumes import choose_volumes
 from k8slab.application.scheduling.observer import AttemptResult, SchedulerObserver
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.object_store import (
-    ObjectKey,
-    ObjectSourcePort,
-    StoreError,
-    StoreUnavailable,
-    VersionConflict,
-    WatchEvent,
-)
+from k8slab.domain.object_store import ObjectKey, ObjectSourcePort, WatchEvent
 from k8slab.domain.ports import TimePort
+from k8slab.units import counted
 
-Message = Listed | WatchEvent | BindResult | Exception
+Message = Listed | WatchEvent | Answer | Exception
 Inbox = queue.SimpleQueue[Message]
 
 _LOG: Final = logging.getLogger("k8slab")
@@ -42,7 +38,10 @@ _MAX_IN_FLIGHT: Final = 2 * _BATCH
 # A pod that stays unschedulable gets a new explanation at most this often, and a repeated Event at most this often.
 _EXPLAIN_INTERVAL_NS: Final = 30 * SECOND_NS
 _REPEAT_INTERVAL_NS: Final = 300 * SECOND_NS
-_READY: Final = NODE_STATES.index(NodeState.READY)
+# After this time, a step returns its remaining pods to the queue, so that changes and signals do not wait long.
+_STEP_NS: Final = SECOND_NS
+_LISTING_NOTICE_NS: Final = 10 * SECOND_NS
+GANG_PAUSE_NS: Final = 3 * SECOND_NS
 
 
 class SchedulingLoop:
@@ -64,33 +63,48 @@ class SchedulingLoop:
         self._cache, self._placer, self._inbox, self._binder = cache, placer, inbox, binder
         self._clock, self._observer, self._attempts = clock, observer, attempts
         self._queue = PendingQueue()
-        self._unlisted = set(cache.kinds)
-        self._in_flight = 0
-        self._retries: dict[ObjectKey, tuple[int, Binding]] = {}
-        self._next_flush_ns = 0
+        self._bindings = Bindings(cache, self._queue, binder, clock, self._count, self._report_error)
+        self._preemptions = Preemptions(cache, binder, self._bindings, observer, self._report_error)
+        self._unlisted = {*cache.kinds, *(["PodDisruptionBudget"] if placer.preempts else [])}
+        self._next_flush_ns = self._started_ns = self._postponed_until_ns = 0
 
     def run(self, source: ObjectSourcePort, keep_running: Callable[[], bool], *, once: bool) -> bool:
         """Schedule while `keep_running` is true. With `once`, return True as soon as no pod is left to try."""
         stop, is_done = threading.Event(), False
         try:
-            for kind in self._cache.kinds:
-                Feed(source, kind, self._inbox.put, stop).start()
-            while self._unlisted and keep_running():
-                self._receive(_TICK_S)
+            for kind in sorted(self._unlisted):
+                Feed(source, kind, self._inbox.put, stop, kind in self._cache.optional_kinds).start()
+            self._wait_for_lists(keep_running)
             while not is_done and keep_running():
                 is_busy = self._step()
-                is_done = once and not (is_busy or self._in_flight or self._retries)
+                is_done = once and not (is_busy or self._is_waiting())
                 self._receive(0 if is_busy else _TICK_S)
             return is_done
         finally:
             stop.set()
             self._finish_writes(_DONE_TIMEOUT_S if is_done else _STOP_TIMEOUT_S)
 
+    def _wait_for_lists(self, keep_running: Callable[[], bool]) -> None:
+        notice_ns = self._clock.now() + _LISTING_NOTICE_NS
+        while self._unlisted and keep_running():
+            if self._clock.now() >= notice_ns:
+                _LOG.info("Still reading the cluster: %s", ", ".join(sorted(self._unlisted)))
+                notice_ns += _LISTING_NOTICE_NS
+            self._receive(_TICK_S)
+
+    @property
+    def _in_flight(self) -> int:
+        return 0 if self._binder is None else self._binder.in_flight
+
+    def _is_waiting(self) -> bool:
+        """Return whether a request, a binding or the first attempt of a gang is outstanding."""
+        return bool(self._in_flight or self._bindings.is_waiting or self._postponed_until_ns)
+
     def _finish_writes(self, timeout_s: float) -> None:
         if self._binder is not None:
             self._binder.close(timeout_s)
         for _ in range(self._inbox.qsize()):
-            if isinstance(message := self._inbox.get(), BindResult) and message.error is None:
+            if isinstance(message := self._inbox.get(), Answer) and message.error is None:
                 self._handle(message)
 
     def _step(self) -> bool:
@@ -99,12 +113,16 @@ class SchedulingLoop:
         self._sync(now_ns)
         if now_ns >= self._next_flush_ns:
             self._next_flush_ns = now_ns + int(_TICK_S * SECOND_NS)
-            self._retry_bindings(now_ns)
+            self._bindings.advance(now_ns)
             self._sync(now_ns)
             self._queue.flush(now_ns)
-        keys = self._queue.pop(_BATCH) if self._in_flight + _BATCH <= _MAX_IN_FLIGHT else []
+            if self._postponed_until_ns <= now_ns:
+                self._postponed_until_ns = 0
+        has_room = self._in_flight + _BATCH <= _MAX_IN_FLIGHT
+        # Pods of lower priority must see the nominations that result from a batch.
+        keys = self._queue.pop(_BATCH, one_priority=self._placer.preempts) if has_room else []
         if keys:
-            self._schedule([pod for pod in map(self._cache.pending, keys) if pod is not None])
+            self._schedule(keys)
         if self._observer is not None:
             self._observer.queue_changed(*self._queue.sizes())
         return bool(keys)
@@ -128,15 +146,14 @@ class SchedulingLoop:
                 if self._unlisted == {kind}:
                     _LOG.info("Read the cluster. Watching for pending pods.")
                 self._unlisted.discard(kind)
-            case BindResult(binding, error):
-                self._finish_binding(binding, error)
+            case Answer() if self._binder is not None:
+                self._binder.receive(message)
             case Exception():
                 raise message
 
     def _sync(self, now_ns: int) -> None:
         changed_pods, may_help = self._cache.sync()
         for key in changed_pods:
-            self._retries.pop(key, None)
             if (pod := self._cache.pending(key)) is not None:
                 self._queue.add(pod.stored, now_ns)
             else:
@@ -146,97 +163,151 @@ class SchedulingLoop:
 
     # -- Attempts ----------------------------------------------------------------------
 
-    def _schedule(self, pods: list[PodEntry]) -> None:
-        started_ns = self._clock.now()
-        obstacles = self._placer.obstacles(pods)
-        candidates = [pod for pod, obstacle in zip(pods, obstacles, strict=True) if not obstacle]
-        self._placer.place(candidates)
-        for pod in candidates:
-            if pod.node:
-                self._bind(Binding(pod.stored, pod.node, started_ns))
-        now_ns = self._clock.now()
+    def _schedule(self, keys: list[ObjectKey]) -> None:
+        """Try pods in order: each gang at the turn of its first pod, and the pods between gangs as one batch."""
+        self._started_ns, batch = self._clock.now(), list[ObjectKey]()
+        gangs: dict[tuple[str, ...], Gang | None] = {(): None}
+        for key, group in [(pod.stored.key, pod.group) for pod in self._pending(keys)]:
+            if group not in gangs and not self._is_out_of_time():
+                gangs[group] = gang = self._cache.gang(key)
+                if gang is not None:
+                    self._schedule_pods(batch)
+                    batch = self._schedule_gang(gang)
+            if group not in gangs:
+                self._queue.postpone(key, 0)
+            elif gangs[group] is None:
+                batch.append(key)
+        self._schedule_pods(batch)
+
+    def _is_out_of_time(self) -> bool:
+        return self._clock.now() > self._started_ns + _STEP_NS
+
+    def _pending(self, keys: Iterable[ObjectKey]) -> list[PodEntry]:
+        return [pod for pod in map(self._cache.pending, keys) if pod is not None]
+
+    def _without_obstacles(self, pods: list[PodEntry]) -> list[PodEntry]:
+        obstacles = self._placer.obstacles(pods) if pods else []
         for pod, obstacle in zip(pods, obstacles, strict=True):
             if obstacle:
                 # Another reason than Unschedulable, so that node autoscalers add no node for this pod.
-                self._report_failure(pod, "SchedulerError", obstacle, now_ns)
-        self._explain([pod for pod in candidates if not pod.node], now_ns)
-        for pod in pods:
-            if not pod.node:
-                self._queue.requeue_unschedulable(pod.stored.key, now_ns)
-                self._count("unschedulable", started_ns)
-        if any(pod.node for pod in candidates):
+                self._fail(pod, "SchedulerError", obstacle)
+        return [pod for pod, obstacle in zip(pods, obstacles, strict=True) if not obstacle]
+
+    def _schedule_pods(self, keys: list[ObjectKey]) -> None:
+        if not (pods := self._without_obstacles(self._pending(keys))):
+            return
+        self._placer.place(pods)
+        placed, failed = [pod for pod in pods if pod.node], [pod for pod in pods if not pod.node]
+        volumes = choose_volumes(self._cache, placed)
+        for pod in placed:
+            self._bindings.start([pod], volumes, self._started_ns)
+        self._diagnose(failed)
+        if placed:
             self._queue.cluster_changed()  # A placed pod can satisfy another's affinity or spread constraint.
 
-    def _explain(self, pods: list[PodEntry], now_ns: int) -> None:
-        due = [pod for pod in pods if now_ns >= self._queue[pod.stored.key].explain_ns]
-        for pod, message in zip(due, self._placer.explain(due), strict=True):
-            if message:
-                self._queue[pod.stored.key].explain_ns = now_ns + _EXPLAIN_INTERVAL_NS
-                self._report_failure(pod, "Unschedulable", message, now_ns)
+    def _schedule_gang(self, gang: Gang) -> list[ObjectKey]:
+        """Place enough pods of a gang, or none. Return its pods if it has started, so that they can go one by one."""
+        pods = sorted(self._pending(gang.members), key=lambda pod: self._queue[pod.stored.key].rank)
+        peers = [pod for pod in map(self._cache.pod, gang.members) if pod is not None and pod.node]
+        keys, needed = [pod.stored.key for pod in pods], (gang.min_count or len(gang.members)) - len(peers)
+        if not keys:
+            return []
+        for key in keys:
+            self._queue.take(key)
+        # Without a minimum count, only a pause shows that all pods have been created.
+        until_ns = 0 if gang.min_count else max(self._queue[key].added_ns for key in keys) + GANG_PAUSE_NS
+        if any(map(self._bindings.is_reserved, gang.members)):
+            until_ns = self._clock.now() + SECOND_NS
+        if until_ns > self._started_ns and not gang.problem:
+            self._postponed_until_ns = max(self._postponed_until_ns, until_ns)
+            for key in keys:
+                self._queue.postpone(key, until_ns)
+        elif needed > 0 or gang.topology_key or gang.problem:
+            self._place_gang(gang, self._without_obstacles(pods), max(needed, 1), peers)
+        else:
+            return keys
+        return []
 
-    def _report_failure(self, pod: PodEntry, reason: str, message: str, now_ns: int) -> None:
-        key = pod.stored.key
+    def _place_gang(self, gang: Gang, pods: list[PodEntry], needed: int, peers: list[PodEntry]) -> None:
+        reason, message = "SchedulerError", gang.problem
+        if not message and len(pods) < needed:
+            message = f"gang {gang.name} needs {needed + len(peers)} pods, but fewer are ready to be scheduled."
+        elif not message and self._placer.place_gang(pods, needed, gang.topology_key, peers):
+            placed = [pod for pod in pods if pod.node]
+            if gang.warning:
+                _LOG.warning("Gang %s: %s", gang.name, gang.warning)
+            self._bindings.start(placed, choose_volumes(self._cache, placed), self._started_ns)
+            self._queue.cluster_changed()
+            for pod in pods:
+                if not pod.node:
+                    self._queue.postpone(pod.stored.key, 0)
+            return
+        elif not message and self._is_due(pods):
+            cause = self._placer.explain_gang(pods, gang.topology_key)
+            reason, message = "Unschedulable", f"gang {gang.name} needs {counted(needed, 'pod')} at once, but {cause}"
+        for pod in pods:
+            self._fail(pod, reason, message)
+
+    # -- Failed attempts ---------------------------------------------------------------
+
+    def _is_due(self, pods: Iterable[PodEntry]) -> bool:
+        """Return whether any of these pods needs a new explanation."""
+        return any(self._started_ns >= self._queue[pod.stored.key].explain_ns for pod in pods)
+
+    def _diagnose(self, pods: list[PodEntry]) -> None:
+        """Explain unplaced pods and preempt for them, until the step's time is up. At least one gets its turn."""
+        keys: deque[ObjectKey] = deque()
+        for pod, may_preempt in zip(pods, self._placer.may_preempt(pods) if pods else (), strict=True):
+            if may_preempt or self._is_due([pod]):
+                keys.append(pod.stored.key)
+            else:
+                self._fail(pod, "Unschedulable", "")
+        while keys:
+            for diagnosis in self._placer.diagnose(pods := self._pending(keys)):
+                self._act(pods[-len(keys)], diagnosis)
+                keys.popleft()
+                if diagnosis.node_row >= 0 or diagnosis.ends_nomination or self._is_out_of_time():
+                    break
+            self._sync(self._clock.now())
+            while keys and self._is_out_of_time():
+                self._queue.postpone(keys.pop(), 0)
+
+    def _act(self, pod: PodEntry, diagnosis: Diagnosis) -> None:
+        if self._observer is not None and self._placer.preempts and diagnosis.message:
+            self._observer.attempted_preemption()
+        if diagnosis.node_row >= 0:
+            self._fail(pod, "Unschedulable", "")
+            self._preemptions.start(pod, diagnosis)
+        elif diagnosis.ends_nomination:
+            self._fail(pod, "Unschedulable", "")
+            self._report_failure(pod, "Unschedulable", diagnosis.message, ends_nomination=True)
+            self._cache.patch(pod.stored.key, NO_NOMINATION)
+        else:
+            self._fail(pod, "Unschedulable", diagnosis.message if self._is_due([pod]) else "")
+
+    def _fail(self, pod: PodEntry, reason: str, message: str) -> None:
+        """End an attempt that found no node. An empty message is not reported."""
+        key, now_ns = pod.stored.key, self._clock.now()
+        if message:
+            self._queue[key].explain_ns = now_ns + _EXPLAIN_INTERVAL_NS if reason == "Unschedulable" else 0
+            self._report_failure(pod, reason, message)
+        self._queue.requeue_unschedulable(key, now_ns)
+        self._count("unschedulable", self._started_ns)
+
+    def _report_error(self, pod: PodEntry, message: str) -> None:
+        self._report_failure(pod, "SchedulerError", message)
+
+    def _report_failure(self, pod: PodEntry, reason: str, message: str, ends_nomination: bool = False) -> None:
+        key, now_ns = pod.stored.key, self._clock.now()
         entry = self._queue[key]
-        if message == entry.message and now_ns < entry.reported_ns + _REPEAT_INTERVAL_NS:
+        if message == entry.message and now_ns < entry.reported_ns + _REPEAT_INTERVAL_NS and not ends_nomination:
             return
         entry.message, entry.reported_ns = message, now_ns
         _LOG.info("Cannot schedule %s/%s: %s", key.namespace, key.name, message)
         if self._binder is not None:
-            self._binder.report_failure(pod.stored, reason, message)
+            self._binder.report_failure(pod.stored, reason, message, ends_nomination)
 
     def _count(self, result: AttemptResult, started_ns: int) -> None:
         self._attempts[result] += 1
         if self._observer is not None:
             self._observer.attempted(result, (self._clock.now() - started_ns) / SECOND_NS)
-
-    # -- Bindings ----------------------------------------------------------------------
-
-    def _bind(self, binding: Binding) -> None:
-        key = binding.pod.key
-        if self._binder is None:
-            _LOG.info("Would bind %s/%s to %s", key.namespace, key.name, binding.node)
-            self._count("scheduled", binding.started_ns)
-        else:
-            self._in_flight += 1
-            self._binder.bind(binding)
-
-    def _finish_binding(self, binding: Binding, error: StoreError | None) -> None:
-        key, now_ns = binding.pod.key, self._clock.now()
-        self._in_flight -= 1
-        self._count("scheduled" if error is None else "error", binding.started_ns)
-        if error is None:
-            _LOG.info("Bound %s/%s to %s", key.namespace, key.name, binding.node)
-            return
-        _LOG.warning("Cannot bind %s/%s to %s: %s", key.namespace, key.name, binding.node, error)
-        if (pod := self._still_assumed(binding)) is None:
-            return
-        retry_ns = self._queue.back_off(key, now_ns)
-        if isinstance(error, StoreUnavailable | VersionConflict):
-            # The pod may be on the node by now, so its resources stay charged. Sending the binding again is harmless.
-            self._retries[key] = retry_ns, binding
-        else:
-            self._report_failure(pod, "SchedulerError", f"Binding rejected: {error}", now_ns)
-            self._cache.forget(key)
-
-    def _retry_bindings(self, now_ns: int) -> None:
-        for key in [key for key, (retry_ns, _) in self._retries.items() if retry_ns <= now_ns]:
-            _, binding = self._retries.pop(key)
-            if (pod := self._still_assumed(binding)) is None:
-                continue
-            if self._still_fits(pod):
-                self._bind(binding._replace(started_ns=now_ns))
-            else:
-                self._cache.forget(key)
-
-    def _still_assumed(self, binding: Binding) -> PodEntry | None:
-        pod = self._cache.pod(binding.pod.key)
-        is_current = pod is not None and (pod.stored.version, pod.node) == (binding.pod.version, binding.node)
-        return pod if is_current else None
-
-    def _still_fits(self, pod: PodEntry) -> bool:
-        """Return whether an assumed pod's node still exists, accepts pods and is not overcommitted."""
-        if pod.row < 0:
-            return False
-        state = self._cache.state
-        node = state.pod_node[pod.row]
-        return bool(state.node_state[node] == _READY and (state.requested[:, node] <= state.allocatable[:, node]).all())

@@ -1,31 +1,71 @@
-"""Choose nodes for a batch of cached pods, and say why a pod cannot be placed."""
+"""Choose nodes for cached pods and gangs, say why a pod cannot be placed, and select its victims."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
+from dataclasses import replace
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from k8slab.application.cluster_scheduler.ports import Cache, PodEntry
-from k8slab.domain.arrays import Ints
+from k8slab.application.jobs.table import _size_keys
+from k8slab.domain.api_objects import DisruptionBudget
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import claiming_pods
+from k8slab.domain.columns import NodeColumns
+from k8slab.kernels._numba.background import KernelNotReady, without_compiling
 from k8slab.policies.claims.view import claim_ledger
+from k8slab.policies.engine.preemption import kernel_supports
 from k8slab.policies.feasibility import policy_for_state
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.policy import Policy
+from k8slab.policies.preemption import charge_budgets
+from k8slab.policies.snapshot import SchedulingSnapshot, filter_classes
 
-_UNBOUND: Final = (
-    "pod has unbound claims: {}. This scheduler does not bind PersistentVolumeClaims or allocate ResourceClaims. "
-    "Create and bind them first, or use the default scheduler."
+_UNRESERVED: Final = (
+    "pod has unbound claims: {}. This scheduler does not allocate or reserve ResourceClaims. Use the default scheduler."
 )
+_NO_CLAIM_YET: Final = 'waiting for ephemeral volume controller to create the persistentvolumeclaim "{}"'
+_NO_NODES: Final = "no nodes available to schedule pods"
+_NO_PREEMPTION: Final = "preemption: this scheduler does not preempt without --preempt."
+
+
+class Diagnosis(NamedTuple):
+    """Why a pod was not placed, and what preemption can do for it.
+
+    message : kube-scheduler's text; "" if a later pod of its batch has made it fit
+    node_row, victims : the node to nominate, or -1, and the rows of the pods to delete there
+    budgets : the budgets that the victims change, with what they allow afterwards
+    ends_nomination : whether the pod has a nominated node, and no reason to wait for it
+    """
+
+    message: str
+    node_row: int = -1
+    victims: Sequence[int] = ()
+    budgets: Sequence[DisruptionBudget] = ()
+    ends_nomination: bool = False
+
+
+class _Trial(NamedTuple):
+    """The node of each pod of a batch, or -1, and the devices of the placed ones."""
+
+    pods: Sequence[PodEntry]
+    nodes: Ints
+    devices: Ints | None
 
 
 class CachePlacer:
-    """A `PlacementService` on a cache, which is replaced whenever the cache's revision changes."""
+    """A `PlacementService` on a cache, which is replaced whenever the cache's revision changes.
 
-    def __init__(self, policy: Policy, cache: Cache, seed: int) -> None:
+    Unless it `waits_for_kernels`, it places with NumPy while a thread compiles a kernel that it needs.
+    """
+
+    def __init__(self, policy: Policy, cache: Cache, seed: int, *, waits_for_kernels: bool = True) -> None:
         self._given_policy, self._cache, self._seed = policy, cache, seed
+        self._running_kernels = nullcontext if waits_for_kernels else without_compiling
+        self.preempts = policy.post_filter is not None
         self._reset()
 
     def _reset(self) -> None:
@@ -33,39 +73,150 @@ class CachePlacer:
         self._policy = policy_for_state(self._given_policy, self._cache.state, claims=True)
         self._service = PlacementService(self._policy, self._cache.state, seed=self._seed)
 
+    def _sync(self) -> None:
+        self._cache.sync_other_objects()
+        if self._revision != self._cache.revision:
+            self._reset()
+
     def obstacles(self, pods: Sequence[PodEntry]) -> list[str]:
         """Return why this scheduler cannot bind each pod on any node; "" if it can try."""
-        self._cache.sync_other_objects()
+        self._sync()
         state, obstacles = self._cache.state, [pod.problem for pod in pods]
         readable = [index for index, problem in enumerate(obstacles) if not problem]
         if claiming := claiming_pods(state.pod_columns(_rows([pods[index] for index in readable]))):
             ledger = claim_ledger(state.node_columns())
             for position, pod in claiming.items():
-                if unbound := ledger.unbound(pod):
-                    obstacles[readable[position]] = _UNBOUND.format(", ".join(unbound))
+                volumes = {key: claim for key, claim, _ in ledger.pod_volumes(pod)}
+                if unreserved := [key for key in ledger.unbound(pod) if key not in volumes]:
+                    obstacles[readable[position]] = _UNRESERVED.format(", ".join(unreserved))
+                elif absent := [key for key, claim in volumes.items() if claim is not None and claim.is_new]:
+                    obstacles[readable[position]] = _NO_CLAIM_YET.format(absent[0].partition("/")[2])
         return obstacles
+
+    # -- Placement ---------------------------------------------------------------------
 
     def place(self, pods: Sequence[PodEntry]) -> None:
         """Place pods in order, and assume each on its node. The others keep an empty `node`."""
-        self._cache.sync_other_objects()
-        if self._revision != self._cache.revision:
-            self._reset()
-        if not (pods and self._cache.state.node_alive.any()):
-            return
-        rows = _rows(pods)
-        nodes = self._service.place(rows)
-        if (placed := nodes >= 0).any():
-            keys = [pods[index].stored.key for index in np.flatnonzero(placed).tolist()]
-            self._cache.assume(keys, nodes[placed], self._service.devices(rows[placed]))
+        self._sync()
+        if pods and self._cache.state.node_alive.any():
+            self._assume(self._try(pods))
 
-    def explain(self, pods: Sequence[PodEntry]) -> list[str]:
-        """Return kube-scheduler's message for each unplaced pod; "" if a later pod of its batch has made it fit."""
+    def place_gang(self, pods: Sequence[PodEntry], needed: int, topology_key: str, peers: Sequence[PodEntry]) -> bool:
+        """Like `place`, but assume none unless `needed` fit. With a key, all share the domain of their bound `peers`.
+
+        As in simulations, the largest pod goes first. The given order is tried next, because pod affinity may need it.
+        """
+        self._sync()
+        largest_first = self._largest_first(pods)
+        orders = [largest_first] if list(map(id, largest_first)) == list(map(id, pods)) else [largest_first, pods]
+        for nodes in self._domains(largest_first, needed, topology_key, peers):
+            for order in orders:
+                trial = self._try(order, nodes)
+                if np.count_nonzero(trial.nodes >= 0) >= needed:
+                    self._assume(trial)
+                    return True
+                self._service.forget(_rows(order))
+        return False
+
+    def _largest_first(self, pods: Sequence[PodEntry]) -> list[PodEntry]:
+        return [pods[index] for index in np.lexsort(-_size_keys(self._cache.state.pod_columns(_rows(pods))))]
+
+    def _domains(
+        self, pods: Sequence[PodEntry], needed: int, key: str, peers: Sequence[PodEntry]
+    ) -> Iterator[Mask | None]:
+        """Yield the node sets to try, in the order of the policy's preference for the first pod. None is all nodes."""
         state = self._cache.state
-        if not (pods and state.node_alive.any()):
-            return ["no nodes available to schedule pods"] * len(pods)
-        snapshot = self._policy.snapshot(state.node_columns(), state.pod_columns(_rows(pods)))
-        evaluations = (self._policy.judge(snapshot, index) for index in range(len(pods)))
-        return ["" if evaluation.chosen >= 0 else evaluation.message() for evaluation in evaluations]
+        if not key and state.node_alive.any():
+            yield None
+        if not key or (label := state.node_columns().labels.get(key)) is None:
+            return
+        domain_of = np.where(state.node_alive, label.codes, -1)
+        if rows := [peer.row for peer in peers if peer.row >= 0]:
+            domain_of[domain_of != domain_of[state.pod_node[rows[0]]]] = -1
+        if not self._policy.may_overfill:
+            free = np.zeros((len(label.values) + 1, len(state.schema)))
+            np.add.at(free, domain_of, np.maximum(state.allocatable - state.requested, 0).T)
+            least = np.sort(state.pod_request[_rows(pods)], axis=0)[:needed].sum(axis=0, dtype=np.float64)
+            domain_of[(free < least).any(axis=1)[domain_of]] = -1
+        while (remaining := domain_of >= 0).any():
+            preferred = self._try(pods[:1], remaining).nodes.item(0)
+            self._service.forget(_rows(pods[:1]))
+            in_domain = domain_of == domain_of[preferred if preferred >= 0 else remaining.argmax()]
+            yield in_domain
+            domain_of[in_domain] = -1
+
+    def _try(self, pods: Sequence[PodEntry], mask: Mask | None = None) -> _Trial:
+        rows, state = _rows(pods), self._cache.state
+        try:
+            with self._running_kernels():
+                chosen = self._service.place(rows) if mask is None else self._service.place_within(rows, mask)
+                return _Trial(pods, chosen, self._service.devices(rows[chosen >= 0]) if chosen.max() >= 0 else None)
+        except KernelNotReady:
+            self._reset()
+        policy, nodes = self._policy.map_profiles(lambda one: replace(one, post_filter=None)), state.node_columns()
+        nodes = nodes if mask is None else replace(nodes, alive=nodes.alive & mask)
+        found = policy.place(nodes, state.pod_columns(rows), seed=self._seed, path="stepwise")
+        return _Trial(pods, found.node_rows, None if found.devices is None else found.devices[found.node_rows >= 0])
+
+    def _assume(self, trial: _Trial) -> None:
+        if len(placed := np.flatnonzero(trial.nodes >= 0)):
+            self._cache.assume([trial.pods[index].stored.key for index in placed], trial.nodes[placed], trial.devices)
+
+    # -- Pods that were not placed -----------------------------------------------------
+
+    def may_preempt(self, pods: Sequence[PodEntry]) -> list[bool]:
+        """Return for which pods a diagnosis can change a nomination."""
+        state, rows = self._cache.state, _rows(pods)
+        lowest = state.pod_priority.min(where=state.pod_node >= 0, initial=2**31 - 1) if self.preempts else 2**31 - 1
+        return list((state.pod_priority[rows] > lowest) | (state.pod_nominated[rows] >= 0))
+
+    def diagnose(self, pods: Sequence[PodEntry]) -> Iterator[Diagnosis]:
+        """Yield a diagnosis for each unplaced pod. Stop reading after one that changes a nomination."""
+        self._sync()
+        if not (pods and self._cache.state.node_alive.any()):
+            yield from [Diagnosis(_NO_NODES)] * len(pods)
+            return
+        snapshot = self._policy.snapshot(self._nodes_with_budgets(), self._cache.state.pod_columns(_rows(pods)))
+        is_built_in, known = all(map(kernel_supports, self._policy.profiles)), dict[int, Diagnosis]()
+        for index, number in enumerate(filter_classes(snapshot.pods).tolist()):
+            spec = snapshot.pods.spec(index)
+            if number not in known or not is_built_in or spec.claims or spec.nominated_to:
+                known[number] = self._diagnose(snapshot, index)
+            yield known[number]
+
+    def _nodes_with_budgets(self) -> NodeColumns:
+        nodes = self._cache.state.node_columns()
+        return replace(nodes, objects=replace(nodes.objects, budgets=self._cache.budgets()))
+
+    def _diagnose(self, snapshot: SchedulingSnapshot, pod: int) -> Diagnosis:
+        evaluation, is_nominated = self._policy.judge(snapshot, pod), snapshot.nominated_node(pod) >= 0
+        if evaluation.chosen >= 0:
+            return Diagnosis("")
+        if not self.preempts:
+            return Diagnosis(f"{evaluation.message()} {_NO_PREEMPTION}", ends_nomination=is_nominated)
+        found = self._policy.preempt(snapshot, pod, evaluation, seed=self._seed)
+        message = f"{evaluation.message()} {found.message}".rstrip()
+        if found.node_row < 0:
+            return Diagnosis(message, ends_nomination=is_nominated and found.eligible)
+        for victim in found.victims:
+            charge_budgets(snapshot, victim)
+        budgets = [replace(old, allowed=max(new, 0)) for old, new in snapshot.allowed.items() if new != old.allowed]
+        victims = [int(snapshot.placed.pods.rows[victim.row]) for victim in found.victims]
+        return Diagnosis(message, found.node_row, victims, budgets)
+
+    def explain_gang(self, pods: Sequence[PodEntry], topology_key: str) -> str:
+        """Return how many pods of a gang fit together, and why the next does not."""
+        state, pods = self._cache.state, self._largest_first(pods)
+        if not state.node_alive.any():
+            return _NO_NODES
+        chosen, rows = self._try(pods).nodes, _rows(pods)
+        self._service.forget(rows)
+        placed, text = np.flatnonzero(chosen >= 0), f"they do not fit in one domain of {topology_key}."
+        if len(placed) < len(pods):
+            snapshot = self._policy.snapshot(state.node_columns(), state.pod_columns(rows))
+            snapshot.assume_all(placed, chosen[placed])
+            text = f"only {len(placed)} can be placed: {self._policy.judge(snapshot, int(chosen.argmin())).message()}"
+        return f"{text} {'preemption: gangs do not preempt.' if self.preempts else _NO_PREEMPTION}"
 
 
 def _rows(pods: Sequence[PodEntry]) -> Ints:

@@ -19,11 +19,13 @@ from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS
 class QueuedPod:
     """A pod's rank and history.
 
-    `message` is the last reason that was reported for it, at `reported_ns`. The next is computed from `explain_ns` on.
+    `added_ns` is when it was first seen. `message` is the last reason that was reported for it, at `reported_ns`.
+    The next is computed from `explain_ns` on.
     """
 
     uid: str
     rank: tuple[int, str, int]
+    added_ns: int
     failures: int = 0
     failed_ns: int = 0
     not_before_ns: int = 0
@@ -57,7 +59,7 @@ class PendingQueue:
         self.remove(pod.key)
         if entry is None or entry.uid != metadata.get("uid", ""):
             rank = -(spec.get("priority") or 0), metadata.get("creationTimestamp") or "", next(self._sequence)
-            entry = QueuedPod(metadata.get("uid", ""), rank)
+            entry = QueuedPod(metadata.get("uid", ""), rank, now_ns)
         self._pods[pod.key] = entry
         if spec.get("schedulingGates"):
             self._gated.add(pod.key)
@@ -67,14 +69,26 @@ class PendingQueue:
     def remove(self, key: ObjectKey) -> None:
         """Forget a pod, if it is known."""
         self._pods.pop(key, None)
+        self.take(key)
+
+    def take(self, key: ObjectKey) -> None:
+        """Pop a pod before its turn."""
         for group in (self._active, self._backoff, self._unschedulable, self._gated):
             group.discard(key)
 
-    def pop(self, limit: int) -> list[ObjectKey]:
-        """Take the first active pods, by priority and then by age."""
+    def pop(self, limit: int, *, one_priority: bool = False) -> list[ObjectKey]:
+        """Take the first active pods, by priority and then by age. With `one_priority`, only those of the highest."""
         keys = heapq.nsmallest(limit, self._active, key=lambda key: self._pods[key].rank)
+        if one_priority:
+            keys = [key for key in keys if self._pods[key].rank[0] == self._pods[keys[0]].rank[0]]
         self._active.difference_update(keys)
         return keys
+
+    def postpone(self, key: ObjectKey, until_ns: int) -> None:
+        """Return a popped pod that was not tried. With 0, it is active at once."""
+        self.take(key)
+        self._pods[key].not_before_ns = until_ns
+        (self._backoff if until_ns else self._active).add(key)
 
     def back_off(self, key: ObjectKey, now_ns: int) -> int:
         """Count a failure of a popped pod, and return the time at which its backoff ends."""
@@ -85,6 +99,7 @@ class PendingQueue:
 
     def requeue_unschedulable(self, key: ObjectKey, now_ns: int) -> None:
         """Let a popped pod wait for a change of the cluster."""
+        self.take(key)
         self.back_off(key, now_ns)
         self._unschedulable.add(key)
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 import logging
 import os
 import queue
+import re
 import socket
 import threading
 from collections import Counter
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
@@ -18,14 +21,19 @@ from k8slab.application.cluster_scheduler.election import LeaseElection
 from k8slab.application.cluster_scheduler.loop import Inbox, SchedulingLoop
 from k8slab.application.cluster_scheduler.placing import CachePlacer
 from k8slab.application.cluster_scheduler.ports import ApiServer, Cache
+from k8slab.application.cluster_scheduler.warm_up import warm_up
 from k8slab.application.scheduling.observer import AttemptResult, SchedulerObserver
-from k8slab.domain.object_store import ObjectKey
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.object_store import ObjectKey, StoredObject, StoreError
 from k8slab.domain.ports import TimePort
 from k8slab.policies.policy import Policy
+from k8slab.policies.preemption import DefaultPreemption
+from k8slab.policies.versions import KubernetesVersion
 
 _LOG: Final = logging.getLogger("k8slab")
 _POLL_S: Final = 0.05
 _RELEASE_TIMEOUT_S: Final = 5.0
+_NOTICE_INTERVAL_NS: Final = 15 * SECOND_NS
 
 
 @dataclass(frozen=True)
@@ -38,6 +46,18 @@ class SchedulerSettings:
     seed: int = 0
     lease_namespace: str = "kube-system"
     lease_duration_s: float = 15.0
+    preempt: bool = False
+
+    def policy_for(self, server_version: str) -> Policy:
+        """Return the policy with preemption as chosen, and with the server's wording. Its scores stay as they are."""
+        match = re.match(r"v1\.(\d+)\.(\d+)", server_version)
+
+        def change(profile: Policy) -> Policy:
+            post_filter = (profile.post_filter or DefaultPreemption()) if self.preempt else None
+            version = KubernetesVersion(*map(int, match.groups())) if match else profile.kubernetes_version
+            return replace(profile, post_filter=post_filter, kubernetes_version=version)
+
+        return self.policy.map_profiles(change)
 
 
 class ClusterScheduler:
@@ -75,7 +95,7 @@ class ClusterScheduler:
     ) -> None:
         self.attempts: Counter[AttemptResult] = Counter()
         self._api, self._new_cache, self._settings = api, new_cache, settings
-        self._clock, self._observer = clock, observer
+        self._clock, self._observer, self._policy = clock, observer, settings.policy
         self._identity = f"{socket.gethostname()}_{os.getpid()}_{clock.now():x}"
 
     def run(self, stop: threading.Event, *, once: bool = False) -> None:
@@ -83,8 +103,11 @@ class ClusterScheduler:
 
         Raises StoreError if a permission is missing at the start, and PluginError if a user's plugin fails.
         """
+        self._policy = self._settings.policy_for(self._api.server_version())
         if not self._settings.bind:
             self._run_loop(stop, None, once)
+            return
+        if not self._compile(stop):
             return
         key = ObjectKey("Lease", self._settings.lease_namespace, self._settings.name)
         election = LeaseElection(self._api, key, self._identity, self._settings.lease_duration_s, self._clock)
@@ -102,6 +125,29 @@ class ClusterScheduler:
             resign.set()
             thread.join(_RELEASE_TIMEOUT_S)
 
+    def _compile(self, stop: threading.Event) -> bool:
+        """Compile in a thread, because a compilation cannot be interrupted. Return False if `stop` comes first."""
+        _LOG.info("Compiling the kernels before taking the Lease. That can take a minute unless they are cached.")
+        pool = ThreadPoolExecutor(1, "k8slab-worker")
+        done, started_ns = pool.submit(self._warm_up), self._clock.now()
+        pool.shutdown(wait=False)
+        notice_ns = started_ns + _NOTICE_INTERVAL_NS
+        while wait([done], _POLL_S).not_done:
+            if stop.is_set():
+                return False
+            if self._clock.now() >= notice_ns:
+                _LOG.info("Still compiling.")
+                notice_ns += _NOTICE_INTERVAL_NS
+        done.result()
+        _LOG.info("The kernels are ready after %.1f s.", (self._clock.now() - started_ns) / SECOND_NS)
+        return True
+
+    def _warm_up(self) -> None:
+        nodes: Sequence[StoredObject] = ()
+        with suppress(StoreError):  # The watch of nodes reports it.
+            nodes = self._api.list("Node").objects
+        warm_up(self._policy, self._new_cache(), self._settings.name, nodes)
+
     def _lead(self, stop: threading.Event, leads: Callable[[], bool], once: bool) -> bool:
         _LOG.info("Acquired the Lease as %s.", self._identity)
         self._report_leadership(True)
@@ -116,7 +162,7 @@ class ClusterScheduler:
     def _run_loop(self, stop: threading.Event, leads: Callable[[], bool] | None, once: bool) -> bool:
         inbox: Inbox = queue.SimpleQueue()
         settings, cache = self._settings, self._new_cache()
-        placer = CachePlacer(settings.policy, cache, settings.seed)
+        placer = CachePlacer(self._policy, cache, settings.seed, waits_for_kernels=False)
         binder = Binder(self._api, settings.name, self._identity, self._clock, leads, inbox.put) if leads else None
         loop = SchedulingLoop(cache, placer, inbox, binder, self._clock, self._observer, self.attempts)
         return loop.run(self._api, lambda: not stop.is_set() and (leads is None or leads()), once=once)

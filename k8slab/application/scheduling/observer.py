@@ -13,6 +13,12 @@ class SchedulerObserver(Protocol):
     def attempted(self, result: AttemptResult, duration_s: float) -> None:
         """Record one attempt to schedule a pod, with the time for placement and binding."""
 
+    def attempted_preemption(self) -> None:
+        """Record one search for victims."""
+
+    def preempted(self, victims: int) -> None:
+        """Record the number of victims of one preemption."""
+
     def queue_changed(self, active: int, backoff: int, unschedulable: int, gated: int) -> None:
         """Record the number of pending pods in each of kube-scheduler's queues."""
 

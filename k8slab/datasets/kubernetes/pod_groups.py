@@ -24,10 +24,21 @@ _INT32: Final = 2**31 - 1
 def with_gang_labels(pod: ApiObject, dump: Dump) -> ApiObject:
     """Return the pod with the labels of its gang, or unchanged if it has none."""
     labels = _gang_labels(pod, dump)
+    # An API server rejects a label value with a slash, which most topology keys have.
+    if pod.metadata.get("annotations") and (key := pod.metadata.inside("annotations").text(TOPOLOGY_KEY)):
+        labels = {TOPOLOGY_KEY: key, **labels}
     if not labels:
         return pod
     metadata = {**pod.metadata.content, "labels": {**pod.labels, **labels}}
     return replace(pod, content={**pod.content, "metadata": metadata})
+
+
+def group_reference(pod: ApiObject) -> tuple[str, ...]:
+    """Return a value that the pods of one group share, or (). It starts with the name of the PodGroup or Workload."""
+    if (reference := pod.spec.child("workloadRef")) is not None:
+        return tuple(filter(None, map(reference.text, ("name", "podGroup", "podGroupReplicaKey"))))
+    name = _group_name(pod) or pod.labels.get(GANG)
+    return (name,) if name else ()
 
 
 def _gang_labels(pod: ApiObject, dump: Dump) -> dict[str, str]:

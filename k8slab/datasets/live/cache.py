@@ -2,6 +2,7 @@
 
 A pod that the scheduler has placed is *assumed* on its node until the next version of the pod arrives. A binding is
 conditional on the version that was placed, so that next version either shows the binding or rules it out for good.
+For the same reason, a patch that the scheduler sends is applied to the cached object until its next version arrives.
 """
 
 from __future__ import annotations
@@ -18,13 +19,16 @@ from k8slab.datasets import _parts
 from k8slab.datasets.kubernetes.columns import node_table, pod_columns
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.objects import api_objects
+from k8slab.datasets.kubernetes.pod_groups import group_reference
 from k8slab.datasets.kubernetes.pods import PodReader, is_finished, node_of, nominated_node, scheduler_of
-from k8slab.datasets.live.relevance import CACHED_KINDS, scheduling_inputs
+from k8slab.datasets.live.gangs import Gang, read_gang
+from k8slab.datasets.live.relevance import CACHED_KINDS, GROUP_KINDS, OBJECT_KINDS, OPTIONAL_KINDS, scheduling_inputs
 from k8slab.datasets.workload import Workload
-from k8slab.domain.api_objects import NOTHING
+from k8slab.domain.api_objects import NOTHING, ApiObjects, DisruptionBudget
 from k8slab.domain.arrays import Ints
-from k8slab.domain.object_store import ObjectKey, StoredObject
+from k8slab.domain.object_store import Body, ObjectKey, StoredObject
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
 from k8slab.state.cluster_state import ClusterState
@@ -44,12 +48,16 @@ class CachedPod:
     node : the node to which it is bound, or on which it is assumed; "" if none
     row : its row in the state; -1 if it takes no resources and is not ours to place, or is unreadable
     problem : why it could not be read, or ""
+    group : its namespace and the reference to its pod group; () if it has none
+    is_held : whether an assumption outlasts the new versions that cannot affect scheduling
     """
 
     stored: StoredObject
     node: str
     row: int = -1
     problem: str = ""
+    group: tuple[str, ...] = ()
+    is_held: bool = False
 
 
 class _NewResource(Exception):
@@ -77,6 +85,7 @@ class ClusterCache:
     """
 
     kinds: Sequence[str] = CACHED_KINDS
+    optional_kinds: Sequence[str] = OPTIONAL_KINDS
 
     def __init__(self, scheduler_name: str, *, dry_run: bool = False) -> None:
         self.state = ClusterState()
@@ -88,6 +97,10 @@ class ClusterCache:
         self._changed: defaultdict[str, dict[ObjectKey, None]] = defaultdict(dict)
         self._objects_changed = False
         self._pods: dict[ObjectKey, CachedPod] = {}
+        self._groups: defaultdict[tuple[str, ...], dict[ObjectKey, None]] = defaultdict(dict)
+        self._budgets: tuple[DisruptionBudget, ...] | None = None
+        # The server's form of each patched object, and the patch.
+        self._patches: dict[ObjectKey, tuple[StoredObject, Body]] = {}
         self._node_rows: dict[str, int] = {}
         self._readers = {False: PodReader(), True: PodReader(bound=True)}
 
@@ -96,22 +109,25 @@ class ClusterCache:
     def save(self, stored: StoredObject) -> None:
         """Record a new or updated object."""
         key = stored.key
+        if (patched := self._patches.pop(key, None)) is not None and patched[0].version == stored.version:
+            self._patches[key], stored = patched, stored._replace(body=merged(stored.body, patched[1]))
         previous = self._objects[key.kind].get(key)
         self._objects[key.kind][key] = stored
         if previous is None or scheduling_inputs(previous) != scheduling_inputs(stored):
-            self._changed[key.kind][key] = None
+            self._note_change(key)
         elif (pod := self._pods.get(key)) is not None:
             node = node_of(_api_object(stored))
-            keeps_assumption = not node and (self._dry_run or stored.version == previous.version)
+            keeps_assumption = not node and (self._dry_run or pod.is_held or stored.version == previous.version)
             if node == pod.node or keeps_assumption:
                 pod.stored = stored
             else:
-                self._changed[key.kind][key] = None
+                self._note_change(key)
 
     def delete(self, key: ObjectKey) -> None:
         """Record the deletion of an object."""
+        self._patches.pop(key, None)
         if self._objects[key.kind].pop(key, None) is not None:
-            self._changed[key.kind][key] = None
+            self._note_change(key)
 
     def replace(self, kind: str, objects: Sequence[StoredObject]) -> None:
         """Record a complete list of one kind."""
@@ -119,6 +135,28 @@ class ClusterCache:
             self.delete(key)
         for stored in objects:
             self.save(stored)
+
+    def get(self, key: ObjectKey) -> StoredObject:
+        """Return an object that exists, with its patch."""
+        return self._objects[key.kind][key]
+
+    def patch(self, key: ObjectKey, patch: Body) -> None:
+        """Assume a patch of an object, instead of any earlier one, until its next version arrives."""
+        original = self._patches[key][0] if key in self._patches else self.get(key)
+        self._patches[key] = original, patch
+        self.save(original)
+
+    def revert(self, key: ObjectKey) -> None:
+        """Stop assuming a patch, because it may not have been applied."""
+        if key in self._patches:
+            self.save(self._patches.pop(key)[0])
+
+    def _note_change(self, key: ObjectKey) -> None:
+        if key.kind == "PodDisruptionBudget":
+            self._budgets = None
+        else:
+            self._changed[key.kind][key] = None
+            self._objects_changed |= key.kind in OBJECT_KINDS
 
     # -- Applying changes --------------------------------------------------------------
 
@@ -133,10 +171,13 @@ class ClusterCache:
         pod_keys, node_keys = list(changed.pop("Pod", ())), list(changed.pop("Node", ()))
         outdated = [self._pods.pop(key) for key in pod_keys if key in self._pods]
         self._remove_rows(outdated)
+        for pod in (pod for pod in outdated if pod.group):
+            del self._groups[pod.group][pod.stored.key]
+            if not self._groups[pod.group]:
+                del self._groups[pod.group]
         new = [pod for pod in map(self._track, pod_keys) if pod is not None]
-        self._objects_changed |= bool(changed)
-        if any(pod.node and pod.stored.key in self._pods and _owns_claims(pod) for pod in outdated):
-            # The state has deleted these claims with the pod's old row, but they still exist.
+        if any(pod.node and (pod.is_held or pod.stored.key in self._pods) and _has_claims(pod) for pod in outdated):
+            # The state has deleted the pod's own claims with its old row, and has kept the volumes that it assumed.
             self.state.set_objects(NOTHING)
             self._objects_changed = True
         try:
@@ -151,23 +192,34 @@ class ClusterCache:
         stored = self._objects["Pod"].get(key)
         if stored is None or is_finished(obj := _api_object(stored)):
             return None
-        self._pods[key] = CachedPod(stored, node_of(obj))
-        return self._pods[key]
+        pod = self._pods[key] = CachedPod(stored, node_of(obj))
+        if reference := group_reference(obj):
+            pod.group = key.namespace, *reference
+            self._groups[pod.group][key] = None
+        return pod
 
     def sync_other_objects(self) -> None:
         """Apply the changes to other kinds than nodes and pods. This reads them all, so call it only before placing."""
         if not self._objects_changed:
             return
         self._objects_changed = False
-        kinds = [kind for kind in self.kinds if kind not in ("Node", "Pod")]
         try:
-            objects = api_objects(Dump.read([item.body for kind in kinds for item in self._objects[kind].values()]))
+            objects = self._read(*OBJECT_KINDS)
         except InputError as error:
             _LOG.warning("Cannot read an object, so changes to objects other than nodes and pods wait: %s", error)
             return
         if objects != self.state.objects:
             self.state.set_objects(objects)
             self.revision += 1
+
+    def budgets(self) -> tuple[DisruptionBudget, ...]:
+        """Return the disruption budgets. They change often and only preemption reads them, so the state lacks them."""
+        if self._budgets is None:
+            self._budgets = self._read("PodDisruptionBudget").budgets
+        return self._budgets
+
+    def _read(self, *kinds: str) -> ApiObjects:
+        return api_objects(Dump.read([item.body for kind in kinds for item in self._objects[kind].values()]))
 
     def _sync_nodes(self, keys: list[ObjectKey], new_pods: list[CachedPod]) -> list[CachedPod]:
         """Add, update and remove nodes. Return the earlier pods that need a row because their node has appeared."""
@@ -281,6 +333,14 @@ class ClusterCache:
         pod = self._pods.get(key)
         return pod if pod is not None and not pod.node and self._is_ours(pod) else None
 
+    def gang(self, key: ObjectKey) -> Gang | None:
+        """Return the gang of a pending pod, if it has one."""
+        if not (group := self._pods[key].group):
+            return None
+        objects = (self._objects[kind].get(ObjectKey(kind, *group[:2])) for kind in GROUP_KINDS)
+        pods = [self._pods[member].stored for member in self._groups[group]]
+        return read_gang("/".join(group), pods, filter(None, objects))
+
     def assume(self, keys: Sequence[ObjectKey], node_rows: Ints, devices: Ints | None) -> None:
         """Charge pending pods to the nodes that were chosen for them."""
         pods = [self._pods[key] for key in keys]
@@ -301,9 +361,10 @@ def _api_object(stored: StoredObject) -> ApiObject:
     return ApiObject(stored.key.kind, stored.body)
 
 
-def _owns_claims(pod: CachedPod) -> bool:
+def _has_claims(pod: CachedPod) -> bool:
     spec = pod.stored.body["spec"]
-    return bool(spec.get("resourceClaims")) or any("ephemeral" in volume for volume in spec.get("volumes") or ())
+    sources = {"ephemeral", "persistentVolumeClaim"} if not spec.get("nodeName") else {"ephemeral"}
+    return bool(spec.get("resourceClaims")) or any(sources & volume.keys() for volume in spec.get("volumes") or ())
 
 
 def _read_each(items: list[T], read: Callable[[list[T]], None]) -> list[tuple[T, str]]:

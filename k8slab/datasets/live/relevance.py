@@ -7,11 +7,17 @@ from typing import Any, Final
 from k8slab.domain.object_store import Body, StoredObject
 
 _SELECTING_KINDS: Final = ("Service", "ReplicationController", "ReplicaSet", "StatefulSet")
-# The scheduler neither provisions volumes nor allocates devices, so it needs no capacities, slices or device classes.
+# The scheduler allocates no devices, so it needs no slices or device classes.
 _CLAIM_KINDS: Final = (
     "PersistentVolume", "PersistentVolumeClaim", "StorageClass", "CSINode", "VolumeAttachment", "ResourceClaim",
 )  # fmt: skip
-CACHED_KINDS: Final = ("Node", "Pod", "Namespace", *_SELECTING_KINDS, *_CLAIM_KINDS)
+_CAPACITY_KINDS: Final = ("CSIDriver", "CSIStorageCapacity")
+# The kinds that become the state's `objects`.
+OBJECT_KINDS: Final = ("Namespace", *_SELECTING_KINDS, *_CLAIM_KINDS, *_CAPACITY_KINDS)
+GROUP_KINDS: Final = ("Workload", "PodGroup", "PodGroup.scheduling.x-k8s.io", "PodGroup.scheduling.volcano.sh")
+CACHED_KINDS: Final = ("Node", "Pod", *OBJECT_KINDS, *GROUP_KINDS)
+# Only some pods depend on these, so the scheduler also runs without permission to read them.
+OPTIONAL_KINDS: Final = (*_CAPACITY_KINDS, *GROUP_KINDS)
 
 
 def scheduling_inputs(stored: StoredObject) -> object:
@@ -23,6 +29,8 @@ def scheduling_inputs(stored: StoredObject) -> object:
     spec, status = body.get("spec") or {}, body.get("status") or {}
     if kind in _SELECTING_KINDS:
         return spec.get("selector")
+    if kind in GROUP_KINDS:
+        return spec
     metadata = [body["metadata"].get(name) for name in ("uid", "labels", "annotations", "deletionTimestamp")]
     if kind == "Pod":
         owners = body["metadata"].get("ownerReferences")

@@ -246,8 +246,50 @@ class KubernetesApi:
         condition : mapping
             The condition, with its `type`.
         """
-        patch = {"metadata": {"resourceVersion": version}, "status": {"conditions": [condition]}}
-        self._change("PATCH", key, "/status", patch)
+        self.patch(key, {"metadata": {"resourceVersion": version}, "status": {"conditions": [condition]}})
+
+    def patch(self, key: ObjectKey, patch: Body) -> None:
+        """Apply a strategic merge patch. It conflicts if the object is gone.
+
+        Parameters
+        ----------
+        key : ObjectKey
+            The object.
+        patch : mapping
+            The changed fields. With `status`, it goes to that subresource. The `resourceVersion` or `uid` in its
+            `metadata` is a precondition.
+        """
+        self._change("PATCH", key, "/status" if "status" in patch else "", patch)
+
+    def delete(self, key: ObjectKey, uid: str) -> None:
+        """Delete an object at any version, with its own grace period. It conflicts if the object is gone.
+
+        Parameters
+        ----------
+        key : ObjectKey
+            The object.
+        uid : str
+            Its UID, which protects a later object of the same name.
+        """
+        self._change("DELETE", key, "", {"preconditions": {"uid": uid}})
+
+    def check_binding(self, key: ObjectKey, node: str) -> None:
+        """Send a binding as a dry run, which raises the errors of RBAC and admission and changes nothing.
+
+        Parameters
+        ----------
+        key : ObjectKey
+            The pod.
+        node : str
+            The node's name.
+        """
+        self._bind(Bind(key, "", node), "?dryRun=All")
+
+    def _bind(self, write: Bind, query: str = "") -> None:
+        metadata = {"name": write.key.name, "namespace": write.key.namespace, "resourceVersion": write.version}
+        target = {"apiVersion": "v1", "kind": "Node", "name": write.node}
+        binding = {"apiVersion": "v1", "kind": "Binding", "metadata": metadata, "target": target}
+        self._change("POST", write.key, f"/binding{query}", binding)
 
     def _write(self, write: Write) -> str | None:
         key = write.key
@@ -263,10 +305,7 @@ class KubernetesApi:
             case Delete():
                 self._change("DELETE", key, "", {"preconditions": {"resourceVersion": write.version}})
             case Bind():
-                metadata = {"name": key.name, "namespace": key.namespace, "resourceVersion": write.version}
-                target = {"apiVersion": "v1", "kind": "Node", "name": write.node}
-                binding = {"apiVersion": "v1", "kind": "Binding", "metadata": metadata, "target": target}
-                self._change("POST", key, "/binding", binding)
+                self._bind(write)
         return None
 
     def _change(self, method: str, key: ObjectKey, subresource: str, body: Body) -> dict[str, Any]:

@@ -31,7 +31,7 @@ _LEADING: Final = "leader_election_master_status", "1 if this process is the lea
 
 
 class _AttemptMetrics:
-    """Counts and times scheduling attempts."""
+    """Counts and times scheduling attempts, and counts preemptions."""
 
     def __init__(self, registry: CollectorRegistry, profile: str) -> None:
         from prometheus_client import Counter, Histogram
@@ -44,6 +44,16 @@ class _AttemptMetrics:
         )  # fmt: skip
         # Looking up labels costs more than recording. This also starts each series at 0, which rate() needs.
         self._by_result = {name: (counts.labels(name, profile), durations.labels(name, profile)) for name in _RESULTS}
+        self._preemptions = Counter("scheduler_preemption_attempts", "Attempts to preempt.", registry=registry)
+        self._victims = Histogram(
+            "scheduler_preemption_victims", "Pods evicted per preemption.", buckets=_VICTIM_BUCKETS, registry=registry
+        )
+
+    def attempted_preemption(self) -> None:
+        self._preemptions.inc()
+
+    def preempted(self, victims: int) -> None:
+        self._victims.observe(victims)
 
     def attempted(self, result: str, duration_s: float) -> None:
         count, duration = self._by_result[result]
@@ -74,15 +84,11 @@ class OrchestratorMetrics(_AttemptMetrics):
     """An `OrchestratorObserver` that counts events, and a collector that reads the gauges at each scrape."""
 
     def __init__(self, registry: CollectorRegistry, orchestrator: ObservedOrchestrator) -> None:
-        from prometheus_client import Counter, Histogram
+        from prometheus_client import Counter
 
         super().__init__(registry, orchestrator.scheduler.policy.name)
         self._orchestrator = orchestrator
         self._unschedulable = 0
-        self._preemptions = Counter("scheduler_preemption_attempts", "Attempts to preempt.", registry=registry)
-        self._victims = Histogram(
-            "scheduler_preemption_victims", "Pods evicted per preemption.", buckets=_VICTIM_BUCKETS, registry=registry
-        )
         labels = ["autoscaler", "direction"]
         self._scalings = Counter("k8slab_scaling_events", "Changes of a replica count.", labels, registry=registry)
         self._replicas = Counter("k8slab_scaled_replicas", "Replicas added or removed.", labels, registry=registry)
@@ -96,12 +102,6 @@ class OrchestratorMetrics(_AttemptMetrics):
 
     def retried_pending(self, unschedulable: int) -> None:
         self._unschedulable = unschedulable
-
-    def attempted_preemption(self) -> None:
-        self._preemptions.inc()
-
-    def preempted(self, victims: int) -> None:
-        self._victims.observe(victims)
 
     def scaled(self, autoscaler: str, change: int) -> None:
         direction = "up" if change > 0 else "down"

@@ -1,0 +1,50 @@
+"""Compile the kernels that a policy needs for the usual pods, by placing sample pods in a private cache."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from k8slab.application.cluster_scheduler.placing import CachePlacer
+from k8slab.application.cluster_scheduler.ports import Cache
+from k8slab.domain.object_store import ObjectKey, StoredObject
+from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.errors import PluginError
+from k8slab.policies.incremental.scan_cache import SHORT_RUN
+from k8slab.policies.policy import Policy
+
+_NAME: Final = "k8slab-sample"
+_ANTI_AFFINITY: Final = {
+    "podAntiAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": [
+            {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "apart"}}}
+        ]
+    }
+}
+
+
+def warm_up(policy: Policy, cache: Cache, scheduler_name: str, nodes: Sequence[StoredObject] = ()) -> None:
+    """Place plain pods, pods of a Service and pods with anti-affinity. The resources of `nodes` select the kernels."""
+    amounts = {"cpu": "1000", "memory": "1Ti", "pods": "1000"}
+    sample = _stored("Node", _NAME, {HOSTNAME: _NAME, ZONE: _NAME}, status={"allocatable": amounts})
+    for stored in (*nodes, sample, _stored("Service", _NAME, {}, spec={"selector": {"app": "served"}})):
+        cache.save(stored)
+    placer = CachePlacer(policy, cache, 0)
+    container = {"name": "main", "resources": {"requests": {"cpu": "100m", "memory": "100Mi"}}}
+    # The scan is used from the second batch of a run that is not short.
+    for batch, (app, count) in enumerate([("plain", SHORT_RUN), ("served", 2), ("apart", 2), ("apart", 2)]):
+        spec = {"schedulerName": scheduler_name, "containers": [container]}
+        spec |= {"affinity": _ANTI_AFFINITY} if app == "apart" else {}
+        pods = [_stored("Pod", f"{_NAME}-{batch}-{number}", {"app": app}, spec=spec) for number in range(count)]
+        for stored in pods:
+            cache.save(stored)
+        cache.sync()
+        with suppress(PluginError):  # A plugin need not accept these pods. Its real errors come with real ones.
+            placer.place([pod for stored in pods if (pod := cache.pending(stored.key))])
+
+
+def _stored(kind: str, name: str, labels: dict[str, str], **content: Any) -> StoredObject:
+    key = ObjectKey(kind, "" if kind == "Node" else "default", name)
+    metadata = {"name": name, "namespace": key.namespace, "uid": name, "labels": labels}
+    return StoredObject(key, "1", {"apiVersion": "v1", "kind": kind, "metadata": metadata, **content})

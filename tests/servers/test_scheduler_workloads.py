@@ -1,0 +1,282 @@
+"""Volumes, preemption and gangs in `k8slab scheduler`, with the documented RBAC.
+
+A function that is marked `same_as_kube_scheduler` runs once for each scheduler, and must return equal results.
+"""
+
+import time
+
+import pytest
+import yaml
+
+from k8slab.application.cluster_scheduler import bindings, loop
+from tests.servers.control_plane import ControlPlane
+from tests.servers.fault_proxy import FaultProxy
+from tests.servers.processes import wait_until
+from tests.servers.scheduling import account, documented, placement, wait_for_binding, wait_for_event
+from tests.support.kubernetes.kubernetes_api import SCHEDULER, node_manifest, pod_manifest, running_scheduler
+
+pytestmark = pytest.mark.servers
+
+ZONE, SELECTED = "topology.kubernetes.io/zone", "volume.kubernetes.io/selected-node"
+PODS, CLAIMS = "/api/v1/namespaces/default/pods/", "/api/v1/namespaces/default/persistentvolumeclaims/"
+GROUP = "scheduling.x-k8s.io"
+FAILED = "FailedScheduling"
+
+
+def manifest(api_version, kind, name, **content):
+    return {"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, **content}
+
+
+def pod_group_definition():
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    spec = {"group": GROUP, "scope": "Namespaced", "names": {"kind": "PodGroup", "plural": "podgroups"}}
+    spec["versions"] = [{"name": "v1alpha1", "served": True, "storage": True, "schema": schema}]
+    return manifest("apiextensions.k8s.io/v1", "CustomResourceDefinition", f"podgroups.{GROUP}", spec=spec)
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    flags = ["--disable-admission-plugins=StorageObjectInUseProtection"]
+    controllers = "serviceaccount-controller,persistentvolume-binder-controller"
+    with ControlPlane(tmp_path_factory.mktemp("api"), controllers=controllers, api_flags=flags) as started:
+        started.request("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", pod_group_definition())
+        for name in ("scheduler-rbac.yaml", "preemption-rbac.yaml"):
+            for item in yaml.safe_load_all(documented(name)):
+                started.create(item)
+        for name, value in (("low", 1), ("middle", 5), ("high", 9)):
+            started.create(manifest("scheduling.k8s.io/v1", "PriorityClass", name, value=value))
+        for name, provisioner in (("local", "kubernetes.io/no-provisioner"), ("cloud", "disk.example.com")):
+            content = {"provisioner": provisioner, "volumeBindingMode": "WaitForFirstConsumer"}
+            started.create(manifest("storage.k8s.io/v1", "StorageClass", name, **content))
+        yield started
+
+
+def reset(server):
+    """Leave the nodes a and b of 4 cores, each in a zone of its name."""
+    for kind in ("Pod", "Node", "PersistentVolumeClaim", "PersistentVolume"):
+        server.delete_all(kind)
+    server.delete_all("PodDisruptionBudget", "policy/v1")
+    for kind in ("CSIDriver", "CSIStorageCapacity"):
+        server.delete_all(kind, "storage.k8s.io/v1")
+    server.delete_all("Event")
+    for name in "ab":
+        server.create(node_manifest(name, labels={ZONE: name}))
+    return server
+
+
+@pytest.fixture
+def cluster(server):
+    return reset(server)
+
+
+def same_as_kube_scheduler(case):
+    def test(server):
+        def creator(scheduler):
+            return lambda *arguments, **spec: server.create(pod_manifest(*arguments, schedulerName=scheduler, **spec))
+
+        theirs = case(reset(server), creator("default-scheduler"))
+        reset(server)
+        with running_scheduler(account(server), "kube-default", preempt=True):
+            assert case(server, creator(SCHEDULER)) == theirs
+
+    return test
+
+
+def let_watches_catch_up():
+    """Objects of different kinds reach a scheduler in any order."""
+    time.sleep(0.5)
+
+
+# -- Volumes -----------------------------------------------------------------------------
+
+
+def claim(server, name, storage_class, size="1Gi"):
+    """Create a claim, and return the volumes of a pod that uses it."""
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}
+    server.create(manifest("v1", "PersistentVolumeClaim", name, spec={**spec, "storageClassName": storage_class}))
+    return [{"name": name, "persistentVolumeClaim": {"claimName": name}}]
+
+
+def volume(server, name, storage_class, zone, size="1Gi", **spec):
+    term = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": [zone]}]}
+    spec |= {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": size}, "storageClassName": storage_class}
+    spec |= {"local": {"path": "/data"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
+    server.create(manifest("v1", "PersistentVolume", name, spec=spec))
+    wait_until(lambda: server.request("GET", f"/api/v1/persistentvolumes/{name}")["status"]["phase"] != "Pending")
+
+
+def selected_node(server, name):
+    return wait_until(lambda: server.request("GET", CLAIMS + name)["metadata"].get("annotations", {}).get(SELECTED))
+
+
+def provision(server, name):
+    reference = {"namespace": "default", "name": name, "uid": server.request("GET", CLAIMS + name)["metadata"]["uid"]}
+    volume(server, f"for-{name}", "cloud", selected_node(server, name), claimRef=reference)
+
+
+@same_as_kube_scheduler
+def test_claims_get_the_smallest_existing_volumes(server, create):
+    for name, size in (("large", "9Gi"), ("small", "2Gi"), ("tiny", "1Mi")):
+        volume(server, name, "local", "b", size)
+    volumes = {name: claim(server, name, "local") for name in "xyz"}
+    let_watches_catch_up()
+    for name in "xyz":
+        create(name, volumes=volumes[name])
+    message, nodes = wait_for_event(server, "z", FAILED), wait_for_binding(server, "x", "y")
+    bound = {item["metadata"]["name"]: item["spec"].get("volumeName") for item in server.list("PersistentVolumeClaim")}
+    assert (nodes, bound) == ({"x": "b", "y": "b", "z": None}, {"x": "small", "y": "large", "z": None})
+    return message, [item["metadata"].get("annotations") for item in server.list("PersistentVolume")]
+
+
+@same_as_kube_scheduler
+def test_pod_keeps_its_node_until_the_volume_is_provisioned(server, create):
+    server.create(manifest("storage.k8s.io/v1", "CSIDriver", "disk.example.com", spec={"storageCapacity": True}))
+    content = {"storageClassName": "cloud", "capacity": "5Gi", "nodeTopology": {"matchLabels": {ZONE: "b"}}}
+    server.create(manifest("storage.k8s.io/v1", "CSIStorageCapacity", "in-b", **content))
+    data, huge = claim(server, "data", "cloud"), claim(server, "huge", "cloud", "6Gi")
+    let_watches_catch_up()
+    create("db", "3", volumes=data)
+    assert selected_node(server, "data") == "b"
+    create("rival", "3", nodeSelector={ZONE: "b"})
+    create("hungry", volumes=huge)
+    messages = [wait_for_event(server, name, FAILED) for name in ("rival", "hungry")]
+    server.request("DELETE", PODS + "rival")
+    server.request("PATCH", CLAIMS + "data", {"metadata": {"annotations": {SELECTED: None}}})
+    messages.append(wait_for_event(server, "db", FAILED))
+    assert (selected_node(server, "data"), placement(server)["db"]) == ("b", None)
+    provision(server, "data")
+    return messages, wait_for_binding(server, "db")
+
+
+def test_pod_is_placed_again_when_its_volume_takes_too_long(cluster, monkeypatch):
+    monkeypatch.setattr(bindings, "VOLUME_TIMEOUT_NS", 0)
+    cluster.create(pod_manifest("db", volumes=claim(cluster, "data", "cloud")))
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    cluster.create(pod_manifest("job", volumes=[{"name": "tmp", "ephemeral": {"volumeClaimTemplate": {"spec": spec}}}]))
+    with running_scheduler(account(cluster)):
+        assert wait_for_event(cluster, "db", FAILED).endswith("binding volumes: context deadline exceeded")
+        assert wait_for_event(cluster, "job", FAILED).endswith('to create the persistentvolumeclaim "job-tmp"')
+        provision(cluster, "data")
+        assert wait_for_binding(cluster, "db") == {"db": selected_node(cluster, "data"), "job": None}
+
+
+# -- Preemption --------------------------------------------------------------------------
+
+
+def terminating(server):
+    pods = (pod for pod in server.list("Pod") if "deletionTimestamp" in pod["metadata"])
+    return {pod["metadata"]["name"]: pod for pod in pods}
+
+
+def nominated(server, name):
+    return server.request("GET", PODS + name)["status"].get("nominatedNodeName")
+
+
+def end(server, *names):
+    for name in names:
+        server.request("DELETE", PODS + name, {"gracePeriodSeconds": 0})
+
+
+@same_as_kube_scheduler
+def test_preemption_spares_a_budget_and_reserves_the_node(server, create):
+    create("guarded", "4", {"app": "guarded"}, nodeName="a", priorityClassName="low")
+    create("victim", "2", nodeName="b", priorityClassName="middle")
+    create("spared", "1", nodeName="b", priorityClassName="middle")
+    spec = {"minAvailable": 1, "selector": {"matchLabels": {"app": "guarded"}}}
+    server.create(manifest("policy/v1", "PodDisruptionBudget", "guard", spec=spec))
+    let_watches_catch_up()
+    uid = create("urgent", "3", priorityClassName="high")["metadata"]["uid"]
+    messages = [wait_for_event(server, "urgent", FAILED), wait_for_event(server, "victim", "Preempted")]
+    assert wait_until(lambda: nominated(server, "urgent")) == "b"
+    create("small", "1")  # It would fit, but for the nomination.
+    messages.append(wait_for_event(server, "small", FAILED))
+    (victim,) = terminating(server).values()
+    (condition,) = (item for item in victim["status"]["conditions"] if item["type"] == "DisruptionTarget")
+    end(server, "victim")
+    assert wait_for_binding(server, "urgent") == {"guarded": "a", "spared": "b", "urgent": "b", "small": None}
+    messages += [condition["reason"], condition["message"].partition(":")[2]]
+    return [message.replace(uid, "UID") for message in messages], victim["metadata"]["deletionGracePeriodSeconds"]
+
+
+@same_as_kube_scheduler
+def test_higher_priority_takes_over_a_nomination(server, create):
+    create("kept", "4", nodeName="a", priorityClassName="high")
+    create("victim", "4", nodeName="b", priorityClassName="low")
+    create("first", "4", priorityClassName="middle")
+    wait_until(lambda: nominated(server, "first") and terminating(server))
+    create("second", "4", priorityClassName="high")
+    wait_until(lambda: nominated(server, "second") and not nominated(server, "first"))
+    end(server, "victim")
+    return wait_for_binding(server, "second"), list(terminating(server))
+
+
+@same_as_kube_scheduler
+def test_events_have_the_wording_of_the_server(server, create):
+    server.request("PATCH", "/api/v1/nodes/a", {"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}})
+    create("running", "3", nodeName="b", priorityClassName="middle")
+    let_watches_catch_up()
+    create("no-victims", "2", priorityClassName="low")
+    create("too-large", "5", priorityClassName="high")
+    create("no-claim", volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "absent"}}])
+    return [wait_for_event(server, name, FAILED) for name in ("no-victims", "too-large", "no-claim")]
+
+
+def test_nothing_is_deleted_without_the_option_and_a_failed_preemption_is_repeated(cluster):
+    for node in "ab":
+        cluster.create(pod_manifest(f"on-{node}", "4", nodeName=node, priorityClassName="low"))
+    cluster.create(pod_manifest("urgent", priorityClassName="high"))
+    with running_scheduler(account(cluster), "kube-default"):
+        wait_for_event(cluster, "urgent", FAILED, "this scheduler does not preempt")
+    assert not terminating(cluster)
+    with FaultProxy(cluster) as proxy:
+        for path, fault in (("urgent/status", 409), ("/pods/on-", 403)):
+            proxy.fail(path, fault)
+        with running_scheduler(account(cluster, url=proxy.url), "best-fit", preempt=True):
+            wait_for_event(cluster, "urgent", FAILED, "preemption failed")
+            (victim,) = wait_until(lambda: terminating(cluster))
+            end(cluster, victim)
+            assert f"on-{wait_for_binding(cluster, 'urgent')['urgent']}" == victim
+    assert not terminating(cluster)
+
+
+# -- Gangs -------------------------------------------------------------------------------
+
+
+def test_pod_group_is_bound_all_or_nothing(cluster):
+    def member(name):
+        cluster.create(pod_manifest(name, "3", {f"{GROUP}/pod-group": "train"}))
+
+    with running_scheduler(account(cluster)):
+        member("x")
+        member("y")
+        wait_for_event(cluster, "y", FAILED, "waiting for pod group default/train")
+        cluster.create(manifest(f"{GROUP}/v1alpha1", "PodGroup", "train", spec={"minMember": 3}))
+        wait_for_event(cluster, "y", FAILED, "needs 3 pods, but fewer are ready")
+        member("z")
+        wait_for_event(cluster, "x", FAILED, "only 2 can be placed: 0/2 nodes are available: 2 Insufficient cpu.")
+        cluster.create(pod_manifest("single", "4"))
+        assert wait_for_binding(cluster, "single") == {"single": "a", "x": None, "y": None, "z": None}
+        cluster.create(node_manifest("c", "6"))
+        assert sorted(wait_for_binding(cluster, *"xyz").values()) == ["a", "b", "c", "c"]
+        end(cluster, "x")
+        member("replacement")
+        wait_for_binding(cluster, "replacement")
+
+
+def test_gang_waits_for_all_volumes_and_checks_its_bindings_first(cluster, monkeypatch):
+    monkeypatch.setattr(loop, "GANG_PAUSE_NS", 0)
+    cluster.create(pod_manifest("running", "1", nodeName="a"))
+    for name, volumes in (("x", []), ("y", claim(cluster, "data", "cloud"))):
+        pod = pod_manifest(name, "2", {"k8slab.io/gang": "train"}, volumes=volumes)
+        pod["metadata"]["annotations"] = {"k8slab.io/gang-topology-key": ZONE}
+        cluster.create(pod)
+    with FaultProxy(cluster) as proxy:
+        proxy.fail("/y/binding?dryRun", 403)
+        with running_scheduler(account(cluster, url=proxy.url)):
+            wait_for_event(cluster, "x", FAILED, "the binding of y would be rejected")
+            wait_until(lambda: sum("dryRun" in request for request in proxy.requests) == 4)
+            cluster.request("PATCH", PODS + "x/status", {"status": {"message": "a new version"}})
+            assert placement(cluster) == {"running": "a", "x": None, "y": None}
+            provision(cluster, "data")
+            assert wait_for_binding(cluster, "x", "y") == {"running": "a", "x": "b", "y": "b"}
+    assert sum("/binding" in request for request in proxy.requests) == 6
