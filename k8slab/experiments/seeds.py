@@ -12,15 +12,12 @@ from k8slab.validation import check_integer, check_seed
 
 
 def seed_list(seeds: Iterable[int] | int, first: int = 0) -> tuple[int, ...]:
-    """Like `checked_seeds`, but a number stands for that many consecutive seeds, starting at `first`."""
-    listed = seeds if isinstance(seeds, Iterable) else range(first, first + check_integer(seeds, "seeds", 1))
-    return checked_seeds(listed)
+    """Return the seeds as a tuple. A number stands for that many consecutive seeds, starting at `first`.
 
-
-def checked_seeds(seeds: Iterable[int]) -> tuple[int, ...]:
-    """Return the seeds as a tuple. Raises InputError if they are missing, invalid, repeated or too many."""
+    Raises InputError if they are missing, invalid, repeated or too many.
+    """
     if not isinstance(seeds, Iterable):
-        raise InputError(f"seeds must be a list of integers, such as range({seeds}); got {seeds!r}")
+        seeds = range(first, first + check_integer(seeds, "seeds", 1))
     if isinstance(seeds, range):
         # len() overflows on a very long range.
         limits.SEEDS.check(-((seeds.start - seeds.stop) // seeds.step), "seeds")

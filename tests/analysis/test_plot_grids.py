@@ -1,15 +1,17 @@
 """Plots that share a figure stay out of each other's way."""
 
 import inspect
-from functools import cache
-from itertools import combinations
+from functools import cache, partial
+from itertools import combinations, product
 
 import matplotlib.pyplot as plt
 import pytest
 
 import k8slab
+from k8slab import raft
 from k8slab import simulation as sim
 from k8slab.analysis import plots
+from k8slab.analysis.fgd import gpu
 from k8slab.analysis.runtime.run_plots import RunPlots
 
 
@@ -53,6 +55,21 @@ def placement_plots():
     ]  # fmt: skip
 
 
+@cache
+def other_plots():
+    request = raft.Request(800 * raft.MS, client=1, kind="put", key="x", value=7)
+    lab = k8slab.RaftLab(3, seed=1).run(request, raft.Crash(900 * raft.MS, raft.LEADER, down_ns=500 * raft.MS))
+    packing = k8slab.pack(k8slab.Workload.synthetic(40, seed=1), {"cpu": 64, "memory": "512Gi"})
+    answer = k8slab.ClusterWhatIf(k8slab.datasets.example_snapshot()).add_nodes(1)
+    cluster, workload = k8slab.datasets.openb()
+    placement = k8slab.schedule(cluster, workload, "best-fit")
+    both = {"best-fit": placement}
+    return [
+        lab.plot.log, lab.plot.latency, packing.plot, answer.plot,
+        partial(gpu.gpu_curve, both), partial(gpu.class_bars, both), partial(gpu.failure_bars, placement), packing.plot,
+    ]  # fmt: skip
+
+
 def overlaps(figure):
     """Return the panels that leave the figure or touch each other, and the texts that collide within a panel."""
     figure.canvas.draw()
@@ -81,8 +98,9 @@ def grid_of(draws, **options):
 
 @pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"figsize": (8, 6)}], ids=str)
-@pytest.mark.parametrize("first", [0, 4, 8])
-@pytest.mark.parametrize("kind", [run_plots, placement_plots])
+@pytest.mark.parametrize(
+    ("kind", "first"), [*product([run_plots, placement_plots], [0, 4, 8]), (other_plots, 0), (other_plots, 4)]
+)
 def test_plots_in_a_grid_do_not_overlap(kind, first, options):
     assert overlaps(grid_of(kind()[first : first + 4], **options)) == []
 

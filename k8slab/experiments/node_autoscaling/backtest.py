@@ -27,7 +27,7 @@ from k8slab.experiments.result import TrialResult
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.experiments.saved.folder import ResultReader, ResultWriter
-from k8slab.experiments.seeds import checked_seeds
+from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder
 from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, cluster_of
@@ -47,7 +47,7 @@ def backtest(
     run: Run | Simulation,
     autoscalers: Mapping[str, Autoscalers] | Sequence[Autoscalers],
     *,
-    seeds: Iterable[int] = range(3),
+    seeds: Iterable[int] | int = range(3),
     until: str | int | float | None = None,
     slo: str | int | float = "60s",
     workers: int | None = None,
@@ -66,7 +66,7 @@ def backtest(
         autoscalers are added to those of the run. For example, ``{"current": [], "sized": VerticalAutoscaler("web")}``
         measures the savings from right-sizing. A variant may include custom controllers. One replaces the run's
         controller of the same name, and counts as a node autoscaler if it has `node_groups`.
-    seeds : iterable of int, default range(3)
+    seeds : iterable of int or int, default range(3)
         The seeds. Each determines arrivals, lifetimes, boot times and launch failures, equally for all variants. Three
         seeds give only estimates: a significant difference needs 6 or more (see `Backtest.seeds_needed`).
     until : str or float, optional
@@ -108,7 +108,7 @@ def backtest(
     span = run.until_ns / SECOND_NS if until is None and isinstance(run, Run) else until
     until_ns, slo_ns = duration_ns(span or 0, "until", least_ns=1), duration_ns(slo, "slo")
     variants = _named_variants(autoscalers)
-    chosen = checked_seeds(seeds)
+    chosen = seed_list(seeds)
     setups = {name: _setup(simulation, name, variant) for name, variant in variants.items()}
     tasks = [(name, seed) for seed in chosen for name in setups]
     described = {key: value for key, value in simulation.manifest().items() if key != "seed"}

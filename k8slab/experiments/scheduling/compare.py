@@ -33,7 +33,7 @@ from k8slab.experiments.scheduling.placement_metrics import (
     measured_resources,
     measured_row,
 )
-from k8slab.experiments.seeds import checked_seeds
+from k8slab.experiments.seeds import seed_list
 from k8slab.policies import Policy, as_policy, gpu_policy_names, policy_names
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, suits_fgd
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
@@ -50,7 +50,7 @@ def compare(
     cluster: Cluster,
     workload: Workload,
     policies: Iterable[str | Policy] | str | Policy | None = None,
-    seeds: Iterable[int] = range(10),
+    seeds: Iterable[int] | int = range(10),
     *,
     order: str = "shuffled",
     daemons_first: bool = True,
@@ -76,8 +76,8 @@ def compare(
         The pods to place. If they are the running pods of a dump, their current placement is measured too.
     policies : iterable of str or Policy, optional
         By default `policy_names()`, plus "fgd" if pods share GPUs and `gpu_model` is "devices".
-    seeds : iterable of int, default range(10)
-        Distinct seeds.
+    seeds : iterable of int or int, default range(10)
+        Distinct seeds, or their number.
     order : {"shuffled", "given"}, default "shuffled"
         Whether each seed shuffles the arrival order or the pods arrive in the order of the workload.
     daemons_first : bool, default True
@@ -129,7 +129,7 @@ def compare(
     chosen = _checked_policies(_default_policies(cluster, workload, gpu_model) if policies is None else policies)
     emit_warnings(notice for item in chosen for notice in missing_profile_notices(item, count_schedulers(workload)))
     emit_warnings(ignored_pod_groups(workload.labels))
-    all_seeds, reference = checked_seeds(seeds), _choose_baseline(baseline, chosen)
+    all_seeds, reference = seed_list(seeds), _choose_baseline(baseline, chosen)
     check_workers(workers, client)
     _check_runnable(cluster, workload)
     total = len(chosen) * len(all_seeds)

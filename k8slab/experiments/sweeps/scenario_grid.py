@@ -15,7 +15,7 @@ from k8slab.datasets import Workload
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.scenario import Scenario, build_scenario
-from k8slab.experiments.seeds import checked_seeds
+from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.sweeps.grid import checked_grid, queue_parameter
 from k8slab.experiments.sweeps.sweep import Plan
 
@@ -75,7 +75,7 @@ def scenario_plan(
         grid={key: tuple(labeled) for key, labeled in values.items()},
         argument_names=("simulation", "until"),
         arguments=[(scenario.simulation.replaced(seed=0), scenario.until) for scenario in scenarios],
-        seeds=checked_seeds(range(first_seed, first_seed + seeds)),
+        seeds=seed_list(range(first_seed, first_seed + seeds)),
         queue_parameter=queue_parameter(values),
     )
 

@@ -533,7 +533,7 @@ def test_save_writes_all_files_or_raises_output_error(comparison: Comparison, tm
         ({"policies": ["best-fit", "best-fit"]}, "policy 'best-fit' is listed twice"),
         ({"policies": [7]}, "policy=7 is invalid; expected a policy name"),
         ({"seeds": []}, "no seeds"),
-        ({"seeds": 10}, r"such as range\(10\)"),
+        ({"seeds": 0}, "seeds=0; expected an integer, 1 or more"),
         ({"seeds": [1, 1]}, "seed 1 is listed twice"),
         ({"seeds": range(10**9)}, "1,000,000,000 seeds exceed the limit"),
         ({"seeds": range(10**30)}, "seeds exceed the limit"),
