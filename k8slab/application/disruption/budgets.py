@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import repeat
 from types import MappingProxyType
 from typing import Final, NamedTuple
@@ -27,7 +28,7 @@ from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.ports import ClusterStatePort, ScalePort
 from k8slab.domain.row_map import RowMap
-from k8slab.domain.selectors import selector_mask
+from k8slab.domain.selectors import NAMESPACE, SelectorIndex, in_namespaces, selector_mask
 from k8slab.errors import InputError
 
 _RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
@@ -99,9 +100,8 @@ class DisruptionBudgets:
         self._status_cache: dict[int, _CachedStatus] = {}
         self._seen = state.version
         self._disrupted: list[dict[str, int]] = [{} for _ in self.budgets]
-        names = [budget.name for budget in self.budgets]
-        for name in names:
-            if names.count(name) > 1:
+        for name, count in Counter(budget.name for budget in self.budgets).items():
+            if count > 1:
                 raise InputError(f"two disruption budgets are named {name!r}; expected unique names")
 
     def add(self, budget: Budget) -> None:
@@ -146,6 +146,7 @@ class DisruptionBudgets:
 
     def _reset_members(self) -> None:
         """Match all pods against the budgets again on the next query."""
+        vars(self).pop("_index", None)
         self._is_protected = np.zeros(0, dtype=np.bool_)
         self._members = [np.zeros(0, dtype=np.int64) for _ in self.budgets]
         self._protected_by.clear()
@@ -267,21 +268,38 @@ class DisruptionBudgets:
         rows = np.arange(self._matched_count, count)
         self._matched_count = count
         self._is_protected = with_room(self._is_protected, count)
-        owners = {None, *self._state.pod_owner[rows].tolist()}
-        for number in [number for number, owner in enumerate(self._owners) if owner in owners]:
-            matched = rows[self._mask(self.budgets[number], self._owners[number], rows)]
+        for number, matched in self._matches(rows):
             self._is_protected[matched] = True
             self._has_bare_pods |= bool(np.count_nonzero(self._state.pod_owner[matched] < 0))
             self._members[number] = np.concatenate([self._members[number], matched])
             for row in matched.tolist():
                 self._protected_by[row] = (*self._protected_by.get(row, ()), number)
 
-    def _mask(self, budget: Budget, owner: int | None, rows: Ints) -> np.ndarray:
-        if owner is not None:
-            return np.asarray(self._state.pod_owner[rows] == owner)
-        columns = self._state.pod_columns(rows)
-        mask = selector_mask(budget.selector, columns.labels, len(rows))
-        return np.asarray(mask & columns.namespaces.equals(budget.namespace))
+    def _matches(self, rows: Ints) -> Iterator[tuple[int, Ints]]:
+        """Yield the budgets that may cover some of these pods, in order, each with the pods that it covers."""
+        (by_owner, selecting, index), owners = self._index, self._state.pod_owner[rows]
+        numbers = {number for owner in set(owners.tolist()) for number in by_owner.get(owner, ())}
+        if selecting:
+            pods = self._state.pod_columns(rows)
+            if len(rows) < len(selecting):
+                labels = ({**pods.labels_of(pod), NAMESPACE: pods.namespaces[pod] or ""} for pod in range(len(rows)))
+                selecting = [number for each in labels for number in index.matching(each)]
+        for number in sorted(numbers.union(selecting)):
+            budget, owner = self.budgets[number], self._owners[number]
+            if owner is not None:
+                yield number, rows[owners == owner]
+            else:
+                selected = selector_mask(budget.selector, pods.labels, len(rows))
+                yield number, rows[selected & pods.namespaces.equals(budget.namespace)]
+
+    @cached_property
+    def _index(self) -> tuple[dict[int, list[int]], list[int], SelectorIndex]:
+        """The budgets of each workload, the budgets that have a selector instead, and the index of the selectors."""
+        by_owner: dict[int, list[int]] = {}
+        for number, owner in enumerate(self._owners):
+            by_owner.setdefault(-1 if owner is None else owner, []).append(number)
+        selectors = [None if one.workload else in_namespaces((one.namespace,), one.selector) for one in self.budgets]
+        return by_owner, by_owner.pop(-1, []), SelectorIndex(selectors)
 
     def _owner(self, budget: Budget) -> int | None:
         if not budget.workload:

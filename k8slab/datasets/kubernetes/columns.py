@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol, TypeAlias
 import numpy as np
 
 from k8slab.datasets.kubernetes.devices import check_gpu_index, gpu_labels, node_gpus
-from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
 from k8slab.datasets.kubernetes.moving import disruption_properties
 from k8slab.datasets.kubernetes.pods import (
     ParsedPod,
@@ -88,7 +88,13 @@ def node_table(nodes: list[ApiObject]) -> NodeTable:
 
 def assigned_pod_columns(nodes: NodeSource, bound: list[ApiObject], nominated: list[ApiObject], source: str) -> Columns:
     """Return a cluster's columns for bound and nominated pods, with a schema that covers nodes and pods."""
-    bound_parsed = list(map(PodReader(bound=True).read, bound))
+    reader = PodReader(bound=True)
+
+    @once_per_object
+    def read_bound(pod: ApiObject) -> ParsedPod:
+        return reader.read(pod)
+
+    bound_parsed = list(map(read_bound, bound))
     nominated_parsed = list(map(PodReader().read, nominated))
     schema = _schema([dict.fromkeys(nodes.schema.names, 1)], [*bound_parsed, *nominated_parsed])
     bound_rows = [nodes.names.row(node_of(pod)) for pod in bound]

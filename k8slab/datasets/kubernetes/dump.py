@@ -21,7 +21,7 @@ from k8slab.datasets.kubernetes.kinds.custom import (
 )
 from k8slab.datasets.kubernetes.kinds.field_checks import check_fields
 from k8slab.datasets.kubernetes.kinds.merging import as_manifest, merge_manifest, merged
-from k8slab.datasets.kubernetes.pods import owner_of
+from k8slab.datasets.kubernetes.pods import owner_of, started_ns
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.sources import (
     SNAPSHOT_FORMAT,
@@ -33,6 +33,7 @@ from k8slab.datasets.kubernetes.sources import (
     read_source,
     split_sources,
 )
+from k8slab.domain.columns import NOT_STARTED
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
 
@@ -188,7 +189,7 @@ class Dump:
             return self._snapshot_ns
         conditions = [condition for node in self.of("Node") for condition in node.status.items("conditions")]
         times_ns = [condition.timestamp_ns("lastHeartbeatTime") for condition in conditions]
-        times_ns += [pod.status.timestamp_ns("startTime") for pod in self.of("Pod")]
+        times_ns += [time_ns for time_ns in map(started_ns, self.of("Pod")) if time_ns != NOT_STARTED]
         return max(filter(None, times_ns), default=None)
 
     def patch(self, obj: ApiObject, spec: Mapping[str, Any]) -> None:

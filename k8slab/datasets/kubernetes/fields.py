@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from fractions import Fraction
-from functools import cached_property
-from typing import Any, Final, Never, TypeAlias
+from functools import cached_property, wraps
+from typing import Any, Final, Never, TypeAlias, TypeVar
 
 from k8slab.domain.api_parsing import UNVALIDATED, describe, expect_integer, reject_field
 from k8slab.domain.instants import to_ns
@@ -16,6 +16,7 @@ from k8slab.errors import InputError, QuantityError
 from k8slab.units import parse_quantity
 
 ExactAmounts: TypeAlias = dict[str, Fraction]
+_T = TypeVar("_T")
 
 _CLUSTER_SCOPED: Final = (
     "Node", "NodePool", "Namespace", "PriorityClass", "RuntimeClass", "PersistentVolume", "StorageClass", "CSIDriver",
@@ -164,6 +165,20 @@ class ApiObject:
         if value is None:
             return ""
         return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def once_per_object(read: Callable[[ApiObject], _T]) -> Callable[[ApiObject], _T]:
+    """Store a function's result on its object, which never changes. An edited dump then reads only its new objects."""
+    key = f"{read.__module__}.{read.__name__}"
+
+    @wraps(read)
+    def stored(obj: ApiObject) -> _T:
+        known: dict[str, _T] = vars(obj)
+        if key not in known:
+            known[key] = read(obj)
+        return known[key]
+
+    return stored
 
 
 @dataclass(frozen=True, eq=False, slots=True)

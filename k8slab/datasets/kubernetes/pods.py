@@ -8,7 +8,7 @@ from typing import Any, Final, TypeVar
 
 from k8slab.datasets.kubernetes.claims.pods import CLASS_PREFIX, EXTENDED_CLASSES, pod_claims
 from k8slab.datasets.kubernetes.devices import pod_gpus
-from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields, once_per_object
 from k8slab.datasets.kubernetes.requests import (
     Amounts,
     default_adjustments,
@@ -93,6 +93,7 @@ def termination_code(pod: ApiObject) -> int:
     return _PREEMPTED if preempted else _DELETED
 
 
+@once_per_object
 def started_ns(pod: ApiObject) -> int:
     """Return a pod's start time in nanoseconds, or NOT_STARTED."""
     start_ns = pod.status.timestamp_ns("startTime")
@@ -297,6 +298,7 @@ def _images(pod: ApiObject) -> tuple[str, ...]:
     return images if any(images) else ()  # normalize, so that a pod without images has the default spec
 
 
+@once_per_object
 def owner_of(pod: ApiObject) -> Owner | None:
     """Return the controller that owns a pod or another object."""
     for owner in pod.metadata.items("ownerReferences"):

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from k8slab import limits
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields, once_per_object
 from k8slab.datasets.kubernetes.pods import node_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.instants import SECOND_NS
@@ -46,6 +46,7 @@ def has_limits(dump: Dump, controller: ApiObject) -> bool:
     return any(item.namespace == controller.namespace for item in (*dump.of("ResourceQuota"), *dump.of("LimitRange")))
 
 
+@once_per_object
 def is_not_ready(pod: ApiObject) -> bool:
     """Return whether a pod has a node and a Ready condition that is not true."""
     if not node_of(pod):

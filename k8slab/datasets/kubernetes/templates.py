@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.datasets.kubernetes.columns import NodeSource
 from k8slab.datasets.kubernetes.dump import API_VERSIONS
-from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
 from k8slab.datasets.kubernetes.ownership import TEMPLATE_HASH
 from k8slab.datasets.kubernetes.pods import PodReader, host_ports, node_of, scheduler_of, tolerations_of
 from k8slab.datasets.kubernetes.pruning import template_identity
@@ -32,6 +32,7 @@ _DAEMON_TAINTS: Final = {
 }
 
 
+@once_per_object
 def template_pod(controller: ApiObject) -> ApiObject:
     """Return a pod of a controller's template. It has the controller's name."""
     template = controller.spec.inside("template")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
@@ -54,6 +54,7 @@ class Adoption:
     autoscalers: tuple[Any, ...]
     namespaces: tuple[Namespace, ...]
     priority_classes: Mapping[str, int]
+    workloads: tuple[AdoptedWorkload, ...] = ()
 
     def merged_settings(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Add the dump's autoscalers, namespaces and priority classes to arguments of `Simulation`, which prevail."""
@@ -84,13 +85,22 @@ def adopt(
     pod_autoscalers: bool = True,
     node_pools: bool = True,
     job_deadlines: bool = True,
+    earlier: Adoption | None = None,
+    progress: Callable[[float], None] = lambda share: None,
 ) -> Adoption:
-    """Convert a dump, which is changed in the process. Raises InputError if an object is invalid or no node exists."""
+    """Convert a dump, which is changed in the process. Raises InputError if an object is invalid or no node exists.
+
+    earlier  : the result for the dump before an edit. Only the workloads that the edit affects are converted again
+    progress : receives the approximate share of the work that is done
+    """
     if not dump.of("Node"):
         pipeline.raise_no_nodes(dump)
     nodes = node_table(ExtendedResources(dump).nodes())
     resolved = pipeline.resolve_pods(dump, nodes, simulated=True)
-    workloads = adopt_workloads(dump, resolved, job_duration, job_deadlines)
+    workloads = converted = adopt_workloads(
+        dump, resolved, job_duration, job_deadlines, earlier.workloads if earlier else (),
+        lambda share: progress(0.15 + 0.5 * share),
+    )  # fmt: skip
     # The simulated controllers create the pods that are missing.
     pods = [pod for pod in resolved if pod.controller is None]
     namespaces = adopt_quotas(dump)
@@ -109,7 +119,7 @@ def adopt(
         autoscalers += karpenter
     notices: list[Notice] = [notice for notice in dump.report.notices() if notice.code not in _SUPERSEDED]
     cluster = replace(cluster, notices=tuple(notices))
-    return Adoption(cluster, parts, tuple(autoscalers), tuple(namespaces), priority_classes(dump))
+    return Adoption(cluster, parts, tuple(autoscalers), tuple(namespaces), priority_classes(dump), tuple(converted))
 
 
 def read_adoption(

@@ -57,10 +57,10 @@ class RevisionFinder:
     """Finds the revisions of the controllers in a dump."""
 
     def __init__(self, dump: Dump) -> None:
-        self._replica_sets: defaultdict[ApiObject, list[ApiObject]] = defaultdict(list)
+        self.replica_sets: defaultdict[ApiObject, list[ApiObject]] = defaultdict(list)
         for item in dump.of("ReplicaSet"):
             if item.spec.inside("template", "spec").content and (owner := top_level(dump, item)) is not item:
-                self._replica_sets[owner].append(item)
+                self.replica_sets[owner].append(item)
 
     def find(self, controller: ApiObject, pods: list[ApiObject]) -> tuple[list[Revision], Revision]:
         """Return the earlier revisions that are in use, oldest first, and the current one, which may be new."""
@@ -90,7 +90,7 @@ class RevisionFinder:
         for pod in pods:
             name = pod.labels.get(TEMPLATE_HASH if controller.kind == "Deployment" else REVISION_HASH, "")
             found.setdefault(name, Revision(name)).pods.append(pod)
-        for item in self._replica_sets[controller]:
+        for item in self.replica_sets[controller]:
             template = templates.template_pod(item)
             name = template.labels.get(TEMPLATE_HASH) or item.labels.get(TEMPLATE_HASH, "")
             if name:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 from k8slab.application.workloads.rollouts import Rollout
 from k8slab.datasets.kubernetes.admission import Admission
-from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.ownership import REVISION_HASH, TEMPLATE_HASH, pods_by_controller
+from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS, REVISION_HASH, TEMPLATE_HASH, pods_by_controller
 from k8slab.datasets.kubernetes.pods import PodReader, is_finished
 from k8slab.datasets.kubernetes.replicas import (
     REPLICA_FAILURE,
@@ -39,26 +40,39 @@ from k8slab.simulation.workloads.imported import (
 from k8slab.simulation.workloads.specs import MOST_AT_ONCE
 
 _INT32: Final = 2**31 - 1
+# The kinds whose objects affect the conversion of one workload at most. A LimitRange, say, may affect all.
+_LOCAL_KINDS: Final = frozenset({
+    *CONTROLLER_KINDS, "Pod", "HorizontalPodAutoscaler", "Service", "PodDisruptionBudget", "Node", "CSINode",
+    "ResourceSlice", "PersistentVolume", "PersistentVolumeClaim",
+})  # fmt: skip
 
 
 class AdoptedWorkload(NamedTuple):
     """A controller object, the simulated workload for it, and its unfinished pods in the input.
 
     revisions : during a rollout, the revision of each pod by name
+    inputs    : everything that it was converted from; objects compare by identity
+    injected  : what admission adds to its pods
     """
 
     controller: ApiObject
     part: ImportedWorkload
     pods: list[ApiObject]
     revisions: dict[str, str]
+    inputs: tuple[object, ...] = ()
+    injected: tuple[str, ...] = ()
 
 
 def adopt_workloads(
-    dump: Dump, pods: list[ApiObject], job_duration: Distribution | Duration, job_deadlines: bool
-) -> list[AdoptedWorkload]:
+    dump: Dump, pods: list[ApiObject], job_duration: Distribution | Duration, job_deadlines: bool,
+    earlier: Iterable[AdoptedWorkload], progress: Callable[[float], None],
+) -> list[AdoptedWorkload]:  # fmt: skip
     """Return a workload for each controller that creates pods. `pods` is the result of `resolve_pods`.
 
     A workload is named NAMESPACE/NAME, or NAMESPACE/NAME.KIND if a controller of another kind has taken that name.
+
+    earlier  : the result for another version of the dump. Workloads with unchanged inputs are taken from it
+    progress : receives the share of the controllers that are done
     """
     created: defaultdict[ApiObject, list[ApiObject]] = defaultdict(list)
     for pod in pods:
@@ -66,12 +80,20 @@ def adopt_workloads(
             created[pod.controller].append(pod)
     converter = _Converter(dump, job_duration, job_deadlines)
     adopted: dict[str, AdoptedWorkload] = {}
-    for controller, owned in pods_by_controller(dump, [pod for pod in pods if pod.controller is None]).items():
+    known = {item.controller: item for item in earlier}
+    controllers = pods_by_controller(dump, [pod for pod in pods if pod.controller is None])
+    for number, (controller, owned) in enumerate(controllers.items()):
+        progress(number / len(controllers))
         if inactive_reason(controller, owned) not in ("", REPLICA_FAILURE) or _is_done(controller, owned):
             continue
         name = controller.full_name
         name = f"{name}.{controller.kind.lower()}" if name in adopted else name
-        adopted[name] = converter.convert(name, controller, owned, created[controller])
+        inputs, item = converter.inputs(name, controller, owned, created[controller]), known.get(controller)
+        if item is None or item.inputs != inputs:
+            item = converter.convert(name, controller, owned, created[controller])._replace(inputs=inputs)
+        if item.injected:
+            dump.report.add("injected", f"{controller.title} ({', '.join(item.injected)})")
+        adopted[name] = item
     return list(adopted.values())
 
 
@@ -90,6 +112,15 @@ class _Converter:
         for item in dump.of("HorizontalPodAutoscaler"):
             target = item.spec.inside("scaleTargetRef")
             self._autoscalers[target.text("kind"), item.namespace, target.text("name")] = item
+        shared = [dump.of(kind) for kind in API_VERSIONS if kind not in _LOCAL_KINDS]
+        self._shared_inputs = self._now_ns, job_duration, job_deadlines, shared
+
+    def inputs(
+        self, name: str, controller: ApiObject, owned: list[ApiObject], created: list[ApiObject]
+    ) -> tuple[object, ...]:
+        """Return everything that `convert` reads for a controller."""
+        autoscaler = self._autoscalers.get((controller.kind, controller.namespace, controller.name))
+        return name, owned, created, self._finder.replica_sets[controller], autoscaler, self._shared_inputs
 
     def convert(
         self, name: str, controller: ApiObject, owned: list[ApiObject], created: list[ApiObject]
@@ -100,25 +131,23 @@ class _Converter:
         strategy, is_rollout = read_strategy(controller), bool(old) and controller.kind in ROLLING_KINDS
         model = current if current.pods or not old else max(old, key=lambda item: (bool(item.pods), item.created_at))
         pod = self._next_pod(controller, current, model, created, is_rollout)
-        if pod.injected:
-            self._dump.report.add("injected", f"{controller.title} ({', '.join(pod.injected)})")
         fields = {**_template_fields(pod, self._reader), "strategy": strategy}
         if self._is_refused(controller):
             fields["rejection"] = fields["rejection"] or REPLICA_FAILURE
         if controller.kind not in ("StatefulSet", "DaemonSet") and len(unfinished) > 1:
             fields["by_age"] = tuple(pod.full_name for pod in youngest_first(unfinished, self._now_ns))
-        part = self._part(name, controller, owned, fields)
+        part, injected = self._part(name, controller, owned, fields), tuple(pod.injected)
         if not unfinished and (first := self._without_pods(name, controller)) is not None:
-            return AdoptedWorkload(controller, replace(part, earlier=(first,)), [], {})
+            return AdoptedWorkload(controller, replace(part, earlier=(first,)), [], {}, injected=injected)
         if not is_rollout:
-            return AdoptedWorkload(controller, part, unfinished, {})
+            return AdoptedWorkload(controller, part, unfinished, {}, injected=injected)
         old_pods = {item.name: self._next_pod(controller, item, item, [], True) for item in old}
         earlier = tuple(
             replace(part, **_template_fields(pod, self._reader), revision=key) for key, pod in old_pods.items()
         )
         part = replace(part, revision=current.name, earlier=earlier, rollout=_rollout(controller, old, current))
         revisions = {pod.full_name: item.name for item in (*old, current) for pod in item.pods}
-        return AdoptedWorkload(controller, part, unfinished, revisions)
+        return AdoptedWorkload(controller, part, unfinished, revisions, injected=injected)
 
     def _without_pods(self, name: str, controller: ApiObject) -> ImportedWorkload | None:
         """Return the workload that an applied template replaces, so that a run can first create its pods."""
