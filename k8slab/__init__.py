@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from k8slab.analysis.figure_export import save_figure as save_figure
     from k8slab.analysis.runtime.reporter import Reporter as Reporter
     from k8slab.analysis.runtime.reporter import Section as Section
+    from k8slab.application.jobs.progress import Checkpoints as Checkpoints
     from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
     from k8slab.datasets.cluster import Cluster as Cluster
     from k8slab.datasets.inputs import read_inputs as read_inputs
@@ -84,6 +85,7 @@ if TYPE_CHECKING:
 _EXPORTS = {
     "k8slab.analysis.figure_export": ["save_figure"],
     "k8slab.analysis.runtime.reporter": ["Reporter", "Section"],
+    "k8slab.application.jobs.progress": ["Checkpoints"],
     "k8slab.application.jobs.queue_policy": ["QueuePolicy"],
     "k8slab.datasets.cluster": ["Cluster"],
     "k8slab.datasets.inputs": ["read_inputs"],

@@ -21,6 +21,7 @@ _SHOWN_METRICS: Final = (
     "jobs_completed", "jobs_unfinished", "wait_mean", "wait_p95", "jct_mean", "jct_p95", "bounded_slowdown_mean",
     "makespan",
 )  # fmt: skip
+_PROGRESS_PANEL: Final = "Progress of jobs"
 _TRACE_PANEL: Final = "Reading the trace"
 
 
@@ -52,8 +53,8 @@ def replay_command(
         list[str] | None,
         typer.Option(
             "--queue", "-q", metavar="NAME",
-            help="kubernetes, fcfs, sjf, easy, easy-sjbf, drf, or FILE.py:NAME for your own. Can be repeated. "
-            "Default: fcfs and easy.",
+            help="kubernetes, fcfs, sjf, easy, easy-sjbf, drf; the preemptive srtf, srsf, priority and tiresias, or "
+            "tiresias:1h,10h with thresholds; or FILE.py:NAME for your own. Can be repeated. Default: fcfs and easy.",
         ),
     ] = None,
     policy: PolicyOption = "kube-default",
@@ -75,6 +76,28 @@ def replay_command(
     seeds: Annotated[int, seeds_option()] = 1,
     workers: WorkersOption = None,
     as_json: JsonOption = False,
+    checkpoint_interval: Annotated[
+        str | None,
+        typer.Option(
+            "--checkpoint-interval", metavar="TIME", rich_help_panel=_PROGRESS_PANEL,
+            help="A preempted job continues from its last checkpoint; with 0 it loses nothing. Default: srtf, srsf and "
+            "tiresias suspend a job without loss, and other queues restart it from zero.",
+        ),
+    ] = None,
+    restart_cost: Annotated[
+        str | None,
+        typer.Option(
+            "--restart-cost", metavar="TIME", rich_help_panel=_PROGRESS_PANEL,
+            help="How long a job holds its nodes without progress after a restart or resize. Default: 0.",
+        ),
+    ] = None,
+    speed: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--speed", metavar="FILE", rich_help_panel=_PROGRESS_PANEL,
+            help="The speed of jobs: a CSV table with the column speed, or a function as FILE.py:NAME. Repeatable.",
+        ),
+    ] = None,
     trace_format: Annotated[
         str | None,
         typer.Option(
@@ -133,6 +156,7 @@ def replay_command(
       k8slab replay log.swf --cluster nodes.csv --policy best-fit -q easy
       k8slab replay log.swf -q drf --weight user-3=2 --load-factor 1.5
       k8slab replay sacct.txt --gpus 64
+      k8slab replay jobs.csv --gpus 64 -q srtf -q tiresias --restart-cost 30s
       k8slab replay jobs.csv --column submit=t0 --unit submit=ms
 
     [bold]Output files[/bold]
@@ -151,7 +175,9 @@ def replay_command(
       2   an error, or Ctrl-C; the tables of the finished queues are saved
     """
     from k8slab.analysis.jobs.report import metric_table
+    from k8slab.application.jobs.progress import Checkpoints
     from k8slab.application.jobs.queue_policy import load_queue
+    from k8slab.application.jobs.speed import load_speed
     from k8slab.datasets.inputs import read_cluster
     from k8slab.experiments.jobs.replay import DEFAULT_QUEUES, replay
     from k8slab.policies.python_file import load_policy
@@ -159,6 +185,9 @@ def replay_command(
     chosen, placer = seed_range(seed, seeds, workers), load_policy(policy)
     queues = list(dict.fromkeys(map(load_queue, queue or DEFAULT_QUEUES)))
     weights = {tenant: _weight(text) for tenant, text in _pairs(weight, "--weight").items()}
+    times = [None if text is None else parse_time(text) for text in (checkpoint_interval, restart_cost)]
+    checkpoints = None if times == [None, None] else Checkpoints(times[0], times[1] or 0)
+    speeds = [load_speed(text) for text in speed or ()]
     columns, units = _pairs(column, "--column"), _pairs(unit, "--unit")
     jobs = _read_trace(trace, trace_format, columns, units, drop_negative_times, seed)
     nodes = read_cluster(cluster) if cluster else None
@@ -167,7 +196,7 @@ def replay_command(
             comparison = replay(
                 jobs.cleaned() if clean else jobs, nodes, queues, warmup=parse_time(warmup) or 0,
                 until=parse_time(until), cores_per_pod=cores_per_pod, policy=placer, load_factor=load_factor,
-                processors=processors, gpus=gpus,
+                processors=processors, gpus=gpus, checkpoints=checkpoints, speed=speeds,
                 tenant_weights=weights, seeds=chosen, workers=workers,
             )  # fmt: skip
         except Interrupted as error:
@@ -185,7 +214,8 @@ def replay_command(
     else:
         Console().print(plain(f"{jobs.card.credit}\n"))
         used = [name for name in comparison.main_metrics if name.endswith("_utilization")]
-        print_table(metric_table(comparison, [*_SHOWN_METRICS, *used, "jain_slowdown"]))
+        stops = ["job_preemptions", "total_wait_mean", "overhead_mean"] * any(comparison.frame["job_preemptions"])
+        print_table(metric_table(comparison, [*_SHOWN_METRICS, *stops, *used, "jain_slowdown"]))
         show_answer(comparison.answer(), files["report"])
 
 

@@ -7,6 +7,7 @@ A `k8slab.Simulation` is configured with these classes:
 - Durations: Exponential, Weibull, LogNormal, Uniform, Fixed, Empirical
 - Resource usage: Usage, Load, RecordedLoad
 - Job queues: QueuePolicy, whose order function receives a QueuedJob
+- Progress of jobs: Checkpoints, and the ActiveJob and Capacity that speed and allocation functions receive
 - Pod autoscaling: HorizontalAutoscaler, ThresholdAutoscaler, VerticalAutoscaler
 - Node autoscaling: ClusterAutoscaler, Karpenter (with NodePool and NodeBudget)
 - Node types: InstanceType, InstanceCatalogue, NodeGroup, and cluster_of for the initial cluster
@@ -32,6 +33,9 @@ if TYPE_CHECKING:
     from k8slab.application.custom_controllers.snapshots import PodStatus as PodStatus
     from k8slab.application.custom_controllers.snapshots import WorkloadStatus as WorkloadStatus
     from k8slab.application.custom_controllers.view import ClusterView as ClusterView
+    from k8slab.application.jobs.active_job import ActiveJob as ActiveJob
+    from k8slab.application.jobs.allocation import Capacity as Capacity
+    from k8slab.application.jobs.progress import Checkpoints as Checkpoints
     from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
     from k8slab.application.jobs.queued_job import QueuedJob as QueuedJob
     from k8slab.simulation.disruption.descheduling import Descheduler as Descheduler
@@ -94,6 +98,9 @@ _EXPORTS = {
     "k8slab.application.custom_controllers.protocol": ["Controller"],
     "k8slab.application.custom_controllers.snapshots": ["NodeGroupStatus", "NodeStatus", "PodStatus", "WorkloadStatus"],
     "k8slab.application.custom_controllers.view": ["ClusterView"],
+    "k8slab.application.jobs.active_job": ["ActiveJob"],
+    "k8slab.application.jobs.allocation": ["Capacity"],
+    "k8slab.application.jobs.progress": ["Checkpoints"],
     "k8slab.application.jobs.queue_policy": ["QueuePolicy"],
     "k8slab.application.jobs.queued_job": ["QueuedJob"],
     "k8slab.simulation.disruption.descheduling": ["Descheduler"],

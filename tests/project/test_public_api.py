@@ -23,7 +23,8 @@ def run_python(code: str) -> str:
 HEAVY = ("numba", "pandas", "matplotlib", "scipy", "typer", "rich", "jinja2")
 PRINT_LOADED_HEAVY = f"import sys; print([name for name in {HEAVY!r} if name in sys.modules])"
 PUBLIC = [
-    "AutoScalingConfig", "Backtest", "Bound", "Cluster", "ClusterState", "ClusterWhatIf", "Comparison", "ConsensusRole",
+    "AutoScalingConfig", "Backtest", "Bound", "Checkpoints",
+    "Cluster", "ClusterState", "ClusterWhatIf", "Comparison", "ConsensusRole",
     "DefaultPreemption", "KubernetesOrchestrator", "Node", "NodeState", "Packing", "Placement", "Pod", "PodPhase",
     "Policy", "QueueComparison", "QueuePolicy", "RaftLab", "RaftState", "Reporter", "ResourceSchema",
     "ScalingDirection", "Section", "SelfHealingEvent", "Simulation", "Sweep", "WhatIf", "Workload", "__version__",

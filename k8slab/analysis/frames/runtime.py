@@ -53,9 +53,24 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("lost_cpu_s", "float64", "core-seconds", "CPU that the job held in runs that were cut short"),
         Column("lost_gpu_s", "float64", "GPU-seconds", "GPUs that the job held in runs that were cut short"),
         Column("priority", "int64", "", "highest priority of a pod"),
-        Column("pods", "int64", "count", "number of pods"),
+        Column("pods", "int64", "count", "number of pods; for an elastic job, as in its trace"),
+        Column("preemptions", "int64", "count", "times that the queue or a pod of higher priority stopped the job"),
+        Column("resizes", "int64", "count", "times that the running job changed its size or its nodes"),
+        Column("total_wait_s", "float64", "s", "all time without nodes, from submission to the end of the job or run"),
+        Column("overhead_s", "float64", "s", "start and restart costs"),
+        Column("lost_work_s", "float64", "s", "work that was lost, in seconds of duration_s"),
         Column("eligible_s", "float64", "s", "only with dependencies: entry into the queue, after the last parent"),
         Column("<amount>", "int64", UNITS, "the request of all pods together, for every resource except pods"),
+    ),
+    # Run.frames.job_segments: one row per interval in which a job held a constant set of pods.
+    "run_job_segments": (
+        Column("job", "string", "", "as in the frame of jobs"),
+        Column("job_row", "int64", "", "the job's position in that frame"),
+        Column("start_s", "float64", "s", "start of the interval"),
+        Column("end_s", "float64", "s", "end of the interval, or of the run"),
+        Column("pods", "int64", "count", "bound pods"),
+        Column("gpus", "float64", "GPUs", "their GPU requests"),
+        Column("ended_by", "string", "", "completion, stop, resize, or running at the end of the run"),
     ),
     # Run.frames.nodes: one row per node.
     "run_nodes": (

@@ -9,7 +9,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.frames import stem_of
-from k8slab.analysis.jobs.outcomes import COMPLETED, RUNNING, STATUSES, WAITING, JobOutcomes
+from k8slab.analysis.jobs.outcomes import COMPLETED, RUNNING, SEGMENT_ENDS, STATUSES, WAITING, JobOutcomes
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.arrays import Floats, Ints
@@ -32,6 +32,8 @@ class JobReporter(Reporter):
     """Reports the jobs of a run that has gangs or a queue policy, and the job metrics of a run to completion."""
 
     def frames(self, run: RunRecord) -> Frames:
+        if run.world.parts.progress is not None:
+            return {"jobs": lambda: run.frames.jobs, "job_segments": lambda: run.frames.job_segments}
         return {"jobs": lambda: run.frames.jobs} if isinstance(run.world.scheduler, JobScheduler) else {}
 
     def metrics(self, run: RunRecord) -> Metrics:
@@ -65,14 +67,35 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
         "lost_cpu_s": table.over_all_pods(np.add, outcomes.lost_s * cores, 0)[jobs],
         "lost_gpu_s": table.over_all_pods(np.add, outcomes.lost_s * gpus, 0)[jobs],
         "priority": table.priority[jobs],
-        "pods": table.size[jobs],
+        "pods": table.requested_pods(jobs),
     }
+    totals = {name: values[jobs] for name, values in outcomes.totals.items()}
+    frame |= {"preemptions": totals["preemptions"], "resizes": totals["resizes"]}
+    for column, name in (("total_wait_s", "wait_ns"), ("overhead_s", "overhead_ns"), ("lost_work_s", "lost_ns")):
+        frame[column] = _seconds(totals[name])
+    if outcomes.world.parts.progress is not None:
+        frame["lost_cpu_s"] = frame["lost_work_s"] * table.total[jobs, state.schema.index(CPU)] / 1000
+        frame["lost_gpu_s"] = frame["lost_work_s"] * (table.total[jobs] @ milli_units(table.resources)) / MILLI_PER_GPU
+        if isinstance(scheduler := outcomes.world.scheduler, JobScheduler) and scheduler.parts.queue.allocate:
+            frame["requeues"] -= frame["resizes"]  # each one unbinds the pods
     if outcomes.world.parts.dependencies is not None:
         frame["eligible_s"] = _seconds(table.over_all_pods(np.minimum, outcomes.history.arrived_ns, NEVER)[jobs])
     for resource, column in enumerate(state.schema.columns):
         if state.schema.names[resource] != PODS:
             frame[column] = table.total[jobs, resource]
     return pd.DataFrame(frame, copy=False)
+
+
+def segments_frame(outcomes: JobOutcomes) -> pd.DataFrame:
+    """Return one row per interval in which a job held a constant set of pods, by job and time."""
+    row = np.zeros(outcomes.table.count, dtype=np.int64)
+    row[outcomes.submitted] = np.arange(len(outcomes.submitted))
+    order = np.argsort(row[outcomes.segments.job], kind="stable")
+    job, start_ns, end_ns, pods, milli_gpus, ended_by = (column[order] for column in outcomes.segments)
+    return pd.DataFrame({
+        "job": outcomes.names(job), "job_row": row[job], "start_s": _seconds(start_ns), "end_s": _seconds(end_ns),
+        "pods": pods, "gpus": milli_gpus / MILLI_PER_GPU, "ended_by": _texts(SEGMENT_ENDS, ended_by),
+    })  # fmt: skip
 
 
 def _texts(values: Sequence[str], codes: Ints) -> Any:
@@ -124,6 +147,9 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
     metrics["jain_slowdown"] = (jain_index(slowdowns), "index")
     metrics["jain_share"] = (jain_index(np.array(weighted)), "index")
     metrics["job_requeues"] = (int(jobs["requeues"].sum()), "count")
+    metrics["job_preemptions"] = (int(jobs["preemptions"].sum()), "count")
+    metrics["total_wait_mean"] = (float(jobs["total_wait_s"].mean()), "s")
+    metrics["overhead_mean"] = (float(jobs["overhead_s"].mean()), "s")
     metrics["lost_cpu_hours"] = (float(jobs["lost_cpu_s"].sum()) / 3600, "core-hours")
     if milli_units(outcomes.table.resources).any():
         metrics["lost_gpu_hours"] = (float(jobs["lost_gpu_s"].sum()) / 3600, "GPU-hours")

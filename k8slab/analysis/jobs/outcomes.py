@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -11,7 +11,8 @@ import numpy.typing as npt
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.columns import LEAVING, NEVER
+from k8slab.domain.devices import milli_units
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import GANG, JOB
 from k8slab.domain.notices import Notice
@@ -29,12 +30,27 @@ COMPLETED, RUNNING, WAITING, TOO_LARGE, INCOMPLETE_GANG, FAILED, REJECTED, BLOCK
 _BOUND, _UNBOUND, _RESTARTED, _FINISHED, _REMOVED = (
     EVENT_TYPES.index(name) for name in ("BOUND", "UNBOUND", "RESTARTED", "FINISHED", "POD_REMOVED")
 )
+SEGMENT_ENDS: Final = ("completion", "stop", "resize", "running")
 _NAMES_LISTED: Final = 5
 _UNSTARTED: Final = {
     TOO_LARGE: ("too-large", "The cluster is too small for {0}, which did not block the queue: {1}."),
     INCOMPLETE_GANG: ("incomplete-gang", "Fewer pods than the minimum count arrived for {0}: {1}."),
     BLOCKED: ("blocked", "A parent of {0} did not complete: {1}."),
 }
+
+
+class Segments(NamedTuple):
+    """The K intervals in which jobs held a constant set of pods, by job and time. All columns are int64[K].
+
+    ended_by : an index into SEGMENT_ENDS
+    """
+
+    job: Ints
+    start_ns: Ints
+    end_ns: Ints
+    pods: Ints
+    milli_gpus: Ints
+    ended_by: Ints
 
 
 class JobOutcomes:
@@ -125,6 +141,50 @@ class JobOutcomes:
         began_ns = np.where(verb[starts] == _RESTARTED, value[starts], time_ns[starts])
         lost_s = np.maximum(time_ns[ends] - began_ns, 0) / SECOND_NS
         return np.bincount(pod[ends], weights=lost_s, minlength=state.pod_count).astype(np.float64)
+
+    @cached_property
+    def segments(self) -> Segments:
+        """When each job ran, and with how many pods."""
+        state = self.world.state
+        at_ns, _, pod, sign = self.history.bindings()
+        job = self.table.jobs_of(pod.astype(np.int64))
+        order = np.argsort(job, kind="stable")[np.count_nonzero(job < 0) :]
+        job, at_ns, pod, sign = job[order], at_ns[order], pod[order], sign[order]
+        # The last entry of each job and time step, and the job's size after it.
+        last = np.flatnonzero(np.append((np.diff(job) != 0) | (np.diff(at_ns) != 0), True)[: len(job)])
+        changes = sign, sign * (state.pod_request @ milli_units(state.schema.names))[pod]
+        first = np.searchsorted(job, job[last])
+        sums = (np.append(0, np.cumsum(change)) for change in changes)
+        pods, gpus = (total[last + 1] - total[first] for total in sums)
+        (starts,) = pods.nonzero()
+        ends = np.minimum(starts + 1, len(last) - 1)
+        job, at_ns = job[last], at_ns[last]
+        is_open = (ends == starts) | (job[ends] != job[starts])
+        completes = (pods[ends] == 0) & (self.status[job[ends]] == COMPLETED) & (self.end_ns[job[ends]] == at_ns[ends])
+        ended_by = np.select([is_open, completes, (pods[ends] == 0) | (pods[ends] == pods[starts])], [3, 0, 1], 2)
+        end_ns = np.where(is_open, self.history.until_ns, at_ns[ends])
+        return Segments(job[starts], at_ns[starts], end_ns, pods[starts], gpus[starts], ended_by)
+
+    @cached_property
+    def totals(self) -> dict[str, Ints]:
+        """The counts and times, int64[J], of `JobProgress`, also for a run without one."""
+        table, progress, until_ns = self.table, self.world.parts.progress, self.history.until_ns
+        journal = self.world.state.journal.columns(copy=False)
+        preempted = (journal["verb"] == EVENT_TYPES.index("LEAVING")) & (journal["value"] == LEAVING.index("preempted"))
+        jobs = table.jobs_of(journal["pod_row"][preempted].astype(np.int64))
+        jobs = np.unique(np.stack([jobs, journal["time_ns"][preempted]])[:, jobs >= 0], axis=1)[0]
+        totals = {name: np.zeros(table.count, dtype=np.int64) for name in ("resizes", "overhead_ns", "preemptions")}
+        if progress is None:
+            totals["lost_ns"] = np.rint(table.over_all_pods(np.maximum, self.lost_s, 0) * SECOND_NS).astype(np.int64)
+        else:
+            progress.grow()
+            totals = {name: getattr(progress, name)[: table.count].copy() for name in (*totals, "lost_ns")}
+            for job in progress.running:
+                totals["overhead_ns"][job] += progress.overhead_until(job, until_ns)
+        totals["preemptions"] += np.bincount(jobs, minlength=table.count)
+        totals["wait_ns"] = np.minimum(self.end_ns, until_ns) - table.submit_ns[: table.count]
+        np.subtract.at(totals["wait_ns"], self.segments.job, self.segments.end_ns - self.segments.start_ns)
+        return totals
 
     def tenant_usage(self, edges_ns: Ints) -> Floats:
         """Return float64[T, B, R]: the mean requests of each tenant's running pods in each bin between the edges."""

@@ -62,6 +62,9 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
     jobs : pandas.DataFrame
         One row per job, with its wait, completion time and bounded slowdown. Every run has it, but it is listed and
         saved only if the run has gangs or a queue policy.
+    job_segments : pandas.DataFrame
+        One row per interval in which a job held a constant set of pods. Every run has it, but it is listed and saved
+        only if the run tracks the progress of jobs.
     utilization : pandas.DataFrame
         Cluster utilization over time.
     autoscaling : pandas.DataFrame
@@ -101,6 +104,13 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         from k8slab.analysis.jobs.job_frames import jobs_frame
 
         return jobs_frame(self.job_outcomes)
+
+    @cached_property
+    def job_segments(self) -> pd.DataFrame:
+        """One row per interval in which a job held a constant set of pods."""
+        from k8slab.analysis.jobs.job_frames import segments_frame
+
+        return segments_frame(self.job_outcomes)
 
     @cached_property
     def share_curves(self) -> ShareCurves:

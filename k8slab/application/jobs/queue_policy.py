@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from html import escape
 from inspect import getdoc
 from pathlib import Path
 from typing import Any, Final, Literal, get_args
 
+from k8slab.application.jobs import preemptive_orders
 from k8slab.application.jobs.queued_job import QueuedJob
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.python_file import load_object, names_python_file
 from k8slab.policies.source_code import lambda_safe_hash
+from k8slab.units import duration_ns
 
 Order = Callable[[QueuedJob], Any]
 WhenBlocked = Literal["wait", "skip", "backfill"]
+Preemption = Literal["suspend", "restart"]
 _WHEN_BLOCKED: Final = {
     "wait": "No later job starts.",
     "skip": "Every later job that fits starts.",
@@ -45,11 +48,11 @@ def highest_priority(job: QueuedJob) -> Any:
 
 @dataclass(frozen=True)
 class QueuePolicy:
-    """The order in which waiting jobs start.
+    """The order in which waiting jobs start, and whether they stop or resize running jobs.
 
     Parameters
     ----------
-    order : callable
+    order : callable, default the submit time
         Takes a `QueuedJob` and returns a number, or a tuple of numbers. The job with the lowest value is first, and
         ties go to the earlier submission. The value must depend on nothing but the argument.
     when_blocked : {"wait", "skip", "backfill"}, default "wait"
@@ -59,7 +62,20 @@ class QueuePolicy:
     backfill_order : callable, optional
         Like `order`, for the candidates for backfilling. By default, and for ties, they keep the queue's order.
     name : str, optional
-        The name in results. By default, that of the `order` function.
+        The name in results. By default, that of the `allocate` or `order` function.
+    preemption : {"suspend", "restart"}, optional
+        If set, running jobs are ordered too, and a waiting job stops those after it whose nodes it needs. A suspended
+        job keeps its progress, and a restarted one begins from zero. With a checkpoint interval, both continue from
+        their last checkpoint; see `Checkpoints`.
+    timer : callable, optional
+        With `preemption`, it takes each `QueuedJob` after a pass, and returns the seconds until the job needs another
+        pass, or infinity. Without it, passes follow only events such as arrivals and completions.
+    allocate : callable, optional
+        Decides in place of a pass. It takes a list of `ActiveJob`, sorted by `order`, and the `Capacity`. It returns a
+        dict from job to its number of pods, to (number, node labels), or to a list with a node name for each pod. Other
+        jobs wait, and are suspended unless `preemption` is "restart". Each run calls its own deep copy.
+    every : str or float, optional
+        Call `allocate` at the multiples of this duration, instead of after each event.
 
     Raises
     ------
@@ -72,10 +88,14 @@ class QueuePolicy:
     'aging'
     """
 
-    order: Order
+    order: Order = submit_time
     when_blocked: WhenBlocked = "wait"
     backfill_order: Order | None = None
     name: str = ""
+    preemption: Preemption | None = None
+    timer: Order | None = None
+    allocate: Callable[[list[Any], Any], Mapping[Any, Any]] | None = None
+    every: str | float | None = None
 
     def __post_init__(self) -> None:
         if not callable(self.order) or not (self.backfill_order is None or callable(self.backfill_order)):
@@ -84,9 +104,48 @@ class QueuePolicy:
             raise UnknownName("when_blocked", str(self.when_blocked), get_args(WhenBlocked))
         if self.backfill_order is not None and self.when_blocked != "backfill":
             raise InputError('QueuePolicy: backfill_order requires when_blocked="backfill"')
+        self._check_preemption()
         if not self.name:
-            name = getattr(self.order, "__name__", "")
+            name = getattr(self.allocate or self.order, "__name__", "")
             object.__setattr__(self, "name", name if name.isidentifier() else "custom")
+
+    def _check_preemption(self) -> None:
+        if self.preemption not in (None, *get_args(Preemption)):
+            raise UnknownName("preemption", str(self.preemption), get_args(Preemption))
+        if self.every is not None:
+            duration_ns(self.every, "QueuePolicy, every", least_ns=1)
+        allocates, functions = self.allocate is not None, (self.timer, self.allocate)
+        for is_invalid, problem in (
+            (not all(f is None or callable(f) for f in functions), "timer and allocate must be functions"),
+            (self.timer and (allocates or not self.preemption), "timer requires preemption, and no allocate"),
+            (self.every is not None and not allocates, "every requires allocate"),
+            (allocates and self.when_blocked != "wait", "when_blocked has no effect with allocate"),
+            (self.preemption and self.when_blocked == "backfill", 'preemption requires when_blocked="wait" or "skip"'),
+        ):
+            if is_invalid:
+                raise InputError(f"QueuePolicy: {problem}")
+
+    @classmethod
+    def tiresias(cls, thresholds: Sequence[str | float] = (3250, 7200)) -> QueuePolicy:
+        """Return discretized two-dimensional least attained service (Gu et al., NSDI 2019).
+
+        Parameters
+        ----------
+        thresholds : sequence of str or float, default (3250, 7200)
+            The attained GPU time at which a job leaves each queue but the last, in increasing order.
+
+        Returns
+        -------
+        QueuePolicy
+        """
+        if isinstance(thresholds, str) or not hasattr(thresholds, "__iter__"):
+            raise InputError(f"thresholds is {thresholds!r}; expected a list of durations, such as [3600]")
+        limits = tuple(duration_ns(limit, "threshold of tiresias", least_ns=1) / 10**9 for limit in thresholds)
+        if not limits or list(limits) != sorted(set(limits)):
+            raise InputError(f"the thresholds of tiresias are {list(thresholds)}; expected increasing durations")
+        name = "tiresias" if limits == (3250, 7200) else f"tiresias:{','.join(f'{limit:.12g}' for limit in limits)}"
+        order, timer = preemptive_orders.TiresiasOrder(limits), preemptive_orders.TiresiasTimer(limits)
+        return cls(order, "skip", name=name, preemption="suspend", timer=timer)
 
     def describe(self) -> dict[str, str]:
         """Return the settings for a manifest.
@@ -96,13 +155,17 @@ class QueuePolicy:
         dict of str to str
             The name and `when_blocked`. A custom policy also has a hash of the code of each order.
         """
-        orders = {} if self in QUEUES.values() else {"order": self.order, "backfill_order": self.backfill_order}
-        hashes = {key: lambda_safe_hash(order) for key, order in orders.items() if order is not None}
-        return {"name": self.name, "when_blocked": self.when_blocked, **hashes}
+        functions = () if self in QUEUES.values() else ("order", "backfill_order", "timer", "allocate")
+        hashes = {key: lambda_safe_hash(getattr(self, key)) for key in functions if getattr(self, key) is not None}
+        settings = {key: str(getattr(self, key)) for key in ("preemption", "every") if getattr(self, key) is not None}
+        return {"name": self.name, "when_blocked": self.when_blocked, **settings, **hashes}
 
     def _repr_html_(self) -> str:
         rows = [("order", _order_text(self.order)), ("if a job does not fit", _WHEN_BLOCKED[self.when_blocked])]
         rows += [] if self.backfill_order is None else [("backfill order", _order_text(self.backfill_order))]
+        if self.allocate is not None:
+            rows[1] = ("allocation", "After each event." if self.every is None else f"In rounds of {self.every}.")
+        rows += [] if self.preemption is None else [("preemption", self.preemption)]
         left = "style='text-align:left'"
         cells = "".join(f"<tr><th {left}>{name}</th><td {left}>{escape(text)}</td></tr>" for name, text in rows)
         return f"<b>Queue policy {escape(self.name)}</b><table>{cells}</table>"
@@ -123,6 +186,10 @@ QUEUES: Final = {
         QueuePolicy(submit_time, "backfill", name="easy"),
         QueuePolicy(submit_time, "backfill", runtime_estimate, name="easy-sjbf"),
         QueuePolicy(dominant_share, "skip", name="drf"),
+        QueuePolicy(preemptive_orders.remaining_time, "skip", name="srtf", preemption="suspend"),
+        QueuePolicy(preemptive_orders.remaining_service, "skip", name="srsf", preemption="suspend"),
+        QueuePolicy.tiresias(),
+        QueuePolicy(preemptive_orders.priority_then_running, "skip", name="priority", preemption="restart"),
     )
 }
 QueueLike = str | QueuePolicy | Order
@@ -137,6 +204,9 @@ def as_queue(queue: QueueLike) -> QueuePolicy:
     if not isinstance(queue, str):
         raise InputError(f"queue has type {type(queue).__name__}; expected a name, a QueuePolicy or a function")
     name = queue.lower().replace("_", "-")
+    if name.startswith("tiresias:"):
+        limits = name.partition(":")[2].split(",")
+        return QueuePolicy.tiresias([float(text) if text.replace(".", "", 1).isdecimal() else text for text in limits])
     if name not in QUEUES:
         raise UnknownName("queue", queue, QUEUES)
     return QUEUES[name]

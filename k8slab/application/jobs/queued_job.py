@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -15,14 +15,21 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import PluginError
 
+if TYPE_CHECKING:
+    from k8slab.application.jobs.progress import JobProgress
+
 
 class OrderInputs:
     """The changing inputs of an order function, and a record of those that it has read.
 
     shares : returns the weighted dominant share of each tenant, float64[T]
+    progress : None in a run that does not track it
     """
 
-    def __init__(self, table: JobTable, now_ns: int, shares: Callable[[], Floats]) -> None:
+    def __init__(
+        self, table: JobTable, now_ns: int, shares: Callable[[], Floats], progress: JobProgress | None = None
+    ) -> None:
+        self.progress = progress
         self.table = table
         self.now_ns = now_ns
         self.shares = shares
@@ -31,9 +38,9 @@ class OrderInputs:
 
 
 class QueuedJob:
-    """A waiting job, as the argument of a `QueuePolicy`'s order function.
+    """A job, as the argument of a `QueuePolicy`'s order function. ``job["name"]`` is a column of its trace.
 
-    The function is first called with all waiting jobs at once, so that each attribute is an array. If that fails, as
+    The function is first called with all jobs at once, so that each attribute is an array. If that fails, as
     with ``if``, ``max`` or a dictionary lookup, it is called for each job with plain values, which is slower.
 
     Parameters
@@ -72,8 +79,8 @@ class QueuedJob:
 
     @property
     def pods(self) -> Any:
-        """The number of pods."""
-        return self._table.size[self._jobs]
+        """The number of pods. For an elastic job, this and the requests are those in the trace."""
+        return self._table.requested_pods(self._jobs)
 
     @property
     def cpu(self) -> Any:
@@ -106,6 +113,57 @@ class QueuedJob:
         self._inputs.read_share = True
         return self._inputs.shares()[self._table.tenant[self._jobs]]
 
+    def __getitem__(self, name: str) -> Any:
+        return self._table.column(name)[self._jobs]
+
+    @property
+    def running(self) -> Any:
+        """Whether the job holds nodes."""
+        return self._progress.since_ns[self._jobs] < NEVER
+
+    @property
+    def done_s(self) -> Any:
+        """The work that the job has done and not lost, in seconds of its run time in the trace."""
+        return self._progress.done_at(self._jobs, self._inputs.now_ns) / SECOND_NS
+
+    @property
+    def remaining_s(self) -> Any:
+        """`duration_s` minus `done_s`."""
+        duration_ns = self._table.duration_ns[self._jobs]
+        left_ns = duration_ns - self._progress.done_at(self._jobs, self._inputs.now_ns)
+        return np.where(duration_ns == NEVER, np.inf, left_ns / SECOND_NS)[()]
+
+    @property
+    def attained_s(self) -> Any:
+        """The time for which the job has held nodes, including restart costs and lost work."""
+        progress = self._progress
+        return (progress.attained_ns[self._jobs] + progress.held_ns(self._jobs, self._inputs.now_ns)) / SECOND_NS
+
+    @property
+    def attained_gpu_s(self) -> Any:
+        """`attained_s` multiplied by the GPUs that the job held at each time."""
+        progress = self._progress
+        held_s = progress.held_ns(self._jobs, self._inputs.now_ns) / SECOND_NS
+        return progress.attained_gpu_s[self._jobs] + held_s * progress.gpus[self._jobs]
+
+    @property
+    def position(self) -> Any:
+        """The job's place in the last order of a preemptive queue, from 0. Infinite for a new job."""
+        position = self._progress.position[self._jobs]
+        return np.where(position == NEVER, np.inf, position)[()]
+
+    @property
+    def last_key(self) -> Any:
+        """The first number that a preemptive queue's order last returned for the job. 0 for a new job."""
+        return self._progress.last_key[self._jobs]
+
+    @property
+    def _progress(self) -> JobProgress:
+        self._inputs.read_time = True
+        if self._inputs.progress is None:
+            raise LookupError("the run does not track progress. Pass checkpoints=, or give the queue a preemption")
+        return self._inputs.progress
+
 
 def _seconds(duration_ns: Any) -> Any:
     return np.where(duration_ns == NEVER, np.inf, duration_ns / SECOND_NS)[()]
@@ -116,8 +174,11 @@ def sort_positions(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs:
 
     Raises PluginError if the function fails, or returns something other than numbers.
     """
-    if not len(jobs):
-        return jobs
+    return np.lexsort(order_keys(order, inputs, jobs)[::-1]) if len(jobs) else jobs
+
+
+def order_keys(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs: Ints) -> Floats:
+    """Return the K values of a function for each of one or more jobs, float64[K, n]. See `sort_positions`."""
     name = getattr(order, "__name__", "order")
     # A ratio to a zero run time is a valid, infinite key.
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
@@ -133,7 +194,7 @@ def sort_positions(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs:
             keys = keys.reshape(len(jobs), -1).T
     if not len(keys) or np.isnan(keys).any():
         raise PluginError(f"queue order {name} returned NaN or nothing for a job; expected a number or a tuple of them")
-    return np.lexsort(keys[::-1])
+    return keys
 
 
 def _keys_at_once(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs: Ints) -> Floats | None:

@@ -8,6 +8,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.application.jobs.capacity import CapacityModel, share_capacity
+from k8slab.application.jobs.progress import JobProgress
 from k8slab.application.jobs.queue_policy import QueuePolicy
 from k8slab.application.jobs.queued_job import OrderInputs
 from k8slab.application.jobs.scheduling_pass import GangPlacerPort, QueueParts, SchedulingPass
@@ -15,6 +16,7 @@ from k8slab.application.jobs.table import JobTable
 from k8slab.application.jobs.tracker import JobTracker
 from k8slab.application.scheduling.controller import SchedulingController
 from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
 from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS
@@ -52,9 +54,18 @@ class JobScheduler(SchedulingController):
     has_autoscaler : bool
         Whether nodes can be added. A job that is too large for the current nodes then keeps its place in the queue
         until no node has joined for `SCALE_UP_TIMEOUT_NS`.
+    progress : JobProgress or None
+        The progress of the jobs, if the run tracks it.
+    plan : callable or None
+        Replaces the pass for a queue that preempts or allocates. Takes the time, and returns that of its next call.
+    planned_ns : int
+        That time, or NEVER.
     """
 
     has_autoscaler = False
+    progress: JobProgress | None = None
+    plan: Callable[[int], int] | None = None
+    planned_ns = NEVER
 
     def __init__(
         self,
@@ -119,6 +130,22 @@ class JobScheduler(SchedulingController):
         self._tracker.set_held(job, is_held)
         self._needs_pass, self._waiting_rows = True, None
 
+    def order_inputs(self, now_ns: int) -> OrderInputs:
+        """Return the inputs of an order function."""
+        return OrderInputs(self._table, now_ns, self._shares, self.progress)
+
+    def unbind_job(self, job: int) -> None:
+        """Return all pods of a running job to the queue."""
+        pods, arrivals = self._table.pods_of(job), len(self._tracker.new_rows)
+        self._state.unbind(pods[self._state.pod_node[pods] >= 0])
+        self._read_journal()
+        self._tracker.ignore_loss(job)
+        del self._tracker.new_rows[arrivals:]
+
+    def read_journal(self) -> None:
+        """Update the tracker after a change of the state."""
+        self._read_journal()
+
     # -- Controller interface ------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -175,9 +202,15 @@ class JobScheduler(SchedulingController):
     def _make_pass(self, now_ns: int) -> None:
         self._needs_pass, self._retry_ns = False, None
         tracker = self._tracker
-        if tracker.waiting:
-            failed = SchedulingPass(self.parts, OrderInputs(self._table, now_ns, self._shares)).run()
-            self._preempt_for(failed, now_ns)
+        if self.progress is not None:
+            self.progress.sync(now_ns)
+        if self.plan is not None:
+            self.planned_ns = self.plan(now_ns)
+            self._needs_pass, self._retry_ns = False, min(self._retry_ns or NEVER, self.planned_ns)
+        elif tracker.waiting:
+            self._preempt_for(SchedulingPass(self.parts, self.order_inputs(now_ns)).run(), now_ns)
+        if self.progress is not None:
+            self.progress.update_timed_speeds(now_ns)
         if tracker.waiting and not self._capacity_only:
             # A filter may depend on time or usage, so retry as kube-scheduler does.
             self._retry_by(now_ns + MAX_UNSCHEDULABLE_NS)

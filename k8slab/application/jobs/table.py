@@ -11,8 +11,17 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, PodColumns, with_room
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.job_columns import ESTIMATE_S, GANG, MIN_COUNT, MIN_COUNT_LABEL, TENANT, TOPOLOGY_KEY
-from k8slab.errors import InputError
+from k8slab.domain.job_columns import (
+    ESTIMATE_S,
+    GANG,
+    JOB,
+    MIN_COUNT,
+    MIN_COUNT_LABEL,
+    NOMINAL_PODS,
+    TENANT,
+    TOPOLOGY_KEY,
+)
+from k8slab.errors import InputError, UnknownName
 
 
 class JobTable:
@@ -27,7 +36,8 @@ class JobTable:
     priority    : int64[J]     the highest priority of a pod
     tenant      : int64[J]     an index into `tenants`
     topology    : int64[J]     an index into `topology_keys`, or -1
-    total       : int64[J, R]  the sum of the pods' requests
+    total       : int64[J, R]  the sum of the pods' requests; for an elastic job, of `nominal` pods
+    nominal     : int64[J]     the size of an elastic job in its trace, and 0 for any other job
 
     A controller can add pods to its gang later. `members` then holds only the first ones, and `pods_of` all.
     """
@@ -38,10 +48,17 @@ class JobTable:
         self.tenants: dict[str, int] = {}
         self.topology_keys: dict[str, int] = {}
         self._joined: dict[int, Ints] = {}
+        # Each batch of added pods, with the position in it of each job's first pod.
+        self._batches: list[tuple[PodColumns, Ints]] = []
+        self._columns: dict[str, npt.NDArray[Any]] = {}
         empty: Ints = np.zeros(0, dtype=np.int64)
-        self.job_of = self.members = self.first = self.size = self.min_count = empty
+        self.job_of = self.members = self.first = self.size = self.min_count = self.nominal = empty
         self.submit_ns = self.duration_ns = self.estimate_ns = self.priority = self.tenant = self.topology = empty
         self.total: Ints = np.zeros((0, len(resources)), dtype=np.int64)
+
+    def requested_pods(self, jobs: int | Ints) -> Ints:
+        """Return the number of pods of jobs; for an elastic job, as in its trace."""
+        return np.where(self.nominal[jobs] > 0, self.nominal[jobs], self.size[jobs])[()]
 
     def pods_of(self, job: int) -> Ints:
         """Return the pod rows of a job, largest first."""
@@ -54,6 +71,31 @@ class JobTable:
         """Return the job of each pod, or -1."""
         self.job_of = with_room(self.job_of, int(pod_rows.max(initial=-1)) + 1, -1)
         return self.job_of[pod_rows]
+
+    def column(self, name: str) -> npt.NDArray[Any]:
+        """Return an array or a label of each job's first pod, with NaN or None where it is missing.
+
+        Raises UnknownName if no job has it.
+        """
+        if len(self._columns.get(name, ())) < self.count:
+            known = {key for pods, _ in self._batches for key in (*pods.arrays, *pods.labels)}
+            if name not in known:
+                raise UnknownName("column", name, sorted(known - {NOMINAL_PODS}))
+            if any(name in pods.arrays for pods, _ in self._batches):
+                values = [_array(pods, name)[first] for pods, first in self._batches]
+            else:
+                values = [_label(pods, name, first) for pods, first in self._batches]
+            self._columns[name] = np.concatenate(values)
+        return self._columns[name]
+
+    def name_of(self, job: int) -> str:
+        """Return the trace's id of a job, or else the name of its gang or its pod."""
+        for pods, first in self._batches:
+            if job < len(first):
+                labels = (pods.labels[key][first.item(job)] for key in (JOB, GANG) if key in pods.labels)
+                return next(filter(None, labels), pods.names[first.item(job)])
+            job -= len(first)
+        raise IndexError(job)
 
     def per_job(self, operation: np.ufunc, values: npt.NDArray[Any]) -> npt.NDArray[Any]:
         """Reduce per-pod values, shape [P], to one value per job. Pods that were replaced do not count."""
@@ -83,7 +125,7 @@ class JobTable:
         """Add the jobs of pods that are sorted by arrival. Without `gangs`, each pod is a job."""
         if not len(pods):
             return
-        job = _job_numbers(pods) if gangs and GANG in pods.labels else np.arange(len(pods))
+        job = job_numbers(pods) if gangs and GANG in pods.labels else np.arange(len(pods))
         size = np.bincount(job)
         order = job if len(size) == len(pods) else np.lexsort((*-_size_keys(pods), job))
         first = np.cumsum(size) - size
@@ -102,6 +144,10 @@ class JobTable:
         unnamed = np.flatnonzero(tenant < 0)
         tenant[unnamed] = _renumber(pods.namespaces, leader[unnamed], self.tenants)
         topology = _renumber(pods.labels.get(TOPOLOGY_KEY), np.arange(len(pods)), self.topology_keys)
+        nominal, total = np.nan_to_num(_array(pods, NOMINAL_PODS)[leader]), per_job(np.add, pods.requests)
+        if nominal.any():
+            total = np.where(nominal[:, None] > 0, pods.requests[leader] * nominal.astype(np.int64)[:, None], total)
+        self._batches.append((pods, leader))
         self._append(
             self.count,
             first=first + self.member_count,
@@ -113,7 +159,8 @@ class JobTable:
             priority=per_job(np.maximum, pods.priority),
             tenant=tenant,
             topology=per_job(np.maximum, topology),
-            total=per_job(np.add, pods.requests),
+            total=total,
+            nominal=nominal,
         )
         self._append(self.member_count, members=pods.rows[order])
         self.job_of = with_room(self.job_of, int(pods.rows.max()) + 1, -1)
@@ -138,7 +185,7 @@ def gang_keys(labels: Codes[str] | None, namespaces: Codes[str]) -> Ints:
     return np.where(labels.codes >= 0, keys, -1)
 
 
-def _job_numbers(pods: PodColumns) -> Ints:
+def job_numbers(pods: PodColumns) -> Ints:
     """Number the jobs in the order of their first pods."""
     keys, leader = gang_keys(pods.labels.get(GANG), pods.namespaces), np.arange(len(pods))
     in_gang = np.flatnonzero(keys >= 0)
@@ -155,6 +202,10 @@ def _size_keys(pods: PodColumns) -> Ints:
 
 def _array(pods: PodColumns, name: str) -> Floats:
     return np.asarray(pods.arrays[name], dtype=np.float64) if name in pods.arrays else np.full(len(pods), np.nan)
+
+
+def _label(pods: PodColumns, key: str, rows: Ints) -> npt.NDArray[Any]:
+    return pods.labels[key].take(rows).to_array() if key in pods.labels else np.full(len(rows), None)
 
 
 def _min_counts(pods: PodColumns) -> Floats:

@@ -124,6 +124,10 @@ class JobTracker:
             requests = state.pod_request[pending]
             self.least[job] = requests.sum(axis=0) if needed == len(pending) else needed * requests.min(axis=0)
 
+    def ignore_loss(self, job: int) -> None:
+        """Do not treat a gang as broken, because all of its pods have stopped together."""
+        self._broken.pop(job, None)
+
     def requeue_broken_gangs(self) -> bool:
         """Stop the remaining pods of each gang that has lost one. Return whether there was such a gang.
 

@@ -9,8 +9,10 @@ from copy import copy
 from typing import TYPE_CHECKING, Any
 
 from k8slab.analysis.runtime.reporter import Reporter, checked_reporters
+from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
 from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.speed import Speed, SpeedLike, as_speeds, describe_speed
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.streams import Streams
@@ -78,9 +80,9 @@ class Simulation:
     gpu_model : {"devices", "pooled"}, default "devices"
         The GPU model of the scheduler and the node autoscalers, as in `schedule`.
     queue : str, QueuePolicy or callable, default "kubernetes"
-        The order in which waiting jobs start: "kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf", a `QueuePolicy`,
-        or its order function, such as ``lambda job: job.estimate_s``. A job is a gang, or any other pod of a
-        `Workload`, `PodStream` or `Job`.
+        The order in which waiting jobs start: "kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf", the preemptive
+        "srtf", "srsf", "tiresias" or "priority", a `QueuePolicy`, or its order function, such as
+        ``lambda job: job.estimate_s``. A job is a gang, or any other pod of a `Workload`, `PodStream` or `Job`.
     tenant_weights : mapping of str to float, optional
         The weights that divide tenants' shares, as in weighted DRF. The default weight is 1.
     load_factor : float, default 1.0
@@ -89,6 +91,12 @@ class Simulation:
         Sources of additional frames, metrics and report sections; see `k8slab.Reporter`. They are copied.
     updates : sequence of WorkloadUpdate, default ()
         Changes to workloads at given times, such as a new pod template or a restart, which start rollouts.
+    checkpoints : Checkpoints, optional
+        The work that a job keeps when it stops, and the cost of restarting it. By default it starts from zero, unless
+        its queue suspended it.
+    speed : callable, pandas.DataFrame or a list of these, optional
+        The seconds of its run time that a job gets done per second: a function of an `ActiveJob`, or a table with the
+        column "speed". The speeds of a list are multiplied. By default 1, or proportional to an elastic job's size.
 
     Attributes
     ----------
@@ -114,6 +122,8 @@ class Simulation:
     queue: QueuePolicy = KUBERNETES
     tenant_weights: Mapping[str, float] = {}
     load_factor = 1.0
+    checkpoints: Checkpoints | None = None
+    speed: tuple[Speed, ...] = ()
     reporters: tuple[Reporter, ...] = ()
     updates: tuple[WorkloadUpdate, ...] = ()
     # Whether `from_kubernetes` created the simulation.
@@ -141,6 +151,8 @@ class Simulation:
         load_factor: float = 1.0,
         reporters: Sequence[Reporter] = (),
         updates: Sequence[WorkloadUpdate] = (),
+        checkpoints: Checkpoints | None = None,
+        speed: SpeedLike | None = None,
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
         from k8slab.simulation.node_autoscaling.node_labels import warn_of_missing_labels
@@ -179,6 +191,9 @@ class Simulation:
         self.queue = as_queue(queue)
         self.tenant_weights = checked_weights(tenant_weights, self.parts)
         self.load_factor = check_positive(load_factor, "load_factor")
+        if not isinstance(checkpoints, Checkpoints | None):
+            raise InputError(f'checkpoints is {checkpoints!r}; expected a value such as k8slab.Checkpoints("10m")')
+        self.checkpoints, self.speed = checkpoints, as_speeds(speed)
         self.reporters = checked_reporters(reporters)
         self.updates = expect_list(updates, "updates", "WorkloadUpdates", WorkloadUpdate)
 
@@ -382,6 +397,7 @@ class Simulation:
             "policy": self.policy, "namespaces": self.namespaces, "priority_classes": self.priority_classes,
             "seed": self.seed, "gpu_model": self.gpu_model, "controllers": self.controllers,
             "queue": self.queue, "tenant_weights": self.tenant_weights, "load_factor": self.load_factor,
+            "checkpoints": self.checkpoints, "speed": self.speed,
             "reporters": self.reporters, "updates": self.updates,
         }  # fmt: skip
         overrides = {name: value for name, value in changes.items() if value is not None}
@@ -426,6 +442,8 @@ class Simulation:
             "seed": self.seed, "gpu_model": self.gpu_model,
             **({"queue": self.queue.describe()} if needs_job_scheduler(self.queue, self.parts) else {}),
             **({"tenant_weights": dict(self.tenant_weights)} if self.tenant_weights else {}),
+            **({} if self.checkpoints is None else {"checkpoints": repr(self.checkpoints)}),
+            **({"speed": [describe_speed(item) for item in self.speed]} if self.speed else {}),
             **({} if self.load_factor == 1 else {"load_factor": self.load_factor}),
             **({"reporters": self._describe_reporters()} if self.reporters else {}),
             **({"actions": [[at, *map(str, actions)] for at, actions in self._actions]} if self._actions else {}),

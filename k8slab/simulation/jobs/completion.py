@@ -96,11 +96,18 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
             return target_ns <= now_ns
         if target_ns > now_ns:
             stalled_ns = 0
-        elif stalled_ns >= timeout_ns and not world.kubelets.nodes_down.any():
+        elif stalled_ns >= max(timeout_ns, _planned_timeout_ns(world)) and not world.kubelets.nodes_down.any():
             return True
         else:
             step_ns = max(_POLL_NS, stalled_ns // 10)
+            if world.parts.progress is not None:
+                step_ns = min(step_ns, world.calendar.next_ns() - now_ns)
             target_ns, stalled_ns = now_ns + step_ns, stalled_ns + step_ns
+
+
+def _planned_timeout_ns(world: World) -> int:
+    """Return how long jobs may wait on an idle cluster for a queue that has asked to be called again."""
+    return 2 * DAY_NS if getattr(world.scheduler, "planned_ns", NEVER) < NEVER else 0
 
 
 def _finite_trace_pods(world: World) -> Ints:
@@ -121,6 +128,9 @@ def _held(world: World, rows: Ints) -> Ints:
 
 def _latest_end_ns(world: World, rows: Ints) -> int:
     """Return the latest time at which one of these pods, if it runs, is due to finish; 0 if none runs."""
+    if world.parts.progress is not None:
+        # Any event can change the end, so return the time of the next.
+        return world.calendar.next_ns() if (world.parts.progress.end_ns(rows) < NEVER).any() else 0
     start_ns = world.state.pod_runs_ns[rows]
     running = start_ns < NEVER
     lifetime_ns = np.minimum(world.kubelets.lifetime(rows[running]), NEVER - start_ns[running])

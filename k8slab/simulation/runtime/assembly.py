@@ -11,8 +11,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from k8slab.application.custom_controllers.protocol import Controller, read_settings
-from k8slab.application.jobs.queue_policy import QueuePolicy
+from k8slab.application.jobs.progress import Checkpoints
+from k8slab.application.jobs.queue_policy import KUBERNETES, QueuePolicy
 from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.speed import Speed
 from k8slab.datasets import Cluster, Workload
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.runtime.fast_paths import FAST_FORWARD
@@ -24,6 +26,7 @@ from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.specs import Health, build_health, build_preemption
 from k8slab.simulation.jobs.building import QueueSettings
 from k8slab.simulation.jobs.dependencies import Dependencies
+from k8slab.simulation.jobs.elastic import has_size_ranges, with_elastic_pods
 from k8slab.simulation.jobs.load_factor import with_load_factor
 from k8slab.simulation.node_autoscaling.node_labels import launch_labels
 from k8slab.simulation.runtime.engine import new_world, pod_templates, workload_spec
@@ -56,6 +59,8 @@ class RunInputs(Protocol):
     queue: QueuePolicy
     tenant_weights: Mapping[str, float]
     load_factor: float
+    checkpoints: Checkpoints | None
+    speed: tuple[Speed, ...]
     updates: tuple[WorkloadUpdate, ...]
     kueue: Kueue | None
 
@@ -67,9 +72,10 @@ Component = Callable[[World, RunInputs], None]
 def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) -> World:
     """Return a run at time 0 with all its controllers. Raises InputError if the inputs are inconsistent."""
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *map(pod_templates, inputs.parts))
-    parts = with_hash_labels(with_load_factor(inputs.parts, inputs.load_factor), inputs.updates)
-    # Under any name but its own, the default queue gets the job scheduler, which Kueue needs.
+    parts = with_hash_labels(with_load_factor(with_elastic_pods(inputs.parts), inputs.load_factor), inputs.updates)
+    # Under any name but its own, the default queue gets the job scheduler, which Kueue and progress need.
     order = inputs.queue if getattr(inputs, "kueue", None) is None else replace(inputs.queue, name="kueue")
+    order = replace(order, name="default") if order == KUBERNETES and _tracks_progress(inputs) else order
     queue = QueueSettings(order, inputs.tenant_weights)
     world = new_world(inputs.cluster, parts, policy, inputs.seed, until_ns, queue=queue)
     world.launch_labels = launch_labels_of(inputs)
@@ -105,6 +111,18 @@ def _admission(world: World, inputs: RunInputs) -> None:
         from k8slab.simulation.namespaces import build_admission
 
         build_admission(world, inputs.namespaces, inputs.priority_classes)
+
+
+def _tracks_progress(inputs: RunInputs) -> bool:
+    settings = inputs.checkpoints, inputs.speed, inputs.queue.preemption, inputs.queue.allocate
+    return any(settings) or any(map(has_size_ranges, inputs.parts))
+
+
+def _progress(world: World, inputs: RunInputs) -> None:
+    if _tracks_progress(inputs):
+        from k8slab.simulation.jobs.progress import build_progress
+
+        build_progress(world, inputs.checkpoints, inputs.speed)
 
 
 def _dependencies(world: World, inputs: RunInputs) -> None:
@@ -161,6 +179,7 @@ def _store(world: World, inputs: RunInputs) -> None:
 COMPONENTS: Final[tuple[Component, ...]] = (
     _health,
     _admission,
+    _progress,
     _dependencies,
     _kueue,
     _updates,

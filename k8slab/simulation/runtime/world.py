@@ -23,6 +23,7 @@ from k8slab.state.cluster_state import ClusterState
 
 if TYPE_CHECKING:
     from k8slab.application.disruption.evictor import Evictor
+    from k8slab.application.jobs.progress import JobProgress
     from k8slab.application.kueue.controller import KueueController
     from k8slab.policies import Policy
     from k8slab.simulation.health.node_faults import NodeFaults
@@ -64,6 +65,7 @@ class Parts:
     updater: Updater | None = None
     dependencies: Dependencies | None = None
     kueue: KueueController | None = None
+    progress: JobProgress | None = None
 
 
 @dataclass(eq=False)

@@ -48,6 +48,8 @@ class Kubelets:
     rank: int = Rank.PODS
     # Returns which pods, bool[n], cannot finish because they depend on a pod whose node is down.
     is_stalled: Callable[[Ints], npt.NDArray[np.bool_]] | None = None
+    # Set by a controller that finishes the pods in place of the kubelets. It takes the pods of nodes that go down.
+    on_halt: Callable[[Ints, int], None] | None = None
 
     def __init__(self, state: ClusterStatePort) -> None:
         self._state = state
@@ -97,6 +99,8 @@ class Kubelets:
         self._set_down(node_rows, True)
         pods = self._state.pods_on(node_rows)
         self._timers.cancel(pods)
+        if self.on_halt is not None:
+            self.on_halt(pods, now_ns)
         ready_ns = self._state.pod_ready_ns[pods]
         self._never_ready(pods[(ready_ns > now_ns) & (ready_ns < NEVER)])
 
@@ -196,9 +200,10 @@ class Kubelets:
 
     def started(self, pod_rows: Ints, start_ns: Ints) -> None:
         """Record container starts, and set completion timers for the pods that are still running."""
-        end_ns = np.empty_like(start_ns)
-        kernels.timers.completion_times(pod_rows, start_ns, self._lifetime.view, self._state.pod_node, end_ns)
-        self._timers.put(end_ns, pod_rows)
+        if self.on_halt is None:
+            end_ns = np.empty_like(start_ns)
+            kernels.timers.completion_times(pod_rows, start_ns, self._lifetime.view, self._state.pod_node, end_ns)
+            self._timers.put(end_ns, pod_rows)
         if not self._watchers:
             return
         if np.count_nonzero(self._at_risk.view[pod_rows]):
@@ -209,7 +214,8 @@ class Kubelets:
         self._at_risk.view[pod_rows] = True
 
     def _starts(self, pod_rows: Ints, start_ns: Ints) -> ContainerStarts:
-        end_ns = start_ns + np.minimum(self._lifetime.view[pod_rows], NEVER - start_ns)
+        lifetime_ns = self._lifetime.view[pod_rows] if self.on_halt is None else NEVER
+        end_ns = start_ns + np.minimum(lifetime_ns, NEVER - start_ns)
         prior_starts = self._start_count.view[pod_rows]
         restarted = prior_starts.nonzero()[0]
         return ContainerStarts(pod_rows, start_ns, end_ns, restarted, prior_starts[restarted])

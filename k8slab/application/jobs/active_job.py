@@ -1,0 +1,169 @@
+"""What speed functions and allocation functions can read about one job."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from k8slab.application.jobs.queued_job import OrderInputs, QueuedJob
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import POD_PHASES, PodPhase
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.resources import CPU
+
+if TYPE_CHECKING:
+    from k8slab.application.jobs.progress import JobProgress
+
+_SUCCEEDED = POD_PHASES.index(PodPhase.SUCCEEDED)
+
+
+class JobInputs(OrderInputs):
+    """The inputs of `ActiveJob`, and whether the last function has read other pods.
+
+    cpu_usage : takes pod rows, and returns the milli-CPU that each uses while it runs, int64[n]
+    """
+
+    progress: JobProgress
+    read_neighbors = False
+
+    def __init__(self, inputs: OrderInputs, state: ClusterStatePort, cpu_usage: Callable[[Ints], Ints]) -> None:
+        vars(self).update(vars(inputs))
+        self.state = state
+        self.cpu_usage = cpu_usage
+
+
+class ActiveJob(QueuedJob):
+    """A running or waiting job, as speed and allocation functions see it.
+
+    It has the attributes of `QueuedJob`, as plain values. It can be a dictionary key for the whole run.
+
+    Parameters
+    ----------
+    inputs : JobInputs
+        The state of the run.
+    job : int
+        The job's number.
+    """
+
+    _inputs: JobInputs
+    _jobs: int
+
+    def __init__(self, inputs: JobInputs, job: int) -> None:
+        super().__init__(inputs, job)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, ActiveJob) and other._jobs == self._jobs
+
+    def __hash__(self) -> int:
+        return self._jobs
+
+    def __repr__(self) -> str:
+        return f"<ActiveJob {self.name}>"
+
+    @property
+    def name(self) -> str:
+        """The trace's id of the job, or else the name of its gang or its pod."""
+        return self._table.name_of(self._jobs)
+
+    @property
+    def pod_rows(self) -> Ints:
+        """int64[size]: the rows of the running pods."""
+        return self._inputs.progress.running.get(self._jobs, self._table.members[:0])
+
+    @property
+    def node_rows(self) -> Ints:
+        """int64[size]: the row of each running pod's node."""
+        return self._inputs.state.pod_node[self.pod_rows].astype(np.int64)
+
+    @property
+    def size(self) -> int:
+        """The number of running pods; 0 if the job waits."""
+        return len(self.pod_rows)
+
+    @property
+    def min_size(self) -> int:
+        """The fewest pods with which the job can run."""
+        succeeded = np.count_nonzero(self._inputs.state.pod_phase[self._table.pods_of(self._jobs)] == _SUCCEEDED)
+        return max(self._table.min_count.item(self._jobs) - int(succeeded), 1)
+
+    @property
+    def max_size(self) -> int:
+        """The most pods with which the job can run."""
+        state, pods = self._inputs.state, self._table.pods_of(self._jobs)
+        return int(np.count_nonzero(state.pod_alive[pods] & (state.pod_phase[pods] < _SUCCEEDED)))
+
+    @property
+    def scale(self) -> float:
+        """For an elastic job, `size` divided by the size in the trace. For any other job, 1."""
+        nominal = self._table.nominal.item(self._jobs)
+        return self.size / nominal if nominal else 1.0
+
+    @property
+    def resumes_in_s(self) -> float:
+        """The part of its start or restart cost that the job has yet to pay. Infinite if it waits or is stalled."""
+        self._inputs.read_time = True
+        resume_ns = self._inputs.progress.resume_ns.item(self._jobs)
+        return np.inf if resume_ns == NEVER else max(resume_ns - self._inputs.now_ns, 0) / SECOND_NS
+
+    @property
+    def nodes(self) -> list[str]:
+        """The name of each running pod's node."""
+        return [self._inputs.state.node_name(row) for row in self.node_rows.tolist()]
+
+    @property
+    def neighbors(self) -> list[ActiveJob]:
+        """The other jobs that run on this job's nodes."""
+        self._inputs.read_neighbors = True
+        jobs = self._table.jobs_of(self._inputs.state.pods_on(np.unique(self.node_rows)))
+        return [ActiveJob(self._inputs, job) for job in np.unique(jobs).tolist() if job not in (-1, self._jobs)]
+
+    def node_labels(self, key: str) -> list[str | None]:
+        """Return a label of each running pod's node, such as its GPU model or rack.
+
+        Parameters
+        ----------
+        key : str
+            The label's key.
+
+        Returns
+        -------
+        list of str or None
+            None for a node without the label.
+        """
+        state: Any = self._inputs.state
+        column = state.node_label(key)
+        return [None if column is None else column[row] for row in self.node_rows.tolist()]
+
+    def node_load(self, resource: str = CPU) -> Floats:
+        """Return the requests of all pods on each running pod's node, divided by the node's allocatable amount.
+
+        Parameters
+        ----------
+        resource : str, default "cpu"
+            The resource.
+
+        Returns
+        -------
+        float64[size]
+        """
+        self._inputs.read_neighbors = True
+        state, nodes = self._inputs.state, self.node_rows
+        index = state.schema.index(resource)
+        return np.asarray(state.requested[index, nodes] / np.maximum(state.allocatable[index, nodes], 1))
+
+    def usage_load(self) -> Floats:
+        """Like ``node_load("cpu")``, for the CPU that the pods use instead of their requests.
+
+        Returns
+        -------
+        float64[size]
+        """
+        self._inputs.read_neighbors = True
+        state, nodes = self._inputs.state, self.node_rows
+        pods = state.pods_on(np.unique(nodes))
+        used = np.bincount(state.pod_node[pods], self._inputs.cpu_usage(pods))
+        return np.asarray(used[nodes] / np.maximum(state.allocatable[state.schema.index(CPU), nodes], 1))

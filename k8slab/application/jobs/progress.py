@@ -1,0 +1,363 @@
+"""The progress of jobs: work that advances at some speed, is saved at checkpoints, and is lost when a job stops."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from dataclasses import dataclass
+from typing import Final, Literal, Protocol
+
+import numpy as np
+
+from k8slab.application.jobs.table import JobTable
+from k8slab.application.runtime.calendar import Rank
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NEVER, with_room
+from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import POD_PHASES, PodPhase
+from k8slab.domain.ports import Change, ClusterStatePort
+from k8slab.errors import InputError
+from k8slab.units import duration_ns
+
+_PENDING, _SUCCEEDED = POD_PHASES.index(PodPhase.PENDING), POD_PHASES.index(PodPhase.SUCCEEDED)
+_POD_EVENTS: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED", "RESTARTED", "LEAVING", "POD_UPDATED")
+_JOB_COLUMNS: Final = (
+    "done_ns", "attained_ns", "attained_gpu_s", "since_ns", "resume_ns", "cost_ns", "speed", "gpus", "overhead_ns",
+    "lost_ns", "preemptions", "resizes", "last_key",
+)  # fmt: skip
+# Why a queue policy stops a job. "resize" includes a move to other nodes.
+StopReason = Literal["suspend", "restart", "resize"]
+
+
+@dataclass(frozen=True)
+class Checkpoints:
+    """How much of its work a job keeps when it stops, and how long it needs to continue.
+
+    Parameters
+    ----------
+    interval : str or float, optional
+        The run time between checkpoints. A job that is preempted, evicted or hit by a fault continues from its last
+        one, so with 0 it loses nothing. Without an interval it starts from zero, unless its queue suspended it.
+    restart_cost : str or float, default 0
+        How long a job holds its nodes without progress after each restart, resize or move.
+    start_cost : str or float, default 0
+        The same for its first start.
+    on_preemption : bool, default False
+        Whether a job also takes a checkpoint when its queue preempts it.
+
+    Raises
+    ------
+    InputError
+        If an argument is invalid.
+
+    Examples
+    --------
+    >>> Checkpoints("10m", restart_cost="30s").interval_ns
+    600000000000
+    """
+
+    interval: str | float | None = None
+    restart_cost: str | float = 0
+    start_cost: str | float = 0
+    on_preemption: bool = False
+
+    def __post_init__(self) -> None:
+        _ = self.interval_ns, self.costs_ns
+        if not isinstance(self.on_preemption, bool):
+            raise InputError(f"on_preemption is {self.on_preemption!r}; expected True or False")
+
+    @property
+    def interval_ns(self) -> int | None:
+        """The interval in nanoseconds, or None."""
+        return None if self.interval is None else duration_ns(self.interval, "checkpoint interval")
+
+    @property
+    def costs_ns(self) -> tuple[int, int]:
+        """The costs of the first start and of a restart, in nanoseconds."""
+        return duration_ns(self.start_cost, "start cost"), duration_ns(self.restart_cost, "restart cost")
+
+    def saves_on(self, reason: StopReason) -> bool:
+        """Return whether a job keeps all of its work when its queue stops it.
+
+        Parameters
+        ----------
+        reason : {"suspend", "restart", "resize"}
+            The queue's kind of preemption, or "resize".
+
+        Returns
+        -------
+        bool
+        """
+        return reason == "resize" or self.on_preemption or (reason == "suspend" and self.interval is None)
+
+
+class KubeletsPort(Protocol):
+    """The true state of pods and nodes. Implemented by `Kubelets`."""
+
+    def lifetime(self, pod_rows: Ints) -> Ints:
+        """Return int64[n]: the work of each pod, as its run time at speed 1."""
+
+    def down(self, node_rows: Ints) -> Mask:
+        """Return bool[n]: the nodes that are down."""
+
+
+class SpeedPort(Protocol):
+    """The speed of running jobs. Implemented by `JobSpeeds`."""
+
+    timed: set[int]
+
+    def speed(self, job: int, now_ns: int) -> float:
+        """Return the seconds of work that a job does per second."""
+
+    def affected(self, node_rows: set[int]) -> list[int]:
+        """Return the jobs whose speed can change if the pods on these nodes do."""
+
+
+class JobProgress:
+    """Follows the journal to track the work of each job, and finishes its pods when their work is done.
+
+    Work is measured in nanoseconds at speed 1. Each pod has its own, except that the pods of an elastic job share it.
+    The columns, of shape [J], hold the values at `since_ns`:
+
+    done_ns     : the work that is done
+    attained_ns, attained_gpu_s : the time for which the job has held nodes, and that time multiplied by its GPUs
+    resume_ns   : the time from which the job advances, which follows a delay of `cost_ns`; NEVER if it does not
+    speed, gpus : those of a running job, and else 0
+    overhead_ns, lost_ns, preemptions, resizes : the totals for the frame of jobs
+    position, last_key : see `QueuedJob`
+    running     : job -> its bound pods, int64[n]
+    """
+
+    name = "job-progress"
+    rank: int = Rank.PODS
+    speeds: SpeedPort | None = None
+
+    def __init__(
+        self, state: ClusterStatePort, table: JobTable, kubelets: KubeletsPort, checkpoints: Checkpoints
+    ) -> None:
+        self._state, self._table, self._kubelets = state, table, kubelets
+        self.checkpoints = checkpoints
+        self._interval_ns, self._costs_ns = checkpoints.interval_ns, checkpoints.costs_ns
+        self._milli_gpus = milli_units(table.resources)
+        ints: Ints = np.zeros(0, dtype=np.int64)
+        floats: Floats = np.zeros(0)
+        self.done_ns = self.attained_ns = self.since_ns = self.resume_ns = self.cost_ns = ints
+        self.overhead_ns = self.lost_ns = self.preemptions = self.resizes = ints
+        self.attained_gpu_s = self.speed = self.gpus = self.last_key = floats
+        self.position = self._pod_done = self._pod_saved = self._pod_end = ints
+        self.running: dict[int, Ints] = {}
+        self._timers: list[tuple[int, int]] = []
+        # The saved work of each workload's lost pods, from which their replacements continue.
+        self._orphaned: dict[int, list[int]] = {}
+        self._changed = dict.fromkeys(table.jobs_of(np.flatnonzero(state.pod_node >= 0)).tolist())
+        self._changed.pop(-1, None)
+        self._seen = state.version
+        self.grow()
+
+    # -- Queries ---------------------------------------------------------------------------
+
+    def done_at(self, jobs: int | Ints, now_ns: int) -> Floats:
+        """Return the work that jobs have done, in nanoseconds."""
+        ran_ns = np.maximum(now_ns - np.maximum(self.since_ns[jobs], self.resume_ns[jobs]), 0)
+        done_ns = self.done_ns[jobs] + np.rint(ran_ns * np.minimum(self.speed[jobs], NEVER))
+        return np.minimum(done_ns, self._table.duration_ns[jobs])  # type: ignore[no-any-return]
+
+    def held_ns(self, jobs: int | Ints, now_ns: int) -> Ints:
+        """Return the time for which jobs have held nodes since `since_ns`."""
+        since_ns = self.since_ns[jobs]
+        return np.where(since_ns < NEVER, now_ns - since_ns, 0)
+
+    def overhead_until(self, job: int, now_ns: int) -> int:
+        """Return the start or restart cost that a running job has paid since `since_ns`."""
+        resume_ns = self.resume_ns.item(job)
+        return max(min(now_ns, resume_ns) - max(self.since_ns.item(job), resume_ns - self.cost_ns.item(job)), 0)
+
+    def end_ns(self, pod_rows: Ints) -> Ints:
+        """Return int64[n]: when the pods finish at their current speed; NEVER for those that do not advance."""
+        self.grow()
+        return self._pod_end[pod_rows]
+
+    # -- Changes ---------------------------------------------------------------------------
+
+    def halt(self, pod_rows: Ints, now_ns: int) -> None:
+        """Record that the node of these pods went down, which the journal does not show."""
+        self.sync(now_ns)
+        for job in set(self._table.jobs_of(pod_rows).tolist()) & self.running.keys():
+            self._interrupt(job, now_ns, saves=False)
+
+    def stop(self, job: int, reason: StopReason, now_ns: int) -> None:
+        """Record that the queue has unbound all pods of a job. Call it before the next `sync`."""
+        self._interrupt(job, now_ns, saves=self.checkpoints.saves_on(reason))
+        self._forget(job)
+        self.resizes[job] += reason == "resize"
+        self.preemptions[job] += reason != "resize"
+
+    def skip_journal(self) -> None:
+        """Ignore the changes since the last `sync`, because the caller has undone them."""
+        self._seen = self._state.version
+
+    def sync(self, now_ns: int) -> None:
+        """Apply the changes since the last call, all of which happened at this time."""
+        changes, self._seen = self._state.changes(self._seen), self._state.version
+        self.grow()
+        nodes: set[int] = set()
+        for change in changes:
+            if change.verb in _POD_EVENTS:
+                nodes.update(change.node_rows.tolist(), self._state.pod_node[change.pod_rows].tolist())
+                self._apply(change, now_ns)
+        changed, self._changed = self._changed, {}
+        for job in changed:
+            self._read_pods(job, now_ns)
+        for job in {*changed, *(self.speeds.affected(nodes) if self.speeds and nodes else ())} & self.running.keys():
+            self.update_speed(job, now_ns)
+
+    def update_timed_speeds(self, now_ns: int) -> None:
+        """Evaluate the speeds again that depended on the time or on progress."""
+        if self.speeds is not None:
+            self.sync(now_ns)
+            self.speeds.timed.intersection_update(self.running)
+            for job in sorted(self.speeds.timed):
+                self.update_speed(job, now_ns)
+
+    def update_speed(self, job: int, now_ns: int) -> None:
+        """Evaluate the speed of a running job, and set the times at which its pods finish."""
+        self.settle(job, now_ns)
+        pods, nominal = self.running[job], self._table.nominal.item(job)
+        speed = len(pods) / (nominal or len(pods)) if self.speeds is None else self.speeds.speed(job, now_ns)
+        self.speed[job], begin_ns = speed, max(now_ns, self.resume_ns.item(job))
+        work = zip(self._kubelets.lifetime(pods).tolist(), self._pod_done[pods].tolist(), strict=True)
+        ends = [min(begin_ns + _time_for(total, done, speed), NEVER) for total, done in work]
+        if min(ends) < NEVER and min(ends) != self._pod_end[pods].min():
+            heapq.heappush(self._timers, (min(ends), job))
+        self._pod_end[pods] = ends
+
+    def settle(self, job: int, now_ns: int) -> None:
+        """Bring the columns of a running job up to date."""
+        since_ns, resume_ns = self.since_ns.item(job), self.resume_ns.item(job)
+        if now_ns <= since_ns:
+            return
+        self.overhead_ns[job] += self.overhead_until(job, now_ns)
+        self.since_ns[job] = now_ns
+        self.attained_ns[job] += now_ns - since_ns
+        self.attained_gpu_s[job] += (now_ns - since_ns) / SECOND_NS * self.gpus.item(job)
+        if now_ns <= (begin_ns := max(since_ns, resume_ns)):
+            return
+        pods, speed = self._working(job), self.speed.item(job)
+        done = self._pod_done[pods]
+        left = self._kubelets.lifetime(pods) - done
+        if self._interval_ns is not None:
+            checkpoint_ns = now_ns - (now_ns - resume_ns) % max(self._interval_ns, 1)
+            if checkpoint_ns > begin_ns:
+                self._pod_saved[pods] = done + np.minimum(_work_in(checkpoint_ns - begin_ns, speed), left)
+        self._pod_done[pods] = done = done + np.minimum(_work_in(now_ns - begin_ns, speed), left)
+        self.done_ns[job] = done.max()
+
+    def grow(self) -> None:
+        """Add rows for new jobs and pods."""
+        if len(self.position) < self._table.count:
+            self.position = with_room(self.position, self._table.count, NEVER)
+            for name in _JOB_COLUMNS:
+                fill = NEVER if name in ("since_ns", "resume_ns") else 0
+                setattr(self, name, with_room(getattr(self, name), self._table.count, fill))
+        if len(self._pod_end) < (pods := self._state.pod_count):
+            self._pod_done, self._pod_saved = with_room(self._pod_done, pods), with_room(self._pod_saved, pods)
+            self._pod_end = with_room(self._pod_end, pods, NEVER)
+
+    def _working(self, job: int) -> Ints:
+        return self._table.pods_of(job) if self._table.nominal.item(job) else self.running[job]
+
+    def _apply(self, change: Change, now_ns: int) -> None:
+        verb, owners = change.verb, self._state.pod_owner[change.pod_rows].tolist()
+        fails = verb == "POD_REMOVED" or (verb == "FINISHED" and change.value != _SUCCEEDED)
+        jobs = self._table.jobs_of(change.pod_rows).tolist()
+        for pod, job, owner in zip(change.pod_rows.tolist(), jobs, owners, strict=True):
+            if job < 0:
+                continue
+            self._changed[job] = None
+            # A workload replaces its pod as soon as it terminates.
+            is_replaced = owner >= 0 and (fails or (verb == "LEAVING" and change.value != 0))
+            if (fails or is_replaced or verb in ("UNBOUND", "RESTARTED")) and pod in self.running.get(job, ()):
+                self._interrupt(job, now_ns, saves=False)
+                if is_replaced:
+                    self._orphaned.setdefault(owner, []).append(self._pod_saved.item(pod))
+
+    def _interrupt(self, job: int, now_ns: int, *, saves: bool) -> None:
+        """Stop a job's progress, and either save it or return to the last checkpoint."""
+        self.settle(job, now_ns)
+        pods = self._working(job)
+        if saves:
+            self._pod_saved[pods] = self._pod_done[pods]
+        self.lost_ns[job] += (self._pod_done[pods] - self._pod_saved[pods]).max()
+        self._pod_done[pods] = self._pod_saved[pods]
+        self.done_ns[job], self.resume_ns[job] = self._pod_done[pods].max(), NEVER
+        self._pod_end[pods] = NEVER
+        self._changed[job] = None
+
+    def _forget(self, job: int) -> None:
+        self._pod_end[self.running.pop(job)] = self.since_ns[job] = self.resume_ns[job] = NEVER
+        self.speed[job] = self.gpus[job] = 0.0
+
+    def _read_pods(self, job: int, now_ns: int) -> None:
+        """Update a job from the pods that are now bound."""
+        state, pods, before = self._state, self._table.pods_of(job), self.running.get(job)
+        pods = pods[(state.pod_node[pods] >= 0) & ((state.pod_leaving[pods] == 0) | (state.pod_owner[pods] < 0))]
+        if before is not None:
+            self.settle(job, now_ns)
+            if self._table.nominal[job] and len(pods) > len(before) and self.resume_ns[job] < NEVER:
+                self._interrupt(job, now_ns, saves=True)
+                self.resizes[job] += 1
+            self._pod_end[before] = NEVER
+            if not len(pods):
+                self._forget(job)
+        if not len(pods):
+            return
+        if orphaned := self._orphaned.get(state.pod_owner.item(pods[0])):
+            for pod in pods[self._pod_done[pods] == 0].tolist():
+                if orphaned and (before is None or pod not in before):
+                    self._pod_done[pod] = self._pod_saved[pod] = min(orphaned.pop(0), self._table.duration_ns[job])
+        self.running[job], self.since_ns[job], self.done_ns[job] = pods, now_ns, self._pod_done[pods].max()
+        self.gpus[job] = state.pod_request[pods].sum(axis=0) @ self._milli_gpus / MILLI_PER_GPU
+        if self._kubelets.down(state.pod_node[pods].astype(np.int64)).any():
+            self._interrupt(job, now_ns, saves=False)
+        elif self.resume_ns[job] == NEVER:
+            self.cost_ns[job] = cost_ns = self._costs_ns[bool(self.attained_ns[job] or self.done_ns[job])]
+            self.resume_ns[job] = min(max(now_ns, int(state.pod_runs_ns[pods].max())) + cost_ns, NEVER)
+        self._changed.pop(job, None)
+
+    # -- Controller interface --------------------------------------------------------------
+
+    def next_ns(self, now_ns: int) -> int | None:
+        if self._changed or self._seen != self._state.version:
+            return now_ns
+        while self._timers:
+            at_ns, job = self._timers[0]
+            if job in self.running and self._pod_end[self.running[job]].min() == at_ns:
+                return at_ns
+            heapq.heappop(self._timers)
+        return None
+
+    def run_once(self, now_ns: int) -> None:
+        self.sync(now_ns)
+        state, finished = self._state, {}
+        while self._timers and self._timers[0][0] <= now_ns:
+            job = heapq.heappop(self._timers)[1]
+            if job in self.running and len(due := self.running[job][self._pod_end[self.running[job]] <= now_ns]):
+                pods = self._table.pods_of(job)
+                unused = pods[state.pod_alive[pods] & (state.pod_phase[pods] == _PENDING)]
+                finished[job] = np.concatenate([due, unused]) if self._table.nominal[job] else due
+        if finished:
+            state.finish(np.sort(np.concatenate(list(finished.values()))), _SUCCEEDED)
+            self.sync(now_ns)
+
+
+def _work_in(span_ns: int, speed: float) -> int:
+    return span_ns if speed == 1 else round(min(span_ns * speed, NEVER // 2))
+
+
+def _time_for(total_ns: int, done_ns: int, speed: float) -> int:
+    if total_ns == NEVER or (speed == 0 and done_ns < total_ns):
+        return NEVER
+    if speed in (0, 1) or math.isinf(speed):
+        return (total_ns - done_ns) * (speed == 1)
+    return round(min((total_ns - done_ns) / speed, NEVER))

@@ -1,0 +1,144 @@
+"""The speed of running jobs, from functions or tables."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from numbers import Real
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+import numpy as np
+
+from k8slab.application.jobs.active_job import ActiveJob, JobInputs
+from k8slab.errors import InputError, PluginError
+from k8slab.policies.python_file import load_object, names_python_file
+from k8slab.policies.source_code import lambda_safe_hash
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+Speed = Callable[[ActiveJob], float]
+SpeedLike: TypeAlias = "Speed | pd.DataFrame | Sequence[Speed | pd.DataFrame]"
+_NODE_LABEL: Final = "label:"
+_KEYS: Final[dict[str, Callable[[ActiveJob], Any]]] = {
+    "job": lambda job: job.name,
+    "tenant": lambda job: job.tenant,
+    "size": lambda job: job.size,
+    "gpus": lambda job: round(job.gpus * job.scale, 3),
+    "nodes": lambda job: len(set(job.node_rows.tolist())),
+}
+
+
+class SpeedTable:
+    """A speed function that looks the job up in a table.
+
+    Parameters
+    ----------
+    columns : dict of str to list
+        The column "speed", and the keys: "job", "tenant", "size", "gpus", "nodes", "label:KEY" for a label of the job's
+        nodes, or a column of the trace. A job on nodes with different labels runs at the lowest of their speeds.
+    """
+
+    def __init__(self, columns: dict[str, list[Any]]) -> None:
+        self.keys = [name for name in columns if name != "speed"]
+        if "speed" not in columns or not self.keys:
+            raise InputError(f'the speed table has the columns {list(columns)}; expected "speed" and at least one key')
+        self.is_factor = {"size", "gpus"}.isdisjoint(self.keys)
+        self.speeds: dict[tuple[Any, ...], float] = {}
+        rows = zip(columns["speed"], *(columns[name] for name in self.keys), strict=True)
+        for number, (speed, *values) in enumerate(rows, 1):
+            if not isinstance(speed, Real) or not float(speed) >= 0:
+                raise InputError(f"speed table, row {number}: speed is {speed!r}; expected a number of 0 or more")
+            if (key := tuple(map(_as_key, values))) in self.speeds:
+                raise InputError(f"speed table, row {number}: an earlier row also has {self._text(key)}")
+            self.speeds[key] = float(speed)
+
+    def __call__(self, job: ActiveJob) -> float:
+        columns = [self._values(job, name) for name in self.keys]
+        keys = {tuple(map(_as_key, values)) for values in zip(*columns, strict=True)}
+        for key in keys - self.speeds.keys():
+            raise InputError(f"the speed table has no row with {self._text(key)}, which job {job.name} needs")
+        return min(self.speeds[key] for key in keys)
+
+    def _values(self, job: ActiveJob, name: str) -> list[Any]:
+        if name.startswith(_NODE_LABEL):
+            return job.node_labels(name.removeprefix(_NODE_LABEL))
+        return [_KEYS[name](job) if name in _KEYS else job[name]] * job.size
+
+    def _text(self, key: tuple[Any, ...]) -> str:
+        return ", ".join(f"{name}={value}" for name, value in zip(self.keys, key, strict=True))
+
+
+def _as_key(value: object) -> str:
+    """Return a cell as text, so that the number 2 in a table matches 2.0 and the label "2"."""
+    return str(int(value)) if isinstance(value, float) and value.is_integer() else str(value)
+
+
+def as_speeds(speed: SpeedLike | None) -> tuple[Speed, ...]:
+    """Return the functions for the argument `speed` of a simulation. Raises InputError if it is invalid."""
+    items: Sequence[Any] = () if speed is None else speed if isinstance(speed, list | tuple) else [speed]
+    items = [SpeedTable(item.to_dict("list")) if hasattr(item, "columns") else item for item in items]
+    for item in items:
+        if not callable(item):
+            raise InputError(f"speed has type {type(item).__name__}; expected a function of a job, or a data frame")
+    return tuple(items)
+
+
+def describe_speed(function: Speed) -> str:
+    """Return the name of a speed function for a manifest, and a hash of its code and settings."""
+    return f"{_name(function)} {lambda_safe_hash(function)}"
+
+
+def _name(function: Speed) -> str:
+    return getattr(function, "__name__", type(function).__name__)
+
+
+def load_speed(text: str, folder: Path = Path()) -> Speed:
+    """Return the speed function FILE.py:NAME, or the table in a CSV file."""
+    import pandas as pd
+
+    if names_python_file(text):
+        return as_speeds([load_object(text, "speed", folder)])[0]
+    try:
+        return SpeedTable(pd.read_csv(folder / text, skipinitialspace=True).to_dict("list"))  # type: ignore[arg-type]
+    except (OSError, ValueError) as error:
+        raise InputError(f"{text}: {error}") from None
+
+
+class JobSpeeds:
+    """Multiplies the speed functions of a run, and records what each job's speed depends on.
+
+    timed : the jobs whose speed depended on the time or on progress. It is evaluated again at each pass of the queue.
+    """
+
+    def __init__(self, functions: Sequence[Speed], inputs: JobInputs) -> None:
+        self._functions = functions
+        self._inputs = inputs
+        self._scales = all(getattr(function, "is_factor", False) for function in functions)
+        self._watched: dict[int, set[int]] = {}
+        self.timed: set[int] = set()
+
+    def speed(self, job: int, now_ns: int) -> float:
+        inputs, view = self._inputs, ActiveJob(self._inputs, job)
+        inputs.now_ns, inputs.read_time, inputs.read_neighbors = now_ns, False, False
+        speeds = [_checked(function, view) for function in self._functions]
+        (self.timed.add if inputs.read_time else self.timed.discard)(job)
+        for node in view.node_rows.tolist() if inputs.read_neighbors else ():
+            self._watched.setdefault(node, set()).add(job)
+        return 0.0 if 0 in speeds else float(np.prod(speeds)) * (view.scale if self._scales else 1.0)
+
+    def affected(self, node_rows: set[int]) -> list[int]:
+        return [job for node in node_rows for job in self._watched.pop(node, ())]
+
+
+def _checked(function: Speed, job: ActiveJob) -> float:
+    name = _name(function)
+    try:
+        speed = function(job)
+    except InputError:
+        raise
+    except Exception as error:
+        raise PluginError(f"speed {name} failed for job {job.name} with {type(error).__name__}: {error}") from error
+    if not isinstance(speed, Real) or not float(speed) >= 0:
+        raise PluginError(f"speed {name} returned {speed!r} for job {job.name}; expected a number of 0 or more")
+    return float(speed)

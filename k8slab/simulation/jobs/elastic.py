@@ -1,0 +1,92 @@
+"""Give each elastic job the pods for its largest size."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+
+from k8slab import limits
+from k8slab.application.jobs.table import job_numbers
+from k8slab.datasets.workload import Workload
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import Codes
+from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.job_columns import GANG, MIN_COUNT, NOMINAL_PODS
+from k8slab.domain.resources import CPU, PODS
+from k8slab.errors import InputError
+from k8slab.simulation.workloads.specs import Part, PodStream
+
+# The arrays min_UNIT and max_UNIT give a job's range of sizes.
+_UNITS: Final = ("pods", "gpus", "cores")
+_BOUNDS: Final = [f"{side}_{unit}" for unit in _UNITS for side in ("min", "max")]
+
+
+def has_size_ranges(part: Part) -> bool:
+    """Return whether a source of pods has elastic jobs."""
+    pods = part.pods if isinstance(part, PodStream) else part
+    return isinstance(pods, Workload) and any(name in pods.arrays for name in _BOUNDS)
+
+
+def with_elastic_pods(parts: Sequence[Part]) -> tuple[Part, ...]:
+    """Return the parts with each elastic job as a gang of equal pods. Raises InputError for an invalid range."""
+    return tuple(_expanded(part) if has_size_ranges(part) else part for part in parts)
+
+
+def _expanded(part: Part) -> Workload:
+    if not isinstance(part, Workload):
+        raise InputError(f"stream {part.name!r} has a range of sizes, but only the jobs of a Workload can be elastic")
+    job = job_numbers(part.columns(part.schema))
+    count, first = np.bincount(job), np.unique(job, return_index=True)[1]
+    total = np.zeros((len(count), len(part.schema)), dtype=np.int64)
+    np.add.at(total, job, part.requests)
+    sizes = count, total @ milli_units(part.schema.names) / MILLI_PER_GPU, total[:, part.schema.index(CPU)] / 1000
+
+    def reject(invalid: Mask, problem: str) -> None:
+        for row in first[invalid][:1].tolist():
+            values = [f"{name}={part.arrays[name][row]:g}" for name in _BOUNDS if name in part.arrays]
+            raise InputError(f"the job of pod {part.names[row]!r} has {', '.join(values)}: {problem}")
+
+    def bound(name: str) -> Floats:
+        return np.asarray(part.arrays.get(name, np.full(len(job), np.nan)), dtype=np.float64)[first]
+
+    nominal, low, high = np.zeros((3, len(count)))
+    for unit, size in zip(_UNITS, sizes, strict=True):
+        least, most = bound(f"min_{unit}"), bound(f"max_{unit}")
+        given = ~(np.isnan(least) & np.isnan(most))
+        reject(given & (nominal > 0), "expected a range in only one unit")
+        reject(given & ((size < 1) | (size % 1 > 0)), f"expected a job that requests a whole number of {unit}")
+        if unit == "pods":
+            reject(given & (part.requests[first] * count[:, None] != total).any(axis=1), "expected equal pods")
+        nominal[given] = size[given]
+        low[given], high[given] = (np.where(np.isnan(side), size, side)[given] for side in (least, most))
+    elastic = nominal > 0
+    is_valid = (low >= 1) & (low <= high) & (np.floor(low) == low) & (np.floor(high) == high) & np.isfinite(high)
+    reject(elastic & ~is_valid, "expected whole numbers with 1 <= min <= max. A missing one is the job's size")
+    copies = np.where(elastic[job], 0.0, 1.0)
+    copies[first[elastic]] = high[elastic]
+    limits.PODS.check(copies.sum(), "the elastic jobs at their largest sizes")
+    rows = np.repeat(np.arange(len(job)), copies.astype(np.int64))
+    pods, of_row, is_elastic = part.take(rows), job[rows], elastic[job[rows]]
+    shares = total // np.maximum(nominal, 1).astype(np.int64)[:, None]
+    shares[:, part.schema.index(PODS)] = 1
+    gangs = part.labels.get(GANG, Codes.none(len(job))).to_array()
+    alone = first[elastic & (part.labels.get(GANG, Codes.none(len(job))).codes[first] < 0)]
+    gangs[alone] = part.names.take(alone).to_array()
+
+    def per_job(operation: np.ufunc, times: Ints | None) -> Ints | None:
+        if times is None:
+            return None
+        reduced = times[first]
+        operation.at(reduced, job, times)
+        return np.where(is_elastic, reduced[of_row], times[rows])
+
+    min_count = np.where(is_elastic, low[of_row], pods.arrays.get(MIN_COUNT, np.nan))
+    return replace(
+        pods, requests=np.where(is_elastic[:, None], shares[of_row], pods.requests),
+        labels={**pods.labels, GANG: Codes.of(gangs.tolist()).take(rows)},
+        arrival_ns=per_job(np.minimum, part.arrival_ns), duration_ns=per_job(np.maximum, part.duration_ns),
+        arrays={**pods.arrays, MIN_COUNT: min_count, NOMINAL_PODS: nominal[of_row]},
+    )  # fmt: skip

@@ -1,0 +1,37 @@
+"""Add the progress of jobs to a run: checkpoints, speeds, and the queues that preempt or allocate."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from k8slab.application.jobs.active_job import JobInputs
+from k8slab.application.jobs.allocation import Allocator
+from k8slab.application.jobs.preemptive_pass import PreemptivePass
+from k8slab.application.jobs.progress import Checkpoints, JobProgress
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.speed import JobSpeeds, Speed
+from k8slab.domain.resources import CPU
+from k8slab.simulation.runtime.world import World
+
+
+def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequence[Speed]) -> None:
+    """Let a `JobProgress` finish the pods of jobs in place of the kubelets."""
+    scheduler, state = world.scheduler, world.state
+    assert isinstance(scheduler, JobScheduler)
+    parts = scheduler.parts
+    progress = JobProgress(state, parts.table, world.kubelets, checkpoints or Checkpoints())
+    world.parts.progress = scheduler.progress = progress
+    world.kubelets.on_halt = progress.halt
+    world.calendar.add(progress)
+    inputs = JobInputs(scheduler.order_inputs(0), state, partial(world.usage.full, resource=state.schema.index(CPU)))
+    if speeds:
+        progress.speeds = JobSpeeds(speeds, inputs)
+    if parts.queue.allocate is not None:
+        scheduler.plan = Allocator(parts, inputs, scheduler).run
+    elif parts.queue.preemption is not None:
+        scheduler.plan = partial(_preemptive_pass, scheduler, progress)
+
+
+def _preemptive_pass(scheduler: JobScheduler, progress: JobProgress, now_ns: int) -> int:
+    return PreemptivePass(scheduler.parts, scheduler.order_inputs(now_ns), progress, scheduler).preempt_and_start()
