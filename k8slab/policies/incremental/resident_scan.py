@@ -37,6 +37,11 @@ if TYPE_CHECKING:
 
 _IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
 _CHANGES_CLASS: Final = np.array([name in ("POD_UPDATED", "LEAVING") for name in EVENT_TYPES])
+# Copying this many topology counts takes as long as undoing the placement of one pod.
+_COPIED_PER_POD: Final = 32_768
+# The limit on the topology counts. A selector can have one for each node.
+_MAX_COUNTS: Final = 2**25
+TOO_MANY_COUNTS: Final = "the counts for the pods' selectors exceed the memory limit"
 
 
 class ResidentScan(DeviceScan):
@@ -77,6 +82,8 @@ class ResidentScan(DeviceScan):
     ) -> ResidentScan | str:  # fmt: skip
         """Return the scan for pods like `samples`, or why there is none. Call `cannot_keep_scan` first."""
         policy, snapshot, devices = scan_inputs(policy.for_nodes(nodes), nodes, samples)
+        if sum(counter.layout.size for counter in snapshot.counters) > _MAX_COUNTS:
+            return TOO_MANY_COUNTS
         problem = EncodedProblem.from_snapshot(without_node_plugins(policy), snapshot)
         if problem is None:
             return "its scores or amounts are not exact in float64"
@@ -189,10 +196,12 @@ class ResidentScan(DeviceScan):
         if gpus is not None:
             held = np.zeros((count, gpus.free.shape[1]), dtype=np.int64)
             gpus = gpus._replace(free=gpus.free.copy(), limit=gpus.limit.copy(), held=held)
+        undoes = len(usage.counts) > _COPIED_PER_POD * count
         # The kernel charges each pod to its node, but the caller may not bind it.
         self._usage = usage._replace(
             requested=usage.requested.copy(), nonzero=usage.nonzero.copy(), ports=usage.ports.copy(),
-            counts=usage.counts.copy(), totals=usage.totals.copy(), gpus=gpus,
+            counts=usage.counts if undoes else usage.counts.copy(),
+            totals=usage.totals.copy(), gpus=gpus,
         )  # fmt: skip
         try:
             if self._devices is None:
@@ -200,6 +209,8 @@ class ResidentScan(DeviceScan):
             else:
                 self._place_with_device_scores(self._devices, samples, pods.rows)
         finally:
+            for pod in np.flatnonzero(run.chosen >= 0).tolist() if undoes else ():
+                self._count_pod(self._snapshot.incoming, samples.item(pod), run.chosen.item(pod), -1)
             self._usage = usage
         if self._node_plugins is not None and run.chosen.min() < -1:
             return None

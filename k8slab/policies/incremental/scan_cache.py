@@ -14,15 +14,15 @@ from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels._numba.background import KernelNotReady, without_compiling
 from k8slab.policies.engine.dispatch import SMALL_PODS
 from k8slab.policies.incremental.pod_classes import class_label_keys, group_pods
-from k8slab.policies.incremental.resident_scan import ResidentScan, cannot_keep_scan
+from k8slab.policies.incremental.resident_scan import TOO_MANY_COUNTS, ResidentScan, cannot_keep_scan
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Decisions
 from k8slab.policies.ties import Ties
 
 # A run stays in NumPy until its pods and decisions together exceed this number.
 SHORT_RUN: Final = 256
-# Building the tables costs about as much as this many decisions in NumPy.
-_BREAK_EVEN: Final = 4
+# Building the tables costs about as much as this many decisions in NumPy, and at least one per so many classes.
+_BREAK_EVEN, _CLASSES_PER_DECISION = 4, 32
 # The maximum number of decisions between two attempts to build the tables.
 _MAX_PAUSE: Final = 256
 _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
@@ -54,7 +54,7 @@ class ScanCache:
         self._paused_until = numpy_decisions
         self._pause = 0
         self._pause_reason = self.reason = SHORT
-        self._built_at = 0
+        self._built_at = self._classes = 0
         self._reset()
 
     def _reset(self) -> None:
@@ -103,7 +103,7 @@ class ScanCache:
         if decisions is None:
             touched = self._state.record(scan.version).pod
             self._scan, self._samples = None, np.concatenate([self._samples, touched[touched >= 0]])
-            if self._calls - self._built_at < _BREAK_EVEN:
+            if self._calls - self._built_at < max(_BREAK_EVEN, self._classes // _CLASSES_PER_DECISION):
                 self._back_off(_UNSTABLE)
             else:
                 self._pause = 0
@@ -117,6 +117,8 @@ class ScanCache:
         # Columns without rows still list every distinct spec of the state.
         specs = self._state.pod_columns(_NO_ROWS)
         scan = cannot_keep_scan(self._policy, nodes, specs) or self._build_for_samples(nodes, specs)
+        if scan == TOO_MANY_COUNTS:
+            self._samples = _NO_ROWS  # The next attempt starts from the pods that are pending then.
         if isinstance(scan, str):
             self._back_off(f"No compiled path supports the policy, because {scan}.")
         else:
@@ -133,6 +135,6 @@ class ScanCache:
         rows = np.concatenate([self._samples, state.pending_rows(), new[state.pod_node[new] < 0], recent])
         self._samples = rows[group_pods(state.pod_columns(rows), label_keys)[1]]
         self._known_pods = len(state.pod_node)
-        samples = state.pod_columns(self._samples)
+        samples, self._classes = state.pod_columns(self._samples), len(self._samples)
         with self._running_kernels():
             return ResidentScan.build(self._policy, state, nodes, samples, label_keys, self._seed, self._ties)
