@@ -26,7 +26,7 @@ def render(result: Conformance) -> str:
     return template("conformance.html").render(
         title=_title(result),
         answer=_answer(result),
-        facts=[(f"{result.suite.noun}s", f"{len(result.results):,}"), *_facts(result)],
+        facts=list(dict.fromkeys([(f"{result.suite.noun}s", f"{len(result.results):,}"), *_facts(result)])),
         suite=result.suite,
         categories=_categories(result),
         matrix={"kinds": kinds, "rows": _matrix(result, kinds)},

@@ -215,7 +215,7 @@ def replay_command(
         Console().print(plain(f"{jobs.card.credit}\n"))
         used = [name for name in comparison.main_metrics if name.endswith("_utilization")]
         stops = ["job_preemptions", "total_wait_mean", "overhead_mean"] * any(comparison.frame["job_preemptions"])
-        print_table(metric_table(comparison, [*_SHOWN_METRICS, *stops, *used, "jain_slowdown"]))
+        print_table(metric_table(comparison, [*_SHOWN_METRICS, *stops, "deadline_misses", *used, "jain_slowdown"]))
         show_answer(comparison.answer(), files["report"])
 
 

@@ -25,6 +25,8 @@ MIN_COUNT: Final = "min_count"
 MIN_COUNT_LABEL: Final = "k8slab.io/gang-min-count"
 # Array of float64: the run time in seconds that the scheduler expects. NaN means unknown.
 ESTIMATE_S: Final = "estimate_s"
+# Array of float64: the seconds from the job's submission to its deadline. NaN means none.
+DUE_IN_S: Final = "due_in_s"
 # Array of float64, set by the simulation: the pods with which an elastic job runs at speed 1; 0 for any other job.
 NOMINAL_PODS: Final = "nominal_pods_"
 

@@ -8,6 +8,7 @@ A `k8slab.Simulation` is configured with these classes:
 - Resource usage: Usage, Load, RecordedLoad
 - Job queues: QueuePolicy, whose order function receives a QueuedJob
 - Progress of jobs: Checkpoints, and the ActiveJob and Capacity that speed and allocation functions receive
+- Speed of jobs: GpuTypeSpeed, LocalitySpeed, CpuContention
 - Pod autoscaling: HorizontalAutoscaler, ThresholdAutoscaler, VerticalAutoscaler
 - Node autoscaling: ClusterAutoscaler, Karpenter (with NodePool and NodeBudget)
 - Node types: InstanceType, InstanceCatalogue, NodeGroup, and cluster_of for the initial cluster
@@ -38,6 +39,9 @@ if TYPE_CHECKING:
     from k8slab.application.jobs.progress import Checkpoints as Checkpoints
     from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
     from k8slab.application.jobs.queued_job import QueuedJob as QueuedJob
+    from k8slab.application.jobs.speed_models import CpuContention as CpuContention
+    from k8slab.application.jobs.speed_models import GpuTypeSpeed as GpuTypeSpeed
+    from k8slab.application.jobs.speed_models import LocalitySpeed as LocalitySpeed
     from k8slab.simulation.disruption.descheduling import Descheduler as Descheduler
     from k8slab.simulation.disruption.drains import Drain as Drain
     from k8slab.simulation.distributions import Empirical as Empirical
@@ -103,6 +107,7 @@ _EXPORTS = {
     "k8slab.application.jobs.progress": ["Checkpoints"],
     "k8slab.application.jobs.queue_policy": ["QueuePolicy"],
     "k8slab.application.jobs.queued_job": ["QueuedJob"],
+    "k8slab.application.jobs.speed_models": ["CpuContention", "GpuTypeSpeed", "LocalitySpeed"],
     "k8slab.simulation.disruption.descheduling": ["Descheduler"],
     "k8slab.simulation.disruption.drains": ["Drain"],
     "k8slab.simulation.distributions": ["Empirical", "Exponential", "Fixed", "LogNormal", "Uniform", "Weibull"],

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import pandas as pd
 
 from k8slab.analysis.frames import stem_of
-from k8slab.analysis.jobs.outcomes import COMPLETED, RUNNING, SEGMENT_ENDS, STATUSES, WAITING, JobOutcomes
+from k8slab.analysis.jobs.outcomes import COMPLETED, FAILED, RUNNING, SEGMENT_ENDS, STATUSES, WAITING, JobOutcomes
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.job_columns import DUE_IN_S
 from k8slab.domain.resources import CPU, PODS
-from k8slab.errors import InputError
+from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.runtime.history import StepFunction
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
@@ -78,12 +81,36 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
         frame["lost_gpu_s"] = frame["lost_work_s"] * (table.total[jobs] @ milli_units(table.resources)) / MILLI_PER_GPU
         if isinstance(scheduler := outcomes.world.scheduler, JobScheduler) and scheduler.parts.queue.allocate:
             frame["requeues"] -= frame["resizes"]  # each one unbinds the pods
+    frame["finish_time_fairness"] = jct_s / _fair_share_time_s(outcomes, duration_s)
+    if len(jobs):
+        with suppress(UnknownName):
+            frame["deadline_s"] = frame["submit_s"] + table.column(DUE_IN_S)[jobs]
     if outcomes.world.parts.dependencies is not None:
         frame["eligible_s"] = _seconds(table.over_all_pods(np.minimum, outcomes.history.arrived_ns, NEVER)[jobs])
     for resource, column in enumerate(state.schema.columns):
         if state.schema.names[resource] != PODS:
             frame[column] = table.total[jobs, resource]
     return pd.DataFrame(frame, copy=False)
+
+
+def _fair_share_time_s(outcomes: JobOutcomes, duration_s: Floats) -> Floats:
+    """Return each job's run time on 1 / N of the cluster, where N is the mean number of jobs during its lifetime.
+
+    This is the denominator of finish-time fairness (Mahajan et al. 2020). It is NaN for a run time of 0.
+    """
+    table, history, jobs = outcomes.table, outcomes.history, outcomes.submitted
+    start_ns, end_ns = table.submit_ns[jobs], np.minimum(outcomes.end_ns[jobs], history.until_ns)
+    competes = np.isin(outcomes.status[jobs], [COMPLETED, RUNNING, WAITING, FAILED])
+    at_ns = np.concatenate([start_ns[competes], end_ns[competes]])
+    order = np.argsort(at_ns, kind="stable")
+    present = StepFunction(at_ns[order], np.where(order < len(order) // 2, 1, -1))
+    windows, share = np.stack([start_ns, end_ns], axis=1), np.zeros(len(jobs))
+    for resource, name in enumerate(table.resources):
+        if name != PODS and table.total[jobs, resource].any():
+            capacity = history.usable(resource).means(windows)[:, 0]
+            share = np.maximum(share, table.total[jobs, resource] / capacity.clip(1))
+    slowdown = np.maximum(present.means(windows)[:, 0] * share, 1)
+    return np.where(duration_s > 0, duration_s * slowdown, np.nan)
 
 
 def segments_frame(outcomes: JobOutcomes) -> pd.DataFrame:
@@ -96,6 +123,11 @@ def segments_frame(outcomes: JobOutcomes) -> pd.DataFrame:
         "job": outcomes.names(job), "job_row": row[job], "start_s": _seconds(start_ns), "end_s": _seconds(end_ns),
         "pods": pods, "gpus": milli_gpus / MILLI_PER_GPU, "ended_by": _texts(SEGMENT_ENDS, ended_by),
     })  # fmt: skip
+
+
+def has_interruptions(jobs: pd.DataFrame) -> bool:
+    """Return whether a job in a frame of jobs was stopped or resized, so that its start and end do not describe it."""
+    return bool(jobs.filter(["requeues", "resizes"]).to_numpy().any())
 
 
 def _texts(values: Sequence[str], codes: Ints) -> Any:
@@ -146,6 +178,14 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
     ]
     metrics["jain_slowdown"] = (jain_index(slowdowns), "index")
     metrics["jain_share"] = (jain_index(np.array(weighted)), "index")
+    metrics["finish_time_fairness_mean"] = (float(jobs["finish_time_fairness"].mean()), "ratio")
+    metrics["finish_time_fairness_max"] = (float(jobs["finish_time_fairness"].max()), "ratio")
+    if "deadline_s" in jobs:
+        # A job that is unfinished at the end has missed its deadline only if that has passed, or if it cannot finish.
+        is_open = jobs["status"].isin(["running", "waiting", "blocked"])
+        until_s = outcomes.history.until_ns / SECOND_NS
+        end_s = jobs["end_s"].where(jobs["status"] == "completed", np.where(is_open, until_s, np.inf))
+        metrics["deadline_misses"] = (int((end_s.round(6) > jobs["deadline_s"].round(6)).sum()), "count")
     metrics["job_requeues"] = (int(jobs["requeues"].sum()), "count")
     metrics["job_preemptions"] = (int(jobs["preemptions"].sum()), "count")
     metrics["total_wait_mean"] = (float(jobs["total_wait_s"].mean()), "s")

@@ -11,7 +11,7 @@ from matplotlib.lines import Line2D
 from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
-from k8slab.analysis.jobs.job_frames import after_warmup
+from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
 from k8slab.analysis.runtime.time_axis import scale_time_axis
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
@@ -33,6 +33,7 @@ _MAX_POINTS: Final = 1000
 _MAX_TENANTS: Final = 6
 _MAX_JOB_LABELS: Final = 30
 _WAITING_COLOR: Final = "#c8c8c8"
+_MARKS: Final = {"stop": ("x", "preempted or evicted"), "resize": ("|", "resized")}
 
 
 def cdf(frames: Mapping[str, pd.DataFrame], metric: str = "jct", warmup_ns: int = 0, ax: Axes | None = None) -> Axes:
@@ -61,7 +62,7 @@ def cdf(frames: Mapping[str, pd.DataFrame], metric: str = "jct", warmup_ns: int 
 
 
 def gantt(run: RunRecord, first: int = 0, count: int = 100, ax: Axes | None = None) -> Axes:
-    """Plot when consecutive jobs waited and ran.
+    """Plot when consecutive jobs waited and ran, and when they were preempted or resized.
 
     Parameters
     ----------
@@ -85,7 +86,6 @@ def gantt(run: RunRecord, first: int = 0, count: int = 100, ax: Axes | None = No
         raise InputError(f"first={first:,}; expected a position below the number of jobs, {len(every):,}")
     until_s = run.until_ns / SECOND_NS
     end_s = jobs["end_s"].fillna(until_s).to_numpy()
-    start_s = np.fmin(jobs["start_s"].to_numpy(), end_s)
     submit_s = jobs["submit_s"].to_numpy()
     span_ns = max(round((end_s.max() - submit_s.min()) * SECOND_NS), 1)
     scaled, unit = scale_time_axis(np.array([0]), np.array([span_ns]))
@@ -95,17 +95,38 @@ def gantt(run: RunRecord, first: int = 0, count: int = 100, ax: Axes | None = No
     tenants = list(every["tenant"].value_counts().index[:_MAX_TENANTS])
     color_of = {tenant: style.color(position) for position, tenant in enumerate(tenants)}
     colors = [color_of.get(tenant, style.INK) for tenant in jobs["tenant"]]
-    ax.hlines(rows, submit_s * scale, start_s * scale, colors=_WAITING_COLOR, linewidth=width)
-    ax.hlines(rows, start_s * scale, end_s * scale, colors=colors, linewidth=width)
+    parts = _segments(run, first, len(jobs))
+    row, ended_by = parts["job_row"].to_numpy() - first, parts["ended_by"].to_numpy()
+    start, end = parts["start_s"].to_numpy() * scale, parts["end_s"].to_numpy() * scale
+    size = (parts["pods"] / parts.groupby("job_row")["pods"].transform("max")).to_numpy()
+    ax.hlines(rows, submit_s * scale, end_s * scale, colors=_WAITING_COLOR, linewidth=width)
+    ax.hlines(row, start, end, colors="white", linewidth=width)
+    ax.hlines(row, start, end, colors=[colors[index] for index in row], linewidth=width * np.maximum(size, 0.25))
+    marks = [
+        ax.plot(end[chosen], row[chosen], marker, color=style.INK, markersize=min(max(width, 3), 7), label=label)[0]
+        for cause, (marker, label) in _MARKS.items()
+        if (chosen := ended_by == cause).any()
+    ]
     entries = {"waiting": _WAITING_COLOR, **color_of, "other tenants": style.INK}
     shown = {name: color for name, color in entries.items() if color in (_WAITING_COLOR, *colors)}
-    style.legend(ax, handles=[Line2D([], [], color=color, linewidth=5, label=name) for name, color in shown.items()])
+    bars = [Line2D([], [], color=color, linewidth=5, label=name) for name, color in shown.items()]
+    style.legend(ax, handles=[*bars, *marks])
     labels = 6 if style.panel_inches(ax) else _MAX_JOB_LABELS if len(jobs) <= _MAX_JOB_LABELS else 10
     step = -(-len(jobs) // labels)
     ax.set_yticks(rows[::step], jobs["job"].iloc[::step].tolist())
     ax.set_ylim(len(jobs), -1)
     note = f"Queue {run.simulation.queue.name}: {len(jobs):,} of {counted(len(every), 'job')}, in order of submission."
+    note += " Thinner bars have fewer pods." * bool((size < 1).any())
     return style.finish(ax, "Job schedule", f"Simulated time ({unit})", "Job", note=note, grid="x")
+
+
+def _segments(run: RunRecord, first: int, count: int) -> pd.DataFrame:
+    """Return the intervals in which the chosen jobs ran. A saved run may have only their first start and end."""
+    parts = getattr(run.frames, "job_segments", None) if has_interruptions(run.frames.jobs) else None
+    if parts is None:
+        jobs = run.frames.jobs.reset_index(names="job_row").dropna(subset="start_s")
+        parts = jobs.assign(end_s=jobs["end_s"].fillna(run.until_ns / SECOND_NS), ended_by="completion")
+    return parts[parts["job_row"].between(first, first + count - 1)]
 
 
 def shares(run: RunRecord, ax: Axes | None = None) -> Axes:

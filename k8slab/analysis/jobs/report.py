@@ -95,7 +95,7 @@ def _sections(comparison: QueueComparison) -> list[dict[str, Any]]:
         "Distributions": "A job's completion time (JCT) runs from its submission to its end. Its bounded slowdown is "
         "its JCT divided by its run time, which counts as at least 10 s.",
         "Schedules": f"The {counted(min(_GANTT_JOBS, len(waits)), 'consecutive job')} with the longest total wait "
-        f"under {next(iter(runs))}. Each bar runs from a job's submission to its end.",
+        f"under {next(iter(runs))}. Each bar runs from a job's submission to its end, and is gray while it waits.",
         "Tenant shares": "A tenant's dominant share is the largest fraction of any resource that its running jobs "
         "hold.",
     }

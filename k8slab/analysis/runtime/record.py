@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab.analysis.jobs.contention import contention_notices
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime import reporter as reporting
 from k8slab.analysis.runtime.input_summary import InputSummary, summarize_inputs
@@ -308,11 +309,11 @@ class RunRecord:
 
     @cached_property
     def end_notices(self) -> tuple[Notice, ...]:
-        """The entries of `notices` on what the run left undone: the rest of its trace, and jobs that cannot start."""
+        """The entries of `notices` on the course of the run: its early end, jobs that cannot start, and contention."""
         notices = [] if self.interrupted else early_end_notices(self.world, to_completion=self.to_completion)
         if self.reports_jobs:
             notices += self.frames.job_outcomes.notices(to_completion=self.to_completion and not notices)
-        return tuple(notices)
+        return (*notices, *contention_notices(self))
 
     def answer(self) -> str:
         """Summarize the run in a few sentences.

@@ -55,6 +55,7 @@ FIELDS: Final[dict[str, tuple[str, ...]]] = {
     "min_count": ("mincount|minmember|minavailable",),
     "topology_key": ("topologykey",),
     "max_per_node": ("maxpernode",),
+    "deadline": ("deadline",),
     "depends_on": ("dependson", "parents|parentids|dependencies"),
 }  # fmt: skip
 
@@ -65,7 +66,7 @@ def _resource_units(resource: str) -> dict[str, float]:
 
 # The units of each field, in seconds, cores, bytes or GPUs.
 _UNITS: Final[dict[str, Mapping[str, float]]] = {
-    **dict.fromkeys((*INSTANTS, "duration", "estimate"), TIME_UNITS),
+    **dict.fromkeys((*INSTANTS, "deadline", "duration", "estimate"), TIME_UNITS),
     CPU: _resource_units(CPU) | {"percent": 0.01},
     MEMORY: _resource_units(MEMORY),
     GPU: _resource_units(GPU) | {"percent": 0.01},

@@ -177,8 +177,9 @@ FORMATS: Final = {
         "Datacenters. CCGrid 2021. Also cite the provider of the data.",
         signature="id submission_time duration cpu_count mem_capacity",
         columns={"job": "id", "submit": "submission_time", "duration": "duration"}
-        | {"cpu": "cpu_count", "memory": "mem_capacity", "gpu": "gpu_count", "depends_on": "parents"},
-        units={"submit": "ms", "duration": "ms", "memory": "kb"},  # as in OpenDC's own loader
+        | {"cpu": "cpu_count", "memory": "mem_capacity", "gpu": "gpu_count"}
+        | {"depends_on": "parents", "deadline": "deadline"},
+        units={"submit": "ms", "duration": "ms", "deadline": "ms", "memory": "kb"},  # as in OpenDC's own loader
         per_pod=True,
     ),
     "table": TraceFormat("table of jobs", usual_headings=True),

@@ -74,8 +74,8 @@ def load_trace(
     columns : mapping of str to str, optional
         For a table, the heading of each field whose heading is not a usual one. The fields are job, submit, start, end,
         duration, estimate, pods, nodes, processors, cpu, memory, gpu, cpu_per_pod, memory_per_pod, gpu_per_pod,
-        gpu_model, tenant, priority, min_count, topology_key, max_per_node and depends_on. A submit time and a duration
-        or end time are required.
+        gpu_model, tenant, priority, min_count, topology_key, max_per_node, deadline and depends_on. A submit time and a
+        duration or end time are required.
     units : mapping of str to str, optional
         For a table, the unit of each field whose heading has none, such as "ms", "milli", "percent" or "GiB". The
         defaults are seconds, cores, GPUs and bytes. For dates, it is "mdy", "dmy", "ymd", "serial" or "yyyymmdd". For a

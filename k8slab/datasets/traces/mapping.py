@@ -15,6 +15,8 @@ from k8slab.datasets.traces.fields import FIELDS, INSTANTS, RESOURCES, TEXT_FIEL
 from k8slab.datasets.traces.parents import read_parents
 from k8slab.datasets.traces.table import TraceTable, as_texts
 from k8slab.datasets.traces.trace import Trace
+from k8slab.domain.job_columns import DUE_IN_S
+from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.units import joined
@@ -43,10 +45,12 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
         fields.cells("min_count").reject(too_many, "at most the number of pods", jobs["min_count"])
     if "priority" in fields:
         jobs["priority"] = np.nan_to_num(fields.whole_numbers("priority", minimum=1 - 2**31))
-    parents = jobs.pop("depends_on", None)
+    parents, deadlines = jobs.pop("depends_on", None), _read_deadlines(fields)
     others = table.other_columns(lambda heading: format.is_text(heading, columns))
     remedy = "" if format.citation else f" To use one, map it to a field: {', '.join(FIELDS)}."
-    rows.notices += unused_columns(f"{rows.file}: the column mapping", list(others), _OTHER_COLUMNS + remedy)
+    unused = [name for name in others if not deadlines or name != fields.headings["deadline"]]
+    rows.notices += unused_columns(f"{rows.file}: the column mapping", unused, _OTHER_COLUMNS + remedy)
+    others |= deadlines
     if parents is not None:
         others["depends_on"] = read_parents(rows, as_texts(names), parents)
     trace = rows.finish(jobs, format.title, format.source, format.citation, others, fields.derived.get("first_task"))
@@ -105,6 +109,25 @@ def _read_times(fields: Fields) -> dict[str, Any]:
         estimate = _read_span(fields, "estimate")
         jobs["estimate_s"] = np.where(estimate > 0, estimate, np.nan)
     return jobs
+
+
+def _read_deadlines(fields: Fields) -> dict[str, Numbers]:
+    """Return the column `DUE_IN_S`, if the table has deadlines on the clock of its submit times. 0 or less is none."""
+    if not {"deadline", "submit"} <= fields.headings.keys():
+        return {}
+    rows, cells = fields.table.rows, fields.table.cells(fields.headings["deadline"], keep=True)
+    try:
+        unit = fields.units["submit"]
+        submit, deadline = read_times([fields.cells("submit"), cells], unit).seconds
+        if fields.units["deadline"] not in ("", unit):
+            (deadline,) = read_times([cells], fields.units["deadline"]).seconds
+        cells.reject((deadline > 0) & (deadline < submit), "a time that is not before the submission")
+    except InputError as error:
+        if "deadline" in fields.mapped:
+            raise
+        rows.notices.append(Notice("not-modeled", f"{error}. Deadline misses are not counted."))
+        return {}
+    return {DUE_IN_S: np.where(deadline > 0, deadline - submit, np.nan).round(6)}
 
 
 def _read_span(fields: Fields, name: str) -> Numbers:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.jobs.job_frames import has_interruptions
 from k8slab.analysis.methods import replay_methods
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.text import run_heading
@@ -265,7 +266,10 @@ class QueueComparison(TrialResult):
     @cached_property
     def jobs(self) -> pd.DataFrame:
         """The `jobs` frames of `runs`, with the first column `queue`. It includes the jobs of the warm-up."""
-        frames = {name: run.frames.jobs for name, run in self.runs.items()}
+        return self._by_queue("jobs")
+
+    def _by_queue(self, frame: str) -> pd.DataFrame:
+        frames = {name: getattr(run.frames, frame) for name, run in self.runs.items()}
         return pd.concat(frames, names=["queue", None]).reset_index(level="queue").reset_index(drop=True)
 
     @cached_property
@@ -358,6 +362,8 @@ class QueueComparison(TrialResult):
     def write_tables(self, output: OutputFolder) -> dict[str, Path]:
         """Add the files of `save`, except the report, to an open output folder, and return their paths by name."""
         frames = {"jobs": self.jobs, "summary": self.summary, "runs": self.frame, "differences": self.differences()}
+        if has_interruptions(self.jobs) and all(hasattr(run.frames, "job_segments") for run in self.runs.values()):
+            frames["job_segments"] = self._by_queue("job_segments")
         return ResultWriter(output, "replay").write(
             frames, self.manifest(), about=self._about, notices=list(map(asdict, self.notices)),
             units={name: unit for name, (_, unit) in next(iter(self.metrics.values())).items()},

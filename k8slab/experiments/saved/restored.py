@@ -82,6 +82,12 @@ class _SavedFrames(RunFrames):
             raise InputError("the saved result has no frame 'jobs': only runs with gangs or a queue policy save it")
         return cast("pd.DataFrame", self._cache["jobs"])
 
+    @cached_property
+    def job_segments(self) -> pd.DataFrame:
+        if "job_segments" not in self._cache:
+            raise AttributeError("the saved result has no frame 'job_segments': only runs that track progress save it")
+        return cast("pd.DataFrame", self._cache["job_segments"])
+
 
 class SavedRun(Run):
     """A loaded run. It has no simulation state, and `seconds` is NaN."""
@@ -205,6 +211,8 @@ class SavedReplay(QueueComparison, SavedTables):
             name, jobs = row["queue"], self.jobs[self.jobs["queue"] == row["queue"]].drop(columns="queue")
             self.metrics[name] = {metric: (row[metric], unit) for metric, unit in saved["units"].items()}
             views = SimpleNamespace(jobs=jobs.reset_index(drop=True), share_curves=curves and ShareCurves(**curves))
+            if (segments := frames.get("job_segments")) is not None:
+                views.job_segments = segments[segments["queue"] == name].drop(columns="queue")
             run: Any = SimpleNamespace(frames=views, until_ns=queue["until_ns"])
             run.simulation, self.runs[name] = SimpleNamespace(queue=SimpleNamespace(name=name)), run
 

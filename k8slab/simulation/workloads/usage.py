@@ -158,6 +158,11 @@ class PodUsage:
         for r, resource in enumerate(self._state.schema.names):
             self._share.view[pod_rows, r] = usage.draw(resource, len(pod_rows), rng)
 
+    @property
+    def exceeds_cpu_requests(self) -> bool:
+        """Whether any pod uses more CPU than it requests, apart from shared loads."""
+        return bool((self._share.view[:, self._cpu] > _PPM).any())
+
     def set_declared_request(self, owner: int, request: Ints) -> None:
         """Set the requests, int64[R], of a workload's pod template."""
         missing = owner + 1 - len(self._declared.view)

@@ -1,0 +1,39 @@
+"""Find the pods that finished on time although their node had less CPU than its pods used."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from k8slab.domain.columns import NEVER
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+
+
+def contention_notices(run: RunRecord) -> list[Notice]:
+    """Return a notice if a run without a speed model has pods with a run time on a node that lacks CPU."""
+    world, state = run.world, run.world.state
+    if run.simulation.speed or not (world.usage.exceeds_cpu_requests or world.policy.may_overfill):
+        return []
+    cpu, bindings = state.schema.index(CPU), run.history.bindings()
+    order = np.argsort(bindings[1], kind="stable")
+    at_ns, node, pod, sign = (column[order].astype(np.int64) for column in bindings)
+    first = np.searchsorted(node, node)
+    changes = sign * world.usage.full(pod, cpu), sign * (world.kubelets.lifetime(pod) < NEVER)
+    used, finite = (total[1:] - total[first] for total in (np.append(0, np.cumsum(change)) for change in changes))
+    next_ns = np.where(np.append(np.diff(node) == 0, False)[: len(node)], np.roll(at_ns, -1), run.until_ns)
+    (short,) = ((used > state.allocatable[cpu, node]) & (finite > 0) & (next_ns > at_ns)).nonzero()
+    if not len(short):
+        return []
+    worst, count = short[np.argmax(used[short] - state.allocatable[cpu, node[short]])], len(np.unique(node[short]))
+    message = (
+        f"Pods used more CPU than {counted(count, 'node')} had, such as {used[worst] / 1000:g} cores of "
+        f"{state.allocatable[cpu, node[worst]] / 1000:g} on {state.node_name(node.item(worst))}, but ran at full "
+        "speed. To slow them down, pass speed=k8slab.simulation.CpuContention()."
+    )
+    return [Notice("cpu-contention", message, count)]

@@ -1,0 +1,139 @@
+"""Speed functions for GPU types, locality and CPU contention. A gang runs at the speed of its slowest pod."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import ClassVar
+
+from k8slab.application.jobs.active_job import ActiveJob
+from k8slab.domain.devices import MODEL_LABELS
+from k8slab.errors import InputError, UnknownName
+from k8slab.validation import check_positive
+
+
+@dataclass(frozen=True)
+class GpuTypeSpeed:
+    """The speed of GPU jobs by the GPU model of their nodes. Other jobs run at speed 1.
+
+    Parameters
+    ----------
+    speeds : mapping of str to float
+        The speed on each model. The trace's run time is that at speed 1.
+
+    Examples
+    --------
+    >>> GpuTypeSpeed({"V100": 1, "K80": 0.2})
+    GpuTypeSpeed(speeds={'V100': 1, 'K80': 0.2})
+    """
+
+    speeds: Mapping[str, float]
+    is_factor: ClassVar[bool] = True
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.speeds, Mapping) or not self.speeds:
+            raise InputError('GpuTypeSpeed: expected the speed on each GPU model, such as {"V100": 1, "K80": 0.2}')
+        for model, speed in self.speeds.items():
+            check_positive(speed, f"GpuTypeSpeed: the speed on {model}")
+
+    def __call__(self, job: ActiveJob) -> float:
+        """Return the speed of a job.
+
+        Parameters
+        ----------
+        job : ActiveJob
+            A running job.
+
+        Returns
+        -------
+        float
+        """
+        if not job.gpus:
+            return 1.0
+        labels = zip(*map(job.node_labels, MODEL_LABELS), strict=True)
+        models = {model for values in labels if (model := next(filter(None, values), None))}
+        if not models:
+            raise InputError(f"GpuTypeSpeed: node {job.nodes[0]} has no label {MODEL_LABELS[0]} with its GPU model")
+        for model in sorted(models - self.speeds.keys()):
+            raise UnknownName("GPU model", model, self.speeds, "Add its speed to GpuTypeSpeed.")
+        return min(self.speeds[model] for model in models)
+
+
+@dataclass(frozen=True)
+class LocalitySpeed:
+    """The speed of a job by its spread. On one node, it runs at speed 1.
+
+    Parameters
+    ----------
+    across_nodes : float
+        The speed on several nodes of one rack.
+    across_racks : float, optional
+        The speed on several racks. By default, racks do not matter.
+    rack_label : str, default "rack"
+        The node label that names the rack, or another domain such as the zone.
+    """
+
+    across_nodes: float
+    across_racks: float | None = None
+    rack_label: str = "rack"
+    is_factor: ClassVar[bool] = True
+
+    def __post_init__(self) -> None:
+        check_positive(self.across_nodes, "LocalitySpeed: across_nodes")
+        if self.across_racks is not None:
+            check_positive(self.across_racks, "LocalitySpeed: across_racks")
+
+    def __call__(self, job: ActiveJob) -> float:
+        """Return the speed of a job.
+
+        Parameters
+        ----------
+        job : ActiveJob
+            A running job.
+
+        Returns
+        -------
+        float
+        """
+        if len(set(job.node_rows.tolist())) == 1:
+            return 1.0
+        if self.across_racks is None:
+            return self.across_nodes
+        racks = job.node_labels(self.rack_label)
+        if None in racks:
+            node = job.nodes[racks.index(None)]
+            raise InputError(f"LocalitySpeed: node {node} has no label {self.rack_label!r}. Set rack_label")
+        return self.across_racks if len(set(racks)) > 1 else self.across_nodes
+
+
+@dataclass(frozen=True)
+class CpuContention:
+    """The speed of a job on a node whose pods use more CPU than it has: all of them slow down by the same factor.
+
+    A pod uses its request times the share in its `Usage`. The `Load` of a Deployment does not count.
+
+    Parameters
+    ----------
+    threshold : float, default 1.0
+        The usage, as a fraction of the allocatable CPU, above which the speed is ``threshold / usage``.
+    """
+
+    threshold: float = 1.0
+    is_factor: ClassVar[bool] = True
+
+    def __post_init__(self) -> None:
+        check_positive(self.threshold, "CpuContention: threshold")
+
+    def __call__(self, job: ActiveJob) -> float:
+        """Return the speed of a job.
+
+        Parameters
+        ----------
+        job : ActiveJob
+            A running job.
+
+        Returns
+        -------
+        float
+        """
+        return self.threshold / max(float(job.usage_load().max()), self.threshold)

@@ -1,0 +1,59 @@
+"""Finish-time fairness, deadline misses, and interruptions in the Gantt chart."""
+
+import io
+
+import matplotlib.pyplot as plt
+import pytest
+
+import k8slab
+from k8slab.datasets import load_trace
+from k8slab.errors import InputError, InputWarning
+
+JOBS = "job,submit,duration,cpu,deadline\nlong,1000,100,4,1110\nshort,1020,10,4,1040\nlate,2000,10,1,\n"
+
+
+def run_of(text, queue, until="completion", **settings):
+    cluster, pods = load_trace(io.StringIO(text)).pool(4)
+    return k8slab.Simulation(cluster, pods, queue=queue, **settings).run(until, progress=False)
+
+
+def test_fairness_compares_with_an_equal_share_of_the_cluster():
+    run = run_of(JOBS, "fcfs")
+    # On average, 1.8 jobs are present during "long", and 170 / 90 during "short".
+    assert run.frames.jobs["finish_time_fairness"].tolist() == pytest.approx([1 / 1.8, 90 / (10 * 170 / 90), 1])
+    assert run.metrics["finish_time_fairness_max"][0] == pytest.approx(81 / 17)
+
+
+def test_deadlines_count_from_the_start_of_the_trace_and_keep_their_distance_from_the_submission():
+    assert run_of(JOBS, "fcfs").frames.jobs["deadline_s"].fillna(-1).tolist() == [110, 40, -1]
+    assert run_of(JOBS, "fcfs", load_factor=2).frames.jobs["deadline_s"].fillna(-1).tolist() == [110, 30, -1]
+    earliest = k8slab.QueuePolicy(lambda job: job.submit_s + job["due_in_s"], "skip", preemption="suspend")
+    text = JOBS.replace("1,\n", "1,3000\n")
+    assert [run_of(text, queue).metrics["deadline_misses"][0] for queue in ("fcfs", earliest)] == [1, 0]
+
+
+@pytest.mark.filterwarnings("ignore:The run ended")
+@pytest.mark.parametrize(("until", "misses"), [("30s", 0), ("50s", 1)])
+def test_unfinished_job_misses_its_deadline_only_when_that_has_passed(until, misses):
+    assert run_of(JOBS, "fcfs", until).metrics["deadline_misses"][0] == misses
+
+
+def test_deadline_before_the_submission_is_not_guessed():
+    relative = JOBS.replace("1110", "110")
+    with pytest.warns(InputWarning) as caught:
+        assert "deadline_misses" not in run_of(relative, "fcfs").metrics
+    assert "line 2: deadline is 110; expected a time that is not before the submission" in str(caught[0].message)
+    with pytest.raises(InputError, match="line 2"):
+        load_trace(io.StringIO(relative), columns={"deadline": "deadline"})
+
+
+@pytest.mark.long
+def test_gantt_chart_marks_preemptions_also_after_loading(tmp_path):
+    result = k8slab.replay(load_trace(io.StringIO(JOBS)), queues=["fcfs", "srtf"], processors=4, progress=False)
+    ax = result.runs["srtf"].plot.gantt()
+    (mark,) = ax.lines
+    assert (mark.get_label(), mark.get_ydata().tolist()) == ("preempted or evicted", [0])
+    assert len(ax.collections[-1].get_segments()) == 4
+    plt.close("all")
+    result.save(tmp_path)
+    assert k8slab.load(tmp_path).report() == result.report()
