@@ -79,8 +79,7 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
     if outcomes.world.parts.progress is not None:
         frame["lost_cpu_s"] = frame["lost_work_s"] * table.total[jobs, state.schema.index(CPU)] / 1000
         frame["lost_gpu_s"] = frame["lost_work_s"] * (table.total[jobs] @ milli_units(table.resources)) / MILLI_PER_GPU
-        if isinstance(scheduler := outcomes.world.scheduler, JobScheduler) and scheduler.parts.queue.allocate:
-            frame["requeues"] -= frame["resizes"]  # each one unbinds the pods
+        frame["requeues"] = outcomes.world.parts.progress.requeues[jobs]
     frame["finish_time_fairness"] = jct_s / _fair_share_time_s(outcomes, duration_s)
     if len(jobs):
         with suppress(UnknownName):

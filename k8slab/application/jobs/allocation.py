@@ -22,7 +22,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.errors import InputError, PluginError, UnknownName
+from k8slab.errors import InputError, PluginError
 from k8slab.units import counted, duration_ns, format_duration
 
 
@@ -131,6 +131,7 @@ class Allocator:
         if not period_ns or now_ns >= min(self._round_ns, self._asked_ns):
             ending = {job for job, pods in progress.running.items() if state.pod_leaving[pods].any()}
             self._allocate(np.fromiter({*progress.running, *self._parts.tracker.waiting} - ending, np.int64), now_ns)
+            progress.update_timed_speeds(now_ns)
             self._last_ns = now_ns
             self._round_ns = (now_ns // period_ns + 1) * period_ns if period_ns else NEVER
         return min(self._round_ns, self._asked_ns)
@@ -171,10 +172,9 @@ class Allocator:
                 raise InputError(f"job {job.name} was given nodes with the labels {dict(value[1])}, and there are none")
             return self._read(job, value[0])._replace(allowed=allowed)
         if isinstance(value, Sequence) and not isinstance(value, str) and all(isinstance(n, str) for n in value):
-            try:
-                return self._read(job, len(value))._replace(nodes=[state.node_row(name) for name in value])
-            except UnknownName as error:
-                raise InputError(f"job {job.name}: {error}") from None
+            if -1 in (rows := [state.node_row(name) for name in value]):
+                raise InputError(f"job {job.name} was given node {value[rows.index(-1)]!r}, which does not exist")
+            return self._read(job, len(value))._replace(nodes=rows)
         if not isinstance(value, Integral) and not (isinstance(value, float) and value.is_integer()):
             expected = "a number of pods, a node name for each pod, or (number, node labels)"
             raise InputError(f"job {job.name} was given {value!r}; expected {expected}")

@@ -24,7 +24,7 @@ _PENDING, _SUCCEEDED = POD_PHASES.index(PodPhase.PENDING), POD_PHASES.index(PodP
 _POD_EVENTS: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED", "RESTARTED", "LEAVING", "POD_UPDATED")
 _JOB_COLUMNS: Final = (
     "done_ns", "attained_ns", "attained_gpu_s", "since_ns", "resume_ns", "cost_ns", "speed", "gpus", "overhead_ns",
-    "lost_ns", "preemptions", "resizes", "last_key",
+    "lost_ns", "requeues", "preemptions", "resizes", "last_key",
 )  # fmt: skip
 # Why a queue policy stops a job. "resize" includes a move to other nodes.
 StopReason = Literal["suspend", "restart", "resize"]
@@ -124,7 +124,7 @@ class JobProgress:
     attained_ns, attained_gpu_s : the time for which the job has held nodes, and that time multiplied by its GPUs
     resume_ns   : the time from which the job advances, which follows a delay of `cost_ns`; NEVER if it does not
     speed, gpus : those of a running job, and else 0
-    overhead_ns, lost_ns, preemptions, resizes : the totals for the frame of jobs
+    overhead_ns, lost_ns, requeues, preemptions, resizes : the totals for the frame of jobs
     position, last_key : see `QueuedJob`
     running     : job -> its bound pods, int64[n]
     """
@@ -143,11 +143,12 @@ class JobProgress:
         ints: Ints = np.zeros(0, dtype=np.int64)
         floats: Floats = np.zeros(0)
         self.done_ns = self.attained_ns = self.since_ns = self.resume_ns = self.cost_ns = ints
-        self.overhead_ns = self.lost_ns = self.preemptions = self.resizes = ints
+        self.overhead_ns = self.lost_ns = self.requeues = self.preemptions = self.resizes = ints
         self.attained_gpu_s = self.speed = self.gpus = self.last_key = floats
         self.position = self._pod_done = self._pod_saved = self._pod_end = ints
         self.running: dict[int, Ints] = {}
         self._timers: list[tuple[int, int]] = []
+        self._requeued_ns: dict[int, int] = {}
         # The saved work of each workload's lost pods, from which their replacements continue.
         self._orphaned: dict[int, list[int]] = {}
         self._changed = dict.fromkeys(table.jobs_of(np.flatnonzero(state.pod_node >= 0)).tolist())
@@ -192,6 +193,7 @@ class JobProgress:
         self._forget(job)
         self.resizes[job] += reason == "resize"
         self.preemptions[job] += reason != "resize"
+        self.requeues[job] += reason != "resize"
 
     def skip_journal(self) -> None:
         """Ignore the changes since the last `sync`, because the caller has undone them."""
@@ -279,6 +281,9 @@ class JobProgress:
             is_replaced = owner >= 0 and (fails or (verb == "LEAVING" and change.value != 0))
             if (fails or is_replaced or verb in ("UNBOUND", "RESTARTED")) and pod in self.running.get(job, ()):
                 self._interrupt(job, now_ns, saves=False)
+                if verb == "UNBOUND" and self._requeued_ns.get(job) != now_ns:
+                    self.requeues[job] += 1
+                    self._requeued_ns[job] = now_ns
                 if is_replaced:
                     self._orphaned.setdefault(owner, []).append(self._pod_saved.item(pod))
 

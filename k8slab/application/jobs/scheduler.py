@@ -209,7 +209,7 @@ class JobScheduler(SchedulingController):
             self._needs_pass, self._retry_ns = False, min(self._retry_ns or NEVER, self.planned_ns)
         elif tracker.waiting:
             self._preempt_for(SchedulingPass(self.parts, self.order_inputs(now_ns)).run(), now_ns)
-        if self.progress is not None:
+        if self.progress is not None and self.parts.queue.allocate is None:
             self.progress.update_timed_speeds(now_ns)
         if tracker.waiting and not self._capacity_only:
             # A filter may depend on time or usage, so retry as kube-scheduler does.

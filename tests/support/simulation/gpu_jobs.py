@@ -19,7 +19,7 @@ FOLDER = SHARED / "conformance" / "gpu-jobs"
 
 @cache
 def table(name):
-    return pd.read_csv(FOLDER / f"{name}.csv", dtype={"placement": str, "trace": str}, float_precision="round_trip")
+    return pd.read_csv(FOLDER / f"{name}.csv", dtype={"placement": str, "trace": str})
 
 
 def gpu_nodes(sizes, models=None):
@@ -210,7 +210,7 @@ def optimus(jobs, capacity, models):
     sizes, step_s = dict.fromkeys(jobs[:64], 1), lookup("elastic_sizes", "predicted_step_s", "model", "gpus")
     model = {job: models[int(job.name)] for job in sizes}
     remaining = lookup("elastic_remaining", "remaining_steps", "model")
-    steps = {job: remaining[model[job],][int(job.done_s / EPOCH_S)] for job in sizes}
+    steps = {job: remaining[model[job],][int(job.done_s / EPOCH_S + 1e-11)] for job in sizes}
 
     def gain(job):
         now, then = step_s[model[job], sizes[job]], step_s.get((model[job], sizes[job] + 1))
