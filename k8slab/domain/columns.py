@@ -113,6 +113,13 @@ class Codes(Generic[V]):
         """Select rows in the given order."""
         return Codes(self.codes[rows], self.values)
 
+    def compact(self) -> Codes[V]:
+        """Drop the unused values if there are far more values than rows, as for a few pods of a large state."""
+        if len(self.values) <= 64 + len(self.codes):
+            return self
+        used, codes = np.unique(np.append(self.codes, -1), return_inverse=True)
+        return Codes((codes[:-1] - 1).astype(np.int32), tuple([self.values[code] for code in used[1:].tolist()]))
+
     def joined(self, other: Codes[V]) -> Codes[V]:
         """Append the rows of another column, merging the two sets of values."""
         index = {value: code for code, value in enumerate(self.values)}

@@ -293,7 +293,7 @@ class Evictor:
 
     def _is_stateful(self, rows: Ints) -> Mask:
         """Return which pods name a StatefulSet as their controller. Two pods of one name must never run at once."""
-        specs = self._state.pod_columns(rows).specs
+        specs = self._state.pod_columns(rows).specs.compact()
         stateful = [spec.owner is not None and spec.owner.kind == "StatefulSet" for spec in specs.values]
         return np.array([*stateful, False], dtype=np.bool_)[specs.codes]
 

@@ -202,6 +202,7 @@ def _has_label(pods: PodColumns, key: str, value: str) -> npt.NDArray[np.bool_]:
 
 def _has_controller(specs: Codes[PodSpec], *kinds: str) -> npt.NDArray[np.bool_]:
     """Return which specs, bool[n], have a controller. If `kinds` are given, it must be one of them."""
+    specs = specs.compact()
     owners = [spec.owner for spec in specs.values]
     matches = [owner is not None and (not kinds or owner.kind in kinds) for owner in owners]
     return np.array([*matches, False], dtype=np.bool_)[specs.codes]

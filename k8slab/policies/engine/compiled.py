@@ -219,11 +219,11 @@ def group_by_spec(pods: PodColumns, first: Ints, key: Callable[[PodSpec], Any]) 
     """Group classes by `key` of their spec. Return the group of each class, int64[C], and one spec per group."""
     numbers: dict[Any, int] = {}
     samples: list[PodSpec] = []
-    codes = []
-    for spec in (*pods.specs.values, PLAIN):  # the last entry serves code -1: pods without a spec
+    codes, specs = [], pods.specs.take(first).compact()
+    for spec in (*specs.values, PLAIN):  # the last entry serves code -1: pods without a spec
         codes.append(numbers.setdefault(key(spec), len(numbers)))
         samples += [spec] if codes[-1] == len(samples) else []
-    return np.array(codes, dtype=np.int64)[pods.specs.codes[first]], samples
+    return np.array(codes, dtype=np.int64)[specs.codes], samples
 
 
 def constraint_classes(pods: PodColumns, first: Ints) -> tuple[npt.NDArray[np.int32], Ints]:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from k8slab.policies.plugins.base import Decision, Rejection
+from k8slab.policies.selection.specs import spec_table
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 
@@ -25,7 +26,7 @@ class NodePorts:
 
     def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no pod to schedule requests a host port."""
-        return not any(spec.ports for spec in snapshot.pods.specs.values)
+        return not spec_table(snapshot.pods.specs.values).ports
 
     def skips(self, decision: Decision) -> bool:
         """Return whether the pod requests no host port."""

@@ -38,7 +38,8 @@ class _Identity:
         return isinstance(other, _Identity) and self.value is other.value
 
 
-def _cached_by_identity(function: Callable[[_T], _R]) -> Callable[[_T], _R]:
+def cached_by_identity(function: Callable[[_T], _R]) -> Callable[[_T], _R]:
+    """Keep a function's results for its latest arguments, which must be immutable."""
     cached = lru_cache(maxsize=_KEPT)(lambda key: function(key.value))
     return lambda value: cached(_Identity(value))
 
@@ -108,16 +109,16 @@ class SpecTable:
         )
 
 
-spec_table: Final = _cached_by_identity(SpecTable)
+spec_table: Final = cached_by_identity(SpecTable)
 
 
-@_cached_by_identity
+@cached_by_identity
 def service_index(services: tuple[Service, ...]) -> SelectorIndex:
     """Return the index of the services' selectors."""
     return SelectorIndex([in_namespaces((service.namespace,), service.selector) for service in services])
 
 
-@_cached_by_identity
+@cached_by_identity
 def selector_keys(owners: tuple[Service | Controller, ...]) -> set[str]:
     """Return the label keys in the selectors of services or controllers."""
     return {rule.key for owner in owners for rule in owner.selector or ()}

@@ -48,6 +48,7 @@ from k8slab.policies.plugins import (
 )
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.policy import Policy
+from k8slab.policies.selection.specs import cached_by_identity
 from k8slab.policies.trial_placement import without_nodes
 
 if TYPE_CHECKING:
@@ -348,7 +349,7 @@ def _topology_domains(
 
     Returns the domain of each option, int64[G], and an empty node for each domain.
     """
-    keys = {key for spec in (*nodes.bound_specs, *pods.specs.values) if spec for key in _topology_keys(spec)}
+    keys = _topology_keys(nodes.bound_specs) | _topology_keys(pods.specs.compact().values)
     index = claim_ledger(nodes).index if has_claims(pods.specs).any() else None
     keys |= set() if index is None else index.topology_keys() - {HOSTNAME}
     values = [
@@ -366,7 +367,12 @@ def _topology_domains(
     return np.array([distinct.index(domain) for domain in values], dtype=np.int64), spare
 
 
-def _topology_keys(spec: PodSpec) -> set[str]:
+@cached_by_identity
+def _topology_keys(specs: tuple[PodSpec, ...]) -> set[str]:
+    return {key for spec in specs for key in _keys_of(spec)}
+
+
+def _keys_of(spec: PodSpec) -> set[str]:
     keys = {term.topology_key for term in (*spec.affinity, *spec.anti_affinity)}
     spread = {constraint.topology_key for constraint in spec.spread if constraint.hard}
     if spread:
