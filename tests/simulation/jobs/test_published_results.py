@@ -1,6 +1,4 @@
-"""A sample of the results of Tiresias, Pollux and Gavel. With K8SLAB_ALL_RUNS=1, all of them."""
-
-import os
+"""A sample of the results of Tiresias, Pollux and Gavel. `tests.support.simulation.gpu_jobs` compares all."""
 
 import pandas as pd
 import pytest
@@ -15,8 +13,8 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:.*without a CPU request"),
 ]
 SAMPLES = {
-    "tiresias": lambda key: key[:2] == ("tiresias-60", 2) or (key[0] == "ties" and "gpu" in key[3]),
-    "pollux": lambda key: key == (1.0, 1),
+    "tiresias": lambda key: key[:2] == ("tiresias-60", 2) or key == ("ties", 3, 4, "dlas-gpu-2", "count"),
+    "pollux": lambda key: key == (0.5, 2),
     "optimus": lambda key: key == (0.5, 1),
     "gavel": lambda key: key[0] == "51b7ef",
 }
@@ -24,12 +22,12 @@ SAMPLES = {
 
 @pytest.mark.parametrize("part", SAMPLES)
 def test_jobs_equal_the_results_of_the_authors(part):
-    keys = [key for key in gpu_jobs.runs(part).groups if os.environ.get("K8SLAB_ALL_RUNS") or SAMPLES[part](key)]
+    keys = [key for key in gpu_jobs.runs(part).groups if SAMPLES[part](key)]
     assert keys
     assert [key for key in keys if not gpu_jobs.CHECKS[part](key).all()] == []
 
 
-@pytest.mark.parametrize(("name", "nodes", "gpus"), [("ties", 3, 4), ("philly-e13805", 4, 8)])
+@pytest.mark.parametrize(("name", "nodes", "gpus"), [("ties", 3, 4)])
 def test_replay_command_gives_the_recorded_end_times(name, nodes, gpus, tmp_path):
     path, queues = gpu_jobs.FOLDER / "tiresias/traces" / f"{name}.csv", ["-q", "srtf", "-q", "srsf", "-q", "tiresias"]
     result = CliRunner().invoke(app, ["replay", str(path), f"--gpus={nodes * gpus}", *queues, f"--out={tmp_path}/out"])

@@ -4,6 +4,7 @@
 """
 
 import sys
+import warnings
 from functools import cache, partial
 from itertools import groupby
 
@@ -244,39 +245,40 @@ def pollux(key, policy="tiresias"):
 # -- Gavel -----------------------------------------------------------------------------------------------------------
 
 GPU_TYPES = ["k80", "p100", "v100"]
+MODEL = "gpu-model"
 
 
-class FifoPerf:
-    """Each job runs a whole number of steps on its fastest free type. The next round starts when the last has."""
+def fifo_perf(rates):
+    """Return the allocation, and the fraction of the round for which a job works.
 
-    def __init__(self, rates):
-        self.rates, self.start_s, self.runs = rates, 0.0, {}
+    Each job runs a whole number of steps on its fastest free type, and the next round starts when the last one has.
+    """
+    runs, end_s, now_s = {}, 0.0, 0.0
 
-    def __call__(self, jobs, capacity):
-        # The round is timed in floating point, because rounding each one to nanoseconds would accumulate.
-        now_s = capacity.now_s + 1e-8
-        if not any(job in jobs and (is_last or end_s > now_s) for job, (_, end_s, is_last) in self.runs.items()):
-            self.start_round(jobs, capacity)
-        answer = {}
-        for job, (kind, end_s, is_last) in self.runs.items():
-            if job in jobs and (is_last or end_s > now_s):
-                answer[job] = 1, {"gpu-model": kind}
-                if not is_last:
-                    capacity.call_at(end_s)
-        return answer
+    def allocate(jobs, capacity):
+        nonlocal end_s, now_s
+        now_s = capacity.now_s
+        if now_s > end_s - 1e-6 and not any(job in runs and runs[job][2] == 0 for job in jobs):
+            # Rounds are timed in floating point, because rounding each one to nanoseconds would accumulate.
+            start_s, free = end_s if now_s < end_s + 1e-6 else now_s, {n.labels[MODEL]: n.gpus for n in capacity.nodes}
+            runs.clear()
+            for job in jobs:
+                if not (fitting := [kind for kind in GPU_TYPES if free[kind] >= job.gpus]):
+                    break
+                if rate := rates[int(job.name)][kind := max(fitting, key=rates[int(job.name)].get)]:
+                    steps = min(int(rate * 360), left := round(job.remaining_s))
+                    free[kind], runs[job] = free[kind] - job.gpus, (kind, rate, left - steps)
+                    end_s = max(end_s, start_s + steps / rate)
+        if end_s > now_s:
+            capacity.call_at(end_s)
+        return {job: (1, {MODEL: runs[job][0]}) for job in jobs if job in runs}
 
-    def start_round(self, jobs, capacity):
-        start_s = max((end_s for _, end_s, _ in self.runs.values()), default=0.0)
-        start_s = start_s if capacity.now_s - start_s < 1e-3 else capacity.now_s
-        free, self.runs = {node.labels["gpu-model"]: node.gpus for node in capacity.nodes}, {}
-        for job in jobs:
-            rates = self.rates[int(job.name)]
-            if not (fitting := [kind for kind in GPU_TYPES if free.get(kind, 0) >= job.gpus]):
-                break
-            if rate := rates[kind := max(fitting, key=rates.get)]:
-                free[kind] -= job.gpus
-                steps = min(int(rate * 360), round(job.remaining_s))
-                self.runs[job] = kind, start_s + steps / rate, steps == round(job.remaining_s)
+    def duty(job):
+        _, rate, left = runs[job]
+        busy_s = max(job.remaining_s - left, 0) / rate
+        return busy_s / max(end_s - now_s, 1e-6) if left else 1
+
+    return allocate, duty
 
 
 def gavel(key):
@@ -284,11 +286,10 @@ def gavel(key):
     name, *counts = key
     rows = table("gavel/jobs").groupby("trace").get_group(name).merge(table("gavel/speeds"), "left", ["model", "gpus"])
     speeds = rows.melt("job", GPU_TYPES, "label:gpu-model", "speed")
-    gpus = dict(zip(["v100", "p100", "k80"], counts, strict=True))
-    cluster = gpu_nodes(*zip(*((count, kind) for kind, count in gpus.items() if count), strict=True))
+    cluster = gpu_nodes(counts, GPU_TYPES[::-1])
     pods = gangs(rows["submit_s"], rows["steps"], rows["gpus"].to_numpy(), rows["gpus"])
-    queue = QueuePolicy(allocate=FifoPerf(rows[GPU_TYPES].to_dict("records")))
-    jobs = jobs_of(cluster, pods, queue=queue, speed=speeds)
+    allocate, duty = fifo_perf(rows[GPU_TYPES].to_dict("records"))
+    jobs = jobs_of(cluster, pods, queue=QueuePolicy(allocate=allocate), speed=[speeds, duty])
     error = np.abs(jobs["jct_s"].to_numpy() - runs("gavel").get_group(key).sort_values("job")["jct_s"].to_numpy())
     return error < 1e-6
 
@@ -318,4 +319,5 @@ def compare_all(part):
 
 
 if __name__ == "__main__":
+    warnings.filterwarnings("ignore", ".*without a CPU request")
     sys.exit(not all([compare_all(part) for part in sys.argv[1:] or CHECKS]))  # noqa: C419
