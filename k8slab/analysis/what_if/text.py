@@ -54,6 +54,8 @@ def sections(answer: Answer) -> list[Section]:
     tables = answer.tables
     if "pods" in tables:
         found = [*_rollout_sections(tables["rollouts"]), *_pod_sections(tables["pods"])]
+        if (decisions := tables.get("admissions")) is not None:
+            found.insert(0, table_section("Decisions of Kueue", decisions.drop(columns="reason"), decisions["reason"]))
     elif "moves" in tables:
         found = _removal_sections(tables["nodes"], tables["moves"])
     else:

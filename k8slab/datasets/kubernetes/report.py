@@ -16,6 +16,10 @@ _MESSAGES: Final = {
     "unknown-field": ("unknown field", "Ignored {0}: {1}."),
     "unknown-kind": ("object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}."),
     "kueue-object": ("Kueue object", "Only `replay --kueue` and `what-if --apply` use the {0} in the input: {1}."),
+    "kueue-incomplete": (
+        "", "Kueue's admission cannot be evaluated, because the dump lacks {1}. `k8slab snapshot` saves these objects."
+    ),
+    "kueue-cycle": ("", "Kueue would preempt and admit workloads of the ClusterQueues {1} in an endless cycle."),
     "kueue-other": ("object", "Ignored {0} that Kueue's quotas and queues do not include: {1}."),
     "kueue-defaults": (
         "", "The input has no Kueue Configuration, so its defaults apply. Judging by the status of the ClusterQueues, "

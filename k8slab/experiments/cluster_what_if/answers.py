@@ -15,6 +15,7 @@ from k8slab.application.workloads.rollouts import STUCK
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.experiments.cluster_what_if import outcomes
+from k8slab.experiments.cluster_what_if.kueue import ADMITTED, decisions_table, describe_decisions
 from k8slab.experiments.cluster_what_if.rollouts import as_table, describe_rollouts
 from k8slab.files.output import write_text
 from k8slab.units import counted, format_duration, joined
@@ -158,6 +159,9 @@ class ChangeAnswer(Answer):
         ends the same way without the change), running_old, pending_old, and min_ready, the lowest number of ready
         replicas on the way. An unfinished one also has serving (the ready pods), reason, and remedy, a change with
         which it finishes in a further simulation.
+    admissions : pandas.DataFrame, optional
+        One row per decision of Kueue: workload, cluster_queue, decision ("admitted", "not admitted" or "preempted"),
+        flavors and reason.
     """
 
     pods: pd.DataFrame
@@ -166,10 +170,13 @@ class ChangeAnswer(Answer):
     settled_s: float
     stopped_at: str = ""
     rollouts: pd.DataFrame = field(default_factory=as_table)
+    admissions: pd.DataFrame = field(default_factory=decisions_table)
 
     @property
     def ok(self) -> bool:
-        return not (len(self.failed) or len(self.stuck) or self.unevaluated or self.stopped_at)
+        last_decisions = self.admissions.groupby("workload")["decision"].last()
+        lacks_quota = (last_decisions != ADMITTED).any()
+        return not (len(self.failed) or len(self.stuck) or self.unevaluated or self.stopped_at or lacks_quota)
 
     @property
     def stuck(self) -> pd.DataFrame:
@@ -201,7 +208,8 @@ class ChangeAnswer(Answer):
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
-        return {"pods": self.pods, "workloads": self.workloads, "rollouts": self.rollouts, "nodes": self.nodes}
+        tables = {"pods": self.pods, "workloads": self.workloads, "rollouts": self.rollouts, "nodes": self.nodes}
+        return {"admissions": self.admissions, **tables} if len(self.admissions) else tables
 
     @property
     def text(self) -> str:
@@ -224,7 +232,7 @@ class ChangeAnswer(Answer):
             sentences.append(f"No pod of {names} runs afterward.")
         if self.settled_s and len(self.moved):
             sentences.append(f"The last pod is scheduled within {format_duration(round(self.settled_s * SECOND_NS))}.")
-        return " ".join([*sentences, *self._caveats()])
+        return " ".join([*describe_decisions(self.admissions), *sentences, *self._caveats()])
 
     def plot(self, ax: Axes | None = None, resource: str = "cpu") -> Axes:
         """Plot the requested and the usable amount of a resource in each zone, before and after the change.

@@ -14,6 +14,7 @@ from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.datasets.kubernetes.sources import Item, Source, name_of, read_source, split_sources
 from k8slab.datasets.kubernetes.templates import template_pod
+from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if import argo
 from k8slab.experiments.cluster_what_if.manifest_checks import check_new_pods, refusal
@@ -21,7 +22,6 @@ from k8slab.experiments.cluster_what_if.object_quotas import check_object_quotas
 from k8slab.units import joined
 
 _INT32: Final = 2**31 - 1
-_QUEUE_LABEL: Final = "kueue.x-k8s.io/queue-name"
 _HOOKS: Final = ("helm.sh/hook", "argocd.argoproj.io/hook")
 _RESTARTABLE: Final = ("Deployment", "StatefulSet", "DaemonSet")
 # The prefixes of kubectl's KIND/NAME form.
@@ -135,9 +135,9 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     is_workload = item.kind in CONTROLLER_KINDS or item.kind not in API_VERSIONS
     content = as_manifest(item.content) if is_workload else dict(item.content)
     content["metadata"] = {**(content.get("metadata") or {}), "namespace": namespace}
-    if is_workload and _QUEUE_LABEL in obj.labels:  # Kueue decides whether and where its pods run.
-        dump.report.add("unmodeled-field", f"the label {_QUEUE_LABEL} in {item.kind} {obj.metadata.get('name') or ''}")
     is_batch = item.api_version.partition("/")[0] in ("", "batch")
+    if QUEUE_LABEL in obj.labels and not (is_batch and item.kind in ("Job", "CronJob")):  # Only Jobs are admitted.
+        dump.report.add("unmodeled-field", f"the label {QUEUE_LABEL} in {item.kind} {obj.metadata.get('name') or ''}")
     is_cron_job = is_batch and item.kind == "CronJob"
     is_hook = is_batch and item.kind == "Job" and any(map(obj.metadata.inside("annotations").get, _HOOKS))
     if (is_cron_job or is_hook) and dump.get("Job", f"{namespace}/{obj.metadata.get('name')}"):
@@ -146,7 +146,8 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
         return item._replace(content=content)
     spec = obj.spec.inside("jobTemplate", "spec").content
     dump.report.add("cron-job", obj.name, not obj.spec.flag("suspend"))
-    job = {"metadata": content["metadata"], "spec": merged(spec, {"suspend": obj.spec.flag("suspend")})}
+    metadata = {**content["metadata"], "labels": obj.spec.inside("jobTemplate", "metadata").get("labels")}
+    job = {"metadata": metadata, "spec": merged(spec, {"suspend": obj.spec.flag("suspend")})}
     return Item("Job", API_VERSIONS["Job"], job)
 
 

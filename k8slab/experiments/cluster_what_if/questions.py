@@ -33,6 +33,7 @@ from k8slab.experiments.cluster_what_if.answers import (
 )
 from k8slab.experiments.cluster_what_if.change import Change, Names, as_names, select_nodes
 from k8slab.experiments.cluster_what_if.headroom import add_replicas, find_workload
+from k8slab.experiments.cluster_what_if.kueue import Decision, admit_applied, decisions_table
 from k8slab.experiments.cluster_what_if.new_nodes import add_nodes
 from k8slab.experiments.cluster_what_if.outcomes import (
     ALREADY_PENDING,
@@ -55,12 +56,12 @@ from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.specs import StatefulSet
 
 # Notices that only repeat the question or the rows of the answer.
-_IN_ANSWER: Final = ("scaled-down", "unchanged", "rejected", "replaced")
+_IN_ANSWER: Final = ("scaled-down", "unchanged", "rejected", "replaced", "kueue-object")
 # Notices that, if the change causes them, mean that a part of it is refused or was not evaluated.
 _UNEVALUATED: Final = (
     "unknown-kind", "unknown-field", "unmodeled-field", "unexpanded", "refused-manifest", "absent-reference",
     "no-target", "numeric-toleration", "kustomization", "volumes", "resource-claims", "device-eviction",
-    "partition-constraint",
+    "partition-constraint", "kueue-incomplete", "kueue-cycle", "assumed-selected",
 )  # fmt: skip
 _NOT_SETTLED: Final = Notice("not-settled", "Pods are still being evicted or replaced when the simulation ends.")
 _DEPENDS_ON_ORDER: Final = Notice(
@@ -241,7 +242,8 @@ class ClusterWhatIf:
         Returns
         -------
         ChangeAnswer
-            Where the new pods run, which pods they preempt, and what stays Pending or is rejected.
+            Where the new pods run, which pods they preempt, and what stays Pending or is rejected. For a Job in a
+            Kueue queue, also whether it is admitted, with which flavor, and which workloads it preempts.
         """
         return self.change(apply=manifests, namespace=namespace)
 
@@ -302,8 +304,8 @@ class ClusterWhatIf:
         )
         if not str(change):
             raise InputError("no change is given; expected nodes to change, a zone to lose, manifests or a restart")
-        dump, adoption = self._edited(change)
-        answer = self._answer(change, dump, adoption, 0)
+        dump, adoption, decisions = self._edited(change)
+        answer = replace(self._answer(change, dump, adoption, 0), admissions=decisions_table(decisions))
         placed = answer.pods["outcome"].isin((MOVED, SCHEDULED, ALREADY_PENDING)).sum()
         if not answer.ok or placed + len(answer.rollouts) < 2:  # A surge pod competes with the pod that it replaces.
             return answer
@@ -311,7 +313,7 @@ class ClusterWhatIf:
         orders = min(_MAX_ORDERS, _PODS_IN_ALL_ORDERS // (len(answer.pods) + len(self._dump.of("Pod"))))
         for order in range(1, orders):
             if not (other := self._answer(change, dump, adoption, order)).ok:
-                return replace(other, unevaluated=(*other.unevaluated, _DEPENDS_ON_ORDER))
+                return replace(other, admissions=answer.admissions, unevaluated=(*other.unevaluated, _DEPENDS_ON_ORDER))
         return answer if orders > 1 else replace(answer, notices=(*answer.notices, ONE_ORDER))
 
     def _answer(self, change: Change, dump: Dump, adoption: Adoption, order: int) -> ChangeAnswer:
@@ -356,7 +358,7 @@ class ClusterWhatIf:
             If the workload is unknown or ambiguous.
         """
         change = Change(**changes)
-        dump, adoption = self._edited(change)
+        dump, adoption, _ = self._edited(change)
         target = find_workload(dump, adoption.parts, workload, change.namespace)
         if isinstance(target, StatefulSet):  # An existing pod that is not ready would hold back all new ones.
             parallel = replace(target, parallel=True, startup=0)
@@ -391,13 +393,14 @@ class ClusterWhatIf:
             self._baselines[order] = self._settle(Change(), self._dump, self._adoption, order)
         return self._baselines[order]
 
-    def _edited(self, change: Change) -> tuple[Dump, Adoption]:
+    def _edited(self, change: Change) -> tuple[Dump, Adoption, list[Decision]]:
         if not change.edits_objects:
-            return self._dump, self._adoption
+            return self._dump, self._adoption, []
         dump = change.edited(self._dump, scheduler_names([self._policy]))
+        decisions = admit_applied(self._dump, dump)
         adoption = _adopt(dump)
         emit_warnings(notice for notice in adoption.cluster.notices if self._is_news(notice))
-        return dump, adoption
+        return dump, adoption, decisions
 
     def _is_news(self, notice: Notice) -> bool:
         """Return whether a notice about the changed objects says more than the answer and the first notices."""

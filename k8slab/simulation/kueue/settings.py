@@ -143,3 +143,8 @@ class Kueue:
     def __repr__(self) -> str:
         queues, flavors = len(self.config.cluster_queues), len(self.config.flavors)
         return f"<Kueue {self.name}: {counted(queues, 'ClusterQueue')}, {counted(flavors, 'flavor')}>"
+
+
+def as_kueue(value: Kueue | Source) -> Kueue:
+    """Return a configuration, which is read with the default settings unless it is a `Kueue`."""
+    return value if isinstance(value, Kueue) else Kueue(value)

@@ -1,0 +1,77 @@
+"""Kueue with 30 ClusterQueues in 5 cohorts, against `drf` on the same jobs and nodes, in CPU time.
+
+The jobs have three priorities and an offered load of 1.1. A time covers the simulation from its inputs to the jobs
+frame.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import k8slab
+from benchmarks.measuring import cpu_seconds, publish
+
+QUEUES, CORES = 30, 16
+POLICIES = {"no preemption": "Never", "preemption by priority": "LowerPriority"}
+
+
+def configuration(policy: str) -> k8slab.Kueue:
+    def manifest(kind: str, name: str, **spec: Any) -> dict[str, Any]:
+        return {"apiVersion": "kueue.x-k8s.io/v1beta2", "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+    quotas = [{"name": "cpu", "nominalQuota": CORES}, {"name": "memory", "nominalQuota": f"{4 * CORES}Gi"}]
+    shared = {
+        "namespaceSelector": {},
+        "resourceGroups": [{"coveredResources": ["cpu", "memory"], "flavors": [{"name": "any", "resources": quotas}]}],
+        "preemption": {"withinClusterQueue": policy, "reclaimWithinCohort": policy},
+    }
+    objects = [manifest("ResourceFlavor", "any")]
+    for team in range(QUEUES):
+        objects.append(manifest("ClusterQueue", f"team-{team}", cohortName=f"cohort-{team % 5}", **shared))
+        objects.append(manifest("LocalQueue", f"team-{team}", clusterQueue=f"team-{team}"))
+    return k8slab.Kueue(objects)
+
+
+def jobs(count: int) -> k8slab.Workload:
+    rng = np.random.default_rng(0)
+    cores, duration_s = rng.choice([1, 2, 4, 8], count), rng.integers(60, 1200, count)
+    span_s = (cores * duration_s).sum() / (1.1 * QUEUES * CORES)
+    return k8slab.Workload.from_frame({
+        "pod": [f"job-{number}" for number in range(count)], "cpu": cores, "memory": [f"{3 * n}Gi" for n in cores],
+        "namespace": [f"team-{team}" for team in rng.integers(QUEUES, size=count)], "duration_s": duration_s,
+        "priority": rng.integers(3, size=count), "arrival_s": np.sort(rng.integers(span_s, size=count)),
+    })  # fmt: skip
+
+
+def simulate(workload: k8slab.Workload, **settings: Any) -> pd.DataFrame:
+    pool = k8slab.Cluster.from_frame({"node": ["pool"], "cpu": [QUEUES * CORES], "memory": ["2Ti"], "pods": [1000]})
+    frame = k8slab.Simulation(pool, workload, **settings).run("completion", progress=False).frames.jobs
+    assert (frame["status"] == "completed").all()
+    return frame
+
+
+@pytest.mark.parametrize("name", [pytest.param(name, marks=pytest.mark.published) for name in POLICIES])
+def test_kueue_against_drf(name: str) -> None:
+    kueue, workload = configuration(POLICIES[name]), jobs(5000)
+    for settings in ({"queue": "drf"}, {"kueue": kueue}):
+        simulate(jobs(300), **settings)  # load the kernels
+    _, drf_s = cpu_seconds(partial(simulate, workload, queue="drf"), rounds=1)
+    frame, kueue_s = cpu_seconds(partial(simulate, workload, kueue=kueue), rounds=1)
+    assert frame["requeues"].any() == (POLICIES[name] != "Never")
+    result = f"{len(frame) / kueue_s:,.0f} jobs/s; {kueue_s / drf_s:.1f} times the time of `drf`"
+    publish("Job traces", f"Kueue, {QUEUES} queues, {len(frame):,} jobs, {name}", result)
+    assert kueue_s <= 20 * drf_s
+
+
+@pytest.mark.parametrize("name", POLICIES)
+def test_ten_times_the_jobs(name: str) -> None:
+    kueue = configuration(POLICIES[name])
+    simulate(jobs(300), kueue=kueue)
+    small_s, large_s = (cpu_seconds(partial(simulate, jobs(n), kueue=kueue), rounds=1)[1] for n in (5000, 50_000))
+    print(f"\n{name}: ten times the jobs take {large_s / small_s:.1f} times as long")
+    assert large_s <= 15 * small_s

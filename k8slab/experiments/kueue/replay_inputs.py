@@ -1,0 +1,81 @@
+"""Prepare a trace and Kueue configurations for a replay, with or without a cluster."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from copy import copy
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+
+from k8slab import limits
+from k8slab.datasets import Cluster, Trace, Workload
+from k8slab.datasets.kubernetes import Source
+from k8slab.domain.columns import Codes
+from k8slab.domain.devices import INDEX_LABEL, SPEC_LABEL, milli_units
+from k8slab.domain.job_columns import TOPOLOGY_KEY
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.resources import CPU, MEMORY, PODS
+from k8slab.errors import InputError
+from k8slab.simulation.kueue.building import quota_resources
+from k8slab.simulation.kueue.settings import Kueue, as_kueue
+
+KueueLike = Kueue | Source
+_CONSTRAINT_LABELS: Final = (TOPOLOGY_KEY, SPEC_LABEL, INDEX_LABEL)
+_LARGEST_TOTAL: Final = 2**53
+_UNCONSTRAINED: Final = Notice(
+    "no-cluster", "Without a cluster, the GPU models, node selectors and other constraints of jobs are ignored."
+)
+
+
+def configurations(
+    given: KueueLike | Sequence[KueueLike], trace: Trace | Workload, *, has_cluster: bool
+) -> list[Kueue]:
+    """Return a copy of each configuration for this replay.
+
+    Resources that the trace does not state need no quota. Without a cluster, flavors select no nodes.
+    """
+    is_one = not isinstance(given, list | tuple) or (bool(given) and isinstance(given[0], dict))
+    found = [copy(as_kueue(item)) for item in ([given] if is_one else given)]
+    assumed: tuple[str, ...] = ()
+    if isinstance(trace, Trace):
+        assumed = (CPU,) * (not trace.states_cpu) + (MEMORY,) * bool(trace.jobs["memory_bytes"].isna().all())
+    for kueue in found:
+        config = replace(kueue.config, excluded_prefixes=(*kueue.config.excluded_prefixes, *assumed))
+        unlabeled = {name: replace(flavor, labels={}) for name, flavor in config.flavors.items()}
+        kueue.config = config if has_cluster else replace(config, flavors=unlabeled)
+    return found
+
+
+def quota_pool(
+    trace: Trace | Workload, variants: Sequence[Kueue], processors: int | None, gpus: int | None
+) -> tuple[Cluster, Workload]:
+    """Return one node that holds the total quota of any configuration, and the pods without their constraints.
+
+    `processors` and `gpus` replace the node's amounts. A resource that no quota covers has no limit.
+    """
+    pods = trace.workload() if isinstance(trace, Trace) else trace
+    names, labels = pods.schema.names, {key: column for key, column in pods.labels.items() if key not in _CONSTRAINT_LABELS}
+    constrained = any(spec.node_selector or spec.node_required or spec.spread for spec in pods.specs.values)
+    notices = [_UNCONSTRAINED] * (constrained or len(labels) < len(pods.labels))
+    emit_warnings(notices)
+    unlimited = np.minimum(pods.requests.sum(axis=0, dtype=np.float64) + 1, _LARGEST_TOTAL).astype(np.int64)
+    capacity = np.zeros_like(unlimited)
+    for kueue in variants:
+        totals: Counter[str] = Counter()
+        for quota in kueue.config.quotas:
+            totals[quota.resource] += quota.nominal
+        sizes = unlimited.copy()
+        for column, name, unit in quota_resources(names, kueue.config):
+            sizes[column] = min(totals[name] * unit, _LARGEST_TOTAL) or unlimited[column]
+        capacity = np.maximum(capacity, sizes)
+    capacity[names.index(PODS)] = limits.PODS.maximum
+    for size, units, name in ((processors, (np.array(names) == CPU) * 1, "processors"), (gpus, milli_units(names), "GPUs")):
+        if size is not None and not (isinstance(size, int) and 0 < size <= 2**40):
+            raise InputError(f"the number of {name} is {size!r}; expected a whole number of 1 or more")
+        capacity = capacity if size is None else np.where(units > 0, size * 1000 // np.maximum(units, 1), capacity)
+    source = "one pool of the size of all quotas" + " or as given" * bool(processors or gpus)
+    cluster = Cluster.of(["pool"], capacity[:, None], pods.schema, source=source, notices=notices)
+    return cluster, replace(pods, labels=labels, specs=Codes.none(len(pods)))
