@@ -1,1 +1,1 @@
-"""GPU nodes, pods and placements."""
+"""Manifests and jobs for Kueue."""
