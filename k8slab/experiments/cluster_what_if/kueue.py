@@ -118,7 +118,9 @@ class _Cluster:
     def _pod_set(self, name: str, count: int, pod: ApiObject) -> PodSet:
         config, parsed = self._kueue.config, PodReader().read(next(self._admission.admit([pod]), pod))
         totals = [(key, value * count) for key, value in sorted(parsed.request.items()) if key != PODS and value]
-        unsuitable = [key for key, flavor in config.flavors.items() if not flavor.suits(parsed.tolerations, parsed.spec)]
+        unsuitable = [
+            key for key, flavor in config.flavors.items() if not flavor.suits(parsed.tolerations, parsed.spec)
+        ]
         requests = tuple(total for total in totals if not total[0].startswith(config.excluded_prefixes))
         return PodSet(name, count, requests, frozenset(unsuitable))
 
@@ -135,7 +137,9 @@ class _Cluster:
         if full_name not in queues:
             raise UnknownName("LocalQueue", full_name, queues, f"Found in {obj}.")
         queue, reason = queues[full_name]
-        self._blocked += [Decision(obj.title, queue, NOT_ADMITTED, reason=f"{reason[:1].upper()}{reason[1:]}.")] * bool(reason)
+        self._blocked += [Decision(obj.title, queue, NOT_ADMITTED, reason=f"{reason[:1].upper()}{reason[1:]}.")] * bool(
+            reason
+        )
         return "" if reason else queue
 
     def _add_workload(self, obj: ApiObject, *, is_applied: bool) -> None:
@@ -147,7 +151,11 @@ class _Cluster:
         done = {one.text("name"): one.integer("count", 0, _INT32) for one in obj.status.items("reclaimablePods")}
         pod_sets = []
         for one in obj.spec.items("podSets"):
-            pod = replace(obj, kind="Pod", content={"metadata": obj.metadata.content, "spec": one.inside("template", "spec").content})
+            pod = replace(
+                obj,
+                kind="Pod",
+                content={"metadata": obj.metadata.content, "spec": one.inside("template", "spec").content},
+            )
             key = one.text("name") or "main"
             pod_sets.append(self._pod_set(key, one.integer("count", 0, _INT32, 1) - done.get(key, 0), pod))
         created_ns = obj.metadata.timestamp_ns("creationTimestamp") or self._now_ns
@@ -168,7 +176,9 @@ class _Cluster:
             count, stated = assigned.integer("count", 0, _INT32, pod_set.size), assigned.quantities("resourceUsage")
             amounts = {**dict(pod_set.requests), PODS: pod_set.size}
             for resource, value in stated.items():
-                amounts[resource] = integer_amount(admission.owner, resource, value) * min(count, pod_set.size) // max(count, 1)
+                amounts[resource] = (
+                    integer_amount(admission.owner, resource, value) * min(count, pod_set.size) // max(count, 1)
+                )
             for resource, flavor in (assigned.pairs("flavors") or {}).items():
                 if (slot := workload.queue.slots.get((flavor, resource))) is not None:
                     usage[slot] = usage.get(slot, 0) + amounts.get(resource, 0)

@@ -57,7 +57,10 @@ def quota_pool(
     `processors` and `gpus` replace the node's amounts. A resource that no quota covers has no limit.
     """
     pods = trace.workload() if isinstance(trace, Trace) else trace
-    names, labels = pods.schema.names, {key: column for key, column in pods.labels.items() if key not in _CONSTRAINT_LABELS}
+    names, labels = (
+        pods.schema.names,
+        {key: column for key, column in pods.labels.items() if key not in _CONSTRAINT_LABELS},
+    )
     constrained = any(spec.node_selector or spec.node_required or spec.spread for spec in pods.specs.values)
     notices = [_UNCONSTRAINED] * (constrained or len(labels) < len(pods.labels))
     emit_warnings(notices)
@@ -72,7 +75,10 @@ def quota_pool(
             sizes[column] = min(totals[name] * unit, _LARGEST_TOTAL) or unlimited[column]
         capacity = np.maximum(capacity, sizes)
     capacity[names.index(PODS)] = limits.PODS.maximum
-    for size, units, name in ((processors, (np.array(names) == CPU) * 1, "processors"), (gpus, milli_units(names), "GPUs")):
+    for size, units, name in (
+        (processors, (np.array(names) == CPU) * 1, "processors"),
+        (gpus, milli_units(names), "GPUs"),
+    ):
         if size is not None and not (isinstance(size, int) and 0 < size <= 2**40):
             raise InputError(f"the number of {name} is {size!r}; expected a whole number of 1 or more")
         capacity = capacity if size is None else np.where(units > 0, size * 1000 // np.maximum(units, 1), capacity)
