@@ -15,7 +15,8 @@ from k8slab.domain.devices import device_requests
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import PODS
 from k8slab.policies import Policy
-from k8slab.policies.engine.compiled import allowed_nodes, group_equal_rows
+from k8slab.policies.engine.compiled import allowed_nodes, group_equal_rows, unsupported_field
+from k8slab.policies.engine.node_plugins import node_plugins_of
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.plugins.gpu_fit import model_codes
@@ -27,9 +28,11 @@ if TYPE_CHECKING:
 class CapacityModel:
     """Prepares the inputs of `kernels.jobs.capacity` from the state.
 
-    The caller reports changes with `add_pods` and `nodes_changed`. Nodes are numbered by their rows in the state.
+    The caller reports changes with `add_pods`, `nodes_changed` and `other_pods_changed`. Nodes are numbered by their
+    rows in the state.
 
-    changed_jobs : the jobs whose pods were added or changed since the caller last cleared this set
+    changed_jobs   : the jobs whose pods were added or changed since the caller last cleared this set
+    allows_batches : whether the policy places a batch of pods as it would if each were bound before the next
     """
 
     def __init__(self, state: ClusterStatePort, policy: Policy, table: JobTable, tracker: JobTracker) -> None:
@@ -45,7 +48,13 @@ class CapacityModel:
         self._needs: PodNeeds | None = None
         self._domains: dict[int, tuple[Domains, Ints]] = {}
         self._device_capacity = np.zeros((0, 0), dtype=np.int64)
+        self._drained: FreeCapacity | None = None
+        self._fits_drained: dict[int, bool] = {}
+        self._shapes: dict[tuple[bytes | int, ...], int] = {}
+        self._shape_of: dict[int, tuple[WaitingJob, int]] = {}
         self.changed_jobs: set[int] = set()
+        is_custom = policy.sampling or len(policy.profiles) > 1 or node_plugins_of(policy) or unsupported_field(policy)
+        self.allows_batches = not (is_custom or policy.may_overfill)
         self._read_pods(table.members[: table.member_count])
 
     def add_pods(self, rows: Ints) -> None:
@@ -77,6 +86,20 @@ class CapacityModel:
     def nodes_changed(self) -> None:
         """Discard everything that depends on the nodes' attributes."""
         self._needs, self._domains = None, {}
+        self.other_pods_changed()
+
+    def other_pods_changed(self) -> None:
+        """Discard everything that depends on the pods that belong to no job."""
+        self._drained, self._fits_drained = None, {}
+
+    def shape(self, job: int) -> int:
+        """Return a number that is equal for waiting jobs that no capacity test can tell apart."""
+        waiting, known = self._tracker.waiting[job], self._shape_of.get(job)
+        if known is None or known[0] is not waiting:
+            pods = self._state.pod_request[waiting.pods].tobytes(), self._node_class[waiting.pods].tobytes()
+            key = *pods, waiting.needed, waiting.peer_node, self._table.topology.item(job)
+            known = self._shape_of[job] = waiting, self._shapes.setdefault(key, len(self._shapes))
+        return known[1]
 
     @property
     def needs(self) -> PodNeeds:
@@ -115,6 +138,14 @@ class CapacityModel:
         free, pods = self.free(), np.fromiter(self._tracker.running, dtype=np.int64)
         kernels.capacity.add_pods(free, self.needs, pods, *self.held(pods), 1)
         return free
+
+    def fits_drained(self, job: int) -> bool:
+        """Return whether a waiting job would fit if no job ran."""
+        shape = self.shape(job)
+        if shape not in self._fits_drained:
+            self._drained = self._drained or self.drained()
+            self._fits_drained[shape] = self.fits(self._drained, job, self._tracker.waiting[job])
+        return self._fits_drained[shape]
 
     def running(self) -> RunningPods:
         """Return the running pods of all jobs, sorted by their expected end."""

@@ -94,7 +94,7 @@ class PreemptivePass(SchedulingPass):
         places = [(progress.running[victim], *parts.model.held(progress.running[victim])) for victim in chosen]
         for victim in chosen:
             self._stopper.unbind_job(victim)
-        self._free = parts.model.free()
+        self._forget_capacity()
         if self._try_start(job):
             for victim in chosen:
                 reason: StopReason = parts.queue.preemption or "restart"
@@ -106,7 +106,7 @@ class PreemptivePass(SchedulingPass):
             parts.state.bind(pods, nodes, devices=units if units.shape[1] else None, force=True)
         self._stopper.read_journal()
         progress.skip_journal()
-        self._free = parts.model.free()
+        self._forget_capacity()
         return False
 
     def _choose(self, job: int, victims: dict[int, Ints]) -> list[int]:

@@ -23,6 +23,7 @@ from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS
 from k8slab.policies import Policy
 
 _NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED")
+_USAGE_EVENTS: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED", "POD_UPDATED")
 _PASS_EVENTS: Final = ("POD_ADDED", "UNBOUND", "FINISHED", "POD_REMOVED", "POD_UPDATED", "NOMINATED", *_NODE_EVENTS)
 # cluster-autoscaler's default --max-node-provision-time.
 SCALE_UP_TIMEOUT_NS: Final = 900 * SECOND_NS
@@ -90,6 +91,8 @@ class JobScheduler(SchedulingController):
             state, queue, table, self._tracker, self._model, placer, self._bind_job, self._may_grow, self._force
         )
         self._read_version = state.version
+        # The journal version and row count of the fast-forwarded events that the tracker has yet to apply.
+        self._interval = 0, 0
         self._needs_pass = bool(self._tracker.waiting)
         self._retry_ns: int | None = None
         self._now_ns = 0
@@ -111,6 +114,7 @@ class JobScheduler(SchedulingController):
     def waiting_rows(self) -> Ints:
         """int64[W]: the unschedulable pods, and the pods of all waiting jobs."""
         if self._waiting_rows is None:
+            self._apply_interval()
             jobs = (waiting.pods for waiting in self._tracker.waiting.values())
             self._waiting_rows = np.concatenate([self._unschedulable.rows, *jobs])
         return self._waiting_rows
@@ -119,10 +123,33 @@ class JobScheduler(SchedulingController):
         """Return the weight of each tenant of the table, float64[T]."""
         return np.array([self._weights.get(tenant, 1.0) for tenant in self._table.tenants], dtype=np.float64)
 
+    def can_fast_forward(self) -> bool:
+        """Update `parts`, and return whether only arrivals and completions cause passes. Requires an idle scheduler."""
+        self._apply_interval()
+        return self._capacity_only and not (self._has_peer_constraints or any(map(len, self._tracker.new_rows)))
+
+    def may_wait_for_nodes(self) -> Mask:
+        """Return bool[J]: the jobs that would block the queue if they were too large for the current nodes."""
+        may_wait = np.full(self._table.count, self.has_autoscaler and self.parts.queue.when_blocked != "skip")
+        may_wait[[job for job, deadline_ns in self._grow_deadlines.items() if deadline_ns <= self._now_ns]] = False
+        return may_wait
+
     def record_fast_forward(self, attempts: int, failed_ns: Ints, failed_rows: Ints) -> None:
-        """Count the attempts of the compiled queue loop, and report the pods that it did not bind on arrival."""
+        """Adopt the compiled loop's journal entries and attempts, and report the pods not bound on arrival."""
+        since, count = self._interval
+        since = since if count else self._read_version
+        self._interval = since, len(self._state.record(since).pod)
+        self._read_version = self._seen_version = self._state.version
+        self._waiting_rows = None
         self.parts.attempts += attempts
-        self._emit_failed(failed_rows, failed_ns)
+        if len(failed_rows):
+            self._emit_failed(failed_rows.copy(), failed_ns.copy())
+
+    def _apply_interval(self) -> None:
+        (since, count), self._interval = self._interval, (0, 0)
+        if count:
+            for job in self._tracker.apply_interval(self._state.record(since).part(0, count)):
+                self._grow_deadlines.pop(job, None)
 
     def set_held(self, job: int, is_held: bool) -> None:
         """Keep a job's pending pods from the queue and the node autoscalers, or stop doing so."""
@@ -176,6 +203,7 @@ class JobScheduler(SchedulingController):
         return np.asarray(super()._needs_node(rows) & (self._table.jobs_of(rows) < 0))
 
     def _read_journal(self) -> None:
+        self._apply_interval()
         changes, self._read_version = self._state.changes(self._read_version), self._state.version
         for change in changes:
             self._update_model(change)
@@ -192,6 +220,8 @@ class JobScheduler(SchedulingController):
             self._model.add_pods(rows[self._table.jobs_of(rows) >= 0])
         elif change.verb in _NODE_EVENTS:
             self._model.nodes_changed()
+        if change.verb in _USAGE_EVENTS and (self._table.jobs_of(rows) < 0).any():
+            self._model.other_pods_changed()
         if change.verb == "NODE_ADDED":
             for job, deadline_ns in self._grow_deadlines.items():
                 if deadline_ns > change.time_ns:
@@ -226,7 +256,8 @@ class JobScheduler(SchedulingController):
 
     def _bind_job(self, pods: Ints, nodes: Ints) -> None:
         self._bind(pods, nodes)
-        self._grow_deadlines.pop(self._table.job_of.item(pods.item(0)), None)
+        for job in self._table.job_of[pods].tolist():
+            self._grow_deadlines.pop(job, None)
         self._read_journal()
 
     def _may_grow(self, job: int) -> bool:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import numpy as np
 
@@ -21,6 +22,9 @@ from k8slab.domain.selectors import selector_mask
 
 if TYPE_CHECKING:
     from k8slab.kernels.jobs.capacity import FreeCapacity
+
+# After this many starts in a row, a pass places the next jobs as one batch, of up to this many times as many jobs.
+_BATCH_FACTOR: Final = 8
 
 
 class GangPlacerPort(Protocol):
@@ -74,31 +78,50 @@ class _Reservation(NamedTuple):
 
 
 class SchedulingPass:
-    """One pass at one time. `kernels.jobs.queue_loop` is its compiled equivalent."""
+    """One pass at one time. `kernels.jobs.queue_loop` is its compiled equivalent.
+
+    A pass only takes capacity away, so once a job does not fit, no other job of its shape is tested.
+    """
 
     def __init__(self, parts: QueueParts, inputs: OrderInputs) -> None:
         self._parts = parts
         self._inputs = inputs
         self._waiting = parts.tracker.waiting
-        self._free = parts.model.free()
+        self._in_a_row = 0
+        self._unfit_shapes: set[int] = set()
+        self._shapes_without_spare: set[int] = set()
+
+    @cached_property
+    def _free(self) -> FreeCapacity:
+        return self._parts.model.free()
 
     def run(self) -> Ints:
         """Start jobs. Return those whose turn came but which did not fit, in order."""
         jobs, failed = self._in_order(np.fromiter(self._waiting, dtype=np.int64)), []
-        skips = self._parts.queue.when_blocked == "skip"
-        candidates = self._within_totals(jobs) if skips else jobs
-        while len(candidates):
-            job, candidates = candidates.item(0), candidates[1:]
-            if self._try_start(job):
-                if self._inputs.read_share:
-                    candidates = self._in_order(candidates)
-                candidates = self._within_totals(candidates) if skips else candidates
-            elif not skips:
-                failed.append(job)
-                if self._blocks(job):
-                    self._backfill(job, candidates)
-                    break
-        return jobs if skips else np.array(failed, dtype=np.int64)
+        if self._parts.queue.when_blocked == "skip":
+            self._start_each(self._fitting(jobs), by_share=self._inputs.read_share)
+            return jobs
+        while len(jobs):
+            if count := self._start_leading(jobs[:1] if self._inputs.read_share else jobs):
+                jobs = self._in_order(jobs[count:]) if self._inputs.read_share else jobs[count:]
+                continue
+            job, jobs = jobs.item(0), jobs[1:]
+            failed.append(job)
+            if self._blocks(job):
+                self._backfill(job, jobs)
+                break
+        return np.array(failed, dtype=np.int64)
+
+    def _start_each(self, jobs: Ints, *, by_share: bool = False) -> None:
+        """Start every job that fits, in order. With `by_share`, sort the remaining jobs again after each start."""
+        while len(jobs):
+            unfit = len(self._unfit_shapes)
+            count = self._start_leading(jobs[:1] if by_share else jobs)
+            jobs = jobs[max(count, 1) :]
+            if len(self._unfit_shapes) > unfit:
+                jobs = self._fitting(jobs)
+            if count and by_share:
+                jobs = self._in_order(jobs)
 
     def _in_order(self, jobs: Ints) -> Ints:
         """Sort jobs by the queue's order, with preemptors that wait for their victims first and optional pods last."""
@@ -110,18 +133,21 @@ class SchedulingPass:
         not_nominated = parts.state.pod_nominated[table.members[table.first[jobs]]] < 0
         return jobs[np.lexsort((not_nominated, parts.tracker.is_extra[jobs]))]
 
-    def _within_totals(self, jobs: Ints) -> Ints:
-        """Drop the jobs that need more than all nodes together have free."""
+    def _fitting(self, jobs: Ints) -> Ints:
+        """Drop the jobs that do not fit the free capacity, with one test for each shape."""
         if self._parts.force or not len(jobs):
             return jobs
-        return jobs[(self._parts.tracker.least[jobs] <= self._free.total).all(axis=1)]
+        jobs = jobs[(self._parts.tracker.least[jobs] <= self._free.total).all(axis=1)]
+        shapes = [*map(self._parts.model.shape, jobs.tolist())]
+        fits = {shape: self._may_fit(job) for shape, job in dict(zip(shapes, jobs.tolist(), strict=True)).items()}
+        return jobs[np.array([fits[shape] for shape in shapes], dtype=np.bool_)]
 
     def _blocks(self, job: int) -> bool:
         """Return whether later jobs must wait for a job that does not fit. They need not if waiting cannot help it."""
         parts, waiting = self._parts, self._waiting[job]
         if waiting.is_extra:
             return False
-        if parts.tracker.running and parts.model.fits(parts.model.drained(), job, waiting):
+        if parts.tracker.running and parts.model.fits_drained(job):
             return True
         return parts.may_grow(job)
 
@@ -133,18 +159,51 @@ class SchedulingPass:
             self._bind(*placed)
         return placed is not None
 
+    def _start_leading(self, jobs: Ints) -> int:
+        """Try to start the first job, and after a series of starts also the next ones. Return how many started."""
+        count = self._start_batch(jobs[: _BATCH_FACTOR * self._in_a_row]) if self._in_a_row >= _BATCH_FACTOR else 0
+        count = count or int(self._try_start(jobs.item(0)))
+        self._in_a_row = self._in_a_row + count if count else 0
+        return count
+
     def _may_fit(self, job: int) -> bool:
         parts, waiting = self._parts, self._waiting[job]
         if parts.force:
             return True
-        if (parts.tracker.least[job] > self._free.total).any():
+        shape = parts.model.shape(job)
+        if shape in self._unfit_shapes:
             return False
-        return parts.model.fits(self._free, job, waiting) or not parts.model.is_exact(waiting)
+        is_covered = (parts.tracker.least[job] <= self._free.total).all()
+        if is_covered and (parts.model.fits(self._free, job, waiting) or not parts.model.is_exact(waiting)):
+            return True
+        self._unfit_shapes.add(shape)
+        return False
+
+    def _start_batch(self, jobs: Ints) -> int:
+        """Start the leading jobs that are single pods, up to the first that fails. Return how many started."""
+        parts, table = self._parts, self._parts.table
+        is_single = (table.size[jobs] == 1) & (table.topology[jobs] < 0)
+        jobs = jobs[np.logical_and.accumulate(is_single)]
+        if len(jobs) < 2 or not parts.model.allows_batches or not self._may_fit(jobs.item(0)):
+            return 0
+        pods = np.concatenate([self._waiting[job].pods for job in jobs.tolist()])
+        nodes = parts.placer.place(pods)
+        count = int(np.logical_and.accumulate(nodes >= 0).sum())
+        parts.placer.forget(pods[count:][nodes[count:] >= 0])
+        if count:
+            parts.attempts += count
+            self._bind(pods[:count], nodes[:count])
+        return count
 
     def _bind(self, pods: Ints, nodes: Ints) -> None:
         self._parts.bind(pods, nodes)
-        if self._waiting:
-            self._free = self._parts.model.free()
+        self._shapes_without_spare.clear()
+        vars(self).pop("_free", None)
+
+    def _forget_capacity(self) -> None:
+        """Discard what is known about the free capacity. A subclass calls this after it has stopped pods."""
+        self._unfit_shapes.clear()
+        vars(self).pop("_free", None)
 
     def _place(self, job: int, nodes: Mask | None = None) -> tuple[Ints, Ints] | None:
         """Return the pods that the policy places on these nodes, by default any, and where; None if too few."""
@@ -191,7 +250,7 @@ class SchedulingPass:
         queue, now_ns = self._parts.queue, self._inputs.now_ns
         if queue.when_blocked != "backfill":
             return
-        jobs = self._within_totals(jobs)
+        jobs = self._fitting(jobs)
         if not len(jobs):
             return
         if queue.backfill_order is not None:
@@ -199,11 +258,13 @@ class SchedulingPass:
         reservation = self._reserve(head)
         overruns = np.minimum(self._parts.table.estimate_ns[jobs], NEVER - now_ns) > reservation.shadow_ns - now_ns
         eligible = ~overruns | self._within_spare(reservation, head, jobs)
-        for job, runs_longer in zip(jobs[eligible].tolist(), overruns[eligible].tolist(), strict=True):
-            if not runs_longer:
-                self._try_start(job)
-            elif self._within_spare(reservation, head, job) and self._may_fit(job):
+        jobs, first = jobs[eligible], 0
+        for position in np.flatnonzero(overruns[eligible]).tolist():
+            self._start_each(jobs[first:position])
+            job, first = jobs.item(position), position + 1
+            if self._may_fit(job) and self._within_spare(reservation, head, job):
                 self._start_on_spare(reservation, head, job)
+        self._start_each(jobs[first:])
 
     def _reserve(self, head: int) -> _Reservation:
         parts, waiting, future = self._parts, self._waiting[head], self._parts.model.free()
@@ -223,8 +284,11 @@ class SchedulingPass:
     def _start_on_spare(self, reservation: _Reservation, head: int, job: int) -> None:
         """Start a job on nodes that the head does not need at its shadow time."""
         parts, model, waiting = self._parts, self._parts.model, self._waiting[job]
+        if model.shape(job) in self._shapes_without_spare:
+            return
         spare = model.spare_nodes(self._free, reservation.future, head, waiting.pods.item(0))
         if spare is not None and not model.fits_on(self._free, waiting, spare):
+            self._shapes_without_spare.add(model.shape(job))
             return
         if self._repels(job, head) or (placed := self._place(job, spare)) is None:
             return

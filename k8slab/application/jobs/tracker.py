@@ -10,7 +10,7 @@ from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.models import POD_PHASES, PodPhase
-from k8slab.domain.ports import Change, ClusterStatePort
+from k8slab.domain.ports import EVENT_TYPES, Change, ClusterStatePort, Record
 
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
@@ -87,6 +87,24 @@ class JobTracker:
                 self._terminating.discard(pod)
         for job in dict.fromkeys(jobs):
             self._refresh(job)
+
+    def apply_interval(self, events: Record) -> set[int]:
+        """Apply the net effect of a fast-forward interval, and return the jobs that started in it."""
+        added, bound, finished = (events.verb == EVENT_TYPES.index(verb) for verb in ("POD_ADDED", "BOUND", "FINISHED"))
+        jobs, tenant = self._table.job_of[events.pod], self._table.tenant
+        was_bound, has_finished = np.isin(events.pod, events.pod[bound]), np.isin(events.pod, events.pod[finished])
+        for pod, job in zip(*(column[finished & ~was_bound].tolist() for column in (events.pod, jobs)), strict=True):
+            del self.running[pod]
+            self.used[tenant[job]] -= self._charged.pop(pod)
+        for start in np.column_stack([events.pod, jobs, events.at_ns])[bound & ~has_finished].tolist():
+            self._record_start(*start)
+        started = set(jobs[bound].tolist())
+        for job in self.waiting.keys() & started:
+            del self.waiting[job]
+        # A job is refreshed once for each time at which its pods arrive, which decides its place in `waiting`.
+        for _, job in dict.fromkeys(map(tuple, np.column_stack([events.at_ns, jobs])[added & ~was_bound].tolist())):
+            self._refresh(job)
+        return started
 
     def _record_start(self, pod: int, job: int, at_ns: int) -> None:
         if pod not in self.running:

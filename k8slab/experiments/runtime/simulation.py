@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 from k8slab.analysis.runtime.reporter import Reporter, checked_reporters
 from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
-from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.speed import Speed, SpeedLike, as_speeds, describe_speed
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import emit_warnings
@@ -476,16 +475,9 @@ class Simulation:
 
 
 def _advance(world: World, on_step: Callable[[int], None], *, to_completion: bool) -> bool:
-    """Run a world with the compiled queue loop or its calendar. Return False if completion needs a later limit."""
+    """Run a world with its calendar. Return False if completion needs a later limit."""
     from k8slab.simulation.jobs.completion import run_to_completion
 
-    if isinstance(world.scheduler, JobScheduler):
-        from k8slab.simulation.jobs.fast_forward import queue_fast_forwarder
-
-        if (forwarder := queue_fast_forwarder(world)) is not None:
-            forwarder.run(on_step)
-            world.clock.sleep_until(max(world.clock.now(), 1) if to_completion else world.until_ns)
-            return True
     if to_completion:
         return run_to_completion(world, on_step)
     world.calendar.run_until(world.until_ns, on_step)

@@ -192,7 +192,8 @@ def first_domain(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, d
 
 
 @no_refcount_kernel
-def _fits_any(free: FreeCapacity, needs: PodNeeds, pods: Ints, node: int) -> bool:
+def fits_any(free: FreeCapacity, needs: PodNeeds, pods: Ints, node: int) -> bool:
+    """Return whether a node fits at least one of the pods."""
     i = 0
     while i < pods.shape[0] and not _pod_fits(free, needs, pods[i], node):
         i += 1
@@ -222,7 +223,7 @@ def shadow_time(
         end_ns, row = max(running.end_ns[i], now_ns), running.row[i]
         add_pod(future, needs, running.pod[row], running.node[row], running.units[row], 1)
         # After a failed test, only a node that fits one of the pods can change the answer.
-        may_fit = may_fit or _fits_any(future, needs, pods, running.node[row])
+        may_fit = may_fit or fits_any(future, needs, pods, running.node[row])
         is_last_at_this_time = i + 1 == count or running.end_ns[i + 1] > end_ns
         if not (may_fit and is_last_at_this_time and covers(future.total, least)):
             continue

@@ -1,6 +1,6 @@
 """The data of the compiled queue loop, and the steps that place, start and end jobs.
 
-J jobs, P pods, T tenants. Nodes are numbered by their rows in the state, which must all be in the score index.
+J jobs, P pods, T tenants, S shapes, N nodes. Nodes are numbered by their rows in the state.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from k8slab.kernels.jobs.capacity import (
     add_pod,
     covers,
     first_domain,
+    fits_any,
     take,
 )
 from k8slab.kernels.jobs.node_scan import Scratch, scan_best_node
@@ -33,107 +34,163 @@ from k8slab.kernels.scheduling.score_index import ScoreIndex, best_node, charge,
 # What a pass does at a job that does not fit. BY_SHARE skips it too, and orders the jobs by tenant share.
 BLOCK, SKIP, BACKFILL, BY_SHARE = range(4)
 # Indices into LoopState.counts.
-EVENTS, ARRIVED, TIMERS, HEADS, RUNNING, DELAYED, ATTEMPTS, COUNTERS = range(8)
+EVENTS, ARRIVED, TIMERS, HEADS, RUNNING, DELAYED, ATTEMPTS, RELEASED, QUEUED = range(9)
+# CHANGES counts time steps and starts. STOPPED is set in a time step that Python must run. The function that sorts the
+# queue reads NOW, and sets SORTED and READS_SHARE.
+CHANGES, STOPPED, NOW, SORTED, READS_SHARE, COUNTERS = range(9, 15)
+# The rarer shapes share this bit of the waiting tree.
+SHARED_BIT = 1 << 62
 
 
 class Placing(NamedTuple):
     """The score index, and how the loop chooses nodes from it.
 
-    scans   : whether to always use `scan_best_node`, and leave the tree stale
+    rows     : int64[n]  the state's row of each index node
+    position : int64[N]  the index node of each row, or -1
+    column   : int64[P]  each pod's column in the index
+    scans    : whether to always use `scan_best_node`, and leave the tree stale
     single, single_scratch, tied : its arguments
-    scratch : from `scratch_for(scores)`
-    spare   : int64[N]  scratch for `spare_nodes`
+    scratch  : from `scratch_for(scores)`
+    spare, domain_of, outside, inside : int64[N]  scratch for sets of nodes
     """
 
     scores: ScoreIndex
+    rows: Ints
+    position: Ints
+    column: Ints
+    random_ties: bool
+    seed: np.uint64
     scans: bool
     single: ScoreIndex
     single_scratch: Scratch
-    tied: Ints
     scratch: Scratch
+    tied: Ints
     spare: Ints
+    domain_of: Ints
+    outside: Ints
+    inside: Ints
 
 
 class LoopJobs(NamedTuple):
-    """The constant inputs of the loop.
+    """The jobs. Those of one shape have equal pods, topology keys and priorities, so either all fit or none does.
 
-    arrival_ns, arriving : int64[n]  the arrival times, sorted, and the pod of each
-    job_of, lifetime_ns, column : int64[P]  each pod's job, run time and column in the score index
+    job_of, lifetime_ns : int64[P]
     members     : int64[n]     the pods of job j are `members[first[j] : first[j] + size[j]]`
-    first, size, estimate_ns, tenant : int64[J]
+    first, size, estimate_ns, tenant, topology, shape : int64[J]
     total       : int64[J, R]  the sum of the job's requests
-    rank        : int64[J]     the job's unique position in the queue's order
+    shape_bit   : int64[S]     each shape's bit in the waiting tree
+    rank        : int64[J]     the job's unique position in a fixed order
     scan_order  : int64[J]     the jobs in the order in which a pass visits them; under BY_SHARE, grouped by tenant
     scan_rank   : int64[J]     each job's position in it
     tenant_end  : int64[T]     under BY_SHARE, the position after each tenant's last job
+    reorders    : whether the order changes, so that each pass overwrites `scan_order` and `scan_rank`
+    """
+
+    job_of: Ints
+    lifetime_ns: Ints
+    members: Ints
+    first: Ints
+    size: Ints
+    estimate_ns: Ints
+    tenant: Ints
+    topology: Ints
+    shape: Ints
+    total: Ints
+    shape_bit: Ints
+    rank: Ints
+    scan_order: Ints
+    scan_rank: Ints
+    tenant_end: Ints
+    mode: int
+    reorders: bool
+
+
+class Conditions(NamedTuple):
+    """The inputs that stay constant until another controller acts.
+
+    arrival_ns, arriving : int64[n]  the remaining arrival times, sorted, and the pod of each
+    stop_pods   : bool[P]      Python must run the time steps in which these pods arrive, start or end,
+    stop_nodes  : bool[N]      those in which a pod starts on these nodes,
+    may_grow    : bool[J]      and those in which these jobs wait and are too large for the cluster
+    preemptors  : int64[k]     one pod of each shape that may preempt, sorted by priority
+    priority    : int32[P]
+    first_bound : int64[K + 2] the domains of topology key k, from -1 on, begin at `bounds[first_bound[k + 1]]`
     capacity    : float64[R]   the denominators of shares; infinite for resources that do not count
     weight      : float64[T]
     """
 
     arrival_ns: Ints
     arriving: Ints
-    job_of: Ints
-    lifetime_ns: Ints
-    column: Ints
-    members: Ints
-    first: Ints
-    size: Ints
-    estimate_ns: Ints
-    tenant: Ints
-    total: Ints
-    rank: Ints
-    scan_order: Ints
-    scan_rank: Ints
-    tenant_end: Ints
+    stop_pods: npt.NDArray[np.bool_]
+    stop_nodes: npt.NDArray[np.bool_]
+    may_grow: npt.NDArray[np.bool_]
+    preemptors: Ints
+    priority: npt.NDArray[np.int32]
+    first_bound: Ints
     capacity: Floats
     weight: Floats
-    mode: int
-    random_ties: bool
-    seed: np.uint64
 
 
 class LoopState(NamedTuple):
-    """The state of the loop, which persists between calls.
+    """The state of the loop, which persists between calls. Zeros describe a cluster without jobs.
 
     counts   : int64[COUNTERS]
-    missing  : int64[J]     the pods that have yet to arrive; -1 for a job that is too large
+    arrived  : int64[J]     the number of pods that have arrived
     started  : bool[J]
-    timers   : int64[2, n]  a heap of completion time and pod
+    timers   : int64[2, P]  a heap of the completion time and row of every bound pod
     heads    : int64[2, J]  a heap of rank and job; it may still hold jobs that were backfilled
-    waiting  : int64[2 L, R + 1]  a `waiting_tree` by `scan_rank`
+    waiting  : int64[2 L, R + 2]  a `waiting_tree` by `scan_rank`
+    queue    : int64[J]     if the order changes: the waiting jobs, and those that started since the last sort
     spare    : int64[R]     the total capacity that the head leaves free at its shadow time
-    expected_ns : int64[J]  the expected end of each started job
+    expected_ns : int64[P]  the expected end of each running pod
     used     : int64[T, R]  the requests of each tenant's running jobs
     share    : float64[T]
-    delayed  : int64[2, n]  the time and row of each pod that was not bound on arrival
+    delayed  : int64[2, P]  the time and row of each pod that was not bound on arrival
+    released : int64[P]     the node of each completion so far
+
+    By shape, int64[S]:
+
+    waiting_count : the number of waiting jobs
+    fits_drained  : 1 if the shape fits a cluster without jobs, -1 if it does not, and 0 if that is unknown
+    failed_at     : 1 + the number of completions when the shape was last known not to fit, or 0
+    no_spare_at   : the value of CHANGES when it last did not fit the spare nodes
     """
 
     counts: Ints
-    missing: Ints
+    arrived: Ints
     started: npt.NDArray[np.bool_]
     timers: Ints
     heads: Ints
     waiting: Ints
+    queue: Ints
     spare: Ints
     expected_ns: Ints
     used: Ints
     share: Floats
     delayed: Ints
+    released: Ints
+    waiting_count: Ints
+    fits_drained: Ints
+    failed_at: Ints
+    no_spare_at: Ints
 
 
 class Loop(NamedTuple):
     """All data of the loop.
 
-    `drained` is the free capacity without any job, and `future` that at the shadow time. The table of `running` has one
-    row for each pod row of the state.
+    `drained` is the free capacity without any job, and `future` that at the shadow time. `domains` has the domains of
+    all topology keys, and `nodes` is the only domain of jobs without one. The table of `running` has one row for each
+    pod row of the state.
     """
 
     jobs: LoopJobs
+    conditions: Conditions
     state: LoopState
     needs: PodNeeds
     free: FreeCapacity
     future: FreeCapacity
     drained: FreeCapacity
+    nodes: Ints
     domains: Domains
     running: RunningPods
     events: EventBuffer
@@ -164,17 +221,49 @@ def push(heap: Ints, counts: Ints, counter: int, key: int, value: int) -> None:
     counts[counter] += 1
 
 
+@inlined_kernel
+def bounds_span(loop: Loop, job: int) -> slice:
+    """Return the part of `loop.domains.bounds` that describes the domains of a job."""
+    key = loop.jobs.topology[job]
+    return slice(loop.conditions.first_bound[key + 1], loop.conditions.first_bound[key + 2])
+
+
 @no_refcount_kernel
-def job_fits(loop: Loop, free: FreeCapacity, job: int) -> bool:
+def fitting_domain(loop: Loop, free: FreeCapacity, job: int, start: int) -> int:
+    """Return the first of a job's domains from `start` on that fits it, or -1."""
     pods = loop.jobs.members[member_span(loop.jobs, job)]
-    if not covers(free.total, loop.jobs.total[job]):
+    domains = Domains(loop.domains.nodes, loop.domains.bounds[bounds_span(loop, job)])
+    return int(first_domain(free, loop.needs, pods, pods.shape[0], domains, start))
+
+
+@inlined_kernel
+def job_fits(loop: Loop, free: FreeCapacity, job: int) -> bool:
+    return bool(covers(free.total, loop.jobs.total[job]) and fitting_domain(loop, free, job, 0) >= 0)
+
+
+@no_refcount_kernel
+def fits_now(loop: Loop, job: int) -> bool:
+    """Like `job_fits` on the free capacity. A shape that failed is tested again only once a freed node fits a pod."""
+    jobs, state, shape = loop.jobs, loop.state, loop.jobs.shape[job]
+    if not covers(loop.free.total, jobs.total[job]):
         return False
-    return bool(first_domain(free, loop.needs, pods, pods.shape[0], loop.domains, 0) >= 0)
+    seen, count = state.failed_at[shape] - 1, state.counts[RELEASED]
+    if seen >= 0 and count - seen < loop.nodes.shape[0]:
+        # The last pod is the smallest.
+        smallest = jobs.members[member_span(jobs, job)][-1:]
+        while seen < count and not fits_any(loop.free, loop.needs, smallest, state.released[seen]):
+            seen += 1
+        if seen == count:
+            state.failed_at[shape] = count + 1
+            return False
+    fits = fitting_domain(loop, loop.free, job, 0) >= 0
+    state.failed_at[shape] = 0 if fits else count + 1
+    return bool(fits)
 
 
 @no_refcount_kernel
 def _charge_index(loop: Loop, placing: Placing, pod: int, sign: float) -> None:
-    node, column = loop.running.node[pod], loop.jobs.column[pod]
+    node, column = placing.position[loop.running.node[pod]], placing.column[pod]
     charge(placing.scores, node, column, sign)
     charge_gpus(placing.scores.gpus, pod, column, node, sign)
     if not placing.scans:
@@ -189,18 +278,24 @@ def release_pods(loop: Loop, placing: Placing, pods: Ints) -> None:
 
 
 @no_refcount_kernel
-def place_job(loop: Loop, placing: Placing, job: int, nodes: Ints) -> bool:
-    """Let the policy choose one of `nodes` for each pod of a job, and charge them. Charge nothing if one fails."""
-    jobs, pods = loop.jobs, loop.jobs.members[member_span(loop.jobs, job)]
-    index = placing.scores
+def _choose_node(placing: Placing, pod: int, nodes: Ints) -> int:
+    """Return the one of `nodes`, ascending, that the policy chooses for a pod, or -1."""
+    index, column, draw = placing.scores, placing.column[pod], draw_for(pod, (placing.random_ties, placing.seed))
+    if placing.scans or nodes.shape[0] < placing.position.shape[0]:
+        node = scan_best_node(
+            index, placing.single, placing.single_scratch, placing.tied, placing.position, nodes, column, draw
+        )
+    else:
+        node = best_node(index, column, draw)
+    return int(placing.rows[node]) if node >= 0 else -1
+
+
+@no_refcount_kernel
+def _place_pods(loop: Loop, placing: Placing, pods: Ints, nodes: Ints) -> bool:
     loop.state.counts[ATTEMPTS] += pods.shape[0]
     for i in range(pods.shape[0]):
         pod = pods[i]
-        column, draw = jobs.column[pod], draw_for(pod, (jobs.random_ties, jobs.seed))
-        if placing.scans or nodes.shape[0] < placing.tied.shape[0]:
-            node = scan_best_node(index, placing.single, placing.single_scratch, placing.tied, nodes, column, draw)
-        else:
-            node = best_node(index, column, draw)
+        node = _choose_node(placing, pod, nodes)
         if node < 0:
             release_pods(loop, placing, pods[:i])
             return False
@@ -211,13 +306,59 @@ def place_job(loop: Loop, placing: Placing, job: int, nodes: Ints) -> bool:
 
 
 @no_refcount_kernel
+def _mark_fitting_domains(loop: Loop, job: int, domain_of: Ints) -> None:
+    """Write each node's domain to `domain_of`, int64[N], or -1 if that domain does not fit the job."""
+    for node in range(domain_of.shape[0]):
+        domain_of[node] = -1
+    bounds, domain = loop.domains.bounds[bounds_span(loop, job)], fitting_domain(loop, loop.free, job, 0)
+    while domain >= 0:
+        for node in loop.domains.nodes[bounds[domain] : bounds[domain + 1]]:
+            domain_of[node] = domain
+        domain = fitting_domain(loop, loop.free, job, domain + 1)
+
+
+@no_refcount_kernel
+def _split_nodes(placing: Placing, nodes: Ints, domain: int) -> tuple[int, int]:
+    """Copy the nodes of a marked domain to `inside`, and the others to `outside`. Return both counts."""
+    inside = outside = 0
+    for node in nodes:
+        if placing.domain_of[node] == domain:
+            placing.inside[inside] = node
+            inside += 1
+        else:
+            placing.outside[outside] = node
+            outside += 1
+    return inside, outside
+
+
+@no_refcount_kernel
+def place_job(loop: Loop, placing: Placing, job: int, nodes: Ints) -> bool:
+    """Let the policy choose one of `nodes` for each pod of a job, and charge them. Charge nothing if one fails.
+
+    A job with a topology key tries the domains that fit it, in the order of the policy's preference for its first pod.
+    """
+    pods = loop.jobs.members[member_span(loop.jobs, job)]
+    if loop.jobs.topology[job] < 0:
+        return bool(_place_pods(loop, placing, pods, nodes))
+    _mark_fitting_domains(loop, job, placing.domain_of)
+    _, left = _split_nodes(placing, nodes, -1)
+    while left > 0:
+        preferred = _choose_node(placing, pods[0], placing.outside[:left])
+        domain = placing.domain_of[preferred if preferred >= 0 else placing.outside[0]]
+        count, left = _split_nodes(placing, placing.outside[:left], domain)
+        if _place_pods(loop, placing, pods, placing.inside[:count]):
+            return True
+    return False
+
+
+@no_refcount_kernel
 def _add_usage(loop: Loop, pod: int, sign: int) -> None:
-    jobs, state, share = loop.jobs, loop.state, 0.0
-    tenant = jobs.tenant[jobs.job_of[pod]]
-    for r in range(jobs.capacity.shape[0]):
+    state, capacity, share = loop.state, loop.conditions.capacity, 0.0
+    tenant = loop.jobs.tenant[loop.jobs.job_of[pod]]
+    for r in range(capacity.shape[0]):
         state.used[tenant, r] += sign * loop.needs.request[pod, r]
-        share = max(share, state.used[tenant, r] / jobs.capacity[r])
-    state.share[tenant] = share / jobs.weight[tenant]
+        share = max(share, state.used[tenant, r] / capacity[r])
+    state.share[tenant] = share / loop.conditions.weight[tenant]
 
 
 @no_refcount_kernel
@@ -252,15 +393,19 @@ def start_job(loop: Loop, job: int, now_ns: int) -> None:
     """Bind the pods of a placed job."""
     jobs, state, running, counts = loop.jobs, loop.state, loop.running, loop.state.counts
     remove(state.waiting, jobs.scan_rank[job])
-    state.started[job], state.expected_ns[job] = True, add_time(now_ns, jobs.estimate_ns[job])
+    state.started[job], expected_ns = True, add_time(now_ns, jobs.estimate_ns[job])
+    state.waiting_count[jobs.shape[job]] -= 1
+    counts[CHANGES] += 1
     for pod in jobs.members[member_span(jobs, job)]:
         emit(loop, now_ns, BOUND, pod, running.node[pod])
+        counts[STOPPED] |= loop.conditions.stop_pods[pod] | loop.conditions.stop_nodes[running.node[pod]]
         push(state.timers, counts, TIMERS, add_time(now_ns, jobs.lifetime_ns[pod]), pod)
         if jobs.mode == BACKFILL:
-            position = _position(running, counts[RUNNING], state.expected_ns[job], pod)
-            _insert(running.end_ns[position : counts[RUNNING] + 1], state.expected_ns[job])
+            state.expected_ns[pod] = expected_ns
+            position = _position(running, counts[RUNNING], expected_ns, pod)
+            _insert(running.end_ns[position : counts[RUNNING] + 1], expected_ns)
             _insert(running.row[position : counts[RUNNING] + 1], pod)
-        elif jobs.mode == BY_SHARE:
+        if jobs.mode == BY_SHARE or jobs.reorders:
             _add_usage(loop, pod, 1)
         counts[RUNNING] += 1
 
@@ -270,15 +415,20 @@ def complete_due(loop: Loop, placing: Placing, now_ns: int) -> None:
     jobs, state, running, counts = loop.jobs, loop.state, loop.running, loop.state.counts
     while counts[TIMERS] > 0 and state.timers[0, 0] == now_ns:
         pod = state.timers[1, 0]
+        if loop.conditions.stop_pods[pod]:
+            counts[STOPPED] = True
+            return
         counts[TIMERS] -= 1
         pop(state.timers, counts[TIMERS])
         _charge_index(loop, placing, pod, -1.0)
         add_pod(loop.free, loop.needs, pod, running.node[pod], running.units[pod], 1)
         emit(loop, now_ns, ENDED, pod, running.node[pod])
+        state.released[counts[RELEASED]] = running.node[pod]
+        counts[RELEASED] += 1
         if jobs.mode == BACKFILL:
-            position = _position(running, counts[RUNNING], state.expected_ns[jobs.job_of[pod]], pod)
+            position = _position(running, counts[RUNNING], state.expected_ns[pod], pod)
             _drop_first(running.end_ns[position : counts[RUNNING]])
             _drop_first(running.row[position : counts[RUNNING]])
-        elif jobs.mode == BY_SHARE:
+        if jobs.mode == BY_SHARE or jobs.reorders:
             _add_usage(loop, pod, -1)
         counts[RUNNING] -= 1

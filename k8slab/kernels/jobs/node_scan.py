@@ -28,20 +28,23 @@ def _is_feasible(index: ScoreIndex, single: ScoreIndex, c: int, node: int) -> bo
 
 @no_refcount_kernel
 def scan_best_node(
-    index: ScoreIndex, single: ScoreIndex, scratch: Scratch, tied: Ints, nodes: Ints, c: int, draw: float
+    index: ScoreIndex, single: ScoreIndex, scratch: Scratch, tied: Ints, position: Ints, rows: Ints, c: int, draw: float
 ) -> int:
-    """Return what `score_index.best_node` would return if the tree were current and had only `nodes`, ascending.
+    """Return what `score_index.best_node` would return if the tree were current and had only some nodes.
 
-    single  : `index` with an `amount` of one class, which is overwritten
-    scratch : from `scratch_for(single)`
-    tied    : int64[N]  scratch
+    single   : `index` with an `amount` of one class, which is overwritten
+    scratch  : from `scratch_for(single)`
+    tied     : int64[N]  scratch
+    position : int64[N]  the index node of each row of the state, or -1
+    rows     : int64[n]  the rows of the nodes, ascending
     """
     for kind in range(index.amount.shape[0]):
         for r in range(index.amount.shape[1]):
             single.amount[kind, r, 0] = index.amount[kind, r, c]
     best = count = 0
-    for node in nodes:
-        if not _is_feasible(index, single, c, node):
+    for row in rows:
+        node = position[row]
+        if node < 0 or not _is_feasible(index, single, c, node):
             continue
         _score(single, node, single.scoring, single.fused, scratch)
         score = scratch[3][0, 0] + (index.class_bonus[node, c] if index.class_bonus.shape[0] else 0)

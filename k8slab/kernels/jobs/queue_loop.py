@@ -1,17 +1,24 @@
 """A compiled event loop for job queues: arrivals, scheduling passes and completions.
 
 It makes the decisions of `application.jobs.scheduling_pass`, with the same capacity tests and the placement service's
-score index, and records them in an event buffer. Every job needs all its pods, and may use any nodes. The queue's
-order is either fixed, or by tenant share.
+score index, and records them in an event buffer. Every job needs all its pods. The queue's order is fixed, by tenant
+share, or that of a Python function, which is called only in passes in which a job fits.
+
+A time step with any other effect, such as a preemption, sets STOPPED. Its events are discarded, and the loop's state is
+then invalid.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import numpy as np
 
-from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
+from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
+from k8slab.kernels.arrays import Ints
 from k8slab.kernels.jobs.capacity import (
     NEVER,
+    Domains,
     RunningPods,
     add_pod,
     covers,
@@ -25,17 +32,27 @@ from k8slab.kernels.jobs.loop_state import (
     BACKFILL,
     BLOCK,
     BY_SHARE,
+    CHANGES,
     DELAYED,
     EVENTS,
     HEADS,
+    NOW,
+    QUEUED,
+    READS_SHARE,
     RUNNING,
+    SHARED_BIT,
     SKIP,
+    SORTED,
+    STOPPED,
     TIMERS,
     Loop,
     Placing,
     add_time,
+    bounds_span,
     complete_due,
     emit,
+    fits_now,
+    fitting_domain,
     job_fits,
     member_span,
     place_job,
@@ -43,64 +60,129 @@ from k8slab.kernels.jobs.loop_state import (
     release_pods,
     start_job,
 )
-from k8slab.kernels.jobs.waiting_tree import insert, next_waiting
-from k8slab.kernels.runtime.fast_forward_columns import ADDED
+from k8slab.kernels.jobs.waiting_tree import ALL_SHAPES, insert, next_waiting, remove
+from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND
 from k8slab.kernels.runtime.timers import pop
+
+# A C function that sorts `queue` by the queue's order, writes the same jobs to `scan_order`, and sets SORTED.
+Sort = Callable[[], None]
+
+
+@inlined_kernel
+def _can_block(loop: Loop, job: int) -> bool:
+    return bool(loop.jobs.mode in (BLOCK, BACKFILL) and loop.state.fits_drained[loop.jobs.shape[job]] > 0)
+
+
+@no_refcount_kernel
+def _add_to_tree(loop: Loop, job: int) -> None:
+    jobs = loop.jobs
+    if jobs.mode != BLOCK and loop.state.fits_drained[jobs.shape[job]] > 0:
+        bit = jobs.shape_bit[jobs.shape[job]]
+        insert(loop.state.waiting, jobs.scan_rank[job], jobs.total[job], jobs.estimate_ns[job], bit)
+
+
+@no_refcount_kernel
+def _enqueue(loop: Loop, job: int) -> None:
+    """Let a job wait. The caller adds it to the tree, unless it starts at once."""
+    jobs, state, counts, shape = loop.jobs, loop.state, loop.state.counts, loop.jobs.shape[job]
+    if state.fits_drained[shape] == 0:
+        state.fits_drained[shape] = 1 if job_fits(loop, loop.drained, job) else -1
+    counts[STOPPED] |= state.fits_drained[shape] < 0 and loop.conditions.may_grow[job]
+    state.waiting_count[shape] += 1
+    if jobs.reorders:
+        state.queue[counts[QUEUED]] = job
+        counts[QUEUED] += 1
+    elif _can_block(loop, job):
+        push(state.heads, counts, HEADS, jobs.rank[job], job)
 
 
 @no_refcount_kernel
 def _admit_due(loop: Loop, now_ns: int) -> None:
-    """Let the due pods arrive, and queue each job that is then complete and not too large."""
-    jobs, state, counts = loop.jobs, loop.state, loop.state.counts
-    while counts[ARRIVED] < jobs.arriving.shape[0] and jobs.arrival_ns[counts[ARRIVED]] == now_ns:
-        pod = jobs.arriving[counts[ARRIVED]]
-        job = jobs.job_of[pod]
+    """Let the due pods arrive, and queue each job that is then complete."""
+    conditions, state, counts = loop.conditions, loop.state, loop.state.counts
+    while counts[ARRIVED] < conditions.arriving.shape[0] and conditions.arrival_ns[counts[ARRIVED]] == now_ns:
+        pod = conditions.arriving[counts[ARRIVED]]
+        job = loop.jobs.job_of[pod]
+        counts[STOPPED] |= conditions.stop_pods[pod]
         counts[ARRIVED] += 1
         emit(loop, now_ns, ADDED, pod, -1)
-        state.missing[job] -= 1
-        if state.missing[job] > 0:
-            continue
-        if not job_fits(loop, loop.drained, job):
-            state.missing[job] = -1
-        elif jobs.mode in (BLOCK, BACKFILL):
-            push(state.heads, counts, HEADS, jobs.rank[job], job)
+        state.arrived[job] += 1
+        if state.arrived[job] == loop.jobs.size[job]:
+            _enqueue(loop, job)
+
+
+@no_refcount_kernel
+def _reorder(loop: Loop, sort: Sort) -> None:
+    """Fill the heap and the tree in the current order of the waiting jobs, or empty them if none of the jobs fits."""
+    jobs, state, counts = loop.jobs, loop.state, loop.state.counts
+    count, any_fits = 0, False
+    for position in range(counts[QUEUED]):
+        job = state.queue[position]
+        remove(state.waiting, position)
+        if not state.started[job]:
+            state.queue[count] = jobs.scan_order[count] = job
+            count += 1
+            any_fits = any_fits or fits_now(loop, job)
+    counts[QUEUED], counts[HEADS], counts[SORTED] = count, 0, count < 2
+    if not any_fits:
+        return
+    if count > 1:
+        sort()
+    counts[STOPPED] |= not counts[SORTED]
+    for position in range(count):
+        if _can_block(loop, state.queue[position]):
+            push(state.heads, counts, HEADS, position, state.queue[position])
+        jobs.scan_rank[jobs.scan_order[position]] = position
+        _add_to_tree(loop, jobs.scan_order[position])
 
 
 @no_refcount_kernel
 def _try_start(loop: Loop, placing: Placing, job: int, now_ns: int) -> bool:
-    if not (job_fits(loop, loop.free, job) and place_job(loop, placing, job, loop.domains.nodes)):
+    if not (fits_now(loop, job) and place_job(loop, placing, job, loop.nodes)):
         return False
     start_job(loop, job, now_ns)
     return True
 
 
 @no_refcount_kernel
-def _start_heads(loop: Loop, placing: Placing, now_ns: int) -> int:
+def _start_heads(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> int:
     """Start jobs in order while they fit. Return the first that does not, or -1."""
     state, counts = loop.state, loop.state.counts
     while counts[HEADS] > 0:
         job = state.heads[1, 0]
-        if not state.started[job] and not _try_start(loop, placing, job, now_ns):
+        if state.started[job]:
+            counts[HEADS] -= 1
+            pop(state.heads, counts[HEADS])
+        elif not _try_start(loop, placing, job, now_ns):
             return int(job)
-        counts[HEADS] -= 1
-        pop(state.heads, counts[HEADS])
+        elif counts[READS_SHARE]:
+            _reorder(loop, sort)
     return -1
+
+
+@no_refcount_kernel
+def _reset_future(loop: Loop) -> None:
+    free, future = loop.free, loop.future
+    _copy(free.total, future.total)
+    _copy(free.resources.reshape(free.resources.size), future.resources.reshape(free.resources.size))
+    _copy(free.gpus.reshape(free.gpus.size), future.gpus.reshape(free.gpus.size))
+
+
+@inlined_kernel
+def _copy(source: Ints, target: Ints) -> None:
+    for i in range(source.shape[0]):
+        target[i] = source[i]
 
 
 @no_refcount_kernel
 def _reserve(loop: Loop, head: int, now_ns: int) -> int:
     """Return the head's shadow time, and set `loop.future` to the free capacity at that time."""
-    free, future, running, count = loop.free, loop.future, loop.running, loop.state.counts[RUNNING]
-    for r in range(free.total.shape[0]):
-        future.total[r] = free.total[r]
-    for node in range(free.resources.shape[0]):
-        for r in range(free.resources.shape[1]):
-            future.resources[node, r] = free.resources[node, r]
-        for device in range(free.gpus.shape[1]):
-            future.gpus[node, device] = free.gpus[node, device]
+    running, count = loop.running, loop.state.counts[RUNNING]
+    _reset_future(loop)
     ending = RunningPods(running.end_ns[:count], running.row[:count], running.pod, running.node, running.units)
     pods, total = loop.jobs.members[member_span(loop.jobs, head)], loop.jobs.total[head]
-    return int(shadow_time(future, loop.needs, pods, pods.shape[0], total, loop.domains, ending, now_ns))
+    domains = Domains(loop.domains.nodes, loop.domains.bounds[bounds_span(loop, head)])
+    return int(shadow_time(loop.future, loop.needs, pods, pods.shape[0], total, domains, ending, now_ns))
 
 
 @inlined_kernel
@@ -123,60 +205,84 @@ def _keeps_reservation(loop: Loop, head: int, job: int) -> bool:
 
 
 @no_refcount_kernel
-def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: int) -> None:
-    """Start a job on nodes that the head does not need at its shadow time."""
-    jobs, nodes = loop.jobs, loop.domains.nodes
+def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: int) -> bool:
+    """Try to start a job on nodes that the head does not need at its shadow time. Return False if those are too few."""
+    jobs, state = loop.jobs, loop.state
+    if state.no_spare_at[jobs.shape[job]] == state.counts[CHANGES]:
+        return False
     pods, head_pods = jobs.members[member_span(jobs, job)], jobs.members[member_span(jobs, head)]
+    bounds = loop.domains.bounds[bounds_span(loop, head)]
+    domain = max(fitting_domain(loop, loop.future, head, 0), 0) if bounds.shape[0] > 2 else 0
     count, is_restricted = spare_nodes(
-        loop.free, loop.future, loop.needs, head_pods, head_pods.shape[0], nodes, pods[0], placing.spare
-    )
-    if is_restricted:
-        nodes = placing.spare[:count]
-    if not (packs(loop.free, loop.needs, pods, pods.shape[0], nodes) and place_job(loop, placing, job, nodes)):
-        return
-    if _keeps_reservation(loop, head, job):
-        start_job(loop, job, now_ns)
-    else:
-        release_pods(loop, placing, pods)
+        loop.free, loop.future, loop.needs, head_pods, head_pods.shape[0],
+        loop.domains.nodes[bounds[domain] : bounds[domain + 1]], pods[0], placing.spare,
+    )  # fmt: skip
+    nodes = placing.spare[:count] if is_restricted else loop.nodes
+    if not packs(loop.free, loop.needs, pods, pods.shape[0], nodes):
+        state.no_spare_at[jobs.shape[job]] = state.counts[CHANGES]
+        return False
+    if place_job(loop, placing, job, nodes):
+        if _keeps_reservation(loop, head, job):
+            start_job(loop, job, now_ns)
+            _update_spare(loop, head)
+        else:
+            release_pods(loop, placing, pods)
+    return True
+
+
+@inlined_kernel
+def _without_shape(shapes: int, loop: Loop, job: int) -> int:
+    return int(shapes & ~loop.jobs.shape_bit[loop.jobs.shape[job]] | SHARED_BIT)
 
 
 @no_refcount_kernel
-def _scan(loop: Loop, placing: Placing, head: int, now_ns: int) -> None:
+def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> None:
     """Start every waiting job that fits and does not delay `head`, which is -1 if there is no reservation."""
     jobs, state = loop.jobs, loop.state
     shadow_ns = NEVER if head < 0 else -1
-    position = -1
+    position, shapes, spare_shapes = -1, ALL_SHAPES, ALL_SHAPES
     while True:
         window_ns = NEVER if shadow_ns in (-1, NEVER) else shadow_ns - now_ns
-        position = next_waiting(state.waiting, position + 1, loop.free.total, state.spare, window_ns)
+        position = next_waiting(
+            state.waiting, position + 1, loop.free.total, state.spare, window_ns, shapes, spare_shapes
+        )
         if position < 0:
             return
-        job = jobs.scan_order[position]
-        if job == head or not job_fits(loop, loop.free, job):
+        job, changes = jobs.scan_order[position], state.counts[CHANGES]
+        if job == head or not fits_now(loop, job):
+            shapes = _without_shape(shapes, loop, job)
             continue
         if shadow_ns < 0:
             shadow_ns = _reserve(loop, head, now_ns)
             _update_spare(loop, head)
         if add_time(now_ns, jobs.estimate_ns[job]) <= shadow_ns:
             _try_start(loop, placing, job, now_ns)
-        elif covers(state.spare, jobs.total[job]):
-            _start_on_spare(loop, placing, head, job, now_ns)
-            _update_spare(loop, head)
+        elif covers(state.spare, jobs.total[job]) and not _start_on_spare(loop, placing, head, job, now_ns):
+            spare_shapes = _without_shape(spare_shapes, loop, job)
+        if state.counts[CHANGES] != changes:
+            # The head's pods avoid the nodes that fit a job, so a start can change which nodes are spare.
+            spare_shapes = ALL_SHAPES
+            if head < 0 and state.counts[READS_SHARE]:
+                _reorder(loop, sort)
+                position = -1
 
 
 @no_refcount_kernel
-def _lowest_share_job(loop: Loop) -> int:
-    """Return the first job that fits of the tenants with the lowest share that have one, or -1."""
-    jobs, state, free = loop.jobs, loop.state, loop.free.total
+def _start_by_share(loop: Loop, placing: Placing, now_ns: int) -> None:
+    """Keep starting the first job that fits of the tenants with the lowest share that have one."""
+    jobs, state, free, shapes = loop.jobs, loop.state, loop.free.total, ALL_SHAPES
     best, lowest, position = -1, (np.inf, 0), 0
     while True:
-        position = next_waiting(state.waiting, position, free, free, NEVER)
+        position = next_waiting(state.waiting, position, free, free, NEVER, shapes, shapes)
         if position < 0:
-            return best
+            if best < 0 or not _try_start(loop, placing, best, now_ns):
+                return
+            best, lowest, position = -1, (np.inf, 0), 0
+            continue
         job = jobs.scan_order[position]
         key = state.share[jobs.tenant[job]], jobs.rank[job]
-        if key < lowest and not job_fits(loop, loop.free, job):
-            position += 1
+        if key < lowest and not fits_now(loop, job):
+            shapes, position = _without_shape(shapes, loop, job), position + 1
             continue
         if key < lowest:
             best, lowest = job, key
@@ -184,42 +290,85 @@ def _lowest_share_job(loop: Loop) -> int:
 
 
 @no_refcount_kernel
-def _step(loop: Loop, placing: Placing, now_ns: int) -> None:
+def _may_preempt(loop: Loop, head: int) -> bool:
+    """Return whether a waiting pod whose turn may have come would fit a node without the pods of lower priority."""
+    jobs, state, running, priority = loop.jobs, loop.state, loop.running, loop.conditions.priority
+    released_below = -NEVER
+    for preemptor in loop.conditions.preemptors:
+        job = jobs.job_of[preemptor]
+        shape = jobs.shape[job]
+        if state.waiting_count[shape] == 0 or (head >= 0 and _can_block(loop, job) and shape != jobs.shape[head]):
+            continue
+        if released_below == -NEVER:
+            _reset_future(loop)
+        if released_below < priority[preemptor]:
+            for pod in state.timers[1, : state.counts[TIMERS]]:
+                if released_below <= priority[pod] < priority[preemptor]:
+                    add_pod(loop.future, loop.needs, pod, running.node[pod], running.units[pod], 1)
+            released_below = priority[preemptor]
+        if packs(loop.future, loop.needs, jobs.members[member_span(jobs, job)], 1, loop.nodes):
+            return True
+    return False
+
+
+@no_refcount_kernel
+def _step(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> None:
     """End the due pods, admit the due arrivals, and make one pass."""
     jobs, state, counts = loop.jobs, loop.state, loop.state.counts
-    first_arrival = counts[ARRIVED]
+    first_arrival, counts[NOW] = counts[ARRIVED], now_ns
+    counts[CHANGES] += 1
     complete_due(loop, placing, now_ns)
     _admit_due(loop, now_ns)
-    head = _start_heads(loop, placing, now_ns)
-    for pod in jobs.arriving[first_arrival : counts[ARRIVED]]:
+    if counts[STOPPED]:
+        return
+    if jobs.reorders:
+        _reorder(loop, sort)
+    head = _start_heads(loop, placing, sort, now_ns)
+    arrived = loop.conditions.arriving[first_arrival : counts[ARRIVED]]
+    for pod in arrived:
         job = jobs.job_of[pod]
-        if jobs.mode != BLOCK and state.missing[job] == 0 and not state.started[job]:
-            insert(state.waiting, jobs.scan_rank[job], jobs.total[job], jobs.estimate_ns[job])
+        if not jobs.reorders and state.arrived[job] == jobs.size[job] and not state.started[job]:
+            _add_to_tree(loop, job)
     if jobs.mode == BY_SHARE:
-        job = _lowest_share_job(loop)
-        while job >= 0 and _try_start(loop, placing, job, now_ns):
-            job = _lowest_share_job(loop)
+        _start_by_share(loop, placing, now_ns)
     elif jobs.mode == SKIP or (jobs.mode == BACKFILL and head >= 0):
-        _scan(loop, placing, head, now_ns)
-    for pod in jobs.arriving[first_arrival : counts[ARRIVED]]:
+        _scan(loop, placing, sort, head, now_ns)
+    counts[STOPPED] |= _may_preempt(loop, head)
+    for pod in arrived:
         if not state.started[jobs.job_of[pod]]:
             state.delayed[0, counts[DELAYED]], state.delayed[1, counts[DELAYED]] = now_ns, pod
             counts[DELAYED] += 1
 
 
-@kernel
-def advance(loop: Loop, placing: Placing, until_ns: int, max_events: int) -> bool:
-    """Simulate the time steps up to and including `until_ns`. Return False if `max_events` stopped it earlier.
+@no_refcount_kernel
+def advance(
+    loop: Loop, placing: Placing, sort: Sort, waiting: Ints, before_ns: int, max_events: int, allow_pending: bool
+) -> None:
+    """Simulate the time steps before `before_ns`, up to one that sets STOPPED or reaches `max_events`.
 
     The events and the delayed pods of this call replace those of the previous one.
+
+    waiting       : int64[W]  the jobs that already wait, in the first call
+    allow_pending : if False, a pod that is not bound on arrival sets STOPPED
     """
-    jobs, counts = loop.jobs, loop.state.counts
+    conditions, counts = loop.conditions, loop.state.counts
     counts[EVENTS] = counts[DELAYED] = counts[ATTEMPTS] = 0
-    while counts[EVENTS] < max_events:
+    for job in waiting:
+        _enqueue(loop, job)
+        if not loop.jobs.reorders:
+            _add_to_tree(loop, job)
+    while not counts[STOPPED]:
         now_ns = loop.state.timers[0, 0] if counts[TIMERS] > 0 else NEVER
-        if counts[ARRIVED] < jobs.arriving.shape[0]:
-            now_ns = min(now_ns, jobs.arrival_ns[counts[ARRIVED]])
-        if now_ns > until_ns:
-            return True
-        _step(loop, placing, now_ns)
-    return False
+        if counts[ARRIVED] < conditions.arriving.shape[0]:
+            now_ns = min(now_ns, conditions.arrival_ns[counts[ARRIVED]])
+        if now_ns >= before_ns or (counts[EVENTS] >= max_events and now_ns > counts[NOW]):
+            return
+        events, arrived, delayed, attempts = counts[EVENTS], counts[ARRIVED], counts[DELAYED], counts[ATTEMPTS]
+        _step(loop, placing, sort, now_ns)
+        counts[STOPPED] |= counts[DELAYED] > delayed and not allow_pending
+        if counts[STOPPED]:
+            # The index needs no undoing of completions: it reads their nodes again after Python has repeated them.
+            for k in range(events, counts[EVENTS]):
+                if loop.events.event_type[k] == BOUND:
+                    release_pods(loop, placing, loop.events.pod[k : k + 1])
+            counts[EVENTS], counts[ARRIVED], counts[DELAYED], counts[ATTEMPTS] = events, arrived, delayed, attempts

@@ -7,6 +7,7 @@ from typing import Final
 
 import numpy as np
 
+from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
@@ -66,7 +67,13 @@ def horizons(parts: Sequence[Part], *, draws_ahead: bool) -> Iterator[int]:
 
 def run_to_completion(world: World, on_step: Callable[[int], None]) -> bool:
     """Advance until no pod of a trace or Job can still finish. Return False if the world's time limit came first."""
-    targets = completion_targets(world)
+    targets, forwarder = completion_targets(world), world.calendar.fast_forwarder
+    if isinstance(world.scheduler, JobScheduler) and forwarder is not None and _has_only_traces(world):
+        # Every event belongs to a trace, so the queue loop cannot pass the end.
+        while forwarder.fast_forward(
+            world.until_ns + 1, (), allow_pending=True, may_join=lambda _: False, watched_nodes=(), scans=None
+        ):
+            on_step(world.clock.now())
     while True:
         try:
             target_ns = next(targets)
@@ -75,10 +82,14 @@ def run_to_completion(world: World, on_step: Callable[[int], None]) -> bool:
         world.calendar.run_until(target_ns, on_step)
 
 
+def _has_only_traces(world: World) -> bool:
+    return world.is_event_driven and not world.workloads.names and all(bare.is_trace for bare in world.jobs.bare)
+
+
 def completion_targets(world: World) -> Generator[int, None, bool]:
     """Yield the times to which the caller must advance the world. The result is that of `run_to_completion`."""
     parts, rows = world.workload_parts, _finite_trace_pods(world)
-    target_ns, stalled_ns = max(last_arrival_ns(parts), 1), 0
+    target_ns, stalled_ns = max(last_arrival_ns(parts), world.clock.now(), 1), 0
     timeout_ns = 0 if world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare) else STALL_TIMEOUT_NS
     has_jobs = any(isinstance(part, Job) for part in parts)
     while True:

@@ -1,178 +1,181 @@
-"""Run a whole job queue in compiled code, when nothing happens but arrivals, scheduling and completions.
+"""Fast-forward a job queue through intervals in which jobs only arrive, start and finish.
 
 Invariant. The journal, the state's columns and the events equal those of a step-by-step run, row for row.
 
-The loop replaces the calendar for the whole run, so it applies only if no other controller can ever act. The kernel
-keeps the queue and the timers between calls, and each call's events are replayed into the state as one batch.
+An interval ends when another controller is due, or before a time step that the compiled loop leaves to Python: one with
+a preemption, a watched node, a container fault or a job that it does not handle. The loop keeps its queue and timers
+between intervals, and reads them anew from the scheduler only if something else has changed the state.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Collection
+from ctypes import CFUNCTYPE
+from functools import cached_property, partial
+from typing import Final, NamedTuple
 
 import numpy as np
 
-from k8slab.application.jobs.capacity import share_capacity
-from k8slab.application.jobs.queue_policy import dominant_share
-from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
+from k8slab.application.jobs.queued_job import OrderInputs
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.scheduling_pass import QueueParts
+from k8slab.application.runtime.calendar import LookaheadController
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
+from k8slab.domain.ports import ControllerPort
 from k8slab.domain.runtime.fast_paths import QUEUE_LOOP
 from k8slab.errors import PluginError
 from k8slab.kernels.jobs import loop_state, queue_loop
-from k8slab.kernels.jobs.capacity import FreeCapacity, RunningPods
-from k8slab.kernels.runtime.fast_forward_columns import EventBuffer
-from k8slab.kernels.scheduling.score_index import ScoreIndex, scratch_for
-from k8slab.policies.incremental.indexed_placer import IndexView
+from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ScanSchedule
+from k8slab.kernels.scheduling.score_index import rescore
 from k8slab.policies.incremental.service import PlacementService
+from k8slab.simulation.jobs.loop_inputs import MODES, LoopInputs, sort_jobs
 from k8slab.simulation.runtime.world import World
 from k8slab.state import EVENT_TYPES
 
 _EVENT_CODES: Final = np.array([EVENT_TYPES.index(name) for name in ("POD_ADDED", "BOUND", "FINISHED")], dtype=np.int8)
-_MODES: Final = {"wait": loop_state.BLOCK, "skip": loop_state.SKIP, "backfill": loop_state.BACKFILL}
 # Events per call, so that progress callbacks run regularly.
 MAX_EVENTS: Final = 32_768
-# From this many request classes per node on, scoring all nodes for each pod costs less than updating the index.
-SCAN_CLASSES_PER_NODE: Final = 1.0
+# Loading the loop costs about as much as a time step in Python. After each load that is followed by fewer events, one
+# more load is skipped, up to _MAX_SKIPS in a row.
+_LEAST_EVENTS: Final = 3
+_MAX_SKIPS: Final = 32
+
+
+class _Loaded(NamedTuple):
+    """The arguments of `queue_loop.advance` that persist between intervals."""
+
+    loop: loop_state.Loop
+    placing: loop_state.Placing
+    sort: queue_loop.Sort
+    waiting: Ints
 
 
 class QueueFastForwarder:
-    """Advances a world like its calendar, with `kernels.jobs.queue_loop`."""
+    """Fast-forwards the arrivals, the kubelets and a `JobScheduler`. Implements `FastForwardPort`."""
 
-    def __init__(
-        self, world: World, scheduler: JobScheduler, service: PlacementService, view: IndexView, loop: loop_state.Loop
-    ) -> None:
+    def __init__(self, world: World, scheduler: JobScheduler, service: PlacementService) -> None:
         self._world = world
         self._scheduler = scheduler
         self._service = service
-        self._loop = loop
-        self._placing = _placing(view.scores, world.state.pod_count)
+        self._loaded: _Loaded | None = None
+        # The conditions under which `_loaded` is current. If it is None, Python must make the next change.
+        self._conditions: tuple[int, ...] = ()
+        self._events = _LEAST_EVENTS
+        self._failures = self._skips = 0
+        self.covers: tuple[ControllerPort, ...] = (world.arrivals, world.kubelets, world.workloads, scheduler)
 
-    def run(self, on_step: Callable[[int], None]) -> None:
-        """Run all time steps up to the world's limit, and leave the clock at the last. `on_step` reports progress."""
-        self._world.state.journal.reserve(3 * len(self._loop.jobs.arriving))
-        clock, is_done = self._world.clock, False
-        while not is_done:
-            is_done = queue_loop.advance(self._loop, self._placing, self._world.until_ns, MAX_EVENTS)
-            self._apply()
-            on_step(clock.now())
+    def fast_forward(
+        self,
+        before_ns: int,
+        lookahead: Collection[LookaheadController] = (),
+        *,
+        allow_pending: bool = True,
+        may_join: Callable[[NodeTemplate], bool] = lambda _: True,
+        watched_nodes: Collection[int] = (),
+        scans: ScanSchedule | None = None,
+    ) -> bool:
+        """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none is simulated."""
+        world, now_ns = self._world, self._world.clock.now()
+        for controller in (world.workloads, self._scheduler, *lookahead):
+            if (due_ns := controller.next_ns(now_ns)) is not None:
+                before_ns = min(before_ns, due_ns)
+        if scans is not None:
+            before_ns, allow_pending = min(before_ns, scans.next_ns), allow_pending and not len(scans.batches.times)
+        events_ns = (world.arrivals.next_ns(now_ns), world.kubelets.next_ns(now_ns))
+        if all(at_ns is None or at_ns >= before_ns for at_ns in events_ns) or events_ns[1] == now_ns:
+            return False
+        if not allow_pending and self._scheduler.waiting:
+            return False
+        if self._conditions != (conditions := self._current_conditions(watched_nodes)):
+            self._conditions, self._loaded = conditions, self._load(watched_nodes) if self._is_worth_loading() else None
+        if self._loaded is None:
+            return False
+        advanced = self._advance(self._loaded, before_ns, allow_pending)
+        self._conditions = self._current_conditions(watched_nodes)
+        return advanced
 
-    def _apply(self) -> None:
-        counts = self._loop.state.counts
-        events, used = self._loop.events, slice(counts[loop_state.EVENTS])
-        at_ns = events.at_ns[used]
-        if not len(at_ns):
-            return
-        self._world.state.play(at_ns, _EVENT_CODES.take(events.event_type[used]), events.pod[used], events.node[used])
-        self._world.clock.sleep_until(at_ns.item(-1))
+    def _current_conditions(self, watched_nodes: Collection[int]) -> tuple[int, ...]:
+        return self._world.state.version, self._world.kubelets.outage_transitions, *watched_nodes
+
+    @cached_property
+    def _inputs(self) -> LoopInputs:
+        self._world.state.journal.reserve(3 * self._scheduler.parts.table.member_count)
+        return LoopInputs(self._world, self._scheduler)
+
+    def _is_worth_loading(self) -> bool:
+        if self._skips:
+            self._skips -= 1
+            return False
+        return True
+
+    def _load(self, watched_nodes: Collection[int]) -> _Loaded | None:
+        """Read the current state, or return None if the loop cannot continue from it."""
+        state = self._world.state
+        if not self._scheduler.can_fast_forward() or not self._world.kubelets.predictable or not state.node_alive.any():
+            return None
+        waiting = self._inputs.waiting_jobs()
+        view = None if waiting is None or not len(self._inputs.rows) else self._service.index_for(self._inputs.rows)
+        if waiting is None or view is None:
+            return None
+        self._failures = 0 if self._events >= _LEAST_EVENTS else self._failures + 1
+        self._events, self._skips = 0, min(self._failures // 2, _MAX_SKIPS)
+        loop = self._inputs.new_loop(watched_nodes, MAX_EVENTS)
+        sort = CFUNCTYPE(None)(partial(_sort_queue, self._scheduler.parts, loop))
+        return _Loaded(loop, self._inputs.new_placing(view, loop.running), sort, waiting)
+
+    def _advance(self, loaded: _Loaded, before_ns: int, allow_pending: bool) -> bool:
+        queue_loop.advance(*loaded, before_ns, MAX_EVENTS, allow_pending)
+        loop, placing, counts = loaded.loop, loaded.placing, loaded.loop.state.counts
+        count = counts.item(loop_state.EVENTS)
+        if count:
+            self._apply(loop, count)
+            if placing.scans:
+                nodes = np.unique(loop.events.node[:count])
+                rescore(placing.position[nodes[nodes >= 0]], placing.scores)
+        is_done = not counts[loop_state.RUNNING] and self._world.arrivals.next_ns(0) is None
+        self._loaded = None if counts[loop_state.STOPPED] or is_done else loaded._replace(waiting=loaded.waiting[:0])
+        self._events += count
+        return count > 0
+
+    def _apply(self, loop: loop_state.Loop, count: int) -> None:
+        """Replay the events into the state, and update the covered controllers."""
+        world, counts = self._world, loop.state.counts
+        at_ns, event_type, pods, nodes = (column[:count] for column in loop.events)
+        world.kubelets.take_before(at_ns.item(-1) + 1)
+        world.state.play(at_ns, _EVENT_CODES.take(event_type), pods, nodes)
+        world.clock.sleep_until(at_ns.item(-1))
+        (bound,) = (event_type == BOUND).nonzero()
+        world.kubelets.started(pods[bound], at_ns[bound])
+        world.kubelets.skip_journal()
+        world.workloads.skip_journal()
+        world.arrivals.advance(np.count_nonzero(event_type == ADDED))
         attempts = counts.item(loop_state.ATTEMPTS)
-        delayed_ns, delayed = self._loop.state.delayed[:, : counts[loop_state.DELAYED]]
-        self._scheduler.record_fast_forward(attempts, delayed_ns, delayed)
+        self._scheduler.record_fast_forward(attempts, *loop.state.delayed[:, : counts[loop_state.DELAYED]])
         self._service.record_fast_forward(attempts)
+        self._service.mark_synced()
+
+
+def _sort_queue(parts: QueueParts, loop: loop_state.Loop) -> None:
+    """Sort the waiting jobs for the kernel. After an error, Python repeats the time step and raises it."""
+    state, counts = loop.state, loop.state.counts
+    inputs = OrderInputs(parts.table, counts.item(loop_state.NOW), state.share.copy)
+    queue = state.queue[: counts[loop_state.QUEUED]]
+    try:
+        queue[:], loop.jobs.scan_order[: len(queue)] = sort_jobs(parts, inputs, queue)
+    except PluginError:
+        return
+    counts[loop_state.SORTED], counts[loop_state.READS_SHARE] = True, inputs.read_share
 
 
 def queue_fast_forwarder(world: World) -> QueueFastForwarder | None:
-    """Return the compiled loop for a world at time 0, or None if the run must go step by step."""
+    """Return the fast-forwarder of a world with a job queue, or None if the run must go step by step."""
     scheduler, service = world.scheduler, world.scheduler.placer
     if not isinstance(scheduler, JobScheduler) or not isinstance(service, PlacementService):
         return None
     parts = scheduler.parts
-    if QUEUE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.when_blocked not in _MODES:
+    if QUEUE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.when_blocked not in MODES:
         return None
-    if not world.is_event_driven or world.workloads.names or not _has_simple_jobs(world, scheduler):
+    if parts.force or world.arrivals.gate is not None or not parts.table.count:
         return None
-    order = _fixed_order(parts)
-    view = None if order is None else service.index_for(parts.table.members[: parts.table.member_count])
-    if order is None or view is None or len(view.node_rows) != world.state.node_count:
-        return None
-    loop = _new_loop(parts, _loop_jobs(world, scheduler, view, *order))
-    return QueueFastForwarder(world, scheduler, service, view, loop)
-
-
-def _has_simple_jobs(world: World, scheduler: JobScheduler) -> bool:
-    """Return whether the capacity test is exact for every job, and each needs all its pods and cannot preempt."""
-    parts, state = scheduler.parts, world.state
-    table, jobs = parts.table, slice(parts.table.count)
-    rows = table.members[: table.member_count]
-    if not len(rows) or parts.force or table.topology_keys or world.arrivals.gate is not None:
-        return False
-    if len(state.pending_rows()) or state.pod_leaving.any() or not state.node_alive.any():
-        return False
-    return not (
-        (table.min_count[jobs] != table.size[jobs]).any()
-        or not state.plain(np.arange(state.pod_count)).all()
-        or scheduler.may_preempt(rows).any()
-        or parts.model.irregular_pods(rows, table.first[jobs]).any()
-    )
-
-
-def _fixed_order(parts: QueueParts) -> tuple[int, Ints, Ints] | None:
-    """Return the kernel's mode and the jobs in queue and in scan order, or None if the order can change."""
-    queue, table = parts.queue, parts.table
-    jobs = np.argsort(table.submit_ns[: table.count], kind="stable")
-    if queue.order is dominant_share and queue.when_blocked == "skip":
-        return loop_state.BY_SHARE, jobs, jobs[np.argsort(table.tenant[jobs], kind="stable")]
-    inputs = OrderInputs(table, NEVER, lambda: np.ones(len(table.tenants)))
-    try:
-        jobs = scanned = jobs[sort_positions(queue.order, inputs, jobs)]
-        if queue.backfill_order is not None:
-            scanned = jobs[sort_positions(queue.backfill_order, inputs, jobs)]
-    except PluginError:
-        return None  # the made-up time may be the cause; a real pass reports a real error
-    if inputs.read_time or inputs.read_share:
-        return None
-    return _MODES[queue.when_blocked], jobs, scanned
-
-
-def _ranks(order: Ints) -> Ints:
-    ranks = np.empty_like(order)
-    ranks[order] = np.arange(len(order))
-    return ranks
-
-
-def _placing(index: ScoreIndex, pod_count: int) -> loop_state.Placing:
-    if index.gpus is not None:
-        held = np.zeros((pod_count, index.gpus.free.shape[1]), dtype=np.int64)
-        index = index._replace(gpus=index.gpus._replace(held=held))
-    nodes, single = len(index.allocatable), index._replace(amount=index.amount[:, :, :1].copy())
-    scans = index.amount.shape[2] >= SCAN_CLASSES_PER_NODE * nodes
-    tied, spare = np.zeros((2, nodes), dtype=np.int64)
-    return loop_state.Placing(index, scans, single, scratch_for(single), tied, scratch_for(index), spare)
-
-
-def _loop_jobs(
-    world: World, scheduler: JobScheduler, view: IndexView, mode: int, order: Ints, scan_order: Ints
-) -> loop_state.LoopJobs:
-    table, all_rows = scheduler.parts.table, np.arange(world.state.pod_count)
-    column = np.zeros(len(all_rows), dtype=np.int64)
-    column[table.members[: table.member_count]] = view.columns
-    tenant_end = np.cumsum(np.bincount(table.tenant[: table.count], minlength=len(table.tenants)))
-    return loop_state.LoopJobs(
-        *world.arrivals.ahead(NEVER), table.jobs_of(all_rows), world.kubelets.lifetime(all_rows), column,
-        table.members, table.first, table.size, table.estimate_ns, table.tenant, table.total, _ranks(order),
-        scan_order, _ranks(scan_order), tenant_end, share_capacity(world.state),
-        scheduler.tenant_weights(), mode, *view.tie_break,
-    )  # fmt: skip
-
-
-def _new_loop(parts: QueueParts, jobs: loop_state.LoopJobs) -> loop_state.Loop:
-    def ints(*shape: int) -> Ints:
-        return np.zeros(shape, dtype=np.int64)
-
-    model, count, pods, tenants = parts.model, len(jobs.rank), len(jobs.job_of), len(jobs.weight)
-    waiting = np.full((2 << count.bit_length(), len(jobs.capacity) + 1), NEVER)
-    state = loop_state.LoopState(
-        counts=ints(loop_state.COUNTERS), missing=jobs.size.copy(), started=np.zeros(count, dtype=np.bool_),
-        timers=ints(2, pods), heads=ints(2, count), waiting=waiting, spare=ints(len(jobs.capacity)),
-        expected_ns=ints(count), used=ints(tenants, len(jobs.capacity)), share=np.zeros(tenants), delayed=ints(2, pods),
-    )  # fmt: skip
-    running = RunningPods(ints(pods), ints(pods), np.arange(pods), ints(pods), ints(pods, model.device_count))
-    # A call stops after the step that reaches the limit, and in one step each pod has at most two events.
-    size = MAX_EVENTS + 2 * pods
-    events = EventBuffer(ints(size), np.zeros(size, dtype=np.int8), ints(size), ints(size))
-    free, future, drained = (FreeCapacity(*(array.copy() for array in model.free())) for _ in range(3))
-    domains = model.domains_by(-1)[0]
-    return loop_state.Loop(jobs, state, model.needs, free, future, drained, domains, running, events)
+    return QueueFastForwarder(world, scheduler, service)

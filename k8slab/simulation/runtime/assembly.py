@@ -83,7 +83,10 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
     for component in COMPONENTS:
         component(world, inputs)
     if isinstance(world.scheduler, JobScheduler):
+        from k8slab.simulation.jobs.fast_forward import queue_fast_forwarder
+
         world.scheduler.has_autoscaler = world.parts.cloud is not None
+        world.calendar.fast_forwarder = queue_fast_forwarder(world)
     if FAST_FORWARD.unsupported(world.settings):
         world.calendar.fast_forwarder = None
     if continues_dump:

@@ -9,7 +9,7 @@ from k8slab.application.jobs.scheduling_pass import SchedulingPass
 from k8slab.datasets import load_trace
 from k8slab.policies import policy
 from k8slab.simulation import ListedFailures
-from k8slab.simulation.jobs import fast_forward
+from k8slab.simulation.jobs import fast_forward, loop_inputs
 from tests.support.paths import SHARED
 from tests.support.simulation.jobs import (
     ZONE,
@@ -26,6 +26,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:The cluster is too small")
 CASES = SHARED / "conformance" / "batch" / "public"
 LOGS = SHARED / "data" / "traces"
 RECORDED_QUEUES = ("fcfs", "easy", "easy_sjbf")
+QUEUES_WITHOUT_PREEMPTION = [name for name, queue in QUEUES.items() if queue.preemption is None]
 
 
 def assert_equal_runs(compiled, stepwise):
@@ -37,10 +38,10 @@ def assert_equal_runs(compiled, stepwise):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES)))
+@pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES_WITHOUT_PREEMPTION)))
 def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
     monkeypatch.setattr(fast_forward, "MAX_EVENTS", 50)
-    monkeypatch.setattr(fast_forward, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
+    monkeypatch.setattr(loop_inputs, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
     inputs = nodes(8, 6, 8, 4), trace(*random_jobs(np.random.default_rng(seed)))
     settings = {"queue": queue, "tenant_weights": {"t1": 2}, "until": 700 if seed % 2 else "completion"}
     compiled = run(*inputs, **settings)
@@ -51,10 +52,10 @@ def test_compiled_loop_equals_step_by_step_run(seed, queue, monkeypatch):
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(24))
 def test_compiled_loop_equals_step_by_step_run_with_gpus_and_random_ties(seed, monkeypatch):
-    monkeypatch.setattr(fast_forward, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
+    monkeypatch.setattr(loop_inputs, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2])
     inputs = nodes(8, 6, 8, 8, gpus=4), trace(*random_jobs(np.random.default_rng(seed), gpus=True))
     chosen = policy(("kube-default", "most-allocated")[seed % 2]).with_ties("random")
-    settings = {"queue": list(QUEUES)[seed // 4], "policy": chosen, "seed": seed}
+    settings = {"queue": QUEUES_WITHOUT_PREEMPTION[seed // 4], "policy": chosen, "seed": seed}
     compiled = run(*inputs, **settings)
     assert_equal_runs(compiled, run_stepwise(*inputs, **settings))
     assert_no_partial_gang_or_overcommit(compiled)

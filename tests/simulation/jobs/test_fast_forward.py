@@ -1,0 +1,120 @@
+"""The compiled queue loop stops and resumes around other controllers, with the results of a step-by-step run."""
+
+from dataclasses import replace
+from random import Random
+from unittest import mock
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from k8slab import QueuePolicy
+from k8slab import simulation as sim
+from k8slab.application.jobs.queue_policy import QUEUES
+from k8slab.errors import PluginError
+from k8slab.policies import policy
+from k8slab.simulation.jobs import fast_forward, loop_inputs
+from tests.support.simulation.feature_pairs import SMALL, Meddler
+from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, trace
+
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+BUILT_IN = ("kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf")
+ORDERS = (
+    lambda job: job.estimate_s - job.wait_s / 2,
+    lambda job: (job.tenant_share, -job.pods),
+    lambda job: -job.cpu if job.wait_s > 100 else job.tenant_share,
+)
+FEATURES = (
+    "faults", "crashes", "drains", "topology", "priorities", "order", "odd jobs", "staggered", "workloads",
+    "cluster-autoscaler", "karpenter", "controller",
+)  # fmt: skip
+
+
+def scenario(features, seed):
+    """Return the arguments of `run` for an overloaded random trace with these features."""
+    random = Random(f"{features} {seed}")
+    jobs = random_jobs(np.random.default_rng(seed), 40, gpus=True)
+    resources = {"cpu": 8, "memory": "64Gi", "gpu": 4}
+    machine = sim.InstanceType(name="m8", resources=resources, price_per_hour=1, boot="40s")
+    groups = [sim.NodeGroup(name=zone, instance_type=machine, zone=zone, initial=2, max_size=4) for zone in "ab"]
+    settings = {
+        "cluster": sim.cluster_of(groups), "queue": QUEUES[random.choice(BUILT_IN)], "seed": seed, "faults": [],
+        "policy": policy(random.choice(["kube-default", "most-allocated"])).with_ties("random"),
+        "until": random.choice(["40m", "40m", "completion"]), "tenant_weights": {"t1": 2},
+    }  # fmt: skip
+    for item in jobs:
+        item["submit"] *= 2
+        if "topology" in features and random.random() < 0.5:
+            item["topology"] = random.choice([ZONE, ZONE, "kubernetes.io/hostname", "absent"])
+        if "priorities" in features:
+            item["priority"] = random.randrange(3)
+        if "odd jobs" in features and random.random() < 0.15:
+            item |= random.choice([{"min_count": 1}, {"cores": [4, 2, 2]}])
+    workload = trace(*jobs)
+    if "staggered" in features:
+        delays_ns = [random.choice([0, 0, 0, 30]) * 10**9 for _ in range(len(workload))]
+        workload = workload.with_times(workload.arrival_ns + delays_ns, workload.duration_ns + delays_ns[::-1])
+    settings["workload"] = [workload]
+    if "order" in features:
+        when_blocked = random.choice(["wait", "skip", "backfill", "backfill"])
+        backfill_order = random.choice([None, *ORDERS]) if when_blocked == "backfill" else None
+        settings["queue"] = QueuePolicy(random.choice(ORDERS), when_blocked, backfill_order)
+    if "faults" in features:
+        settings["faults"].append(sim.NodeFailures(mtbf="30m", repair=random.choice(["30s", "7m"])))
+    if "crashes" in features:
+        settings["faults"].append(sim.PodCrashes(mtbf="30m"))
+    if "drains" in features:
+        settings["health"] = sim.Health(drains=[sim.Drain(node=settings["cluster"].names[0], at=200, uncordon="9m")])
+    if "workloads" in features or "controller" in features:
+        settings["workload"] += [sim.Deployment("web", SMALL, replicas=3), sim.Job("late", SMALL, at=300, durations=90)]
+    if "cluster-autoscaler" in features:
+        quick = {"scan_interval": "40s", "unneeded_time": "1m", "delay_after_add": "1m", "evict_bare_pods": True}
+        scaler = sim.ClusterAutoscaler(groups=groups, **quick)
+        settings["autoscalers"] = [replace(scaler, max_bulk_soft_taint_count=random.choice([0, 10]))]
+    elif "karpenter" in features:
+        pool = sim.NodePool(instance_types=[machine], zones=["a", "b"], initial={"m8": 4}, limits={"cpu": 64})
+        scaler = sim.Karpenter(node_pools=[pool], poll="40s")
+        settings |= {"autoscalers": [scaler], "cluster": sim.cluster_of(scaler.groups), "health": None}
+    if "controller" in features:
+        settings["controllers"] = [Meddler("web", ())]
+    if settings["faults"] or "autoscalers" in settings or "controllers" in settings:
+        settings["until"] = "40m"
+    return settings
+
+
+def compiled_attempts(features, seed):
+    """Assert that both ways to run a scenario agree, and return the number of attempts in the compiled loop."""
+    settings = scenario(features, seed)
+    with (
+        mock.patch.object(fast_forward, "MAX_EVENTS", (20, 1000)[seed % 2]),
+        mock.patch.object(loop_inputs, "SCAN_CLASSES_PER_NODE", (0, 1000)[seed // 2 % 2]),
+    ):
+        compiled = run(**settings)
+    stepwise = run_stepwise(**settings)
+    pd.testing.assert_frame_equal(compiled.world.state.journal.to_frame(), stepwise.world.state.journal.to_frame())
+    pd.testing.assert_frame_equal(compiled.frames.events, stepwise.frames.events)
+    pd.testing.assert_frame_equal(compiled.summary(), stepwise.summary())
+    assert compiled.world.scheduler.attempts == stepwise.world.scheduler.attempts
+    assert compiled.world.scheduler.waiting_rows.tolist() == stepwise.world.scheduler.waiting_rows.tolist()
+    return sum(use.attempts for use in compiled.placement_paths if use.path == "fast-forward")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "feature"), list(enumerate(FEATURES)))
+def test_loop_runs_with_each_feature_and_equals_a_step_by_step_run(seed, feature):
+    assert compiled_attempts((feature,), seed) > 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(12))
+def test_loop_equals_a_step_by_step_run_with_several_features(seed):
+    compiled_attempts(tuple(Random(seed).sample(FEATURES, 3)), seed)
+
+
+@pytest.mark.long
+def test_error_in_an_order_function_is_raised_from_the_loop():
+    def fails_later(job):
+        return {0.0: 1}[float(job.wait_s)]
+
+    with pytest.raises(PluginError, match="queue order fails_later failed with KeyError"):
+        run(nodes(1), trace(job("a"), job("b"), job("c")), queue=fails_later)
