@@ -138,20 +138,18 @@ def what_if_command(
     if Path("-") in dump and Path("-") in (apply or ()):
         raise InputError("the dump and --apply are both stdin. Save one of them to a file")
     check_output_file(out)
-    with Console(stderr=True).status("reading the dump ...", spinner="line") as status:
-        from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf
-        from k8slab.policies.python_file import load_policy
+    from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf
+    from k8slab.policies.python_file import load_policy
 
-        cluster = ClusterWhatIf(dump, policy=load_policy(policy), seed=seed)
-        status.update("simulating ...")
-        answer: Answer
-        if removable:
-            answer = cluster.removable_nodes()
-        elif more_replicas is not None:
-            answer = cluster.more_replicas(more_replicas, **changes, namespace=namespace)
-        else:
-            answer = cluster.change(**changes, namespace=namespace)
-        status.update("rendering the report ...")
+    cluster = ClusterWhatIf(dump, policy=load_policy(policy), seed=seed)
+    answer: Answer
+    if removable:
+        answer = cluster.removable_nodes()
+    elif more_replicas is not None:
+        answer = cluster.more_replicas(more_replicas, **changes, namespace=namespace)
+    else:
+        answer = cluster.change(**changes, namespace=namespace)
+    with Console(stderr=True).status("rendering the report ...", spinner="line"):
         answer.to_html(out)
     if as_json:
         print(json.dumps({**answer.to_dict(), "report": str(out)}, indent=2))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -48,6 +48,7 @@ from k8slab.experiments.cluster_what_if.rollouts import rollout_table
 from k8slab.experiments.cluster_what_if.steady_state import FOREVER, SteadyState, run_to_steady_state
 from k8slab.experiments.cluster_what_if.tables import node_table, workload_table
 from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes
+from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.routing import scheduler_names
@@ -86,6 +87,8 @@ class ClusterWhatIf:
         A name from `policy_names()`, a KubeSchedulerConfiguration file, or a custom policy.
     seed : int, default 0
         The seed for random ties and the timing of heartbeats.
+    progress : bool, default True
+        Whether to show a progress bar for steps that take more than a few seconds.
 
     Attributes
     ----------
@@ -117,13 +120,19 @@ class ClusterWhatIf:
     (['pending', 'pending', 'moved'], 2)
     """
 
-    def __init__(self, source: Source, *, policy: str | Policy = "kube-default", seed: int = 0) -> None:
-        self._policy, self._seed = as_policy(policy), Streams(seed).seed
+    _progress = True
+
+    def __init__(
+        self, source: Source, *, policy: str | Policy = "kube-default", seed: int = 0, progress: bool = True
+    ) -> None:
+        self._policy, self._seed, self._progress = as_policy(policy), Streams(seed).seed, progress
         self._baselines: dict[int, SteadyState] = {}
-        with gc_paused():
+        with gc_paused(), progress_bar("reading the dump (%)", 100, show=progress, announce=False) as bar:
             self._dump = Dump.read(source)
-        adopted = self._dump.copy()
-        self._adoption, self._report = _adopt(adopted), adopted.report
+            bar.set_completed(10)
+            adopted = self._dump.copy()
+            self._adoption = _adopt(adopted, progress=lambda share: bar.set_completed(10 + int(90 * share)))
+        self._report = adopted.report
         self.cluster = self._adoption.cluster
         emit_warnings(self.cluster.notices)
 
@@ -381,7 +390,7 @@ class ClusterWhatIf:
             The removable nodes and where their pods would move, and what blocks each other node.
         """
         source = self.cluster if self.cluster.bound is not None else self.cluster.new_state()
-        result = removable_nodes(source, self._policy, now=_time_of(self._dump))
+        result = removable_nodes(source, self._policy, progress=self._progress, now=_time_of(self._dump))
         nodes = result.frame.sort_values("removable", ascending=False, kind="stable", ignore_index=True)
         return RemovalAnswer("Which nodes can be removed?", self._inputs(), self.cluster.notices, nodes, result.moves)
 
@@ -398,7 +407,7 @@ class ClusterWhatIf:
             return self._dump, self._adoption, []
         dump = change.edited(self._dump, scheduler_names([self._policy]))
         decisions = admit_applied(self._dump, dump)
-        adoption = _adopt(dump)
+        adoption = _adopt(dump, self._adoption)
         emit_warnings(notice for notice in adoption.cluster.notices if self._is_news(notice))
         return dump, adoption, decisions
 
@@ -423,10 +432,12 @@ class ClusterWhatIf:
         nodes, lost = select_nodes(change.drain, self._dump, dump), change.lost_nodes(dump)
         drains = [[node] for node in nodes] if change.one_by_one or not nodes else [nodes]
         unattached = {driver.name for driver in dump.of("CSIDriver") if driver.spec.get("attachRequired") is False}
-        return run_to_steady_state(
-            adoption, self._policy, self._seed, drains if str(change) else (), lost, uncordon=change.uncordon,
-            order=order, unattached_drivers=unattached,
-        )  # fmt: skip
+        label = "simulating the change" if str(change) else "simulating the cluster as it is"
+        with progress_bar(label, 2 + len(drains), show=self._progress, announce=False) as bar:
+            return run_to_steady_state(
+                adoption, self._policy, self._seed, bar, drains if str(change) else (), lost, uncordon=change.uncordon,
+                order=order, unattached_drivers=unattached,
+            )  # fmt: skip
 
     def _settle_again(
         self, change: Change, dump: Dump, adoption: Adoption, order: int,
@@ -435,7 +446,7 @@ class ClusterWhatIf:
         """Make a change again, with other update strategies for some workloads, and with more nodes."""
         if more_nodes:
             add_nodes(dump := dump.copy(), more_nodes, change.like)
-            adoption = _adopt(dump)
+            adoption = _adopt(dump, adoption)
         parts = [
             replace(part, strategy=strategies[part.name])
             if isinstance(part, ImportedWorkload) and part.name in strategies
@@ -456,8 +467,13 @@ class ClusterWhatIf:
         return {"cluster": cluster, "policy": self._policy.name, "seed": self._seed, "versions": manifest.versions()}
 
 
-def _adopt(dump: Dump) -> Adoption:
-    return adopt(dump, job_duration=FOREVER, pod_autoscalers=False, node_pools=False, job_deadlines=False)
+def _adopt(
+    dump: Dump, earlier: Adoption | None = None, progress: Callable[[float], None] = lambda share: None
+) -> Adoption:
+    return adopt(
+        dump, job_duration=FOREVER, pod_autoscalers=False, node_pools=False, job_deadlines=False, earlier=earlier,
+        progress=progress,
+    )  # fmt: skip
 
 
 def _time_of(dump: Dump) -> datetime | None:

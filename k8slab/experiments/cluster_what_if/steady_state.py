@@ -19,6 +19,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.experiments.cluster_what_if.attachments import Attachments
+from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.policies import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
@@ -104,6 +105,7 @@ def run_to_steady_state(
     adoption: Adoption,
     policy: Policy,
     seed: int,
+    bar: ProgressBar,
     drains: Sequence[Sequence[str]] = (),
     lost: Sequence[str] = (),
     *,
@@ -113,6 +115,7 @@ def run_to_steady_state(
 ) -> SteadyState:
     """Run without autoscalers until no pod or node has changed for a while.
 
+    bar : advances after the setup, after the dump has settled, and after each drain
     drains : the nodes of each `kubectl drain` command; a command starts only if the previous one has finished
     uncordon : whether the nodes are uncordoned after their drain
     order : selects one of the orders that Kubernetes leaves to chance: of tied nodes, of the workloads' controllers,
@@ -142,9 +145,11 @@ def run_to_steady_state(
     workloads.terminate = partial(evictor.delete, grace_ns=MIN_STEP_NS)
     min_ready_ns = (workloads.spec(owner).strategy.min_ready_ns for owner in range(len(workloads.names)))
     quiet_ns = _QUIET_NS + max(min_ready_ns, default=0)
-    world.calendar.run_until(_START_NS)
+    bar.advance()
+    world.calendar.run_until(_START_NS, lambda _: bar.tick())
+    bar.advance()
     if drains and not lost:
-        _run_until_quiet(world, quiet_ns)
+        _run_until_quiet(world, bar, quiet_ns)
     start_ns, stopped_at = world.clock.now(), ""
     drained: list[int] = []
     for nodes in drains:
@@ -157,11 +162,12 @@ def run_to_steady_state(
         if not _run_until_drained(world, evictor, rows):
             stopped_at = nodes[0]
             break
+        bar.advance()
         for row in rows if uncordon else ():
             evictor.uncordon(row, world.clock.now())
-            _run_until_quiet(world, _POLL_NS)
+            _run_until_quiet(world, bar, _POLL_NS)
     evicting = np.union1d(lost_rows, evicting_nodes(world))
-    settled = _run_until_quiet(world, quiet_ns + _longest_toleration_ns(world, evicting))
+    settled = _run_until_quiet(world, bar, quiet_ns + _longest_toleration_ns(world, evicting))
     drained_rows = np.array(drained, dtype=np.int64)
     return SteadyState(world, drained_rows, lost_rows, start_ns, stopped_at, settled, attachments.waiting)
 
@@ -173,14 +179,14 @@ def evicting_nodes(world: World) -> Ints:
     return np.flatnonzero(np.array([*evicts, False])[taints.codes])
 
 
-def _run_until_quiet(world: World, quiet_ns: int) -> bool:
+def _run_until_quiet(world: World, bar: ProgressBar, quiet_ns: int) -> bool:
     """Run until the state has not changed for `quiet_ns`. Return False if that does not happen within the limit."""
     deadline_ns, version = min(world.clock.now() + max(_MAX_WAIT_NS, 3 * quiet_ns), _END_NS), -1
     while world.state.version != version:
         if world.clock.now() + quiet_ns > deadline_ns:
             return False
         version = world.state.version
-        world.calendar.run_until(world.clock.now() + quiet_ns)
+        world.calendar.run_until(world.clock.now() + quiet_ns, lambda _: bar.tick())
     return True
 
 

@@ -1,0 +1,71 @@
+"""The time and memory of what-if questions on large generated dumps. The largest takes about 20 minutes."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+import k8slab
+from benchmarks.generated import dump
+from benchmarks.measuring import cpu_seconds, publish
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+NODES = 5000
+# Each question, with a condition on its answer.
+QUESTIONS = {
+    "drain('node-1')": "answer.ok and answer.summary['moved'] > 5",
+    "lose_zone('a')": "answer.summary['moved'] > 4 * nodes and answer.summary['terminating'] > 0",
+    "drain(names[: nodes // 10])": "answer.ok and answer.summary['moved'] > nodes",
+    "drain(names[:50], one_by_one=True, uncordon=True)": "answer.ok and answer.summary['moved'] > 500",
+    "change(cordon='node-1', taint={'node-2': 'old:NoExecute'})": "answer.ok and answer.summary['moved'] > 5",
+    "add_nodes(3)": "answer.summary['scheduled'] == 9",
+    "restart('app-0')": "answer.rollouts['rollout'].tolist() == ['complete']",
+    "restart('cni')": "answer.ok and answer.summary['moved'] == nodes",
+    "apply({'kind': 'Pod', 'metadata': {'name': 'new'}, 'spec': {'containers': [{'name': 'main', 'image': 'app'}]}})":
+        "answer.summary['scheduled'] == 1",
+    "more_replicas('app-0')": "answer.count > nodes // 4",
+    "removable_nodes()": "len(answer.removable) > nodes // 2",
+}  # fmt: skip
+ASK = """
+import json, resource, sys, time, warnings
+import k8slab
+warnings.simplefilter("ignore")
+def report(name, start):
+    gigabytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024 / 1e9
+    print(json.dumps([name, time.process_time() - start, gigabytes]), flush=True)
+cluster = k8slab.ClusterWhatIf(sys.argv[1])
+report(f"load {len(cluster.cluster.bound):,} pods", 0)
+names, nodes = list(cluster.cluster.names), len(cluster.cluster)
+for question, condition in json.loads(sys.argv[2]).items():
+    start = time.process_time()
+    answer = eval(f"cluster.{question}")
+    assert eval(condition), (question, answer)
+    report(question, start)
+"""
+
+
+def test_losing_a_zone_against_loading_the_dump():
+    objects = dump(1000)
+    cluster, load_s = cpu_seconds(lambda: k8slab.ClusterWhatIf(objects), rounds=1)
+    cluster.lose_zone("b")  # simulates the unchanged cluster, and loads the kernels
+    answer, zone_s = cpu_seconds(lambda: cluster.lose_zone("a"), rounds=1)
+    assert answer.summary["moved"] > 4000
+    ratio = zone_s / load_s
+    publish("What-if", "Lose a zone of 1,000 nodes, against loading the dump", f"{zone_s:.1f} s; {ratio:.2f} times")
+    if ratio > 0.5:
+        pytest.xfail(f"ratio {ratio:.2f} is above the target of 0.5")
+
+
+def test_every_question_on_5000_nodes_needs_less_than_3_gb(tmp_path):
+    path = tmp_path / "dump.json"
+    path.write_text(json.dumps({"kind": "List", "items": dump(NODES)}))
+    steps = []
+    command = [sys.executable, "-c", ASK, path, json.dumps(QUESTIONS)]
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as process:
+        for name, seconds, gigabytes in map(json.loads, process.stdout):
+            print(f"{name[:60]:60} {seconds:6.1f} s, {gigabytes:.2f} GB at most so far", flush=True)
+            steps.append(gigabytes)
+    assert (process.returncode, len(steps)) == (0, 1 + len(QUESTIONS))
+    assert max(steps) < 3
