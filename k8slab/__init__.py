@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from k8slab.application.jobs.progress import Checkpoints as Checkpoints
     from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
     from k8slab.datasets.cluster import Cluster as Cluster
+    from k8slab.simulation.kueue.settings import Kueue as Kueue
     from k8slab.datasets.inputs import read_inputs as read_inputs
     from k8slab.datasets.workload import Workload as Workload
     from k8slab.domain.models import AutoScalingConfig as AutoScalingConfig
@@ -88,6 +89,7 @@ _EXPORTS = {
     "k8slab.application.jobs.progress": ["Checkpoints"],
     "k8slab.application.jobs.queue_policy": ["QueuePolicy"],
     "k8slab.datasets.cluster": ["Cluster"],
+    "k8slab.simulation.kueue.settings": ["Kueue"],
     "k8slab.datasets.inputs": ["read_inputs"],
     "k8slab.datasets.workload": ["Workload"],
     "k8slab.domain.models": [

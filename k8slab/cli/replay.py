@@ -16,11 +16,13 @@ from k8slab.errors import InputError, Interrupted
 
 if TYPE_CHECKING:
     from k8slab.datasets import Trace
+    from k8slab.simulation.kueue.settings import Kueue
 
 _SHOWN_METRICS: Final = (
     "jobs_completed", "jobs_unfinished", "wait_mean", "wait_p95", "jct_mean", "jct_p95", "bounded_slowdown_mean",
     "makespan",
 )  # fmt: skip
+_KUEUE_PANEL: Final = "Kueue"
 _PROGRESS_PANEL: Final = "Progress of jobs"
 _TRACE_PANEL: Final = "Reading the trace"
 
@@ -76,6 +78,43 @@ def replay_command(
     seeds: Annotated[int, seeds_option()] = 1,
     workers: WorkersOption = None,
     as_json: JsonOption = False,
+    kueue: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--kueue", metavar="FILE", rich_help_panel=_KUEUE_PANEL,
+            help="Admit jobs by the quotas in these Kueue manifests: a file, a folder or a snapshot. Repeat it to "
+            "compare configurations. Without --cluster, only quota limits.",
+        ),
+    ] = None,
+    local_queue: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--local-queue", metavar="TENANT=NAME", rich_help_panel=_KUEUE_PANEL,
+            help="The LocalQueue of a tenant or of a value in the column queue; '*' stands for the rest. Repeatable. "
+            "Default: the LocalQueue of that name, or in that namespace.",
+        ),
+    ] = None,
+    eviction_delay: Annotated[
+        str | None,
+        typer.Option(
+            "--eviction-delay", metavar="TIME", rich_help_panel=_KUEUE_PANEL,
+            help="How long a preempted job keeps its quota and nodes, such as 30s. Default: 0.",
+        ),
+    ] = None,
+    fair_sharing: Annotated[
+        bool | None,
+        typer.Option(
+            "--fair-sharing/--no-fair-sharing", rich_help_panel=_KUEUE_PANEL, show_default=False,
+            help="Default: as the Kueue Configuration among the manifests says, else off.",
+        ),
+    ] = None,
+    explain: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--explain", metavar="JOB[@TIME]", rich_help_panel=_KUEUE_PANEL,
+            help="Say why a job waits, by default in its longest wait. Repeatable.",
+        ),
+    ] = None,
     checkpoint_interval: Annotated[
         str | None,
         typer.Option(
@@ -156,6 +195,7 @@ def replay_command(
       k8slab replay log.swf --cluster nodes.csv --policy best-fit -q easy
       k8slab replay log.swf -q drf --weight user-3=2 --load-factor 1.5
       k8slab replay sacct.txt --gpus 64
+      k8slab replay jobs.csv --kueue today.yaml --kueue lending.yaml
       k8slab replay jobs.csv --gpus 64 -q srtf -q tiresias --restart-cost 30s
       k8slab replay jobs.csv --column submit=t0 --unit submit=ms
 
@@ -166,6 +206,7 @@ def replay_command(
       runs.csv          one row of metrics per queue and seed
       summary.csv       the means of each queue
       differences.csv   paired differences from the first queue
+      kueue_*.csv       with --kueue: queues, jobs, events and quota usage
       manifest.json     versions, inputs and settings
       result.json       format version and checksums, for k8slab.load()
 
@@ -175,6 +216,7 @@ def replay_command(
       2   an error, or Ctrl-C; the tables of the finished queues are saved
     """
     from k8slab.analysis.jobs.report import metric_table
+    from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queue_tables
     from k8slab.application.jobs.progress import Checkpoints
     from k8slab.application.jobs.queue_policy import load_queue
     from k8slab.application.jobs.speed import load_speed
@@ -183,7 +225,10 @@ def replay_command(
     from k8slab.policies.python_file import load_policy
 
     chosen, placer = seed_range(seed, seeds, workers), load_policy(policy)
-    queues = list(dict.fromkeys(map(load_queue, queue or DEFAULT_QUEUES)))
+    queues = list(dict.fromkeys(map(load_queue, queue or (() if kueue else DEFAULT_QUEUES))))
+    configurations = _read_kueue(kueue or [], _pairs(local_queue, "--local-queue"), eviction_delay, fair_sharing)
+    if not kueue and (local_queue or eviction_delay or fair_sharing is not None or explain):
+        raise InputError("--local-queue, --eviction-delay, --fair-sharing and --explain require --kueue FILE")
     weights = {tenant: _weight(text) for tenant, text in _pairs(weight, "--weight").items()}
     times = [None if text is None else parse_time(text) for text in (checkpoint_interval, restart_cost)]
     checkpoints = None if times == [None, None] else Checkpoints(times[0], times[1] or 0)
@@ -191,13 +236,13 @@ def replay_command(
     columns, units = _pairs(column, "--column"), _pairs(unit, "--unit")
     jobs = _read_trace(trace, trace_format, columns, units, drop_negative_times, seed)
     nodes = read_cluster(cluster) if cluster else None
-    with result_folder(out, REPLAY_FILES) as output:
+    with result_folder(out, [*REPLAY_FILES, *(f"{name}.csv" for name in KUEUE_FRAMES if kueue)]) as output:
         try:
             comparison = replay(
                 jobs.cleaned() if clean else jobs, nodes, queues, warmup=parse_time(warmup) or 0,
                 until=parse_time(until), cores_per_pod=cores_per_pod, policy=placer, load_factor=load_factor,
                 processors=processors, gpus=gpus, checkpoints=checkpoints, speed=speeds,
-                tenant_weights=weights, seeds=chosen, workers=workers,
+                kueue=configurations, tenant_weights=weights, seeds=chosen, workers=workers,
             )  # fmt: skip
         except Interrupted as error:
             if error.partial is not None:
@@ -208,15 +253,35 @@ def replay_command(
         files = comparison.write_tables(output)
         with saved_on_interrupt(output, f"the tables are saved in {out}, without {REPORT}"), report_spinner():
             files["report"] = output.write_text(REPORT, comparison.report())
+    by_queue = comparison.kueue_frames.get("kueue_queues")
+    explanations = [
+        f"{name}: {run.explain_job(job, parse_time(at) if at else None)}"
+        for job, _, at in (text.partition("@") for text in explain or ())
+        for name, run in comparison.runs.items()
+        if run.simulation.kueue is not None
+    ]
     if as_json:
-        differences = comparison.differences()
-        print_json(answer=comparison.answer(), summary=comparison.summary, differences=differences, files=files)
+        tables = {"summary": comparison.summary, "differences": comparison.differences()}
+        of_kueue = {} if by_queue is None else {"kueue_queues": by_queue, "explanations": explanations}
+        print_json(answer=comparison.answer(), **tables, **of_kueue, files=files)
     else:
         Console().print(plain(f"{jobs.card.credit}\n"))
         used = [name for name in comparison.main_metrics if name.endswith("_utilization")]
         stops = ["job_preemptions", "total_wait_mean", "overhead_mean"] * any(comparison.frame["job_preemptions"])
         print_table(metric_table(comparison, [*_SHOWN_METRICS, *stops, "deadline_misses", *used, "jain_slowdown"]))
+        for table in filter(len, () if by_queue is None else queue_tables(by_queue)):
+            print()
+            print_table(table)
+        for text in explanations:
+            Console().print(plain(f"\n{text}"))
         show_answer(comparison.answer(), files["report"])
+
+
+def _read_kueue(paths: list[Path], queues: dict[str, str], delay: str | None, fair: bool | None) -> list[Kueue]:
+    from k8slab.simulation.kueue.settings import Kueue
+
+    delay_time = parse_time(delay or "0") or 0
+    return [Kueue(path, eviction_delay=delay_time, fair_sharing=fair, local_queues=queues) for path in paths]
 
 
 def _read_trace(

@@ -25,7 +25,8 @@ PRINT_LOADED_HEAVY = f"import sys; print([name for name in {HEAVY!r} if name in 
 PUBLIC = [
     "AutoScalingConfig", "Backtest", "Bound", "Checkpoints",
     "Cluster", "ClusterState", "ClusterWhatIf", "Comparison", "ConsensusRole",
-    "DefaultPreemption", "KubernetesOrchestrator", "Node", "NodeState", "Packing", "Placement", "Pod", "PodPhase",
+    "DefaultPreemption", "KubernetesOrchestrator", "Kueue",
+    "Node", "NodeState", "Packing", "Placement", "Pod", "PodPhase",
     "Policy", "QueueComparison", "QueuePolicy", "RaftLab", "RaftState", "Reporter", "ResourceSchema",
     "ScalingDirection", "Section", "SelfHealingEvent", "Simulation", "Sweep", "WhatIf", "Workload", "__version__",
     "analysis", "array", "backtest", "check_linearizable", "compare", "datasets", "errors", "filter_plugin",

@@ -19,7 +19,7 @@ FEATURES = {
     "disruption": {"health", "node_autoscaling", "runtime", "scheduling"},
     "fgd": {"scheduling"},
     "health": {"disruption", "runtime", "scheduling", "workloads"},
-    "jobs": {"node_autoscaling", "runtime", "scheduling", "workloads"},
+    "jobs": {"kueue", "node_autoscaling", "runtime", "scheduling", "workloads"},
     "kueue": {"jobs", "runtime"},
     "node_autoscaling": {"admission", "disruption", "runtime", "scheduling", "workloads"},
     "pod_autoscaling": {"admission", "disruption", "runtime", "workloads"},

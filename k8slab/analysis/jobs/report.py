@@ -10,8 +10,10 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.jobs import job_plots
+from k8slab.analysis.kueue.reporter import kueue_sections
 from k8slab.analysis.page import embed_plot, section
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
+from k8slab.analysis.runtime.sections import render_sections
 from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.analysis.trials.report import differences_sections, means_figures, page
 from k8slab.units import counted, format_duration
@@ -57,6 +59,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any]) -> str:
     table = metric_table(comparison, comparison.trials.metrics)
     sections = [section("Metrics", text, table=table), *differences_sections(comparison, comparison.main_metrics)]
     sections += [section("Variation over the seeds", figures=means_figures(comparison, ["jct_mean"]))] * (seeds > 1)
+    sections += render_sections(kueue_sections(comparison.kueue_frames)) if comparison.kueue_frames else []
     sections += _sections(comparison) if len(jobs) else []
     inputs = [("" if at else "trace", line) for at, line in enumerate(source.splitlines())]
     inputs += [("cluster", manifest["cluster"]["source"].partition("\n")[0] or "user-defined")]

@@ -211,13 +211,3 @@ class KueueOutcomes:
 def _frame(rows: list[Any], columns: dict[str, Any]) -> pd.DataFrame:
     frame = pd.DataFrame(rows, columns=list(columns))
     return frame.astype({name: kind for name, kind in columns.items() if kind is not object})
-
-
-def queues_frame(jobs: pd.DataFrame) -> pd.DataFrame:
-    """Summarize `KueueOutcomes.jobs` by ClusterQueue. Waits include those that the end of the run cut short."""
-    groups = jobs.assign(pending=jobs["state"] == "pending", no_room=jobs["node_wait_s"] > 0).groupby("cluster_queue")
-    return pd.DataFrame({
-        "jobs": groups.size(), "pending": groups["pending"].sum(), "quota_wait_mean_s": groups["quota_wait_s"].mean(),
-        "quota_wait_p95_s": groups["quota_wait_s"].quantile(0.95), "no_room": groups["no_room"].sum(),
-        "node_wait_mean_s": groups["node_wait_s"].mean(), **{reason: groups[reason].sum() for reason in REASONS},
-    }).reset_index()  # fmt: skip

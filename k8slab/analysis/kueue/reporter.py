@@ -13,6 +13,8 @@ from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.analysis.runtime.time_axis import scale_time_axis
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.kueue.preemption import REASONS
+from k8slab.errors import InputError
 from k8slab.units import format_amount
 
 if TYPE_CHECKING:
@@ -37,8 +39,6 @@ class KueueReporter(Reporter):
     def frames(self, run: RunRecord) -> Frames:
         if run.world.parts.kueue is None:
             return {}
-        from k8slab.analysis.kueue.outcomes import queues_frame
-
         builders = (
             lambda: queues_frame(run.kueue_outcomes.jobs), lambda: run.kueue_outcomes.jobs,
             lambda: run.kueue_outcomes.events(), lambda: run.kueue_outcomes.usage(),
@@ -53,11 +53,21 @@ class KueueReporter(Reporter):
             "quota_wait_mean": (float(jobs["quota_wait_s"].mean()), "s"),
             "node_wait_mean": (float(jobs["node_wait_s"].mean()), "s"),
             "jobs_without_quota": (int((jobs["state"] == "pending").sum()), "count"),
-            "kueue_preemptions": (int(jobs.filter(regex="^In").to_numpy().sum()), "count"),
+            "kueue_preemptions": (int(jobs[list(REASONS)].to_numpy().sum()), "count"),
         }
 
     def sections(self, run: RunRecord) -> list[Section]:
         return kueue_sections(run.frames) if "kueue_queues" in run.frames else []
+
+
+def queues_frame(jobs: pd.DataFrame) -> pd.DataFrame:
+    """Summarize `KueueOutcomes.jobs` by ClusterQueue. Waits include those that the end of the run cut short."""
+    groups = jobs.assign(pending=jobs["state"] == "pending", no_room=jobs["node_wait_s"] > 0).groupby("cluster_queue")
+    return pd.DataFrame({
+        "jobs": groups.size(), "pending": groups["pending"].sum(), "quota_wait_mean_s": groups["quota_wait_s"].mean(),
+        "quota_wait_p95_s": groups["quota_wait_s"].quantile(0.95), "no_room": groups["no_room"].sum(),
+        "node_wait_mean_s": groups["node_wait_s"].mean(), **{reason: groups[reason].sum() for reason in REASONS},
+    }).reset_index()  # fmt: skip
 
 
 def kueue_sections(frames: Mapping[str, pd.DataFrame]) -> list[Section]:
@@ -82,7 +92,7 @@ def kueue_sections(frames: Mapping[str, pd.DataFrame]) -> list[Section]:
 def queue_tables(queues: pd.DataFrame) -> tuple[pd.DataFrame, pd.DataFrame]:
     """Return the waits of all queues and the preemptions of those that had any, as text."""
     queues = queues.sort_values("cluster_queue", kind="stable")
-    keys, reasons = [key for key in ("cluster_queue", "queue") if key in queues], list(queues.filter(regex="^In"))
+    keys, reasons = [key for key in ("cluster_queue", "queue") if key in queues], list(REASONS)
     text = queues[keys].assign(**{
         name: [format_metric(value, "s" if name.endswith("_s") else "count") for value in queues[name]]
         for name in queues.columns.drop(keys)
@@ -92,7 +102,14 @@ def queue_tables(queues: pd.DataFrame) -> tuple[pd.DataFrame, pd.DataFrame]:
     return tables[0].rename(columns=headings), tables[1].rename(columns=headings)
 
 
-def plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> Axes:
+def quota_usage(run: RunRecord, ax: Axes | None = None) -> Axes:
+    """Plot the usage of each Kueue quota over time, against its nominal amount."""
+    if "kueue_usage" not in run.frames:
+        raise InputError("nothing to plot: the run has no Kueue configuration")
+    return _plot_usage(run.frames["kueue_usage"], ax)
+
+
+def _plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> Axes:
     """Plot each quota of the frame `kueue_usage` in a row, with its own and its borrowed usage."""
     from k8slab.analysis import style
 
@@ -145,5 +162,5 @@ def _usage_figure(usage: pd.DataFrame, name: str) -> Figure:
     from matplotlib.figure import Figure
 
     figure = Figure(figsize=(10.0, _height(usage)), layout="constrained")
-    plot_usage(usage, figure.subplots(), name)
+    _plot_usage(usage, figure.subplots(), name)
     return figure

@@ -46,6 +46,7 @@ def inputs_html(simulation: Simulation) -> str:
         "policy": f"{policy.name}: {policy.summary}",
         "queue": simulation.queue.name,
         "tenant weights": ", ".join(f"{name} {weight:g}" for name, weight in simulation.tenant_weights.items()),
+        "Kueue": "" if simulation.kueue is None else simulation.kueue.name,
         "checkpoints": "" if simulation.checkpoints is None else repr(simulation.checkpoints),
         "speed": ", ".join(getattr(item, "__name__", type(item).__name__) for item in simulation.speed),
         "load factor": "" if simulation.load_factor == 1 else f"{simulation.load_factor:g}",

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     import pandas as pd
 
     from k8slab.analysis.jobs.share_curves import ShareCurves
+    from k8slab.analysis.kueue.outcomes import KueueOutcomes
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.simulation.runtime.world import World
 
@@ -38,6 +39,7 @@ _RESERVED_FRAMES: Final = ("summary", "differences", "manifest", "result", "repo
 def built_in_reporters() -> tuple[Reporter, ...]:
     """Return the reporter of each feature, in the order of their frames, metrics and sections."""
     from k8slab.analysis.jobs.job_frames import JobReporter
+    from k8slab.analysis.kueue.reporter import KueueReporter
     from k8slab.analysis.node_autoscaling.node_frames import NodeGroupReporter
     from k8slab.analysis.raft.store_frames import StoreReporter
     from k8slab.analysis.runtime.descheduling_frames import DeschedulingReporter
@@ -47,7 +49,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
 
     return (
         ClusterReporter(), PodAutoscalingReporter(), HealthReporter(), NodeGroupReporter(), DeschedulingReporter(),
-        RolloutReporter(), EventReporter(), JobReporter(), StoreReporter(),
+        RolloutReporter(), EventReporter(), JobReporter(), KueueReporter(), StoreReporter(),
     )  # fmt: skip
 
 
@@ -90,6 +92,8 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         One row per controller step that the store committed. Only for runs with a store.
     leaderless : pandas.DataFrame
         One row per interval in which the store had no leader. Only for runs with a store.
+    kueue_queues, kueue_jobs, kueue_events, kueue_usage : pandas.DataFrame
+        The waits, admissions, preemptions and quota usage under Kueue. Only for runs with `kueue`.
     """
 
     job_outcomes: JobOutcomes
@@ -195,6 +199,13 @@ class RunRecord:
         state = self.world.state
         resizes = Resizes.from_events(self.world.sink, state.schema)
         return History(state, self.until_ns, self.world.cluster.states, resizes)
+
+    @cached_property
+    def kueue_outcomes(self) -> KueueOutcomes:
+        """The decisions of Kueue. Like `world`, it is internal and may change between releases."""
+        from k8slab.analysis.kueue.outcomes import KueueOutcomes
+
+        return KueueOutcomes(self)
 
     @cached_property
     def frames(self) -> RunFrames:
@@ -313,6 +324,8 @@ class RunRecord:
         notices = [] if self.interrupted else early_end_notices(self.world, to_completion=self.to_completion)
         if self.reports_jobs:
             notices += self.frames.job_outcomes.notices(to_completion=self.to_completion and not notices)
+        if self.world.parts.kueue is not None:
+            notices += self.kueue_outcomes.notices()
         return (*notices, *contention_notices(self))
 
     def answer(self) -> str:
@@ -377,7 +390,7 @@ class RunRecord:
         """The parts of the input that were skipped, changed or are not modeled, each listed once."""
         simulation = self.simulation
         inputs = [simulation.cluster, *simulation.parts, *(getattr(part, "pods", None) for part in simulation.parts)]
-        notices = [notice for source in inputs for notice in getattr(source, "notices", ())]
+        notices = [notice for source in (*inputs, simulation.kueue) for notice in getattr(source, "notices", ())]
         notices += self.end_notices
         return tuple(
             dict.fromkeys([*notices, *missing_profile_notices(simulation.policy, pods_by_scheduler(simulation.parts))])

@@ -10,6 +10,7 @@ from matplotlib.ticker import MaxNLocator, NullFormatter, NullLocator
 
 from k8slab.analysis import style
 from k8slab.analysis.jobs import job_plots
+from k8slab.analysis.kueue.reporter import quota_usage
 from k8slab.analysis.node_autoscaling import node_plots
 from k8slab.analysis.plot_namespace import PlotNamespace, bind
 from k8slab.analysis.raft import store_plots
@@ -103,6 +104,7 @@ class RunPlots(PlotNamespace):
     store = bind(store_plots.store)
     gantt = bind(job_plots.gantt)
     tenant_shares = bind(job_plots.shares)
+    quota_usage = bind(quota_usage)
 
     def cdf(self, metric: str = "jct", *, warmup: str | float = 0, ax: Axes | None = None) -> Axes:
         """Plot the cumulative distribution of a job metric.

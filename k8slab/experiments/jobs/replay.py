@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.jobs.job_frames import has_interruptions
+from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
+from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
 from k8slab.analysis.methods import replay_methods
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.text import run_heading
-from k8slab.application.jobs.queue_policy import QueueLike, QueuePolicy, as_queue
+from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
 from k8slab.datasets import Cluster, Trace, Workload, example_trace, load_trace
 from k8slab.datasets.traces.card import RESHAPED
 from k8slab.domain.api_parsing import expect_list
@@ -26,6 +27,8 @@ from k8slab.domain.resources import CPU, GPU, ResourceSchema, is_gpu
 from k8slab.errors import InputError, InputWarning, Interrupted
 from k8slab.experiments import statistics
 from k8slab.experiments.execution.executor import check_workers, execute_all
+from k8slab.experiments.kueue import replay_inputs as kueue_inputs
+from k8slab.experiments.kueue.replay_inputs import KueueLike
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.experiments.saved.folder import ResultWriter
@@ -53,6 +56,7 @@ def replay(
     cluster: Cluster | None = None,
     queues: QueueLike | Sequence[QueueLike] = DEFAULT_QUEUES,
     *,
+    kueue: KueueLike | Sequence[KueueLike] = (),
     warmup: str | float = 0,
     until: str | float | None = "completion",
     cores_per_pod: int | None = None,
@@ -73,6 +77,9 @@ def replay(
         The nodes. By default the trace runs on one pool of processors; see `Trace.pool`.
     queues : str, QueuePolicy or callable, or a sequence of these, default ("fcfs", "easy")
         The queue policies; see `Simulation`. Different policies with the same name are numbered.
+    kueue : Kueue or path, or a sequence of these, default ()
+        Kueue configurations, each of which is one more queue of the comparison. They replace the default `queues`.
+        Without a `cluster`, the pool is as large as their quotas, so that only quota limits.
     warmup : str or float, default 0
         Leave the jobs that were submitted before this time out of the metrics and distributions.
     until : str or float, default "completion"
@@ -109,13 +116,22 @@ def replay(
     >>> bool(waits["easy"] < waits["fcfs"])
     True
     """
-    policies = _named_queues(queues if isinstance(queues, Sequence) and not isinstance(queues, str) else [queues])
     check_workers(workers)
     duration_ns(warmup, "warmup")
     settings["autoscalers"] = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
     groups = [group for autoscaler in settings["autoscalers"] for group in getattr(autoscaler, "groups", ())]
     source = example_trace() if trace is None else trace
-    cluster, workload = _inputs(source, cluster, cores_per_pod, processors, gpus, groups)
+    source = source if isinstance(source, Trace | Workload) else load_trace(source)
+    configurations = kueue_inputs.configurations(kueue or (), source, has_cluster=cluster is not None)
+    listed = queues if isinstance(queues, Sequence) and not isinstance(queues, str) else [queues]
+    listed = [] if configurations and queues is DEFAULT_QUEUES else listed
+    policies = _named_queues(listed, [item.name for item in configurations])
+    kueue_of = {policy.name: item for policy, item in zip(policies[len(listed) :], configurations, strict=True)}
+    if configurations and cluster is None and cores_per_pod is None:
+        cluster, workload = kueue_inputs.quota_pool(source, configurations, processors, gpus)
+        settings.setdefault("gpu_model", "pooled")
+    else:
+        cluster, workload = _inputs(source, cluster, cores_per_pod, processors, gpus, groups)
     base, runs = Simulation(cluster, workload, **settings), {}
     chosen = seed_list(seeds, base.seed)
     if "seed" in settings and chosen[0] != base.seed:
@@ -124,7 +140,7 @@ def replay(
     def simulate(policy: QueuePolicy, seed: int, show: bool = False) -> Run:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", InputWarning)  # issued below, once for all runs
-            return base.replaced(queue=policy, seed=seed).run(until, progress=show)
+            return base.replaced(queue=policy, seed=seed, kueue=kueue_of.get(policy.name)).run(until, progress=show)
 
     def repeat(task: tuple[QueuePolicy, int]) -> Repeat:
         run = simulate(*task)
@@ -146,10 +162,12 @@ def replay(
     return QueueComparison(runs, warmup, repeats)
 
 
-def _named_queues(queues: Sequence[QueueLike]) -> list[QueuePolicy]:
-    policies = [as_queue(queue) for queue in queues]
+def _named_queues(queues: Sequence[QueueLike], kueue_names: Sequence[str]) -> list[QueuePolicy]:
+    """Return the policies, followed by kube-scheduler's under the name of each Kueue configuration."""
+    given = [as_queue(queue) for queue in queues]
+    policies = [*given, *(replace(KUBERNETES, name=name) for name in kueue_names)]
     names = [policy.name for policy in policies]
-    if not policies or any(policies.count(policy) > 1 for policy in policies):
+    if not policies or any(given.count(policy) > 1 for policy in given):
         raise InputError(f"the queues are named {names}; expected at least one queue, and each name once")
     return [
         policy if names.index(policy.name) == at else replace(policy, name=f"{policy.name} #{at + 1}")
@@ -158,7 +176,7 @@ def _named_queues(queues: Sequence[QueueLike]) -> list[QueuePolicy]:
 
 
 def _inputs(
-    source: Trace | Workload | str | PathLike[str],
+    trace: Trace | Workload,
     cluster: Cluster | None,
     cores_per_pod: int | None,
     processors: int | None,
@@ -169,7 +187,6 @@ def _inputs(
         raise InputError(f"cluster has type {type(cluster).__name__}; expected a k8slab.Cluster")
     if cluster is not None and (processors, gpus) != (None, None):
         raise InputError("the numbers of processors and GPUs are the size of a pool. Pass either them or a cluster")
-    trace = source if isinstance(source, Trace | Workload) else load_trace(source)
     if cores_per_pod is not None and (cluster is None or isinstance(trace, Workload) or not trace.counts_processors):
         raise InputError("the cores per pod apply only to a trace that counts processors, such as SWF, on a cluster")
     if isinstance(trace, Workload):
@@ -197,6 +214,10 @@ def _at_full_size(cluster: Cluster, groups: Sequence[NodeGroup]) -> Cluster:
 def _common_cores(cluster: Cluster) -> int:
     cores, nodes = np.unique(cluster.allocatable[cluster.schema.index(CPU)] // 1000, return_counts=True)
     return int(np.clip(cores[nodes.argmax()], 1, _MAX_CORES_PER_POD)) if len(cores) else _MAX_CORES_PER_POD
+
+
+def _stacked(frames: Mapping[str, pd.DataFrame]) -> pd.DataFrame:
+    return pd.concat(frames, names=["queue", None]).reset_index(level="queue").reset_index(drop=True)
 
 
 class QueueComparison(TrialResult):
@@ -269,8 +290,16 @@ class QueueComparison(TrialResult):
         return self._by_queue("jobs")
 
     def _by_queue(self, frame: str) -> pd.DataFrame:
-        frames = {name: getattr(run.frames, frame) for name, run in self.runs.items()}
-        return pd.concat(frames, names=["queue", None]).reset_index(level="queue").reset_index(drop=True)
+        return _stacked({name: getattr(run.frames, frame) for name, run in self.runs.items()})
+
+    @cached_property
+    def kueue_frames(self) -> dict[str, pd.DataFrame]:
+        """The Kueue frames of `runs` by name, with the first column `queue`. `kueue_queues` omits the warm-up."""
+        runs = {name: run.frames for name, run in self.runs.items() if run.simulation.kueue is not None}
+        frames = {key: {name: tables[key] for name, tables in runs.items()} for key in KUEUE_FRAMES if runs}
+        for name, tables in runs.items():
+            frames["kueue_queues"][name] = queues_frame(after_warmup(tables["kueue_jobs"], self.warmup_ns))
+        return {key: _stacked(by_queue) for key, by_queue in frames.items()}
 
     @cached_property
     def summary(self) -> pd.DataFrame:
@@ -334,7 +363,10 @@ class QueueComparison(TrialResult):
         """
         shared = next(iter(self.runs.values())).manifest()
         queues = [{**run.simulation.queue.describe(), "until_ns": run.until_ns} for run in self.runs.values()]
-        shared = {key: value for key, value in shared.items() if key not in ("queue", "until_ns", "interrupted")}
+        for entry, run in zip(queues, self.runs.values(), strict=True):
+            entry |= {"kueue": run.simulation.kueue.describe()} if run.simulation.kueue else {}
+        per_run = ("queue", "kueue", "until_ns", "interrupted")
+        shared = {key: value for key, value in shared.items() if key not in per_run}
         seeds = {"seeds": self.frame["seed"].unique().tolist()} if len(self.frame) > len(self.runs) else {}
         return {"kind": "replay", "format": 1, **shared, "queues": queues, "warmup_ns": self.warmup_ns, **seeds}
 
@@ -365,7 +397,7 @@ class QueueComparison(TrialResult):
         if has_interruptions(self.jobs) and all(hasattr(run.frames, "job_segments") for run in self.runs.values()):
             frames["job_segments"] = self._by_queue("job_segments")
         return ResultWriter(output, "replay").write(
-            frames, self.manifest(), about=self._about, notices=list(map(asdict, self.notices)),
+            frames | self.kueue_frames, self.manifest(), about=self._about, notices=list(map(asdict, self.notices)),
             units={name: unit for name, (_, unit) in next(iter(self.metrics.values())).items()},
             share_curves=[run.frames.share_curves._asdict() if len(self.jobs) else None for run in self.runs.values()],
         )  # fmt: skip

@@ -134,6 +134,29 @@ class Run(RunRecord):
         frames, weights = self.frames, self.simulation.tenant_weights
         return job_metrics(frames.job_outcomes, frames.jobs, duration_ns(warmup, "warmup"), weights)
 
+    def explain_job(self, job: str, at: str | float | None = None) -> str:
+        """Say why a job waits under Kueue: for which quota, or for room on the nodes.
+
+        Parameters
+        ----------
+        job : str
+            A name in `frames.jobs`.
+        at : str or float, optional
+            The simulated time. By default the end of the run if the job still waits, or else the start of its longest
+            wait.
+
+        Returns
+        -------
+        str
+            A few sentences.
+
+        Raises
+        ------
+        InputError
+            If the run has no Kueue configuration, or the job is unknown or has not arrived at that time.
+        """
+        return self.kueue_outcomes.explain(str(job), None if at is None else duration_ns(at, "at"))
+
     # -- Counterfactuals -----------------------------------------------------------------
 
     def counterfactual(

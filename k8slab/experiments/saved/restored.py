@@ -206,6 +206,7 @@ class SavedReplay(QueueComparison, SavedTables):
         self.jobs, self.frame, self._about = frames["jobs"], frames["runs"], saved["about"]
         self.warmup_ns, self.notices = reader.manifest["warmup_ns"], decode_notices(saved["notices"])
         self.runs, self.metrics = {}, {}
+        self.kueue_frames = {name: frame for name, frame in frames.items() if name.startswith("kueue_")}
         first_runs = self.frame.to_dict("records")
         for row, queue, curves in zip(first_runs, reader.manifest["queues"], saved["share_curves"], strict=False):
             name, jobs = row["queue"], self.jobs[self.jobs["queue"] == row["queue"]].drop(columns="queue")
