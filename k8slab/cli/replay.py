@@ -271,7 +271,7 @@ def replay_command(
         print_table(metric_table(comparison, [*_SHOWN_METRICS, *stops, "deadline_misses", *used, "jain_slowdown"]))
         for table in filter(len, () if by_queue is None else queue_tables(by_queue)):
             print()
-            print_table(table)
+            print_table(table, text_columns=2)
         for text in explanations:
             Console().print(plain(f"\n{text}"))
         show_answer(comparison.answer(), files["report"])

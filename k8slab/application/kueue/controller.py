@@ -79,7 +79,7 @@ class KueueController:
             if event.kind == "admit":
                 admitted[event.workload.number] = event.flavors or {}
             elif event.kind == "evict" and admitted.pop(event.workload.number, None) is None:
-                self._stop(event.workload.number)
+                self._stop(event.workload.number, now_ns)
         for job, flavors in admitted.items():
             if self._edits_pods:
                 self._apply_flavors(job, flavors)
@@ -138,9 +138,14 @@ class KueueController:
             if pod in self._live_pods[job]:
                 self._state.update_pod(pod, tolerations=tolerations, spec=spec)
 
-    def _stop(self, job: int) -> None:
-        state, pods = self._state, self._table.pods_of(job)
+    def _stop(self, job: int, now_ns: int) -> None:
+        state, pods, progress = self._state, self._table.pods_of(job), self._scheduler.progress
         self._scheduler.set_held(job, True)
-        state.unbind(pods[(state.pod_node[pods] >= 0) & (state.pod_leaving[pods] == 0)])
+        if progress is not None:
+            progress.sync(now_ns)
+        # The evictor completes the eviction of terminating pods.
+        state.unbind(bound := pods[(state.pod_node[pods] >= 0) & (state.pod_leaving[pods] == 0)])
+        if progress is not None and len(bound) and (state.pod_node[pods] < 0).all():
+            progress.stop(job, "restart", now_ns)
         if len(nominated := pods[state.pod_nominated[pods] >= 0]):
             state.nominate(nominated, -1)

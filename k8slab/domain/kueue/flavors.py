@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import NEVER
-from k8slab.domain.kueue.preemption import Victims, find_victims, shift
+from k8slab.domain.kueue.preemption import Victims, find_victims, may_have_victims, shift
 from k8slab.domain.kueue.quota import Flavors, PodSet, Queue, Usage, Workload
 from k8slab.domain.resources import PODS
 
@@ -50,6 +50,22 @@ def grouped_requests(queue: Queue, pod_set: PodSet) -> list[tuple[tuple[str, ...
             groups.append((flavors, covered))
     requests.pop(PODS, None)
     return [((), requests)] if requests else groups
+
+
+def surely_fails(workload: Workload) -> bool:
+    """Return True only if `assign` would find neither room nor victims, and no resume position. This is much faster."""
+    queue = workload.queue
+    if workload.demands is None:
+        scans = [scan for pod_set in workload.pod_sets for scan in grouped_requests(queue, pod_set)]
+        may_resume = len(scans) > 1 and any(len(flavors) > 1 for flavors, _ in scans)
+        workload.demands = [
+            [{queue.slots[flavor, name]: amount for name, amount in requests.items()} for flavor in flavors]
+            for flavors, requests in ([] if may_resume else scans)
+        ]
+    for alternatives in workload.demands:
+        if not any(map(queue.fits, alternatives)):
+            return not may_have_victims(workload)
+    return False
 
 
 def assign(workload: Workload, strategies: tuple[str, ...]) -> Assignment:

@@ -29,6 +29,18 @@ def find_victims(preemptor: Workload, wanted: Usage, need: Collection[int], stra
     return _classical_victims(preemptor, wanted, need)
 
 
+def may_have_victims(preemptor: Workload) -> bool:
+    """Return False if the policies and the lowest priority in each queue leave no candidate."""
+    own = preemptor.queue
+    for queue in own.root.queues if own.config.reclaim != NEVER else [own]:
+        policy = own.config.within_queue if queue is own else own.config.reclaim
+        if policy != NEVER and queue.admitted:
+            lowest = queue.admitted[0].priority + (policy == "LowerPriority")
+            if (policy == "Any" or lowest <= preemptor.priority) and (queue is own or queue.borrows(queue.slots.values())):
+                return True
+    return False
+
+
 def shift(workloads: Iterable[Workload], sign: int) -> None:
     """Remove the usage of admitted workloads from the tree with a sign of -1, or put it back with 1."""
     for workload in workloads:

@@ -36,6 +36,7 @@ class Workload:
     usage  : the quota that it holds; None unless it is admitted
     resume : the flavor at which each scan of its next attempt starts; () for the first flavors
     resume_stamp : the cycle and the generation of its queue when `resume` was recorded
+    demands : see `flavors.surely_fails`, which fills it
     """
 
     number: int
@@ -48,6 +49,7 @@ class Workload:
     is_evicting: bool = False
     resume: tuple[int, ...] = ()
     resume_stamp: tuple[int, int] = (0, 0)
+    demands: list[list[Usage]] | None = None
 
     def victim_order(self) -> tuple[int, int, int]:
         """Return the sort key among candidates for preemption."""

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import KueueConfig
-from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign
+from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, surely_fails
 from k8slab.domain.kueue.pending import PendingWorkloads
 from k8slab.domain.kueue.preemption import shift
 from k8slab.domain.kueue.quota import Flavors, Node, Queue, Usage, Workload, build_queues
@@ -101,12 +101,12 @@ class KueueScheduler:
                 return
             seen.add(state)
             self._cycle += 1
-            trees: dict[Node, list[Assignment]] = {}
+            trees: dict[Node, list[Workload]] = {}
             for head, _, _ in heads:
-                trees.setdefault(head.queue.root, []).append(self._nominate(head))
+                trees.setdefault(head.queue.root, []).append(head)
             logged = len(self.log)
-            for entries in trees.values():
-                self._process(entries, now_ns)
+            for workloads in trees.values():
+                self._process(workloads, now_ns)
             if len(self.log) > logged:
                 seen.clear()
 
@@ -135,16 +135,22 @@ class KueueScheduler:
             return entry._replace(mode=NO_CANDIDATES, victims={})
         return entry
 
-    def _process(self, entries: list[Assignment], now_ns: int) -> None:
-        """Decide on the heads of one tree, and put back those that are not admitted."""
-        for entry in self._decide(entries) if any(entry.mode >= PREEMPT for entry in entries) else ():
-            if entry.mode == FIT:
-                self.admit(entry.workload, entry.usage, entry.flavors, now_ns)
-            else:
-                self._preempt(entry, now_ns)
-        for entry in entries:
-            if entry.mode < PREEMPT and not entry.resume and not entry.workload.queue.config.is_strict:
-                self.pending[entry.workload.queue].park(entry.workload)
+    def _process(self, heads: list[Workload], now_ns: int) -> None:
+        """Decide on the heads of one tree, and park those that fail in all flavors."""
+        if all(map(surely_fails, heads)):
+            failed = heads
+        else:
+            entries = [self._nominate(head) for head in heads]
+            failed = [entry.workload for entry in entries if entry.mode < PREEMPT and not entry.resume]
+            for entry in self._decide(entries) if len(failed) < len(entries) else ():
+                if entry.mode == FIT:
+                    self.admit(entry.workload, entry.usage, entry.flavors, now_ns)
+                else:
+                    self._preempt(entry, now_ns)
+        for workload in failed:
+            workload.resume = ()
+            if not workload.queue.config.is_strict:
+                self.pending[workload.queue].park(workload)
 
     def _decide(self, entries: list[Assignment]) -> list[Assignment]:
         """Return the entries that still fit when their turn comes. Each sets quota aside from the later ones."""

@@ -18,6 +18,7 @@ from k8slab.domain.kueue.scheduler import KueueScheduler
 from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
 from k8slab.domain.resources import GPU, PODS, is_gpu
 from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.jobs.elastic import has_size_ranges
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.runtime.world import World
 
@@ -34,6 +35,8 @@ def build_kueue(world: World, settings: Kueue) -> None:
             raise InputError(
                 f"{name} has the label {QUEUE_LABEL}, but only the jobs of a trace or stream can be queued"
             )
+    if any(map(has_size_ranges, world.workload_parts)):
+        raise InputError("elastic jobs are not modeled under Kueue. Remove their size ranges")
     table, pods = scheduler.parts.table, state.pod_columns(np.arange(state.pod_count))
     jobs = np.flatnonzero(~table.per_job(np.logical_or, state.pod_alive))
     leaders, tenants = table.members[table.first[jobs]], list(table.tenants)

@@ -1,0 +1,38 @@
+"""Builders for Kueue's objects, and for traces that use its queues."""
+
+import pandas as pd
+
+import k8slab
+
+
+def kueue_object(kind, name, namespace=None, version="v1beta2", **spec):
+    metadata = {"name": name, **({"namespace": namespace} if namespace else {})}
+    return {"apiVersion": f"kueue.x-k8s.io/{version}", "kind": kind, "metadata": metadata, "spec": spec}
+
+
+def group(resource="cpu", limits=None, **nominal):
+    """Return a resource group with a nominal quota for each flavor."""
+    flavors = [
+        {"name": name, "resources": [{"name": resource, "nominalQuota": quota, **(limits or {})}]}
+        for name, quota in nominal.items()
+    ]
+    return {"coveredResources": [resource], "flavors": flavors}
+
+
+def team(name, *groups, **spec):
+    """Return a ClusterQueue in the cohort "all", and a LocalQueue of the same name."""
+    spec = {"cohortName": "all", "namespaceSelector": {}, "resourceGroups": list(groups), **spec}
+    return [kueue_object("ClusterQueue", name, **spec), kueue_object("LocalQueue", name, clusterQueue=name)]
+
+
+def two_teams(resource="cpu", **spec):
+    """Return the teams a and b with a quota of 4 each. Team a reclaims its quota."""
+    quota = group(resource, std=4)
+    reclaiming = team("a", quota, **{"preemption": {"reclaimWithinCohort": "Any"}, **spec})
+    return [kueue_object("ResourceFlavor", "std"), *reclaiming, *team("b", quota)]
+
+
+def jobs(*rows, **columns):
+    """Return one pod for each (name, tenant, arrival_s, duration_s, cpu)."""
+    frame = pd.DataFrame(rows, columns=["pod", "namespace", "arrival_s", "duration_s", "cpu"])
+    return k8slab.Workload.from_frame(frame.assign(memory=0, **columns))
