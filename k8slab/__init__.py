@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from k8slab.application.jobs.progress import Checkpoints as Checkpoints
     from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
     from k8slab.datasets.cluster import Cluster as Cluster
-    from k8slab.simulation.kueue.settings import Kueue as Kueue
     from k8slab.datasets.inputs import read_inputs as read_inputs
     from k8slab.datasets.workload import Workload as Workload
     from k8slab.domain.models import AutoScalingConfig as AutoScalingConfig
@@ -79,6 +78,7 @@ if TYPE_CHECKING:
     from k8slab.policies import score_plugin as score_plugin
     from k8slab.policies import taint as taint
     from k8slab.policies.profile import policy_from_configuration as policy_from_configuration
+    from k8slab.simulation.kueue.settings import Kueue as Kueue
     from k8slab.simulation.raft.lab import RaftLab as RaftLab
     from k8slab.simulation.raft.linearizability import check_linearizable as check_linearizable
     from k8slab.state import ClusterState as ClusterState

@@ -36,7 +36,9 @@ def may_have_victims(preemptor: Workload) -> bool:
         policy = own.config.within_queue if queue is own else own.config.reclaim
         if policy != NEVER and queue.admitted:
             lowest = queue.admitted[0].priority + (policy == "LowerPriority")
-            if (policy == "Any" or lowest <= preemptor.priority) and (queue is own or queue.borrows(queue.slots.values())):
+            if (policy == "Any" or lowest <= preemptor.priority) and (
+                queue is own or queue.borrows(queue.slots.values())
+            ):
                 return True
     return False
 

@@ -39,14 +39,18 @@ def configurations(
     """
     is_one = not isinstance(given, list | tuple) or (bool(given) and isinstance(given[0], dict))
     found = [copy(as_kueue(item)) for item in ([given] if is_one else given)]
-    assumed: tuple[str, ...] = ()
-    if isinstance(trace, Trace):
-        assumed = (CPU,) * (not trace.states_cpu) + (MEMORY,) * bool(trace.jobs["memory_bytes"].isna().all())
     for kueue in found:
-        config = replace(kueue.config, excluded_prefixes=(*kueue.config.excluded_prefixes, *assumed))
+        config = replace(kueue.config, excluded_prefixes=(*kueue.config.excluded_prefixes, *_assumed(trace)))
         unlabeled = {name: replace(flavor, labels={}) for name, flavor in config.flavors.items()}
         kueue.config = config if has_cluster else replace(config, flavors=unlabeled)
     return found
+
+
+def _assumed(trace: Trace | Workload) -> list[str]:
+    """Return the resources that a trace does not state."""
+    if isinstance(trace, Workload):
+        return []
+    return [CPU] * (not trace.states_cpu) + [MEMORY] * bool(trace.jobs["memory_bytes"].isna().all())
 
 
 def quota_pool(
@@ -56,7 +60,8 @@ def quota_pool(
 
     `processors` and `gpus` replace the node's amounts. A resource that no quota covers has no limit.
     """
-    pods = trace.workload() if isinstance(trace, Trace) else trace
+    pods = trace.workload(memory_per_core=0) if isinstance(trace, Trace) else trace
+    pods = replace(pods, requests=pods.requests * ~np.isin(pods.schema.names, _assumed(trace)))
     names, labels = (
         pods.schema.names,
         {key: column for key, column in pods.labels.items() if key not in _CONSTRAINT_LABELS},
@@ -64,7 +69,8 @@ def quota_pool(
     constrained = any(spec.node_selector or spec.node_required or spec.spread for spec in pods.specs.values)
     notices = [_UNCONSTRAINED] * (constrained or len(labels) < len(pods.labels))
     emit_warnings(notices)
-    unlimited = np.minimum(pods.requests.sum(axis=0, dtype=np.float64) + 1, _LARGEST_TOTAL).astype(np.int64)
+    unlimited = np.minimum(pods.requests.sum(axis=0, dtype=np.float64), _LARGEST_TOTAL).astype(np.int64)
+    unlimited[names.index(MEMORY)] += 1  # Scores divide by it.
     capacity = np.zeros_like(unlimited)
     for kueue in variants:
         totals: Counter[str] = Counter()

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.distributions import Distribution, Duration
     from k8slab.simulation.health.fault_base import Fault
     from k8slab.simulation.health.specs import Health
+    from k8slab.simulation.kueue.settings import Kueue
     from k8slab.simulation.namespaces import Namespace
     from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
@@ -96,6 +97,8 @@ class Simulation:
     speed : callable, pandas.DataFrame or a list of these, optional
         The seconds of its run time that a job gets done per second: a function of an `ActiveJob`, or a table with the
         column "speed". The speeds of a list are multiplied. By default 1, or proportional to an elastic job's size.
+    kueue : Kueue or path, optional
+        The quotas that admit the jobs of each `Workload` and `PodStream` before they enter `queue`.
 
     Attributes
     ----------
@@ -123,6 +126,7 @@ class Simulation:
     load_factor = 1.0
     checkpoints: Checkpoints | None = None
     speed: tuple[Speed, ...] = ()
+    kueue: Kueue | None = None
     reporters: tuple[Reporter, ...] = ()
     updates: tuple[WorkloadUpdate, ...] = ()
     # Whether `from_kubernetes` created the simulation.
@@ -152,6 +156,7 @@ class Simulation:
         updates: Sequence[WorkloadUpdate] = (),
         checkpoints: Checkpoints | None = None,
         speed: SpeedLike | None = None,
+        kueue: Kueue | Source | None = None,
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
         from k8slab.simulation.node_autoscaling.node_labels import warn_of_missing_labels
@@ -193,6 +198,10 @@ class Simulation:
         if not isinstance(checkpoints, Checkpoints | None):
             raise InputError(f'checkpoints is {checkpoints!r}; expected a value such as k8slab.Checkpoints("10m")')
         self.checkpoints, self.speed = checkpoints, as_speeds(speed)
+        if kueue is not None:
+            from k8slab.simulation.kueue.settings import as_kueue
+
+            self.kueue = as_kueue(kueue)
         self.reporters = checked_reporters(reporters)
         self.updates = expect_list(updates, "updates", "WorkloadUpdates", WorkloadUpdate)
 
@@ -396,7 +405,7 @@ class Simulation:
             "policy": self.policy, "namespaces": self.namespaces, "priority_classes": self.priority_classes,
             "seed": self.seed, "gpu_model": self.gpu_model, "controllers": self.controllers,
             "queue": self.queue, "tenant_weights": self.tenant_weights, "load_factor": self.load_factor,
-            "checkpoints": self.checkpoints, "speed": self.speed,
+            "checkpoints": self.checkpoints, "speed": self.speed, "kueue": self.kueue,
             "reporters": self.reporters, "updates": self.updates,
         }  # fmt: skip
         overrides = {name: value for name, value in changes.items() if value is not None}
@@ -443,6 +452,7 @@ class Simulation:
             **({"tenant_weights": dict(self.tenant_weights)} if self.tenant_weights else {}),
             **({} if self.checkpoints is None else {"checkpoints": repr(self.checkpoints)}),
             **({"speed": [describe_speed(item) for item in self.speed]} if self.speed else {}),
+            **({} if self.kueue is None else {"kueue": self.kueue.describe()}),
             **({} if self.load_factor == 1 else {"load_factor": self.load_factor}),
             **({"reporters": self._describe_reporters()} if self.reporters else {}),
             **({"actions": [[at, *map(str, actions)] for at, actions in self._actions]} if self._actions else {}),

@@ -102,6 +102,8 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
             active, next_ns = np.concatenate([active, _unfinished(world, owned)]), world.workloads.next_ns(now_ns)
         if not len(active) and next_ns is None:
             return True
+        if world.parts.kueue is not None:
+            next_ns = next_ns or world.parts.kueue.kueue.next_ns
         target_ns = max(_latest_end_ns(world, active), next_ns or 0)
         if now_ns >= world.until_ns:
             return target_ns <= now_ns

@@ -74,8 +74,8 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *map(pod_templates, inputs.parts))
     parts = with_hash_labels(with_load_factor(with_elastic_pods(inputs.parts), inputs.load_factor), inputs.updates)
     # Under any name but its own, the default queue gets the job scheduler, which Kueue and progress need.
-    order = inputs.queue if getattr(inputs, "kueue", None) is None else replace(inputs.queue, name="kueue")
-    order = replace(order, name="default") if order == KUBERNETES and _tracks_progress(inputs) else order
+    needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)
+    order = replace(KUBERNETES, name="default") if inputs.queue == KUBERNETES and needs_jobs else inputs.queue
     queue = QueueSettings(order, inputs.tenant_weights)
     world = new_world(inputs.cluster, parts, policy, inputs.seed, until_ns, queue=queue)
     world.launch_labels = launch_labels_of(inputs)
@@ -136,7 +136,7 @@ def _dependencies(world: World, inputs: RunInputs) -> None:
 
 
 def _kueue(world: World, inputs: RunInputs) -> None:
-    if getattr(inputs, "kueue", None) is not None:
+    if inputs.kueue is not None:
         from k8slab.simulation.kueue.building import build_kueue
 
         build_kueue(world, inputs.kueue)
