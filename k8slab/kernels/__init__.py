@@ -18,13 +18,14 @@ if TYPE_CHECKING:
     from k8slab.kernels.runtime import fast_forward as fast_forward
     from k8slab.kernels.runtime import keyed_random as keyed_random
     from k8slab.kernels.runtime import pod_events as pod_events
+    from k8slab.kernels.runtime import preemptors as preemptors
     from k8slab.kernels.runtime import timers as timers
     from k8slab.kernels.scheduling import score_index as score_index
 
 _EXPORTS = {
     "k8slab.kernels.jobs": ["capacity"],
     "k8slab.kernels.node_autoscaling": ["cluster_snapshot", "node_claims", "repacking", "scale_down"],
-    "k8slab.kernels.runtime": ["fast_forward", "keyed_random", "pod_events", "timers"],
+    "k8slab.kernels.runtime": ["fast_forward", "keyed_random", "pod_events", "preemptors", "timers"],
     "k8slab.kernels.scheduling": ["score_index"],
 }
 

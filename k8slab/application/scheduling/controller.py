@@ -404,14 +404,11 @@ class SchedulingController:
 
     def _split_points(self, rows: Ints, placed: Mask) -> list[int]:
         """Return the batch's split points: before the first placed pod after each possible preemptor, and the end."""
-        may_preempt = self.may_preempt(rows) & ~placed
-        if not np.count_nonzero(may_preempt):
+        (indices,) = placed.nonzero()
+        if self.preempt is None or not len(indices):
             return [len(rows)]
-        preemptors, placed_indices = np.flatnonzero(may_preempt), np.append(np.flatnonzero(placed), len(rows))
-        splits: list[int] = np.unique(
-            np.append(placed_indices[np.searchsorted(placed_indices, preemptors)], len(rows))
-        ).tolist()
-        return splits
+        preemptors = (self.may_preempt(rows) & ~placed).cumsum()[indices]
+        return [*indices[preemptors > np.concatenate([[0], preemptors[:-1]])].tolist(), len(rows)]
 
     def _commit(self, rows: Ints, nodes: Ints, failures: Ints, now_ns: int) -> bool:
         """Bind the placed pods and requeue the others. Return whether preemption changed the state."""

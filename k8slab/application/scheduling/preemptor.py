@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from k8slab import kernels
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.runtime.labels import WORKLOAD as WORKLOAD
@@ -87,6 +88,8 @@ class Preemptor:
         )
         # By pod row. An entry is valid only while the pod has a nominated node.
         self._nominations: dict[int, _Nomination] = {}
+        # The pods whose search failed although `_chances` allowed it. Only a compiled search uses this.
+        self._failed: set[int] = set()
 
     def preempt(self, pod_rows: Ints, now_ns: int) -> None:
         """Try preemption for these unschedulable pods, in order."""
@@ -94,26 +97,57 @@ class Preemptor:
         if self._policy.post_filter is None:
             return
         priority, nominated = state.pod_priority[pod_rows], state.pod_nominated[pod_rows] >= 0
-        if priority.max(initial=state.lowest_priority) <= state.lowest_priority and not nominated.any():
+        if not np.count_nonzero(nominated | (priority > state.lowest_priority)):
             # No pod, bound or not, has a lower priority. This check avoids the scan for the lowest bound priority.
             return
-        candidates = priority > self._lowest_bound_priority()
-        if candidates.any():
-            candidates[candidates] = self._may_help(pod_rows[candidates])
-        rows = pod_rows[candidates | nominated]
+        chances = self._chances(pod_rows)
+        if chances is None:
+            candidates = doubtful = priority > self._lowest_bound_priority()
+        else:
+            # `_may_help` adds the static filters but is slow, so it is kept for the pods whose search has failed.
+            candidates = chances > kernels.preemptors.NO_NODE
+            doubtful = candidates & [pod in self._failed for pod in pod_rows.tolist()] if self._failed else False
+        if np.count_nonzero(doubtful):
+            candidates[doubtful] = self._may_help(pod_rows[doubtful])
+        tried = candidates | nominated
+        self._preempt_each(pod_rows[tried], None if chances is None else chances[tried], now_ns)
+
+    def _preempt_each(self, pod_rows: Ints, chances: Ints | None, now_ns: int) -> None:
+        state, version = self._state, self._state.version
+        classes: list[int] = []
         # By filter class, the state version at which a search for a pod without a nomination last failed.
         failed_at: dict[int, int] = {}
-        for pod, class_id in zip(rows.tolist(), self._filter_classes(rows).tolist(), strict=True):
-            node = int(state.pod_nominated[pod])
-            if (node < 0 and failed_at.get(class_id) == state.version) or self._waits_for_victims(pod):
+        for index, pod in enumerate(pod_rows.tolist()):
+            node = state.pod_nominated.item(pod)
+            if node < 0 and chances is not None and version != state.version:
+                version, chances = state.version, self._chances(pod_rows)
+            if node < 0 and chances is not None and chances.item(index) != kernels.preemptors.POSSIBLE:
                 continue
-            selection = self._search(state.pod_columns(np.array([pod])), now_ns, node)
+            if self._waits_for_victims(pod):
+                continue
+            has_failed = node < 0 and bool(classes) and failed_at.get(classes[index]) == state.version
+            selection = None if has_failed else self._search(state.pod_columns(np.array([pod])), now_ns, node)
             if selection is not None and selection.node_row >= 0:
                 self.act(pod, selection, now_ns)
             elif node < 0:
-                failed_at[class_id] = state.version
+                classes = classes or self._filter_classes(pod_rows).tolist()
+                failed_at[classes[index]] = state.version
+                if chances is not None:
+                    self._failed.add(pod)
             elif selection is not None:
                 state.nominate(pod, -1)
+
+    def _chances(self, pod_rows: Ints) -> Ints | None:
+        """Return the result of `kernels.runtime.preemptors`, or None if requests alone cannot rule a pod out."""
+        state, finder = self._state, self._compiled_search.get(self._policy)
+        if finder is None or not finder.checks_all_requests():
+            return None
+        chances = np.empty(len(pod_rows), dtype=np.int64)
+        kernels.preemptors.preemption_chances(
+            pod_rows, state.pod_node, state.pod_nominated, state.pod_priority, state.pod_request,
+            state.allocatable - state.requested, chances,
+        )  # fmt: skip
+        return chances
 
     def find(self, pod: PodColumns, now_ns: int) -> VictimSet | None:
         """Return the node and victims for one unschedulable pod, or None if there are none. Changes nothing.
@@ -221,8 +255,8 @@ class Preemptor:
         node = int(state.pod_nominated[pod])
         if nomination is None or node < 0:
             return False
-        present = (state.pod_alive[nomination.victims] & (state.pod_node[nomination.victims] == node)).any()
-        return bool(present) and nomination.node_status == self._node_status(node)
+        present = any(state.pod_node[row] == node and state.pod_alive[row] for row in nomination.victims.tolist())
+        return present and nomination.node_status == self._node_status(node)
 
     def _node_status(self, node: int) -> tuple[int, Taints]:
         return int(self._state.node_state[node]), self._state.node_taints(node)

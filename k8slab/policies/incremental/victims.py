@@ -29,7 +29,7 @@ from k8slab.policies.engine.preemption import (
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.filtering import filter_node, run_filters
 from k8slab.policies.gpu_allocation import free_devices
-from k8slab.policies.plugins import PodTopologySpread
+from k8slab.policies.plugins import NodeResourcesFit, PodTopologySpread
 from k8slab.policies.plugins.base import UNSCHEDULABLE, Decision
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.preemption import DeviceSearch, DryRunCache, NodeRecords, SearchScratch
 
 _PREEMPTED: Final = LEAVING.index("preempted")
-_NODE_EVENTS: Final = [code for code, verb in enumerate(EVENT_TYPES) if verb.startswith("NODE_")]
+_NODE_EVENTS: Final = {code for code, verb in enumerate(EVENT_TYPES) if verb.startswith("NODE_")}
 _POD_UPDATED: Final = EVENT_TYPES.index("POD_UPDATED")
 # The minimum number of nodes or pods that can be added before the arrays are rebuilt.
 _RESERVE: Final = 64
@@ -88,11 +88,21 @@ class VictimFinder:
         self._supported = kernel_supports(policy) and not any(
             constraint.hard for item in spreads for constraint in item.defaults or ()
         )
+        self._ignores_requests = any(
+            item.ignored or item.ignored_groups for item in policy.filters if isinstance(item, NodeResourcesFit)
+        )
         self._spec_count = 0
+        # The state's version and number of pods when the specs were last checked.
+        self._specs_seen = state.version, -1
         self._anti_affinity_terms: list[PodTerm] = []
         self._synced_version = -1
         self._linked_to: Codes32 = np.zeros(0, dtype=np.int32)
         self._budget_selectors: list[tuple[str, Selector | None]] | None = None
+
+    def checks_all_requests(self) -> bool:
+        """Return whether a pod can preempt only where all its requests fit beside the requests of the other pods."""
+        self._sync_specs()
+        return self._supported and not self._ignores_requests
 
     def supports(self, pod: PodColumns) -> bool:
         """Return whether no inter-pod filter applies to this single pod, so that `find` needs no `candidates`."""
@@ -243,6 +253,12 @@ class VictimFinder:
 
     def _sync_specs(self) -> None:
         """Collect the anti-affinity terms of new pod specs, and check that the kernel still applies."""
+        (version, pod_count), self._specs_seen = self._specs_seen, (self._state.version, self._state.pod_count)
+        if self._specs_seen == (version, pod_count):
+            return
+        event_types = {*self._state.record(version).verb.tobytes()}
+        if pod_count == self._state.pod_count and _POD_UPDATED not in event_types and not event_types & _NODE_EVENTS:
+            return
         specs = self._state.pod_columns(np.zeros(0, dtype=np.int64)).specs.values
         for spec in specs[self._spec_count :]:
             self._anti_affinity_terms += spec.anti_affinity
@@ -261,6 +277,7 @@ class VictimFinder:
         if self._synced_version == state.version:
             return
         record = state.record(max(self._synced_version, 0))
+        event_types = {*record.verb.tobytes()}
         if (
             self._synced_version < 0
             or state.pod_count > len(self._linked_to)
@@ -269,10 +286,10 @@ class VictimFinder:
             self._reset()
             moved = np.flatnonzero(state.pod_node >= 0)
         else:
-            moved = np.unique(record.pod[record.pod >= 0])
-            if np.isin(record.verb, _NODE_EVENTS).any():
+            moved = np.array(sorted({*record.pod.tolist()} - {-1}), dtype=np.int64)
+            if event_types & _NODE_EVENTS:
                 self._searches = SearchCache(self._policy, state.schema, len(self._nodes.version))
-        if (record.verb == _POD_UPDATED).any():
+        if _POD_UPDATED in event_types:
             self._budget_selectors = None
         self._synced_version = state.version
         new_rows = np.empty((len(moved), HELD + len(state.schema)), dtype=np.int64)

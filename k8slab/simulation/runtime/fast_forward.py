@@ -191,7 +191,8 @@ class FastForwarder:
             at_ns = controller.next_ns(now_ns)
             if at_ns is not None and at_ns <= now_ns:
                 return False
-        plain = self._scheduler.queue.capacity_only
+        queue = self._scheduler.queue
+        plain = queue.capacity_only & (self._state.pod_nominated[queue.rows] < 0)
         return bool(np.count_nonzero(plain) == len(plain)) and self._kubelets.predictable
 
     def _uses_devices(self, rows: Ints) -> npt.NDArray[np.bool_]:
