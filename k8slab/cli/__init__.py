@@ -14,7 +14,7 @@ from k8slab.cli.conform import conform_command
 from k8slab.cli.failures import errors_in_one_line
 from k8slab.cli.options import Command, Group
 from k8slab.cli.pack import pack_command
-from k8slab.cli.policies import policies_command
+from k8slab.cli.policies import policies_command, warmup_command
 from k8slab.cli.raft import raft_app, soak_command
 from k8slab.cli.replay import replay_command
 from k8slab.cli.reproduce import reproduce_command
@@ -83,6 +83,7 @@ def _k8slab(
       k8slab replay --help      replay a job trace under queue policies
       k8slab snapshot --help    save a running cluster to a file
       k8slab scheduler --help   run a policy as a scheduler of a real cluster
+      k8slab warmup             compile the kernels in advance
 
     [bold]From Python[/bold]
 
@@ -106,3 +107,4 @@ app.command("replay", cls=Command)(errors_in_one_line(replay_command))
 app.command("snapshot", cls=Command)(errors_in_one_line(snapshot_command))
 app.command("scheduler", cls=Command)(errors_in_one_line(scheduler_command))
 app.command("what-if", cls=Command)(errors_in_one_line(what_if_command))
+app.command("warmup", cls=Command)(errors_in_one_line(warmup_command))

@@ -1,12 +1,16 @@
-"""The `k8slab policies` command."""
+"""The commands that take no input: `k8slab policies` and `k8slab warmup`."""
 
 from __future__ import annotations
 
+import os
+from typing import Annotated
+
+import typer
 from rich.console import Console
 from rich.table import Table
 
 from k8slab.cli.console import print_json
-from k8slab.cli.options import JsonOption
+from k8slab.cli.options import JsonOption, WorkersOption, policy_option
 
 
 def policies_command(as_json: JsonOption = False) -> None:
@@ -37,3 +41,44 @@ def policies_command(as_json: JsonOption = False) -> None:
             table.add_row(item.name, "first node" if item.ties == "lowest" else "random", item.summary)
         console.print(title, highlight=False)
         console.print(table)
+
+
+def warmup_command(
+    commands: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[COMMAND]...", show_default=False,
+            help="compare, simulate, schedule, scheduler, replay, what-if or pack. Default: all of them.",
+        ),
+    ] = None,
+    policy: Annotated[list[str] | None, policy_option("Repeat for each policy. Default: the usual ones.")] = None,
+    workers: WorkersOption = None,
+    as_json: JsonOption = False,
+) -> None:  # fmt: skip
+    """Compile the kernels in advance, for a container image or a CI cache.
+
+    Runs a small example of each command, on all cores. An input that uses
+    other features may still compile a few kernels at its first run. The cache
+    is in NUMBA_CACHE_DIR if that is set, and may be read-only afterwards.
+
+    [bold]Examples[/bold]
+
+      k8slab warmup
+      NUMBA_CACHE_DIR=/opt/kernels k8slab warmup what-if replay
+      k8slab warmup scheduler -p best-fit
+
+    [bold]Exit status[/bold]
+
+      0   the kernels are in the cache
+      2   an error, such as no writable cache folder, or Ctrl-C
+    """
+    from k8slab.experiments.warmup import warm_up
+    from k8slab.policies.python_file import load_policy
+    from k8slab.units import counted
+
+    saved = warm_up(commands or (), [load_policy(name) for name in policy or ()], workers)
+    folder = os.path.commonpath(saved) if saved else None
+    if as_json:
+        print_json(compiled=len(saved), folder=folder)
+    else:
+        print(f"Compiled {counted(len(saved), 'kernel')} into {folder}." if saved else "All kernels were cached.")

@@ -11,6 +11,7 @@ from k8slab.application.cluster_scheduler.ports import Cache
 from k8slab.domain.object_store import ObjectKey, StoredObject
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.errors import PluginError
+from k8slab.kernels._numba.interpreter import without_interpreting
 from k8slab.policies.incremental.scan_cache import SHORT_RUN
 from k8slab.policies.policy import Policy
 
@@ -24,6 +25,7 @@ _ANTI_AFFINITY: Final = {
 }
 
 
+@without_interpreting()
 def warm_up(policy: Policy, cache: Cache, scheduler_name: str, nodes: Sequence[StoredObject] = ()) -> None:
     """Place plain pods, pods of a Service and pods with anti-affinity. The resources of `nodes` select the kernels."""
     amounts = {"cpu": "1000", "memory": "1Ti", "pods": "1000"}

@@ -2,27 +2,38 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from contextlib import ExitStack, redirect_stderr, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from io import StringIO
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab.domain.arrays import Ints
 from k8slab.experiments.execution.executor import execute
-from k8slab.experiments.execution.pools import checkpoint
+from k8slab.experiments.execution.job import Job
+from k8slab.experiments.execution.pools import ProcessPool, checkpoint
 from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.scheduling.orders import order_nodes, order_pods, reorder_departures
 from k8slab.experiments.scheduling.placement_inputs import build_columns
 from k8slab.experiments.scheduling.placement_metrics import Measurement, Metrics, measure
 from k8slab.experiments.scheduling.schedule import place_columns
-from k8slab.policies import Policy
+from k8slab.kernels._numba import compile_notice
+from k8slab.policies import Policy, gpu_policy_names, plugin_policy_names, policy, policy_names
 from k8slab.policies.feasibility import GpuModel
 
 if TYPE_CHECKING:
     from distributed import Client
 
     from k8slab.datasets import Cluster, Workload
+    from k8slab.experiments.scheduling.placement import Placement
 
 Settings = tuple[int, Policy, str]  # the fields of a Task
+# Each process that compiles ahead holds a copy of the inputs, and places all pods.
+_MAX_PODS_TO_COMPILE_AHEAD: Final = 100_000
+_MAX_COMPILING_PROCESSES: Final = 3
 
 
 class Task(NamedTuple):
@@ -53,18 +64,48 @@ class Runner:
         self, tasks: Sequence[Settings], workers: int | None, bar: ProgressBar, client: Client | None = None
     ) -> Iterator[tuple[Task, Measurement]]:
         """Yield the runs as they finish."""
-        for index, run in execute(self._run, tasks, workers, bar.tick, client=client, local="threads"):
-            bar.advance()
-            yield Task(*tasks[index]), run
+        with ExitStack() as cleanup:
+            if client is None and len(self.workload) <= _MAX_PODS_TO_COMPILE_AHEAD:
+                listener = partial(self._compile_ahead, tasks, workers, cleanup)
+                compile_notice.add_listener(listener)
+                cleanup.callback(compile_notice.remove_listener, listener)
+            for index, run in execute(self._run, tasks, workers, bar.tick, client=client, local="threads"):
+                bar.advance()
+                yield Task(*tasks[index]), run
+
+    def _compile_ahead(self, tasks: Sequence[Settings], workers: int | None, cleanup: ExitStack) -> None:
+        """Let other processes compile the kernels of the last policies, because a process compiles on one core.
+
+        They run each built-in policy once, and share only the disk cache with this process.
+        """
+        from loky import cpu_count
+
+        built_in = {*policy_names(), *gpu_policy_names(), *plugin_policy_names()}
+        names = [name for name in dict.fromkeys(task[1].name for task in islice(tasks, 100)) if name in built_in]
+        count = min(min(workers or cpu_count(), len(names)) - 1, _MAX_COMPILING_PROCESSES)
+        if count > 0:
+            job = Job(replace(self, metrics={})._run_each, [names[::-1][first::count] for first in range(count)])
+            with suppress(Exception):  # The system cannot start processes. This one compiles everything then.
+                pool = ProcessPool(job, count)
+                cleanup.callback(pool.close)
+                pool.submit(range(count))
+
+    def _run_each(self, names: Sequence[str]) -> None:
+        os.environ["K8SLAB_INTERPRET"] = "0"
+        with redirect_stderr(StringIO()):  # The caller shows the same notices.
+            # Reports explain decisions, for which GPU policies have further kernels.
+            for placement in [self._place(Task(0, policy(name), "given")) for name in names]:
+                placement.explain(0)
 
     def _run(self, settings: Settings) -> Measurement:
-        task = Task(*settings)
+        return measure(self._place(Task(*settings)), self.metrics)
+
+    def _place(self, task: Task) -> Placement:
         cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload
         order = order_pods(workload, self.order, task.seed, self.daemons_first)
-        placement = place_columns(
+        return place_columns(
             cluster, workload, task.policy, build_columns(cluster, workload, order),
             seed=task.seed, ties=task.policy.ties, arrival=order, path=None, progress=checkpoint,
             departs_at=reorder_departures(self.departures, order), other_pods=(self.run_count - 1) * len(workload),
             gpu_model=self.gpu_model,
         )  # fmt: skip
-        return measure(placement, self.metrics)

@@ -14,6 +14,8 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any, Final
 
+from k8slab.kernels._numba.interpreter import without_interpreting
+
 _LOG: Final = logging.getLogger("k8slab")
 _ACTIVE: Final = threading.local()
 _COMPILING: Final[set[Any]] = set()
@@ -32,7 +34,8 @@ def without_compiling() -> Iterator[None]:
     _listen()
     _ACTIVE.defers = True
     try:
-        yield
+        with without_interpreting():
+            yield
     finally:
         _ACTIVE.defers = False
 

@@ -14,6 +14,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import cache, partial
 from types import FunctionType
 from typing import Any, Final
@@ -47,9 +48,20 @@ class _Deadline(threading.local):
 
     at_s = 0.0
     calls = 0
+    is_suspended = False
 
 
 _deadline = _Deadline()
+
+
+@contextmanager
+def without_interpreting() -> Iterator[None]:
+    """Compile every kernel that this thread calls in the block."""
+    previous, _deadline.is_suspended = _deadline.is_suspended, True
+    try:
+        yield
+    finally:
+        _deadline.is_suspended = previous
 
 
 class Interpreter:
@@ -63,7 +75,8 @@ class Interpreter:
         """Return the function to call with `args`. `is_cached` and `compile_for` take the same arguments."""
         function = self._function
         if (
-            os.environ.get("K8SLAB_INTERPRET") == "0"
+            _deadline.is_suspended
+            or os.environ.get("K8SLAB_INTERPRET") == "0"
             or not _is_in(function, INTERPRETED)
             or (self._spent_s >= _budget_s(function) if self._spent_s else is_cached(*args))
         ):

@@ -53,6 +53,8 @@ _MAINTAIN_NODE_NS: Final = 0.12
 _FILL_NODE_NS: Final = 4.0
 # Up to this many classes, all get a column. That is equally fast, and avoids compiling the block kernels.
 FEW_CLASSES: Final = 256
+# Up to this many leaf entries, a tree of 16-bit scores stays in the CPU cache.
+_SMALL_TREE: Final = 2**18
 # With more node groups, the blocks would be nearly empty.
 MAX_GROUPS: Final = 64
 
@@ -95,8 +97,11 @@ def _frequent_classes(problem: EncodedProblem, ties: Ties) -> Ints:
 
 
 def _dtype(problem: EncodedProblem) -> type[np.unsignedinteger[Any]]:
-    """Return the smallest unsigned integer type that holds the encoded scores."""
-    return next((kind for kind in (np.uint8, np.uint16) if problem.max_score < np.iinfo(kind).max), np.uint32)
+    """Return the smallest unsigned integer type that holds the encoded scores, unless that saves next to nothing."""
+    # Each type is compiled separately, and most policies without the fused scorer need 16 bits.
+    is_small = problem.nodes * problem.classes <= _SMALL_TREE and fused_scorer(problem) is None
+    kinds = (np.uint16,) if is_small else (np.uint8, np.uint16)
+    return next((kind for kind in kinds if problem.max_score < np.iinfo(kind).max), np.uint32)
 
 
 def place_by_tree(problem: EncodedProblem, run: PlacementRun, report: Callable[[int], None]) -> Decisions:
