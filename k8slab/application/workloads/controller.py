@@ -250,6 +250,11 @@ class WorkloadController(WorkloadPods):
         """Mark the journal as read. The caller guarantees that the unread entries affect no workload."""
         self._seen = self._state.version
 
+    def record_successes(self, owner: int, count: int, now_ns: int) -> None:
+        """Count pods of a Job that succeeded in skipped journal entries, and whose successors exist."""
+        self.jobs.count_successes(owner, count)
+        self._reconcile(owner, now_ns)
+
     def adopt(self) -> None:
         """Rebuild the pod lists and counters from the state, to take over from another controller."""
         state = self._state

@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+import numpy as np
+
 from k8slab.application.workloads.pods import Reconciler, WorkloadPods
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
@@ -82,6 +84,20 @@ class Jobs(Reconciler):
         progress = self._progress[owner]
         remaining = self._workloads.spec(owner).completions - progress.succeeded - progress.failed_indexes
         return 0 if progress.failure else min(self._workloads.replicas(owner), remaining)
+
+    def steady_uncreated(self, owner: int) -> int | None:
+        """Return how many more pods a Job will create, if each success creates one of them at once; or else None."""
+        workloads, progress = self._workloads, self._progress[owner]
+        rows = workloads.pods(owner)
+        if progress.streak or progress.waiting or workloads.gate is not None:
+            return None
+        if not 0 < len(rows) == self.desired(owner) or np.count_nonzero(self._state.pod_leaving[rows]):
+            return None
+        return workloads.spec(owner).completions - progress.succeeded - progress.failed_indexes - len(rows)
+
+    def count_successes(self, owner: int, count: int) -> None:
+        """Count succeeded pods that `count_ends` will not see."""
+        self._progress[owner].succeeded += count
 
     def count_ends(self, change: Change, owners: Sequence[int]) -> None:
         """Count succeeded and failed pods. A terminating pod counts as failed, however it ends."""

@@ -289,6 +289,36 @@ class WorkloadPods:
             self._on_create(rows, owner)
         return rows
 
+    def reserve(self, owners: Ints) -> Ints:
+        """Reserve a row for the next pod of each of these Jobs, and return the rows. `on_create` is not called."""
+        distinct, index = np.unique(owners, return_inverse=True)
+        specs = [self._specs[owner] for owner in distinct.tolist()]
+        labels = [spec.pod_labels([0]) for spec in specs]
+        rows, names = self._state.pod_count + np.arange(len(owners)), np.empty(len(owners), dtype=object)
+        for number, owner in enumerate(distinct.tolist()):
+            (own,), first = (index == number).nonzero(), self._made[owner]
+            names[own] = [*specs[number].pod_names(range(first, first + len(own)))]
+            self._made[owner] += len(own)
+            self._pods[owner] += rows[own].tolist()
+        self._state.add_pods(
+            names.tolist(),
+            np.array([*map(self.request, distinct.tolist())])[index],
+            namespaces=Codes.of(spec.namespace for spec in specs).take(index),
+            tolerations=Codes.of(spec.tolerations for spec in specs).take(index),
+            priority=np.array([spec.priority for spec in specs])[index],
+            labels={
+                key: Codes.of(own[key][0] if key in own else None for own in labels).take(index)
+                for key in {key: None for own in labels for key in own}
+            },
+            specs=Codes.of(None if spec.spec == PLAIN else spec.spec for spec in specs).take(index),
+            owner=owners,
+            startup_ns=np.array([spec.startup_ns for spec in specs])[index],
+            arrived=False,
+        )
+        known, known_owners = self.members()
+        self._members = np.concatenate([known, rows]), np.concatenate([known_owners, owners.astype(np.int32)])
+        return rows
+
     def remove(self, owner: int, rows: Ints) -> None:
         """Delete pods immediately."""
         self._state.remove_pods(rows)

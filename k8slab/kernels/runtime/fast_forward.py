@@ -37,6 +37,7 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     NodeJoins,
     RetryRules,
     ScanSchedule,
+    Successors,
     UpcomingNodes,
 )
 from k8slab.kernels.runtime.timers import pop, sift_up
@@ -56,9 +57,10 @@ MAX = np.int64(2**63 - 1)
 # Indices into LoopBuffers.counts: events emitted, input completions and arrivals consumed, heap size, nodes freed and
 # pods attempted in this step, pending pods, the next sequence number, total attempts, first failures, nodes joined,
 # underutilized nodes, and the next scan time. For deferred scans: the maximum number of nodes requested, the pods
-# recorded, and the earliest time at which a requested node can join.
+# recorded, and the earliest time at which a requested node can join. For Jobs: the pods to create in this step, and the
+# next pod row.
 EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, FIRST_FAILURES, NODES = range(11)
-UNDERUTILIZED, SCAN_NS, NODES_REQUESTED, RECORDED, JOIN_NS, COUNTERS = 11, 12, 13, 14, 15, 16
+UNDERUTILIZED, SCAN_NS, NODES_REQUESTED, RECORDED, JOIN_NS, CREATED, NEXT_ROW, COUNTERS = range(11, 19)
 # With more pending pods, leave the scan to the autoscaler, which tests nodes once per class instead of once per pod.
 MAX_PENDING = 256
 # With more freed nodes, updating `LoopBuffers.fits` after each binding costs more than the tests that it saves.
@@ -74,6 +76,7 @@ class LoopBuffers(NamedTuple):
     window    : int64[n + W]     the window in which each pod's backoff ends
     batch     : int64[n + W]     the indices of the pods attempted in this step
     failed    : int64[n + W]     the indices of the pods that failed in this step
+    created   : int64[n + W]     the indices of the pods that Jobs create in this step, ascending
     freed     : int64[D + n + W + J]  the nodes that joined, or on which a pod completed, in this step
     node, pod_class, gpu_row : int64[K]  the index node, index column and GPU row of each event
     free      : int64[R]         the free resources of the upcoming node that is being filled
@@ -86,6 +89,7 @@ class LoopBuffers(NamedTuple):
     window: np.ndarray
     batch: np.ndarray
     failed: np.ndarray
+    created: np.ndarray
     freed: np.ndarray
     node: np.ndarray
     pod_class: np.ndarray
@@ -368,9 +372,25 @@ def _join_due(now_ns, interval, index, rows, scratch, buffers, events):
 
 
 @no_refcount_kernel
+def _request_successor(job: int, successors: Successors, buffers: LoopBuffers) -> None:
+    """Add a Job's next pod, if it has one, to the pods to create in this step."""
+    if job < 0 or successors.next_pod[job] == successors.end[job]:
+        return
+    created, position = buffers.created, buffers.counts[CREATED]
+    while position > 0 and created[position - 1] > successors.next_pod[job]:
+        created[position] = created[position - 1]
+        position -= 1
+    created[position] = successors.next_pod[job]
+    successors.next_pod[job] += 1
+    buffers.counts[CREATED] += 1
+
+
+@no_refcount_kernel
 def _complete_due(now_ns, interval, index, rows, scratch, buffers, events):
     """Complete the pods that end at `now_ns`, in row order."""
     completions, pods, count, timers = interval.completions, interval.pods, buffers.counts, buffers.timers
+    successors = interval.successors
+    has_jobs = successors.end.shape[0] > 0
     while True:
         k = count[COMPLETED]
         from_input = k < completions.at_ns.shape[0] and completions.at_ns[k] == now_ns
@@ -379,12 +399,12 @@ def _complete_due(now_ns, interval, index, rows, scratch, buffers, events):
             return
         if from_input and not (from_heap and timers[1, 0] < completions.row[k]):
             row, node, pod_class = completions.row[k], completions.node[k], completions.pod_class[k]
-            gpu_row = k
+            gpu_row, job = k, successors.job_of_completion[k] if has_jobs else -1
             count[COMPLETED] += 1
         else:
             pod_index = timers[2, 0]
             row, node, pod_class = pods.row[pod_index], buffers.bound_to[pod_index], pods.pod_class[pod_index]
-            gpu_row = completions.row.shape[0] + pod_index
+            gpu_row, job = completions.row.shape[0] + pod_index, successors.job_of_pod[pod_index] if has_jobs else -1
             count[TIMERS] -= 1
             pop(timers, count[TIMERS])
         charge(index, node, pod_class, -1.0)
@@ -395,11 +415,12 @@ def _complete_due(now_ns, interval, index, rows, scratch, buffers, events):
         buffers.freed[count[FREED]] = node
         count[FREED] += 1
         _emit(now_ns, ENDED, row, node, pod_class, rows, buffers, events)
+        _request_successor(job, successors, buffers)
 
 
 @no_refcount_kernel
 def _build_batch(now_ns, interval, rows, buffers, events, queue):
-    """Build the batch: the arriving pods, plus the pending pods if a pod completed or a node joined."""
+    """Build the batch: the arriving and created pods, plus the pending pods if a pod completed or a node joined."""
     pods, count, batch = interval.pods, buffers.counts, buffers.batch
     count[BATCH] = 0
     while count[ARRIVED] < interval.at_ns.shape[0] and interval.at_ns[count[ARRIVED]] == now_ns:
@@ -409,6 +430,15 @@ def _build_batch(now_ns, interval, rows, buffers, events, queue):
         batch[count[BATCH]] = pod_index
         count[BATCH] += 1
         count[ARRIVED] += 1
+    for i in range(count[CREATED]):
+        pod_index = buffers.created[i]
+        pods.row[pod_index] = count[NEXT_ROW]
+        _emit(now_ns, ADDED, pods.row[pod_index], -1, -1, rows, buffers, events)
+        pods.sequence[pod_index], buffers.window[pod_index] = count[SEQUENCE] + count[BATCH], -1
+        batch[count[BATCH]] = pod_index
+        count[BATCH] += 1
+        count[NEXT_ROW] += 1
+    count[CREATED] = 0
     count[SEQUENCE] += count[BATCH]
     if count[FREED] > 0:
         pending = queue[: count[PENDING]]
@@ -529,11 +559,12 @@ def _allocate_buffers(interval, index, events):
     pod_count = interval.pods.row.shape[0]
     counts = np.zeros(COUNTERS, dtype=np.int64)
     counts[PENDING], counts[SEQUENCE] = interval.queue.shape[0], interval.sequence
-    counts[SCAN_NS], counts[JOIN_NS] = interval.scans.next_ns, MAX
+    counts[SCAN_NS], counts[JOIN_NS], counts[NEXT_ROW] = interval.scans.next_ns, MAX, interval.successors.first_row
     return LoopBuffers(
         counts,
         np.empty((3, pod_count), dtype=np.int64),
         np.full(pod_count, -1, dtype=np.int64),
+        np.empty(pod_count, dtype=np.int64),
         np.empty(pod_count, dtype=np.int64),
         np.empty(pod_count, dtype=np.int64),
         np.empty(pod_count, dtype=np.int64),
@@ -555,8 +586,8 @@ def _outcome(stop_ns, count):
 def fast_forward(input_tuples, index_tuple, rows, tie_break, event_tuple, queue, failed_ns, failed):
     """Fast-forward through an interval.
 
-    Within a time step, nodes join, pods complete in row order, new pods arrive, and then the scheduler attempts the new
-    pods. It also attempts the pending pods if a pod completed or a node joined.
+    Within a time step, nodes join, pods complete in row order, new pods arrive, Jobs create pods, and then the
+    scheduler attempts the new pods. It also attempts the pending pods if a pod completed or a node joined.
 
     input_tuples : the input, from its `as_tuples` method
     index_tuple  : a score index as a plain tuple. It already contains the joining nodes, with no class allowed
@@ -564,7 +595,7 @@ def fast_forward(input_tuples, index_tuple, rows, tie_break, event_tuple, queue,
     tie_break    : see `score_index.draw_for`
     event_tuple  : output: an event buffer as a plain tuple
     queue        : int64[n + W]  the pending pods; updated in place
-    failed_ns, failed : int64[n]  output: the time and pod index of each first failure
+    failed_ns, failed : int64[n + W]  output: the time and pod index of each first failure
 
     Returns the first time that was not simulated, followed by the counts EVENTS, PENDING, SEQUENCE, ATTEMPTS,
     FIRST_FAILURES and NODES. These give the filled lengths of the outputs.
@@ -579,6 +610,7 @@ def fast_forward(input_tuples, index_tuple, rows, tie_break, event_tuple, queue,
         rules,
         joins,
         (scan_fields, batches, upcoming, deferred),
+        successors,
     ) = input_tuples
     scans = ScanSchedule(*scan_fields, BatchingWindow(*batches), UpcomingNodes(*upcoming), DeferredScans(*deferred))
     interval = FastForwardInput(
@@ -591,6 +623,7 @@ def fast_forward(input_tuples, index_tuple, rows, tie_break, event_tuple, queue,
         RetryRules(*rules),
         NodeJoins(*joins),
         scans,
+        Successors(*successors),
     )
     return _run_loop(
         interval, ScoreIndex(*index_tuple), rows, tie_break, EventBuffer(*event_tuple), queue, failed_ns, failed

@@ -14,7 +14,7 @@ ADDED, BOUND, ENDED, JOINED = 0, 1, 2, 3
 
 
 class IntervalPods(NamedTuple):
-    """The n pods that arrive, in time order, followed by the W pending pods. Every array has n + W rows.
+    """The n pods that arrive, in time order, then the W pending pods, then the `Successors`. One row each.
 
     row         : int64  the pod's row in the state
     pod_class   : int64  its column in the score index
@@ -178,6 +178,27 @@ class ScanSchedule(NamedTuple):
 NO_SCANS: Final = ScanSchedule(2**63 - 1, 0, 2**63 - 1, np.zeros(0), _EMPTY)
 
 
+class Successors(NamedTuple):
+    """The pods that J Jobs create, one for each of their pods that completes. They are the last of `IntervalPods`.
+
+    The loop sets the row of a pod when it creates the pod. Jobs are numbered in the order in which they are reconciled.
+
+    job_of_pod        : int64[.]  the Job of each of `IntervalPods`, or -1; empty if J is 0
+    job_of_completion : int64[D]  the same for `Completions`
+    next_pod, end     : int64[J]  the range of `IntervalPods` that each Job has yet to create; `next_pod` is updated
+    first_row         : the row of the first pod that is created
+    """
+
+    job_of_pod: Ints
+    job_of_completion: Ints
+    next_pod: Ints
+    end: Ints
+    first_row: int
+
+
+NO_SUCCESSORS: Final = Successors(_EMPTY, _EMPTY, _EMPTY, _EMPTY, 0)
+
+
 class EventBuffer(NamedTuple):
     """The events of an interval, in order.
 
@@ -211,15 +232,16 @@ class FastForwardInput(NamedTuple):
     rules: RetryRules
     joins: NodeJoins
     scans: ScanSchedule = NO_SCANS
+    successors: Successors = NO_SUCCESSORS
 
     def as_tuples(self) -> tuple[object, ...]:
         """Return the input as plain tuples.
 
         Numba types them five times faster, because for a NamedTuple it reads all field names on every call.
         """
-        before_ns, at_ns, pods, completions, queue, sequence, rules, joins, scans = self
+        before_ns, at_ns, pods, completions, queue, sequence, rules, joins, scans, jobs = self
         scan_tuples = scans[:-3], scans.batches[:], scans.upcoming[:], scans.deferred[:]
-        return before_ns, at_ns, pods[:], completions[:], queue, sequence, rules[:], joins[:], scan_tuples
+        return before_ns, at_ns, pods[:], completions[:], queue, sequence, rules[:], joins[:], scan_tuples, jobs[:]
 
 
 class FastForwardResult(NamedTuple):

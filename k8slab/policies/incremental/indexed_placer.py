@@ -306,11 +306,12 @@ class IndexedPlacer:
         classes = self._prepare(np.concatenate([interval.pods.row, interval.completions.row]))
         if classes is None or self._any_nominated():
             return None
-        table, arrivals, node_count = self._built, len(interval.at_ns), len(self._built.rows)
+        table, node_count = self._built, len(self._built.rows)
+        arrivals = len(interval.pods.row) - len(interval.queue)
         joins = self._add_joining_nodes(interval.joins, templates) if templates else interval.joins
         if joins is None:
             return None
-        # An arriving pod can emit three events, a pending pod two, and a running pod or a joining node one.
+        # A new pod can emit three events, a pending pod two, and a running pod or a joining node one.
         max_events = len(interval.completions.row) + arrivals + 2 * len(interval.pods.row) + len(templates)
         events = EventBuffer(
             _empty_ints(max_events),
@@ -354,7 +355,7 @@ class IndexedPlacer:
 
     def _to_index_input(self, interval: FastForwardInput, classes: Ints, joins: NodeJoins) -> FastForwardInput:
         """Translate an input to index columns and nodes. classes : of its pods, then of its completions"""
-        before_ns, at_ns, pods, completions, queue, sequence, rules, _, scans = interval
+        pods, completions = interval.pods, interval.completions
         table, pod_count = self._built, len(pods.row)
         columns = table.column[classes]
         row, _, lifetime_ns, priority, may_wait, may_bind, *queue_state = pods
@@ -369,7 +370,7 @@ class IndexedPlacer:
         completions = Completions(
             completions.at_ns, completions.row, columns[pod_count:], table.position[completions.node]
         )
-        return FastForwardInput(before_ns, at_ns, pods, completions, queue, sequence, rules, joins, scans)
+        return interval._replace(pods=pods, completions=completions, joins=joins)
 
     def _add_joining_nodes(self, joins: NodeJoins, templates: Sequence[NodeTemplate]) -> NodeJoins | None:
         """Add joining nodes to the index and fill in `joins`. Return None, and change nothing, if that fails."""

@@ -47,6 +47,7 @@ from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.existing_pods import add_existing_pods, assign_owners
 from k8slab.simulation.workloads.imported import Imported, ImportedStatefulSet
+from k8slab.simulation.workloads.job_successors import JobSuccessors
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.recorded_load import RecordedLoad, warn_if_too_short
 from k8slab.simulation.workloads.specs import (
@@ -111,8 +112,10 @@ def new_world(
         scheduler = SchedulingController(state, pod_placer, sink, force=force, capacity_only=capacity_based)
     calendar = Calendar(clock, [kubelets, arrivals, workloads, scheduler], state.lock)
     if isinstance(pod_placer, FastForwardPlacerPort) and not has_job_queue:
+        # Per-node plugins read the columns of a pod, which a Job's future pods do not have.
+        successors = None if node_plugins_of(policy) else JobSuccessors(workloads, initializer)
         calendar.fast_forwarder = FastForwarder(
-            state, clock, arrivals, kubelets, workloads, scheduler, pod_placer, force=force
+            state, clock, arrivals, kubelets, workloads, scheduler, pod_placer, force=force, successors=successors
         )
     return World(
         cluster, policy, until_ns, state, clock, streams, sink, calendar, kubelets, workloads, scheduler, usage,
@@ -295,6 +298,22 @@ class _PodInitializer:
         elif len(rows):
             requests = [spec.request for spec in self.workloads.templates_of(owner, rows)]
             self.usage.set_declared_requests(owner, rows, np.array(requests))
+
+    def next_lifetimes(self, owner: int, count: int) -> Ints | None:
+        """See `PodInitializerPort`. The draws of a user's distribution may depend on how many are made at once."""
+        part, rng = self._parts[owner], self._rngs[owner][0]
+        durations = as_distribution(part.durations) if isinstance(part, Job) else None
+        if durations is None or type(durations).__module__ != as_distribution.__module__:
+            return None
+        position = rng.bit_generator.state
+        lifetime_ns = durations.draw(count, rng)
+        rng.bit_generator.state = position
+        return lifetime_ns
+
+    def initialize_steps(self, rows: Ints, owner: int, at_ns: Ints) -> None:
+        """See `PodInitializerPort`. Usage is drawn resource by resource, so it depends on the batches."""
+        for step in np.split(rows, np.flatnonzero(np.diff(at_ns)) + 1) if self._parts[owner].usage.spread else [rows]:
+            self(step, owner)
 
 
 def workload_spec(part: Deployment | StatefulSet | Job | DaemonSet, schema: ResourceSchema) -> WorkloadSpec:

@@ -8,7 +8,8 @@ Invariant. Afterwards, the journal and all state columns equal those of a step-b
 therefore ends before any event with other effects:
 
 - an uncovered controller is due, or watches the event;
-- a workload starts, or a pod of a workload is bound or finishes;
+- a workload starts, or a pod of a workload is bound or finishes, unless `JobSuccessors` covers the workload. It covers
+  no Job if pods can suffer faults or an autoscaler's scans are skipped, since both need each pod's row in advance;
 - a pod has zero lifetime, is bound to a node that is down, or suffers a fault;
 - a pod uses devices in a run with a node autoscaler, whose compiled scans know only CPU and memory.
 
@@ -23,6 +24,7 @@ MAX_ARRIVALS arrivals.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from typing import Final, Protocol, runtime_checkable
 
 import numpy as np
@@ -40,18 +42,22 @@ from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,
     BOUND,
+    ENDED,
     JOINED,
     NO_JOINS,
     NO_SCANS,
+    NO_SUCCESSORS,
     Completions,
     FastForwardInput,
     FastForwardResult,
     IntervalPods,
     NodeJoins,
     ScanSchedule,
+    Successors,
 )
 from k8slab.simulation.node_autoscaling.cloud import Cloud, JoiningNode
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
+from k8slab.simulation.workloads.job_successors import JobSuccessors, PreparedPods
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.state import EVENT_TYPES, ClusterState
 
@@ -64,6 +70,7 @@ MAX_ARRIVALS: Final = 4096
 # _FAILURES_PER_SKIP of them, up to _MAX_SKIPS in a row.
 _FAILURES_PER_SKIP: Final = 8
 _MAX_SKIPS: Final = 32
+_NO_JOBS: Final = PreparedPods(*[NO_SUCCESSORS.end] * 3), NO_SUCCESSORS
 
 
 @runtime_checkable
@@ -104,6 +111,7 @@ class FastForwarder:
         placer: FastForwardPlacerPort,
         *,
         force: bool = False,
+        successors: JobSuccessors | None = None,
     ) -> None:
         self._state = state
         self._clock = clock
@@ -113,6 +121,7 @@ class FastForwarder:
         self._workloads = workloads
         self._placer = placer
         self._force = force
+        self._successors = successors
         self._cloud: Cloud | None = None
         self._failures = self._skips = 0
         self._has_devices = has_device_resources(state.schema.names)
@@ -164,7 +173,8 @@ class FastForwarder:
         due = [item.next_ns(now_ns) for item in lookahead]
         for item in lookahead:
             before_ns = item.look_ahead(now_ns, before_ns)
-        ends, before_ns = self._take_completions(before_ns, watched_nodes)
+        jobs = None if scans is not None or self._kubelets.watched else self._successors
+        ends, before_ns = self._take_completions(before_ns, watched_nodes, jobs)
         if len(at) and at.item(-1) >= before_ns:
             at, rows = self._arrivals.ahead(before_ns)
         stop_ns, version = before_ns, self._state.version
@@ -173,13 +183,15 @@ class FastForwarder:
             scans is not None and scans.period_ns > 0 and (self._scheduler.waiting or scans.deferred.other_pods)
         )
         if len(rows) or len(ends.row) or joining or may_scale_up:
-            pods, scheduler = self._pod_columns(rows, allow_pending), self._scheduler
+            scheduler = self._scheduler
+            prepared, successors = (jobs and jobs.prepare(rows, scheduler.waiting_rows, ends.row)) or _NO_JOBS
+            pods = self._pod_columns(rows, allow_pending, prepared, successors)
             interval = FastForwardInput(
-                before_ns, at, pods, ends, np.arange(len(rows), len(pods.row)), scheduler.sequence,
+                before_ns, at, pods, ends, np.arange(len(rows), len(rows) + scheduler.waiting), scheduler.sequence,
                 scheduler.retry_rules(self._blocked_nodes(watched_nodes)), self._join_columns(joining),
-                scans or NO_SCANS,
+                scans or NO_SCANS, successors,
             )  # fmt: skip
-            stop_ns = self._simulate(interval, [item.template for item in joining])
+            stop_ns = self._simulate(interval, [item.template for item in joining], prepared)
         for item in lookahead:
             item.roll_back(stop_ns)
         # There is no progress if the first time step must run individually.
@@ -234,9 +246,12 @@ class FastForwarder:
             before_ns = min(before_ns, waiting_ns, self._kubelets.first_fault_ns(rows, at))
         return at, rows, before_ns
 
-    def _take_completions(self, before_ns: int, watched_nodes: Collection[int]) -> tuple[Completions, int]:
+    def _take_completions(
+        self, before_ns: int, watched_nodes: Collection[int], jobs: JobSuccessors | None
+    ) -> tuple[Completions, int]:
         """Take the next completions from the kubelets. Also return the latest end of the interval that they allow."""
-        (at_ns, rows), before_ns = self._kubelets.take_before(before_ns)
+        included = None if jobs is None else partial(jobs.cover, self._scheduler.waiting_rows)
+        (at_ns, rows), before_ns = self._kubelets.take_before(before_ns, included)
         if self._excludes_devices:
             before_ns = int(at_ns[self._uses_devices(rows)].min(initial=before_ns))
         nodes = self._state.pod_node[rows].astype(np.int64)
@@ -244,28 +259,29 @@ class FastForwarder:
             before_ns = int(at_ns[np.isin(nodes, [*watched_nodes])].min(initial=before_ns))
         return Completions(at_ns, rows, np.zeros(len(rows), dtype=np.int64), nodes), before_ns
 
-    def _pod_columns(self, arriving: Ints, allow_pending: bool) -> IntervalPods:
-        """Return the columns of the arriving pods, followed by those of the pending pods."""
+    def _pod_columns(
+        self, arriving: Ints, allow_pending: bool, prepared: PreparedPods, successors: Successors
+    ) -> IntervalPods:
+        """Return the columns of the arriving pods, the pending pods, and the pods that Jobs may create."""
         state, queue, arrival_count = self._state, self._scheduler.queue, len(arriving)
-        rows = np.concatenate([arriving, queue.rows])
+        rows = np.concatenate([arriving, queue.rows, prepared.sample])
+        pending = slice(arrival_count, arrival_count + len(queue))
         lifetime_ns, numbers = self._kubelets.lifetime(rows), np.zeros((4, len(rows)), dtype=np.int64)
         kind, rejections, since_ns, sequence = numbers[0], numbers[1], numbers[2], numbers[3]
+        lifetime_ns[pending.stop :] = prepared.lifetime_ns
         may_bind = self._is_eligible(rows, lifetime_ns)
-        if len(rows) > arrival_count:
-            rejections[arrival_count:], since_ns[arrival_count:], sequence[arrival_count:] = (
-                queue.failures,
-                queue.since_ns,
-                queue.sequence,
-            )
-            may_bind &= state.pod_owner[rows] < 0
+        if len(queue):
+            rejections[pending], since_ns[pending], sequence[pending] = queue.failures, queue.since_ns, queue.sequence
+            may_bind &= (state.pod_owner[rows] < 0) | (len(successors.end) > 0 and successors.job_of_pod >= 0)
         if allow_pending:
             may_wait = state.plain(rows) & ~self._scheduler.may_ever_preempt(rows)
+            may_wait[pending.stop :] &= may_bind[pending.stop :]
         else:
             may_wait = np.zeros(len(rows), dtype=np.bool_)
         priority = state.pod_priority[rows].astype(np.int64)
         return IntervalPods(rows, kind, lifetime_ns, priority, may_wait, may_bind, rejections, since_ns, sequence)
 
-    def _simulate(self, interval: FastForwardInput, templates: Sequence[NodeTemplate]) -> int:
+    def _simulate(self, interval: FastForwardInput, templates: Sequence[NodeTemplate], prepared: PreparedPods) -> int:
         """Simulate as much of the interval as possible. Return the first time that was not simulated."""
         result, ends = self._placer.fast_forward(interval, templates), interval.completions
         stop_ns = self._clock.now() if result is None else result.before_ns
@@ -273,22 +289,25 @@ class FastForwarder:
             later = ends.at_ns.searchsorted(stop_ns)
             self._kubelets.put_back(ends.at_ns[later:], ends.row[later:])
         if result is not None and len(result.events.at_ns):
-            self._apply(interval, result)
+            self._apply(interval, result, prepared)
         return stop_ns
 
-    def _apply(self, interval: FastForwardInput, result: FastForwardResult) -> None:
+    def _apply(self, interval: FastForwardInput, result: FastForwardResult, prepared: PreparedPods) -> None:
         """Apply the result to the state and to the covered controllers."""
         events, pods = result.events, interval.pods
         event_types = events.event_type.tobytes()
         if self._cloud is not None:
             self._cloud.join_ahead(event_types.count(JOINED))
+        jobs, created = self._successors if len(interval.successors.end) else None, 0
+        if jobs is not None:
+            created = jobs.create(prepared, pods.row[len(pods.row) - len(prepared.owner) :], events)
         self._state.play(events.at_ns, _EVENT_CODES.take(events.event_type), events.pod, events.node, force=self._force)
         self._clock.sleep_until(events.at_ns.item(-1))
         self._placer.mark_synced()
         if BOUND in event_types:
             (bound,) = (events.event_type == BOUND).nonzero()
             self._kubelets.started(events.pod[bound], events.at_ns[bound])
-        self._arrivals.advance(event_types.count(ADDED))
+        self._arrivals.advance(event_types.count(ADDED) - created)
         pending, waiting = result.queue, self._scheduler.queue
         if len(pending) or len(waiting):
             has_affinity = np.zeros(len(pending), dtype=np.bool_)
@@ -301,3 +320,5 @@ class FastForwarder:
         )
         self._kubelets.skip_journal()
         self._workloads.skip_journal()
+        if jobs is not None:
+            jobs.finish(events.pod[events.event_type == ENDED], self._clock.now())

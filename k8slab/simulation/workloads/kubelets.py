@@ -163,16 +163,20 @@ class Kubelets:
             self._predict_all()
         return np.asarray(self._at_risk.view & self.watched)
 
-    def take_before(self, before_ns: int) -> tuple[tuple[Ints, Ints], int]:
+    def take_before(
+        self, before_ns: int, included: Callable[[Ints], int] | None = None
+    ) -> tuple[tuple[Ints, Ints], int]:
         """Remove the next completions, and return ((times, rows), exclusive end time of the batch).
 
-        The batch ends before the first completion of a workload pod, because that affects other controllers. The caller
-        must finish the pods or return them with `put_back`.
+        The batch ends before the first completion of a workload pod, because that affects other controllers.
+        `included` overrides that: it takes the pods, and returns how many of them may be in the batch. The caller must
+        finish the pods or return them with `put_back`.
         """
         at_ns, pods = self._timers.take_before(before_ns)
         (owned,) = (self._state.pod_owner[pods] >= 0).nonzero()
-        if len(owned):
-            before_ns = int(at_ns[owned[0]])
+        limit = included(pods) if included is not None else owned[0] if len(owned) else len(pods)
+        if limit < len(pods):
+            before_ns = int(at_ns[limit])
             count = at_ns.searchsorted(before_ns)
             self.put_back(at_ns[count:], pods[count:])
             at_ns, pods = at_ns[:count], pods[:count]
