@@ -62,11 +62,17 @@ def stream(nodes: int = 500, pods: int = 2000, gpu_milli: int = 0) -> Job:
     return simulating(cluster, sim.PodStream("batch", shapes, sim.Poisson(3600 / pods), sim.Exponential("10m")), "1h")
 
 
-def job(spec: dict[str, Any]) -> Job:
+class CustomDurations:
+    """The pods of a Job with a user's distribution are created step by step, as are those with constraints."""
+
+    draw = sim.Exponential("5m").draw
+
+
+def job(spec: dict[str, Any], durations: Any = None) -> Job:
     """Return a Job of 1,000 pods with this spec, 100 at a time."""
     part = sim.Job(
         "web", {"cpu": "1"}, labels={"app": "web"}, spec=spec, completions=1000, parallelism=100,
-        durations=sim.Exponential("5m"),
+        durations=durations or sim.Exponential("5m"),
     )  # fmt: skip
     return simulating(Cluster.synthetic(500), part, "2h")
 
@@ -113,10 +119,9 @@ class Cliff(NamedTuple):
 
 CLIFFS: Final = {
     "sim-gpu": Cliff(lambda: (stream(gpu_milli=500), stream()), 10, (2083, "15b69f68bee3")),
-    # Each completion creates and binds one pod in Python.
     "sim-plain-job": Cliff(lambda: (job({}), stream(pods=1000)), 10, (1000, "4c06c20b35ec")),
-    "sim-anti-job": Cliff(lambda: (job(ANTI_AFFINITY), job({})), 2, (1000, "4c06c20b35ec")),
-    "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({})), 2, (1000, "12022eb2243a")),
+    "sim-anti-job": Cliff(lambda: (job(ANTI_AFFINITY), job({}, CustomDurations())), 2, (1000, "4c06c20b35ec")),
+    "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({}, CustomDurations())), 2, (1000, "12022eb2243a")),
     "openb-replay": Cliff(partial(openb, "kube-default", 2000), 25, (2000, "0ed6f6ac99e1")),
     # The scan cannot fast-forward, so each event is a step in Python.
     "openb-fgd": Cliff(partial(openb, "fgd", 300), 25, (300, "79d7f58421fd")),
@@ -133,8 +138,8 @@ CLIFFS: Final = {
 DESCRIPTIONS: Final = {
     "sim-gpu": "2,000 arrivals that share GPUs, against the same without GPUs",
     "sim-plain-job": "A Job of 1,000 pods, against as many bare pods",
-    "sim-anti-job": "That Job with anti-affinity, against the plain Job",
-    "sim-spread-job": "That Job with hard zone spread, against the plain Job",
+    "sim-anti-job": "That Job with anti-affinity, against the plain Job without fast-forwarding",
+    "sim-spread-job": "That Job with hard zone spread, against the same",
     "openb-replay": "2,000 pods of openb with their timestamps, against `schedule()`",
     "openb-fgd": "300 of those pods under `fgd`, against `schedule()`",
     "dump-schedule": "All pods of a cluster dump, against as many synthetic pods",

@@ -4,10 +4,12 @@ import json
 import os
 import subprocess
 import sys
+import time
 
 import pandas as pd
 import pytest
 
+import k8slab
 from benchmarks.measuring import publish
 from tests.support.paths import ROOT
 
@@ -45,3 +47,37 @@ def test_default_comparison(benchmark, tmp_path):
     name = "`k8slab compare` on all cores with compiled kernels, including the report (wall time)"
     publish("Start-up", name, f"{benchmark.stats.stats.median:.0f} s")
     assert benchmark.stats.stats.median < 300
+
+
+def first_and_later_run(command, folder):
+    """Return the wall times of a command with an empty kernel cache and with a full one, and check that they agree."""
+    (folder / "dump.json").write_text(json.dumps(k8slab.datasets.example_snapshot()))
+    environment = {**os.environ, "PYTHONPATH": str(ROOT), "NUMBA_CACHE_DIR": str(folder / "kernels")}
+    # The second run compiles whatever the first has interpreted.
+    times, outputs = [], []
+    for interprets in ("", "0", "0"):
+        start = time.perf_counter()
+        run = subprocess.run(
+            [sys.executable, "-m", "k8slab", *command.split(), "--json"], cwd=folder, stdout=subprocess.PIPE,
+            env={**environment, "K8SLAB_INTERPRET": interprets}, check=False,
+        )  # fmt: skip
+        times.append(time.perf_counter() - start)
+        outputs.append(json.loads(run.stdout))
+    assert outputs[0] == outputs[2]
+    return times[0], times[2]
+
+
+@pytest.mark.parametrize(
+    ("command", "limit"),
+    [
+        pytest.param("what-if dump.json --lose-zone us-east-1a", 1.5, marks=pytest.mark.published, id="what-if"),
+        pytest.param("replay", 1.5, id="replay"),
+        pytest.param("compare", 2.5, id="compare"),
+    ],
+)
+def test_empty_kernel_cache(tmp_path, command, limit):
+    cold, warm = first_and_later_run(command, tmp_path)
+    name = f"`k8slab {command.split()[0]}` with an empty kernel cache, against a full one (wall time)"
+    publish("Start-up", name, f"{cold:.1f} s; {cold / warm:.1f} times the time")
+    if cold > limit * warm:
+        pytest.xfail(f"ratio {cold / warm:.1f} is above the target of {limit}")

@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.table import Table
 
 from k8slab.cli.console import print_json
-from k8slab.cli.options import JsonOption, WorkersOption, policy_option
+from k8slab.cli.options import JsonOption, policy_option
 
 
 def policies_command(as_json: JsonOption = False) -> None:
@@ -52,7 +52,6 @@ def warmup_command(
         ),
     ] = None,
     policy: Annotated[list[str] | None, policy_option("Repeat for each policy. Default: the usual ones.")] = None,
-    workers: WorkersOption = None,
     as_json: JsonOption = False,
 ) -> None:  # fmt: skip
     """Compile the kernels in advance, for a container image or a CI cache.
@@ -76,7 +75,7 @@ def warmup_command(
     from k8slab.policies.python_file import load_policy
     from k8slab.units import counted
 
-    saved = warm_up(commands or (), [load_policy(name) for name in policy or ()], workers)
+    saved = warm_up(commands or (), [load_policy(name) for name in policy or ()])
     folder = os.path.commonpath(saved) if saved else None
     if as_json:
         print_json(compiled=len(saved), folder=folder)

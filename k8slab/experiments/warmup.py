@@ -17,7 +17,7 @@ from k8slab.experiments.runtime.scenario import example_scenario, parse_scenario
 from k8slab.policies import Policy
 
 
-def warm_up(commands: Sequence[str], policies: Sequence[Policy], workers: int | None) -> list[Path]:
+def warm_up(commands: Sequence[str], policies: Sequence[Policy]) -> list[Path]:
     """Compile what the examples of these commands need, by default of all. Return the folder of each new cache entry.
 
     `policies` replace the default ones. Raises K8slabError if a kernel could not be saved.
@@ -31,7 +31,7 @@ def warm_up(commands: Sequence[str], policies: Sequence[Policy], workers: int | 
     previous, os.environ["K8SLAB_INTERPRET"] = os.environ.get("K8SLAB_INTERPRET", ""), "0"
     try:
         with progress_bar("warming up", len(names)) as bar:
-            for _, saved in execute(partial(_run_example, policies), names, workers, bar.tick):
+            for _, saved in execute(partial(_run_example, policies), names, tick=bar.tick):
                 folders += saved
                 bar.advance()
     finally:

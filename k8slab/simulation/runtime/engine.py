@@ -112,8 +112,8 @@ def new_world(
         scheduler = SchedulingController(state, pod_placer, sink, force=force, capacity_only=capacity_based)
     calendar = Calendar(clock, [kubelets, arrivals, workloads, scheduler], state.lock)
     if isinstance(pod_placer, FastForwardPlacerPort) and not has_job_queue:
-        # Per-node plugins read the columns of a pod, which a Job's future pods do not have.
-        successors = None if node_plugins_of(policy) else JobSuccessors(workloads, initializer)
+        # Per-node plugins read the columns of a pod, which a Job's future pods lack. Other placers create no pods.
+        successors = None if placer is not None or node_plugins_of(policy) else JobSuccessors(workloads, initializer)
         calendar.fast_forwarder = FastForwarder(
             state, clock, arrivals, kubelets, workloads, scheduler, pod_placer, force=force, successors=successors
         )
