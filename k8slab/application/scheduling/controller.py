@@ -435,7 +435,7 @@ class SchedulingController:
         capacity_only = self._state.plain(rows)
         needs_peers = np.full(len(rows), not self._capacity_only)
         if not capacity_only.all():
-            specs = self._state.pod_columns(rows[~capacity_only]).specs
+            specs = self._state.pod_columns(rows[~capacity_only]).specs.compact()
             needs_peers[~capacity_only] |= np.array([_needs_peers(spec) for spec in (*specs.values, None)])[specs.codes]
         self._unschedulable.add(rows, sequence, failures, now_ns, capacity_only & self._capacity_only, needs_peers)
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields, once_per_object
 from k8slab.datasets.kubernetes.pods import is_pending
 from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
 
@@ -65,6 +65,7 @@ def _gang_labels(pod: ApiObject, dump: Dump) -> dict[str, str]:
     return labels
 
 
+@once_per_object
 def _group_name(pod: ApiObject) -> str:
     if (group := pod.spec.child("schedulingGroup")) is not None:
         return group.required_text("podGroupName")

@@ -60,6 +60,12 @@ _NODE_EVENTS: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED
 # The minimum number of nodes that can be added before the index is rebuilt.
 _RESERVE: Final = 64
 _CROSS_NODE: Final = "The pods depend on other pods, or have scores that are normalized across nodes."
+_DEFERRED: Final = "The pods have so many selectors that building the score index would take longer than it saves."
+# With selectors, a build takes time for each class, and memory for each pair of classes. Up to _FEW_CLASSES, the index
+# is built at once. Beyond _MAX_CLASSES, it is built only for a compiled loop.
+_FEW_CLASSES, _MAX_CLASSES = 128, 4096
+# The time that the fallback takes for a batch and for a pod, in units of the time that a build takes for a class.
+_BATCH_COST, _POD_COST = 16, 2
 ClassKey = tuple[int, ...]
 
 
@@ -173,6 +179,9 @@ class IndexedPlacer:
     seed : the seed for random tie-breaking, if the policy uses it
     """
 
+    # The cost of the batches that the fallback has placed instead of a rebuilt index.
+    _deferred_cost = 0
+
     def __init__(self, policy: Policy, state: ClusterStatePort, *, seed: int = 0) -> None:
         built_in = without_node_plugins(policy)
         self._policy = replace(built_in, post_filter=None)
@@ -217,7 +226,7 @@ class IndexedPlacer:
     def place(self, pod_rows: Ints) -> Ints:
         """Return a node row for each pending pod, decided in order; -1 where no node fits."""
         rows = np.asarray(pod_rows, dtype=np.int64)
-        classes = self._prepare(rows)
+        classes = self._prepare(rows, may_defer=True)
         chosen = (
             None
             if classes is None or np.count_nonzero(self._built.needs_fallback[classes])
@@ -234,12 +243,13 @@ class IndexedPlacer:
         chosen = self.place(pod_rows)
         if fallback.batches == batches:
             return chosen, self.path, self.path_reason
-        return chosen, fallback.path, fallback.path_reason or (_CROSS_NODE if self._supported else self.path_reason)
+        reason = _DEFERRED if self._table is None and self._deferred_cost else _CROSS_NODE
+        return chosen, fallback.path, fallback.path_reason or (reason if self._supported else self.path_reason)
 
     def devices(self, pod_rows: Ints) -> Ints | None:
         """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the state's default rule."""
         # The index is used only for policies that choose devices by the default rule.
-        return None if self._supported else self._fallback.devices(pod_rows)
+        return None if self._supported and self._table is not None else self._fallback.devices(pod_rows)
 
     def forget(self, pod_rows: Ints) -> None:
         """Withdraw the decisions for these pods. See `Placer.forget`."""
@@ -421,7 +431,7 @@ class IndexedPlacer:
 
     # -- Synchronization with the state -----------------------------------------------------
 
-    def _prepare(self, rows: Ints) -> Ints | None:
+    def _prepare(self, rows: Ints, *, may_defer: bool = False) -> Ints | None:
         """Update the index, and return the class of each pod, int64[n]; None if the fallback must decide."""
         if not self._supported:
             return None
@@ -429,8 +439,22 @@ class IndexedPlacer:
             self._sync()
         classes = self._pod_classes(rows)
         if self._table is None:
+            if may_defer and self._defers_build(rows):
+                return None
+            self._deferred_cost = 0
             self._build()
         return classes if self._supported else None
+
+    def _defers_build(self, rows: Ints) -> bool:
+        """Return whether to leave a batch to the fallback, which happens until that has cost as much as a build."""
+        classes = len(self._sample)
+        if self._labels is None or classes <= _FEW_CLASSES:
+            return False
+        specs = self._state.pod_columns(rows).specs
+        if any(code >= 0 and specs.values[code].pod_terms for code in set(specs.codes.tolist())):
+            return True  # The index could not place this batch.
+        self._deferred_cost += _BATCH_COST + _POD_COST * len(rows)
+        return self._deferred_cost < classes or classes > _MAX_CLASSES
 
     def _sync(self) -> None:
         changes = self._state.changes(self._synced_version)

@@ -29,7 +29,7 @@ from k8slab.simulation.jobs.dependencies import Dependencies
 from k8slab.simulation.jobs.elastic import has_size_ranges, with_elastic_pods
 from k8slab.simulation.jobs.load_factor import with_load_factor
 from k8slab.simulation.node_autoscaling.node_labels import launch_labels
-from k8slab.simulation.runtime.engine import new_world, pod_templates, workload_spec
+from k8slab.simulation.runtime.engine import may_need_filters, new_world, pod_templates, workload_spec
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.specs import Job, Part, StatefulSet
@@ -71,7 +71,8 @@ Component = Callable[[World, RunInputs], None]
 
 def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) -> World:
     """Return a run at time 0 with all its controllers. Raises InputError if the inputs are inconsistent."""
-    policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *map(pod_templates, inputs.parts))
+    templates = map(pod_templates, filter(may_need_filters, inputs.parts))
+    policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *templates)
     parts = with_hash_labels(with_load_factor(with_elastic_pods(inputs.parts), inputs.load_factor), inputs.updates)
     # Under any name but its own, the default queue gets the job scheduler, which Kueue and progress need.
     needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)

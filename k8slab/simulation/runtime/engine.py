@@ -18,7 +18,7 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, Names
-from k8slab.domain.resources import PODS, ResourceSchema
+from k8slab.domain.resources import CPU, MEMORY, PODS, ResourceSchema
 from k8slab.domain.streams import Streams
 from k8slab.domain.taints import parse_toleration
 from k8slab.errors import InputError
@@ -46,7 +46,7 @@ from k8slab.simulation.runtime.placement import placer_for_run
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.existing_pods import add_existing_pods, assign_owners
-from k8slab.simulation.workloads.imported import Imported, ImportedStatefulSet
+from k8slab.simulation.workloads.imported import Imported, ImportedStatefulSet, ImportedWorkload
 from k8slab.simulation.workloads.job_successors import JobSuccessors
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.recorded_load import RecordedLoad, warn_if_too_short
@@ -121,6 +121,13 @@ def new_world(
         cluster, policy, until_ns, state, clock, streams, sink, calendar, kubelets, workloads, scheduler, usage,
         arrivals, jobs, parts,
     )  # fmt: skip
+
+
+def may_need_filters(part: Part) -> bool:
+    """Return False for a workload of a dump without GPUs or claims, which `effective_policy` need not see."""
+    if not isinstance(part, ImportedWorkload):
+        return True
+    return part.constraints.claims is not None or not part.requests.keys() <= {CPU, MEMORY}
 
 
 def pod_templates(part: Part) -> Workload:
@@ -279,15 +286,14 @@ class _PodInitializer:
     def add(self, owner: int, part: Deployment | StatefulSet | Job | DaemonSet) -> None:
         """Register the workload with index `owner`."""
         self._parts[owner] = part
-        self._rngs[owner] = (
-            self._streams.generator(f"lifetimes/{part.name}"),
-            self._streams.generator(f"usage/{part.name}"),
-        )
         if isinstance(part, Deployment | ImportedStatefulSet) and part.load is not None:
             self.usage.set_load(owner, part.load)
 
     def __call__(self, rows: Ints, owner: int) -> None:
         part = self._parts[owner]
+        if owner not in self._rngs:  # Most workloads of a dump never create a pod.
+            generator = self._streams.generator
+            self._rngs[owner] = generator(f"lifetimes/{part.name}"), generator(f"usage/{part.name}")
         lifetimes, usage = self._rngs[owner]
         if isinstance(part, Job):
             self._kubelets.set_lifetime(rows, as_distribution(part.durations).draw(len(rows), lifetimes))

@@ -1,0 +1,89 @@
+"""The shortcuts for large dumps give the answers of the direct computation."""
+
+import numpy as np
+import pytest
+
+import k8slab
+from benchmarks.generated import constraint, dump
+from k8slab import simulation as sim
+from k8slab.experiments.cluster_what_if import questions
+from k8slab.policies.feasibility import with_required_filters
+from k8slab.policies.incremental import indexed_placer, resident_scan
+from k8slab.policies.trial_placement import SeparateDrains, drain_by_policy
+from k8slab.simulation.adoption import workloads
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+LIMITS = {"kind": "LimitRange", "metadata": {"name": "small", "namespace": "team-0"},
+          "spec": {"limits": [{"type": "Container", "max": {"cpu": "10m"}}]}}  # fmt: skip
+HPA = {"kind": "HorizontalPodAutoscaler", "metadata": {"name": "app-1", "namespace": "team-1"},
+       "spec": {"scaleTargetRef": {"kind": "Deployment", "name": "app-1"}, "maxReplicas": 3}}  # fmt: skip
+
+
+def tables(answer):
+    return [frame.to_csv() for frame in (answer.pods, answer.workloads, answer.nodes)], answer.notices
+
+
+def test_separate_drains_equal_drains_on_new_snapshots():
+    state = k8slab.Cluster.from_kubernetes(dump(6, load=0.8)).new_state()
+    policy = with_required_filters(k8slab.policy("kube-default"), claims=True)
+    nodes, pods = state.node_columns(), state.pod_columns(np.arange(state.pod_count))
+    drains, failures = SeparateDrains(policy, nodes, pods), 0
+    for node in range(6):
+        rows = state.pods_on(node)[3:]  # The first pods belong to DaemonSets.
+        expected, failure = drain_by_policy(policy, nodes, np.arange(6) == node, pods.take(rows))
+        targets, evaluation = drains.drain(node, rows)
+        assert (targets, evaluation and evaluation.message()) == (expected, failure and failure.message())
+        failures += failure is not None
+    assert failures
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("change", "converted"), [
+    ({"restart": "app-0"}, {"team-0/app-0"}),
+    ({"cordon": "node-0"}, set()),
+    ({"add_nodes": 1}, {"kube-system/cni", "kube-system/logs", "kube-system/metrics"}),
+    ({"apply": [HPA]}, {"team-1/app-1"}),
+    ({"apply": [LIMITS], "restart": "app-0"}, None),
+])  # fmt: skip
+def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, converted):
+    names, convert, adopt = [], workloads._Converter.convert, questions._adopt
+
+    def recorded(self, name, *arguments):
+        names.append(name)
+        return convert(self, name, *arguments)
+
+    monkeypatch.setattr(workloads._Converter, "convert", recorded)
+    monkeypatch.setattr(questions, "_MAX_ORDERS", 1)
+    what_if = k8slab.ClusterWhatIf(dump(6, load=0.3))
+    everything = set(names)
+    names.clear()
+    answer = what_if.change(**change)
+    assert set(names) == (everything if converted is None else converted)
+    monkeypatch.setattr(questions, "_adopt", lambda edited, earlier=None, **_: adopt(edited))
+    assert tables(answer) == tables(k8slab.ClusterWhatIf(dump(6, load=0.3)).change(**change))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("limits", [
+    [(indexed_placer, "_FEW_CLASSES", 0)],
+    [(indexed_placer, "_FEW_CLASSES", 0), (indexed_placer, "_MAX_CLASSES", 0), (resident_scan, "_COPIED_PER_POD", 0)],
+    [(resident_scan, "_MAX_COUNTS", 0)],
+])  # fmt: skip
+def test_size_limits_of_the_compiled_tables_do_not_change_placements(monkeypatch, limits):
+    def placements():
+        jobs = [
+            sim.Job(kind, {"cpu": "100m"}, labels={"app": kind}, completions=60, parallelism=4,
+                    durations=sim.Exponential("2m"), spec=constraint(kind, kind))
+            for kind in ("soft-spread", "hard-spread", "soft-anti")
+        ]  # fmt: skip
+        run = k8slab.Simulation.from_kubernetes(dump(15), workload=jobs).run("1h", progress=False)
+        assert run.metrics["pods_placed"][0] >= 180
+        return run.frames.pods[["pod", "node", "bound_s"]].to_csv(), run.placement_paths
+
+    expected, paths = placements()
+    for limit in limits:
+        monkeypatch.setattr(*limit)
+    result, other_paths = placements()
+    assert result == expected
+    assert other_paths != paths
+    assert any(use.path == "scan" for use in other_paths) == (resident_scan._MAX_COUNTS > 0)
