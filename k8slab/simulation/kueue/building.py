@@ -41,7 +41,8 @@ def build_kueue(world: World, settings: Kueue) -> None:
     jobs = np.flatnonzero(~table.per_job(np.logical_or, state.pod_alive))
     leaders, tenants = table.members[table.first[jobs]], list(table.tenants)
     local_queue_of, queues = cache(settings.local_queue_of), {}
-    named = zip(_texts(pods, leaders, _QUEUE_COLUMNS), _texts(pods, leaders, _PRIORITY_COLUMNS), strict=True)
+    known = {*settings.local_queues, *config.priority_classes, *(name.partition("/")[2] for name in config.local_queues)}
+    named = zip(*(_texts(pods, leaders, keys, known) for keys in (_QUEUE_COLUMNS, _PRIORITY_COLUMNS)), strict=True)
     for job, (queue, priority_class) in zip(jobs.tolist(), named, strict=True):
         if priority_class and priority_class not in config.priority_classes:
             hint = f"Pod {state.pod_name(table.pods_of(job).item(0))} names it."
@@ -62,15 +63,19 @@ def quota_resources(names: Sequence[str], config: KueueConfig) -> list[tuple[int
     return [entry for entry in resources if not entry[1].startswith(config.excluded_prefixes)]
 
 
-def _texts(pods: PodColumns, rows: Ints, keys: Sequence[str]) -> list[str | None]:
-    """Return for each row the first value that it has among these labels and numeric columns."""
+def _texts(pods: PodColumns, rows: Ints, keys: Sequence[str], known: set[str]) -> list[str | None]:
+    """Return for each row the first value that it has among these labels and numeric columns.
+
+    A numeric column counts only if one of its values is a known name, because some traces call the wait time "queue".
+    """
     found: list[str | None] = [None] * len(rows)
     for key in keys:
         if key in pods.labels:
             found = [old or new for old, new in zip(found, pods.labels[key].take(rows).to_array(), strict=True)]
         elif key in pods.arrays:
             numbers = [None if np.isnan(number) else f"{number:.15g}" for number in pods.arrays[key][rows].tolist()]
-            found = [old or new for old, new in zip(found, numbers, strict=True)]
+            if not known.isdisjoint(numbers):
+                found = [old or new for old, new in zip(found, numbers, strict=True)]
     return found
 
 

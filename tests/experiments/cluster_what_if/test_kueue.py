@@ -1,0 +1,79 @@
+"""What-if for Jobs in Kueue's queues."""
+
+import pytest
+
+from k8slab import ClusterWhatIf
+from k8slab.errors import InputError
+from tests.support.kubernetes.dumps import container, node, pod
+from tests.support.kueue.manifests import group, kueue_object, team
+
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+
+
+def job(name, queue, cpu, **metadata):
+    template = {"spec": {"containers": [container(cpu=cpu)], "restartPolicy": "Never"}}
+    metadata = {"name": name, "labels": {"kueue.x-k8s.io/queue-name": queue}, **metadata}
+    return {
+        "apiVersion": "batch/v1",
+        "kind": "Job",
+        "metadata": metadata,
+        "spec": {"suspend": True, "template": template},
+    }
+
+
+def dump(*, with_workload=True):
+    """Return a cluster in which the Job "old" of team b borrows 2 cores from team a."""
+    owner = {"ownerReferences": [{"apiVersion": "batch/v1", "kind": "Job", "name": "old", "controller": True}]}
+    old, running = job("old", "b", "3", uid="1"), pod("old-0", "spot", containers=[container(cpu="3")])
+    old["spec"]["suspend"] = False
+    running["metadata"] |= owner
+    workload = kueue_object("Workload", "job-old", queueName="b", podSets=[{"template": old["spec"]["template"]}])
+    workload["metadata"] |= owner
+    assigned = {"name": "main", "flavors": {"cpu": "spot"}, "resourceUsage": {"cpu": "3"}}
+    workload["status"] = {"admission": {"clusterQueue": "b", "podSetAssignments": [assigned]}}
+    return [
+        *(node(name, metadata={"name": name, "labels": {"pool": name}}) for name in ("spot", "fixed")),
+        *(kueue_object("ResourceFlavor", name, nodeLabels={"pool": name}) for name in ("spot", "fixed")),
+        *team("a", group(spot=2, fixed=1), preemption={"reclaimWithinCohort": "Any"}), *team("b", group(spot=1)),
+        old, running, *[workload] * with_workload,
+    ]  # fmt: skip
+
+
+def decisions(answer):
+    return answer.admissions[["workload", "decision", "flavors"]].to_numpy().tolist()
+
+
+def test_admitted_job_runs_on_the_nodes_of_its_flavor():
+    answer = ClusterWhatIf(dump()).apply(job("new", "a", "1"))
+    assert decisions(answer) == [["Job default/new", "admitted", "fixed"]]
+    assert (answer.ok, answer.pods["to_node"].tolist()) == (True, ["fixed"])
+
+
+def test_job_takes_the_quota_and_the_node_of_its_victim():
+    answer = ClusterWhatIf(dump()).apply(job("new", "a", "2"))
+    assert decisions(answer) == [["Job default/new", "admitted", "spot"], ["Job default/old", "preempted", ""]]
+    assert sorted(answer.pods["outcome"]) == ["deleted", "scheduled"]
+    assert "InCohortReclamation" in answer.text
+    assert not answer.ok
+
+
+def test_job_without_quota_is_explained_and_fits_after_a_raise():
+    what_if = ClusterWhatIf(dump())
+    answer = what_if.apply(job("new", "b", "500m"))
+    assert (answer.ok, len(answer.pods)) == (False, 0)
+    assert "ClusterQueue b has 0 available" in answer.text
+    assert what_if.apply([job("new", "b", "500m"), team("b", group(spot=4))[0]]).ok
+
+
+def test_answer_is_not_confirmed_without_the_usage_or_with_partial_admission():
+    assert (
+        "lacks the Workload of Job default/old"
+        in ClusterWhatIf(dump(with_workload=False)).apply(job("new", "a", "1")).text
+    )
+    partial = job("new", "a", "1", annotations={"kueue.x-k8s.io/job-min-parallelism": "1"})
+    assert not ClusterWhatIf(dump()).apply(partial).ok
+
+
+def test_unknown_queue_is_an_error():
+    with pytest.raises(InputError, match=r"LocalQueue 'default/c'.*Job default/new"):
+        ClusterWhatIf(dump()).apply(job("new", "c", "1"))

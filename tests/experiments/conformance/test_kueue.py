@@ -1,0 +1,34 @@
+"""Kueue's recorded admissions, through `k8slab conform kueue`."""
+
+import gzip
+import json
+
+import pytest
+from typer.testing import CliRunner
+
+from k8slab.cli import app
+from k8slab.experiments.conformance.runner import conform
+from tests.support.paths import ROOT
+
+SAMPLE = ROOT / "tests" / "recorded" / "kueue" / "sample.jsonl.gz"
+
+
+def recorded(index):
+    with gzip.open(SAMPLE, "rt") as file:
+        return json.loads(file.readlines()[index])
+
+
+@pytest.mark.long
+def test_sample_of_every_family_passes():
+    result = conform("kueue", [SAMPLE], progress=False)
+    assert (result.differences(), result.passed, len(result.categories())) == ([], 18, 6)
+
+
+@pytest.mark.parametrize("change", [{"flavors": {}}, {"time": 10**6}, {"workload": "other"}])
+def test_changed_recording_fails_and_actual_has_the_true_log(tmp_path, change):
+    case, cases, actual = recorded(0), tmp_path / "cases.jsonl", tmp_path / "actual.jsonl"
+    cases.write_text(json.dumps({**case, "log": [case["log"][0] | change, *case["log"][1:]]}))
+    assert CliRunner().invoke(app, ["conform", "kueue", str(cases), "--actual", str(actual)]).exit_code == 1
+    line = json.loads(actual.read_text())
+    assert (line["id"], line["actual"]["pending"]) == (case["id"], case["pending"])
+    assert {key: value for key, value in case["log"][0].items() if key != "cycle"} in line["actual"]["log"]
