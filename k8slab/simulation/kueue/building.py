@@ -41,7 +41,11 @@ def build_kueue(world: World, settings: Kueue) -> None:
     jobs = np.flatnonzero(~table.per_job(np.logical_or, state.pod_alive))
     leaders, tenants = table.members[table.first[jobs]], list(table.tenants)
     local_queue_of, queues = cache(settings.local_queue_of), {}
-    known = {*settings.local_queues, *config.priority_classes, *(name.partition("/")[2] for name in config.local_queues)}
+    known = {
+        *settings.local_queues,
+        *config.priority_classes,
+        *(name.partition("/")[2] for name in config.local_queues),
+    }
     named = zip(*(_texts(pods, leaders, keys, known) for keys in (_QUEUE_COLUMNS, _PRIORITY_COLUMNS)), strict=True)
     for job, (queue, priority_class) in zip(jobs.tolist(), named, strict=True):
         if priority_class and priority_class not in config.priority_classes:
