@@ -65,7 +65,7 @@ def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, c
 
 @pytest.mark.long
 @pytest.mark.parametrize("limits", [
-    [(indexed_placer, "_FEW_CLASSES", 0)],
+    [(indexed_placer, "_FEW_CLASSES", 0), (indexed_placer, "_BATCH_COST", 1), (indexed_placer, "_POD_COST", 0)],
     [(indexed_placer, "_FEW_CLASSES", 0), (indexed_placer, "_MAX_CLASSES", 0), (resident_scan, "_COPIED_PER_POD", 0)],
     [(resident_scan, "_MAX_COUNTS", 0)],
 ])  # fmt: skip

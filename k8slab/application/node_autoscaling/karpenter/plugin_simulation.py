@@ -258,8 +258,10 @@ class _SimulationState:
 
     def _feasible_targets(self, step: PodStep, c: int) -> _FeasibleTargets | None:
         inputs = self._inputs
-        nodes = inputs.allowed(c) & matching_nodes(step.node, self._snapshot.nodes)[inputs.nodes.row]
-        options = inputs.options.on_option[c] & matching_nodes(step.node, self._templates)
+        nodes, options = inputs.allowed(c), inputs.options.on_option[c]
+        if step.node.terms or step.node.tolerated is not None:
+            nodes = nodes & matching_nodes(step.node, self._snapshot.nodes)[inputs.nodes.row]
+            options = options & matching_nodes(step.node, self._templates)
         if not (nodes.any() or options.any()):
             return None
         filters = self._policy.filters if self._pods.columns.spec(step.rows[0]).claims else self._without_claims

@@ -126,6 +126,7 @@ class SchedulingSimulator:
         )
         self._marked = marked
         self._cached_nodes: tuple[tuple[object, ...], ClaimNodes, LaunchOptions] | None = None
+        self._last_run: tuple[ClaimPods, object, tuple[int, Ints, Mask]] | None = None
         self._limits = np.stack([pool.limits for pool in pools])
         self._is_limited = bool((self._limits < UNLIMITED).any())
         self._sort_resources = [state.schema.index(name) for name in (CPU, MEMORY)]
@@ -252,7 +253,12 @@ class SchedulingSimulator:
     def _run_relational(
         self, inputs: SimulationInput, queue: Ints, closed: Sequence[int], *, strict: bool, max_claims: int
     ) -> tuple[int, Ints, Mask]:
-        return self._relational.run(inputs, queue, self._marked(), closed, strict=strict, max_claims=max_claims)
+        # The candidate that a single-node search finds is simulated again for its command.
+        key = (queue.tobytes(), tuple(closed), strict, max_claims)
+        if self._last_run is None or self._last_run[0] is not inputs.pods or self._last_run[1] != key:
+            result = self._relational.run(inputs, queue, self._marked(), closed, strict=strict, max_claims=max_claims)
+            self._last_run = inputs.pods, key, result
+        return self._last_run[2]
 
     def _build_result(
         self, inputs: SimulationInput, queue: Ints, target: Ints, claim_options: Mask
