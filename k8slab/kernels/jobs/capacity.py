@@ -260,8 +260,12 @@ def spare_nodes(
             out[front] = node
             front += 1
     _, tried = _pack(future, needs, head, needed, out[: domain.shape[0]])
-    count, fits_others = 0, False
-    for node in range(out.shape[0]):
+    count, fits_others, has_all_nodes = 0, False, domain.shape[0] == out.shape[0]
+    # If the domain has all nodes, then those that fit the pod are known already, in descending order.
+    for i in range((out.shape[0] - back) // 2 if has_all_nodes else 0):
+        out[back + i], out[-1 - i] = out[-1 - i], out[back + i]
+    for i in range(back if has_all_nodes else 0, out.shape[0]):
+        node = out[i] if has_all_nodes else i
         if not _pod_fits(free, needs, pod, node):
             continue
         if _pod_fits(future, needs, pod, node):

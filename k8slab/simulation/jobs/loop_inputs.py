@@ -54,8 +54,9 @@ class LoopInputs:
         is_staggered = table.per_job(np.minimum, arrival_ns) < table.per_job(np.maximum, arrival_ns)
         self._staggered = self.rows[is_staggered[job_of[self.rows]]]
         leader, last = members[first], members[np.minimum(first + size, len(members)) - 1]
-        keys = [table.total[jobs], state.pod_request[last], model.needs.node_class[leader], size, table.topology[jobs]]
-        shape, samples = group_equal_rows(np.column_stack([*keys, table.priority[jobs], self.handled]))
+        keys = [*table.total[jobs].T, model.needs.node_class[leader], table.topology[jobs], table.priority[jobs]]
+        keys += [self.handled, *(state.pod_request[last].T if len(members) > len(first) else ())]
+        shape, samples = group_equal_rows(np.column_stack([size, *(key for key in keys if (key != key[0]).any())]))
         singles = leader[samples[(size[samples] == 1) & self.handled[samples]]]
         self._singles = singles[np.argsort(state.pod_priority[singles], kind="stable")]
         bits = 1 << np.minimum(_ranks(np.argsort(-np.bincount(shape))), loop_state.SHARED_BIT.bit_length() - 1)

@@ -4,6 +4,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from k8slab.application.jobs import scheduling_pass
+from k8slab.application.jobs.capacity import CapacityModel
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.application.jobs.scheduling_pass import SchedulingPass
 from k8slab.datasets import load_trace
@@ -94,6 +96,25 @@ def test_gangs_stay_whole_under_faults_and_minimum_counts(seed, queue):
     result = run(nodes(8, 6, 8, 4), trace(*jobs), queue=queue, faults=faults)
     assert_no_partial_gang_or_overcommit(result)
     assert set(result.frames.jobs["status"]) <= {"completed", "too_large"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "queue"), list(enumerate(["fcfs", "easy", "kubernetes"])))
+def test_batches_and_shapes_do_not_change_a_pass(seed, queue, monkeypatch):
+    rng = np.random.default_rng(seed)
+    jobs = pd.DataFrame({
+        "submit": rng.choice([0, 100], 150), "duration": rng.choice([50, 100, 300], 150), "memory": "1Gi",
+        "cpu": rng.choice([1, 2, 7], 150, p=[0.5, 0.45, 0.05]), "tenant": rng.choice(list("abc"), 150),
+        "max_per_node": rng.choice([np.nan, 2], 150), "pods": rng.choice([1, 2], 150, p=[0.97, 0.03]),
+    })  # fmt: skip
+    inputs = nodes(*[8] * 12), load_trace(jobs).workload()
+    fast = run(*inputs, queue=queue).world
+    monkeypatch.setattr(scheduling_pass, "_BATCH_FACTOR", len(jobs))
+    monkeypatch.setattr(CapacityModel, "shape", lambda self, job: job)
+    slow = run(*inputs, queue=queue).world
+    pd.testing.assert_frame_equal(fast.state.journal.to_frame(), slow.state.journal.to_frame())
+    assert fast.scheduler.attempts == slow.scheduler.attempts
+    assert fast.state.version < slow.state.version, "no jobs were bound in one batch"
 
 
 def test_long_backfill_uses_only_nodes_that_the_head_does_not_need():
