@@ -70,6 +70,8 @@ class LoopInputs:
 
     def waiting_jobs(self) -> Ints | None:
         """Return the waiting jobs, or None unless the loop handles each of them and all their pods wait."""
+        if len(self._scheduler.queue):
+            return None  # pods that belong to no job get freed capacity first
         table, waiting, changed = self._parts.table, self._parts.tracker.waiting, self._parts.model.changed_jobs
         self.handled[[job for job in changed if job < len(self.handled)]] = False
         changed.clear()

@@ -112,6 +112,14 @@ def test_loop_equals_a_step_by_step_run_with_several_features(seed):
 
 
 @pytest.mark.long
+def test_pending_pod_of_a_deployment_gets_freed_capacity_before_a_job():
+    parts = [trace(job("a", 0, 100, 4), job("b", 10, 100, 4)), sim.Deployment("web", {"cpu": 4}, replicas=1)]
+    updates = [sim.WorkloadUpdate("web", at=50, replicas=2)]
+    result = run(nodes(8), parts, "10m", queue="fcfs", updates=updates)
+    assert result.frames.jobs["status"].tolist() == ["completed", "waiting"]
+
+
+@pytest.mark.long
 def test_error_in_an_order_function_is_raised_from_the_loop():
     def fails_later(job):
         return {0.0: 1}[float(job.wait_s)]
