@@ -98,7 +98,8 @@ class Callback:
             self.result = _check_function(function, inlined, (*samples, *parameters))
         scope = {**kinds, "function": inlined, "carray": carray, "array_at": callbacks.array_at, "__name__": __name__}
         scope |= {"nan": np.nan, "inf": np.inf}
-        exec(compile(source, function.function.__code__.co_filename, "exec"), scope)
+        file = function.function.__code__.co_filename if function.is_shipped else "<string>"
+        exec(compile(source, file, "exec"), scope)
         # The disk cache knows the function's file. The name stands for everything else that shapes the code.
         identity = repr((source, [*node], [*pod], Path(callbacks.__file__).read_bytes())).encode()
         scope["callback"].__qualname__ = f"{function.function.__name__}_{hashlib.sha256(identity).hexdigest()[:16]}"

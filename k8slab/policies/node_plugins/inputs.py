@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
+from itertools import compress
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -119,11 +120,14 @@ def workload_of(snapshot: SchedulingSnapshot) -> PodColumns:
 class WorkloadInputs:
     """The argument of a plugin's `prepare`: each attribute of `pod`, as an array with one row per pod."""
 
-    def __init__(self, function: NodeFunction, pods: PodColumns) -> None:
-        self._pods, self._sources = pods, _pod_sources(function, pods)
+    def __init__(self, function: NodeFunction, pods: PodColumns, nodes: NodeColumns) -> None:
+        self._pods, self._nodes, self._sources = pods, nodes, _pod_sources(function, pods)
 
     def __len__(self) -> int:
         return len(self._pods)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._sources
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
@@ -131,7 +135,8 @@ class WorkloadInputs:
         if name == "request":
             return np.delete(self._pods.requests[self._order], self._pods.schema.index(PODS), axis=1).astype(np.float64)
         if name not in self._sources:
-            raise UnknownName("workload attribute", name, [*self._sources, "request", "gpu_models", "accepts_model"])
+            others = "request", "gpu_models", "accepts_model", "model_capacity"
+            raise UnknownName("workload attribute", name, [*self._sources, *others])
         return pod_input(self._pods, self._sources[name], self._order)
 
     @cached_property
@@ -146,7 +151,7 @@ class WorkloadInputs:
     @cached_property
     def gpu_models(self) -> tuple[str, ...]:
         """The G models that some pod names, sorted. `node.gpu_model` is an index into them, or G for any other."""
-        specs = [self._specs.values[code] for code in np.unique(self._specs.codes).tolist() if code >= 0]
+        specs = compress(self._specs.values, np.bincount(self._specs.codes + 1)[1:].tolist())
         return tuple(sorted({model for spec in specs for model in spec.split("|") if model}))
 
     @property
@@ -155,6 +160,18 @@ class WorkloadInputs:
         named = [set(spec.split("|")) - {""} for spec in (*self._specs.values, "")]
         table = np.array([[not models or model in models for model in (*self.gpu_models, "")] for models in named])
         return np.asarray(table[self._specs.codes[self._order]])
+
+    @property
+    def model_capacity(self) -> Floats:
+        """float64[G + 1]: the cluster's number of GPUs for each value of `node.gpu_model`."""
+        gpus = milli_units(self._nodes.schema.names) @ self._nodes.allocatable * self._nodes.alive
+        return np.bincount(self._node_models(), gpus, len(self.gpu_models) + 1) / MILLI_PER_GPU
+
+    def _node_models(self) -> Ints:
+        named = self.gpu_models
+        models = model_of_nodes(self._nodes) if named else Codes[str].none(len(self._nodes))
+        codes = [named.index(model) if model in named else len(named) for model in (*models.values, "")]
+        return np.array(codes)[models.codes]
 
 
 class Layout:
@@ -244,9 +261,7 @@ class Layout:
             return _declared(function, name, nodes)
         if name in known:
             return known[name]
-        named, models = WorkloadInputs(function, self._workload).gpu_models, model_of_nodes(nodes)
-        codes = [named.index(model) if model in named else len(named) for model in (*models.values, "")]
-        return np.array(codes, dtype=np.float64)[models.codes]
+        return WorkloadInputs(function, self._workload, nodes)._node_models().astype(np.float64)
 
     def pod_values(self, pods: PodColumns, rows: Ints | slice = slice(None)) -> Floats:
         """Return the pod array, float64[., n], for some of the pods."""

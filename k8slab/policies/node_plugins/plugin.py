@@ -24,8 +24,8 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.source_code import code_hash
 from k8slab.policies.user import NodeInput, _check_weight
 
-# The results of `prepare`. All decisions of a simulation share a workload until its estimate is renewed.
-_PREPARED: Final[WeakKeyDictionary[PodColumns, dict[NodePlugin, dict[str, Parameter]]]] = WeakKeyDictionary()
+# The results of `prepare`, with the GPU capacity that it saw. A simulation's decisions share a workload for a while.
+_PREPARED: Final[WeakKeyDictionary[PodColumns, dict[NodePlugin, tuple[Any, Any]]]] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -103,18 +103,19 @@ class NodePlugin:
         """Return the function's arguments after the node and the pod. Runs `prepare` once per workload."""
         values = self.parameters
         if self.source.prepare is not None:
-            workload = workload_of(snapshot)
-            prepared = _PREPARED.setdefault(workload, {})
-            if self not in prepared:
-                prepared[self] = self._run_prepare(self.source.prepare, workload)
-            values = {**values, **prepared[self]}
+            pods = workload_of(snapshot)
+            workload, prepared = WorkloadInputs(self.source, pods, snapshot.nodes), _PREPARED.setdefault(pods, {})
+            capacity = workload.model_capacity.tolist()
+            if self not in prepared or prepared[self][0] != capacity:
+                prepared[self] = capacity, self._run_prepare(self.source.prepare, workload)
+            values = {**values, **prepared[self][1]}
         return [values[name] for name in self.source.arguments]
 
-    def _run_prepare(self, prepare: Prepare, workload: PodColumns) -> dict[str, Parameter]:
+    def _run_prepare(self, prepare: Prepare, workload: WorkloadInputs) -> dict[str, Parameter]:
         source = self.source
         options = {item.name: self.parameters[item.name] for item in source.prepare_parameters}
         try:
-            result = prepare(WorkloadInputs(source, workload), **options)
+            result = prepare(workload, **options)
         except K8slabError:
             raise
         except Exception as error:

@@ -1,4 +1,7 @@
-"""The score of the policy "least-stranded", written with `node_score`."""
+"""The score of the policy "least-stranded", written with `node_score`. docs/gpus.md has the formula.
+
+The constants were tuned on the default pod list of openb, and on resampled copies of it.
+"""
 
 from __future__ import annotations
 
@@ -7,99 +10,105 @@ from typing import Any, Final
 
 import numpy as np
 
+from k8slab.domain.arrays import Floats, Mask
+from k8slab.domain.devices import GPU_MEMORY, MAX_DEVICES
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.policies.node_plugins.plugin import node_score
 
-_STEPS: Final = 32
+# The last of the steps into which CPU and memory are divided. They grow quadratically up to the largest request.
+_TOP: Final = 31
+# With more distinct GPU requests than this, shares are rounded up to as many sizes.
+_SIZES: Final = 50
 
 
-def demand_tables(workload: Any, power: float = 0.0, multi: float = 1.0, rounding: float = 0.5) -> dict[str, Any]:
-    wanted = workload.gpu_request > 0
-    gpus, cpu, memory = workload.gpu_request[wanted], workload.cpu_milli[wanted], workload.memory_bytes[wanted]
-    weights = gpus**power * np.where(gpus > 1, multi, 1.0)
-    weights = weights / max(weights.sum(), 1e-9)
-    scales = [(_STEPS - 1) ** 2 / max(amount.max(initial=0.0), 1.0) for amount in (cpu, memory)]
-    steps = [
-        np.minimum(np.sqrt(a * scale) + rounding, _STEPS - 1).astype(np.int64)
-        for a, scale in zip((cpu, memory), scales, strict=True)
-    ]
-    sizes, size = np.unique(np.where(gpus > 1, np.ceil(gpus), gpus), return_inverse=True)
-    shape = (_STEPS, _STEPS, len(sizes) + 1)
-    cell = np.ravel_multi_index((*steps, size + 1), shape)
-    counts = [np.bincount(cell, weights * accepts, math.prod(shape)) for accepts in workload.accepts_model[wanted].T]
-    fits = np.reshape(counts, (-1, *shape)).cumsum(1).cumsum(2).cumsum(3)
-    total = max(gpus.sum(), 1e-9)
+def demand_tables(workload: Any, exponent: float = 0.125, scarcity: float = 1.0) -> dict[str, Any]:
+    """Tabulate what free GPU capacity is worth to the workload's GPU pods.
+
+    exponent : applies to the fraction of GPU-sharing pods that fit a partly used GPU. It is below 1 because many pods
+               will arrive, of which only one must fit
+    scarcity : how much more a GPU is worth if pods that name their models need all GPUs of its model
+    """
+    if "aliyun_com_gpu_mem" in workload and workload.aliyun_com_gpu_mem.any():
+        message = f"least-stranded scores pods that request {GPU_MEMORY} as if they needed no GPU. They still must fit."
+        emit_warnings([Notice("unscored-gpu-memory", message)])
+    has_gpu = workload.gpu_request > 0
+    gpus, accepts = workload.gpu_request[has_gpu], workload.accepts_model[has_gpu]
+    amounts = workload.cpu_milli[has_gpu], workload.memory_bytes[has_gpu]
+    scales = [_TOP**2 / amount.max(initial=1.0) for amount in amounts]
+    steps = [np.rint(np.sqrt(amount * scale)).astype(int) for amount, scale in zip(amounts, scales, strict=True)]
+    rounded = gpus if len(np.unique(gpus)) <= _SIZES else np.ceil(gpus * _SIZES) / _SIZES
+    sizes, size, counts = np.unique(np.where(gpus > 1, np.ceil(gpus), rounded), return_inverse=True, return_counts=True)
+    # By GPU model, CPU step, memory step and size: the weight of the pods that need no more. No pod has size 0.
+    shape, weights = (_TOP + 1, _TOP + 1, len(sizes) + 1), np.sqrt(np.maximum(gpus, 1.0))
+    cells = np.ravel_multi_index((*steps, size + 1), shape)
+    by_model = [np.bincount(cells, accepted * weights, math.prod(shape)) for accepted in accepts.T]
+    fitting = np.reshape(by_model, (-1, *shape)).cumsum(1).cumsum(2).cumsum(3)
+    up_to, sharing = counts.cumsum(), max(counts[sizes < 1].sum(), 1)
+    per_idle = 1 / max(weights[gpus <= 1].sum(), weights[gpus > 1].sum(), 1.0)
+    by_size = np.append(0.0, np.where(sizes < 1, (up_to / sharing) ** exponent / up_to, per_idle))
+    prices = 1.0 + scarcity * _model_load(gpus, accepts, workload.model_capacity)
     return {
-        "fits": fits,
-        "share_column": np.searchsorted(sizes, np.arange(1001) / 1000, side="right"),
-        "idle_column": np.searchsorted(sizes, np.arange(64), side="right"),
-        "cpu_scale": scales[0],
-        "memory_scale": scales[1],
-        "gpus_per_cpu": total / max(cpu.sum(), 1e-9),
-        "gpus_per_byte": total / max(memory.sum(), 1e-9),
+        "usable": (prices[:, None, None, None] * fitting * by_size).reshape(-1, len(by_size)),
+        "share_size": np.searchsorted(sizes[sizes < 1], np.arange(1001) / 1000, side="right"),
+        "idle_size": np.searchsorted(sizes, np.arange(MAX_DEVICES + 1), side="right"),
+        "scales": scales,
+        "gpus_per": [gpus.sum() / amount.sum() if amount.any() else 1e9 for amount in amounts],
     }
+
+
+def _model_load(gpus: Floats, accepts: Mask, capacity: Floats) -> Floats:
+    """Return the share of each model's GPUs, up to 2, that pods which name models would need in a full cluster."""
+    per_accepted_gpu = gpus / np.maximum(accepts @ capacity, 1.0) * ~accepts.all(axis=1)
+    return np.asarray(np.minimum(per_accepted_gpu @ accepts * capacity.sum() / max(gpus.sum(), 1e-3), 2.0))
 
 
 @node_score(name="LeastStranded", prepare=demand_tables, chooses_gpu=True)
 def least_stranded(
-    node: Any,
-    pod: Any,
-    fits: Any,
-    share_column: Any,
-    idle_column: Any,
-    cpu_scale: float,
-    memory_scale: float,
-    gpus_per_cpu: float,
-    gpus_per_byte: float,
-    w0: float = 0.27,
-    w1: float = 0.27,
-    w2: float = 0.27,
-    m0: float = 0.6,
-    m1: float = 1.0,
-    m2: float = 1.4,
-    pack: float = 0.0,
-    mem: float = 1.0,
+    node: Any, pod: Any, usable: Any, share_size: Any, idle_size: Any, scales: Any, gpus_per: Any
 ) -> tuple[float, int]:
+    """Minus the increase in the node's stranded GPUs, and the GPU with which it is smallest."""
     cpu, memory, request = node.free_cpu_milli, node.free_memory_bytes, pod.gpu_request
-    if pod.cpu_milli > cpu or pod.memory_bytes > memory:
+    cpu_left, memory_left = cpu - pod.cpu_milli, memory - pod.memory_bytes
+    if cpu_left < 0.0 or memory_left < 0.0:
         return 0.0, -1
-    model = int(node.gpu_model)
-    c0, r0 = min(int(math.sqrt(cpu * cpu_scale)), _STEPS - 1), min(int(math.sqrt(memory * memory_scale)), _STEPS - 1)
-    s0 = min(cpu * gpus_per_cpu, mem * memory * gpus_per_byte)
-    cpu, memory = cpu - pod.cpu_milli, memory - pod.memory_bytes
-    c1, r1 = min(int(math.sqrt(cpu * cpu_scale)), _STEPS - 1), min(int(math.sqrt(memory * memory_scale)), _STEPS - 1)
-    s1 = min(cpu * gpus_per_cpu, mem * memory * gpus_per_byte)
-    before, after = fits[model, c0, r0], fits[model, c1, r1]
-    idle, free, gain, best, device = 0, 0.0, 0.0, -math.inf, -1
+
+    def row_for(cpu: float, memory: float) -> int:
+        cpu_step, memory_step = min(math.sqrt(cpu * scales[0]), _TOP), min(math.sqrt(memory * scales[1]), _TOP)
+        return (int(node.gpu_model) * (_TOP + 1) + int(cpu_step)) * (_TOP + 1) + int(memory_step)
+
+    def partial(row: int, share: float) -> Any:
+        return share * usable[row, int(share_size[int(share * 1000 + 0.5)])]
+
+    def whole(row: int, count: int) -> Any:
+        return count * usable[row, int(idle_size[count])]
+
+    def unsupplied(gpus: float, cpu: float, memory: float) -> Any:
+        supplied = min(cpu * gpus_per[0], memory * gpus_per[1])
+        return 0.5 * max(gpus - supplied * (1 / 0.6), 0.0) + 0.3 * max(gpus - supplied * (1 / 1.2), 0.0)
+
+    # The change in usable GPUs has two parts: `gain` from the pod's CPU and memory, and `best` from its GPUs.
+    before, after = row_for(cpu, memory), row_for(cpu_left, memory_left)
+    free, idle, first_idle, gain, best, chosen = 0.0, 0, -1, 0.0, -math.inf, -1
     for gpu in range(len(node.gpu_free)):
         share = node.gpu_free[gpu]
-        if share >= 1.0:
-            idle += 1
+        free += share
+        if share == 1.0:
+            idle, first_idle = idle + 1, first_idle if idle else gpu
         elif share > 0.0:
-            column = int(share_column[int(share * 1000 + 0.5)])
-            free += share
-            gain += share * (after[column] - before[column])
+            kept = partial(after, share)
+            gain += kept - partial(before, share)
             if 0.0 < request <= share:
-                rest = share - request
-                change = rest * after[int(share_column[int(rest * 1000 + 0.5)])] - share * after[column]
+                change = partial(after, share - request) - kept
                 if change > best:
-                    best, device = change, gpu
-    free += idle
-    kept = idle * after[int(idle_column[idle])]
-    gain += kept - idle * before[int(idle_column[idle])]
-    taken = math.ceil(request)
+                    best, chosen = change, gpu
+    kept, taken = whole(after, idle), math.ceil(request)
+    gain += kept - whole(before, idle)
     if taken <= idle:
-        rest = taken - request
-        change = (idle - taken) * after[int(idle_column[idle - taken])] - kept
-        change += rest * after[int(share_column[int(rest * 1000 + 0.5)])]
+        change = whole(after, idle - taken) + partial(after, taken - request) - kept
         if change > best:
-            best, device = change, -1
-            for gpu in range(len(node.gpu_free) if request < 1.0 else 0):
-                if node.gpu_free[gpu] >= 1.0 and device < 0:
-                    device = gpu
+            best, chosen = change, first_idle
     if best == -math.inf:
         return 0.0, -1
-    left = free - request
-    gain += w0 * (max(free - s0 / m0, 0.0) - max(left - s1 / m0, 0.0))
-    gain += w1 * (max(free - s0 / m1, 0.0) - max(left - s1 / m1, 0.0))
-    gain += w2 * (max(free - s0 / m2, 0.0) - max(left - s1 / m2, 0.0))
-    return math.floor((gain + best - pack * free) * 1e9 + 0.5) / 1e9, device
+    score = request + gain + best + unsupplied(free, cpu, memory) - unsupplied(free - request, cpu_left, memory_left)
+    # Rounding keeps floating-point noise from breaking ties.
+    return math.floor(score * 1e9 + 0.5) * 1e-9, chosen
