@@ -39,7 +39,8 @@ def test_is_not_below_fgd_on_the_traces_of_the_study(trace: str) -> None:
     cluster, workload = k8slab.datasets.openb(data_path("openb"), pods=trace)
     orders = (np.random.default_rng(seed).permutation(len(workload)) for seed in SEEDS)
     difference, high = report(trace, [allocated(cluster, workload, order=order) for order in orders])
-    assert high >= 0 and (difference >= 0.6 or trace != "default")
+    assert high >= 0
+    assert difference >= 0.6 or trace != "default"
 
 
 @pytest.mark.parametrize("trace", TRACES)
@@ -77,7 +78,7 @@ def test_workload_estimated_in_a_simulation() -> None:
 
 
 def test_departures() -> None:
-    """Twice the trace arrives. Stays are exponential, with a mean of 1.5 traces, so demand ends at 108 % of the GPUs."""
+    """Twice the trace arrives. Stays are exponential with a mean of 1.5 traces, so demand ends at 108 % of GPUs."""
     cluster, trace = k8slab.datasets.openb()
     rows = []
     for seed in SEEDS:

@@ -46,7 +46,9 @@ def compare_command(
     workload: WorkloadFile = None,
     policy: Annotated[
         list[str] | None,
-        policy_option("Repeat for each policy. Default: the general policies, plus fgd if pods share GPUs."),
+        policy_option(
+            "Repeat for each policy. Default: the general policies, plus fgd and least-stranded if pods share GPUs."
+        ),
     ] = None,
     seeds: Annotated[int, seeds_option()] = 10,
     seed: Annotated[int, seed_option("The first seed.")] = 0,

@@ -24,7 +24,7 @@ def policies_command(as_json: JsonOption = False) -> None:
     groups = {
         "General policies (compared by default)": policy_names(),
         "\nGPU policies (fgd is compared by default if pods share GPUs)": gpu_policy_names(),
-        "\nPolicies written with k8slab.node_score (compared only if named)": plugin_policy_names(),
+        "\nPolicies written with k8slab.node_score (least-stranded is compared along with fgd)": plugin_policy_names(),
     }
     if as_json:
         items = [policy(name) for names in groups.values() for name in names]

@@ -140,7 +140,7 @@ def test_default_compare_runs_all_policies_on_openb(tmp_path: Path) -> None:
     out, err = command.communicate(timeout=600)
     assert command.returncode == 0, err
     found = json.loads(out)
-    assert len(pd.read_csv(tmp_path / "report" / "runs.csv")) == 10 * len([*k8slab.policy_names(), "fgd"])
+    assert len(pd.read_csv(tmp_path / "report" / "runs.csv")) == 10 * (len(k8slab.policy_names()) + 2)
     assert found["manifest"]["workload"]["pods"] == 8152
 
 

@@ -6,8 +6,7 @@ import math
 from typing import TYPE_CHECKING
 
 from k8slab.analysis.scheduling.metric_text import label_of, number
-from k8slab.policies.feasibility import gpu_model_matters
-from k8slab.policies.plugins import GpuDevices
+from k8slab.policies.feasibility import gpu_model_matters, tracks_devices
 from k8slab.units import joined
 
 if TYPE_CHECKING:
@@ -41,7 +40,7 @@ def gpu_model_note(comparison: Comparison) -> str:
         return ""
     if comparison.gpu_model == "devices":
         return "GPU model: devices. Every pod must fit on individual GPUs of an allowed model."
-    per_device = [p.name for p in comparison.policies if any(isinstance(item, GpuDevices) for item in p.filters)]
+    per_device = [policy.name for policy in comparison.policies if tracks_devices(policy)]
     return (
         "GPU model: pooled. The GPUs of a node count as one quantity and GPU model constraints are ignored, so some "
         "placements may be physically impossible."

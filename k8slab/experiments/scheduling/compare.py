@@ -75,7 +75,7 @@ def compare(
     workload : Workload
         The pods to place. If they are the running pods of a dump, their current placement is measured too.
     policies : iterable of str or Policy, optional
-        By default `policy_names()`, plus "fgd" if pods share GPUs and `gpu_model` is "devices".
+        By default `policy_names()`, plus "fgd" and "least-stranded" if pods share GPUs and `gpu_model` is "devices".
     seeds : iterable of int or int, default range(10)
         Distinct seeds, or their number.
     order : {"shuffled", "given"}, default "shuffled"
@@ -260,8 +260,9 @@ def _check_runnable(cluster: Cluster, workload: Workload) -> None:
 
 
 def _default_policies(cluster: Cluster, workload: Workload, gpu_model: GpuModel) -> tuple[str, ...]:
-    """Return the default policies. FGD always places per device, so it is omitted under the pooled GPU model."""
-    return (*policy_names(), "fgd") if gpu_model == "devices" and suits_fgd(cluster, workload) else policy_names()
+    """Return the default policies. Those for GPUs always place per device, so the pooled GPU model omits them."""
+    shares_gpus = gpu_model == "devices" and suits_fgd(cluster, workload)
+    return (*policy_names(), "fgd", "least-stranded") if shares_gpus else policy_names()
 
 
 def _checked_policies(requested: Iterable[str | Policy] | str | Policy) -> tuple[Policy, ...]:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from k8slab.policies.engine.node_plugins import prepares
 from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.incremental.indexed_placer import IndexedPlacer, IndexView
 from k8slab.policies.incremental.placer import Placer
@@ -91,6 +92,8 @@ class PlacementService:
         self._preempting_policy = policy
         self._policy = policy.map_profiles(lambda profile: replace(profile, post_filter=None))
         self._state = state
+        if prepares(policy) and hasattr(state, "estimate_workload"):  # the released port lacks it
+            state.estimate_workload()  # type: ignore[union-attr]
         self._seed = seed
         self._numpy_decisions = numpy_decisions
         self._placers: dict[Policy, IndexedPlacer] = {}

@@ -27,7 +27,7 @@ def pods(gpu_milli=600):
 def test_gpu_model_applies_to_all_default_policies(gpu_milli, model, placed, has_fgd):
     result = k8slab.compare(CLUSTER, pods(gpu_milli), seeds=[0], gpu_model=model, progress=False)
     assert set(result.frame["placed"]) == {placed}
-    assert ("fgd" in result.ranked()) == has_fgd
+    assert ("fgd" in result.ranked()) == ("least-stranded" in result.ranked()) == has_fgd
     assert result.placement("first-fit", 0).placed == placed
     assert k8slab.rerun(result.manifest(), CLUSTER, pods(gpu_milli)).content_hash() == result.content_hash()
 

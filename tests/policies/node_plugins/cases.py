@@ -36,6 +36,11 @@ def fullest_gpu(node, pod):
     return best - 0.01 * len(node.gpu_free)
 
 
+@k8slab.node_score
+def similar_end(node, pod):
+    return -abs(node.remaining_s - pod.expected_s) - node.indefinite_pods if node.pod_count else -150.0
+
+
 @k8slab.node_filter
 def sparse(node, pod, limit=4):
     return node.pod_count < limit + pod.priority
@@ -81,6 +86,7 @@ def _spread():
 
 
 FIRST_FIT, DEFAULT = k8slab.policy("first-fit"), k8slab.policy("kube-default")
+STRANDED = k8slab.policy("least-stranded")
 # name -> (policy, options of `workload`)
 CASES = {
     "score": (FIRST_FIT.with_score(mixed), {"priorities": True}),
@@ -92,5 +98,7 @@ CASES = {
     "pod-inputs": (FIRST_FIT.with_score(by_pod).with_ties("random"), {}),
     "gpus": (DEFAULT.with_score(fullest_gpu, 100), {"gpus": True, "priorities": True}),
     "spread": (DEFAULT.with_score(mixed, 40), {"spread": True}),
+    "least-stranded": (STRANDED, {"gpus": True}),
+    "lifetimes": (FIRST_FIT.with_score(similar_end), {}),
     "trimaran": (k8slab.policy("trimaran"), {}),
 }

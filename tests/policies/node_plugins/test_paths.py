@@ -74,7 +74,12 @@ class StepwisePlacer:
 
     def place(self, rows):
         columns = self.state.node_columns(), self.state.pod_columns(rows)
-        return self.policy.place(*columns, seed=self.seed, path="stepwise").node_rows
+        decisions = self.policy.place(*columns, seed=self.seed, path="stepwise")
+        self.held = None if decisions.devices is None else dict(zip(rows.tolist(), decisions.devices, strict=True))
+        return decisions.node_rows
+
+    def devices(self, rows):
+        return self.held and np.array([self.held[row] for row in rows.tolist()])
 
     def forget(self, rows):
         pass

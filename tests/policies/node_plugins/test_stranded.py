@@ -1,0 +1,106 @@
+"""The policy least-stranded, and the estimate of the workload that it shares with fgd."""
+
+import math
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab.errors import InputWarning
+
+pytestmark = pytest.mark.long
+
+
+def random_input(seed, count=60):
+    rng = np.random.default_rng(seed)
+    nodes = {"node": [f"n{i}" for i in range(8)], "cpu": rng.choice([8, 32], 8), "gpu": rng.choice([0, 2, 4], 8)}
+    nodes |= {"memory_bytes": rng.choice([16, 128], 8) * 2**30, "label:gpu-model": rng.choice(["A", "B", "C"], 8)}
+    pods = {"pod": [f"p{i}" for i in range(count)], "gpu_milli": rng.choice([0, 150, 300, 450, 700, 1000, 2000], count)}
+    pods |= {"cpu": rng.choice([1, 2, 6], count), "memory_bytes": rng.choice([1, 9], count) * 2**30}
+    pods |= {"label:gpu-spec": rng.choice([None, None, None, "A", "A|B"], count)}
+    return k8slab.Cluster.from_frame(nodes), k8slab.Workload.from_frame(pods)
+
+
+def stranded(nodes, pods, model, cpu, memory, free):
+    """The formula of docs/gpus.md, pod by pod. `pods` are rows of (mCPU, bytes, GPUs, accepted models)."""
+    largest = [max(pod[r] for pod in pods) for r in (0, 1)]
+    demand, sharing = sum(pod[2] for pod in pods), [pod[2] for pod in pods if pod[2] < 1]
+    able = [
+        pod[2] for pod in pods
+        if (not pod[3] or model in pod[3])
+        and all(round(31 * math.sqrt(pod[r] / largest[r])) <= 31 * math.sqrt(left / largest[r]) + 1e-9
+                for r, left in enumerate((cpu, memory)))
+    ]  # fmt: skip
+    load = sum(pod[2] / max(sum(n for m, n in nodes if m in pod[3]), 1) for pod in pods if model in pod[3])
+    idle, usable = free.count(1.0), 0.0
+    weight = max(sum(pod[2] <= 1 for pod in pods), sum(math.sqrt(pod[2]) for pod in pods if pod[2] > 1))
+    usable += idle * sum(math.sqrt(max(size, 1)) for size in able if size <= idle) / weight
+    for share in free:
+        if share < 1 and (fit := sum(size <= share + 1e-9 for size in sharing)):
+            usable += share * (fit / len(sharing)) ** 0.125 * sum(size <= share + 1e-9 for size in able) / fit
+    usable *= 1 + min(load * sum(n for _, n in nodes) / demand, 2)
+    supplied = min(left * demand / sum(pod[r] for pod in pods) for r, left in enumerate((cpu, memory)))
+    return sum(free) - usable + sum(w * max(sum(free) - supplied / m, 0) for w, m in ((0.5, 0.6), (0.3, 1.2)))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_explained_scores_and_devices_follow_the_formula(seed):
+    cluster, workload = random_input(seed)
+    placement = k8slab.schedule(cluster, workload, "least-stranded", path="tree")
+    cpu, memory, gpu = map(workload.schema.index, ("cpu", "memory", "gpu"))
+    specs, models = workload.labels["gpu-spec"], cluster.labels["gpu-model"].to_array()
+    rows = [(r[cpu], r[memory], r[gpu] / 1000, specs[p] or "") for p, r in enumerate(workload.requests.tolist())]
+    inputs = list(zip(models, cluster.allocatable[gpu] / 1000, strict=True)), [row for row in rows if row[2]]
+    for pod, (pod_cpu, pod_memory, request, _) in enumerate(rows):
+        evaluation, snapshot = placement.evaluate(pod), placement.snapshot(pod)
+        assert evaluation.chosen == placement.node_rows[pod]
+        for node in np.flatnonzero(evaluation.feasible):
+            left = (snapshot.nodes.allocatable - snapshot.nodes.requested)[[cpu, memory], node]
+            free = snapshot.devices.free[node] / 1000
+            options = [request * (np.arange(len(free)) == gpu_index) for gpu_index in np.flatnonzero(free >= request)]
+            options = options or [(free == 1) & ((free == 1).cumsum() <= request)]
+            options += [placement.devices[pod] / 1000] if node == evaluation.chosen else []
+            after = [stranded(*inputs, models[node], *(left - (pod_cpu, pod_memory)), list(free - t)) for t in options]
+            before = stranded(*inputs, models[node], *left, list(free))
+            assert evaluation.raw[0, node] == pytest.approx(before - min(after), abs=1e-8)
+            assert node != evaluation.chosen or after[-1] == pytest.approx(min(after), abs=1e-8)
+
+
+def test_beats_fgd_on_openb_in_any_node_order():
+    cluster, workload = k8slab.datasets.openb()
+    fgd = k8slab.schedule(cluster, workload, "fgd").allocated_percent()["gpu"]
+    for order in ("given", "largest-first"):
+        placement = k8slab.schedule(cluster, workload, "least-stranded", node_order=order)
+        assert placement.allocated_percent()["gpu"] > fgd + 0.6
+
+
+def test_simulation_of_simultaneous_pods_equals_schedule():
+    cluster, workload = random_input(4)
+    state = k8slab.Simulation(cluster, workload, policy="least-stranded").run("1s")._world.state
+    expected = k8slab.schedule(cluster, workload, "least-stranded")
+    assert state.pod_node.tolist() == expected.node_rows.tolist()
+    assert state.pod_devices.amounts.tolist() == expected.devices.tolist()
+
+
+@pytest.mark.parametrize("name", ["fgd", "least-stranded"])
+def test_simulation_learns_from_pods_that_have_finished(name):
+    """Earlier pods needed 8 cores per GPU, so the last pod must not take the cores of the node with a GPU."""
+    cluster = k8slab.Cluster.from_frame({"node": ["gpu", "cpu"], "cpu": 8, "memory": "32Gi", "gpu": [1, 0]})
+    pods = {"pod": list("abcd"), "cpu": [8, 8, 8, 4], "memory": "1Gi", "gpu_milli": [1000, 1000, 1000, 0]}
+    workload = replace(k8slab.Workload.from_frame(pods), arrival_ns=np.arange(4) * 10**10, duration_ns=[10**9] * 4)
+    run = k8slab.Simulation(cluster, workload, policy=name).run("1m")
+    assert run.frames.pods["node"].tolist() == ["gpu", "gpu", "gpu", "cpu"]
+
+
+def test_without_gpus_equals_first_fit():
+    inputs = k8slab.Cluster.synthetic(5), k8slab.Workload.synthetic(40)
+    ours, first_fit = (k8slab.schedule(*inputs, name).node_rows.tolist() for name in ("least-stranded", "first-fit"))
+    assert ours == first_fit
+
+
+def test_gpu_memory_requests_warn():
+    amounts = {"cpu": 1, "memory": "1Gi", "aliyun.com/gpu-mem": 8}
+    cluster = k8slab.Cluster.from_frame({"node": ["n"], **amounts, "aliyun.com/gpu-count": 1})
+    with pytest.warns(InputWarning, match="as if they needed no GPU"):
+        assert k8slab.schedule(cluster, k8slab.Workload.from_frame({"pod": ["p"], **amounts}), "least-stranded").placed
