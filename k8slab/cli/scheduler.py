@@ -100,7 +100,7 @@ def scheduler_command(
         )
         if not bind:
             print_message("This is a dry run: nothing is written. Add --bind to bind the pods.")
-        new_cache = partial(ClusterCache, scheduler_name, dry_run=not bind)
+        new_cache = partial(ClusterCache, scheduler_name, dry_run=not bind, clock=WallClock())
         scheduler = ClusterScheduler(api, new_cache, settings, WallClock(), observer=observer)
         with _logging_to_terminal(), _stop_on_signal() as stop:
             scheduler.run(stop, once=once)

@@ -6,6 +6,7 @@ Optional features are imported on first use, so that they do not delay schedulin
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -18,16 +19,21 @@ from k8slab.application.raft.consensus_manager import ConsensusManager
 from k8slab.application.runtime.control_loop import ControlLoop
 from k8slab.application.runtime.ledger import lock_of, state_of
 from k8slab.application.scheduling.pod_scheduler import PodScheduler
+from k8slab.domain.devices import MILLI_PER_GPU, MILLI_PER_UNIT
 from k8slab.domain.instants import SECOND_NS, from_ns
 from k8slab.domain.models import ConsensusRole, Node, NodeState
 from k8slab.domain.ports import ClockPort, HealthSourcePort, IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.domain.raft import LogStorePort
 from k8slab.domain.resources import ResourceSchema
-from k8slab.errors import InputError
+from k8slab.errors import InputError, PluginError
 from k8slab.infrastructure.compaction import Compactor
 from k8slab.infrastructure.health import ReportedHealth
 from k8slab.infrastructure.reported_metrics import ReportedMetrics
+from k8slab.kernels._numba.interpreter import without_interpreting
 from k8slab.policies import Policy
+from k8slab.policies.engine.node_plugins import node_plugins_of
+from k8slab.policies.feasibility import policy_for_state
+from k8slab.policies.plugins import GpuScore
 from k8slab.state import ClusterState
 
 if TYPE_CHECKING:
@@ -94,6 +100,7 @@ class Services:
         default_health = ReportedHealth(OWN_NODES, None if intents is None else clock)
         self.health = options.health if options.health is not None else default_health
         self.scheduler = PodScheduler(self.pods, nodes, policy=options.policy)
+        _compile_plugins(self.scheduler.policy, options.schema)
         self._event_clock: TimePort = clock if intents is None else intents
         self.autoscaler = AutoScaler(self.pods, nodes, clock=self._event_clock)
         self.healer = SelfHealer(self.pods, nodes, clock=self._event_clock, budgets=options.budgets)
@@ -252,6 +259,18 @@ class Services:
         for node_id, zone in OWN_NODES.items():
             labels = {"zone": zone, "node-type": "worker"}
             self.nodes.save_node(Node(node_id, f"k8s-{node_id}", NodeState.READY, labels=labels, last_heartbeat=now))
+
+
+def _compile_plugins(policy: Policy, schema: ResourceSchema) -> None:
+    """Place a sample pod before any lock is taken, if the policy has plugins that even the NumPy path must compile."""
+    if not (node_plugins_of(policy) or any(isinstance(score, GpuScore) for score, _ in policy.scores)):
+        return
+    request = [MILLI_PER_GPU // MILLI_PER_UNIT.get(name, MILLI_PER_GPU) for name in schema.names]
+    state = ClusterState(schema)
+    state.add_nodes(["sample"], [[4 * amount] for amount in request])
+    pods = state.pod_columns(state.add_pods(["sample"], [request]))
+    with suppress(PluginError), without_interpreting():  # A plugin's real errors come with real pods.
+        policy_for_state(policy, state).place(state.node_columns(), pods, path="stepwise")
 
 
 def _namespace_rules(options: Options) -> list[NamespaceRules]:

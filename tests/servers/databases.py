@@ -96,7 +96,7 @@ class PgBouncer:
     """PgBouncer in transaction mode, whose clients share `sessions` sessions of a new database."""
 
     def __init__(self, postgres, sessions):
-        # conda-forge has no PgBouncer, so .ci/servers does not install it.
+        # conda-forge has no PgBouncer. .ci/run installs Debian's, and .ci/servers reports it if that was not possible.
         path = shutil.which("pgbouncer") or shutil.which("/usr/sbin/pgbouncer")
         if path is None:
             pytest.skip("pgbouncer is not installed")

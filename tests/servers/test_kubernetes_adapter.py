@@ -3,6 +3,7 @@
 import gzip
 import json
 import logging
+import os
 import re
 import signal
 import sys
@@ -164,6 +165,21 @@ def test_command_binds_with_the_documented_policy_and_releases_the_lease(cluster
     assert token_of(kubeconfig) not in command.log.read_text()
     assert "forbidden" not in command.log.read_text()
     assert re.search("Compiling the kernels.*kernels are ready.*Acquired the Lease", command.log.read_text(), re.DOTALL)
+
+
+def test_signal_during_the_first_compilation_ends_the_command_without_a_lease(cluster, tmp_path):
+    process = {"cwd": ROOT, "env": {**os.environ, "NUMBA_CACHE_DIR": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)}}
+    options = ["--kubeconfig", account(cluster), "--scheduler-name", SCHEDULER, "--bind"]
+    command = Server([sys.executable, "-m", "k8slab", "scheduler", *options], tmp_path / "log", **process)
+    try:
+        command.start()
+        wait_until(lambda: command.check() or "Compiling the kernels" in command.log.read_text(), "the notice")
+        command.process.send_signal(signal.SIGTERM)
+        assert command.process.wait(120) == 0
+    finally:
+        command.kill()
+    assert "kernels are ready" not in command.log.read_text()
+    assert SCHEDULER not in [lease["metadata"]["name"] for lease in cluster.request("GET", LEASES)["items"]]
 
 
 def test_missing_permission_ends_the_command(cluster):

@@ -29,6 +29,7 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import NOTHING, ApiObjects, DisruptionBudget
 from k8slab.domain.arrays import Ints
 from k8slab.domain.object_store import Body, ObjectKey, StoredObject
+from k8slab.domain.ports import TimePort
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
 from k8slab.state.cluster_state import ClusterState
@@ -75,6 +76,8 @@ class ClusterCache:
         The pending pods of this scheduler get rows. Those of others get one only if they are nominated to a node.
     dry_run : bool, default False
         Whether no binding is sent, so that an assumption must outlast new versions of its pod.
+    clock : TimePort, optional
+        Real time. Without it, the start times of pods are lost, by which preemption and plugins tell their age.
 
     Attributes
     ----------
@@ -87,8 +90,9 @@ class ClusterCache:
     kinds: Sequence[str] = CACHED_KINDS
     optional_kinds: Sequence[str] = OPTIONAL_KINDS
 
-    def __init__(self, scheduler_name: str, *, dry_run: bool = False) -> None:
-        self.state = ClusterState()
+    def __init__(self, scheduler_name: str, *, dry_run: bool = False, clock: TimePort | None = None) -> None:
+        self._clock = clock
+        self.state = self._new_state(None)
         self.revision = 0
         self._scheduler_name = scheduler_name
         self._dry_run = dry_run
@@ -297,8 +301,13 @@ class ClusterCache:
             raise _NewResource
         return self.state.schema
 
+    def _new_state(self, schema: ResourceSchema | None) -> ClusterState:
+        state = ClusterState(schema, clock=self._clock)
+        state.estimate_workload()
+        return state
+
     def _rebuild(self) -> None:
-        objects, self.state = self.state.objects, ClusterState(self._schema)
+        objects, self.state = self.state.objects, self._new_state(self._schema)
         self.state.set_objects(objects)
         self._node_rows.clear()
         self.revision += 1

@@ -1,7 +1,6 @@
 """The incrementally updated cache agrees with reading all of its objects as a dump."""
 
 import warnings
-from itertools import count
 
 import numpy as np
 import pytest
@@ -9,29 +8,9 @@ import pytest
 import k8slab
 from k8slab.application.cluster_scheduler.placing import CachePlacer
 from k8slab.datasets.live import cache as cache_module
-from k8slab.datasets.live.cache import ClusterCache
-from k8slab.domain.object_store import ObjectKey, StoredObject
-from tests.support.kubernetes.kubernetes_api import SCHEDULER, node_manifest, pod_manifest
+from tests.support.kubernetes.kubernetes_api import SCHEDULER, cache_of, node_manifest, pod_manifest, stored
 
 ZONE = "topology.kubernetes.io/zone"
-VERSIONS = count(1)
-
-
-def stored(body):
-    metadata = body["metadata"]
-    body = {**body, "metadata": {"uid": metadata["name"], **metadata}}
-    return StoredObject(
-        ObjectKey(body["kind"], metadata.get("namespace", ""), metadata["name"]), str(next(VERSIONS)), body
-    )
-
-
-def cache_of(*bodies, **options):
-    cache = ClusterCache(SCHEDULER, **options)
-    objects = [stored(body) for body in bodies]
-    for item in objects:
-        cache.save(item)
-    cache.sync()
-    return cache, objects
 
 
 def random_node(rng):

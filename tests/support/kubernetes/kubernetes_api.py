@@ -1,17 +1,37 @@
-"""Manifests and a running scheduler for the tests of the Kubernetes adapter."""
+"""Manifests, a cache and a running scheduler for the tests of the Kubernetes adapter."""
 
 import threading
 from contextlib import contextmanager
 from functools import partial
+from itertools import count
 
 from k8slab.application.cluster_scheduler.scheduler import ClusterScheduler, SchedulerSettings
 from k8slab.datasets.kubernetes.pruning import ObjectShrinker
 from k8slab.datasets.live.cache import ClusterCache
+from k8slab.domain.object_store import ObjectKey, StoredObject
 from k8slab.infrastructure import WallClock
 from k8slab.infrastructure.kubernetes.api import KubernetesApi
 from k8slab.policies import policy
 
 SCHEDULER = "lab"
+VERSIONS = count(1)
+
+
+def stored(body):
+    metadata = body["metadata"]
+    body = {**body, "metadata": {"uid": metadata["name"], **metadata}}
+    return StoredObject(
+        ObjectKey(body["kind"], metadata.get("namespace", ""), metadata["name"]), str(next(VERSIONS)), body
+    )
+
+
+def cache_of(*bodies, **options):
+    cache = ClusterCache(SCHEDULER, **options)
+    objects = [stored(body) for body in bodies]
+    for item in objects:
+        cache.save(item)
+    cache.sync()
+    return cache, objects
 
 
 def node_manifest(name, cpu="4", labels=None, **resources):
@@ -39,7 +59,8 @@ def running_scheduler(kubeconfig, policy_name="most-allocated", observer=None, *
             errors.append(error)
 
     with KubernetesApi(kubeconfig, transform=ObjectShrinker()) as api:
-        scheduler = ClusterScheduler(api, partial(ClusterCache, SCHEDULER), settings, WallClock(), observer)
+        new_cache = partial(ClusterCache, SCHEDULER, clock=WallClock())
+        scheduler = ClusterScheduler(api, new_cache, settings, WallClock(), observer)
         thread = threading.Thread(target=run)
         thread.start()
         try:

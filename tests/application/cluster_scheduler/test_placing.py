@@ -1,0 +1,121 @@
+"""Gangs, victims and the NumPy fallback on a cache."""
+
+import pytest
+
+import k8slab
+from k8slab.application.cluster_scheduler.placing import CachePlacer
+from k8slab.application.cluster_scheduler.scheduler import SchedulerSettings
+from k8slab.infrastructure import WallClock
+from k8slab.kernels._numba import background
+from tests.support.kubernetes.kubernetes_api import SCHEDULER, cache_of, node_manifest, pod_manifest, stored
+
+GANG, MIN_COUNT = "k8slab.io/gang", "k8slab.io/gang-min-count"
+POLICY = k8slab.policy("kube-default")
+
+
+def pending(cache, objects):
+    return [pod for item in objects if (pod := cache.pending(item.key))]
+
+
+def group(kind="PodGroup", **spec):
+    return {"kind": kind, "metadata": {"name": "g", "namespace": "default"}, "spec": spec}
+
+
+@pytest.mark.parametrize(
+    ("labels", "spec", "objects", "expected"),
+    [
+        ({}, {}, [], None),
+        ({GANG: "g"}, {}, [], 0),
+        ({GANG: "g", MIN_COUNT: "5"}, {}, [], 5),
+        ({GANG: "g", MIN_COUNT: "0"}, {}, [], "expected a whole number"),
+        ({GANG: "g"}, {"schedulingGates": [{"name": "wait"}]}, [], 2),
+        ({"scheduling.volcano.sh/group-name": "g"}, {}, [group("PodGroup.scheduling.volcano.sh", minMember=3)], 3),
+        ({}, {"schedulingGroup": {"podGroupName": "g"}}, [], "waiting for pod group default/g"),
+        ({}, {"schedulingGroup": {"podGroupName": "g"}}, [group(schedulingPolicy={"gang": {"minCount": 4}})], 4),
+        ({}, {"schedulingGroup": {"podGroupName": "g"}}, [group(schedulingPolicy={"basic": {}})], None),
+        ({}, {"schedulingGroup": {"podGroupName": "g"}}, [group(schedulingPolicy={})], "the policy gang or basic"),
+        (
+            {},
+            {"workloadRef": {"name": "g", "podGroup": "a"}},
+            [group("Workload", podGroups=[{"name": "a", "policy": {"gang": {"minCount": 2}}}])],
+            2,
+        ),
+    ],
+)
+def test_gang_comes_from_labels_or_a_group(labels, spec, objects, expected):
+    cache, (pod, *_) = cache_of(*(pod_manifest(name, labels=labels, **spec) for name in "xy"), *objects)
+    gang = cache.gang(pod.key)
+    if isinstance(expected, str):
+        assert expected in gang.problem
+    else:
+        assert (gang and (gang.problem or gang.min_count)) == expected
+
+
+@pytest.mark.parametrize(
+    ("needed", "key", "nodes"),
+    [(4, "", ["a", "b", "b", "c"]), (5, "", []), (3, "rack", ["b", "b", "c"]), (4, "rack", []), (1, "absent", [])],
+)
+def test_gang_is_assumed_only_if_enough_pods_fit(needed, key, nodes):
+    racks = [node_manifest(name, cpu, {"rack": rack}) for name, cpu, rack in ("a31", "b42", "c22")]
+    cache, objects = cache_of(*racks, *(pod_manifest(f"p{number}", "2") for number in range(5)))
+    pods = pending(cache, objects)
+    assert CachePlacer(POLICY, cache, 0).place_gang(pods, needed, key, []) == bool(nodes)
+    assert sorted(pod.node for pod in pods if pod.node) == nodes
+    assert cache.state.requested[0].sum() == 2000 * len(nodes)
+
+
+def test_gang_is_placed_in_order_if_its_largest_pod_follows_another():
+    term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"role": "leader"}}}
+    affinity = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    members = pod_manifest("leader", "1", {"role": "leader"}), pod_manifest("worker", "2", affinity=affinity)
+    cache, objects = cache_of(node_manifest("a"), *members)
+    assert CachePlacer(POLICY, cache, 0).place_gang(pending(cache, objects), 2, "", [])
+
+
+def test_placement_during_a_compilation_is_the_same(monkeypatch):
+    monkeypatch.setattr(background, "_COMPILING", {"another kernel"})
+    nodes = [node_manifest(f"n{number}", str(2 + number)) for number in range(5)]
+    pods, results = [pod_manifest(f"p{number}", f"{500 * (1 + number % 4)}m") for number in range(20)], []
+    for waits in (True, False):
+        cache, objects = cache_of(*nodes, *pods)
+        CachePlacer(POLICY, cache, 0, waits_for_kernels=waits).place(entries := pending(cache, objects))
+        results.append([pod.node for pod in entries])
+    assert results[0] == results[1]
+    assert 0 < results[0].count("") < 20
+
+
+@pytest.mark.parametrize("newest", "ab")
+def test_most_recently_started_pod_is_the_victim_and_uses_up_its_budget(newest):
+    running = [
+        pod_manifest(node, "4", {"app": "web"}, nodeName=node)
+        | {"status": {"startTime": f"{2021 if node == newest else 2020}-01-01T00:00:00Z"}}
+        for node in "ab"
+    ]
+    budget = group("PodDisruptionBudget", selector={"matchLabels": {"app": "web"}})
+    objects = [*map(node_manifest, "ab"), *running, budget | {"status": {"disruptionsAllowed": 1}}]
+    cache, objects = cache_of(*objects, pod_manifest("urgent", priority=1), clock=WallClock())
+    policy = SchedulerSettings(SCHEDULER, k8slab.policy("best-fit"), preempt=True).policy_for("v1.34.3")
+    (found,) = CachePlacer(policy, cache, 0).diagnose(pending(cache, objects))
+    assert list(map(cache.state.pod_name, found.victims)) == [f"default/{newest}"]
+    assert [(item.name, item.allowed) for item in found.budgets] == [("g", 0)]
+
+
+@pytest.mark.parametrize(
+    ("version", "text"), [("v1.31.9-gke.1", "taint {k: }"), ("v1.34.3-eks-ac2d5a0", "taint(s)"), ("v1.40.0", "taint(s)")]
+)
+def test_message_has_the_wording_of_any_server_version(version, text):
+    node = node_manifest("a") | {"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}}
+    cache, objects = cache_of(node, pod_manifest("p"))
+    policy = SchedulerSettings(SCHEDULER, POLICY).policy_for(version)
+    (found,) = CachePlacer(policy, cache, 0).diagnose(pending(cache, objects))
+    assert f"untolerated {text}. preemption: this scheduler does not preempt" in found.message
+    assert policy.scores == POLICY.scores
+
+
+def test_patch_lasts_until_the_next_version():
+    cache, (_, pod) = cache_of(node_manifest("a"), pod_manifest("p"))
+    cache.patch(pod.key, {"status": {"nominatedNodeName": "a"}})
+    for version, nominated in ((pod, 0), (stored(pod_manifest("p")), -1)):
+        cache.replace("Pod", [version])
+        cache.sync()
+        assert cache.state.pod_nominated[cache.pod(pod.key).row] == nominated
