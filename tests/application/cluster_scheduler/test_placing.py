@@ -101,7 +101,7 @@ def test_most_recently_started_pod_is_the_victim_and_uses_up_its_budget(newest):
 
 
 @pytest.mark.parametrize(
-    ("version", "text"), [("v1.31.9-gke.1", "taint {k: }"), ("v1.34.3-eks-ac2d5a0", "taint(s)"), ("v1.40.0", "taint(s)")]
+    ("version", "text"), [("v1.31.9-gke", "taint {k: }"), ("v1.34.3-eks-ac2d5a0", "taint(s)"), ("v1.40.0", "taint(s)")]
 )
 def test_message_has_the_wording_of_any_server_version(version, text):
     node = node_manifest("a") | {"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}}
