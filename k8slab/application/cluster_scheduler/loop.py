@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import queue
 import threading
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
@@ -38,8 +38,9 @@ _MAX_IN_FLIGHT: Final = 2 * _BATCH
 # A pod that stays unschedulable gets a new explanation at most this often, and a repeated Event at most this often.
 _EXPLAIN_INTERVAL_NS: Final = 30 * SECOND_NS
 _REPEAT_INTERVAL_NS: Final = 300 * SECOND_NS
-# After this time, a step returns its remaining pods to the queue, so that changes and signals do not wait long.
+# The time after which a step leaves further gangs, and further failed pods, to the next step.
 _STEP_NS: Final = SECOND_NS
+_DIAGNOSIS_NS: Final = SECOND_NS // 4
 _LISTING_NOTICE_NS: Final = 10 * SECOND_NS
 GANG_PAUSE_NS: Final = 3 * SECOND_NS
 
@@ -66,6 +67,7 @@ class SchedulingLoop:
         self._bindings = Bindings(cache, self._queue, binder, clock, self._count, self._report_error)
         self._preemptions = Preemptions(cache, binder, self._bindings, observer, self._report_error)
         self._unlisted = {*cache.kinds, *(["PodDisruptionBudget"] if placer.preempts else [])}
+        self._undiagnosed: set[ObjectKey] = set()
         self._next_flush_ns = self._started_ns = self._postponed_until_ns = 0
 
     def run(self, source: ObjectSourcePort, keep_running: Callable[[], bool], *, once: bool) -> bool:
@@ -108,7 +110,7 @@ class SchedulingLoop:
                 self._handle(message)
 
     def _step(self) -> bool:
-        """Apply the received changes and try one batch. Return whether there was one."""
+        """Apply the received changes and try one batch. Return whether there may be more to do."""
         now_ns = self._clock.now()
         self._sync(now_ns)
         if now_ns >= self._next_flush_ns:
@@ -123,9 +125,12 @@ class SchedulingLoop:
         keys = self._queue.pop(_BATCH, one_priority=self._placer.preempts) if has_room else []
         if keys:
             self._schedule(keys)
+        if self._undiagnosed:
+            self._sync(self._clock.now())
+            self._diagnose()
         if self._observer is not None:
             self._observer.queue_changed(*self._queue.sizes())
-        return bool(keys)
+        return bool(keys or self._undiagnosed)
 
     # -- Changes of the cluster --------------------------------------------------------
 
@@ -153,6 +158,7 @@ class SchedulingLoop:
 
     def _sync(self, now_ns: int) -> None:
         changed_pods, may_help = self._cache.sync()
+        self._undiagnosed.difference_update(changed_pods)
         for key in changed_pods:
             if (pod := self._cache.pending(key)) is not None:
                 self._queue.add(pod.stored, now_ns)
@@ -166,6 +172,7 @@ class SchedulingLoop:
     def _schedule(self, keys: list[ObjectKey]) -> None:
         """Try pods in order: each gang at the turn of its first pod, and the pods between gangs as one batch."""
         self._started_ns, batch = self._clock.now(), list[ObjectKey]()
+        self._undiagnosed.difference_update(keys)
         gangs: dict[tuple[str, ...], Gang | None] = {(): None}
         for key, group in [(pod.stored.key, pod.group) for pod in self._pending(keys)]:
             if group not in gangs and not self._is_out_of_time():
@@ -201,7 +208,10 @@ class SchedulingLoop:
         volumes = choose_volumes(self._cache, placed)
         for pod in placed:
             self._bindings.start([pod], volumes, self._started_ns)
-        self._diagnose(failed)
+        for pod, may_preempt in zip(failed, self._placer.may_preempt(failed), strict=True):
+            self._fail(pod)
+            if may_preempt or self._is_due([pod]):
+                self._undiagnosed.add(pod.stored.key)
         if placed:
             self._queue.cluster_changed()  # A placed pod can satisfy another's affinity or spread constraint.
 
@@ -214,6 +224,7 @@ class SchedulingLoop:
             return []
         for key in keys:
             self._queue.take(key)
+            self._undiagnosed.discard(key)
         # Without a minimum count, only a pause shows that all pods have been created.
         until_ns = 0 if gang.min_count else max(self._queue[key].added_ns for key in keys) + GANG_PAUSE_NS
         if any(map(self._bindings.is_reserved, gang.members)):
@@ -252,46 +263,41 @@ class SchedulingLoop:
 
     def _is_due(self, pods: Iterable[PodEntry]) -> bool:
         """Return whether any of these pods needs a new explanation."""
-        return any(self._started_ns >= self._queue[pod.stored.key].explain_ns for pod in pods)
+        return any(self._clock.now() >= self._queue[pod.stored.key].explain_ns for pod in pods)
 
-    def _diagnose(self, pods: list[PodEntry]) -> None:
-        """Explain unplaced pods and preempt for them, until the step's time is up. At least one gets its turn."""
-        keys: deque[ObjectKey] = deque()
-        for pod, may_preempt in zip(pods, self._placer.may_preempt(pods) if pods else (), strict=True):
-            if may_preempt or self._is_due([pod]):
-                keys.append(pod.stored.key)
-            else:
-                self._fail(pod, "Unschedulable", "")
-        while keys:
-            for diagnosis in self._placer.diagnose(pods := self._pending(keys)):
-                self._act(pods[-len(keys)], diagnosis)
-                keys.popleft()
-                if diagnosis.node_row >= 0 or diagnosis.ends_nomination or self._is_out_of_time():
+    def _diagnose(self) -> None:
+        """Explain unplaced pods and preempt for them, until the time is up. At least one gets its turn.
+
+        A search for victims is slow on a large cluster, so pods that have failed less often go first.
+        """
+        keys = sorted(self._undiagnosed, key=lambda key: (self._queue[key].failures, self._queue[key].rank))[:_BATCH]
+        deadline_ns = self._clock.now() + _DIAGNOSIS_NS
+        while pods := self._pending(key for key in keys if key in self._undiagnosed):
+            for pod, diagnosis in zip(pods, self._placer.diagnose(pods), strict=True):
+                self._undiagnosed.remove(pod.stored.key)
+                self._act(pod, diagnosis)
+                if self._clock.now() > deadline_ns:
+                    return
+                if diagnosis.node_row >= 0 or diagnosis.ends_nomination:
                     break
             self._sync(self._clock.now())
-            while keys and self._is_out_of_time():
-                self._queue.postpone(keys.pop(), 0)
 
     def _act(self, pod: PodEntry, diagnosis: Diagnosis) -> None:
         if self._observer is not None and self._placer.preempts and diagnosis.message:
             self._observer.attempted_preemption()
         if diagnosis.node_row >= 0:
-            self._fail(pod, "Unschedulable", "")
             self._preemptions.start(pod, diagnosis)
         elif diagnosis.ends_nomination:
-            self._fail(pod, "Unschedulable", "")
             self._report_failure(pod, "Unschedulable", diagnosis.message, ends_nomination=True)
             self._cache.patch(pod.stored.key, NO_NOMINATION)
-        else:
-            self._fail(pod, "Unschedulable", diagnosis.message if self._is_due([pod]) else "")
+        elif diagnosis.message and self._is_due([pod]):
+            self._report_failure(pod, "Unschedulable", diagnosis.message)
 
-    def _fail(self, pod: PodEntry, reason: str, message: str) -> None:
+    def _fail(self, pod: PodEntry, reason: str = "", message: str = "") -> None:
         """End an attempt that found no node. An empty message is not reported."""
-        key, now_ns = pod.stored.key, self._clock.now()
         if message:
-            self._queue[key].explain_ns = now_ns + _EXPLAIN_INTERVAL_NS if reason == "Unschedulable" else 0
             self._report_failure(pod, reason, message)
-        self._queue.requeue_unschedulable(key, now_ns)
+        self._queue.requeue_unschedulable(pod.stored.key, self._clock.now())
         self._count("unschedulable", self._started_ns)
 
     def _report_error(self, pod: PodEntry, message: str) -> None:
@@ -300,6 +306,7 @@ class SchedulingLoop:
     def _report_failure(self, pod: PodEntry, reason: str, message: str, ends_nomination: bool = False) -> None:
         key, now_ns = pod.stored.key, self._clock.now()
         entry = self._queue[key]
+        entry.explain_ns = now_ns + _EXPLAIN_INTERVAL_NS if reason == "Unschedulable" else 0
         if message == entry.message and now_ns < entry.reported_ns + _REPEAT_INTERVAL_NS and not ends_nomination:
             return
         entry.message, entry.reported_ns = message, now_ns
