@@ -7,6 +7,7 @@ import os
 import re
 import signal
 import sys
+import threading
 from collections import Counter
 
 import pytest
@@ -14,7 +15,7 @@ import yaml
 from typer.testing import CliRunner
 
 import k8slab
-from k8slab.application.cluster_scheduler import feed
+from k8slab.application.cluster_scheduler import feed, scheduler
 from k8slab.application.cluster_scheduler.election import LeaseElection
 from k8slab.cli import app
 from k8slab.domain.object_store import ObjectKey
@@ -180,6 +181,35 @@ def test_signal_during_the_first_compilation_ends_the_command_without_a_lease(cl
         command.kill()
     assert "kernels are ready" not in command.log.read_text()
     assert SCHEDULER not in [lease["metadata"]["name"] for lease in cluster.request("GET", LEASES)["items"]]
+
+
+def test_stuck_plugin_is_reported_and_does_not_keep_the_lease(cluster, monkeypatch, caplog):
+    monkeypatch.setattr(scheduler, "NOTICE_INTERVAL_NS", 0)
+    caplog.set_level(logging.INFO)
+    entered, resume = threading.Event(), threading.Event()
+
+    @k8slab.score_plugin
+    def stuck(request):
+        if request[0] == 1234:
+            entered.set()
+            resume.wait(300)
+        return 0
+
+    cluster.create(pod_manifest("slow", "1234m"))
+    with running_scheduler(account(cluster), k8slab.policy("first-fit").with_score(stuck)):
+        wait_until(lambda: entered.is_set() and "One batch of pods has taken" in caplog.text)
+    resume.set()
+    assert not cluster.request("GET", f"{LEASES}/{SCHEDULER}")["spec"].get("holderIdentity")
+    wait_until(lambda: not any(thread.name.startswith("k8slab-worker") for thread in threading.enumerate()))
+    assert placement(cluster) == {"slow": None}
+
+
+def test_scheduler_runs_without_permission_for_optional_kinds(cluster, proxy, monkeypatch):
+    monkeypatch.setattr(feed, "_MAX_DENIALS", 2)
+    proxy.fail("/csidrivers?", 403, times=10)
+    cluster.create(pod_manifest("plain"))
+    result = invoke("scheduler", account(cluster, url=proxy.url), "--scheduler-name", SCHEDULER, "--once")
+    assert re.search("without the objects of kind CSIDriver.*Would bind default/plain", result.output, re.DOTALL)
 
 
 def test_missing_permission_ends_the_command(cluster):

@@ -180,7 +180,8 @@ class Bindings:
         retry_ns = self._queue.back_off(key, self._clock.now())
         if isinstance(error, StoreUnavailable | VersionConflict):
             # The pod may be on the node by now, so its resources stay charged. Sending the binding again is harmless.
-            self._retries[key] = retry_ns, pod
+            # The rest of a gang is running already, so its pods do not wait for a long backoff.
+            self._retries[key] = min(retry_ns, self._clock.now() + SECOND_NS) if pod.is_held else retry_ns, pod
         else:
             self._report_error(pod, f"Binding rejected: {error}")
             self._cache.forget(key)

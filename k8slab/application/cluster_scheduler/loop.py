@@ -48,7 +48,7 @@ GANG_PAUSE_NS: Final = 3 * SECOND_NS
 class SchedulingLoop:
     """Fills an empty cache and schedules its pending pods. Without a binder, it only logs its decisions.
 
-    `attempts` counts the attempts by result.
+    `attempts` counts the attempts by result. `busy_since_ns` is when the current step began, or 0 between steps.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class SchedulingLoop:
         self._preemptions = Preemptions(cache, binder, self._bindings, observer, self._report_error)
         self._unlisted = {*cache.kinds, *(["PodDisruptionBudget"] if placer.preempts else [])}
         self._undiagnosed: set[ObjectKey] = set()
-        self._next_flush_ns = self._started_ns = self._postponed_until_ns = 0
+        self.busy_since_ns = self._next_flush_ns = self._started_ns = self._postponed_until_ns = 0
 
     def run(self, source: ObjectSourcePort, keep_running: Callable[[], bool], *, once: bool) -> bool:
         """Schedule while `keep_running` is true. With `once`, return True as soon as no pod is left to try."""
@@ -78,7 +78,8 @@ class SchedulingLoop:
                 Feed(source, kind, self._inbox.put, stop, kind in self._cache.optional_kinds).start()
             self._wait_for_lists(keep_running)
             while not is_done and keep_running():
-                is_busy = self._step()
+                self.busy_since_ns = self._clock.now()
+                is_busy, self.busy_since_ns = self._step(), 0
                 is_done = once and not (is_busy or self._is_waiting())
                 self._receive(0 if is_busy else _TICK_S)
             return is_done

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from k8slab.application.cluster_scheduler.binder import Binder
 from k8slab.application.cluster_scheduler.election import LeaseElection
@@ -30,10 +30,13 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.versions import KubernetesVersion
 
+T = TypeVar("T")
+
 _LOG: Final = logging.getLogger("k8slab")
 _POLL_S: Final = 0.05
 _RELEASE_TIMEOUT_S: Final = 5.0
-_NOTICE_INTERVAL_NS: Final = 15 * SECOND_NS
+_ABANDON_NS: Final = 2 * SECOND_NS
+NOTICE_INTERVAL_NS: Final = 10 * SECOND_NS
 
 
 @dataclass(frozen=True)
@@ -107,7 +110,8 @@ class ClusterScheduler:
         if not self._settings.bind:
             self._run_loop(stop, None, once)
             return
-        if not self._compile(stop):
+        self._compile(stop)
+        if stop.is_set():
             return
         key = ObjectKey("Lease", self._settings.lease_namespace, self._settings.name)
         election = LeaseElection(self._api, key, self._identity, self._settings.lease_duration_s, self._clock)
@@ -125,22 +129,33 @@ class ClusterScheduler:
             resign.set()
             thread.join(_RELEASE_TIMEOUT_S)
 
-    def _compile(self, stop: threading.Event) -> bool:
-        """Compile in a thread, because a compilation cannot be interrupted. Return False if `stop` comes first."""
+    def _compile(self, stop: threading.Event) -> None:
         _LOG.info("Compiling the kernels before taking the Lease. That can take a minute unless they are cached.")
-        pool = ThreadPoolExecutor(1, "k8slab-worker")
-        done, started_ns = pool.submit(self._warm_up), self._clock.now()
+        started_ns = self._clock.now()
+        self._supervise(self._warm_up, stop, lambda: started_ns, "Still compiling, after %.0f s.")
+        if not stop.is_set():
+            _LOG.info("The kernels are ready after %.1f s.", (self._clock.now() - started_ns) / SECOND_NS)
+
+    def _supervise(
+        self, work: Callable[[], T], stop: threading.Event, busy_since_ns: Callable[[], int], notice: str
+    ) -> T | None:
+        """Run work in a thread, because neither a compilation nor a plugin can be interrupted.
+
+        `busy_since_ns` returns when the work last checked `stop`, or 0 while it is responsive. Long gaps are logged,
+        and once `stop` is set they abandon the thread, with the result None.
+        """
+        pool, notice_ns = ThreadPoolExecutor(1, "k8slab-worker"), 0
+        done = pool.submit(work)
         pool.shutdown(wait=False)
-        notice_ns = started_ns + _NOTICE_INTERVAL_NS
         while wait([done], _POLL_S).not_done:
-            if stop.is_set():
-                return False
-            if self._clock.now() >= notice_ns:
-                _LOG.info("Still compiling.")
-                notice_ns += _NOTICE_INTERVAL_NS
-        done.result()
-        _LOG.info("The kernels are ready after %.1f s.", (self._clock.now() - started_ns) / SECOND_NS)
-        return True
+            now_ns = self._clock.now()
+            busy_ns = now_ns - (busy_since_ns() or now_ns)
+            if stop.is_set() and busy_ns > _ABANDON_NS:
+                return None
+            if busy_ns > NOTICE_INTERVAL_NS and now_ns > notice_ns:
+                _LOG.info(notice, busy_ns / SECOND_NS)
+                notice_ns = now_ns + NOTICE_INTERVAL_NS
+        return done.result()
 
     def _warm_up(self) -> None:
         nodes: Sequence[StoredObject] = ()
@@ -165,7 +180,9 @@ class ClusterScheduler:
         placer = CachePlacer(self._policy, cache, settings.seed, waits_for_kernels=False)
         binder = Binder(self._api, settings.name, self._identity, self._clock, leads, inbox.put) if leads else None
         loop = SchedulingLoop(cache, placer, inbox, binder, self._clock, self._observer, self.attempts)
-        return loop.run(self._api, lambda: not stop.is_set() and (leads is None or leads()), once=once)
+        work = partial(loop.run, self._api, lambda: not stop.is_set() and (leads is None or leads()), once=once)
+        notice = "One batch of pods has taken %.0f s so far. A plugin is slow, or is being compiled for new resources."
+        return bool(self._supervise(work, stop, lambda: loop.busy_since_ns, notice))
 
     def _report_leadership(self, leading: bool) -> None:
         if self._observer is not None:

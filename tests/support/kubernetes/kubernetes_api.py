@@ -11,7 +11,7 @@ from k8slab.datasets.live.cache import ClusterCache
 from k8slab.domain.object_store import ObjectKey, StoredObject
 from k8slab.infrastructure import WallClock
 from k8slab.infrastructure.kubernetes.api import KubernetesApi
-from k8slab.policies import policy
+from k8slab.policies import as_policy
 
 SCHEDULER = "lab"
 VERSIONS = count(1)
@@ -48,9 +48,9 @@ def pod_manifest(name, cpu="1", labels=None, **spec):
 
 
 @contextmanager
-def running_scheduler(kubeconfig, policy_name="most-allocated", observer=None, **options):
+def running_scheduler(kubeconfig, chosen="most-allocated", observer=None, **options):
     """Run a binding scheduler in a thread. Its failure fails the test."""
-    settings, stop, errors = SchedulerSettings(SCHEDULER, policy(policy_name), True, **options), threading.Event(), []
+    settings, stop, errors = SchedulerSettings(SCHEDULER, as_policy(chosen), True, **options), threading.Event(), []
 
     def run():
         try:
