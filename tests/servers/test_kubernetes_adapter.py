@@ -189,11 +189,11 @@ def test_stuck_plugin_is_reported_and_does_not_keep_the_lease(cluster, monkeypat
     entered, resume = threading.Event(), threading.Event()
 
     @k8slab.score_plugin
-    def stuck(request):
-        if request[0] == 1234:
+    def stuck(request_cpu_milli, score):
+        if request_cpu_milli == 1234:
             entered.set()
             resume.wait(300)
-        return 0
+        score[:] = 0
 
     cluster.create(pod_manifest("slow", "1234m"))
     with running_scheduler(account(cluster), k8slab.policy("first-fit").with_score(stuck)):
