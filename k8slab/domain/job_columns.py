@@ -27,6 +27,9 @@ MIN_COUNT_LABEL: Final = "k8slab.io/gang-min-count"
 ESTIMATE_S: Final = "estimate_s"
 # Array of float64: the seconds from the job's submission to its deadline. NaN means none.
 DUE_IN_S: Final = "due_in_s"
+# Arrays of float64: the smallest and largest size of an elastic job, in one of these units. NaN means the job's size.
+SIZE_UNITS: Final = ("pods", "gpus", "cores")
+SIZE_RANGES: Final = tuple(f"{side}_{unit}" for unit in SIZE_UNITS for side in ("min", "max"))
 # Array of float64, set by the simulation: the pods with which an elastic job runs at speed 1; 0 for any other job.
 NOMINAL_PODS: Final = "nominal_pods_"
 

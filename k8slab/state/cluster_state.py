@@ -22,7 +22,7 @@ from k8slab.state.node_mutations import NodeMutations
 from k8slab.state.pod_mutations import PodMutations
 
 # The kernel's code for each event type that `play` supports.
-_KERNEL_CODES: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3}
+_KERNEL_CODES: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3, "UNBOUND": 4}
 _KERNEL_CODE_BY_EVENT: Final = np.array([_KERNEL_CODES.get(verb, -1) for verb in EVENT_TYPES], dtype=np.int8)
 _JOURNAL_VALUES: Final = np.array([SUCCEEDED if verb == "FINISHED" else 0 for verb in EVENT_TYPES])
 
@@ -83,18 +83,18 @@ class ClusterState(NodeMutations, PodMutations):
         *,
         force: bool = False,
     ) -> None:
-        """Apply a sequence of timed pod arrivals, bindings, completions and node additions.
+        """Apply a sequence of timed pod arrivals, bindings, evictions, completions and node additions.
 
-        The result equals that of calling `arrive`, `bind`, `finish` and `add_nodes` at these times, but the loop is
-        compiled and does not read the clock. Each pod may be bound once and finish once. The rows of new nodes must be
-        reserved beforehand with ``add_nodes(..., there=False)``.
+        The result equals that of calling `arrive`, `bind`, `unbind`, `finish` and `add_nodes` at these times, but the
+        loop is compiled and does not read the clock. The rows of new nodes must be reserved beforehand with
+        ``add_nodes(..., there=False)``.
 
         Parameters
         ----------
         at_ns : int64[K]
             The time of each event in nanoseconds, sorted.
         verbs : int8[K]
-            The type of each event: the index in `EVENT_TYPES` of POD_ADDED, BOUND, FINISHED or NODE_ADDED.
+            The type of each event: the index in `EVENT_TYPES` of POD_ADDED, BOUND, UNBOUND, FINISHED or NODE_ADDED.
         pod_rows : int64[K]
             The pod of each event; -1 for NODE_ADDED.
         node_rows : int64[K]
@@ -128,6 +128,7 @@ class ClusterState(NodeMutations, PodMutations):
                     f"{at_ns[invalid]:,} ns (event {invalid:,}): the pod is not pending, does not exist, or does not "
                     "fit on the node"
                 )
+            self._pod_restarts.view[pod_rows[kinds == _KERNEL_CODES["UNBOUND"]]] = 0
             values = _JOURNAL_VALUES.take(verbs)
             if self._devices.nodes.capacity.shape[1]:
                 values += self._apply_device_events(kinds, pod_rows, node_rows)

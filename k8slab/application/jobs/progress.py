@@ -266,6 +266,26 @@ class JobProgress:
             self._pod_done, self._pod_saved = with_room(self._pod_done, pods), with_room(self._pod_saved, pods)
             self._pod_end = with_room(self._pod_end, pods, NEVER)
 
+    def export_work(self, jobs: Ints, saved_ns: Ints, end_ns: Ints) -> None:
+        """Write the saved work and the end of jobs whose pods are all alike to two columns, int64[J]."""
+        pods = self._table.members[self._table.first[jobs]]
+        saved_ns[jobs], end_ns[jobs] = self._pod_saved[pods], self._pod_end[pods]
+
+    def import_work(self, jobs: Ints, saved_ns: Ints, end_ns: Ints) -> None:
+        """Continue after a compiled loop that has updated the columns. `jobs` are all that now wait or run."""
+        for job, pods in self.running.items():
+            self._pod_end[pods], self.speed[job], self.gpus[job] = NEVER, 0.0, 0.0
+        self.running, self._timers, self._seen = {}, [], self._state.version
+        for job in jobs[self.attained_ns[jobs] + (self.since_ns[jobs] < NEVER) > 0].tolist():
+            pods = self._table.pods_of(job)
+            self._pod_done[pods], self._pod_saved[pods] = self.done_ns[job], saved_ns[job]
+            self._pod_end[pods] = end_ns[job]
+            if self.since_ns[job] < NEVER:
+                self.running[job], self.speed[job] = pods, 1.0
+                self.gpus[job] = self._table.total[job] @ self._milli_gpus / MILLI_PER_GPU
+                if end_ns[job] < NEVER:
+                    heapq.heappush(self._timers, (end_ns.item(job), job))
+
     def _working(self, job: int) -> Ints:
         return self._table.pods_of(job) if self._table.nominal.item(job) else self.running[job]
 

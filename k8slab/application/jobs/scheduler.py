@@ -145,6 +145,11 @@ class JobScheduler(SchedulingController):
         if len(failed_rows):
             self._emit_failed(failed_rows.copy(), failed_ns.copy())
 
+    def reload(self, jobs: Ints, planned_ns: int) -> None:
+        """Follow `record_fast_forward` for an interval with preemptions. `jobs` are all that now wait or run."""
+        self._interval, self._retry_ns, self.planned_ns = (0, 0), planned_ns, planned_ns
+        self._tracker.reload(jobs)
+
     def _apply_interval(self) -> None:
         (since, count), self._interval = self._interval, (0, 0)
         if count:

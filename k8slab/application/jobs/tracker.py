@@ -106,6 +106,17 @@ class JobTracker:
             self._refresh(job)
         return started
 
+    def reload(self, jobs: Ints) -> None:
+        """Read the state anew. `jobs` are all that wait or run."""
+        self.used[:] = 0
+        for known in (self.waiting, self.running, self._charged):
+            known.clear()
+        for job in jobs.tolist():
+            pods = self._table.pods_of(job)
+            for pod in pods[self._state.pod_node[pods] >= 0].tolist():
+                self._record_start(pod, job, self._state.pod_runs_ns.item(pod))
+            self._refresh(job)
+
     def _record_start(self, pod: int, job: int, at_ns: int) -> None:
         if pod not in self.running:
             self._charged[pod] = self._state.pod_request[pod].copy()

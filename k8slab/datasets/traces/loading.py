@@ -245,8 +245,8 @@ def _text_format(content: bytes, file: str, *, is_mapped: bool) -> str | None:
         raise InputError(f"{file}: this is a Git LFS pointer, not the trace. Download the file with git lfs pull.")
     if _GAVEL_START.match(start):
         raise InputError(
-            f"{file}: a Gavel trace states training steps, and run times that depend on the GPU type are not modeled. "
-            "Divide the steps by a throughput, and save a table with the columns submit, duration and gpus."
+            f"{file}: a Gavel trace states training steps, and no run times. Save a table with the columns submit, "
+            "gpus and duration, which can be the steps, and pass the throughput on each GPU type with --speed."
         )
     if re.match(r"\s*\[\s*[{\]]", start):
         return "philly"

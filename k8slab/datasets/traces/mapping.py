@@ -15,7 +15,7 @@ from k8slab.datasets.traces.fields import FIELDS, INSTANTS, RESOURCES, TEXT_FIEL
 from k8slab.datasets.traces.parents import read_parents
 from k8slab.datasets.traces.table import TraceTable, as_texts
 from k8slab.datasets.traces.trace import Trace
-from k8slab.domain.job_columns import DUE_IN_S
+from k8slab.domain.job_columns import DUE_IN_S, SIZE_RANGES
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
@@ -24,7 +24,7 @@ from k8slab.units import joined
 _MIN_PLAUSIBLE_BYTES: Final = 4 * 2**20
 _COMPARED_ROWS: Final = 1000
 _REQUESTS: Final = {CPU: "cpu_milli", MEMORY: "memory_bytes", GPU: "gpu_milli"}
-_OTHER_COLUMNS: Final = "Such columns are kept as arrays and labels, and do not affect a replay."
+_OTHER_COLUMNS: Final = "Such columns are kept as arrays and labels, for queues and speeds that read them."
 
 
 def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, str], units: Mapping[str, str]) -> Trace:
@@ -48,7 +48,8 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
     parents, deadlines = jobs.pop("depends_on", None), _read_deadlines(fields)
     others = table.other_columns(lambda heading: format.is_text(heading, columns))
     remedy = "" if format.citation else f" To use one, map it to a field: {', '.join(FIELDS)}."
-    unused = [name for name in others if not deadlines or name != fields.headings["deadline"]]
+    used = (*SIZE_RANGES, *([fields.headings["deadline"]] if deadlines else []))
+    unused = [name for name in others if name not in used]
     rows.notices += unused_columns(f"{rows.file}: the column mapping", unused, _OTHER_COLUMNS + remedy)
     others |= deadlines
     if parents is not None:

@@ -134,6 +134,8 @@ def pool_jobs(trace: Trace, processors: int | None, gpus: int | None) -> tuple[C
     jobs, file = trace.jobs, trace.card.file
     groups, job = pod_groups(trace)
     pods = groups["pods"].astype(np.float64)
+    if {"min_pods", "max_pods"} & set(jobs.columns) and (pods > 1).any():
+        raise InputError(f"{file}: on a pool each job is one pod. Use min_gpus and max_gpus, or pass a cluster.")
     cpu, gpu = (np.bincount(job, pods * groups[name], len(jobs)) for name in ("cpu_milli", "gpu_milli"))
     if max(cpu.max(), gpu.max()) >= 2**53:
         raise InputError(f"{file}: a job requests more than 2^53 milli-CPU or milli-GPU. Check the units.")

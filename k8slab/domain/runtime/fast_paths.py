@@ -66,6 +66,11 @@ FAST_FORWARD: Final = FastPath(
 )
 # The compiled loop over a whole job queue.
 QUEUE_LOOP: Final = FastPath(**FAST_FORWARD.supported, QueuePolicy="order when_blocked backfill_order name")
+# The compiled loop of a preemptive queue.
+PREEMPTIVE_LOOP: Final = FastPath(
+    **{**FAST_FORWARD.supported, "Parts": "evictor health lives node_faults scaling progress"},
+    QueuePolicy="order when_blocked name preemption timer",
+)
 # Skipped and deferred scans of cluster-autoscaler, and Karpenter's batching during a fast-forward interval.
 SCANS: Final = FastPath(
     AutoscalerConfig="scan_ns new_pod_delay_ns scoring scale_down delay_after_add_ns delay_after_failure_ns "

@@ -12,7 +12,9 @@ from typing import Any, Final, Never
 import numpy as np
 
 from k8slab.application.admission.namespaces import LimitRange, Namespace, Quota, all_rules
+from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import load_queue
+from k8slab.application.jobs.speed import load_speed
 from k8slab.datasets import Cluster, Workload
 from k8slab.datasets.inputs import classify, read_pending, read_workload
 from k8slab.datasets.taints import parse_tolerations
@@ -54,9 +56,10 @@ AUTOSCALERS: Final[dict[str, str]] = {
 }
 
 WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job": Job, "daemonset": DaemonSet}
+_JOB_KEYS: Final = ("queue", "tenant_weights", "load_factor", "checkpoints", "speed")
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",
-              "queue", "tenant_weights", "load_factor", "update")  # fmt: skip
+              "queue", "tenant_weights", "load_factor", "checkpoints", "speed", "update")  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -131,6 +134,10 @@ def build_scenario(
     chosen = reader.checked("policy", _policy, settings.get("policy", "kube-default"), bases["policy"])
     if isinstance(settings.get("queue"), str):
         settings["queue"] = reader.checked("queue", load_queue, settings["queue"], bases["queue"])
+    if isinstance(settings.get("speed"), str):
+        settings["speed"] = reader.checked("speed", load_speed, settings["speed"], reader.folder)
+    if "checkpoints" in settings:
+        settings["checkpoints"] = reader.build(Checkpoints, settings["checkpoints"], "[checkpoints]")
     reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen]), *schedulers))))
     adoption = reader.adoption(settings)
     if adoption is None:
@@ -161,7 +168,7 @@ def build_scenario(
         priority_classes=classes,
         seed=settings.get("seed", 0),
         gpu_model=settings.get("gpu_model", "devices"),
-        **{key: settings[key] for key in ("queue", "tenant_weights", "load_factor") if key in settings},
+        **{key: settings[key] for key in _JOB_KEYS if key in settings},
     )  # fmt: skip
     # Some errors, such as an autoscaler with an unknown deployment, appear only at startup. Add the file name to them.
     reader.checked("", simulation.check)

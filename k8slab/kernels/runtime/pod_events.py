@@ -1,4 +1,4 @@
-"""Applying a sequence of events to the cluster state: pod arrivals, bindings and completions, and node joins."""
+"""Applying a sequence of events to the cluster state: pod arrivals, bindings, evictions, completions and node joins."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints
 from k8slab.kernels.scheduling.gpu_fit import allocate
 
-ADDED, BOUND, ENDED, JOINED = 0, 1, 2, 3
+ADDED, BOUND, ENDED, JOINED, UNBOUND = range(5)
 NEVER = 2**63 - 1
 
 
@@ -92,7 +92,7 @@ def _apply(cluster, event_type, pod, node, phases):
     else:
         _charge(cluster, pod, node, -1)
         cluster.node[pod] = -1
-        cluster.phase[pod] = phases[2]
+        cluster.phase[pod] = phases[2] if event_type == ENDED else phases[0]
 
 
 @inlined_kernel
@@ -113,7 +113,7 @@ def _undo(cluster, event_type, pod, node, phases):
 
 @inlined_kernel
 def _set_timestamps(cluster, at_ns, event_type, pod, node):
-    """Set the timestamps of a bound pod, or clear those of a completed one."""
+    """Set the timestamps of a bound pod, or clear those of a released one."""
     if event_type != JOINED:
         cluster.nominated[pod] = -1
     if event_type == BOUND:
@@ -122,8 +122,10 @@ def _set_timestamps(cluster, at_ns, event_type, pod, node):
         cluster.started[pod] = min(cluster.started[pod], at_ns)
         cluster.runs[pod] = cluster.unready[pod] = at_ns
         cluster.ready[pod] = at_ns + cluster.startup[pod]
-    elif event_type == ENDED:
+    elif event_type in (ENDED, UNBOUND):
         cluster.runs[pod] = cluster.ready[pod] = cluster.unready[pod] = NEVER
+    if event_type == UNBOUND:
+        cluster.started[pod] = NEVER
 
 
 @no_refcount_kernel
@@ -131,7 +133,7 @@ def apply_events(at_ns, event_types, pods, nodes, cluster, phases, force):
     """Apply all events in order and return -1. If one is invalid, change nothing and return its index.
 
     at_ns       : int64[K]
-    event_types : int8[K]   ADDED, BOUND, ENDED or JOINED
+    event_types : int8[K]   ADDED, BOUND, UNBOUND, ENDED or JOINED
     pods        : int64[K]  -1 for JOINED
     nodes       : int64[K]  -1 for ADDED
     phases      : the codes of (pending, running, succeeded)
@@ -177,7 +179,7 @@ def apply_device_events(
                 held[pod, device] = units[device]
                 used[node, device] += units[device]
                 masks[k] |= np.int64(units[device] > 0) << device
-        elif event_types[k] == ENDED:
+        elif event_types[k] in (ENDED, UNBOUND):
             for device in range(width):
                 used[node, device] -= held[pod, device]
                 held[pod, device] = 0

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
 
 import numpy as np
 
@@ -14,20 +13,16 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import Codes
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
-from k8slab.domain.job_columns import GANG, MIN_COUNT, NOMINAL_PODS
+from k8slab.domain.job_columns import GANG, MIN_COUNT, NOMINAL_PODS, SIZE_RANGES, SIZE_UNITS
 from k8slab.domain.resources import CPU, PODS
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.specs import Part, PodStream
-
-# The arrays min_UNIT and max_UNIT give a job's range of sizes.
-_UNITS: Final = ("pods", "gpus", "cores")
-_BOUNDS: Final = [f"{side}_{unit}" for unit in _UNITS for side in ("min", "max")]
 
 
 def has_size_ranges(part: Part) -> bool:
     """Return whether a source of pods has elastic jobs."""
     pods = part.pods if isinstance(part, PodStream) else part
-    return isinstance(pods, Workload) and any(name in pods.arrays for name in _BOUNDS)
+    return isinstance(pods, Workload) and any(name in pods.arrays for name in SIZE_RANGES)
 
 
 def with_elastic_pods(parts: Sequence[Part]) -> tuple[Part, ...]:
@@ -46,14 +41,14 @@ def _expanded(part: Part) -> Workload:
 
     def reject(invalid: Mask, problem: str) -> None:
         for row in first[invalid][:1].tolist():
-            values = [f"{name}={part.arrays[name][row]:g}" for name in _BOUNDS if name in part.arrays]
+            values = [f"{name}={part.arrays[name][row]:g}" for name in SIZE_RANGES if name in part.arrays]
             raise InputError(f"the job of pod {part.names[row]!r} has {', '.join(values)}: {problem}")
 
     def bound(name: str) -> Floats:
         return np.asarray(part.arrays.get(name, np.full(len(job), np.nan)), dtype=np.float64)[first]
 
     nominal, low, high = np.zeros((3, len(count)))
-    for unit, size in zip(_UNITS, sizes, strict=True):
+    for unit, size in zip(SIZE_UNITS, sizes, strict=True):
         least, most = bound(f"min_{unit}"), bound(f"max_{unit}")
         given = ~(np.isnan(least) & np.isnan(most))
         reject(given & (nominal > 0), "expected a range in only one unit")

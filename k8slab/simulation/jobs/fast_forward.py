@@ -19,7 +19,7 @@ import numpy as np
 from k8slab.application.jobs.queued_job import OrderInputs
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.scheduling_pass import QueueParts
-from k8slab.application.runtime.calendar import LookaheadController
+from k8slab.application.runtime.calendar import FastForwardPort, LookaheadController
 from k8slab.domain.arrays import Ints
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import ControllerPort
@@ -168,12 +168,16 @@ def _sort_queue(parts: QueueParts, loop: loop_state.Loop) -> None:
     counts[loop_state.SORTED], counts[loop_state.READS_SHARE] = True, inputs.read_share
 
 
-def queue_fast_forwarder(world: World) -> QueueFastForwarder | None:
+def queue_fast_forwarder(world: World) -> FastForwardPort | None:
     """Return the fast-forwarder of a world with a job queue, or None if the run must go step by step."""
     scheduler, service = world.scheduler, world.scheduler.placer
     if not isinstance(scheduler, JobScheduler) or not isinstance(service, PlacementService):
         return None
     parts = scheduler.parts
+    if parts.queue.preemption is not None:
+        from k8slab.simulation.jobs.preemptive_fast_forward import preemptive_fast_forwarder
+
+        return preemptive_fast_forwarder(world, scheduler, service)
     if QUEUE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.when_blocked not in MODES:
         return None
     if parts.force or world.arrivals.gate is not None or not parts.table.count:

@@ -88,7 +88,7 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
 
         world.scheduler.has_autoscaler = world.parts.cloud is not None
         world.calendar.fast_forwarder = queue_fast_forwarder(world)
-    if FAST_FORWARD.unsupported(world.settings):
+    elif FAST_FORWARD.unsupported(world.settings):
         world.calendar.fast_forwarder = None
     if continues_dump:
         from k8slab.simulation.adoption.start import continue_dump

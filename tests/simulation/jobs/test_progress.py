@@ -68,8 +68,8 @@ def test_gang_preempts_lower_priorities_only_and_only_if_it_then_fits():
 
 def test_no_job_is_stopped_for_one_that_a_filter_rejects():
     @k8slab.filter_plugin
-    def wide_only(pod_cpu_milli, feasible):
-        feasible[:] = pod_cpu_milli == 4000
+    def wide_only(request, feasible):
+        feasible[:] = request[0] == 4000
 
     jobs = trace(job("long", 0, 100, 4), job("short", 25, 10, 3))
     policy = k8slab.policy("best-fit").with_filter(wide_only)

@@ -1,0 +1,83 @@
+"""Evaluate a recorded NumPy expression, such as a queue's order, for many jobs.
+
+Instruction i of a program writes row i of its registers. Booleans are 0 and 1.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
+from k8slab.kernels.arrays import Floats, Ints
+
+# The caller of `evaluate` fills the registers of INPUT. The operations from ADD on have the names of NumPy's.
+INPUT, CONSTANT, COLUMN, WHERE, ADD, SUBTRACT, MULTIPLY, DIVIDE, FLOOR_DIVIDE, MINIMUM, MAXIMUM = range(11)
+LESS, LESS_EQUAL, EQUAL, FLOOR, ABSOLUTE, SQRT = range(11, 17)
+
+
+class Program(NamedTuple):
+    """A function of J jobs.
+
+    code      : int64[I, 4]    each instruction's operation, and its three operands: registers, or the number of an
+                               input, a constant or a column
+    columns   : float64[., J]  values that do not change
+    results   : int64[K]       the registers of the function's values
+    registers : float64[I, J]  those of constants are filled in advance
+    """
+
+    code: Ints
+    columns: Floats
+    results: Ints
+    registers: Floats
+
+
+@inlined_kernel
+def _rare(operation: int, a: float, b: float) -> float:
+    if operation in (MINIMUM, MAXIMUM):
+        return a if a != a or (a < b if operation == MINIMUM else a > b) else b
+    if operation <= FLOOR_DIVIDE:
+        return a / b if operation == DIVIDE else float(np.floor_divide(a, b))
+    return float(np.floor(a) if operation == FLOOR else abs(a) if operation == ABSOLUTE else np.sqrt(a))
+
+
+@inlined_kernel
+def _apply(operation: int, a: Floats, b: Floats, c: Floats, out: Floats) -> None:
+    """Fill `out`. The common operations have loops without branches, which the compiler vectorizes."""
+    if operation == WHERE:
+        for i in range(out.shape[0]):
+            chosen, other = b[i], c[i]
+            out[i] = chosen if a[i] != 0 else other
+    elif operation <= SUBTRACT:
+        sign = 1.0 if operation == ADD else -1.0
+        for i in range(out.shape[0]):
+            out[i] = a[i] + sign * b[i]
+    elif operation == MULTIPLY:
+        for i in range(out.shape[0]):
+            out[i] = a[i] * b[i]
+    elif LESS <= operation <= EQUAL:
+        if_less, if_equal = 0.0 if operation == EQUAL else 1.0, 0.0 if operation == LESS else 1.0
+        for i in range(out.shape[0]):
+            out[i] = (if_less if a[i] < b[i] else 0.0) + (if_equal if a[i] == b[i] else 0.0)
+    else:
+        for i in range(out.shape[0]):
+            out[i] = _rare(operation, a[i], b[i])
+
+
+@no_refcount_kernel
+def evaluate(program: Program, jobs: Ints) -> bool:
+    """Compute the first n entries of each register for the jobs, int64[n]. Return False if a result is NaN."""
+    code, registers, count = program.code, program.registers, jobs.shape[0]
+    for at in range(code.shape[0]):
+        operation, first, out = code[at, 0], code[at, 1], registers[at]
+        if operation == COLUMN:
+            for i in range(count):
+                out[i] = program.columns[first, jobs[i]]
+        elif operation > COLUMN:
+            _apply(operation, registers[first], registers[code[at, 2]], registers[code[at, 3]], out[:count])
+    invalid = 0
+    for at in program.results:
+        for i in range(count):
+            invalid += 1 if np.isnan(registers[at, i]) else 0
+    return invalid == 0

@@ -1,0 +1,131 @@
+"""Record the NumPy operations of a queue's order or timer, so that a kernel can repeat them.
+
+The function is called once. The attributes that never change are real arrays of all jobs, and the others are symbols.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import numpy as np
+from numpy.lib.mixins import NDArrayOperatorsMixin
+
+from k8slab.application.jobs.queued_job import OrderInputs, QueuedJob
+from k8slab.application.jobs.table import JobTable
+from k8slab.kernels.jobs import expressions
+from k8slab.kernels.jobs.expressions import Program
+from k8slab.kernels.jobs.preemptive_loop import INPUTS
+
+_NATIVE: Final = (
+    "add", "subtract", "multiply", "divide", "floor_divide", "minimum", "maximum", "less", "less_equal", "equal",
+    "floor", "absolute", "sqrt",
+)  # fmt: skip
+_DERIVED: Final[dict[str, Callable[..., Any]]] = {
+    "greater": lambda a, b: np.less(b, a),
+    "greater_equal": lambda a, b: np.less_equal(b, a),
+    "not_equal": lambda a, b: np.equal(a, b) == 0,
+    "logical_not": lambda a: a == 0,
+    "logical_and": lambda a, b: np.where(a, np.not_equal(b, 0), False),
+    "logical_or": lambda a, b: np.where(a, True, np.not_equal(b, 0)),
+    "negative": lambda a: a * -1,
+    "ceil": lambda a: -np.floor(-a),
+}
+# The meaning of operators on booleans.
+_LOGICAL: Final = {
+    "invert": "logical_not", "bitwise_and": "logical_and", "bitwise_or": "logical_or", "add": "logical_or",
+}  # fmt: skip
+
+
+class _Recorder:
+    """The instructions so far. Equal ones share a register."""
+
+    def __init__(self, jobs: int) -> None:
+        self.jobs = jobs
+        self.code: dict[tuple[int, ...], int] = {}
+        self.constants: dict[float, int] = {}
+        self.columns: list[Any] = []
+
+    def add(self, *instruction: int) -> int:
+        return self.code.setdefault((*instruction, 0, 0)[:4], len(self.code))
+
+    def register(self, value: Any) -> int:
+        if isinstance(value, _Symbol):
+            return value.register
+        if (array := np.asarray(value)).dtype.kind not in "biuf" or array.shape not in ((), (self.jobs,)):
+            raise TypeError("not one number per job")
+        if not array.shape:
+            return self.add(expressions.CONSTANT, self.constants.setdefault(float(array), len(self.constants)))
+        known = [number for number, column in enumerate(self.columns) if np.array_equal(column, array)]
+        self.columns += [] if known else [array]
+        return self.add(expressions.COLUMN, known[0] if known else len(self.columns) - 1)
+
+
+class _Symbol(NDArrayOperatorsMixin):
+    """A value that changes during the run. Any operation that the kernel lacks raises TypeError."""
+
+    def __init__(self, recorder: _Recorder, register: int, is_bool: bool) -> None:
+        self.recorder, self.register, self.is_bool = recorder, register, is_bool
+
+    def _apply(self, name: str, operands: tuple[Any, ...], is_bool: bool) -> _Symbol:
+        register = self.recorder.add(getattr(expressions, name.upper()), *map(self.recorder.register, operands))
+        return _Symbol(self.recorder, register, is_bool)
+
+    def __array_ufunc__(self, ufunc: np.ufunc, method: str, *operands: Any, **options: Any) -> Any:  # type: ignore[override]
+        are_bools = all(map(_is_bool, operands))
+        name = _LOGICAL.get(ufunc.__name__, ufunc.__name__) if are_bools else ufunc.__name__
+        if method != "__call__" or options or name not in (*_NATIVE, *_DERIVED):
+            return NotImplemented
+        if name in _DERIVED:
+            return _DERIVED[name](*operands)
+        keeps_bools = are_bools and name in ("multiply", "minimum", "maximum", "absolute")
+        return self._apply(name, operands, keeps_bools or name in ("less", "less_equal", "equal"))
+
+    def __array_function__(self, function: Any, types: Any, operands: Any, options: Any) -> Any:
+        if function is not np.where or len(operands) != 3:
+            return NotImplemented
+        return self._apply("where", operands, all(map(_is_bool, operands[1:])))
+
+    def __bool__(self) -> bool:
+        raise TypeError("the value differs between jobs")
+
+    def __array__(self, *arguments: Any, **options: Any) -> Any:
+        raise TypeError("the value is not known yet")
+
+
+def _is_bool(value: Any) -> bool:
+    return value.is_bool if isinstance(value, _Symbol) else np.asarray(value).dtype == np.bool_
+
+
+class _SymbolicJob:
+    """Stands in for a `QueuedJob` of all jobs."""
+
+    def __init__(self, recorder: _Recorder, jobs: QueuedJob) -> None:
+        self._recorder, self._jobs = recorder, jobs
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in INPUTS:
+            return getattr(self._jobs, name)
+        return _Symbol(self._recorder, self._recorder.add(expressions.INPUT, INPUTS.index(name)), name == "running")
+
+    def __getitem__(self, name: str) -> Any:
+        return self._jobs[name]
+
+
+def record(function: Callable[[Any], Any] | None, table: JobTable) -> Program | None:
+    """Return the program of an order or timer, or None if it needs Python. A missing function has no results."""
+    recorder, inputs = _Recorder(table.count), OrderInputs(table, 0, lambda: np.ones(len(table.tenants)))
+    try:
+        with np.errstate(all="ignore"):
+            job = _SymbolicJob(recorder, QueuedJob(inputs, np.arange(table.count)))
+            values = () if function is None else function(job)
+        results = [recorder.register(value) for value in (values if isinstance(values, tuple | list) else [values])]
+    except Exception:  # a pass in Python reports a real error
+        return None
+    if inputs.read_share or bool(results) != (function is not None):
+        return None
+    code = np.array(list(recorder.code), dtype=np.int64).reshape(-1, 4)
+    columns = np.array(recorder.columns, dtype=np.float64).reshape(-1, table.count)
+    registers = np.empty((len(code), table.count))
+    registers[code[:, 0] == expressions.CONSTANT] = np.array(list(recorder.constants))[:, None]
+    return Program(code, columns, np.array(results, dtype=np.int64), registers)
