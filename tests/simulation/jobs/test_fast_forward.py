@@ -15,7 +15,7 @@ from k8slab.errors import PluginError
 from k8slab.policies import policy
 from k8slab.simulation.jobs import fast_forward, loop_inputs
 from tests.support.simulation.feature_pairs import SMALL, Meddler
-from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, trace
+from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, starts, trace
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 BUILT_IN = ("kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf")
@@ -116,7 +116,7 @@ def test_pending_pod_of_a_deployment_gets_freed_capacity_before_a_job():
     parts = [trace(job("a", 0, 100, 4), job("b", 10, 100, 4)), sim.Deployment("web", {"cpu": 4}, replicas=1)]
     updates = [sim.WorkloadUpdate("web", at=50, replicas=2)]
     result = run(nodes(8), parts, "10m", queue="fcfs", updates=updates)
-    assert result.frames.jobs["status"].tolist() == ["completed", "waiting"]
+    assert starts(result) == {"a": 0}
 
 
 @pytest.mark.long
