@@ -16,6 +16,8 @@ from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.experiments.runtime.scenario import example_scenario, parse_scenario
 from k8slab.policies import Policy
 
+_DEFAULT: Final = (None,)
+
 
 def warm_up(commands: Sequence[str], policies: Sequence[Policy]) -> list[Path]:
     """Compile what the examples of these commands need, by default of all. Return the folder of each new cache entry.
@@ -46,7 +48,7 @@ def _run_example(policies: Sequence[Policy], name: str) -> list[Path | None]:
 
     first = len(saved_in)
     with hidden_progress(), warnings.catch_warnings(action="ignore", category=InputWarning):
-        for policy in policies or [None]:
+        for policy in policies or _DEFAULT:
             EXAMPLES[name](policy)
     return saved_in[first:]
 

@@ -297,7 +297,7 @@ class SchedulingController:
         queue = self._unschedulable
         changed = self._changed_nodes(changes)
         timed_out = self._timed_out(now_ns)
-        released = any(change.verb == "NOMINATED" and bool((change.node_rows < 0).any()) for change in changes)
+        released = any(change.verb == "NOMINATED" and -1 in change.node_rows.tolist() for change in changes)
         retry = timed_out | (len(changed) > 0) | released | (_changes_topology(changes) & queue.needs_peers)
         if not np.count_nonzero(retry):
             if len(new_rows):
@@ -434,7 +434,7 @@ class SchedulingController:
         self._sequence += len(rows)
         capacity_only = self._state.plain(rows)
         needs_peers = np.full(len(rows), not self._capacity_only)
-        if not capacity_only.all():
+        if np.count_nonzero(capacity_only) < len(rows):
             specs = self._state.pod_columns(rows[~capacity_only]).specs.compact()
             needs_peers[~capacity_only] |= np.array([_needs_peers(spec) for spec in (*specs.values, None)])[specs.codes]
         self._unschedulable.add(rows, sequence, failures, now_ns, capacity_only & self._capacity_only, needs_peers)

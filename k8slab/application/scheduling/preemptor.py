@@ -23,7 +23,8 @@ from k8slab.policies.engine.compiled import allowed_nodes
 from k8slab.policies.engine.preemption import kernel_supports
 from k8slab.policies.incremental.victims import VictimFinder, VictimSet, without_pods
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.snapshot import SchedulingSnapshot, filter_classes, number_distinct_rows
+from k8slab.policies.selection.classes import number_distinct_rows
+from k8slab.policies.snapshot import SchedulingSnapshot, filter_classes
 
 
 class _Nomination(NamedTuple):
@@ -106,7 +107,7 @@ class Preemptor:
         else:
             # `_may_help` adds the static filters but is slow, so it is kept for the pods whose search has failed.
             candidates = chances > kernels.preemptors.NO_NODE
-            doubtful = candidates & [pod in self._failed for pod in pod_rows.tolist()] if self._failed else False
+            doubtful = candidates & np.fromiter(map(self._failed.__contains__, pod_rows.tolist()), np.bool_)
         if np.count_nonzero(doubtful):
             candidates[doubtful] = self._may_help(pod_rows[doubtful])
         tried = candidates | nominated

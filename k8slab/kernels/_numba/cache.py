@@ -112,7 +112,7 @@ class _Locator(InTreeCacheLocator):
 
 
 class _Serializer(CompileResultCacheImpl):
-    _locator_classes = (_Locator,)  # type: ignore[assignment]
+    _locator_classes = (_Locator,)
 
 
 class _KernelCache(FunctionCache):

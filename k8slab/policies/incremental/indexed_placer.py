@@ -291,19 +291,23 @@ class IndexedPlacer:
         if not self._any_nominated():
             return None
         state, table = self._state, self._built
-        pods = np.flatnonzero(state.pod_nominated >= 0)
+        (pods,) = (state.pod_nominated >= 0).nonzero()
         position = table.position[state.pod_nominated[pods]]
         pods, position = pods[position >= 0], position[position >= 0]
-        held, _, _ = PodSet(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
-        priorities = state.pod_priority.astype(np.int64)
-        reserved, masked = np.zeros_like(table.index.requested), np.zeros(len(pods), dtype=table.index.encoded.dtype)
-        gpu_requests = device_requests(state.schema.names, state.pod_request[pods])
+        requests, classes = state.pod_request[pods], self._class_of[pods]
+        if -1 in classes.tolist():
+            held, _, _ = PodSet(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
+        else:
+            held = requests + table.extras[classes, 0]
+        priority, batch_priority = (state.pod_priority[each].astype(np.int64) for each in (pods, rows))
+        reserved, masked = np.zeros(table.index.requested.shape), np.zeros(len(pods), dtype=table.index.encoded.dtype)
+        gpu_requests = device_requests(state.schema.names, requests)
         return kernels.score_index.NominatedPods(
-            pods, position, priorities[pods], held / table.units.T, priorities[rows], reserved, masked, gpu_requests
+            pods, position, priority, held / table.units.T, batch_priority, reserved, masked, gpu_requests
         )
 
     def _any_nominated(self) -> bool:
-        self._has_nominations = self._has_nominations and bool((self._state.pod_nominated >= 0).any())
+        self._has_nominations = self._has_nominations and bool(np.count_nonzero(self._state.pod_nominated >= 0))
         return self._has_nominations
 
     def fast_forward(

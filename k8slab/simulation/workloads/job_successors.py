@@ -14,6 +14,7 @@ import numpy as np
 
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Codes32
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, EventBuffer, Successors
 
 # The limits on the completions and new pods that one interval prepares. Within them, the number follows the demand.
@@ -128,7 +129,7 @@ class JobSuccessors:
             self._workloads.record_successes(owner, count, now_ns)
 
 
-def _positions(owners: Ints, values: Ints) -> Ints:
+def _positions(owners: Ints, values: Codes32 | Ints) -> Ints:
     """Return the position of each value in the ascending `owners`, or -1."""
     positions = owners.searchsorted(values)
     return np.where(owners.take(positions, mode="clip") == values, positions, -1)
