@@ -56,7 +56,7 @@ PLACEMENT: Final = FastPath(
     PodSpec="node_name node_selector node_required node_preferred affinity anti_affinity near_preferred far_preferred "
     "spread ports images gates may_preempt owner nominated_to adjustments limits claims",
 )
-# Intervals of arrivals, bindings and completions. The pods of Deployments and other controllers end an interval.
+# Intervals of arrivals, bindings and completions. The pods of controllers other than Jobs end an interval.
 # `Parts.store` is not supported, because binding a pod on arrival would skip the commit delay.
 FAST_FORWARD: Final = FastPath(
     Parts="evictor health lives node_faults scaling cloud updater",
