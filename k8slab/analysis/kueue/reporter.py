@@ -118,37 +118,25 @@ def _plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> 
     ax = style.new_axes(ax, 10.0, _height(usage))
     edges_s = np.linspace(0, max([1.0, *usage["time_s"].nlargest(1)]), _BINS + 1)
     edges, unit = scale_time_axis(edges_s[:-1] * SECOND_NS, edges_s[1:] * SECOND_NS)
-    labels = []
+    labels, handles = [], []
     for row, lane in enumerate(shown):
-        (queue, flavor, resource, nominal), peak = (
-            lane.iloc[0][["cluster_queue", "flavor", "resource", "nominal"]],
-            lane["usage"].max(),
-        )
-        scale, times = 0.85 / max(nominal, peak, 1), lane["time_s"].to_numpy()
-        areas = np.cumsum(
-            np.diff(times, prepend=0.0) * lane[["usage", "borrowed"]].shift(fill_value=0).to_numpy().T, axis=1
-        )
+        queue, flavor, resource, nominal = lane.iloc[0][["cluster_queue", "flavor", "resource", "nominal"]]
+        peak, times = lane["usage"].max(), lane["time_s"].to_numpy()
+        scale, levels = 0.85 / max(nominal, peak, 1), lane[["usage", "borrowed"]].shift(fill_value=0).to_numpy().T
+        areas = np.cumsum(np.diff(times, prepend=0.0) * levels, axis=1)
         total, borrowed = (np.diff(np.interp(edges_s, times, area)) / np.diff(edges_s) * scale for area in areas)
         own = total - borrowed - row
-        for position, (label, low, high) in enumerate(
-            (("within nominal quota", -row, own), ("borrowed", own, total - row))
-        ):
-            color = style.line(position)["color"]
-            ax.stairs(high, edges, baseline=low, fill=True, color=color, linewidth=0, label="_" * bool(row) + label)
-        ax.plot(
-            edges[[0, -1]],
-            [nominal * scale - row] * 2,
-            "--",
-            color=style.INK,
-            linewidth=0.8,
-            label="_" * bool(row) + "nominal quota",
-        )
+        handles = [
+            ax.stairs(own, edges, baseline=-row, fill=True, color=style.ACCENT, label="within nominal quota"),
+            ax.stairs(total - row, edges, baseline=own, fill=True, color=style.SECOND, label="borrowed"),
+            *ax.plot(edges[[0, -1]], [nominal * scale - row] * 2, "--", color=style.INK, lw=0.8, label="nominal quota"),
+        ]
         amounts = f"nominal {format_amount(resource, nominal)}, peak {format_amount(resource, peak)}"
         labels.append(f"{queue}, {flavor}\n{resource}: {amounts}")
     ax.set_yticks(0.42 - np.arange(len(shown)), labels, fontsize=8)
     ax.set(xlim=edges[[0, -1]], ylim=(0.95 - max(len(shown), 1), 1))
-    if shown:
-        style.legend(ax)
+    if handles:
+        style.legend(ax, handles=handles)
     note = f"{name}{': ' * bool(name)}{len(shown):,} of {len(lanes):,} quotas, without unused ones. Means per time bin."
     return style.finish(ax, "Quota usage", f"Simulated time ({unit})", "", note=note, grid="x")
 

@@ -112,7 +112,7 @@ class Kueue:
         elif _OTHERS in self.local_queues and not self._named(key, tenant):
             return self.local_queues[_OTHERS]
         remedy = f"Map it with --local-queue {key}=NAME, or all others with '*=NAME' (in Python, local_queues)."
-        return self._find(key, tenant, f"{self.name} has none for the {'queue' if queue else 'tenant'}. {remedy}")
+        return self._find(key, tenant, f"It is a {'queue' if queue else 'tenant'} of the jobs. {remedy}")
 
     def _named(self, name: str, namespace: str) -> list[str]:
         known = self.config.local_queues
