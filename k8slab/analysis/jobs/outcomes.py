@@ -176,6 +176,8 @@ class JobOutcomes:
         totals = {name: np.zeros(table.count, dtype=np.int64) for name in ("resizes", "overhead_ns", "preemptions")}
         if progress is None:
             totals["lost_ns"] = np.rint(table.over_all_pods(np.maximum, self.lost_s, 0) * SECOND_NS).astype(np.int64)
+            if self.world.parts.kueue is not None:
+                np.add.at(totals["preemptions"], np.array(self.world.parts.kueue.stopped, dtype=np.int64), 1)
         else:
             progress.grow()
             totals = {name: getattr(progress, name)[: table.count].copy() for name in (*totals, "lost_ns")}

@@ -170,7 +170,8 @@ class KueueOutcomes:
             return f"{subject} ended at {start}."
         flavors = flavor_text(cause.flavors) or "none"
         if current.state == "running":
-            return f"{subject} runs {span}, in flavor {flavors}."
+            never = " It never waited." * all(item.end_ns == item.start_ns for item in waits)
+            return f"{subject} runs {span}, in flavor {flavors}.{never}"
         return f"{subject} has quota in flavor {flavors} {span}, but the nodes of the flavor have no room for its pods."
 
     def notices(self) -> list[Notice]:

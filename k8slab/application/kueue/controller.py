@@ -46,6 +46,7 @@ class KueueController:
     Within a time step, only the net effect of the decisions reaches the pods.
 
     arrival_ns : job -> the time of its arrival, for those that have arrived
+    stopped    : the job of each preemption that has stopped pods
     """
 
     name = "kueue"
@@ -58,6 +59,7 @@ class KueueController:
         self._state, self._table = scheduler.parts.state, scheduler.parts.table
         self._seen = self._state.version
         self.arrival_ns: dict[int, int] = {}
+        self.stopped: list[int] = []
         self._live_pods: dict[int, set[int]] = {}
         self._workloads: dict[int, Workload] = {}
         self._pod_sets: dict[int, list[str]] = {}
@@ -145,7 +147,9 @@ class KueueController:
             progress.sync(now_ns)
         # The evictor completes the eviction of terminating pods.
         state.unbind(bound := pods[(state.pod_node[pods] >= 0) & (state.pod_leaving[pods] == 0)])
-        if progress is not None and len(bound) and (state.pod_node[pods] < 0).all():
-            progress.stop(job, "restart", now_ns)
+        if len(bound) and (state.pod_node[pods] < 0).all():
+            self.stopped.append(job)
+            if progress is not None:
+                progress.stop(job, "restart", now_ns)
         if len(nominated := pods[state.pod_nominated[pods] >= 0]):
             state.nominate(nominated, -1)

@@ -45,6 +45,7 @@ def test_victim_holds_quota_for_the_delay_and_resumes_from_its_checkpoint(delay,
     result = run(two_teams(), jobs(*RECLAIM), delay=delay, checkpoints=checkpoints)
     assert ends(result) == expected
     assert result.frames.kueue_queues["InCohortReclamation"].tolist() == [0, 1]
+    assert result.metrics["job_preemptions"][0] == (delay < 900)
 
 
 def test_usage_frame_and_explanations_follow_the_run():

@@ -8,7 +8,7 @@ from random import Random
 
 import numpy as np
 
-from k8slab import Cluster, Simulation, Workload
+from k8slab import Cluster, Kueue, Simulation, Workload
 from k8slab import simulation as sim
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
@@ -18,6 +18,7 @@ from k8slab.state import EVENT_TYPES
 from tests.support.claims.claim_manifests import DRIVER, manifest
 from tests.support.gpus.gpu_checker import check_journal
 from tests.support.kubernetes.dumps import container, node, pod
+from tests.support.kueue.manifests import kueue_object, team
 
 UNTIL_S = 1200
 SMALL = {"cpu": "500m", "memory": "1Gi"}
@@ -175,6 +176,16 @@ def _quota(plan):
     plan.settings["namespaces"] = [sim.Namespace(quotas=[sim.Quota(hard={"requests.cpu": plan.pick(8, 14)})])]
 
 
+def _kueue(plan):
+    covered = {"cpu": plan.pick(4, 8), "memory": "64Gi", "gpu": 8}
+    quotas = [{"name": name, "nominalQuota": quota} for name, quota in covered.items()]
+    group = {"coveredResources": list(covered), "flavors": [{"name": zone, "resources": quotas} for zone in "ab"]}
+    objects = [kueue_object("ResourceFlavor", zone, nodeLabels={ZONE: zone}) for zone in "ab"]
+    objects += team("default", group, preemption={"withinClusterQueue": "LowerPriority"})
+    plan.settings["kueue"] = Kueue(objects, eviction_delay=plan.pick(0, 20))
+    plan.parts.append(plan.pods("admitted", 10, priority=[plan.pick(0, 5) for _ in range(10)]))
+
+
 def _store(plan):
     plan.settings["store"] = sim.Store(mtbf=plan.pick(None, "5m"))
 
@@ -217,7 +228,7 @@ def _autoscaler(make):
 FEATURES = {
     "dump": _dump, "late": _late, "queue": _queue, "gangs": _gangs, "claims": _claims, "gpus": _gpus,
     "faults": _faults, "drains": _drains, "preemption": _preemption, "workloads": _workloads, "quota": _quota,
-    "store": _store, "controllers": _controllers,
+    "store": _store, "kueue": _kueue, "controllers": _controllers,
     "hpa": _autoscaler(lambda plan: sim.HorizontalAutoscaler(plan.web, 1, 8)),
     "threshold": _autoscaler(lambda plan: sim.ThresholdAutoscaler(plan.web, 1, 8)),
     "vpa": _autoscaler(lambda plan: sim.VerticalAutoscaler(plan.web, plan.pick("in-place", "recreate"))),
