@@ -27,6 +27,7 @@ API_MODULES = (
 # Public classes that users receive from functions, and that no module above exports.
 RESULT_CLASSES = (
     "k8slab.experiments.runtime.run.Run",
+    "k8slab.experiments.runtime.stepping.SteppedRun",
     "k8slab.experiments.runtime.counterfactual.Counterfactual",
     "k8slab.experiments.scheduling.explanation.Explanation",
     "k8slab.experiments.cluster_what_if.answers.ChangeAnswer",

@@ -14,6 +14,7 @@ from k8slab.errors import InputError
 # The extras of pyproject.toml that the package imports.
 REQUIREMENTS = {
     "dra": ("cel-python>=0.5",),
+    "envs": ("gymnasium>=1.1",),
     "dask": ("distributed>=2024.1",),
     "kubernetes": ("kubernetes>=37", "urllib3>=2.3", "PySocks>=1.7.1"),
     "parquet": ("pyarrow>=18",),

@@ -40,7 +40,7 @@ LAYERS["facade"] = {*LAYERS["coordination"], "coordination"}
 LAYERS["simulation"] = {*LAYERS["coordination"]}
 LAYERS["analysis"] = {*LAYERS["simulation"], "simulation", "__init__"}
 LAYERS["experiments"] = {*LAYERS["analysis"], "analysis"}
-UNRESTRICTED_LAYERS = {"cli", "raft", "__init__", "__main__"}
+UNRESTRICTED_LAYERS = {"cli", "raft", "envs", "__init__", "__main__"}
 SHARED_LAYERS = {"_aliases", "_compat", "_lazy", "validation", "errors", "extras", "units", "limits", "files"}
 # Results may import their plotting code inside a function, and plots may import result types for annotations.
 WHEN_CALLED = {("simulation", "analysis")}
@@ -60,11 +60,11 @@ PURE = {"kernels", "domain"}
 # Optional dependencies may be imported only inside a function, and never in the core or the facade. `policies` is
 # listed because it reads scheduler profiles.
 EXTRAS = {"celpy", "kubernetes", "urllib3", "distributed", "pyarrow", "ipywidgets", "prometheus_client", "zmq"}
-EXTRAS |= {"sqlalchemy", "alembic", "psycopg", "msgspec", "redis", "openpyxl"}
+EXTRAS |= {"sqlalchemy", "alembic", "psycopg", "msgspec", "redis", "openpyxl", "gymnasium"}
 # Modules that may import an extra at module level, because they are loaded only after `extras.require`.
-# The folder has no __init__.py, so that tools which import every module of the package work without the extra.
-EXTRA_MODULES = ("infrastructure/sql/",)
-EXTRAS_IN = {"infrastructure", "datasets", "policies", "experiments", "analysis", "cli"}
+# These folders have no __init__.py, so that tools which import every module of the package work without the extra.
+EXTRA_MODULES = ("infrastructure/sql/", "experiments/environments/")
+EXTRAS_IN = {"infrastructure", "datasets", "policies", "experiments", "analysis", "cli", "envs"}
 
 CLOCKS = {"infrastructure/clocks.py"}
 # These wait for a database, or need a token that no other process has. No simulation uses them.

@@ -26,6 +26,7 @@ from k8slab.experiments.scheduling.placement_inputs import (
 from k8slab.policies import Path, Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.incremental.service import PlacementService
+from k8slab.policies.results import Decisions, Eviction
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
 from k8slab.policies.ties import check_ties
 from k8slab.units import counted
@@ -167,6 +168,15 @@ def place_columns(
         nodes, pods, path=path, progress=progress, departures=by_arrival, other_pods=other_pods
     )
     seconds = time.perf_counter() - started
+    node_rows, evictions, devices = in_workload_order(decisions, arrival)
+    return Placement(
+        cluster, workload, policy, seed, ties, arrival, node_rows, decisions.path, seconds, evictions, devices,
+        decisions.starts, departs_at, decisions.given_up, gpu_model, decisions.path_reason,
+    )  # fmt: skip
+
+
+def in_workload_order(decisions: Decisions, arrival: Ints | None) -> tuple[Ints, tuple[Eviction, ...], Ints | None]:
+    """Return the nodes, evictions and devices of decisions by workload row instead of by arrival."""
     node_rows, evictions, devices = decisions.node_rows, decisions.evictions, decisions.devices
     if arrival is not None:
         node_rows = np.empty_like(node_rows)
@@ -174,7 +184,4 @@ def place_columns(
         devices = None if devices is None else devices[np.argsort(arrival)]
         evictions = tuple(e if e.bound else e._replace(row=int(arrival[e.row])) for e in evictions)
     node_rows.setflags(write=False)
-    return Placement(
-        cluster, workload, policy, seed, ties, arrival, node_rows, decisions.path, seconds, evictions, devices,
-        decisions.starts, departs_at, decisions.given_up, gpu_model, decisions.path_reason,
-    )  # fmt: skip
+    return node_rows, evictions, devices

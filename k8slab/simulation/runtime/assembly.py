@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from k8slab.application.custom_controllers.protocol import Controller, read_settings
 from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueuePolicy
 from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.selection import SelectingQueue, selecting_pass
 from k8slab.application.jobs.speed import Speed
 from k8slab.datasets import Cluster, Workload
 from k8slab.domain.job_columns import DEPENDS_ON
@@ -129,6 +131,11 @@ def _progress(world: World, inputs: RunInputs) -> None:
         build_progress(world, inputs.checkpoints, inputs.speed)
 
 
+def _selection(world: World, inputs: RunInputs) -> None:
+    if isinstance(inputs.queue, SelectingQueue) and isinstance(world.scheduler, JobScheduler):
+        world.scheduler.plan = partial(selecting_pass, world.scheduler, inputs.queue)
+
+
 def _dependencies(world: World, inputs: RunInputs) -> None:
     columns = (part.labels.get(DEPENDS_ON) for part in inputs.parts if isinstance(part, Workload))
     if any(column is not None and (column.codes >= 0).any() for column in columns):
@@ -184,6 +191,7 @@ COMPONENTS: Final[tuple[Component, ...]] = (
     _health,
     _admission,
     _progress,
+    _selection,
     _dependencies,
     _kueue,
     _updates,

@@ -1,0 +1,226 @@
+"""`k8slab/Autoscaling-v0`, and the custom controller that asks an agent."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.application.runtime.calendar import Rank
+from k8slab.application.runtime.event_log import EventLog
+from k8slab.datasets import Cluster
+from k8slab.domain.arrays import Mask
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.streams import Streams
+from k8slab.errors import InputError, UnknownName
+from k8slab.experiments.environments.contract import Agent, Reward, ask, checked_function, unit_box
+from k8slab.experiments.environments.simulated_env import Handoff, SimulatedEnvironment
+from k8slab.policies.source_code import lambda_safe_hash
+from k8slab.simulation.pod_autoscaling.horizontal import AutoscalerFlags, HorizontalAutoscaler, ThresholdAutoscaler
+from k8slab.simulation.runtime.world import Parts, World
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
+from k8slab.simulation.workloads.specs import Deployment
+from k8slab.units import duration_ns
+
+if TYPE_CHECKING:
+    from k8slab.application.custom_controllers.actions import ClusterActions
+    from k8slab.application.custom_controllers.protocol import Controller
+    from k8slab.application.custom_controllers.snapshots import WorkloadStatus
+    from k8slab.application.custom_controllers.view import ClusterView
+    from k8slab.experiments.runtime.simulation import Simulation
+    from k8slab.simulation.distributions import Duration
+
+_DAY_S: Final = 86_400
+# The default reward charges one core of unserved demand as much as this many cores of requests.
+_UNSERVED_COST: Final = 10
+_FEATURES: Final = 8
+_Autoscaler = HorizontalAutoscaler | ThresholdAutoscaler
+
+
+def noisy_deployment(seed: int, minutes: int) -> Deployment:
+    """Return the default Deployment. Its load is a 6-hour cosine around 20 cores, with autocorrelated noise."""
+    rng = Streams(seed).generator("autoscaling-load")
+    wave = 1 + 0.6 * np.cos(2 * np.pi * (np.arange(minutes) / 360 + rng.random()))
+    noise = np.convolve(rng.normal(0, 0.04, minutes + 59), 0.9 ** np.arange(60), "valid")
+    cores = 20 * wave * np.exp(noise)
+    load = RecordedLoad(pd.Series(cores, index=pd.date_range("2026-01-05", periods=minutes, freq="1min")))
+    return Deployment("web", {"cpu": 1, "memory": "1Gi"}, replicas=math.ceil(cores[0]), startup="90s", load=load)
+
+
+def _period(autoscaler: Any) -> Duration:
+    period: Duration = (autoscaler if isinstance(autoscaler, ThresholdAutoscaler) else autoscaler.flags).period
+    return period
+
+
+class AgentController:
+    """A custom controller in which an agent sets the replicas of the target of an autoscaler, at the same period."""
+
+    def __init__(self, agent: Agent, like: _Autoscaler, name: str, sha256: str = "") -> None:
+        self.name, self.deployment = name, like.deployment
+        self.min_replicas, self.max_replicas = like.min_replicas, like.max_replicas
+        self.period = _period(like)
+        self.code_sha256 = sha256
+        # A function is not copied with the controller, and neither is the model that it holds.
+        self._ask = lambda observation, mask: agent(observation, mask)
+        self._status: WorkloadStatus | None = None
+        self._usage: float | None = None
+
+    def reconcile(self, cluster: ClusterView, actions: ClusterActions) -> None:
+        self._status = web = cluster.workload(self.deployment)
+        request, most = max(web.cpu_request_milli, 1), self.max_replicas
+        usage = (self._usage or 0.0) if web.cpu_usage_milli is None else web.cpu_usage_milli / (most * request)
+        change, self._usage = 0.0 if self._usage is None else usage - self._usage, usage
+        angle = 2 * math.pi * cluster.time_s / _DAY_S
+        features = [
+            web.replicas / most, web.ready / most, web.pending / most, usage, change,
+            usage * most / max(web.ready, 1) / 2, math.sin(angle), math.cos(angle),
+        ]  # fmt: skip
+        mask = np.arange(most + 1) >= self.min_replicas
+        replicas = self._ask(np.clip(features, -1, 1).astype(np.float32), mask)
+        actions.scale(self.deployment, max(replicas, self.min_replicas))
+
+
+class _Proposals:
+    """Stands in for the workload controller, and keeps the replicas that an autoscaler asks for."""
+
+    replicas_asked: int | None = None
+
+    def __init__(self, workloads: object) -> None:
+        self._workloads = workloads
+
+    def scale(self, owner: int, replicas: int) -> None:
+        self.replicas_asked = replicas
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._workloads, name)
+
+
+class AutoscalingEnv(SimulatedEnvironment):
+    """An agent sets the replicas of a Deployment at a fixed period, in place of an autoscaler.
+
+    docs/environments.md describes the observations and the default reward.
+
+    Parameters
+    ----------
+    cluster : Cluster, optional
+        The nodes. By default, one synthetic node for each of the most replicas.
+    workload : Deployment, sequence or callable, optional
+        The workload of a `Simulation`, or a function that returns it for a seed. The scaled Deployment needs a `Load`
+        or a `RecordedLoad`. By default, "web" under a noisy wave of 8 to 32 cores, which depends on the seed.
+    autoscaler : HorizontalAutoscaler or ThresholdAutoscaler, optional
+        Supplies the Deployment, the bounds and the period. Its decisions give `baseline_action`. By default, an HPA
+        that scales the first Deployment from 1 to 50 replicas every minute.
+    until : str or float, default "6h"
+        The simulated duration of an episode.
+    reward : callable, optional
+        Takes the observation and the info after a step, and returns the reward.
+    render_mode : None
+        The environment renders nothing.
+    **settings
+        Other arguments of `Simulation`, such as `faults`, or `autoscalers` for nodes.
+
+    Attributes
+    ----------
+    cluster, workload, autoscaler, until
+        The inputs.
+    """
+
+    def __init__(
+        self, cluster: Cluster | None = None, workload: Any = None, *,
+        autoscaler: HorizontalAutoscaler | ThresholdAutoscaler | None = None, until: str | float = "6h",
+        reward: Reward | None = None, render_mode: None = None, **settings: Any,
+    ) -> None:  # fmt: skip
+        if not isinstance(autoscaler, _Autoscaler | None):
+            raise InputError(f"autoscaler is {autoscaler!r}; expected a HorizontalAutoscaler or a ThresholdAutoscaler")
+        minutes = duration_ns(until, "until", least_ns=1) // (60 * SECOND_NS) + 2
+        workload = (lambda seed: noisy_deployment(seed, minutes)) if workload is None else workload
+        most = 50 if autoscaler is None else autoscaler.max_replicas
+        cluster = Cluster.synthetic(most) if cluster is None else cluster
+        super().__init__(most + 1, cluster, workload, until, settings, reward, render_mode)
+        inputs = self._inputs(0)
+        names = [part.name for part in inputs.parts if isinstance(part, Deployment) and part.load is not None]
+        if not names:
+            raise InputError("the workload has no Deployment with a load; pass load=Load(...) or a RecordedLoad to one")
+        self.autoscaler = autoscaler or HorizontalAutoscaler(names[0], 1, most, flags=AutoscalerFlags(period="1m"))
+        if (target := self.autoscaler.deployment) not in names:
+            raise UnknownName("Deployment with a load", target, names)
+        if any(isinstance(item, _Autoscaler) and item.deployment == target for item in inputs.autoscalers):
+            raise InputError(f"autoscalers would overwrite the actions for {target!r}; use autoscaler= instead")
+        self._period_ns = duration_ns(_period(self.autoscaler))
+        if duration_ns(until) <= self._period_ns:
+            raise InputError(f"until={until!r} leaves no decision; expected more than the period of the autoscaler")
+        self.observation_space = unit_box(_FEATURES, low=-1.0)
+
+    def baseline_action(self) -> int:
+        """Return the replicas that `autoscaler` asks for. Following it gives the result of `simulation`."""
+        self._check_running()
+        return self._baseline
+
+    def as_controller(self, agent: Agent, name: str = "agent") -> Controller:
+        """Return a custom controller in which an agent sets the replicas.
+
+        Parameters
+        ----------
+        agent : callable
+            Takes an observation and the action mask, and returns an action.
+        name : str, default "agent"
+            The name in frames.
+
+        Returns
+        -------
+        Controller
+        """
+        checked = partial(ask, checked_function(agent, "agent"))
+        return AgentController(checked, self.autoscaler, name, lambda_safe_hash(agent))
+
+    def simulation(self, seed: int = 0, scaler: Any = None) -> Simulation:
+        """Return the simulation of an episode, to be run until `until`.
+
+        Parameters
+        ----------
+        seed : int, default 0
+            The seed of the episode.
+        scaler : autoscaler or Controller, optional
+            Scales the Deployment, such as the result of `as_controller`. By default, `autoscaler`.
+
+        Returns
+        -------
+        Simulation
+        """
+        inputs, scaler = self._inputs(seed), self.autoscaler if scaler is None else scaler
+        if hasattr(scaler, "reconcile"):
+            return inputs.replaced(controllers=[*inputs.controllers, scaler])
+        return inputs.replaced(autoscalers=[*inputs.autoscalers, scaler])
+
+    def _with_agent(self, seed: int, handoff: Handoff) -> Simulation:
+        return self.simulation(seed, AgentController(handoff.ask, self.autoscaler, "agent"))
+
+    def _prepare(self, world: World) -> None:
+        self._proposals, self._time_ns = _Proposals(world.workloads), 0
+        workloads: Any = self._proposals
+        parts = Parts(lives=world.parts.lives)
+        baseline: Any = self.autoscaler.build(replace(world, workloads=workloads, sink=EventLog(), parts=parts))
+        baseline.name, baseline.rank = "baseline-autoscaler", Rank.AUTOSCALING - 1
+        world.calendar.add(baseline)
+
+    def _observe(self, question: Any) -> tuple[Any, Mask, float, dict[str, Any]]:
+        world, web = self._world, self._world.controllers["agent"]._status
+        if web is None:
+            raise InputError(f"until={self.until!r} leaves no decision, because the store committed none")
+        self._last = observation, mask = question or self._last
+        asked, self._proposals.replicas_asked = self._proposals.replicas_asked, None
+        self._baseline = min(web.replicas if asked is None else asked, self._actions - 1)
+        now_ns, owner = world.clock.now(), world.workloads.owner(web.name)
+        demand = int(world.usage.loads_by_owner[owner].at(np.array([now_ns]))[0])
+        unserved = max(demand - web.ready * web.cpu_request_milli, 0)
+        cost = web.replicas + _UNSERVED_COST * unserved / max(web.cpu_request_milli, 1)
+        periods, self._time_ns = (now_ns - self._time_ns) / self._period_ns, now_ns
+        info = {
+            "time_s": now_ns / SECOND_NS, "replicas": web.replicas, "ready": web.ready, "demand_milli": demand,
+            "unserved_milli": unserved,
+        }  # fmt: skip
+        return observation.copy(), mask, -cost * periods / (self._actions - 1), info

@@ -1,0 +1,216 @@
+"""`k8slab/JobQueue-v0`, and the queue that asks an agent."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import fields
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+from gymnasium import spaces
+
+from k8slab.application.jobs.queue_policy import QueueLike, QueuePolicy, as_queue
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.selection import NO_JOB, Candidates, SelectingQueue
+from k8slab.datasets import Cluster, Workload, example_trace
+from k8slab.domain.arrays import Floats, Mask
+from k8slab.domain.columns import NEVER
+from k8slab.domain.devices import milli_units
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.errors import InputError
+from k8slab.experiments.environments.contract import Agent, Reward, ask, checked_function, unit_box
+from k8slab.experiments.environments.simulated_env import Handoff, SimulatedEnvironment
+from k8slab.policies.source_code import lambda_safe_hash
+from k8slab.state import EVENT_TYPES
+from k8slab.validation import check_integer
+
+if TYPE_CHECKING:
+    from k8slab.experiments.runtime.simulation import Simulation
+    from k8slab.simulation.runtime.world import World
+
+_HOUR_NS: Final = 3600 * SECOND_NS
+_HORIZONS_NS: Final = np.array([0, 60, 300, 900, 3600, 4 * 3600, 24 * 3600]) * SECOND_NS
+_JOB_FEATURES: Final = 9
+_DEFAULT_JOBS: Final = 256
+# Raises the offered load of the example trace from 50 % to 80 %.
+_DEFAULT_LOAD_FACTOR: Final = 1.6
+_BOUND: Final = EVENT_TYPES.index("BOUND")
+
+
+def example_jobs(seed: int) -> Workload:
+    """Return the default workload of a seed."""
+    return example_trace(_DEFAULT_JOBS, seed).pool()[1]
+
+
+def _blank(slots: int) -> dict[str, Any]:
+    """Return the observation of an empty queue, in which only "none" is valid."""
+    return {
+        "action_mask": (np.arange(slots + 1) == slots).astype(np.int8),
+        "free": np.zeros((3, len(_HORIZONS_NS)), dtype=np.float32),
+        "jobs": np.zeros((slots, _JOB_FEATURES), dtype=np.float32),
+        "waiting": np.zeros(1, dtype=np.float32),
+    }
+
+
+def _squashed(values: Any, half: float) -> Floats:
+    """Map values of any size into (-1, 1), and `half` to 0.5."""
+    return np.asarray(values / (np.abs(values) + float(half)))
+
+
+def _observation(candidates: Candidates, slots: int) -> dict[str, Any]:
+    (parts, inputs, jobs, fits, proposed), observation = candidates, _blank(slots)
+    state, table, running, names = parts.state, parts.table, parts.tracker.running, parts.state.schema.names
+    units = np.array([[name == CPU for name in names], [name == MEMORY for name in names], milli_units(names)], float)
+    capacity = units @ state.allocatable[:, state.node_alive].sum(axis=1, dtype=np.float64)
+    shares = units.T / np.maximum(capacity, 1)
+    free = (state.allocatable - state.requested)[:, state.node_alive].sum(axis=1, dtype=np.float64)
+    # A job that has exceeded its estimate is expected to end at any moment, but has not ended yet.
+    left_ns = np.maximum(np.fromiter(running.values(), np.int64) - inputs.now_ns, 1)
+    released = (left_ns <= _HORIZONS_NS[:, None]) @ state.pod_request[[*running]].astype(np.float64)
+    observation["free"][:] = np.clip((free + released) @ shares, 0, 1).T
+    observation["jobs"][: len(jobs)] = np.column_stack([
+        np.ones(len(jobs)), _squashed(inputs.now_ns - table.submit_ns[jobs], _HOUR_NS),
+        _squashed(table.estimate_ns[jobs], _HOUR_NS), table.total[jobs] @ shares, _squashed(table.size[jobs], 8),
+        inputs.shares()[table.tenant[jobs]], _squashed(table.priority[jobs].astype(np.float64), 1000),
+    ]).clip(-1, 1)  # fmt: skip
+    observation["waiting"][:] = _squashed(len(parts.tracker.waiting), slots)
+    observation["action_mask"][: len(jobs)] = fits
+    # On an idle cluster, no event might ever follow.
+    observation["action_mask"][slots] = bool(running) or proposed == NO_JOB
+    return observation
+
+
+def _select(choose: Callable[[Any, Mask, int], int], slots: int, candidates: Candidates) -> int:
+    """Return the job for the action that `choose` returns. A masked one means "none", if that is valid."""
+    observation, jobs = _observation(candidates, slots), candidates.jobs.tolist()
+    mask = observation["action_mask"] > 0
+    baseline = slots if candidates.proposed == NO_JOB else jobs.index(candidates.proposed)
+    action = choose(observation, mask, baseline)
+    if not mask[action]:
+        action = slots if mask[slots] else baseline
+    return NO_JOB if action == slots else int(jobs[action])
+
+
+class JobQueueEnv(SimulatedEnvironment):
+    """An agent chooses the waiting job to start, or none, whenever a job fits.
+
+    docs/environments.md describes the observations and the default reward.
+
+    Parameters
+    ----------
+    cluster : Cluster, optional
+        The nodes. By default, a pool of 128 processors.
+    workload : Workload, sequence or callable, optional
+        The workload of a `Simulation`, or a function that returns it for a seed. By default, 256 jobs of
+        `example_trace` that depend on the seed, with a `load_factor` of 1.6.
+    queue : str, QueuePolicy or callable, default "easy"
+        Supplies the order of the observed jobs, and any preemption. Its decisions give `baseline_action`.
+    slots : int, default 32
+        The number of observed jobs. Action `slots` starts none.
+    until : str or float, default "completion"
+        The end of an episode, as in `Simulation.run`.
+    reward : callable, optional
+        Takes the observation and the info after a step, and returns the reward.
+    render_mode : None
+        The environment renders nothing.
+    **settings
+        Other arguments of `Simulation`, such as `policy`, `faults` or `load_factor`.
+
+    Attributes
+    ----------
+    cluster, workload, queue, slots, until
+        The inputs.
+    """
+
+    def __init__(
+        self, cluster: Cluster | None = None, workload: Any = None, *, queue: QueueLike = "easy", slots: int = 32,
+        until: str | float | None = "completion", reward: Reward | None = None, render_mode: None = None,
+        **settings: Any,
+    ) -> None:  # fmt: skip
+        if workload is None:
+            cluster = example_trace(1).pool()[0] if cluster is None else cluster
+            workload, settings = example_jobs, {"load_factor": _DEFAULT_LOAD_FACTOR, **settings}
+        elif cluster is None:
+            raise InputError("got a workload without a cluster; pass both, such as those of trace.pool()")
+        self.queue, self.slots = as_queue(queue), check_integer(slots, "slots", 1)
+        if self.queue.allocate is not None:
+            raise InputError(f"queue {self.queue.name!r} has allocate; expected one that starts jobs one by one")
+        super().__init__(self.slots + 1, cluster, workload, until, settings, reward, render_mode)
+        self._inputs(0)
+        shapes = {key: value.shape for key, value in _blank(self.slots).items()}
+        self.observation_space = spaces.Dict(
+            action_mask=spaces.MultiBinary(self.slots + 1), free=unit_box(*shapes["free"]),
+            jobs=unit_box(*shapes["jobs"], low=-1.0), waiting=unit_box(1),
+        )  # fmt: skip
+
+    def baseline_action(self) -> int:
+        """Return the slot of the job that `queue` starts, or `slots`. Following it gives the result of `simulation`."""
+        self._check_running()
+        return self.slots if self._question is None else int(self._question[2])
+
+    def as_queue(self, agent: Agent, name: str = "agent") -> QueuePolicy:
+        """Return a queue for `Simulation` and `replay` in which an agent chooses the jobs.
+
+        Parameters
+        ----------
+        agent : callable
+            Takes an observation and the action mask, and returns an action.
+        name : str, default "agent"
+            The name in results.
+
+        Returns
+        -------
+        QueuePolicy
+        """
+        return self._queue(partial(_ask_agent, checked_function(agent, "agent")), name, lambda_safe_hash(agent))
+
+    def simulation(self, seed: int = 0, queue: QueueLike | None = None) -> Simulation:
+        """Return the simulation of an episode, to be run until `until`.
+
+        Parameters
+        ----------
+        seed : int, default 0
+            The seed of the episode.
+        queue : str, QueuePolicy or callable, optional
+            Any queue, such as the result of `as_queue`. By default, that of the environment.
+
+        Returns
+        -------
+        Simulation
+        """
+        return self._inputs(seed).replaced(queue=self.queue if queue is None else queue)
+
+    def _queue(self, choose: Callable[[Any, Mask, int], int], name: str, sha256: str) -> QueuePolicy:
+        settings = {item.name: getattr(self.queue, item.name) for item in fields(QueuePolicy)} | {"name": name}
+        select = partial(_select, choose, self.slots)
+        return SelectingQueue(**settings, select=select, slots=self.slots, code_sha256=sha256)
+
+    def _with_agent(self, seed: int, handoff: Handoff) -> Simulation:
+        return self.simulation(seed, self._queue(handoff.ask, "agent", ""))
+
+    def _prepare(self, world: World) -> None:
+        self._seen, self._waited_s = 0, 0.0
+        self._start_ns = np.zeros(0, dtype=np.int64)
+
+    def _observe(self, question: Any) -> tuple[Any, Mask, float, dict[str, Any]]:
+        world, scheduler = self._world, self._world.scheduler
+        assert isinstance(scheduler, JobScheduler)
+        table, now_ns = scheduler.parts.table, world.clock.now()
+        if len(self._start_ns) < table.count:
+            self._start_ns = np.append(self._start_ns, np.full(table.count - len(self._start_ns), NEVER))
+        journal = world.state.journal.columns(copy=False)
+        event_type, pods, at_ns = (journal[name][self._seen :] for name in ("verb", "pod_row", "time_ns"))
+        self._seen += len(pods)
+        jobs, at_ns = table.jobs_of(pods[event_type == _BOUND]), at_ns[event_type == _BOUND]
+        np.minimum.at(self._start_ns, jobs[jobs >= 0], at_ns[jobs >= 0])
+        waits_ns = np.maximum(np.minimum(self._start_ns, now_ns) - table.submit_ns[: table.count], 0)
+        previous_s, self._waited_s = self._waited_s, float(waits_ns.sum(dtype=np.float64)) / SECOND_NS
+        waited_s, observation = self._waited_s - previous_s, _blank(self.slots) if question is None else question[0]
+        info = {"time_s": now_ns / SECOND_NS, "waited_s": waited_s, "waiting": len(scheduler.parts.tracker.waiting)}
+        return observation, observation["action_mask"] > 0, -waited_s / 3600, info
+
+
+def _ask_agent(agent: Agent, observation: Any, mask: Mask, baseline: int) -> int:
+    return ask(agent, observation, mask)

@@ -1,0 +1,184 @@
+"""Independent placement episodes: in NumPy for any policy and input, and compiled for node-local filters."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.devices import request_limits
+from k8slab.errors import StateConflict
+from k8slab.experiments.environments.contract import NOT_RUNNING
+from k8slab.experiments.environments.placement_task import PlacementTask
+from k8slab.experiments.scheduling.placement import Placement
+from k8slab.experiments.scheduling.schedule import in_workload_order
+from k8slab.policies.engine.compiled import INTER_POD_FILTERS, allowed_nodes, is_idle, is_static, unsupported_field
+from k8slab.policies.engine.preemption import may_preempt
+from k8slab.policies.engine.stepwise import PlacementRun
+from k8slab.policies.gpu_allocation import GpuAllocation
+from k8slab.policies.plugins import GpuDeviceFit, NodeResourcesFit
+from k8slab.policies.plugins.gpu_fit import model_codes
+from k8slab.policies.snapshot import number_distinct_rows
+
+
+class Episodes:
+    """K episodes, each a `PlacementRun` in which an agent replaces the scores.
+
+    observations : the arrays by key, with the episodes along the first axis
+    position     : int64[K]  the arrival that awaits a decision; the number of pods once the episode is over
+    pods, nodes  : int64[K]  the workload row of the last step's pod, and its node; -1 if there is none
+    """
+
+    def __init__(self, task: PlacementTask, count: int) -> None:
+        self.task, self.length = task, len(task.workload)
+        snapshot = task.initial.snapshot
+        self._initial = task.observer.nodes(snapshot)
+        self._initial["request"] = np.zeros(len(task.observer.scale), dtype=np.float32)
+        self._initial["action_mask"] = np.ones(len(snapshot.nodes), dtype=np.int8)
+        self.observations = {key: np.stack([value] * count) for key, value in self._initial.items()}
+        self.position = np.full(count, self.length)
+        self.pods, self.nodes = np.full(count, -1), np.full(count, -1)
+        # The seed and the arrival order of each episode that has started.
+        self._inputs: dict[int, tuple[int, Ints | None]] = {}
+        self._runs: dict[int, PlacementRun] = {}
+        # Where the search after that of the current pod starts, if the policy samples nodes.
+        self._next_starts: dict[int, int] = {}
+        self._filters = task.policy.map_profiles(lambda profile: replace(profile, scores=()))
+
+    def reset(self, k: int, seed: int) -> None:
+        """Start episode `k`."""
+        self._inputs[k], self.position[k] = (seed, self.task.arrival_order(seed)), 0
+        self._runs.pop(k, None)
+        self._start(k)
+
+    def _start(self, k: int) -> None:
+        self._find_next(k)
+
+    def step(self, actions: Ints) -> None:
+        """Apply a node row in each episode that is not over. A masked node leaves the pod unscheduled."""
+        self.pods[:] = self.nodes[:] = -1
+        for k in np.flatnonzero(self.position < self.length).tolist():
+            run, pod, node, order = self._run(k), self.position.item(k), actions.item(k), self._inputs[k][1]
+            self.pods[k] = pod if order is None else order[pod]
+            if self.observations["action_mask"][k, node]:
+                run.chosen[pod] = self.nodes[k] = node
+                run.snapshot.assume(pod, node)
+            if run.starts is not None:
+                run.starts[pod], run.snapshot.search_start = run.snapshot.search_start, self._next_starts[k]
+            self.position[k] += 1
+            self._find_next(k)
+
+    def _find_next(self, k: int) -> None:
+        """Attempt the pods that fit no node, which may preempt, and observe the next pod."""
+        run, observer = self._run(k), self.task.observer
+        snapshot, entries = run.snapshot, {key: self._initial[key] for key in ("request", "action_mask")}
+        for pod in range(self.position[k], self.length):
+            evaluation = self._filters.judge(snapshot, pod)
+            if evaluation.chosen >= 0:
+                # A feasible nominated node takes precedence over any score.
+                nominated = np.arange(len(snapshot.nodes)) == evaluation.chosen
+                mask = nominated if evaluation.promised else evaluation.feasible
+                entries = {"request": observer.request(snapshot, pod), "action_mask": mask}
+                self._next_starts[k] = evaluation.next_start
+                break
+            run.place(pod)
+            self.position[k] += 1
+        for key, value in (observer.nodes(snapshot) | entries).items():
+            self.observations[key][k] = value
+
+    def _run(self, k: int) -> PlacementRun:
+        if k not in self._inputs:
+            raise StateConflict(NOT_RUNNING)
+        if k not in self._runs:
+            self._runs[k] = self.task.new_run(*self._inputs[k])
+        return self._runs[k]
+
+    def baseline_action(self, k: int) -> int:
+        """Return the node that the policy's scores choose; 0 if the episode is over."""
+        run, pod = self._run(k), self.position.item(k)
+        return run.policy.judge(run.snapshot, pod, seed=run.seed).chosen if pod < self.length else 0
+
+    def result(self, k: int) -> Placement:
+        """Return the placement of an episode that is over."""
+        run, task = self._run(k), self.task
+        if self.position[k] < self.length:
+            raise StateConflict(f"the episode is at pod {self.position[k]:,} of {self.length:,}; step to its end first")
+        decisions = replace(run.decisions("stepwise"), node_rows=run.chosen.copy())
+        order = self._inputs[k][1]
+        node_rows, evictions, devices = in_workload_order(decisions, order)
+        return Placement(
+            task.cluster, task.workload, task.recorded_policy(run), run.seed, run.ties, order, node_rows, "stepwise",
+            np.nan, evictions, devices, decisions.starts, None, decisions.given_up, "devices",
+        )  # fmt: skip
+
+
+class CompiledEpisodes(Episodes):
+    """The same episodes in `kernels.environments.episodes`. A `PlacementRun` follows an episode only on demand."""
+
+    def __init__(self, task: PlacementTask, count: int) -> None:
+        from k8slab.kernels.environments import episodes
+
+        super().__init__(task, count)
+        snapshot, self._kernels = task.initial.snapshot, episodes
+        nodes, pods, devices = snapshot.nodes, snapshot.pods, snapshot.devices
+        classes, samples = number_distinct_rows([pods.tolerations.codes, pods.specs.codes, model_codes(pods)])
+        allowed = np.array([allowed_nodes(task.policy, snapshot, pod) for pod in samples.tolist()], dtype=np.int8)
+        if devices is None:
+            free, size, gpu_request = np.zeros((len(nodes), 1), np.int64), np.full(len(nodes), -1), 0 * classes
+        else:
+            free, size, gpu_request = devices.free, devices.size, devices.incoming.request
+        requests = np.ascontiguousarray(np.column_stack([pods.requests, gpu_request, classes]))
+        amounts = np.vstack([nodes.allocatable - nodes.requested, request_limits(free, size)])
+        scale, gpus = np.append(task.observer.scale, 1.0), self._initial.get("gpus", np.zeros((2, len(nodes))))
+        self._nodes = np.ascontiguousarray(np.hstack([amounts.T, free]))
+        self._observed = np.vstack([np.maximum(amounts, 0) / scale[:, None], gpus]).astype(np.float32)
+        # Multiples of a unit differ in float32 if there are fewer than 2**23 of them.
+        units = np.gcd.reduce(np.vstack([amounts.T[:, :-1], pods.requests]))
+        is_exact = bool((scale[:-1] < 2.0**23 * np.maximum(units, 1)).all() and gpu_request.max() < 2**23)
+        observed, resources = np.stack([self._observed] * count), len(units)
+        views = {"free": observed[:, :resources], "gpus": observed[:, resources + 1 :]}
+        self.observations |= {key: view for key, view in views.items() if key in self.observations}
+        self._arrays = episodes.Episodes(
+            requests, allowed, scale, is_exact, size, np.tile(np.arange(self.length), (count, 1)),
+            np.full((count, self.length), -1), self.position, np.stack([self._nodes] * count),
+            np.empty(free.shape[1], np.int64), observed, self.observations["request"], self.observations["action_mask"],
+        )  # fmt: skip
+
+    def _start(self, k: int) -> None:
+        arrays, order = self._arrays, self._inputs[k][1]
+        if order is not None:
+            arrays.order[k] = order
+        arrays.chosen[k], arrays.nodes[k], arrays.observed[k] = -1, self._nodes, self._observed
+        self._kernels.find_next(arrays, k)
+
+    def step(self, actions: Ints) -> None:
+        self._kernels.step(self._arrays, actions, self.pods, self.nodes)
+
+    def _run(self, k: int) -> PlacementRun:
+        run = super()._run(k)
+        run.chosen[:] = self._arrays.chosen[k]
+        run.catch_up(self.position.item(k))
+        return run
+
+
+def new_episodes(task: PlacementTask, count: int) -> Episodes:
+    """Return compiled episodes if the filters of a pod depend only on each node's attributes and free capacity."""
+    policy, snapshot = task.policy, task.initial.snapshot
+    devices = snapshot.devices
+
+    def is_supported(item: object) -> bool:
+        if type(item) is NodeResourcesFit:
+            return not (item.ignored or item.ignored_groups)
+        if type(item) in INTER_POD_FILTERS:
+            return is_idle(item, snapshot)
+        return type(item) is GpuDeviceFit or is_static(item)
+
+    is_compiled = (
+        len(policy.profiles) == 1 and policy.sampling is None and policy.checks_fit
+        and all(map(is_supported, policy.filters)) and not unsupported_field(policy, snapshot.pods.specs.values)
+        and (devices is None or type(devices) is GpuAllocation)
+        and (devices is None or not (devices.slicing or devices.depends_on_other_resources))
+        and not (len(snapshot.nominated.pods) or snapshot.incoming.adjusted or may_preempt(task.initial).any())
+    )  # fmt: skip
+    return (CompiledEpisodes if is_compiled else Episodes)(task, count)

@@ -1,0 +1,185 @@
+"""The inputs and the observations of `k8slab/Placement-v0`, and the score plugin that asks an agent."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab.datasets import Cluster, Workload, openb
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.job_columns import ignored_pod_groups
+from k8slab.domain.notices import emit_warnings
+from k8slab.domain.resources import GPU
+from k8slab.errors import InputError, PluginError, UnknownName
+from k8slab.experiments.environments.contract import Agent, ask, checked_function
+from k8slab.experiments.scheduling.orders import ORDER_RULES, order_pods
+from k8slab.experiments.scheduling.placement_inputs import build_columns, check_inputs
+from k8slab.experiments.scheduling.placement_metrics import dominant_resource
+from k8slab.policies import Policy, as_policy
+from k8slab.policies.engine.stepwise import PlacementRun
+from k8slab.policies.feasibility import effective_policy
+from k8slab.policies.plugins import Decision
+from k8slab.policies.routing import count_schedulers, missing_profile_notices
+from k8slab.policies.snapshot import SchedulingSnapshot
+from k8slab.policies.source_code import lambda_safe_hash
+
+_DEFAULT_NODES: Final = 100
+
+
+def default_inputs() -> tuple[Cluster, Workload]:
+    """Return 100 nodes of openb, and as many of its pods as request all of their GPUs."""
+    cluster, workload = openb()
+    rows = np.arange(_DEFAULT_NODES)
+    labels = {key: column.take(rows) for key, column in cluster.labels.items()}
+    allocatable = cluster.allocatable[:, rows]
+    cluster = Cluster.of(cluster.names.take(rows), allocatable, cluster.schema, labels=labels, source=cluster.source)
+    requested = workload.requests[:, workload.schema.index(GPU)].cumsum()
+    return cluster, workload.take(np.flatnonzero(requested <= allocatable[cluster.schema.index(GPU)].sum()))
+
+
+@dataclass(frozen=True, eq=False)
+class Observer:
+    """Computes observations. Amounts are divided by `scale`, float64[R], and limited to 1.
+
+    devices : the largest number of GPUs of a node, or 0 if devices are not tracked
+    """
+
+    resources: tuple[str, ...]
+    scale: Floats
+    devices: int
+
+    def nodes(self, snapshot: SchedulingSnapshot) -> dict[str, Any]:
+        """Return the entries that describe the nodes."""
+        nodes, devices = snapshot.nodes, snapshot.devices
+        entries = {
+            "allocatable": self._scaled(snapshot, nodes.allocatable),
+            "free": self._scaled(snapshot, nodes.allocatable - nodes.requested),
+        }
+        if self.devices:
+            entries["gpus"] = np.zeros((2, len(nodes)), dtype=np.float32)
+        if self.devices and devices is not None:
+            size = np.maximum(devices.size, 1)
+            idle = devices.free == size[:, None]
+            entries["gpus"][0] = np.minimum(idle.sum(axis=1) / self.devices, 1)
+            entries["gpus"][1] = np.where(idle, 0, devices.free).max(axis=1, initial=0) / size
+        return entries
+
+    def request(self, snapshot: SchedulingSnapshot, pod: int) -> Any:
+        """Return a pod's request, float32[R]."""
+        return self._scaled(snapshot, snapshot.pods.requests[pod, :, None])[:, 0].copy()
+
+    def _scaled(self, snapshot: SchedulingSnapshot, amounts: Ints) -> Any:
+        names = snapshot.nodes.schema.names
+        if names != self.resources:
+            rows = [names.index(name) if name in names else -1 for name in self.resources]
+            amounts = np.vstack([amounts, 0 * amounts[:1]])[rows]
+        return np.clip(amounts / self.scale[:, None], 0, 1).astype(np.float32)
+
+
+@dataclass(frozen=True, eq=False)
+class AgentScore:
+    """A score plugin that gives 100 to the node that `choose` returns, and 0 to the others."""
+
+    choose: Callable[[Decision], int]
+    sha256: str
+    name = "Agent"
+    highest = 100.0
+
+    def raw(self, decision: Decision) -> Floats:
+        return np.where(np.arange(len(decision.nodes)) == self.choose(decision), self.highest, 0.0)
+
+    def normalize(self, raw: Floats, decision: Decision) -> Floats:
+        return raw
+
+    def arguments(self) -> dict[str, Any]:
+        return {"code_sha256": self.sha256}
+
+
+@dataclass(frozen=True, eq=False)
+class _AgentChoice:
+    agent: Agent
+    observer: Observer
+
+    def __call__(self, decision: Decision) -> int:
+        snapshot, mask = decision.snapshot, decision.feasible
+        observation = self.observer.nodes(snapshot)
+        observation |= {"request": self.observer.request(snapshot, decision.pod), "action_mask": mask.astype(np.int8)}
+        node = ask(self.agent, observation, mask)
+        if not mask[node]:
+            raise PluginError(
+                f"the agent chose node {decision.nodes.names[node]!r}, which does not pass the filters for pod "
+                f"{decision.pods.names[decision.pod]!r}. A policy must apply the mask."
+            )
+        return node
+
+
+@dataclass(frozen=True, eq=False)
+class _RecordedChoice:
+    node_of: dict[str, int]
+
+    def __call__(self, decision: Decision) -> int:
+        return self.node_of.get(decision.pods.names[decision.pod], -1)
+
+
+class PlacementTask:
+    """The validated inputs, which all episodes share.
+
+    gain : float64[P + 1]  the default reward for placing each pod; the last entry, for pod -1, is 0
+    """
+
+    def __init__(self, cluster: Cluster | None, workload: Workload | None, policy: str | Policy, order: str) -> None:
+        if cluster is None and workload is None:
+            cluster, workload = default_inputs()
+        elif cluster is None or workload is None:
+            raise InputError("got only one of cluster and workload; pass both, or neither for the default")
+        check_inputs(cluster, workload)
+        if not len(cluster) or not len(workload):
+            raise InputError(f"got {len(cluster):,} nodes and {len(workload):,} pods; expected at least one of each")
+        if order not in ORDER_RULES:
+            raise UnknownName("order", order, ORDER_RULES)
+        self.cluster, self.workload, self._order = cluster, workload, order
+        self._nodes, self._pods = build_columns(cluster, workload)
+        self._base = effective_policy(as_policy(policy), "devices", cluster, workload)
+        self.policy = self._base.for_pods(self._pods).for_nodes(self._nodes)
+        emit_warnings(missing_profile_notices(self._base, count_schedulers(workload)))
+        emit_warnings(ignored_pod_groups(workload.labels))
+        self.initial = self.new_run(0, None)
+        schema, allocatable, devices = self._nodes.schema, self._nodes.allocatable, self.initial.snapshot.devices
+        scale = np.maximum(allocatable.max(axis=1), 1).astype(np.float64)
+        self.observer = Observer(schema.names, scale, 0 if devices is None else devices.free.shape[1])
+        row = schema.index(dominant_resource(cluster, workload))
+        self.gain = np.append(100 * (self._pods.requests[:, row] / max(allocatable[row].sum(), 1)), 0.0)
+
+    def arrival_order(self, seed: int) -> Ints | None:
+        """Return the workload rows in the order of `compare` for a seed, or None for the order of the workload."""
+        return order_pods(self.workload, self._order, seed)
+
+    def new_run(self, seed: int, order: Ints | None) -> PlacementRun:
+        """Return a placement before its first pod."""
+        pods = self._pods if order is None else self.workload.columns(self._nodes.schema, order)
+        return PlacementRun(self.policy, self.policy.snapshot(self._nodes, pods), seed, self.policy.ties)
+
+    def agent_policy(self, agent: Agent, name: str) -> Policy:
+        """Return the policy with an agent in place of its scores."""
+        choice = _AgentChoice(checked_function(agent, "agent"), self.observer)
+        return self._scored_by(AgentScore(choice, lambda_safe_hash(agent)), name)
+
+    def recorded_policy(self, run: PlacementRun) -> Policy:
+        """Return the policy with the decisions of an episode in place of its scores."""
+        node_of = dict(zip(run.snapshot.pods.names, run.chosen.tolist(), strict=True))
+        node_of |= {run.snapshot.pods.names[item.row]: item.node_row for item in run.evictions if not item.bound}
+        digest = hashlib.sha256(run.chosen.tobytes()).hexdigest()
+        return self._scored_by(AgentScore(_RecordedChoice(node_of), digest), "agent")
+
+    def _scored_by(self, score: AgentScore, name: str) -> Policy:
+        def change(profile: Policy) -> Policy:
+            # A score that chooses GPU devices keeps doing so, without a say in the node.
+            chooser = profile._gpu_chooser()
+            return replace(profile, scores=((score, 1), *(() if chooser is None else ((chooser, 0),))))
+
+        changed = self._base.map_profiles(change)
+        return replace(changed.renamed(name), summary=f"An agent replaces the scores of {self._base.name}.")

@@ -1,0 +1,179 @@
+"""The base of the environments whose episodes are simulations.
+
+A simulation calls its agent in the middle of a time step, whereas a training loop calls the environment. The
+simulation therefore runs in a thread that waits at each decision. Only one of the two threads runs at a time, so an
+episode is exactly the simulation in which the same agent is a queue or a controller.
+"""
+
+from __future__ import annotations
+
+import inspect
+import threading
+import weakref
+from collections.abc import Callable, Mapping
+from queue import SimpleQueue
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab.datasets import Cluster
+from k8slab.domain.arrays import Mask
+from k8slab.domain.notices import emit_warnings
+from k8slab.errors import StateConflict, UnknownName
+from k8slab.experiments.environments.contract import NOT_RUNNING, Environment, Reward, checked_action, episode_seed
+from k8slab.experiments.runtime.run import Run
+from k8slab.experiments.runtime.simulation import Simulation
+from k8slab.simulation.jobs.completion import run_to_completion
+from k8slab.simulation.runtime.world import World
+from k8slab.units import duration_ns
+
+_SETTINGS: Final = set(inspect.signature(Simulation).parameters) - {"cluster", "workload", "seed"}
+
+
+class _Abandoned(BaseException):
+    """Unwinds the simulation of an episode that will not continue."""
+
+
+class Handoff:
+    """Passes control between the caller and the thread of one simulation."""
+
+    def __init__(self) -> None:
+        # A question, an exception, or None at the end.
+        self._questions: SimpleQueue[Any] = SimpleQueue()
+        self._answers: SimpleQueue[int | None] = SimpleQueue()
+        self._thread: threading.Thread | None = None
+
+    def start(self, simulate: Callable[[], object]) -> Any:
+        """Run the simulation until it calls `ask`, and return the question; None if it ends first."""
+
+        def run() -> None:
+            try:
+                simulate()
+                self._questions.put(None)
+            except BaseException as error:
+                self._questions.put(error)
+
+        self._thread = threading.Thread(target=run, name="k8slab-episode", daemon=True)
+        self._thread.start()
+        return self._next_question()
+
+    def answer(self, action: int) -> Any:
+        """Like `start`, for a simulation that waits in `ask`."""
+        self._answers.put(action)
+        return self._next_question()
+
+    def _next_question(self) -> Any:
+        question = self._questions.get()
+        if isinstance(question, BaseException):
+            raise question
+        return question
+
+    def ask(self, *question: Any) -> int:
+        """Wait for an action. The simulation calls this."""
+        if threading.current_thread() is not self._thread:
+            raise StateConflict("an episode cannot be repeated; pass the agent to as_queue or as_controller instead")
+        self._questions.put(question)
+        if (action := self._answers.get()) is None:
+            raise _Abandoned
+        return action
+
+    def abandon(self) -> None:
+        """Let the thread end."""
+        self._answers.put(None)
+
+
+class SimulatedEnvironment(Environment):
+    """An environment that steps from one decision of a simulation to the next."""
+
+    _abandon: Callable[[], object] | None = None
+    _run: Run | None = None
+    _is_running = False
+
+    def __init__(
+        self, actions: int, cluster: Cluster, workload: Any, until: str | float | None, settings: Mapping[str, Any],
+        reward: Reward | None, render_mode: None,
+    ) -> None:  # fmt: skip
+        super().__init__(actions, reward, render_mode)
+        for name in sorted(settings.keys() - _SETTINGS):
+            raise UnknownName("argument", name, _SETTINGS, "The seed is an argument of reset.")
+        self.cluster, self.workload, self.until, self._settings = cluster, workload, until, settings
+        self._until_ns = None if until is None or until == "completion" else duration_ns(until, "until", least_ns=1)
+        self._mask: Mask = np.ones(actions, dtype=np.bool_)
+
+    def _inputs(self, seed: int) -> Simulation:
+        workload = self.workload(seed) if callable(self.workload) else self.workload
+        return Simulation(self.cluster, workload, seed=seed, **self._settings)
+
+    def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Any, dict[str, Any]]:
+        """Start an episode, and simulate until its first decision. Its info has the `seed` of the simulation."""
+        super().reset(seed=seed)
+        seed = episode_seed(seed, self.np_random, options)
+        self.close()
+        self._run, self._handoff = None, Handoff()
+        self._abandon = weakref.finalize(self, self._handoff.abandon)
+        self._simulation = self._with_agent(seed, self._handoff)
+        until_ns = self._until_ns
+        self._world = world = self._simulation._build_world(until_ns or next(self._simulation._horizons()))
+        self._prepare(world)
+        if until_ns is None:
+            self._question = self._handoff.start(lambda: run_to_completion(world, lambda at_ns: None))
+        else:
+            self._question = self._handoff.start(lambda: world.calendar.run_until(until_ns))
+        observation, self._mask, _, info = self._observe(self._question)
+        self._is_running = True
+        return observation, {**info, "seed": seed}
+
+    def step(self, action: Any) -> tuple[Any, float, bool, bool, dict[str, Any]]:
+        """Apply an action, and simulate until the next decision."""
+        if not self._is_running:
+            raise StateConflict(NOT_RUNNING)
+        number = checked_action(action, self._actions)
+        is_invalid = not self._mask[number]
+        # An exception or Ctrl-C ends the episode.
+        self._is_running = False
+        if self._question is not None:
+            self._question = self._handoff.answer(number)
+        observation, self._mask, reward, info = self._observe(self._question)
+        info["invalid_action"] = is_invalid
+        reward = reward if self._reward is None else self._reward(observation, info)
+        self._is_running, to_completion = self._question is not None, self._until_ns is None
+        if not self._is_running:
+            self._run = Run(self._simulation, self._world, np.nan, to_completion=to_completion)
+        is_over = not self._is_running
+        return observation, float(reward), is_over and to_completion, is_over and not to_completion, info
+
+    def close(self) -> None:
+        """End the current episode and its thread."""
+        self._is_running = False
+        if self._abandon is not None:
+            self._abandon()
+
+    def action_masks(self) -> Mask:
+        """Return the valid actions, as booleans."""
+        return self._mask.copy()
+
+    def result(self) -> Run:
+        """Return the finished episode as a run, with its frames, metrics and plots."""
+        if self._run is None:
+            raise StateConflict("the episode has no result yet; step to its end first")
+        emit_warnings(self._run.end_notices)
+        return self._run
+
+    def _check_running(self) -> None:
+        if not self._is_running:
+            raise StateConflict(NOT_RUNNING)
+
+    def _with_agent(self, seed: int, handoff: Handoff) -> Simulation:
+        """Return the simulation of an episode, whose agent calls `handoff.ask`. It must not refer to `self`."""
+        raise NotImplementedError
+
+    def _prepare(self, world: World) -> None:
+        """Prepare an episode at time 0."""
+        raise NotImplementedError
+
+    def _observe(self, question: Any) -> tuple[Any, Mask, float, dict[str, Any]]:
+        """Return the observation, the mask, the default reward and the info. `question` is None at the end.
+
+        Until then, the simulation's thread holds the lock of the state, so this must not take it.
+        """
+        raise NotImplementedError
