@@ -280,3 +280,19 @@ def test_gang_waits_for_all_volumes_and_checks_its_bindings_first(cluster, monke
             provision(cluster, "data")
             assert wait_for_binding(cluster, "x", "y") == {"running": "a", "x": "b", "y": "b"}
     assert sum("/binding" in request for request in proxy.requests) == 6
+
+
+# -- GPUs --------------------------------------------------------------------------------
+
+
+def test_least_stranded_keeps_the_cores_that_earlier_gpu_pods_needed(cluster):
+    cluster.delete_all("Node")
+    for name, resources in (("a", {"nvidia.com/gpu": "2"}), ("b", {})):
+        cluster.create(node_manifest(name, cpu="8", **resources))
+    training = pod_manifest("training", cpu="4")
+    training["spec"]["containers"][0]["resources"]["limits"] = {"nvidia.com/gpu": "1"}
+    with running_scheduler(account(cluster), "least-stranded"):
+        cluster.create(training)
+        wait_for_binding(cluster, "training")
+        cluster.create(pod_manifest("web", cpu="2"))
+        assert wait_for_binding(cluster, "web") == {"training": "a", "web": "b"}
