@@ -28,8 +28,9 @@ from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.ports import ClusterStatePort, ScalePort
 from k8slab.domain.row_map import RowMap
-from k8slab.domain.selectors import NAMESPACE, SelectorIndex, in_namespaces, selector_mask
+from k8slab.domain.selectors import NAMESPACE, SelectorIndex, in_namespaces
 from k8slab.errors import InputError
+from k8slab.policies.selection.classes import RowsByCode, number_distinct_rows
 
 _RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
 _HAS_ENDED: Final = np.array([phase in (PodPhase.SUCCEEDED, PodPhase.FAILED) for phase in POD_PHASES])
@@ -276,30 +277,33 @@ class DisruptionBudgets:
                 self._protected_by[row] = (*self._protected_by.get(row, ()), number)
 
     def _matches(self, rows: Ints) -> Iterator[tuple[int, Ints]]:
-        """Yield the budgets that may cover some of these pods, in order, each with the pods that it covers."""
-        (by_owner, selecting, index), owners = self._index, self._state.pod_owner[rows]
-        numbers = {number for owner in set(owners.tolist()) for number in by_owner.get(owner, ())}
-        if selecting:
+        """Yield the budgets that cover some of these pods, in order, each with the pods that it covers."""
+        (by_owner, keys, index), owners = self._index, self._state.pod_owner[rows]
+        matched = {
+            number: [rows[owners == owner]] for owner in by_owner.keys() & owners.tolist() for number in by_owner[owner]
+        }
+        if keys:
             pods = self._state.pod_columns(rows)
-            if len(rows) < len(selecting):
-                labels = ({**pods.labels_of(pod), NAMESPACE: pods.namespaces[pod] or ""} for pod in range(len(rows)))
-                selecting = [number for each in labels for number in index.matching(each)]
-        for number in sorted(numbers.union(selecting)):
-            budget, owner = self.budgets[number], self._owners[number]
-            if owner is not None:
-                yield number, rows[owners == owner]
-            else:
-                selected = selector_mask(budget.selector, pods.labels, len(rows))
-                yield number, rows[selected & pods.namespaces.equals(budget.namespace)]
+            columns = {NAMESPACE: pods.namespaces, **{key: pods.labels[key] for key in keys if key in pods.labels}}
+            group, first = number_distinct_rows([column.codes for column in columns.values()])
+            members = RowsByCode(group, len(first), rows)
+            for code, pod in enumerate(first.tolist()):
+                labels = {key: value for key, column in columns.items() if (value := column[pod]) is not None}
+                for number in index.matching(labels):
+                    matched.setdefault(number, []).append(members[code])
+        for number in sorted(matched):
+            yield number, np.sort(np.concatenate(matched[number]))
 
     @cached_property
-    def _index(self) -> tuple[dict[int, list[int]], list[int], SelectorIndex]:
-        """The budgets of each workload, the budgets that have a selector instead, and the index of the selectors."""
+    def _index(self) -> tuple[dict[int, list[int]], set[str], SelectorIndex]:
+        """The budgets of each workload, and the label keys and the index of the others."""
         by_owner: dict[int, list[int]] = {}
         for number, owner in enumerate(self._owners):
-            by_owner.setdefault(-1 if owner is None else owner, []).append(number)
+            if owner is not None:
+                by_owner.setdefault(owner, []).append(number)
         selectors = [None if one.workload else in_namespaces((one.namespace,), one.selector) for one in self.budgets]
-        return by_owner, by_owner.pop(-1, []), SelectorIndex(selectors)
+        keys = {rule.key for selector in selectors for rule in selector or ()}
+        return by_owner, keys, SelectorIndex(selectors)
 
     def _owner(self, budget: Budget) -> int | None:
         if not budget.workload:

@@ -81,7 +81,8 @@ class MatchCounts:
         for node_rows, sign in ((self._counted_on[pods], -1), (nodes, 1)):
             on_node = np.flatnonzero(node_rows >= 0)
             if len(on_node):
-                np.add.at(self.counts.T, node_rows[on_node], sign * self._matches[self._label_class_of[pods[on_node]]])
+                matching, selectors = self._matches[self._label_class_of[pods[on_node]]].nonzero()
+                np.add.at(self.counts, (selectors, node_rows[on_node[matching]]), sign)
         self._counted_on[pods] = nodes
 
     def _grow(self) -> None:

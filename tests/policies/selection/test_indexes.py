@@ -50,7 +50,7 @@ def test_indexes_find_exactly_the_matches(seed):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_budgets_cover_the_same_pods_whether_these_come_singly_or_together(seed):
+def test_budgets_cover_their_pods_whether_these_come_singly_or_together(seed):
     rng, state = np.random.default_rng(seed), ClusterState()
     selectors = [selector and tuple(rule for rule in selector if rule.key != NAMESPACE)
                  for selector in (random_selector(rng) for _ in range(10))]  # fmt: skip
@@ -59,7 +59,10 @@ def test_budgets_cover_the_same_pods_whether_these_come_singly_or_together(seed)
     for row in range(30):
         labels = {key: Codes.of([value]) for key, value in random_labels(rng).items() if key != NAMESPACE}
         singly.protects(state.add_pods([f"p{row}"], [[1, 1, 1]], namespaces=Codes.of(["ab"[row % 2]]), labels=labels))
-    assert singly.group_by_budget(np.arange(30)) == together.group_by_budget(np.arange(30)) != {}
+    pods = state.pod_columns(np.arange(30))
+    for number, budget in enumerate(listed):
+        expected = [row for row in range(number % 2, 30, 2) if selects(budget.selector, pods.labels_of(row))]
+        assert singly.members(number).tolist() == together.members(number).tolist() == expected
 
 
 @pytest.mark.parametrize("largest", [2, 2**30, 2**62])
