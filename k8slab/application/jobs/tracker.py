@@ -92,7 +92,9 @@ class JobTracker:
         """Apply the net effect of a fast-forward interval, and return the jobs that started in it."""
         added, bound, finished = (events.verb == EVENT_TYPES.index(verb) for verb in ("POD_ADDED", "BOUND", "FINISHED"))
         jobs, tenant = self._table.job_of[events.pod], self._table.tenant
-        was_bound, has_finished = np.isin(events.pod, events.pod[bound]), np.isin(events.pod, events.pod[finished])
+        flags = np.zeros((2, self._state.pod_count), dtype=np.bool_)
+        flags[0, events.pod[bound]] = flags[1, events.pod[finished]] = True
+        was_bound, has_finished = flags[:, events.pod]
         for pod, job in zip(*(column[finished & ~was_bound].tolist() for column in (events.pod, jobs)), strict=True):
             del self.running[pod]
             self.used[tenant[job]] -= self._charged.pop(pod)

@@ -99,7 +99,10 @@ class ScanningController(ControllerPort, Protocol):
 
 
 class FastForwardPort(Protocol):
-    """Simulates many time steps of a set of controllers at once, with the same result as single steps."""
+    """Simulates many time steps of a set of controllers at once, with the same result as single steps.
+
+    One that sets `uses_scan_schedules = False` gets no `scans`, and its intervals end at each scan.
+    """
 
     @property
     def covers(self) -> Collection[ControllerPort]:
@@ -255,9 +258,10 @@ class Calendar:
 
         `due_ns` holds the time at which each controller is due.
         """
-        forwarder, scanner = self.fast_forwarder, self._scanner
+        forwarder = self.fast_forwarder
         if forwarder is None:
             return False
+        scanner = self._scanner if getattr(forwarder, "uses_scan_schedules", True) else None
         others, covered, before_ns, scanner_ns = [], forwarder.covers, until_ns + 1, NEVER
         for controller, next_ns in zip(self._controllers, due_ns, strict=True):
             if controller not in covered:

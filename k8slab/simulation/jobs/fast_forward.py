@@ -54,6 +54,8 @@ class _Loaded(NamedTuple):
 class QueueFastForwarder:
     """Fast-forwards the arrivals, the kubelets and a `JobScheduler`. Implements `FastForwardPort`."""
 
+    uses_scan_schedules = False
+
     def __init__(self, world: World, scheduler: JobScheduler, service: PlacementService) -> None:
         self._world = world
         self._scheduler = scheduler
@@ -80,8 +82,6 @@ class QueueFastForwarder:
         for controller in (world.workloads, self._scheduler, *lookahead):
             if (due_ns := controller.next_ns(now_ns)) is not None:
                 before_ns = min(before_ns, due_ns)
-        if scans is not None:
-            before_ns, allow_pending = min(before_ns, scans.next_ns), allow_pending and not len(scans.batches.times)
         events_ns = (world.arrivals.next_ns(now_ns), world.kubelets.next_ns(now_ns))
         if all(at_ns is None or at_ns >= before_ns for at_ns in events_ns) or events_ns[1] == now_ns:
             return False
@@ -131,8 +131,7 @@ class QueueFastForwarder:
         if count:
             self._apply(loop, count)
             if placing.scans:
-                nodes = np.unique(loop.events.node[:count])
-                rescore(placing.position[nodes[nodes >= 0]], placing.scores)
+                rescore(placing.position[np.flatnonzero(np.bincount(loop.events.node[:count] + 1)[1:])], placing.scores)
         is_done = not counts[loop_state.RUNNING] and self._world.arrivals.next_ns(0) is None
         self._loaded = None if counts[loop_state.STOPPED] or is_done else loaded._replace(waiting=loaded.waiting[:0])
         self._events += count
