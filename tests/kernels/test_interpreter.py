@@ -16,6 +16,7 @@ from k8slab import simulation as sim
 from k8slab.kernels._numba import interpreter
 from k8slab.kernels._numba.dispatcher import Kernel
 from k8slab.kernels._numba.jit import kernel
+from k8slab.kernels.utilization import usage
 from tests.support.paths import ROOT
 
 
@@ -144,3 +145,10 @@ def test_example_command_compiles_nothing(tmp_path, command):
     environment["XDG_CACHE_HOME"] = str(tmp_path)
     subprocess.run([sys.executable, "-m", "k8slab", *command.split()], cwd=tmp_path, env=environment, check=True)
     assert not [*tmp_path.rglob("*.nbc")]
+
+
+def test_interpreted_usage_equals_compiled(compared):
+    rng = np.random.default_rng(0)
+    codes = [rng.integers(-1, 4, size, dtype=np.int32) for size in (50, 50, 4)]
+    usage(rng.integers(2**50, size=(50, 5)), *codes, *np.empty((3, 5, 4), dtype=np.int64))
+    assert compared["usage"]

@@ -11,6 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import to_read
 from k8slab.errors import InputError
 from k8slab.kernels.bin_packing.words import to_words
 from k8slab.kernels.groups import group_rows
@@ -56,7 +57,7 @@ def _integers(values: npt.ArrayLike, name: str) -> Ints:
 def distinct_rows(rows: Ints) -> tuple[Ints, Ints]:
     """Return the distinct rows in order of first appearance, and the index of each row among them."""
     group, first = np.empty(len(rows), dtype=np.int32), np.empty(len(rows), dtype=np.int64)
-    count = group_rows(np.array(rows, order="C"), group, first)
+    count = group_rows(to_read(rows), group, first)
     return rows[first[:count]], group.astype(np.int64)
 
 

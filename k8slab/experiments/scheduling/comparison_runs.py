@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, redirect_stderr, suppress
 from dataclasses import dataclass, replace
@@ -91,7 +90,6 @@ class Runner:
                 pool.submit(range(count))
 
     def _run_each(self, names: Sequence[str]) -> None:
-        os.environ["K8SLAB_INTERPRET"] = "0"
         with redirect_stderr(StringIO()):  # The caller shows the same notices.
             # Reports explain decisions, for which GPU policies have further kernels.
             for placement in [self._place(Task(0, policy(name), "given")) for name in names]:

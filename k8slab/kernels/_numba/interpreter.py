@@ -4,7 +4,7 @@ A kernel that is not in the disk cache gets a time budget of about a third of it
 budget, overflows, or raises any other exception is undone: its arrays are restored, and the compiled kernel repeats it.
 So a small input compiles nothing, and a large one loses little. K8SLAB_INTERPRET=0 compiles every kernel.
 
-Only the modules in `INTERPRETED` qualify, because Python and Numba differ without an error in some operations: sorting
+Only the kernels in `INTERPRETED` qualify, because Python and Numba differ without an error in some operations: sorting
 ties, array sums, transcendental NumPy functions, float32, sums and `~` of booleans, and shifts of narrow integers.
 """
 
@@ -21,12 +21,12 @@ from typing import Any, Final
 
 import numpy as np
 
-# Kernel modules and packages, relative to k8slab.kernels.
+# Packages, modules and single kernels, relative to k8slab.kernels.
 INTERPRETED: Final = (
     "choice", "groups", "jobs", "runtime", "node_autoscaling.cluster_snapshot", "node_autoscaling.repacking",
     "node_autoscaling.scale_down", "scheduling.fused_score", "scheduling.gpu_fit", "scheduling.inter_pod",
     "scheduling.node_plugins", "scheduling.preemption", "scheduling.scan", "scheduling.score_index",
-    "scheduling.scores", "scheduling.spreading",
+    "scheduling.scores", "scheduling.spreading", "utilization.usage",
 )  # fmt: skip
 # The modules whose unsigned arithmetic is meant to wrap around.
 _WRAPPING: Final = ("choice", "runtime.keyed_random")
@@ -103,8 +103,8 @@ class Interpreter:
         return compile_for(*args)(*args)
 
 
-def _is_in(function: Function, modules: tuple[str, ...]) -> bool:
-    return f"{function.__module__}.".startswith(tuple(f"k8slab.kernels.{module}." for module in modules))
+def _is_in(function: Function, names: tuple[str, ...]) -> bool:
+    return f"{function.__module__}.{function.__name__}.".startswith(tuple(f"k8slab.kernels.{each}." for each in names))
 
 
 @cache
