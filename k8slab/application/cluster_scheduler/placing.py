@@ -159,7 +159,7 @@ class CachePlacer:
         return _Trial(pods, found.node_rows, None if found.devices is None else found.devices[found.node_rows >= 0])
 
     def _assume(self, trial: _Trial) -> None:
-        if len(placed := np.flatnonzero(trial.nodes >= 0)):
+        if placed := np.flatnonzero(trial.nodes >= 0).tolist():
             self._cache.assume([trial.pods[index].stored.key for index in placed], trial.nodes[placed], trial.devices)
 
     # -- Pods that were not placed -----------------------------------------------------

@@ -36,7 +36,7 @@ def warm_up(policy: Policy, cache: Cache, scheduler_name: str, nodes: Sequence[S
     container = {"name": "main", "resources": {"requests": {"cpu": "100m", "memory": "100Mi"}}}
     # The scan is used from the second batch of a run that is not short.
     for batch, (app, count) in enumerate([("plain", SHORT_RUN), ("served", 2), ("apart", 2), ("apart", 2)]):
-        spec = {"schedulerName": scheduler_name, "containers": [container]}
+        spec: dict[str, Any] = {"schedulerName": scheduler_name, "containers": [container]}
         spec |= {"affinity": _ANTI_AFFINITY} if app == "apart" else {}
         pods = [_stored("Pod", f"{_NAME}-{batch}-{number}", {"app": app}, spec=spec) for number in range(count)]
         for stored in pods:
