@@ -65,7 +65,7 @@ class AgentController:
         self.period = _period(like)
         self.code_sha256 = sha256
         # A function is not copied with the controller, and neither is the model that it holds.
-        self._ask = lambda observation, mask: agent(observation, mask)
+        self._ask: Agent = lambda observation, mask: agent(observation, mask)
         self._status: WorkloadStatus | None = None
         self._usage: float | None = None
 
@@ -128,6 +128,8 @@ class AutoscalingEnv(SimulatedEnvironment):
     cluster, workload, autoscaler, until
         The inputs.
     """
+
+    _last: tuple[Any, Mask]
 
     def __init__(
         self, cluster: Cluster | None = None, workload: Any = None, *,

@@ -183,7 +183,8 @@ class JobQueueEnv(SimulatedEnvironment):
         return self._inputs(seed).replaced(queue=self.queue if queue is None else queue)
 
     def _queue(self, choose: Callable[[Any, Mask, int], int], name: str, sha256: str) -> QueuePolicy:
-        settings = {item.name: getattr(self.queue, item.name) for item in fields(QueuePolicy)} | {"name": name}
+        settings = {item.name: getattr(self.queue, item.name) for item in fields(QueuePolicy)}
+        settings["name"] = name
         select = partial(_select, choose, self.slots)
         return SelectingQueue(**settings, select=select, slots=self.slots, code_sha256=sha256)
 

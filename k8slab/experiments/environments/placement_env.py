@@ -166,8 +166,8 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         seeds = list(seed) if isinstance(seed, Sequence) else [None if seed is None else seed + k for k in range(count)]
         if len(seeds) != count:
             raise InputError(f"got {len(seeds)} seeds; expected one for each of the {count} copies")
-        keep = [rng if own is None else None for own, rng in zip(seeds, self._rngs or [None] * count, strict=True)]
-        self._rngs = [rng or seeding.np_random(own)[0] for own, rng in zip(seeds, keep, strict=True)]
+        old = self._rngs
+        self._rngs = [old[k] if old and own is None else seeding.np_random(own)[0] for k, own in enumerate(seeds)]
         used = [episode_seed(own, rng, options) for own, rng in zip(seeds, self._rngs, strict=True)]
         for k, own in enumerate(used):
             self._episodes.reset(k, own)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import numpy as np
 
@@ -13,13 +14,14 @@ from k8slab.experiments.environments.contract import NOT_RUNNING
 from k8slab.experiments.environments.placement_task import PlacementTask
 from k8slab.experiments.scheduling.placement import Placement
 from k8slab.experiments.scheduling.schedule import in_workload_order
+from k8slab.kernels.environments import episodes
 from k8slab.policies.engine.compiled import INTER_POD_FILTERS, allowed_nodes, is_idle, is_static, unsupported_field
 from k8slab.policies.engine.preemption import may_preempt
 from k8slab.policies.engine.stepwise import PlacementRun
 from k8slab.policies.gpu_allocation import GpuAllocation
 from k8slab.policies.plugins import GpuDeviceFit, NodeResourcesFit
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.snapshot import number_distinct_rows
+from k8slab.policies.selection.classes import number_distinct_rows
 
 
 class Episodes:
@@ -117,10 +119,8 @@ class CompiledEpisodes(Episodes):
     """The same episodes in `kernels.environments.episodes`. A `PlacementRun` follows an episode only on demand."""
 
     def __init__(self, task: PlacementTask, count: int) -> None:
-        from k8slab.kernels.environments import episodes
-
         super().__init__(task, count)
-        snapshot, self._kernels = task.initial.snapshot, episodes
+        snapshot = task.initial.snapshot
         nodes, pods, devices = snapshot.nodes, snapshot.pods, snapshot.devices
         classes, samples = number_distinct_rows([pods.tolerations.codes, pods.specs.codes, model_codes(pods)])
         allowed = np.array([allowed_nodes(task.policy, snapshot, pod) for pod in samples.tolist()], dtype=np.int8)
@@ -136,24 +136,32 @@ class CompiledEpisodes(Episodes):
         # Multiples of a unit differ in float32 if there are fewer than 2**23 of them.
         units = np.gcd.reduce(np.vstack([amounts.T[:, :-1], pods.requests]))
         is_exact = bool((scale[:-1] < 2.0**23 * np.maximum(units, 1)).all() and gpu_request.max() < 2**23)
-        observed, resources = np.stack([self._observed] * count), len(units)
-        views = {"free": observed[:, :resources], "gpus": observed[:, resources + 1 :]}
-        self.observations |= {key: view for key, view in views.items() if key in self.observations}
+        observed = np.stack([self._observed] * count)
         self._arrays = episodes.Episodes(
             requests, allowed, scale, is_exact, size, np.tile(np.arange(self.length), (count, 1)),
             np.full((count, self.length), -1), self.position, np.stack([self._nodes] * count),
             np.empty(free.shape[1], np.int64), observed, self.observations["request"], self.observations["action_mask"],
         )  # fmt: skip
+        self._observe_arrays()
+
+    def _observe_arrays(self) -> None:
+        views = {"free": self._arrays.observed[:, :-3], "gpus": self._arrays.observed[:, -2:]}
+        self.observations |= {key: view for key, view in views.items() if key in self.observations}
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        # A view is copied as an independent array.
+        vars(self).update(attributes)
+        self._observe_arrays()
 
     def _start(self, k: int) -> None:
         arrays, order = self._arrays, self._inputs[k][1]
         if order is not None:
             arrays.order[k] = order
         arrays.chosen[k], arrays.nodes[k], arrays.observed[k] = -1, self._nodes, self._observed
-        self._kernels.find_next(arrays, k)
+        episodes.find_next(arrays, k)
 
     def step(self, actions: Ints) -> None:
-        self._kernels.step(self._arrays, actions, self.pods, self.nodes)
+        episodes.step(self._arrays, actions, self.pods, self.nodes)
 
     def _run(self, k: int) -> PlacementRun:
         run = super()._run(k)

@@ -28,6 +28,7 @@ from k8slab.simulation.runtime.world import World
 from k8slab.units import duration_ns
 
 _SETTINGS: Final = set(inspect.signature(Simulation).parameters) - {"cluster", "workload", "seed"}
+_EPISODE_ATTRIBUTES: Final = ("_abandon", "_handoff", "_is_running", "_proposals", "_run", "_simulation", "_world")
 
 
 class _Abandoned(BaseException):
@@ -147,6 +148,10 @@ class SimulatedEnvironment(Environment):
         self._is_running = False
         if self._abandon is not None:
             self._abandon()
+
+    def __getstate__(self) -> dict[str, Any]:
+        # A thread cannot be copied, so a copy, as for the workers of a sweep, has no episode.
+        return {name: value for name, value in vars(self).items() if name not in _EPISODE_ATTRIBUTES}
 
     def action_masks(self) -> Mask:
         """Return the valid actions, as booleans."""

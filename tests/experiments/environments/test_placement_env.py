@@ -1,5 +1,7 @@
 """`k8slab/Placement-v0` equals `schedule`, compiled or not, alone or in a vector."""
 
+from copy import deepcopy
+
 import gymnasium
 import numpy as np
 import pytest
@@ -92,6 +94,16 @@ def test_vector_environment_equals_single_environments(reward):
         assert info["_node"].tolist() == expected.get("_node", np.zeros(3, bool)).tolist()
     with pytest.raises(InputError, match="3 integer actions from 0 to 4"):
         native.step([0, -1, 0])
+
+
+@pytest.mark.parametrize("policy", ["kube-default", "fgd-best-fit"])
+def test_copy_continues_its_episode_independently(policy):
+    cluster, workload = gpu_inputs()
+    env = make("Placement", cluster=cluster, workload=workload, policy=policy)
+    env.reset(seed=0)
+    env.step(env.baseline_action())
+    copied, original = ([item.step(item.baseline_action()) for _ in range(4)] for item in (deepcopy(env), env))
+    assert data_equivalence(copied, original, exact=True)
 
 
 def test_masked_node_leaves_the_pod_unscheduled():

@@ -3,6 +3,7 @@
 import gc
 import threading
 
+import cloudpickle
 import numpy as np
 import pandas as pd
 import pytest
@@ -120,6 +121,16 @@ def test_threads_end_with_their_episodes_and_errors_reach_the_caller():
         thread.join(30)
     assert threads
     assert not any(thread.is_alive() for thread in threads)
+
+
+@pytest.mark.parametrize("create", [lambda: job_queue(jobs=3), lambda: make("Autoscaling", until="3m")])
+def test_environment_in_use_can_be_sent_to_a_worker(create):
+    env = create()
+    env.reset(seed=0)
+    received = cloudpickle.loads(cloudpickle.dumps(env))
+    with pytest.raises(StateConflict, match="reset"):
+        received.step(0)
+    assert play(received, 0)[1] == play(env, 0)[1]
 
 
 def test_invalid_arguments_are_rejected():
