@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.runtime.calendar import Rank
@@ -133,12 +133,13 @@ class KueueController:
         return self._shapes[kinds]
 
     def _apply_flavors(self, job: int, flavors: Flavors) -> None:
+        state: Any = self._state  # the released port updates only requests
         for pod, pod_set in zip(sorted(self._table.pods_of(job).tolist()), self._pod_sets[job], strict=True):
             _, tolerations, spec, _ = self.jobs.templates[self.jobs.template[pod]]
             for name in dict.fromkeys(flavors[pod_set].values()):
                 tolerations, spec = self.kueue.config.flavors[name].applied_to(tolerations, spec)
             if pod in self._live_pods[job]:
-                self._state.update_pod(pod, tolerations=tolerations, spec=spec)
+                state.update_pod(pod, tolerations=tolerations, spec=spec)
 
     def _stop(self, job: int, now_ns: int) -> None:
         state, pods, progress = self._state, self._table.pods_of(job), self._scheduler.progress

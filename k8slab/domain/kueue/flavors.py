@@ -9,7 +9,7 @@ from k8slab.domain.kueue.preemption import Victims, find_victims, may_have_victi
 from k8slab.domain.kueue.quota import Flavors, PodSet, Queue, Usage, Workload
 from k8slab.domain.resources import PODS
 
-# How a request fits, from worst to best. The last three need no further flavor.
+# How a request fits, from worst to best. Only the last three can end a scan.
 NO_FIT, NO_CANDIDATES, PREEMPT, RECLAIM, FIT = range(5)
 
 
@@ -76,7 +76,7 @@ def assign(workload: Workload, strategies: tuple[str, ...]) -> Assignment:
     need: set[int] = set()
     resume: list[int] = []
     for pod_set in workload.pod_sets:
-        chosen = []
+        chosen: list[tuple[str, dict[str, int], list[_Fit], int]] = []
         for names, requests in grouped_requests(queue, pod_set):
             start = workload.resume[scan] if (scan := len(resume) + len(chosen)) < len(workload.resume) else 0
             flavor, fits, position = _scan(workload, pod_set, names, start, requests, usage, strategies)

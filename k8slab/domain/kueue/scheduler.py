@@ -157,7 +157,8 @@ class KueueScheduler:
         accepted, set_aside = [], []
         taken: set[Workload] = set()
         for entry in _by_share(entries) if self.config.fair_strategies else sorted(entries, key=_classical_order):
-            queue, usage = entry.workload.queue, None
+            queue = entry.workload.queue
+            usage: Usage = {}
             if entry.mode == NO_CANDIDATES and queue.config.reclaim != "Any":
                 limit = queue.ceiling if entry.level else queue.quota
                 usage = {s: int(max(0, min(amount, limit[s] - queue.usage[s]))) for s, amount in entry.usage.items()}

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -37,8 +37,9 @@ def configurations(
 
     Resources that the trace does not state need no quota. Without a cluster, flavors select no nodes.
     """
-    is_one = not isinstance(given, list | tuple) or (bool(given) and isinstance(given[0], dict))
-    found = [copy(as_kueue(item)) for item in ([given] if is_one else given)]
+    is_list = isinstance(given, list | tuple) and not any(isinstance(item, dict) for item in given)
+    items: Any = given if is_list else [given]
+    found = [copy(as_kueue(item)) for item in items]
     for kueue in found:
         config = replace(kueue.config, excluded_prefixes=(*kueue.config.excluded_prefixes, *_assumed(trace)))
         unlabeled = {name: replace(flavor, labels={}) for name, flavor in config.flavors.items()}
