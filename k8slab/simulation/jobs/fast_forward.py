@@ -79,7 +79,8 @@ class QueueFastForwarder:
     ) -> bool:
         """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none is simulated."""
         world, now_ns = self._world, self._world.clock.now()
-        for controller in (world.workloads, self._scheduler, *lookahead):
+        controllers: list[ControllerPort] = [world.workloads, self._scheduler, *lookahead]
+        for controller in controllers:
             if (due_ns := controller.next_ns(now_ns)) is not None:
                 before_ns = min(before_ns, due_ns)
         events_ns = (world.arrivals.next_ns(now_ns), world.kubelets.next_ns(now_ns))
@@ -140,7 +141,8 @@ class QueueFastForwarder:
     def _apply(self, loop: loop_state.Loop, count: int) -> None:
         """Replay the events into the state, and update the covered controllers."""
         world, counts = self._world, loop.state.counts
-        at_ns, event_type, pods, nodes = (column[:count] for column in loop.events)
+        at_ns, pods, nodes = (column[:count] for column in (loop.events.at_ns, loop.events.pod, loop.events.node))
+        event_type = loop.events.event_type[:count]
         world.kubelets.take_before(at_ns.item(-1) + 1)
         world.state.play(at_ns, _EVENT_CODES.take(event_type), pods, nodes)
         world.clock.sleep_until(at_ns.item(-1))
@@ -148,7 +150,7 @@ class QueueFastForwarder:
         world.kubelets.started(pods[bound], at_ns[bound])
         world.kubelets.skip_journal()
         world.workloads.skip_journal()
-        world.arrivals.advance(np.count_nonzero(event_type == ADDED))
+        world.arrivals.advance(int(np.count_nonzero(event_type == ADDED)))
         attempts = counts.item(loop_state.ATTEMPTS)
         self._scheduler.record_fast_forward(attempts, *loop.state.delayed[:, : counts[loop_state.DELAYED]])
         self._service.record_fast_forward(attempts)
