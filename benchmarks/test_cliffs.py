@@ -124,7 +124,7 @@ CLIFFS: Final = {
     "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({}, CustomDurations())), 2, (1000, "12022eb2243a")),
     "openb-replay": Cliff(partial(openb, "kube-default", 2000), 25, (2000, "0ed6f6ac99e1")),
     # The scan cannot fast-forward, so each event is a step in Python.
-    "openb-fgd": Cliff(partial(openb, "fgd", 300), 25, (300, "79d7f58421fd")),
+    "openb-fgd": Cliff(partial(openb, "fgd", 300), 25, (300, "159373e5749a")),
     # The kernel scans all nodes for each of 1,000 pods that are pinned to one.
     "dump-schedule": Cliff(dump, 25, (2847, "b443abf79ea2")),
     "plugin-kernel-1k": Cliff(partial(plugin, tetris_kernel), 10, (3000, "5dd600393010")),

@@ -510,7 +510,8 @@ class Policy:
     def _gpu_chooser(self) -> NodeScore | None:
         """Return the score that chooses GPUs. Raises PluginError if another plugin does so too."""
         scores = [score for score, _ in self.scores if isinstance(score, NodeScore) and score.source.chooses_gpu]
-        others = [item.name for item in (*scores[1:], *(item for item in self.filters if isinstance(item, GpuDevices)))]
+        others = [item.name for item in scores[1:]]
+        others += [item.name for item in self.filters if isinstance(item, GpuDevices)]
         if scores and others:
             raise PluginError(f"policy {self.name!r}: both {scores[0].name!r} and {others[0]!r} choose GPUs; keep one")
         return scores[0] if scores else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -93,7 +94,7 @@ class PluginEncoder:
         )
 
 
-def _padded(rows: list[list[int]] | list[Floats]) -> np.ndarray:
+def _padded(rows: Sequence[list[int] | Floats]) -> np.ndarray:
     """Stack lists as float64 rows, padded with zeros."""
     table = np.zeros((len(rows), max(map(len, rows))))
     for padded, row in zip(table, rows, strict=True):

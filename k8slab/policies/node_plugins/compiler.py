@@ -55,15 +55,17 @@ _LOOPS: Final = """
             except Exception:
                 out[i] = nan
 """
-# A search among GPUs cannot be vectorized, so one loop serves every kind of call, and compiles faster.
+# A search among GPUs cannot be vectorized, so one pair of loops serves every kind of call. It compiles faster.
 _CHOOSING_LOOP: Final = """
-    for n in range(count):
-        i, j = node if node >= 0 else n, pod if pod >= 0 else n
-        try:
-            score, gpu = function({node}, {pod}{parameters})
-            out[n] = float(gpu) if binding else float(score)
-        except Exception:
-            out[n] = nan
+    for i in range(node, node + 1) if node >= 0 else range(count):
+        one_node = {node}
+        for j in range(pod, pod + 1) if pod >= 0 else range(count):
+            n = 0 if binding else j if node >= 0 else i
+            try:
+                score, gpu = function(one_node, {pod}{parameters})
+                out[n] = float(gpu) if binding else float(score)
+            except Exception:
+                out[n] = nan
 """
 _RUN: Final = ctypes.CFUNCTYPE(None, *[ctypes.c_void_p] * 6, *[ctypes.c_int64] * 6)
 _CALLBACKS: Final[dict[Hashable, Callback]] = {}

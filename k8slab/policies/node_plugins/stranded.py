@@ -69,18 +69,19 @@ def least_stranded(
     """Minus the increase in the node's stranded GPUs, and the GPU with which it is smallest."""
     cpu, memory, request = node.free_cpu_milli, node.free_memory_bytes, pod.gpu_request
     cpu_left, memory_left = cpu - pod.cpu_milli, memory - pod.memory_bytes
-    if cpu_left < 0.0 or memory_left < 0.0:
+    if cpu_left < 0.0 or memory_left < 0.0 or request > len(node.gpu_free):
         return 0.0, -1
 
     def row_for(cpu: float, memory: float) -> int:
         cpu_step, memory_step = min(math.sqrt(cpu * scales[0]), _TOP), min(math.sqrt(memory * scales[1]), _TOP)
         return (int(node.gpu_model) * (_TOP + 1) + int(cpu_step)) * (_TOP + 1) + int(memory_step)
 
+    # Unsigned indices spare the test for negative ones.
     def partial(row: int, share: float) -> Any:
-        return share * usable[row, int(share_size[int(share * 1000 + 0.5)])]
+        return share * usable[np.uint32(row), np.uint32(share_size[np.uint32(share * 1000 + 0.5)])]
 
     def whole(row: int, count: int) -> Any:
-        return count * usable[row, int(idle_size[count])]
+        return count * usable[np.uint32(row), np.uint32(idle_size[np.uint32(count)])]
 
     def unsupplied(gpus: float, cpu: float, memory: float) -> Any:
         supplied = min(cpu * gpus_per[0], memory * gpus_per[1])
