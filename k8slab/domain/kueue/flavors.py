@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import NEVER
@@ -52,20 +53,45 @@ def grouped_requests(queue: Queue, pod_set: PodSet) -> list[tuple[tuple[str, ...
     return [((), requests)] if requests else groups
 
 
-def surely_fails(workload: Workload) -> bool:
-    """Return True only if `assign` would find neither room nor victims, and no resume position. This is much faster."""
-    queue = workload.queue
-    if workload.demands is None:
-        scans = [scan for pod_set in workload.pod_sets for scan in grouped_requests(queue, pod_set)]
-        may_resume = len(scans) > 1 and any(len(flavors) > 1 for flavors, _ in scans)
-        workload.demands = [
-            [{queue.slots[flavor, name]: amount for name, amount in requests.items()} for flavor in flavors]
-            for flavors, requests in ([] if may_resume else scans)
-        ]
-    for alternatives in workload.demands:
-        if not any(map(queue.fits, alternatives)):
-            return not may_have_victims(workload)
-    return False
+def leading_failures(queue: Queue, workloads: Iterable[Workload]) -> int:
+    """Count the first workloads of a queue for which `assign` surely finds no room, victims or resume position.
+
+    This is much faster than `assign`, and may stop early.
+    """
+    count, available, may_preempt = 0, {}, {}
+    for workload in workloads:
+        if workload.demands is None:
+            workload.demands = _demands(workload)
+        for flavors in workload.demands:
+            for usage in flavors:
+                for slot, amount in usage.items():
+                    if slot not in available:
+                        available[slot] = max(0, queue.available(slot))
+                    if amount > available[slot]:
+                        break
+                else:
+                    break  # The group fits this flavor.
+            else:
+                break  # The group fits no flavor.
+        else:
+            return count
+        if workload.priority not in may_preempt:
+            may_preempt[workload.priority] = may_have_victims(workload)
+        if may_preempt[workload.priority]:
+            return count
+        count += 1
+    return count
+
+
+def _demands(workload: Workload) -> list[list[Usage]]:
+    """Return the usage of each group in each flavor, or nothing if a failed attempt can leave a resume position."""
+    scans = [scan for pod_set in workload.pod_sets for scan in grouped_requests(workload.queue, pod_set)]
+    if len(scans) > 1 and any(len(flavors) > 1 for flavors, _ in scans):
+        return []
+    return [
+        [{workload.queue.slots[flavor, name]: amount for name, amount in requests.items()} for flavor in flavors]
+        for flavors, requests in scans
+    ]
 
 
 def assign(workload: Workload, strategies: tuple[str, ...]) -> Assignment:

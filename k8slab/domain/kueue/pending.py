@@ -65,6 +65,12 @@ class PendingWorkloads:
         self._deactivate(shape)
         self._parked[id(shape)] = shape
 
+    def park_first(self, count: int) -> None:
+        """Set aside the first shapes, as after failed attempts. No sticky workload may be active."""
+        for entry in self.active[:count]:
+            entry.workload.resume, self._parked[id(entry.shape)] = (), entry.shape
+        del self.active[:count]
+
     def flush(self) -> None:
         """Make all parked workloads active."""
         if self._parked:

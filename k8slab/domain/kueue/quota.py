@@ -36,7 +36,7 @@ class Workload:
     usage  : the quota that it holds; None unless it is admitted
     resume : the flavor at which each scan of its next attempt starts; () for the first flavors
     resume_stamp : the cycle and the generation of its queue when `resume` was recorded
-    demands : see `flavors.surely_fails`, which fills it
+    demands : see `flavors.leading_failures`, which fills it
     """
 
     number: int

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import KueueConfig
-from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, surely_fails
+from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, leading_failures
 from k8slab.domain.kueue.pending import PendingWorkloads
 from k8slab.domain.kueue.preemption import shift
 from k8slab.domain.kueue.quota import Flavors, Node, Queue, Usage, Workload, build_queues
@@ -109,6 +109,25 @@ class KueueScheduler:
                 self._process(workloads, now_ns)
             if len(self.log) > logged:
                 seen.clear()
+            else:
+                self._skip_failing_cycles()
+
+    def _skip_failing_cycles(self) -> None:
+        """Run at once the next cycles in which all heads fail. After a release, most of a backlog does."""
+        active = {queue: pending for queue, pending in self.pending.items() if pending.active}
+        cycles = max(
+            (len(pending.active) for queue, pending in active.items() if not queue.config.is_strict), default=0
+        )
+        for queue, pending in active.items():
+            if not cycles or pending.head() is pending.sticky:
+                return
+            tried = pending.active[: 1 if queue.config.is_strict else cycles]
+            if (failing := leading_failures(queue, (entry.workload for entry in tried))) < len(tried):
+                cycles = failing
+        self._cycle += cycles
+        for queue, pending in active.items() if cycles else ():
+            pending.head().resume = ()
+            pending.park_first(0 if queue.config.is_strict else cycles)
 
     def _charge(self, queue: Queue, usage: Usage, sign: int) -> None:
         queue.add(usage, sign)
@@ -137,7 +156,7 @@ class KueueScheduler:
 
     def _process(self, heads: list[Workload], now_ns: int) -> None:
         """Decide on the heads of one tree, and park those that fail in all flavors."""
-        if all(map(surely_fails, heads)):
+        if all(leading_failures(head.queue, [head]) for head in heads):
             failed = heads
         else:
             entries = [self._nominate(head) for head in heads]
