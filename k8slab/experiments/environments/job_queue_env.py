@@ -18,11 +18,13 @@ from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import milli_units
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.experiments.environments.contract import Agent, Reward, ask, checked_function, unit_box
 from k8slab.experiments.environments.simulated_env import Handoff, SimulatedEnvironment
 from k8slab.policies.source_code import lambda_safe_hash
+from k8slab.simulation.jobs.building import needs_job_scheduler
 from k8slab.state import EVENT_TYPES
 from k8slab.validation import check_integer
 
@@ -138,7 +140,12 @@ class JobQueueEnv(SimulatedEnvironment):
         if self.queue.allocate is not None:
             raise InputError(f"queue {self.queue.name!r} has allocate; expected one that starts jobs one by one")
         super().__init__(self.slots + 1, cluster, workload, until, settings, reward, render_mode)
-        self._inputs(0)
+        if not needs_job_scheduler(self.queue, self._inputs(0).parts):
+            message = (
+                'Without gangs, a simulation with queue "kubernetes" uses the pod queue of kube-scheduler. The '
+                "baseline starts jobs by priority and submit time instead, so its result can differ."
+            )
+            emit_warnings([Notice("pod-queue", message, 1)])
         shapes = {key: value.shape for key, value in _blank(self.slots).items()}
         self.observation_space = spaces.Dict(
             action_mask=spaces.MultiBinary(self.slots + 1), free=unit_box(*shapes["free"]),

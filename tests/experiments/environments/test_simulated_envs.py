@@ -12,7 +12,7 @@ from gymnasium.utils.env_checker import check_env
 import k8slab
 from k8slab import simulation as sim
 from k8slab.application.jobs.queue_policy import QUEUES
-from k8slab.errors import InputError, PluginError, StateConflict, UnknownName
+from k8slab.errors import InputError, InputWarning, PluginError, StateConflict, UnknownName
 from tests.support.environments import erratic, make, play
 from tests.support.simulation.feature_pairs import build
 
@@ -140,5 +140,7 @@ def test_invalid_arguments_are_rejected():
         make("Autoscaling", workload=sim.Deployment("web", {"cpu": 1}))
     with pytest.raises(InputError, match="overwrite"):
         make("Autoscaling", autoscalers=[sim.HorizontalAutoscaler("web")])
+    with pytest.warns(InputWarning, match="pod queue"):
+        job_queue(jobs=3, queue="kubernetes")
     with pytest.raises(InputError, match="without a cluster"):
         make("JobQueue", workload=k8slab.Workload.synthetic(3))
