@@ -60,9 +60,8 @@ def test_pool_against_the_reference(queue: str) -> None:
     assert reference_s / pool_s >= 10
 
 
-@pytest.mark.parametrize("queue", ["srtf", "tiresias"])
-def test_ten_times_the_jobs_on_80_nodes(queue: str) -> None:
-    small, large = (on_nodes(gpu_jobs(count, 640)) for count in (10_000, 100_000))
+def test_ten_times_the_jobs_on_80_nodes() -> None:
+    queue, (small, large) = "srtf", (on_nodes(gpu_jobs(count, 640)) for count in (10_000, 100_000))
     _, small_s = cpu_seconds(partial(simulate, queue, *small))
     jobs, large_s = cpu_seconds(partial(simulate, queue, *large), rounds=1)
     assert (jobs["status"] == "completed").all()

@@ -100,7 +100,7 @@ def load_speed(text: str, folder: Path = Path()) -> Speed:
     if names_python_file(text):
         return as_speeds([load_object(text, "speed", folder)])[0]
     try:
-        return SpeedTable(pd.read_csv(folder / text, skipinitialspace=True).to_dict("list"))  # type: ignore[arg-type]
+        return SpeedTable(pd.read_csv(folder / text, skipinitialspace=True).to_dict("list"))
     except (OSError, ValueError) as error:
         raise InputError(f"{text}: {error}") from None
 

@@ -131,15 +131,16 @@ class PreemptiveFastForwarder:
         """Replay the events into the state, and update the covered controllers."""
         world, (loop, placing, *_) = self._world, loaded
         counts, active = loop.state.counts, self._active(loaded)
-        at_ns, event_type, pods, nodes = (column[: counts[loop_state.EVENTS]] for column in loop.events)
+        events, used = loop.events, slice(counts[loop_state.EVENTS])
+        pods, nodes, event_type = events.pod[used], events.node[used], events.event_type[used]
         if len(pods):
-            world.state.play(at_ns, _EVENT_CODES.take(event_type), pods, nodes)
+            world.state.play(events.at_ns[used], _EVENT_CODES.take(event_type), pods, nodes)
             if placing.scans:
                 rescore(placing.position[np.unique(nodes[nodes >= 0])], placing.scores)
         world.clock.sleep_until(counts.item(loop_state.NOW))
         world.kubelets.skip_journal()
         world.workloads.skip_journal()
-        world.arrivals.advance(np.count_nonzero(event_type == ADDED))
+        world.arrivals.advance(int(np.count_nonzero(event_type == ADDED)))
         self._progress.import_work(*active)
         attempts, delayed = counts.item(loop_state.ATTEMPTS), loop.state.delayed[:, : counts[loop_state.DELAYED]]
         self._scheduler.record_fast_forward(attempts, *delayed)

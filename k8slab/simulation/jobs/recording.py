@@ -71,7 +71,7 @@ class _Symbol(NDArrayOperatorsMixin):
         register = self.recorder.add(getattr(expressions, name.upper()), *map(self.recorder.register, operands))
         return _Symbol(self.recorder, register, is_bool)
 
-    def __array_ufunc__(self, ufunc: np.ufunc, method: str, *operands: Any, **options: Any) -> Any:  # type: ignore[override]
+    def __array_ufunc__(self, ufunc: np.ufunc, method: str, *operands: Any, **options: Any) -> Any:
         are_bools = all(map(_is_bool, operands))
         name = _LOGICAL.get(ufunc.__name__, ufunc.__name__) if are_bools else ufunc.__name__
         if method != "__call__" or options or name not in (*_NATIVE, *_DERIVED):
