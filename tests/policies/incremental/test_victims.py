@@ -174,7 +174,8 @@ def test_failed_search_is_not_repeated_for_equal_pods(monkeypatch, compiled: boo
     search, asked = preemptor._search, []
     monkeypatch.setattr(preemptor, "_search", lambda pod, *given: asked.append(pod.names[0]) or search(pod, *given))
     preemptor.preempt(waiting, 0)
-    assert asked == ["p0", "p1", "p4"]
+    # The compiled test by resources sees that p0 has reserved the node.
+    assert asked == (["p0"] if compiled else ["p0", "p1", "p4"])
     assert state.pod_nominated.tolist() == [-1, 0, *[-1] * 8]
 
 
