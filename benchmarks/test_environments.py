@@ -36,12 +36,15 @@ def test_placement_steps():
         vector.reset(seed=0)
         return [vector.step(row)[1][0] for row in actions]
 
-    vector_rewards, vector_s = cpu_seconds(run_vector)
     length = ended.index(True) + 1
     first = [int(row[0]) for row in actions[:length]]
-    runs, single_s = cpu_seconds(lambda: [run(single, first) for _ in range(EPISODES)])
     cart_pole = gymnasium.make("CartPole-v1")
-    _, cart_pole_s = cpu_seconds(lambda: run(cart_pole, [0, 1] * 5000))
+    cases = (run_vector, lambda: [run(single, first) for _ in range(EPISODES)], lambda: run(cart_pole, [0, 1] * 5000))
+    # Other processes evict the copies from the cache, so the cases alternate and the best round of each counts.
+    rounds = [[cpu_seconds(case, 1) for case in cases] for _ in range(7)]
+    (vector_rewards, vector_s), (runs, single_s), (_, cart_pole_s) = (
+        min(results, key=lambda result: result[1]) for results in zip(*rounds, strict=True)
+    )
     assert runs[0] == vector_rewards[:length]
     assert sum(runs[0]) > 80
     step_us, vector_us = 1e6 * single_s / (EPISODES * length), 1e6 * vector_s / (VECTOR_STEPS * COPIES)

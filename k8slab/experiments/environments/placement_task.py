@@ -16,7 +16,7 @@ from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import GPU
 from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.experiments.environments.contract import Agent, ask, checked_function
-from k8slab.experiments.scheduling.orders import ORDER_RULES, order_pods
+from k8slab.experiments.scheduling.orders import ORDER_RULES, is_per_node, order_pods
 from k8slab.experiments.scheduling.placement_inputs import build_columns, check_inputs
 from k8slab.experiments.scheduling.placement_metrics import dominant_resource
 from k8slab.policies import Policy, as_policy
@@ -142,6 +142,7 @@ class PlacementTask:
         if order not in ORDER_RULES:
             raise UnknownName("order", order, ORDER_RULES)
         self.cluster, self.workload, self._order = cluster, workload, order
+        self._has_daemons = bool(is_per_node(workload).any())
         self._nodes, self._pods = build_columns(cluster, workload)
         self._base = effective_policy(as_policy(policy), "devices", cluster, workload)
         self.policy = self._base.for_pods(self._pods).for_nodes(self._nodes)
@@ -156,7 +157,7 @@ class PlacementTask:
 
     def arrival_order(self, seed: int) -> Ints | None:
         """Return the workload rows in the order of `compare` for a seed, or None for the order of the workload."""
-        return order_pods(self.workload, self._order, seed)
+        return order_pods(self.workload, self._order, seed, self._has_daemons)
 
     def new_run(self, seed: int, order: Ints | None) -> PlacementRun:
         """Return a placement before its first pod."""
