@@ -46,7 +46,11 @@ def is_per_node(pods: Workload) -> npt.NDArray[np.bool_]:
 
 def _permutation(count: int, entropy: np.random.SeedSequence) -> Ints:
     # NumPy keeps the raw PCG64 stream stable across versions; Generator.permutation may change.
-    return np.argsort(np.random.PCG64(entropy).random_raw(count), kind="stable").astype(np.int64)
+    keys = np.random.PCG64(entropy).random_raw(count)
+    # The unstable sort is several times faster, and gives the same order unless two keys are equal.
+    order = np.argsort(keys)
+    has_ties = (np.diff(keys[order]) == 0).any()
+    return (np.argsort(keys, kind="stable") if has_ties else order).astype(np.int64)
 
 
 def reorder_departures(departures: Ints | None, order: Ints | None) -> Ints | None:

@@ -91,12 +91,9 @@ def find_next(episodes: Episodes, k: int) -> None:
 
 
 @inlined_kernel
-def _bind(episodes: Episodes, k: int, pod: int, node: int) -> None:
+def _allocate_devices(episodes: Episodes, k: int, pod: int, node: int) -> None:
     resources, request = episodes.request.shape[1], episodes.requests[pod]
     amounts, observed, size = episodes.nodes[k, node], episodes.observed[k], episodes.size[node]
-    for r in range(resources):
-        amounts[r] -= request[r]
-        observed[r, node] = max(amounts[r], 0) / episodes.scale[r]
     if request[resources] > 0 and size > 0:
         free, idle, shared = amounts[resources + 1 :], 0, 0
         allocate(free, request[resources], episodes.held)
@@ -121,8 +118,13 @@ def step(episodes: Episodes, actions: Ints, pods: Ints, nodes: Ints) -> None:
         if position < episodes.order.shape[1]:
             pods[k], episodes.position[k] = episodes.order[k, position], position + 1
             episodes.chosen[k, position] = nodes[k] = actions[k] if episodes.mask[k, actions[k]] else -1
+    for r in range(episodes.request.shape[1]):
+        for k in range(actions.shape[0]):
+            if nodes[k] >= 0:
+                episodes.nodes[k, nodes[k], r] -= episodes.requests[pods[k], r]
     for k in range(actions.shape[0]):
         if nodes[k] >= 0:
-            _bind(episodes, k, pods[k], nodes[k])
-    for k in range(actions.shape[0]):
+            for r in range(episodes.request.shape[1]):
+                episodes.observed[k, r, nodes[k]] = max(episodes.nodes[k, nodes[k], r], 0) / episodes.scale[r]
+            _allocate_devices(episodes, k, pods[k], nodes[k])
         find_next(episodes, k)
