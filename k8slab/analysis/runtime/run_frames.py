@@ -118,7 +118,7 @@ class EventReporter(Reporter):
 
     def metrics(self, run: RunRecord) -> Metrics:
         counts: Metrics = {f"{table}_told": (run.world.sink.count(table), "count") for table in TABLES}
-        # Faults are drawn in advance. The frame omits those whose node had already been removed.
+        # Faults are drawn in advance. The frame omits those that never happened.
         return counts | {"faults_told": (len(run.frames.faults), "count")}
 
 
@@ -267,7 +267,7 @@ def table_frame(world: World, table: str) -> pd.DataFrame:
     """Return an event table of the controllers, with pod and node rows replaced by names."""
     columns = world.sink.columns(table)
     if table == "faults":
-        columns = _effective_faults(columns, removed_ns(world))
+        columns = _effective_faults(columns, world)
     frame: dict[str, Any] = {}
     for name in TABLES[table]:
         if name == "pod_row":
@@ -279,15 +279,16 @@ def table_frame(world: World, table: str) -> pd.DataFrame:
     return pd.DataFrame(frame)
 
 
-def _effective_faults(faults: dict[str, Any], until_ns: Ints) -> dict[str, Any]:
-    """Cut faults at the removal time of their node, and sort node faults first.
+def _effective_faults(faults: dict[str, Any], world: World) -> dict[str, Any]:
+    """Cut faults at the removal of their node and at the current time, and sort node faults first.
 
-    Faults are drawn in advance, so those that start after their node was removed never happened and are dropped.
+    Faults are drawn in advance, so those that start later never happened and are dropped.
     """
-    until = np.append(until_ns, NEVER)[faults["node_row"]]
+    now_ns = world.clock.now() if world.clock.now() < world.until_ns else NEVER
+    until = np.append(removed_ns(world), NEVER)[faults["node_row"]]
     order = np.argsort(faults["pod_row"] >= 0, kind="stable")
-    effective = order[(faults["start_ns"] < until)[order]]
-    cut = {**faults, "end_ns": np.minimum(faults["end_ns"], until)}
+    effective = order[((faults["start_ns"] < until) & (faults["start_ns"] <= now_ns))[order]]
+    cut = {**faults, "end_ns": np.minimum(faults["end_ns"], until.clip(max=now_ns))}
     return {name: column[effective] for name, column in cut.items()}
 
 

@@ -419,11 +419,7 @@ class _FramesSoFar(Mapping[str, "pd.DataFrame"]):
 
     def __getitem__(self, name: str) -> pd.DataFrame:
         if name not in self._built:
-            frame, now_ns = self._source()[name], self._position.at_ns
-            if name == "faults" and not self._run.is_done:  # faults are drawn in advance
-                frame = frame[frame["start_ns"] <= now_ns].reset_index(drop=True)
-                frame["end_ns"] = frame["end_ns"].clip(upper=now_ns)
-            self._built[name] = frame
+            self._built[name] = self._source()[name]
         return self._built[name]
 
     def __getattr__(self, name: str) -> pd.DataFrame:

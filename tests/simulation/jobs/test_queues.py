@@ -152,3 +152,11 @@ def test_services_bypass_a_blocked_queue():
     result = run(nodes(5), [BLOCKED, web], queue="fcfs")
     assert result.frames.jobs["start_s"].tolist() == [0, 100, 150, 150, 150]
     assert result.frames.pods.query("workload == 'web'")["bound_s"].tolist() == [0]
+
+
+def test_run_to_completion_lists_no_faults_after_its_end():
+    cluster, jobs = k8slab.datasets.example_trace(jobs=20).pool()
+    simulation = k8slab.Simulation(cluster, jobs, queue="fcfs", faults=[k8slab.simulation.NodeFailures(mtbf="20h")])
+    assert len(simulation.run("2d", progress=False).frames.faults) == 2
+    run = simulation.run("completion", progress=False)
+    assert (len(run.frames.faults), run.metrics["faults_told"][0]) == (0, 0)
