@@ -15,6 +15,7 @@ import pytest
 import k8slab
 from benchmarks.measuring import cpu_seconds, publish
 
+pytestmark = pytest.mark.filterwarnings("ignore:Preemption cycle")
 QUEUES, CORES = 30, 16
 
 
