@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from functools import cached_property
+from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
@@ -17,7 +18,6 @@ from k8slab.domain.kueue.preemption import REASONS
 from k8slab.domain.kueue.scheduler import CYCLE_REPEATS, Event
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
-from k8slab.state import EVENT_TYPES
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
@@ -65,12 +65,14 @@ class KueueOutcomes:
     @cached_property
     def _intervals(self) -> dict[int, list[_Interval]]:
         """The consecutive states of each job that has arrived."""
-        verb, pods, _, time_ns = self._run.world.state.record(0)
-        is_bound, bindings = verb == EVENT_TYPES.index("BOUND"), defaultdict(list)
-        for job, at_ns in zip(
-            self._jobs.table.jobs_of(pods[is_bound]).tolist(), time_ns[is_bound].tolist(), strict=True
-        ):
-            bindings[job].append(at_ns)
+        # For each job: the times at which a pod was bound, and the change in its bound pods at each time.
+        bindings: dict[int, list[int]] = defaultdict(list)
+        steps: dict[int, Counter[int]] = defaultdict(Counter)
+        times, _, pods, signs = self._run.history.bindings()
+        rows = np.column_stack([self._jobs.table.jobs_of(pods), times, signs])
+        for job, at_ns, sign in rows[np.argsort(times)].tolist():
+            bindings[job] += [at_ns] * (sign > 0)
+            steps[job][at_ns] += sign
         events: dict[int, list[Event]] = {job: [] for job in self._arrivals}
         for event in self._kueue.log:
             if event.kind in _STATES:
@@ -85,6 +87,10 @@ class KueueOutcomes:
                 bound_ns = (bindings[job][bisect_left(bindings[job], event.time_ns) :] or [NEVER])[0]
                 found.append(_Interval(event.time_ns, min(bound_ns, end_ns), "no room", event))
                 found += [_Interval(bound_ns, end_ns, "running", event)] * (bound_ns <= end_ns)
+                # A job keeps its quota when a fault or the scheduler takes its nodes.
+                for at_ns, bound in zip(steps[job], accumulate(steps[job].values()), strict=True):
+                    if bound_ns <= at_ns < end_ns and (state := "running" if bound else "no room") != found[-1].state:
+                        found[-1:] = found[-1]._replace(end_ns=at_ns), _Interval(at_ns, end_ns, state, event)
         return intervals
 
     @cached_property
@@ -154,7 +160,8 @@ class KueueOutcomes:
             at_ns = self._run.until_ns if intervals[-1] is waits[-1] else longest.start_ns
         if not intervals[0].start_ns <= at_ns <= self._run.until_ns:
             span = f"{format_duration(intervals[0].start_ns)} to {format_duration(self._run.until_ns)}"
-            raise InputError(f"job {self.names[job]} exists only from {span}, not at {format_duration(at_ns)}")
+            hint = ". A job enters Kueue when its parents have completed" * bool(self._run.world.parts.dependencies)
+            raise InputError(f"job {self.names[job]} exists only from {span}, not at {format_duration(at_ns)}{hint}")
         current = [item for item in intervals if item.start_ns <= at_ns][-1]
         start, end, cause = format_duration(current.start_ns), format_duration(current.end_ns), current.cause
         subject = f"Job {self.names[job]} in LocalQueue {self._queues[job][0]}"

@@ -184,3 +184,11 @@ def test_replay_compares_configurations_and_can_be_loaded(tmp_path, monkeypatch)
     report = (tmp_path / "replay" / "report.html").read_text()
     assert "InCohortReclamation" in report
     assert k8slab.load("replay").report() == report
+
+
+def test_job_that_loses_its_nodes_waits_for_room_with_its_quota():
+    cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": [4], "memory": ["1Gi"]})
+    result = run(two_teams(), jobs(("long", "a", 0, 1000, 4), ("short", "b", 100, 50, 4)), cluster, queue="srtf")
+    assert result.frames.kueue_jobs["node_wait_s"].tolist() == [50, 0]
+    assert "has quota in flavor std from 1m 40s to 2m 30s" in result.explain_job("long")
+    assert "runs from 2m 30s to 17m 30s" in result.explain_job("long", at=200)
