@@ -108,7 +108,8 @@ class World:
     @property
     def is_event_driven(self) -> bool:
         """Whether only arrivals and completions can cause changes: no fault, autoscaler or other controller is due."""
-        basic = (self.kubelets, self.arrivals, self.workloads, self.scheduler, self.parts.progress, self.parts.kueue)
+        job_parts = self.parts.progress, self.parts.kueue, self.parts.dependencies
+        basic = (self.kubelets, self.arrivals, self.workloads, self.scheduler, *job_parts)
         others = [controller for controller in self.calendar.controllers if controller not in basic]
         return not self.kubelets.watched and all(
             not getattr(controller, "watches_pods", True)

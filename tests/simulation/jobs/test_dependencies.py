@@ -116,3 +116,9 @@ def test_random_graphs_of_gangs_with_faults_and_an_autoscaler(seed):
     for job, others in enumerate(parents):
         row = jobs.loc[str(job)]
         assert row["start_s"] >= row["eligible_s"] == max([row["submit_s"], *jobs["end_s"][list(map(str, others))]])
+
+
+@pytest.mark.filterwarnings("ignore:The cluster is too small")
+def test_job_that_is_too_large_does_not_prolong_the_run():
+    run = Simulation(*trace_of(DIAMOND + "f,0,1,9,\n").pool(8), queue="fcfs").run("completion", progress=False)
+    assert run.until_ns == 101 * 10**9
