@@ -187,6 +187,9 @@ def _candidate_encodings(content: bytes) -> tuple[str, ...]:
 
 def _open_source(source: TextSource, name: str) -> AbstractContextManager[IO[Any]]:
     if not isinstance(source, str | PathLike):
+        if not hasattr(source, "read"):
+            hint = ". Use from_frame for a data frame" * hasattr(source, "columns")
+            raise InputError(f"the input has type {type(source).__name__}; expected a path or an open file{hint}")
         return nullcontext(source)
     if str(source) == STDIN:
         if sys.stdin is None or sys.stdin.isatty():

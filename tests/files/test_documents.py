@@ -2,8 +2,10 @@
 
 import traceback
 
+import pandas as pd
 import pytest
 
+import k8slab
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents, parse_json, parse_toml
 from k8slab.limits import MAX_NESTING
@@ -94,3 +96,8 @@ def test_binary_content_and_huge_numbers_are_input_errors():
     assert "Unicode" in message(parse_json, b'{"a": "\xff"}')
     for parse, start in ((parse_json, ""), (parse_toml, "a = "), (parse_documents, "a: ")):
         assert "number" in message(parse, start + "9" * 5_000)
+
+
+def test_object_that_is_not_a_file_is_an_input_error():
+    with pytest.raises(InputError, match=r"has type DataFrame.*Use from_frame"):
+        k8slab.Cluster.load(pd.DataFrame({"node": ["n"], "cpu": [1]}))
