@@ -1,4 +1,4 @@
-"""Find the pods that finished on time although their node had less CPU than its pods used."""
+"""Find the runs whose pods finished on time because a speed model was missing, or could not apply."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from k8slab.application.jobs.speed import JobSpeeds
 from k8slab.domain.columns import NEVER
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU
-from k8slab.units import counted
+from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -37,3 +38,18 @@ def contention_notices(run: RunRecord) -> list[Notice]:
         "speed. To slow them down, pass speed=k8slab.simulation.CpuContention()."
     )
     return [Notice("cpu-contention", message, count)]
+
+
+def unused_speed_notices(run: RunRecord) -> list[Notice]:
+    """Return a notice if a speed model or table changed nothing on a pool, where no job has a size or a spread."""
+    speeds, state = getattr(run.world.parts.progress, "speeds", None), run.world.state
+    if not isinstance(speeds, JobSpeeds) or state.node_count != 1 or state.node_name(0) != "pool":
+        return []
+    unused = [run.simulation.speed[index] for index in speeds.without_effect]
+    if not (names := [type(item).__name__ for item in unused if hasattr(item, "is_factor")]):
+        return []
+    message = (
+        f"{joined(names)} gave every job the speed 1. A pool is one node, on which a job that is not elastic is one "
+        "pod. To model nodes, pass a cluster (--cluster)."
+    )
+    return [Notice("unused-speed", message, len(names))]

@@ -63,6 +63,8 @@ def render(comparison: QueueComparison, about: Mapping[str, Any]) -> str:
     sections += _sections(comparison) if len(jobs) else []
     inputs = [("" if at else "trace", line) for at, line in enumerate(source.splitlines())]
     inputs += [("cluster", manifest["cluster"]["source"].partition("\n")[0] or "user-defined")]
+    inputs += [("checkpoints", manifest["checkpoints"])] if "checkpoints" in manifest else []
+    inputs += [("speed", text.rpartition(" ")[0]) for text in manifest.get("speed", ())]
     table = pd.DataFrame([*inputs, ("placement policy", about["policy"])], columns=["input", "description"])
     sections.append(section("Inputs and settings", table=table, plain=True))
     title = f"{', '.join(comparison.runs)} on {source.partition(',')[0]}"

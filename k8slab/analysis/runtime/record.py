@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.analysis.jobs.contention import contention_notices
+from k8slab.analysis.jobs.contention import contention_notices, unused_speed_notices
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime import reporter as reporting
 from k8slab.analysis.runtime.input_summary import InputSummary, summarize_inputs
@@ -326,7 +326,7 @@ class RunRecord:
             notices += self.frames.job_outcomes.notices(to_completion=self.to_completion and not notices)
         if self.world.parts.kueue is not None:
             notices += self.kueue_outcomes.notices()
-        return (*notices, *contention_notices(self))
+        return (*notices, *contention_notices(self), *unused_speed_notices(self))
 
     def answer(self) -> str:
         """Summarize the run in a few sentences.

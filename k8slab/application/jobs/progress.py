@@ -179,6 +179,11 @@ class JobProgress:
         self.grow()
         return self._pod_end[pod_rows]
 
+    def saved_ns(self, pod_rows: Ints) -> float:
+        """Return the total work that these pods would keep after a fault."""
+        self.grow()
+        return float(self._pod_saved[pod_rows].sum(dtype=np.float64))
+
     # -- Changes ---------------------------------------------------------------------------
 
     def halt(self, pod_rows: Ints, now_ns: int) -> None:

@@ -109,6 +109,7 @@ class JobSpeeds:
     """Multiplies the speed functions of a run, and records what each job's speed depends on.
 
     timed : the jobs whose speed depended on the time or on progress. It is evaluated again at each pass of the queue.
+    without_effect : the positions of the functions that have returned only 1
     """
 
     def __init__(self, functions: Sequence[Speed], inputs: JobInputs) -> None:
@@ -117,11 +118,13 @@ class JobSpeeds:
         self._scales = all(getattr(function, "is_factor", False) for function in functions)
         self._watched: dict[int, set[int]] = {}
         self.timed: set[int] = set()
+        self.without_effect = list(range(len(functions)))
 
     def speed(self, job: int, now_ns: int) -> float:
         inputs, view = self._inputs, ActiveJob(self._inputs, job)
         inputs.now_ns, inputs.read_time, inputs.read_neighbors = now_ns, False, False
         speeds = [_checked(function, view) for function in self._functions]
+        self.without_effect = [index for index in self.without_effect if speeds[index] == 1]
         (self.timed.add if inputs.read_time else self.timed.discard)(job)
         for node in view.node_rows.tolist() if inputs.read_neighbors else ():
             self._watched.setdefault(node, set()).add(job)

@@ -55,7 +55,7 @@ FIELDS: Final[dict[str, tuple[str, ...]]] = {
     "min_count": ("mincount|minmember|minavailable",),
     "topology_key": ("topologykey",),
     "max_per_node": ("maxpernode",),
-    "deadline": ("deadline",),
+    "deadline": ("deadline", "ddl"),
     "depends_on": ("dependson", "parents|parentids|dependencies"),
 }  # fmt: skip
 

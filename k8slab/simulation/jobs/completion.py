@@ -26,6 +26,7 @@ STALL_TIMEOUT_NS: Final = 3600 * SECOND_NS
 _POLL_NS: Final = 60 * SECOND_NS
 _HORIZON_GROWTH: Final = 4
 _HORIZONS: Final = 4
+_MAX_FUTILE_STOPS: Final = 200
 
 
 def last_arrival_ns(parts: Sequence[Part]) -> int:
@@ -69,17 +70,42 @@ def run_to_completion(world: World, on_step: Callable[[int], None]) -> bool:
     """Advance until no pod of a trace or Job can still finish. Return False if the world's time limit came first."""
     targets, forwarder = completion_targets(world), world.calendar.fast_forwarder
     if isinstance(world.scheduler, JobScheduler) and forwarder is not None and _has_only_traces(world):
+        check = _RestartCheck(world)
         # Every event belongs to a trace, so the queue loop cannot pass the end.
         while forwarder.fast_forward(
             world.until_ns + 1, (), allow_pending=True, may_join=lambda _: False, watched_nodes=(), scans=None
         ):
             on_step(world.clock.now())
+            check()
     while True:
         try:
             target_ns = next(targets)
         except StopIteration as end:
             return bool(end.value)
         world.calendar.run_until(target_ns, on_step)
+
+
+class _RestartCheck:
+    """Raises InputError if a run without a time limit keeps stopping its jobs before they save any work."""
+
+    def __init__(self, world: World) -> None:
+        self._world, self._last_arrival_ns = world, last_arrival_ns(world.workload_parts)
+        self._saved = (-1, 0.0)
+        self._stops: Ints = np.zeros(0, dtype=np.int64)
+
+    def __call__(self) -> None:
+        world, progress = self._world, self._world.parts.progress
+        if progress is None or world.until_ns < LATEST_NS or world.clock.now() < self._last_arrival_ns:
+            return
+        pods, stops = _unfinished(world, np.arange(world.state.pod_count)), progress.preemptions + progress.resizes
+        if (saved := (len(pods), progress.saved_ns(pods))) != self._saved or len(stops) != len(self._stops):
+            self._saved, self._stops = saved, stops
+        elif progress.running and (stops - self._stops)[list(progress.running)].min() >= _MAX_FUTILE_STOPS:
+            raise InputError(
+                f"the run does not end: the queue has stopped each running job {_MAX_FUTILE_STOPS} times in a row "
+                "before it saved any work. Let jobs run for longer than the restart cost plus the checkpoint interval, "
+                'or pass a duration such as until="1d"'
+            )
 
 
 def _has_only_traces(world: World) -> bool:
@@ -92,8 +118,11 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
     target_ns, stalled_ns = max(last_arrival_ns(parts), world.clock.now(), 1), 0
     timeout_ns = 0 if world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare) else STALL_TIMEOUT_NS
     has_jobs = any(isinstance(part, Job) for part in parts)
+    check, steps = _RestartCheck(world), 0
     while True:
         yield min(target_ns, world.until_ns)
+        if (steps := steps + 1) % 64 == 0:  # the check reads all pods
+            check()
         now_ns, active, next_ns = world.clock.now(), _unfinished(world, rows), None
         rows = np.concatenate([active, _held(world, rows)])
         if has_jobs:
@@ -163,6 +192,8 @@ def early_end_notices(world: World, *, to_completion: bool) -> list[Notice]:
         return []
     total = sum(map(len, traces))
     remedy = "Check the faults and the capacity." if to_completion else 'Use until="completion" to run the whole trace.'
+    if to_completion and world.parts.progress is not None and world.parts.progress.speeds is not None:
+        remedy = "Check the faults, the capacity, and whether a job's speed is 0."
     message = (
         f"The run ended at {format_duration(now_ns)}, before its trace: of {counted(total, 'pod')}, {absent:,} had not "
         f"arrived and {len(unfinished):,} had not finished. {remedy}"

@@ -57,3 +57,12 @@ def test_gantt_chart_marks_preemptions_also_after_loading(tmp_path):
     plt.close("all")
     result.save(tmp_path)
     assert k8slab.load(tmp_path).report() == result.report()
+
+
+def test_deadline_column_of_elasticflow_is_recognized():
+    assert run_of(JOBS.replace("deadline", "ddl"), "fcfs").metrics["deadline_misses"][0] == 1
+
+
+def test_speed_model_without_effect_on_a_pool_is_reported():
+    with pytest.warns(InputWarning, match="LocalitySpeed gave every job the speed 1"):
+        run_of(JOBS, "fcfs", speed=k8slab.simulation.LocalitySpeed(across_nodes=0.5))

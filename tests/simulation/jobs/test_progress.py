@@ -164,3 +164,11 @@ def test_invalid_size_range_names_the_pod(sizes):
 def test_queue_rejects_settings_that_would_have_no_effect(settings):
     with pytest.raises(InputError):
         QueuePolicy(**settings)
+
+
+@pytest.mark.parametrize("speed", [pytest.param(None, marks=pytest.mark.long), lambda job: 1])
+def test_queue_that_stops_every_job_before_its_checkpoint_is_an_error(speed):
+    queue = QueuePolicy(lambda job: job.attained_s, "skip", preemption="suspend", timer=lambda job: 60)
+    jobs = trace(job("a", 0, 1000, 4), job("b", 0, 1000, 4))
+    with pytest.raises(InputError, match="the run does not end"):
+        run(nodes(4), jobs, queue=queue, checkpoints=Checkpoints("10m"), speed=speed)
