@@ -331,7 +331,7 @@ class InterPodEncoder:
 
     # -- Constraints by selector class ------------------------------------------------
 
-    def _states(self, items: Iterable[Any], kind: type) -> list[Any]:
+    def _states(self, items: Iterable[Any], kind: Any) -> list[Any]:
         """Return the state of each selector class with pods to schedule under a type of plugin; [] without one."""
         for item in items:
             if type(item) is kind and self._snapshot.prepared(item) is not None:

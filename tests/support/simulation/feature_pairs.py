@@ -104,6 +104,18 @@ def _queue(plan):
     plan.parts.append(plan.pods("queued", 8, estimate_s=[plan.pick(60, 600) for _ in range(8)]))
 
 
+def _progress(plan):
+    plan.settings["checkpoints"] = sim.Checkpoints(plan.pick(None, "1m"), restart_cost=plan.pick(0, 10))
+    if "kueue" not in plan.features:
+        plan.settings["queue"] = plan.pick("srtf", "tiresias", "priority")
+    plan.settings |= plan.pick({}, {"speed": [sim.LocalitySpeed(0.5), sim.CpuContention(0.8)]})
+    plan.parts.append(plan.pods("suspended", 8, cpu=["3"] * 8))
+
+
+def _dependencies(plan):
+    plan.parts.append(plan.pods("child", 6, job=list("abcdef"), depends_on=[None, "a", "a", "b;c", None, "d;e"]))
+
+
 def _gangs(plan):
     for name, size in (("pair", 2), ("wide", plan.pick(3, 5))):
         same = {"cpu": "2", "arrival_s": plan.pick(0, 100), "duration_s": plan.pick(150, 400), "gang": name}
@@ -228,7 +240,8 @@ def _autoscaler(make):
 FEATURES = {
     "dump": _dump, "late": _late, "queue": _queue, "gangs": _gangs, "claims": _claims, "gpus": _gpus,
     "faults": _faults, "drains": _drains, "preemption": _preemption, "workloads": _workloads, "quota": _quota,
-    "store": _store, "kueue": _kueue, "controllers": _controllers,
+    "store": _store, "kueue": _kueue, "controllers": _controllers, "progress": _progress,
+    "dependencies": _dependencies,
     "hpa": _autoscaler(lambda plan: sim.HorizontalAutoscaler(plan.web, 1, 8)),
     "threshold": _autoscaler(lambda plan: sim.ThresholdAutoscaler(plan.web, 1, 8)),
     "vpa": _autoscaler(lambda plan: sim.VerticalAutoscaler(plan.web, plan.pick("in-place", "recreate"))),
