@@ -54,7 +54,7 @@ class KueueOutcomes:
         if (controller := run.world.parts.kueue) is None:
             raise InputError("the run has no Kueue configuration. Pass one with kueue= or --kueue")
         self._run, self._kueue, self._queues = run, controller.kueue, controller.jobs.queues
-        self._arrivals = controller.arrival_ns
+        self._arrivals, self._input_notices = controller.arrival_ns, controller.notices
         self._jobs = run.frames.job_outcomes
 
     @cached_property
@@ -182,8 +182,8 @@ class KueueOutcomes:
         return f"{subject} has quota in flavor {flavors} {span}, but the nodes of the flavor have no room for its pods."
 
     def notices(self) -> list[Notice]:
-        """Describe the preemption cycles, and the jobs that are left without quota or without room."""
-        notices = self._cycle_notices()
+        """Describe unused inputs, preemption cycles, and the jobs that are left without quota or without room."""
+        notices = [*self._input_notices, *self._cycle_notices()]
         for state, code, text in (
             ("pending", "no-quota", "Kueue had not admitted {} when the run ended."),
             ("no room", "no-room", "When the run ended, {} had quota but no room on the nodes."),

@@ -12,6 +12,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Tolerations
 from k8slab.domain.kueue.quota import Flavors, PodSet, Workload
 from k8slab.domain.kueue.scheduler import KueueScheduler
+from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import PodSpec
 
 _ENDS: Final = ("FINISHED", "POD_REMOVED")
@@ -51,6 +52,7 @@ class KueueController:
 
     name = "kueue"
     rank: int = Rank.SCHEDULING - 1
+    notices: tuple[Notice, ...] = ()
 
     def __init__(self, kueue: KueueScheduler, scheduler: JobScheduler, jobs: ManagedJobs) -> None:
         self.kueue = kueue

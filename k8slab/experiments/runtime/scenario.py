@@ -7,7 +7,7 @@ from dataclasses import MISSING, dataclass, fields, is_dataclass, replace
 from functools import partial
 from importlib import import_module, resources
 from pathlib import Path
-from typing import Any, Final, Never
+from typing import Any, Final, Never, cast
 
 import numpy as np
 
@@ -33,6 +33,7 @@ from k8slab.policies.python_file import load_policy
 from k8slab.policies.routing import scheduler_names
 from k8slab.simulation.adoption.inputs import Adoption, read_adoption
 from k8slab.simulation.distributions import DISTRIBUTIONS
+from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.pod_autoscaling.hpa_manifest import autoscaler_arguments
 from k8slab.simulation.raft.store import Store
 from k8slab.simulation.workloads.arrivals import ARRIVALS, Replay
@@ -56,10 +57,10 @@ AUTOSCALERS: Final[dict[str, str]] = {
 }
 
 WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job": Job, "daemonset": DaemonSet}
-_JOB_KEYS: Final = ("queue", "tenant_weights", "load_factor", "checkpoints", "speed")
+_JOB_KEYS: Final = ("queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue")
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",
-              "queue", "tenant_weights", "load_factor", "checkpoints", "speed", "update")  # fmt: skip
+              "queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue", "update")  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -138,6 +139,8 @@ def build_scenario(
         settings["speed"] = reader.checked("speed", load_speed, settings["speed"], reader.folder)
     if "checkpoints" in settings:
         settings["checkpoints"] = reader.build(Checkpoints, settings["checkpoints"], "[checkpoints]")
+    if isinstance(settings.get("kueue"), str | dict):
+        settings["kueue"] = reader.kueue(settings["kueue"])
     reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen]), *schedulers))))
     adoption = reader.adoption(settings)
     if adoption is None:
@@ -449,6 +452,14 @@ class _Reader:
         (path,) = self.paths([table["file"]], where)
         options = {key: raw for key, raw in table.items() if key != "file"}
         return self.checked(where, RecordedLoad.from_file, path, **options)
+
+    def kueue(self, value: str | Table) -> Kueue:
+        """Read the path of Kueue's manifests, or a table with that path as `file` and further settings."""
+        options = {"file": value} if isinstance(value, str) else dict(value)
+        self.check_keys(options, ("file", "eviction_delay", "fair_sharing", "local_queues"), "[kueue]")
+        if not isinstance(name := options.pop("file", None), str):
+            raise InputError(f"{self.source}, [kueue]: expected the path of the manifests as file")
+        return cast(Kueue, self.checked("[kueue]", Kueue, self.folder / name, **options))
 
     def paths(self, names: Any, where: str) -> list[Path]:
         """Return the paths of a `file` key, which holds one name or a list of names."""

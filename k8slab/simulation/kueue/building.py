@@ -15,12 +15,15 @@ from k8slab.domain.columns import Codes, PodColumns
 from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS, SPEC_LABEL
 from k8slab.domain.kueue.config import POD_SET_LABEL, PRIORITY_LABEL, QUEUE_LABEL, KueueConfig
 from k8slab.domain.kueue.scheduler import KueueScheduler
+from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
 from k8slab.domain.resources import GPU, PODS, is_gpu
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.jobs.elastic import has_size_ranges
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.runtime.world import World
+from k8slab.simulation.workloads.specs import Job
+from k8slab.units import joined
 
 _QUEUE_COLUMNS: Final = (QUEUE_LABEL, "queue")
 _PRIORITY_COLUMNS: Final = (PRIORITY_LABEL, "priority_class")
@@ -47,7 +50,9 @@ def build_kueue(world: World, settings: Kueue) -> None:
         *(name.partition("/")[2] for name in config.local_queues),
     }
     named = zip(*(_texts(pods, leaders, keys, known) for keys in (_QUEUE_COLUMNS, _PRIORITY_COLUMNS)), strict=True)
+    unused = set(settings.local_queues) - {"*"}
     for job, (queue, priority_class) in zip(jobs.tolist(), named, strict=True):
+        unused.discard(queue or tenants[table.tenant[job]])
         if priority_class and priority_class not in config.priority_classes:
             hint = f"Pod {state.pod_name(table.pods_of(job).item(0))} names it."
             raise UnknownName("WorkloadPriorityClass", priority_class, config.priority_classes, hint)
@@ -56,6 +61,13 @@ def build_kueue(world: World, settings: Kueue) -> None:
     managed = ManagedJobs(queues, *_templates(pods, config), quota_resources(state.schema.names, config))
     world.parts.kueue = KueueController(KueueScheduler(config, settings.eviction_delay_ns), scheduler, managed)
     world.calendar.add(world.parts.kueue)
+    bypassing = [part.name for part in world.workload_parts if isinstance(part, Job)]
+    for names, text in (
+        (sorted(unused), "Ignored the LocalQueue given for {}, which is not the queue or tenant of any job."),
+        (bypassing, "No quota limits the Job workload {}. Kueue manages only the jobs of traces and streams."),
+    ):
+        if names:
+            world.parts.kueue.notices += (Notice("kueue-unused", text.format(joined(names)), len(names)),)
 
 
 def quota_resources(names: Sequence[str], config: KueueConfig) -> list[tuple[int, str, int]]:

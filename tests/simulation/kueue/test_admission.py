@@ -13,6 +13,7 @@ from k8slab import Kueue
 from k8slab import simulation as sim
 from k8slab.cli import app
 from k8slab.errors import InputError, InputWarning
+from k8slab.experiments.runtime.scenario import load_scenario
 from tests.support.kubernetes.dumps import node
 from tests.support.kueue.manifests import group, jobs, kueue_object, team, two_teams
 
@@ -192,3 +193,25 @@ def test_job_that_loses_its_nodes_waits_for_room_with_its_quota():
     assert result.frames.kueue_jobs["node_wait_s"].tolist() == [50, 0]
     assert "has quota in flavor std from 1m 40s to 2m 30s" in result.explain_job("long")
     assert "runs from 2m 30s to 17m 30s" in result.explain_job("long", at=200)
+
+
+def test_mapping_without_jobs_and_job_workload_are_reported():
+    batch = sim.Job(name="batch", requests={"cpu": 1}, durations=10)
+    cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["1Gi"]})
+    kueue = Kueue(two_teams(), local_queues={"alice": "a", "b": "a"})
+    with pytest.warns(InputWarning) as caught:
+        k8slab.Simulation(cluster, [jobs(*RECLAIM), batch], kueue=kueue).run("completion", progress=False)
+    mapping, workload = (str(item.message) for item in caught)
+    assert "given for alice, which" in mapping
+    assert "No quota limits the Job workload batch" in workload
+
+
+def test_scenario_names_the_manifests(tmp_path):
+    (tmp_path / "quotas.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": two_teams()}))
+    (tmp_path / "jobs.csv").write_text("job,tenant,submit_s,duration_s,cpu,memory\nx,b,0,1000,8,0\ny,a,100,50,4,0\n")
+    (tmp_path / "run.toml").write_text(
+        'until = "completion"\nkueue = { file = "quotas.json", eviction_delay = 30 }\n'
+        '[cluster]\nnodes = 4\n[[trace]]\nfile = "jobs.csv"\n'
+    )
+    simulation = load_scenario(tmp_path / "run.toml").simulation
+    assert ends(simulation.run("completion", progress=False)) == {"y": 180, "x": 1180}
