@@ -20,7 +20,7 @@ FEATURES = {
     "fgd": {"scheduling"},
     "health": {"disruption", "runtime", "scheduling", "workloads"},
     "jobs": {"kueue", "node_autoscaling", "runtime", "scheduling", "workloads"},
-    "kueue": {"jobs", "runtime"},
+    "kueue": {"jobs", "runtime", "workloads"},
     "node_autoscaling": {"admission", "disruption", "runtime", "scheduling", "workloads"},
     "pod_autoscaling": {"admission", "disruption", "runtime", "workloads"},
     "raft": {"health", "runtime", "workloads"},
