@@ -247,10 +247,11 @@ def simulation_frames() -> dict[str, Any]:
     run = k8slab.Simulation(k8slab.Cluster.synthetic(nodes=3, seed=0), web).run(until="1h")
     other = run.counterfactual(policy="most-allocated")
     update = k8slab.simulation.WorkloadUpdate(workload="web", at="1m", requests={"cpu": "1"})
+    of_jobs = k8slab.Simulation(run.simulation.cluster, k8slab.Workload.synthetic(3)).run("1m").frames
     return {
         **{f"run_{name}": run.frames[name] for name in ("pods", "nodes", "utilization", "events")},
         "run_rollouts": run.simulation.replaced(updates=[update]).run("10m").frames.rollouts,
-        "run_jobs": k8slab.Simulation(run.simulation.cluster, k8slab.Workload.synthetic(3)).run("1m").frames.jobs,
+        "run_jobs": of_jobs.jobs, "run_job_segments": of_jobs.job_segments,
         "run_summary": run.summary(), "counterfactual": other.frame, "counterfactual_pods": other.pods(),
     }  # fmt: skip
 

@@ -60,8 +60,10 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("overhead_s", "float64", "s", "start and restart costs"),
         Column("lost_work_s", "float64", "s", "work that was lost, in seconds of duration_s"),
         Column("finish_time_fairness", "float64", "ratio", "jct_s over the run time on an equal share of the cluster"),
-        Column("deadline_s", "float64", "s", "only with deadlines: the time by which the job should complete"),
-        Column("eligible_s", "float64", "s", "only with dependencies: entry into the queue, after the last parent"),
+        Column("deadline_s", "float64", "s", "only with deadlines: the time by which the job should complete",
+               optional=True),
+        Column("eligible_s", "float64", "s", "only with dependencies: entry into the queue, after the last parent",
+               optional=True),
         Column("<amount>", "int64", UNITS, "the request of all pods together, for every resource except pods"),
     ),
     # Run.frames.job_segments: one row per interval in which a job held a constant set of pods.

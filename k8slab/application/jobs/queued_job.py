@@ -193,7 +193,8 @@ def order_keys(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs: Int
                 ) from error
             keys = keys.reshape(len(jobs), -1).T
     if not len(keys) or np.isnan(keys).any():
-        raise PluginError(f"queue order {name} returned NaN or nothing for a job; expected a number or a tuple of them")
+        job = inputs.table.name_of(jobs.item(np.argmax(np.isnan(keys).any(axis=0))))
+        raise PluginError(f"queue order {name} returned NaN or nothing for job {job}; expected a number or a tuple")
     return keys
 
 

@@ -15,7 +15,7 @@ _MESSAGES: Final = {
     "immovable": ("running pod", "Kept {0} in place: {1}."),
     "unknown-field": ("unknown field", "Ignored {0}: {1}."),
     "unknown-kind": ("object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}."),
-    "kueue-object": ("Kueue object", "Only `replay --kueue` and `what-if --apply` use the {0} in the input: {1}."),
+    "kueue-object": ("Kueue object", "The {0} in the input affect only Kueue's admission of new Jobs: {1}."),
     "kueue-incomplete": (
         "", "Kueue's admission cannot be evaluated, because the dump lacks {1}. `k8slab snapshot` saves these objects."
     ),

@@ -24,7 +24,7 @@ from k8slab.units import joined
 _MIN_PLAUSIBLE_BYTES: Final = 4 * 2**20
 _COMPARED_ROWS: Final = 1000
 _REQUESTS: Final = {CPU: "cpu_milli", MEMORY: "memory_bytes", GPU: "gpu_milli"}
-_OTHER_COLUMNS: Final = "Such columns are kept as arrays and labels, for queues and speeds that read them."
+_OTHER_COLUMNS: Final = "Such columns are kept as arrays and labels, for queues, speeds and Kueue, which can read them."
 
 
 def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, str], units: Mapping[str, str]) -> Trace:

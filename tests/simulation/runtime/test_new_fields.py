@@ -57,9 +57,13 @@ def paths_of(run):
     return {use.path for use in run.placement_paths}
 
 
-UNSUPPORTED_PARTS = {
-    **dict.fromkeys(("FAST_FORWARD", "QUEUE_LOOP"), ("store", "dependencies", "kueue", "progress")),
-    "PREEMPTIVE_LOOP": ("cloud", "store", "updater", "dependencies", "kueue"),
+# The fields for which a path is switched off on purpose.
+UNSUPPORTED = {
+    ("FAST_FORWARD", "Parts"): "store dependencies kueue progress",
+    ("QUEUE_LOOP", "Parts"): "store dependencies kueue progress",
+    ("QUEUE_LOOP", "QueuePolicy"): "preemption timer allocate every",
+    ("PREEMPTIVE_LOOP", "Parts"): "cloud store updater dependencies kueue",
+    ("PREEMPTIVE_LOOP", "QueuePolicy"): "backfill_order allocate every",
 }
 
 
@@ -71,8 +75,7 @@ def test_lists_name_every_field_of_today(name):
         declared = set(listed.split())
         kinds = [kind for kind in definitions()[class_name] if declared <= set(kind.__dataclass_fields__)]
         assert kinds, f"{class_name} lacks a listed field"
-        expected = UNSUPPORTED_PARTS[name] if class_name == "Parts" else ()
-        assert tuple(min(map(path.unlisted, kinds), key=len)) == expected
+        assert min(map(path.unlisted, kinds), key=len) == UNSUPPORTED.get((name, class_name), "").split()
 
 
 def test_every_compiled_score_has_a_list():
