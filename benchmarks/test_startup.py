@@ -67,13 +67,9 @@ def first_and_later_run(command, folder):
     return times[0], times[2]
 
 
+@pytest.mark.published
 @pytest.mark.parametrize(
-    ("command", "limit"),
-    [
-        pytest.param("what-if dump.json --lose-zone us-east-1a", 1.5, marks=pytest.mark.published, id="what-if"),
-        pytest.param("replay", 1.5, id="replay"),
-        pytest.param("compare", 2.5, id="compare"),
-    ],
+    ("command", "limit"), [("what-if dump.json --lose-zone us-east-1a", 1.5), ("replay", 1.5), ("compare", 2.5)]
 )
 def test_empty_kernel_cache(tmp_path, command, limit):
     cold, warm = first_and_later_run(command, tmp_path)
