@@ -130,6 +130,7 @@ def run_tables(simulation: Simulation) -> dict[str, list[str]]:
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:Pods used more CPU")
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 16))])
 def test_run_is_identical_without_fast_paths(seed, monkeypatch):
     quick = run_tables(random_simulation(seed))
