@@ -20,7 +20,6 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import DUE_IN_S
 from k8slab.domain.resources import CPU, PODS
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.runtime.history import StepFunction
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
@@ -100,15 +99,18 @@ def _fair_share_time_s(outcomes: JobOutcomes, duration_s: Floats) -> Floats:
     table, history, jobs = outcomes.table, outcomes.history, outcomes.submitted
     start_ns, end_ns = table.submit_ns[jobs], np.minimum(outcomes.end_ns[jobs], history.until_ns)
     competes = np.isin(outcomes.status[jobs], [COMPLETED, RUNNING, WAITING, FAILED])
-    at_ns = np.concatenate([start_ns[competes], end_ns[competes]])
-    order = np.argsort(at_ns, kind="stable")
-    present = StepFunction(at_ns[order], np.where(order < len(order) // 2, 1, -1))
-    windows, share = np.stack([start_ns, end_ns], axis=1), np.zeros(len(jobs))
+    at_ns = np.concatenate([start_ns, end_ns])
+    order, area = np.argsort(at_ns, kind="stable"), np.zeros(len(at_ns))
+    present = np.concatenate([competes, -1.0 * competes])[order].cumsum()
+    area[order[1:]] = (present[:-1] * np.diff(at_ns[order])).cumsum()
+    mean_jobs, share = (area[len(jobs) :] - area[: len(jobs)]) / np.maximum(end_ns - start_ns, 1), np.zeros(len(jobs))
     for resource, name in enumerate(table.resources):
-        if name != PODS and table.total[jobs, resource].any():
-            capacity = history.usable(resource).means(windows)[:, 0]
-            share = np.maximum(share, table.total[jobs, resource] / capacity.clip(1))
-    slowdown = np.maximum(present.means(windows)[:, 0] * share, 1)
+        if name != PODS and (requests := table.total[jobs, resource]).any():
+            usable = history.usable(resource)
+            varies = usable.at_ns.any()
+            capacity = usable.means(at_ns.reshape(2, -1).T)[:, 0] if varies else usable.change.sum()
+            share = np.maximum(share, requests / np.maximum(capacity, 1))
+    slowdown = np.maximum(mean_jobs * share, 1)
     return np.where(duration_s > 0, duration_s * slowdown, np.nan)
 
 

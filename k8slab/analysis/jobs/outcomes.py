@@ -185,8 +185,19 @@ class JobOutcomes:
                 totals["overhead_ns"][job] += progress.overhead_until(job, until_ns)
         totals["preemptions"] += np.bincount(jobs, minlength=table.count)
         totals["wait_ns"] = np.minimum(self.end_ns, until_ns) - table.submit_ns[: table.count]
-        np.subtract.at(totals["wait_ns"], self.segments.job, self.segments.end_ns - self.segments.start_ns)
+        if self._run_without_gaps:
+            totals["wait_ns"] = np.minimum(totals["wait_ns"], self.start_ns - table.submit_ns[: table.count])
+        else:
+            np.subtract.at(totals["wait_ns"], self.segments.job, self.segments.end_ns - self.segments.start_ns)
         return totals
+
+    @property
+    def _run_without_gaps(self) -> bool:
+        """Whether each job's pods start together and only once, so that a job waits only before its start."""
+        table, verbs = self.table, self.world.state.journal.columns(copy=False)["verb"]
+        is_whole = (table.size[: table.count] == table.min_count[: table.count]).all()
+        is_bare = (self.world.state.pod_owner[table.members[: table.member_count]] < 0).all()
+        return bool(is_whole and is_bare and not ((verbs == _UNBOUND) | (verbs == _REMOVED)).any())
 
     def tenant_usage(self, edges_ns: Ints) -> Floats:
         """Return float64[T, B, R]: the mean requests of each tenant's running pods in each bin between the edges."""

@@ -66,3 +66,15 @@ def test_deadline_column_of_elasticflow_is_recognized():
 def test_speed_model_without_effect_on_a_pool_is_reported():
     with pytest.warns(InputWarning, match="LocalitySpeed gave every job the speed 1"):
         run_of(JOBS, "fcfs", speed=k8slab.simulation.LocalitySpeed(across_nodes=0.5))
+
+
+@pytest.mark.filterwarnings("ignore:The run ended")
+@pytest.mark.parametrize("until", ["completion", "3h"])
+def test_total_wait_is_the_time_outside_the_segments(until):
+    cluster, pods = k8slab.datasets.example_trace(jobs=60).pool()
+    run = k8slab.Simulation(cluster, pods, queue="fcfs", load_factor=4).run(until, progress=False)
+    jobs, parts = run.frames.jobs, run.frames.job_segments
+    held_s = (parts["end_s"] - parts["start_s"]).groupby(parts["job_row"]).sum().reindex(jobs.index, fill_value=0)
+    assert jobs["total_wait_s"].max() > 0
+    end_s = jobs["end_s"].fillna(run.until_ns / 1e9)
+    assert jobs["total_wait_s"].tolist() == (end_s - jobs["submit_s"] - held_s).tolist()
