@@ -53,6 +53,6 @@ def test_placement_steps():
         "A step of `k8slab/Placement-v0`, 100 nodes": f"{step_us:.1f} µs, {cost:.1f} times `CartPole-v1`",
         "Its vector environment, 256 copies": f"{1 / vector_us:.1f} million steps/s, {speedup:.0f} times a single one",
     }.items():
-        publish("Placement", measurement, result)
+        publish("Environments", measurement, result)
     assert cost <= 5
     assert speedup >= 10
