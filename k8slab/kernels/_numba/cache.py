@@ -18,17 +18,16 @@ from pathlib import Path
 from typing import Any
 
 from numba.core import config
-from numba.core.caching import (
-    CompileResultCacheImpl,
-    FunctionCache,
-    IndexDataCacheFile,
-    InTreeCacheLocator,
-    NullCache,
-)
+from numba.core.caching import CompileResultCacheImpl, FunctionCache, IndexDataCacheFile, NullCache
 from numba.misc.appdirs import AppDirs
 
 from k8slab.kernels._numba import compile_notice
 from k8slab.kernels._numba.sources import source_hash
+
+try:
+    from numba.core.caching import InTreeCacheLocator
+except ImportError:  # the name in Numba 0.61
+    from numba.core.caching import _InTreeCacheLocator as InTreeCacheLocator
 
 # The folder that received each kernel that this process compiled, or None if no folder was writable.
 saved_in: list[Path | None] = []
