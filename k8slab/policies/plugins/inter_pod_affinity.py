@@ -124,7 +124,7 @@ class InterPodAffinity:
 
     def _state_for(self, decision: Decision) -> AffinityState:
         snapshot = decision.snapshot
-        return _NO_TERMS if snapshot.placements is None else self.class_state(snapshot, decision.kin)
+        return _NO_TERMS if snapshot.placements is None else self.class_state(snapshot, decision.selector_class)
 
     def heeds_others(self, decision: Decision) -> bool:
         """Return whether the pod has terms, or matches a term of another pod, bound or not."""

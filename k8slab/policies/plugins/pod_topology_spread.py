@@ -144,7 +144,7 @@ class PodTopologySpread:
 
     def _state_for(self, decision: Decision) -> SpreadState:
         snapshot = decision.snapshot
-        return _NO_SPREADS if snapshot.placements is None else self.class_state(snapshot, decision.kin)
+        return _NO_SPREADS if snapshot.placements is None else self.class_state(snapshot, decision.selector_class)
 
     def heeds_others(self, decision: Decision) -> bool:
         """Return whether the pod has constraints other than those that `soft_alone` returns."""
