@@ -15,6 +15,7 @@ from k8slab.application.runtime.event_log import EventLog
 from k8slab.datasets import Cluster
 from k8slab.domain.arrays import Mask
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.environments.contract import Agent, Reward, ask, checked_function, unit_box
@@ -160,6 +161,9 @@ class AutoscalingEnv(SimulatedEnvironment):
     def baseline_action(self) -> int:
         """Return the replicas that `autoscaler` asks for. Following it gives the result of `simulation`."""
         self._check_running()
+        if self._is_baseline_inexact:
+            cause = "With a store, or with initial replicas outside the autoscaler's bounds"
+            emit_warnings([Notice("inexact-baseline", f"{cause}, the baseline differs from the autoscaler's own run.")])
         return self._baseline
 
     def as_controller(self, agent: Agent, name: str = "agent") -> Controller:
@@ -203,6 +207,10 @@ class AutoscalingEnv(SimulatedEnvironment):
 
     def _prepare(self, world: World) -> None:
         self._proposals, self._time_ns = _Proposals(world.workloads), 0
+        scaler = self.autoscaler
+        replicas = world.workloads.spec(world.workloads.owner(scaler.deployment)).replicas
+        is_in_bounds = scaler.min_replicas <= replicas <= scaler.max_replicas
+        self._is_baseline_inexact = world.parts.store is not None or not is_in_bounds
         workloads: Any = self._proposals
         parts = Parts(lives=world.parts.lives)
         baseline: Any = self.autoscaler.build(replace(world, workloads=workloads, sink=EventLog(), parts=parts))

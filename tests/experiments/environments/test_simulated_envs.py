@@ -144,3 +144,16 @@ def test_invalid_arguments_are_rejected():
         job_queue(jobs=3, queue="kubernetes")
     with pytest.raises(InputError, match="without a cluster"):
         make("JobQueue", workload=k8slab.Workload.synthetic(3))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cause", ["store", "bounds"])
+def test_inexact_autoscaling_baseline_warns(cause):
+    web = sim.Deployment("web", {"cpu": 1}, replicas=1 if cause == "bounds" else 2, load=sim.Load("2"))
+    settings = {"store": sim.Store()} if cause == "store" else {}
+    scaler = sim.HorizontalAutoscaler("web", 2, 5)
+    env = make("Autoscaling", workload=web, autoscaler=scaler, until="10m", **settings)
+    env.reset(seed=0)
+    with pytest.warns(InputWarning, match="the baseline differs"):
+        env.baseline_action()
+    env.close()
