@@ -282,6 +282,34 @@ def test_gang_waits_for_all_volumes_and_checks_its_bindings_first(cluster, monke
     assert sum("/binding" in request for request in proxy.requests) == 6
 
 
+@pytest.mark.parametrize("status", [403, 500])
+def test_pod_of_a_partly_bound_gang_keeps_its_capacity(cluster, monkeypatch, status):
+    monkeypatch.setattr(bindings, "GANG_TIMEOUT_NS", 2**62)
+    for name in "xy":
+        cluster.create(pod_manifest(name, "3", {"k8slab.io/gang": "train", "k8slab.io/gang-min-count": "2"}))
+    with FaultProxy(cluster) as proxy:
+        proxy.fail("/y/binding", None)  # The dry run passes.
+        proxy.fail("/y/binding", status, times=1000)
+        with running_scheduler(account(cluster, url=proxy.url)):
+            wait_for_event(cluster, "y", FAILED, "Gang default/train may be partly bound")
+            cluster.create(pod_manifest("rival", "3", priorityClassName="high"))
+            wait_for_event(cluster, "rival", FAILED, "2 Insufficient cpu")
+            proxy.faults = []
+            assert wait_for_binding(cluster, "x", "y") == {"x": "a", "y": "b", "rival": None}
+
+
+def test_gang_pod_that_stays_rejected_is_placed_again(cluster, monkeypatch):
+    monkeypatch.setattr(bindings, "GANG_TIMEOUT_NS", -(2**62))
+    for name, spec in (("x", {"nodeName": "a"}), ("y", {})):
+        cluster.create(pod_manifest(name, "3", {"k8slab.io/gang": "train", "k8slab.io/gang-min-count": "2"}, **spec))
+    with FaultProxy(cluster) as proxy:
+        proxy.fail("/y/binding", 403, times=1000)
+        with running_scheduler(account(cluster, url=proxy.url), preempt=True):
+            assert wait_for_event(cluster, "y", FAILED).startswith("Binding rejected")
+            cluster.request("DELETE", "/api/v1/nodes/b")
+            assert wait_for_event(cluster, "y", FAILED, "partly bound, with 1 pod").endswith("gangs do not preempt.")
+
+
 # -- GPUs --------------------------------------------------------------------------------
 
 

@@ -2,7 +2,8 @@
 
 An ordinary pod is bound at once. The pods of a gang, and a pod with unbound claims, first form a *reservation*: they
 keep their capacity while their volumes are bound and the API server checks the gang's bindings in a dry run. Then all
-of them are bound. If anything fails before that, none is.
+of them are bound. If anything fails before that, none is. A binding cannot be undone, so a pod of a gang whose binding
+still fails keeps its capacity, and is sent again.
 """
 
 from __future__ import annotations
@@ -27,16 +28,23 @@ _LOG: Final = logging.getLogger("k8slab")
 _READY: Final = NODE_STATES.index(NodeState.READY)
 # The default bindTimeoutSeconds of kube-scheduler.
 VOLUME_TIMEOUT_NS: Final = 600 * SECOND_NS
+# The default permitWaitingTimeSeconds of the coscheduling plugin.
+GANG_TIMEOUT_NS: Final = 60 * SECOND_NS
 _VOLUME_ERROR: Final = 'running PreBind plugin "VolumeBinding": '
 
 
 @dataclass(eq=False)
 class _Reservation:
-    """Assumed pods that are bound together. `requests` counts those without an answer."""
+    """Assumed pods that are bound together. `requests` counts those without an answer.
+
+    `gang` names a gang of several pods, or is "". `sent_ns` is when the bindings were first sent.
+    """
 
     pods: Sequence[PodEntry]
     volumes: list[tuple[PodEntry, VolumeChoice]]
     started_ns: int
+    gang: str
+    sent_ns: int = 0
     requests: int = 0
     patched: list[ObjectKey] = field(default_factory=list)
     error: str = ""
@@ -61,7 +69,7 @@ class Bindings:
         self._cache, self._queue, self._binder, self._clock = cache, queue, binder, clock
         self._count, self._report_error = count, report_error
         self._reserved: dict[ObjectKey, _Reservation] = {}
-        self._retries: dict[ObjectKey, tuple[int, PodEntry]] = {}
+        self._retries: dict[ObjectKey, tuple[int, PodEntry, _Reservation | None]] = {}
 
     @property
     def is_waiting(self) -> bool:
@@ -72,13 +80,15 @@ class Bindings:
         """Return whether a pod is assumed, and waits for its volumes or its gang."""
         return key in self._reserved
 
-    def start(self, pods: Sequence[PodEntry], volumes: Mapping[ObjectKey, list[VolumeChoice]], started_ns: int) -> None:
+    def start(
+        self, pods: Sequence[PodEntry], volumes: Mapping[ObjectKey, list[VolumeChoice]], started_ns: int, gang: str = ""
+    ) -> None:
         """Bind assumed pods, all or none, after their unbound claims."""
         choices = [(pod, choice) for pod in pods for choice in volumes.get(pod.stored.key, ())]
-        if len(pods) == 1 and not choices:
+        if not (gang or choices):
             self._bind(pods[0], started_ns)
             return
-        reservation = _Reservation(pods, choices, started_ns)
+        reservation = _Reservation(pods, choices, started_ns, gang)
         for pod, choice in choices:
             self._bind_claim(reservation, pod, choice)
         for pod in pods:
@@ -105,10 +115,11 @@ class Bindings:
 
     def advance(self, now_ns: int) -> None:
         """Send the bindings that are due, and release the reservations that have failed. The cache must be synced."""
-        for key in [key for key, (retry_ns, _) in self._retries.items() if retry_ns <= now_ns]:
-            if self._is_assumed(pod := self._retries.pop(key)[1]):
+        for key in [key for key, (retry_ns, *_) in self._retries.items() if retry_ns <= now_ns]:
+            _, pod, earlier = self._retries.pop(key)
+            if self._is_assumed(pod):
                 if self._still_fits(pod):
-                    self._bind(pod, now_ns)
+                    self._bind(pod, now_ns, earlier)
                 else:
                     self._cache.forget(key)
         for reservation in dict.fromkeys(self._reserved.values()):
@@ -116,9 +127,10 @@ class Bindings:
             if isinstance(status, str):
                 self.release(reservation.pods[0].stored.key, status)
             elif status:
+                reservation.sent_ns = now_ns
                 for pod in reservation.pods:
                     del self._reserved[pod.stored.key]
-                    self._bind(pod, reservation.started_ns)
+                    self._bind(pod, reservation.started_ns, reservation)
 
     # -- Reservations ------------------------------------------------------------------
 
@@ -161,14 +173,16 @@ class Bindings:
 
     # -- Bindings ----------------------------------------------------------------------
 
-    def _bind(self, pod: PodEntry, started_ns: int) -> None:
+    def _bind(self, pod: PodEntry, started_ns: int, reservation: _Reservation | None = None) -> None:
         if self._binder is None:
             _LOG.info("Would bind %s/%s to %s", pod.stored.key.namespace, pod.stored.key.name, pod.node)
             self._count("scheduled", started_ns)
         else:
-            self._binder.bind(pod.stored, pod.node, partial(self._finish, pod, started_ns))
+            self._binder.bind(pod.stored, pod.node, partial(self._finish, pod, started_ns, reservation))
 
-    def _finish(self, pod: PodEntry, started_ns: int, error: StoreError | None) -> None:
+    def _finish(
+        self, pod: PodEntry, started_ns: int, reservation: _Reservation | None, error: StoreError | None
+    ) -> None:
         key = pod.stored.key
         self._count("scheduled" if error is None else "error", started_ns)
         if error is None:
@@ -177,11 +191,18 @@ class Bindings:
         _LOG.warning("Cannot bind %s/%s to %s: %s", key.namespace, key.name, pod.node, error)
         if not self._is_assumed(pod):
             return
-        retry_ns = self._queue.back_off(key, self._clock.now())
+        now_ns, gang = self._clock.now(), reservation.gang if reservation else ""
+        retry_ns = self._queue.back_off(key, now_ns)
+        held = f"Gang {gang} may be partly bound, so this pod keeps its capacity on {pod.node} and is tried again."
         if isinstance(error, StoreUnavailable | VersionConflict):
             # The pod may be on the node by now, so its resources stay charged. Sending the binding again is harmless.
             # The rest of a gang is running already, so its pods do not wait for a long backoff.
-            self._retries[key] = min(retry_ns, self._clock.now() + SECOND_NS) if pod.is_held else retry_ns, pod
+            self._retries[key] = min(retry_ns, now_ns + SECOND_NS) if pod.is_held else retry_ns, pod, reservation
+            if gang and isinstance(error, StoreUnavailable):
+                self._report_error(pod, f"{held} Binding failed: {error}")
+        elif reservation and gang and now_ns < reservation.sent_ns + GANG_TIMEOUT_NS:
+            self._retries[key] = retry_ns, pod, reservation
+            self._report_error(pod, f"{held} Binding rejected: {error}")
         else:
             self._report_error(pod, f"Binding rejected: {error}")
             self._cache.forget(key)

@@ -248,7 +248,8 @@ class SchedulingLoop:
             placed = [pod for pod in pods if pod.node]
             if gang.warning:
                 _LOG.warning("Gang %s: %s", gang.name, gang.warning)
-            self._bindings.start(placed, choose_volumes(self._cache, placed), self._started_ns)
+            name = gang.name if len(placed) + len(peers) > 1 else ""
+            self._bindings.start(placed, choose_volumes(self._cache, placed), self._started_ns, name)
             self._queue.cluster_changed()
             for pod in pods:
                 if not pod.node:
@@ -257,6 +258,8 @@ class SchedulingLoop:
         elif not message and self._is_due(pods):
             cause = self._placer.explain_gang(pods, gang.topology_key)
             reason, message = "Unschedulable", f"gang {gang.name} needs {counted(needed, 'pod')} at once, but {cause}"
+        if message and peers:
+            message = f"The gang is partly bound, with {counted(len(peers), 'pod')} on nodes: {message}"
         for pod in pods:
             self._fail(pod, reason, message)
 

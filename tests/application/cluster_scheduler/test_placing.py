@@ -11,6 +11,7 @@ from tests.support.kubernetes.kubernetes_api import SCHEDULER, cache_of, node_ma
 
 GANG, MIN_COUNT = "k8slab.io/gang", "k8slab.io/gang-min-count"
 POLICY = k8slab.policy("kube-default")
+RESERVED = {"resource": "pods", "name": "p", "uid": "p"}
 
 
 def pending(cache, objects):
@@ -70,6 +71,23 @@ def test_gang_is_placed_in_order_if_its_largest_pod_follows_another():
     members = pod_manifest("leader", "1", {"role": "leader"}), pod_manifest("worker", "2", affinity=affinity)
     cache, objects = cache_of(node_manifest("a"), *members)
     assert CachePlacer(POLICY, cache, 0).place_gang(pending(cache, objects), 2, "", [])
+
+
+@pytest.mark.parametrize(
+    ("source", "status", "is_ready"),
+    [
+        ({"resourceClaimTemplateName": "g"}, None, False),
+        ({"resourceClaimName": "g"}, None, False),
+        ({"resourceClaimName": "g"}, {}, False),
+        ({"resourceClaimName": "g"}, {"allocation": {"devices": {}}}, False),
+        ({"resourceClaimName": "g"}, {"allocation": {"devices": {}}, "reservedFor": [RESERVED]}, True),
+    ],
+)
+def test_pod_is_placed_only_if_its_resource_claim_is_reserved_for_it(source, status, is_ready):
+    claims = [] if status is None else [group("ResourceClaim") | {"apiVersion": "resource.k8s.io/v1", "status": status}]
+    cache, objects = cache_of(node_manifest("a"), pod_manifest("p", resourceClaims=[{"name": "gpu", **source}]), *claims)
+    (obstacle,) = CachePlacer(POLICY, cache, 0).obstacles(pending(cache, objects))
+    assert obstacle == "" if is_ready else "does not allocate or reserve ResourceClaims" in obstacle
 
 
 def test_placement_during_a_compilation_is_the_same(monkeypatch):
