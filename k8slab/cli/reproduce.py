@@ -11,7 +11,15 @@ from rich.console import Console
 from rich.table import Table
 
 from k8slab.cli.console import plain, print_json, print_message, report_spinner, show_answer
-from k8slab.cli.options import JsonOption, WorkersOption, out_option, seed_option, seed_range, seeds_option
+from k8slab.cli.options import (
+    JsonOption,
+    WorkersOption,
+    out_option,
+    policy_option,
+    seed_option,
+    seed_range,
+    seeds_option,
+)
 from k8slab.cli.results import (
     REPORT,
     REPRODUCTION_FILES,
@@ -46,10 +54,7 @@ def reproduce_command(
     ] = None,
     policy: Annotated[
         list[str] | None,
-        typer.Option(
-            "--policy", "-p", metavar="NAME",
-            help="One of the study's six policies, such as 06-FGD or fgd. Can be repeated. Default: all.",
-        ),
+        policy_option("The study's names, such as 06-FGD, work too. Can be repeated. Default: the study's six."),
     ] = None,
     seed: Annotated[list[int] | None, seed_option("A seed. Can be repeated. Default: 42 to 51.")] = None,
     seeds: Annotated[int | None, seeds_option("Number of seeds, starting at --seed or else at 42.")] = None,
@@ -73,13 +78,16 @@ def reproduce_command(
     deterministic policies match the published values to the last digit, and
     the random policy matches their mean.
 
-    Finished runs are saved in the output folder. If the command is
-    interrupted, run it again to resume.
+    Any other policy runs on the same pods and nodes, in the same order.
+
+    Finished runs of the study's policies are saved in the output folder. If
+    the command is interrupted, run it again to resume.
 
     [bold]Examples[/bold]
 
       k8slab reproduce fgd --data csv
       k8slab reproduce fgd --data csv --trace default -p fgd -p 05-BestFit
+      k8slab reproduce fgd --data csv -p fgd -p mine.py:policy
       k8slab reproduce fgd --data csv --published expected --out rerun
       k8slab reproduce fgd
 
@@ -129,11 +137,13 @@ def reproduce_command(
 
 
 def _print_summary(result: Reproduction, report: Path) -> None:
+    from k8slab.experiments.fgd.reproduction import short_name
+
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     policies = result.results["policy"].unique().tolist()
     table.add_column("unallocated GPUs (%)", no_wrap=True)
     for policy in policies:
-        table.add_column(policy.partition("-")[2], justify="right", no_wrap=True)
+        table.add_column(plain(short_name(policy)), justify="right", no_wrap=True)
     means = result.results.groupby(["trace", "policy"], sort=False)["alloc_100"].mean()
     for trace in result.results["trace"].unique():
         table.add_row(plain(trace), *(f"{100 - means[trace, policy]:.2f}" for policy in policies))

@@ -75,10 +75,10 @@ def test_shared_options_are_spelled_alike(name):
         assert flag not in found or short in found[flag].opts
     assert ("--seeds" in found) == ("--workers" in found)
     assert "--seeds" not in found or "--seed" in found
-    # These two print no result. The study of `reproduce` has its own six policies.
+    # These two print no result.
     assert ("--json" in found) == (name not in ("snapshot", "scheduler"))
     for flag in {"--policy", "--queue"} & set(found):
-        assert ("FILE.py:NAME" in found[flag].help) == (name != "reproduce")
+        assert "FILE.py:NAME" in found[flag].help
 
 
 @pytest.mark.parametrize("name", ["", "raft", *COMMANDS])

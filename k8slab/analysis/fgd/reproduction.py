@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import itertools
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -128,14 +129,13 @@ def unallocated(curves: pd.DataFrame, ax: Axes | None = None) -> Axes:
 def _draw_lines(ax: Axes, curves: pd.DataFrame, values: pd.Series[Any], ranked_at: int = _LAST_LOAD) -> list[Any]:
     """Draw each policy's median and interquartile range. Return the lines, highest first at load `ranked_at`."""
     ends = []
-    for policy in _policies_in(curves):
+    for policy, position in _positions(curves).items():
         selected = (curves["policy"] == policy) & (curves["load"] <= _LAST_LOAD)
         low, median, high = (
             values[selected].groupby(curves["load"][selected]).quantile(part) for part in (0.25, 0.5, 0.75)
         )
-        position = _ORDER.index(policy)
         ax.fill_between(median.index, low, high, color=style.color(position), alpha=0.15, lw=0)
-        (line,) = ax.plot(median.index, median, linewidth=1.7, label=_NAMES[policy], **style.line(position),
+        (line,) = ax.plot(median.index, median, linewidth=1.7, label=_NAMES.get(policy, policy), **style.line(position),
                           **style.marks(position, len(median)))
         ends.append((float(median[ranked_at]), line))
     handles = [line for _, line in sorted(ends, key=lambda end: -end[0])]
@@ -146,7 +146,7 @@ def _draw_lines(ax: Axes, curves: pd.DataFrame, values: pd.Series[Any], ranked_a
 
 def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = None) -> Axes:
     """Plot Figure 9(c): the mean number of unschedulable pods by GPU request, with one bar per policy."""
-    policies = _policies_in(runs)
+    policies = list(_positions(runs))
     ax = style.new_axes(ax, 8.0, 1.4 + 0.4 * len(policies))
     kinds = failures.assign(kind=[_kind(milli, gpus) for milli, gpus in zip(failures["gpu_milli"], failures["gpus"],
                                                                              strict=True)])
@@ -162,7 +162,7 @@ def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = No
     for y, total in enumerate(left):
         ax.annotate(f"{total:,.0f}", (total, y), (5, 0), textcoords="offset points", va="center", fontsize=9,
                     color=style.INK)
-    ax.set_yticks(np.arange(len(policies)), [_NAMES[policy] for policy in policies])
+    ax.set_yticks(np.arange(len(policies)), [_NAMES.get(policy, policy) for policy in policies])
     ax.set_ylim(len(policies) - 0.4, -0.6)
     ax.margins(x=0.08)
     style.legend(ax, "GPU request")
@@ -189,14 +189,14 @@ def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None
     """
     ax = style.new_axes(ax, 8.0, 4.4)
     shares = sorted(results["share"].unique())
-    policies = _policies_in(results)
+    policies = _positions(results)
     width = 0.8 / len(policies)
     unallocated_percent = 100.0 - results["alloc_100"]
     for slot, policy in enumerate(policies):
         by_share = unallocated_percent[results["policy"] == policy].groupby(results["share"])
         mean, deviation = by_share.mean().reindex(shares), by_share.std(ddof=1).reindex(shares)
         x = np.arange(len(shares)) + (slot - (len(policies) - 1) / 2) * width
-        ax.bar(x, mean, width * 0.92, color=style.color(_ORDER.index(policy)), label=_NAMES[policy])
+        ax.bar(x, mean, width * 0.92, color=style.color(policies[policy]), label=_NAMES.get(policy, policy))
         ax.errorbar(x, mean, deviation, fmt="none", ecolor=style.INK, elinewidth=0.8)
     ax.set_xticks(np.arange(len(shares)), [f"{share:g} %" for share in shares])
     style.legend(ax, "policy")
@@ -205,9 +205,12 @@ def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None
     return style.finish(ax, title, style.sentence(what), _UNALLOCATED, note=note, grid="y")
 
 
-def _policies_in(frame: pd.DataFrame) -> list[str]:
-    present = set(frame["policy"])
-    return [policy for policy in _ORDER if policy in present]
+def _positions(frame: pd.DataFrame) -> dict[str, int]:
+    """Return the index of each policy's style. Policies that are not the study's come last, and take unused ones."""
+    present = frame["policy"].unique().tolist()
+    positions = {policy: index for index, policy in enumerate(_ORDER) if policy in present}
+    unused = (index for index in itertools.count() if index not in positions.values())
+    return positions | {policy: next(unused) for policy in present if policy not in positions}
 
 
 def _seeds(frame: pd.DataFrame) -> str:
@@ -227,26 +230,29 @@ def render(result: Reproduction) -> str:
     results = result.results
     drawn = figures(results, result.curves, result.failures)
     manifest = result.manifest()
-    policies = _policies_in(results)
+    policies = list(_positions(results))
     return template("reproduction.html").render(
         title=f"{'Approximate reproduction' if result.embedded else 'Reproduction'} of “Beware of Fragmentation”",
         answer=result.answer(),
         facts=_facts(result),
-        policies=[_NAMES[policy] for policy in policies],
+        policies=[_NAMES.get(policy, policy) for policy in policies],
         rows=[_row(results, trace, policies) for trace in results["trace"].unique()],
         figures=[embed_plot(figure.draw, figure.height, figure.title, figure.title) for figure in drawn],
         differences=_differences(result.differences),
         verdict=result.verdict(),
-        methods=_methods(manifest, len(policies)),
+        methods=_methods(manifest),
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
     )
 
 
-def _methods(manifest: dict[str, Any], policies: int) -> str:
+def _methods(manifest: dict[str, Any]) -> str:
+    others = [policy for policy in manifest["policies"] if policy not in _ORDER]
+    policies = f"{len(manifest['policies']) - len(others)} of its six policies"
+    policies += f" and for {', '.join(others)}" if others else ""
     return paragraph(
         f"We repeated the study of Weng et al. (USENIX ATC 2023) with {software(manifest['versions'])}, for "
-        f"{policies} of its six policies on {counted(len(manifest['traces']), 'trace')} from Alibaba's "
+        f"{policies} on {counted(len(manifest['traces']), 'trace')} from Alibaba's "
         f"cluster-trace-gpu-v2023, with {seeds_text(manifest['seeds'])}.",
         "For a given trace and seed, all policies saw the same pods in the same order. We report means over the seeds.",
     )

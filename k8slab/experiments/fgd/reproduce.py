@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable
 from contextlib import nullcontext
 from functools import partial
+from itertools import product
 from operator import length_hint
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -21,6 +23,8 @@ from k8slab.experiments.progress import ProgressBar, progress_bar
 from k8slab.files.documents import parse_json
 from k8slab.files.output import AppendLog, OutputFolder
 from k8slab.limits import SEEDS as SEED_LIMIT
+from k8slab.policies import Policy
+from k8slab.policies.python_file import load_policy
 from k8slab.validation import check_seed
 
 if TYPE_CHECKING:
@@ -44,7 +48,7 @@ def reproduce_fgd(
     out: Path | OutputFolder,
     *,
     traces: Iterable[str] | None = None,
-    policies: Iterable[str] | None = None,
+    policies: Iterable[str | Policy] | None = None,
     seeds: Iterable[int] | None = None,
     published: Path | None = None,
     workers: int | None = None,
@@ -65,8 +69,9 @@ def reproduce_fgd(
         and version are not repeated. A path is locked for the duration of the call.
     traces : iterable of str, optional
         The trace names. By default, all 17, or only "default" if `folder` is None.
-    policies : iterable of str, optional
-        Published names such as "06-FGD", or k8slab names such as "fgd". By default, all six.
+    policies : iterable of str or Policy, optional
+        Published names such as "06-FGD", or k8slab names such as "fgd". By default, all six. Any other policy, also as
+        FILE.py:NAME, gets the same pods and order of nodes. Its runs are not recorded, because its code may change.
     seeds : iterable of int, optional
         The seeds. By default, 42 to 51.
     published : Path, optional
@@ -92,7 +97,8 @@ def reproduce_fgd(
         After Ctrl-C. Repeat the call to resume.
     """
     loaded = {name: read_trace(folder, name) for name in _traces(folder, traces)}
-    keys = [Key(trace, policy, seed) for trace in loaded for seed in _seeds(seeds) for policy in _policies(policies)]
+    chosen = _policies(policies)
+    keys = [Key(trace, policy, seed) for trace, seed, policy in product(loaded, _seeds(seeds), chosen)]
     check_workers(workers, client)
     if published is None and folder is not None and all((folder / f"{name}.csv.gz").is_file() for name in CURVES):
         published = folder
@@ -103,7 +109,7 @@ def reproduce_fgd(
         missing = [key for key in keys if key not in journal.finished]
         bar.set_completed(len(keys) - len(missing))
         try:
-            _run_all(missing, loaded, journal, workers, client, bar)
+            _run_all(missing, loaded, chosen, journal, workers, client, bar)
         except KeyboardInterrupt:
             done = sum(key in journal.finished for key in keys)
             raise Interrupted(f"interrupted after {done:,} of {len(keys):,} runs; run it again to resume") from None
@@ -113,6 +119,7 @@ def reproduce_fgd(
 def _run_all(
     keys: list[Key],
     loaded: dict[str, Trace],
+    policies: dict[str, str | Policy],
     journal: Journal,
     workers: int | None,
     client: Client | None,
@@ -122,20 +129,20 @@ def _run_all(
     by_arrivals: dict[tuple[str, int], list[Key]] = {}
     for key in keys:
         by_arrivals.setdefault((key.trace, key.seed), []).append(key)
-    groups = list(by_arrivals.values())
-    for index, runs in execute(partial(_run_group, loaded), groups, workers, bar.tick, client=client, local="threads"):
+    groups, run_group = list(by_arrivals.values()), partial(_run_group, loaded, policies)
+    for index, runs in execute(run_group, groups, workers, bar.tick, client=client, local="threads"):
         for key, finished in zip(groups[index], runs, strict=True):
             journal.append(key, finished)
         bar.advance(len(runs))
 
 
-def _run_group(loaded: dict[str, Trace], group: list[Key]) -> list[Finished]:
+def _run_group(loaded: dict[str, Trace], policies: dict[str, str | Policy], group: list[Key]) -> list[Finished]:
     trace = loaded[group[0].trace]
     arrivals = trace.arrivals(group[0].seed)
     runs = []
     for key in group:
         checkpoint()
-        run = run_fgd(trace, key.policy, key.seed, arrivals)
+        run = run_fgd(trace, policies[key.policy], key.seed, arrivals)
         table = curves(run)
         finished: Finished = {"row": summary(run, table)}
         finished |= {name: getattr(table, name).tolist() for name in CURVES}
@@ -157,9 +164,9 @@ class Journal:
         self._log = AppendLog(self._path, "".join(self._load_valid_lines()))
 
     def append(self, key: Key, finished: Finished) -> None:
-        """Record a finished run."""
-        line = json.dumps({"inputs": self._inputs[key.trace], **finished})
-        self._log.append(f"{line}\n")
+        """Record a finished run. Only those of the study's policies go to the file."""
+        if key.policy in POLICIES:
+            self._log.append(json.dumps({"inputs": self._inputs[key.trace], **finished}) + "\n")
         self.finished[key] = finished
 
     def _load_valid_lines(self) -> list[str]:
@@ -192,15 +199,22 @@ def _traces(folder: Path | None, names: Iterable[str] | None) -> list[str]:
     return requested
 
 
-def _policies(names: Iterable[str] | None) -> list[str]:
-    """Resolve published or k8slab policy names to published names, in the published order."""
-    published_names = {name: label for label, name in POLICIES.items()}
-    requested = list(names or POLICIES)
-    for name in requested:
-        if name not in POLICIES and name not in published_names:
-            raise UnknownName("FGD study policy", name, [*POLICIES, *published_names])
-    chosen = {published_names.get(name, name) for name in requested}
-    return [label for label in POLICIES if label in chosen]
+def _policies(given: Iterable[str | Policy] | None) -> dict[str, str | Policy]:
+    """Return the arguments of `run_fgd` by name: the study's policies in the published order, and then the others."""
+    published_names = {name: label for label, own in POLICIES.items() for name in (label, own)}
+    chosen, others = set(), dict[str, Policy]()
+    for item in dict.fromkeys(given or POLICIES):
+        if isinstance(item, str) and item in published_names:
+            chosen.add(published_names[item])
+            continue
+        if isinstance(item, str) and re.fullmatch(r"\d+-\w+", item):
+            raise UnknownName("FGD study policy", item, published_names)
+        policy = load_policy(item) if isinstance(item, str) else item
+        if policy.name in POLICIES or others.setdefault(policy.name, policy) is not policy:
+            raise InputError(f"two policies are named {policy.name!r}; give yours another name with renamed()")
+        if policy.may_overfill:
+            raise InputError(f"policy {policy.name!r} can overcommit a node, so its fragmentation is undefined")
+    return {**{label: label for label in POLICIES if label in chosen}, **others}
 
 
 def _seeds(seeds: Iterable[int] | None) -> list[int]:

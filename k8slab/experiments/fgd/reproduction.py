@@ -14,6 +14,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.errors import InputError
+from k8slab.experiments.fgd.run import POLICIES
 from k8slab.experiments.manifest import versions
 from k8slab.experiments.saved.folder import ResultWriter, saving
 from k8slab.files.csv_reader import check_extra_cells, find_header, read_rows
@@ -108,7 +109,7 @@ class Reproduction:
             reason = "no pod arrives near 100 % load, where the policies are compared"
             return f"In trace {trace}, {reason}. {self.verdict()}"
         unallocated = (100 - at_100).sort_values(kind="stable")
-        ranking = ", ".join(f"{policy.partition('-')[2]} {percent:.2f} %" for policy, percent in unallocated.items())
+        ranking = ", ".join(f"{short_name(policy)} {percent:.2f} %" for policy, percent in unallocated.items())
         return f"Unallocated GPUs when demand equals capacity (trace {trace}): {ranking}. {self.verdict()}"
 
     def verdict(self) -> str:
@@ -194,6 +195,11 @@ class Reproduction:
 
     def __repr__(self) -> str:
         return f"Reproduction of {len(self.results):,} runs. {self.answer()}"
+
+
+def short_name(policy: str) -> str:
+    """Return a policy's name without the number that the study gives it."""
+    return policy.partition("-")[2] if policy in POLICIES else policy
 
 
 def _gap(at_100: pd.DataFrame, name: str) -> tuple[float, float]:

@@ -10,7 +10,10 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.experiments.fgd.trace import Arrivals, Trace
+from k8slab.experiments.scheduling.orders import permute_nodes
+from k8slab.experiments.scheduling.schedule import schedule
 from k8slab.kernels.scheduling import gpu as kernels
+from k8slab.policies import Policy
 
 # published name -> k8slab name
 POLICIES: Final = {
@@ -79,8 +82,8 @@ class FgdRun:
         return dict(zip(kernels.CLASSES, sums.tolist(), strict=True))
 
 
-def run_fgd(trace: Trace, policy: str, seed: int, arrivals: Arrivals | None = None) -> FgdRun:
-    """Place a trace's pods with a policy from `POLICIES`. The result is deterministic.
+def run_fgd(trace: Trace, policy: str | Policy, seed: int, arrivals: Arrivals | None = None) -> FgdRun:
+    """Place a trace's pods with a name from `POLICIES`, or with any policy. The result is deterministic.
 
     `arrivals` may pass in `trace.arrivals(seed)` to avoid computing it again.
     """
@@ -88,14 +91,17 @@ def run_fgd(trace: Trace, policy: str, seed: int, arrivals: Arrivals | None = No
     nodes = _take_nodes(trace.nodes, order.node_rows)
     pods = len(order.pod_rows)
     placed = kernels.GpuPlacement(*(np.zeros(pods, dtype=np.int64) for _ in kernels.GpuPlacement._fields))
-    kernels.place(
-        _CODES[policy], nodes, trace.shapes, trace.pod_shape[order.pod_rows], trace.pod_memory[order.pod_rows],
-        trace.typical, LARGEST, kernels.scratch_for(nodes, trace.shapes, pods), order.words.copy(),
-        order.cursors.copy(), placed,
-    )
+    if isinstance(policy, str):
+        kernels.place(
+            _CODES[policy], nodes, trace.shapes, trace.pod_shape[order.pod_rows], trace.pod_memory[order.pod_rows],
+            trace.typical, LARGEST, kernels.scratch_for(nodes, trace.shapes, pods), order.words.copy(),
+            order.cursors.copy(), placed,
+        )
+    else:
+        _place(trace, policy, seed, order, nodes, placed)
     requested = trace.pod_milli[order.pod_rows]
     return FgdRun(
-        trace, policy, seed, order.pod_rows,
+        trace, policy if isinstance(policy, str) else policy.name, seed, order.pod_rows,
         np.append(order.node_rows, -1)[placed.node],
         placed.devices,
         np.cumsum(requested),
@@ -103,6 +109,31 @@ def run_fgd(trace: Trace, policy: str, seed: int, arrivals: Arrivals | None = No
         placed.fragmented / trace.typical.total,
         _take_nodes(nodes, np.argsort(order.node_rows)),
     )
+
+
+def _place(
+    trace: Trace, policy: Policy, seed: int, order: Arrivals, nodes: kernels.GpuNodes, placed: kernels.GpuPlacement
+) -> None:
+    """Like `kernels.place`, with the decisions of `schedule`."""
+    assert trace.inputs is not None
+    cluster, workload = trace.inputs
+    node_rows, pod_rows = (np.argsort(np.array(item.names, dtype=object), kind="stable") for item in trace.inputs)
+    cluster, workload = permute_nodes(cluster, node_rows[order.node_rows]), workload.take(pod_rows[order.pod_rows])
+    result = schedule(cluster, workload, policy, seed=seed, progress=False)
+    placed.node[:] = result.node_rows
+    if result.devices is not None:
+        placed.devices[:] = (result.devices > 0) @ (1 << np.arange(result.devices.shape[1]))
+    fragments = [kernels.fragment_exactly(nodes, node, trace.typical) for node in range(len(cluster))]
+    placed.fragmented[0] = sum(fragments)
+    for pod in np.flatnonzero(placed.node >= 0).tolist():
+        node, row = placed.node[pod], order.pod_rows[pod]
+        if result.devices is None and trace.pod_milli[row]:  # No pod shares a GPU.
+            placed.devices[pod] = kernels.first_whole_devices(nodes, node, trace.pod_milli[row] // kernels.WHOLE)
+        shape, memory = trace.pod_shape[row], trace.pod_memory[row]
+        kernels.allocate_pod(nodes, node, trace.shapes, shape, memory, placed.devices[pod])
+        before, fragments[node] = fragments[node], kernels.fragment_exactly(nodes, node, trace.typical)
+        placed.fragmented[pod] += fragments[node] - before
+    np.cumsum(placed.fragmented, out=placed.fragmented)
 
 
 def _take_nodes(nodes: kernels.GpuNodes, rows: Ints) -> kernels.GpuNodes:

@@ -55,6 +55,7 @@ class Trace:
     pod_milli  : int64[P]  milli-GPU, summed over the pod's devices
     source     : description of the input
     digest     : hash of the cluster and the pods, which identifies stale results
+    inputs     : the cluster and the workload, in their own order
     """
 
     name: str
@@ -70,6 +71,7 @@ class Trace:
     typical: TypicalPods
     source: str
     digest: str
+    inputs: tuple[Cluster, Workload] | None = None
 
     @property
     def gpus(self) -> int:
@@ -197,6 +199,7 @@ def trace_of(name: str, cluster: Cluster, workload: Workload) -> Trace:
         build_typical(most_frequent(count_pods_by_shape(shape_names, pod_shape)), len(pod_shape), models),
         workload.source.partition("\n")[0],
         f"{cluster.content_hash()[:32]}{workload.content_hash()[:32]}",
+        (cluster, workload),
     )
 
 

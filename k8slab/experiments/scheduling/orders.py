@@ -87,13 +87,14 @@ def order_nodes(cluster: Cluster, node_order: str, seed: int) -> Cluster:
         return cluster
     if node_order == "shuffled":
         # A separate stream keeps the node order independent of the arrival order.
-        return _permute_nodes(cluster, _permutation(len(cluster), np.random.SeedSequence(seed, spawn_key=(1,))))
+        return permute_nodes(cluster, _permutation(len(cluster), np.random.SeedSequence(seed, spawn_key=(1,))))
     shares = cluster.allocatable / np.maximum(cluster.totals(), 1)[:, None]
     size = shares[[name != PODS for name in cluster.schema.names]].sum(axis=0)
-    return _permute_nodes(cluster, np.argsort(size if node_order == "smallest-first" else -size, kind="stable"))
+    return permute_nodes(cluster, np.argsort(size if node_order == "smallest-first" else -size, kind="stable"))
 
 
-def _permute_nodes(cluster: Cluster, rows: Ints) -> Cluster:
+def permute_nodes(cluster: Cluster, rows: Ints) -> Cluster:
+    """Return the cluster with its nodes in the order of `rows`, a permutation."""
     new_row = np.argsort(rows)
     return replace(
         cluster,

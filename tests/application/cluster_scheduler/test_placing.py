@@ -85,7 +85,8 @@ def test_gang_is_placed_in_order_if_its_largest_pod_follows_another():
 )
 def test_pod_is_placed_only_if_its_resource_claim_is_reserved_for_it(source, status, is_ready):
     claims = [] if status is None else [group("ResourceClaim") | {"apiVersion": "resource.k8s.io/v1", "status": status}]
-    cache, objects = cache_of(node_manifest("a"), pod_manifest("p", resourceClaims=[{"name": "gpu", **source}]), *claims)
+    pod = pod_manifest("p", resourceClaims=[{"name": "gpu", **source}])
+    cache, objects = cache_of(node_manifest("a"), pod, *claims)
     (obstacle,) = CachePlacer(POLICY, cache, 0).obstacles(pending(cache, objects))
     assert obstacle == "" if is_ready else "does not allocate or reserve ResourceClaims" in obstacle
 

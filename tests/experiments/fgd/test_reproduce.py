@@ -11,6 +11,7 @@ import pandas as pd
 import pytest
 from typer.testing import CliRunner
 
+import k8slab
 from k8slab.analysis.fgd import reproduction as pictures
 from k8slab.cli import app
 from k8slab.errors import InputError, Interrupted, OutputError, UnknownName
@@ -44,6 +45,29 @@ def folder(tmp_path):
 def small(folder, out, **changes):
     arguments = {"traces": ["default", "gpushare40"], "progress": False, **SMALL, **changes}
     return reproduce_fgd(folder, out, **arguments)
+
+
+@pytest.mark.parametrize("sharing", [True, False])
+def test_other_policy_runs_under_the_protocol_of_the_study(folder, tmp_path, sharing):
+    if not sharing:
+        pods = folder / "openb_pod_list_default.csv"
+        pods.write_text(pods.read_text().replace(",460", ",1000").replace(",250", ",1000"))
+    own = k8slab.policy("fgd-best-fit", largest_cpu_milli=128_000, largest_gpus=8).renamed("own-fit")
+    result = small(folder, tmp_path, policies=[own, "05-BestFit"], traces=["default"])
+    for frame in (result.results, result.curves, result.failures):
+        ours, theirs = (frame[frame["policy"] == name] for name in ("own-fit", "05-BestFit"))
+        pd.testing.assert_frame_equal(*(part.drop(columns="policy").reset_index(drop=True) for part in (ours, theirs)))
+
+
+@pytest.mark.long
+def test_policy_in_a_file_is_run_again_after_an_edit(folder, tmp_path):
+    file, results = tmp_path / "mine.py", []
+    for name in ("best-fit", "worst-fit"):
+        file.write_text(f"import k8slab\npolicy = k8slab.policy({name!r}).renamed('mine')")
+        results.append(small(folder, tmp_path / "out", policies=["fgd", f"{file}:policy", "worst-fit"]))
+    first, second = (result.curves.groupby("policy")["frag_amount"].sum() for result in results)
+    assert first["mine"] != first["worst-fit"] == second["mine"]
+    assert "1 of its six policies and for mine, worst-fit" in results[1].to_html(tmp_path / "r.html").read_text("utf-8")
 
 
 def test_all_runs_are_executed_and_saved(folder, tmp_path):
@@ -201,6 +225,8 @@ def test_missing_or_invalid_published_values_are_rejected(folder, tmp_path):
     [
         ({"seeds": [-1]}, InputError, f"seed=-1; expected an integer from 0 to {2**63 - 1}"),
         ({"policies": ["06-FDG"]}, UnknownName, r"unknown FGD study policy '06-FDG'; did you mean '06-FGD'\?"),
+        ({"policies": ["fdg"]}, UnknownName, r"unknown policy 'fdg'; did you mean 'fgd'\?"),
+        ({"policies": ["best-fit", k8slab.policy("random").renamed("best-fit")]}, InputError, "two policies are named"),
         ({"traces": ["gpushare"]}, UnknownName, r"unknown pod list 'gpushare'; did you mean 'gpushare40'\?"),
         ({"workers": 0}, InputError, "workers=0: expected 1 or more"),
     ],
