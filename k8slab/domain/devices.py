@@ -127,8 +127,7 @@ def milli_units(names: Sequence[str]) -> Ints:
 def device_requests(names: Sequence[str], requests: Ints) -> Ints:
     """Return each pod's device request, int64[P], from requests int64[P, R]: milli-GPU, or else GPU memory."""
     milli = requests @ milli_units(names)
-    memory = requests[:, names.index(GPU_MEMORY)] if GPU_MEMORY in names else np.zeros_like(milli)
-    return np.where(milli > 0, milli, memory)
+    return np.where(milli > 0, milli, requests[:, names.index(GPU_MEMORY)]) if GPU_MEMORY in names else milli
 
 
 def device_capacity(names: Sequence[str], allocatable: Ints) -> Ints:

@@ -37,7 +37,7 @@ _DEVICE_SALT: Final = 0x6465766963650000
 _SEEN_COUNTS: Final[WeakKeyDictionary[PodColumns, list[tuple[Shape, int]]]] = WeakKeyDictionary()
 
 
-def _count_seen(pods: PodColumns | None) -> list[tuple[Shape, int]]:
+def count_seen(pods: PodColumns | None) -> list[tuple[Shape, int]]:
     """Return the shapes of the pods seen so far with their counts, which many snapshots share."""
     if pods is not None and pods not in _SEEN_COUNTS:
         _SEEN_COUNTS[pods] = list(Counter(pod_shapes(pods)).items())
@@ -69,16 +69,15 @@ class DeviceTable(GpuAllocation):
                 rows
             ]
         models = model_of_nodes(columns)
-        model_names = (*models.values, "")  # nodes without a model label get the empty model name
+        self._model_names = (*models.values, "")  # nodes without a model label get the empty model name
         self.shape_names = tuple(index)
-        self.shapes = to_kernel_shapes(self.shape_names, model_names)
+        self.shapes = to_kernel_shapes(self.shape_names, self._model_names)
         configured = plugin.typical and [
             ((cpu, milli, gpus, spec), pods) for cpu, milli, gpus, spec, pods in plugin.typical
         ]
         self._rule = _RULES[plugin.choice]
-        self._given_counts = configured or _count_seen(columns.pods_seen())
-        counts = self._given_counts or count_pods_by_shape(self.shape_names, self.incoming_shapes)
-        self.typical = build_typical(most_frequent(counts), sum(pods for _, pods in counts), model_names)
+        self._given_counts = configured or count_seen(columns.pods_seen())
+        self.typical = self._target(self._given_counts or count_pods_by_shape(self.shape_names, self.incoming_shapes))
         if self._rule == kernels.FGD and not self.typical.total:
             self._rule = kernels.BEST_FIT  # fragmentation is undefined without a target workload
         self.nodes = self._idle_nodes(models)
@@ -87,6 +86,9 @@ class DeviceTable(GpuAllocation):
         self._scratch = kernels.scratch_for(self.nodes, self.shapes, 0)
         self._stale = set(range(len(columns)))
         super().__init__(snapshot)
+
+    def _target(self, counts: list[tuple[Shape, int]]) -> kernels.TypicalPods:
+        return build_typical(most_frequent(counts), sum(pods for _, pods in counts), self._model_names)
 
     def _resource_names(self) -> tuple[str, ...]:
         # Fragmentation is defined for milli-GPU only.

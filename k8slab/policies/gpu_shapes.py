@@ -165,7 +165,6 @@ def _count_fitting(accepts: Mask, enough_cpu: Mask, enough: Mask, number: Ints) 
 
     accepts : bool[T, G], enough_cpu : bool[C, T], enough : bool[L, T], number : int64[T]
     """
-    # einsum may return any memory layout, and numba compiles a kernel separately for each layout.
-    return np.ascontiguousarray(
-        np.einsum("tg,ct,lt,t->gcl", accepts, enough_cpu, enough, number, dtype=np.int64, casting="unsafe")
-    )
+    # Counts of pods are exact in float64, whose matrix product is much faster than that of integers.
+    fitting: Ints = ((accepts.T[:, None] & enough_cpu) @ (enough * number.astype(np.float64)).T).astype(np.int64, "C")
+    return fitting

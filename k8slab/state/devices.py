@@ -124,7 +124,7 @@ class DeviceLedger:
         if assigned is not None and slicings is None:
             return DeviceAllocations(assigned, np.zeros_like(assigned))
         # Each pod sees the allocations of earlier pods in the batch. Work on copies, since the batch may still fail.
-        touched, inverse = np.unique(nodes, return_inverse=True)
+        touched, inverse = _distinct(nodes)
         capacity, used, slots = (column[touched] for column in self.nodes)
         width = self._capacity.width
         held = DeviceAllocations(np.zeros((len(nodes), width), np.int64), np.zeros((len(nodes), width), np.int64))
@@ -161,7 +161,7 @@ class DeviceLedger:
                 f"devices[{row}] is {amounts[row].tolist()}; expected non-negative units for the pod's request of "
                 f"{int(requested[row]):,} in total"
             )
-        touched, inverse = np.unique(nodes, return_inverse=True)
+        touched, inverse = _distinct(nodes)
         capacity, used, _ = (column[touched] for column in self.nodes)
         padded = np.zeros((len(nodes), width), dtype=np.int64)
         padded[:, : amounts.shape[1]] = amounts
@@ -222,3 +222,8 @@ class DeviceLedger:
                     f"device {device} of node row {node} should have {expected[node, device]:,} in use but the column "
                     f"has {column[node, device]:,}"
                 )
+
+
+def _distinct(nodes: Ints) -> tuple[Ints, Ints]:
+    """Return the distinct nodes, ascending, and each node's index into them. Most batches have one pod."""
+    return (nodes, np.zeros(1, dtype=np.int64)) if len(nodes) == 1 else np.unique(nodes, return_inverse=True)

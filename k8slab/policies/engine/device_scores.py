@@ -12,10 +12,9 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.devices import MILLI_PER_GPU, default_allocation
 from k8slab.kernels.scheduling import gpu
 from k8slab.kernels.scheduling.gpu_rescoring import add_scores
-from k8slab.policies.devices import _DEVICE_SALT, DeviceTable
-from k8slab.policies.gpu_shapes import build_typical, count_pods_by_shape, most_frequent
+from k8slab.policies.devices import _DEVICE_SALT, DeviceTable, count_seen
+from k8slab.policies.gpu_shapes import count_pods_by_shape
 from k8slab.policies.plugins.gpu import GpuDevices, GpuScore
-from k8slab.policies.plugins.gpu_fit import model_of_nodes
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 from k8slab.policies.ties import draw01
 
@@ -31,10 +30,9 @@ class ScoredDevices(DeviceTable):
         super().__init__(snapshot, plugin)
         self._scores = [(getattr(gpu, score.kernel), float(weight)) for score, weight in scores]
         uses_target = self._rule == gpu.FGD or any(kernel == gpu.FGD for kernel, _ in self._scores)
-        # Whether the tables hold only until the state renews its estimate of the workload.
+        # Whether the target workload is the state's estimate, if the state has one.
         self.follows_estimate = uses_target and not plugin.typical
         self._targets_batch = uses_target and not self._given_counts
-        self._model_names = (*model_of_nodes(snapshot.nodes).values, "")
         self._target_of = lru_cache(maxsize=1024)(self._build_target)
         # The number of changes to nodes so far, and that number after each node's last change.
         self._changes, self._changed_at = 0, np.zeros(len(snapshot.nodes), dtype=np.int64)
@@ -47,8 +45,12 @@ class ScoredDevices(DeviceTable):
             self.typical = self._target_of(tuple(sorted(self.incoming_shapes[pods].tolist())))
 
     def _build_target(self, shapes: tuple[int, ...]) -> gpu.TypicalPods:
-        counts = count_pods_by_shape(self.shape_names, np.array(shapes))
-        return build_typical(most_frequent(counts), len(shapes), self._model_names)
+        return self._target(count_pods_by_shape(self.shape_names, np.array(shapes)))
+
+    def renew_target(self) -> None:
+        """Make the state's current estimate the target workload, if an earlier estimate is."""
+        if self.follows_estimate:
+            self.typical, self._cached = self._target(count_seen(self._snapshot.nodes.pods_seen())), {}
 
     def weighted_scores(self, pod: int) -> Floats:
         """Return the weighted GPU scores, float64[N], of a pod of the snapshot."""

@@ -137,7 +137,7 @@ class Placer:
         for pod in withdrawn:
             self._assumed.pop(pod, None)
         rows, starts = self._searches
-        if np.isin(withdrawn, rows).any():
+        if len(rows) and np.isin(withdrawn, rows).any():
             self._search_start = int(starts[np.isin(rows, withdrawn)][0])
 
     # -- Validation ------------------------------------------------------------------

@@ -3,7 +3,7 @@
 The tables are built from a snapshot whose pods to schedule are one sample of each pod class. Before each decision,
 the pods that the journal mentions are counted on their current nodes, and the usage of those nodes is read again. A
 decision then costs O(N), whatever the number of running pods. The tables expire when a node or an API object changes,
-when a pod of an unknown class is bound, or when the estimate of the workload that the policy reads is renewed.
+or when a pod of an unknown class is bound. A renewed estimate of the workload replaces only what is derived from it.
 """
 
 from __future__ import annotations
@@ -98,10 +98,10 @@ class ResidentScan(DeviceScan):
     def sync(self, nodes: NodeColumns) -> bool:
         """Apply the changes to the state, whose columns are `nodes`. Return False if the tables have expired."""
         state = self._state
-        if state.objects is not self._objects or (self._follows_estimate and nodes.pods_seen() is not self._estimate):
+        if state.objects is not self._objects:
             return False
         if state.version == self.version:
-            return True
+            return self._sync_estimate(nodes)
         record = state.record(self.version)
         if np.count_nonzero(_IS_NODE_EVENT[record.verb]):
             return False
@@ -114,6 +114,20 @@ class ResidentScan(DeviceScan):
         if not all(self._read_node(nodes, node) for node in touched):
             return False
         self.version = state.version
+        return self._sync_estimate(nodes)
+
+    def _sync_estimate(self, nodes: NodeColumns) -> bool:
+        """Follow the estimate of the workload. Return False if the tables were built without one."""
+        if not self._follows_estimate or (estimate := nodes.pods_seen()) is self._estimate:
+            return True
+        if self._estimate is None:
+            return False
+        if self._devices is not None:
+            self._devices.renew_target()
+        if self._plugin_encoder is not None:
+            self._plugin_encoder = PluginEncoder(self._run.policy, self._snapshot)
+            self._node_plugins = self._plugin_encoder.encode(self._problem)
+        self._estimate = estimate
         return True
 
     def _recount(self, pod_rows: Ints, changed: set[int]) -> set[int] | None:

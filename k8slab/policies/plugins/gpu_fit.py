@@ -76,10 +76,12 @@ def has_accepted_model(nodes: NodeColumns, pods: PodColumns, pod: int) -> Mask:
 
 def model_of_nodes(nodes: NodeColumns) -> Codes[str]:
     """Return each node's GPU model, from the first model label that it has."""
-    columns = [nodes.labels[label].to_array() for label in MODEL_LABELS if label in nodes.labels]
-    if not columns:
-        return Codes.none(len(nodes))
-    return Codes.of(next(filter(None, names), None) for names in zip(*columns, strict=True))
+    models = np.full(len(nodes), None)
+    for label in reversed(MODEL_LABELS):
+        if label in nodes.labels:
+            names = nodes.labels[label].to_array()
+            models = np.where(names.astype(np.bool_), names, models)
+    return Codes.of(models.tolist())
 
 
 def model_codes(pods: PodColumns) -> Codes32:

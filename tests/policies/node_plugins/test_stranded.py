@@ -93,6 +93,23 @@ def test_simulation_learns_from_pods_that_have_finished(name):
     assert run.frames.pods["node"].tolist() == ["gpu", "gpu", "gpu", "cpu"]
 
 
+@pytest.mark.parametrize("name", ["fgd", "least-stranded"])
+def test_compiled_scan_follows_the_estimate_like_numpy(name, monkeypatch):
+    def simulate():
+        world = k8slab.Simulation(cluster, workload, policy=name).run("10m")._world
+        attempts = {use.path: use.attempts for use in world.scheduler.placer.paths}
+        return attempts, [column.tolist() for column in world.state.journal.columns().values()]
+
+    cluster, workload = random_input(0, 100)
+    workload = replace(workload, arrival_ns=np.arange(100) * 10**9, duration_ns=[8 * 10**9] * 100)
+    numpy_attempts, expected = simulate()
+    monkeypatch.setattr("k8slab.policies.incremental.scan_cache.SHORT_RUN", 0)
+    attempts, journal = simulate()
+    assert journal == expected
+    assert numpy_attempts["stepwise"] > 50
+    assert attempts["stepwise"] == 1
+
+
 def test_without_gpus_equals_first_fit():
     inputs = k8slab.Cluster.synthetic(5), k8slab.Workload.synthetic(40)
     ours, first_fit = (k8slab.schedule(*inputs, name).node_rows.tolist() for name in ("least-stranded", "first-fit"))
