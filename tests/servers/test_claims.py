@@ -15,7 +15,7 @@ import k8slab
 from tests.servers.control_plane import ControlPlane, collection_path
 from tests.servers.processes import wait_until
 from tests.support.claims.random_claims import random_objects
-from tests.support.claims.random_devices import random_devices
+from tests.support.claims.random_devices import PODS_PER_NODE, random_devices
 
 pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
 
@@ -96,22 +96,28 @@ def test_pods_that_compete_for_devices_are_bound_as_by_kube_scheduler(tmp_path):
     objects, pods = random_devices(SEED, nodes=max(PODS // 4, 8))
     gates = "DRADeviceTaints=true,DRAPartitionableDevices=true,DRAConsumableCapacity=true,DRAExtendedResource=true"
     flags = [f"--feature-gates={gates}", "--runtime-config=resource.k8s.io/v1alpha3=true"]
-    manifests, bound = [*objects, *(claim for _, claim in pods if claim)], []
+    manifests = [*objects, *(claim for _, claim in pods if claim)]
     with ControlPlane(tmp_path, controllers="", scheduler=False, api_flags=flags) as plane:
         for manifest in manifests:
             create_with_status(plane, manifest)
-        plane.start_scheduler(flags=flags[:1])
-        for pod, _ in pods:
-            path = f"{collection_path('v1', 'Pod', 'default')}/{plane.create(pod)['metadata']['name']}"
-            wait_until(lambda path=path: plane.request("GET", path)["status"].get("conditions"), "an attempt")
-            bound.append("nodeName" in plane.request("GET", path)["spec"])
-            if not bound[-1]:
-                plane.request("DELETE", path)
+        # One kube-scheduler 1.34.3 process can give a device to two pods (kubernetes/kubernetes#136269). Each
+        # process therefore gets one pod per node, and reads the earlier allocations from the API server.
+        for turn in range(PODS_PER_NODE):
+            for pod, _ in pods[turn::PODS_PER_NODE]:
+                plane.create(pod)
+            plane.start_scheduler(flags=flags[:1])
+            wait_until(lambda: all(pod["status"].get("conditions") for pod in plane.list("Pod")), "all attempts")
+            plane.stop("kube-scheduler")
+            for name in failure_messages(plane):
+                plane.request("DELETE", f"{collection_path('v1', 'Pod', 'default')}/{name}")
+        names = {pod["metadata"]["name"] for pod in plane.list("Pod")}
+        bound = [pod["metadata"]["name"] in names for pod, _ in pods]
         kinds = dict.fromkeys((item["kind"], item["apiVersion"]) for item in (*manifests, pods[0][0]))
         dump = [item for kind, version in kinds for item in plane.list(kind, version)]
     placement = k8slab.schedule(*k8slab.read_inputs([*manifests, *(pod for pod, _ in pods)]), progress=False)
     outcomes = zip(placement.workload.names, placement.node_rows, bound, strict=True)
-    assert [(name, fits) for name, row, fits in outcomes if (row >= 0) != fits] == []
+    allocations = {item["metadata"]["name"]: item["status"] for item in dump if item["kind"] == "ResourceClaim"}
+    assert [(name, fits) for name, row, fits in outcomes if (row >= 0) != fits] == [], allocations
     assert len(pods) / 4 < sum(bound) < len(pods)
     # With the allocations that the scheduler wrote, the rejected pods still do not fit.
     rejected = [pod for (pod, _), fits in zip(pods, bound, strict=True) if not fits]

@@ -7,6 +7,7 @@ import random
 from tests.support.claims import builders as make
 
 RESOURCE = "example.com/gpu"
+PODS_PER_NODE = 5
 TAINTS = [{"key": key, "value": "1", "effect": effect} for key, effect in (("hot", "NoSchedule"), ("old", "NoExecute"))]
 POLICIES = [
     {}, {"default": "8Gi", "validValues": ["8Gi", "16Gi"]},
@@ -54,7 +55,7 @@ def random_devices(seed, nodes=8):
     for number in range(nodes):
         name = f"n{number}"
         objects += [make.node(name), *_slices(rng, name, number % 4)]
-        for k in range(5):
+        for k in range(PODS_PER_NODE):
             pod = make.pod(f"{name}-{k}", claims=[f"{name}-{k}"] if k != 2 else [], nodeSelector={make.HOSTNAME: name})
             if k == 2:
                 with_limit(pod["spec"], 1 if number % 4 == 2 else rng.randint(1, 2))
