@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 import numpy as np
@@ -156,11 +156,18 @@ class JobScheduler(SchedulingController):
             for job in self._tracker.apply_interval(self._state.record(since).part(0, count)):
                 self._grow_deadlines.pop(job, None)
 
-    def set_held(self, job: int, is_held: bool) -> None:
-        """Keep a job's pending pods from the queue and the node autoscalers, or stop doing so."""
-        self._read_journal()
-        self._tracker.set_held(job, is_held)
-        self._needs_pass, self._waiting_rows = True, None
+    def set_held(self, jobs: Collection[int], is_held: bool) -> None:
+        """Keep the pending pods of jobs from the queue and the node autoscalers, or stop doing so."""
+        if jobs:
+            self._read_journal()
+            self._tracker.new_rows += self._tracker.set_held(jobs, is_held)
+            self._needs_pass, self._waiting_rows = True, None
+
+    def record_held(self, held: Collection[int], released: Collection[int]) -> None:
+        """Follow `record_fast_forward` with the net changes of holds. Waiting jobs are last in `released`, in order."""
+        self._tracker.set_held(held, True)
+        self._apply_interval()
+        self._tracker.set_held(released, False)
 
     def order_inputs(self, now_ns: int) -> OrderInputs:
         """Return the inputs of an order function."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -90,21 +91,21 @@ class JobTracker:
 
     def apply_interval(self, events: Record) -> set[int]:
         """Apply the net effect of a fast-forward interval, and return the jobs that started in it."""
-        added, bound, finished = (events.verb == EVENT_TYPES.index(verb) for verb in ("POD_ADDED", "BOUND", "FINISHED"))
+        added, bound = (events.verb == EVENT_TYPES.index(verb) for verb in ("POD_ADDED", "BOUND"))
         jobs, tenant = self._table.job_of[events.pod], self._table.tenant
-        flags = np.zeros((2, self._state.pod_count), dtype=np.bool_)
-        flags[0, events.pod[bound]] = flags[1, events.pod[finished]] = True
-        was_bound, has_finished = flags[:, events.pod]
-        for pod, job in zip(*(column[finished & ~was_bound].tolist() for column in (events.pod, jobs)), strict=True):
+        last = np.empty(self._state.pod_count, dtype=np.int64)
+        last[events.pod] = positions = np.arange(len(jobs))
+        is_last = last[events.pod] == positions
+        for pod in self.running.keys() & events.pod[~added & ~bound].tolist():
             del self.running[pod]
-            self.used[tenant[job]] -= self._charged.pop(pod)
-        for start in np.column_stack([events.pod, jobs, events.at_ns])[bound & ~has_finished].tolist():
+            self.used[tenant[self._table.job_of[pod]]] -= self._charged.pop(pod)
+        for start in np.column_stack([events.pod, jobs, events.at_ns])[bound & is_last].tolist():
             self._record_start(*start)
         started = set(jobs[bound].tolist())
         for job in self.waiting.keys() & started:
             del self.waiting[job]
         # A job is refreshed once for each time at which its pods arrive, which decides its place in `waiting`.
-        for _, job in dict.fromkeys(map(tuple, np.column_stack([events.at_ns, jobs])[added & ~was_bound].tolist())):
+        for _, job in dict.fromkeys(map(tuple, np.column_stack([events.at_ns, jobs])[added & is_last].tolist())):
             self._refresh(job)
         return started
 
@@ -125,16 +126,13 @@ class JobTracker:
             self.used[self._table.tenant[job]] += self._charged[pod]
         self.running[pod] = min(at_ns + self._table.estimate_ns.item(job), NEVER)
 
-    def set_held(self, job: int, is_held: bool) -> None:
-        """Take a job out of the queue, or let it enter."""
-        if is_held:
-            self.held.add(job)
+    def set_held(self, jobs: Collection[int], is_held: bool) -> list[Ints]:
+        """Take jobs out of the queue, or let them enter. Return the pods of each that then waits."""
+        (self.held.update if is_held else self.held.difference_update)(jobs)
+        for job in jobs:
             self.waiting.pop(job, None)
-            return
-        self.held.discard(job)
-        self._refresh(job)
-        if job in self.waiting:
-            self.new_rows.append(self.waiting[job].pods)
+            self._refresh(job)
+        return [self.waiting[job].pods for job in jobs if job in self.waiting]
 
     def _refresh(self, job: int) -> None:
         if job in self.held:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import repeat
 from typing import Any, Final, NamedTuple
 
 from k8slab.application.jobs.scheduler import JobScheduler
@@ -11,11 +12,11 @@ from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Tolerations
 from k8slab.domain.kueue.quota import Flavors, PodSet, Workload
-from k8slab.domain.kueue.scheduler import KueueScheduler
+from k8slab.domain.kueue.scheduler import Event, KueueScheduler
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import PodSpec
 
-_ENDS: Final = ("FINISHED", "POD_REMOVED")
+_VERBS: Final = ("POD_ADDED", "FINISHED", "POD_REMOVED")
 
 
 class Template(NamedTuple):
@@ -41,6 +42,17 @@ class ManagedJobs(NamedTuple):
     resources: list[tuple[int, str, int]]
 
 
+def net_effect(events: Iterable[Event]) -> tuple[list[int], dict[int, Flavors]]:
+    """Return the jobs that lose their earlier admission in a time step, and the flavors of those that gain one."""
+    evicted, admitted = [], {}
+    for event in events:
+        if event.kind == "admit":
+            admitted[event.workload.number] = event.flavors or {}
+        elif event.kind == "evict" and admitted.pop(event.workload.number, None) is None:
+            evicted.append(event.workload.number)
+    return evicted, admitted
+
+
 class KueueController:
     """Submits a job when its first pod arrives, and releases its quota when the last has ended.
 
@@ -48,6 +60,9 @@ class KueueController:
 
     arrival_ns : job -> the time of its arrival, for those that have arrived
     stopped    : the job of each preemption that has stopped pods
+    applied    : the number of log entries that have reached the pods. The compiled queue loop can leave the entries of
+                 the next time step, in which that step's arrivals and completions are then ignored
+    edits_pods : whether admissions change the pods
     """
 
     name = "kueue"
@@ -62,61 +77,74 @@ class KueueController:
         self._seen = self._state.version
         self.arrival_ns: dict[int, int] = {}
         self.stopped: list[int] = []
+        self.applied = 0
         self._live_pods: dict[int, set[int]] = {}
         self._workloads: dict[int, Workload] = {}
         self._pod_sets: dict[int, list[str]] = {}
         self._shapes: dict[tuple[tuple[int, ...], ...], tuple[tuple[PodSet, ...], list[str]]] = {}
-        self._edits_pods = any(flavor.labels or flavor.tolerations for flavor in kueue.config.flavors.values())
-        for job in jobs.queues:
-            scheduler.set_held(job, True)
+        self.edits_pods = any(flavor.labels or flavor.tolerations for flavor in kueue.config.flavors.values())
+        scheduler.set_held(jobs.queues, True)
 
     def next_ns(self, now_ns: int) -> int | None:
-        return now_ns if self._state.version != self._seen else self.kueue.next_ns
+        if self._state.version != self._seen:
+            return now_ns
+        return self.kueue.log[self.applied].time_ns if self.applied < len(self.kueue.log) else self.kueue.next_ns
 
     def run_once(self, now_ns: int) -> None:
-        kueue, logged = self.kueue, len(self.kueue.log)
-        self._read_journal(now_ns)
-        if len(kueue.log) > logged or (kueue.next_ns is not None and kueue.next_ns <= now_ns):
-            kueue.run(now_ns)
-        admitted: dict[int, Flavors] = {}
-        for event in kueue.log[logged:]:
-            if event.kind == "admit":
-                admitted[event.workload.number] = event.flavors or {}
-            elif event.kind == "evict" and admitted.pop(event.workload.number, None) is None:
-                self._stop(event.workload.number, now_ns)
-        for job, flavors in admitted.items():
-            if self._edits_pods:
-                self._apply_flavors(job, flavors)
-            self._scheduler.set_held(job, False)
+        self.decide(self._read_journal(), now_ns)
+        events, self.applied = self.kueue.log[self.applied :], len(self.kueue.log)
+        # More pods of a finished job may arrive.
+        self._scheduler.set_held([event.workload.number for event in events if event.kind == "finish"], True)
+        evicted, admitted = net_effect(events)
+        for job in evicted:
+            self._stop(job, now_ns)
+        for job, flavors in admitted.items() if self.edits_pods else ():
+            self._apply_flavors(job, flavors)
+        self._scheduler.set_held(admitted, False)
+        self.skip_journal()
+
+    def skip_journal(self) -> None:
+        """Mark the journal as read."""
         self._seen = self._state.version
 
-    def _read_journal(self, now_ns: int) -> None:
-        arrived, live = [], self._live_pods
-        for change in self._state.changes(self._seen):
-            if change.verb != "POD_ADDED" and change.verb not in _ENDS:
-                continue
-            for pod, job in zip(change.pod_rows.tolist(), self._table.jobs_of(change.pod_rows).tolist(), strict=True):
-                if change.verb == "POD_ADDED" and job in self.jobs.queues:
-                    arrived += [] if job in live else [job]
-                    live.setdefault(job, set()).add(pod)
-                elif job in live:
-                    live[job].discard(pod)
-                    if not live[job]:
-                        self._finish(job, now_ns)
-        for job in dict.fromkeys(arrived):
-            name, priority = self.jobs.queues[job]
-            self.arrival_ns.setdefault(job, now_ns)
-            if job in live and not (local_queue := self.kueue.config.local_queues[name]).blocked:
-                pod_sets, self._pod_sets[job] = self._shape(self._table.pods_of(job))
-                queue = self.kueue.queues[local_queue.cluster_queue]
-                self._workloads[job] = Workload(job, queue, priority, now_ns, pod_sets)
-                self.kueue.submit(self._workloads[job], now_ns)
+    def is_whole(self, job: int) -> bool:
+        """Return whether all pods of a job have arrived and none has ended."""
+        return len(self._live_pods[job]) == self._table.size.item(job)
 
-    def _finish(self, job: int, now_ns: int) -> None:
-        del self._live_pods[job]
-        if (workload := self._workloads.pop(job, None)) is not None:
-            self._scheduler.set_held(job, True)  # in case more of its pods arrive
-            self.kueue.finish(workload, now_ns)
+    def decide(self, changes: Iterable[tuple[bool, int, int]], now_ns: int) -> None:
+        """Run Kueue for a time step. Each change says whether a pod has arrived or ended, with the pod and its job."""
+        kueue, live, queues, logged = self.kueue, self._live_pods, self.jobs.queues, len(self.kueue.log)
+        arrived = []
+        for has_arrived, pod, job in changes:
+            if job not in live:
+                if has_arrived and job in queues:
+                    live[job] = {pod}
+                    arrived.append(job)
+            elif has_arrived:
+                live[job].add(pod)
+            else:
+                live[job].discard(pod)
+                if not live[job]:
+                    del live[job]
+                    if job in self._workloads:
+                        kueue.finish(self._workloads.pop(job), now_ns)
+        for job in arrived:
+            name, priority = queues[job]
+            self.arrival_ns.setdefault(job, now_ns)
+            local_queue = kueue.config.local_queues[name]
+            if job in live and job not in self._workloads and not local_queue.blocked:
+                pod_sets, self._pod_sets[job] = self._shape(self._table.pods_of(job))
+                queue = kueue.queues[local_queue.cluster_queue]
+                self._workloads[job] = Workload(job, queue, priority, now_ns, pod_sets)
+                kueue.submit(self._workloads[job], now_ns)
+        if len(kueue.log) > logged or (kueue.next_ns is not None and kueue.next_ns <= now_ns):
+            kueue.run(now_ns)
+
+    def _read_journal(self) -> Iterator[tuple[bool, int, int]]:
+        for change in self._state.changes(self._seen):
+            if change.verb in _VERBS:
+                jobs = self._table.jobs_of(change.pod_rows).tolist()
+                yield from zip(repeat(change.verb == "POD_ADDED"), change.pod_rows.tolist(), jobs)
 
     def _shape(self, pods: Ints) -> tuple[tuple[PodSet, ...], list[str]]:
         """Return the pod sets of a job in the order of their first pods, and the pod set of each pod by row."""
@@ -145,7 +173,7 @@ class KueueController:
 
     def _stop(self, job: int, now_ns: int) -> None:
         state, pods, progress = self._state, self._table.pods_of(job), self._scheduler.progress
-        self._scheduler.set_held(job, True)
+        self._scheduler.set_held([job], True)
         if progress is not None:
             progress.sync(now_ns)
         # The evictor completes the eviction of terminating pods.

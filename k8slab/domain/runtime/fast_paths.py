@@ -65,7 +65,10 @@ FAST_FORWARD: Final = FastPath(
     "duration_ns notices current_nodes arrays",
 )
 # The compiled loop over a whole job queue.
-QUEUE_LOOP: Final = FastPath(**FAST_FORWARD.supported, QueuePolicy="order when_blocked backfill_order name")
+QUEUE_LOOP: Final = FastPath(
+    **{**FAST_FORWARD.supported, "Parts": f"{FAST_FORWARD.supported['Parts']} kueue"},
+    QueuePolicy="order when_blocked backfill_order name",
+)
 # The compiled loop of a preemptive queue.
 PREEMPTIVE_LOOP: Final = FastPath(
     **{**FAST_FORWARD.supported, "Parts": "evictor health lives node_faults scaling progress"},

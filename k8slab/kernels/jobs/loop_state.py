@@ -37,7 +37,11 @@ BLOCK, SKIP, BACKFILL, BY_SHARE = range(4)
 EVENTS, ARRIVED, TIMERS, HEADS, RUNNING, DELAYED, ATTEMPTS, RELEASED, QUEUED = range(9)
 # CHANGES counts time steps and starts. STOPPED is set in a time step that Python must run. The function that sorts the
 # queue reads NOW, and sets SORTED and READS_SHARE.
-CHANGES, STOPPED, NOW, SORTED, READS_SHARE, COUNTERS = range(9, 15)
+CHANGES, STOPPED, NOW, SORTED, READS_SHARE = range(9, 14)
+# STEPS counts the time steps of a call. The gate sets the ends of the two parts of `gated`, and its next time or 0.
+STEPS, WITHDRAWN, ENTERING, GATE_NS, COUNTERS = range(14, 19)
+# The event type after those of `fast_forward_columns` that the job loops emit.
+UNBOUND = 3
 # The rarer shapes share this bit of the waiting tree.
 SHARED_BIT = 1 << 62
 
@@ -145,8 +149,9 @@ class LoopState(NamedTuple):
     expected_ns : int64[P]  the expected end of each running pod
     used     : int64[T, R]  the requests of each tenant's running jobs
     share    : float64[T]
-    delayed  : int64[2, P]  the time and row of each pod that was not bound on arrival
+    delayed  : int64[2, n]  the time and row of each pod that was not bound when it entered the queue
     released : int64[P]     the node of each completion so far
+    gated    : int64[J + P] the jobs that the gate withdraws, and then the pods that it lets enter; empty without a gate
 
     By shape, int64[S]:
 
@@ -169,6 +174,7 @@ class LoopState(NamedTuple):
     share: Floats
     delayed: Ints
     released: Ints
+    gated: Ints
     waiting_count: Ints
     fits_drained: Ints
     failed_at: Ints
@@ -411,8 +417,24 @@ def start_job(loop: Loop, job: int, now_ns: int) -> None:
 
 
 @no_refcount_kernel
+def stop_pod(loop: Loop, placing: Placing, pod: int, event_type: int, now_ns: int) -> None:
+    """Release the node of a pod whose timer has been removed."""
+    jobs, running, counts = loop.jobs, loop.running, loop.state.counts
+    _charge_index(loop, placing, pod, -1.0)
+    add_pod(loop.free, loop.needs, pod, running.node[pod], running.units[pod], 1)
+    emit(loop, now_ns, event_type, pod, running.node[pod])
+    if jobs.mode == BACKFILL:
+        position = _position(running, counts[RUNNING], loop.state.expected_ns[pod], pod)
+        _drop_first(running.end_ns[position : counts[RUNNING]])
+        _drop_first(running.row[position : counts[RUNNING]])
+    if jobs.mode == BY_SHARE or jobs.reorders:
+        _add_usage(loop, pod, -1)
+    counts[RUNNING] -= 1
+
+
+@no_refcount_kernel
 def complete_due(loop: Loop, placing: Placing, now_ns: int) -> None:
-    jobs, state, running, counts = loop.jobs, loop.state, loop.running, loop.state.counts
+    state, counts = loop.state, loop.state.counts
     while counts[TIMERS] > 0 and state.timers[0, 0] == now_ns:
         pod = state.timers[1, 0]
         if loop.conditions.stop_pods[pod]:
@@ -420,15 +442,6 @@ def complete_due(loop: Loop, placing: Placing, now_ns: int) -> None:
             return
         counts[TIMERS] -= 1
         pop(state.timers, counts[TIMERS])
-        _charge_index(loop, placing, pod, -1.0)
-        add_pod(loop.free, loop.needs, pod, running.node[pod], running.units[pod], 1)
-        emit(loop, now_ns, ENDED, pod, running.node[pod])
-        state.released[counts[RELEASED]] = running.node[pod]
+        stop_pod(loop, placing, pod, ENDED, now_ns)
+        state.released[counts[RELEASED]] = loop.running.node[pod]
         counts[RELEASED] += 1
-        if jobs.mode == BACKFILL:
-            position = _position(running, counts[RUNNING], state.expected_ns[pod], pod)
-            _drop_first(running.end_ns[position : counts[RUNNING]])
-            _drop_first(running.row[position : counts[RUNNING]])
-        if jobs.mode == BY_SHARE or jobs.reorders:
-            _add_usage(loop, pod, -1)
-        counts[RUNNING] -= 1

@@ -24,6 +24,7 @@ from k8slab.kernels.jobs.loop_state import (
     NOW,
     QUEUED,
     STOPPED,
+    UNBOUND,
     Loop,
     Placing,
     add_time,
@@ -35,8 +36,6 @@ from k8slab.kernels.jobs.loop_state import (
 )
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ENDED
 
-# The event type, after those of `fast_forward_columns` that this loop emits.
-UNBOUND = 3
 # The attributes of `QueuedJob` that change, in the order of their numbers as inputs of a program.
 INPUTS = ("running", "wait_s", "attained_s", "attained_gpu_s", "position", "last_key", "done_s", "remaining_s")
 # The entry of `LoopState.counts` that holds the time of the queue's timer.

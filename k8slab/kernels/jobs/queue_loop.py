@@ -2,7 +2,8 @@
 
 It makes the decisions of `application.jobs.scheduling_pass`, with the same capacity tests and the placement service's
 score index, and records them in an event buffer. Every job needs all its pods. The queue's order is fixed, by tenant
-share, or that of a Python function, which is called only in passes in which a job fits.
+share, or that of a Python function, which is called only in passes in which a job fits. An optional gate, also
+in Python, decides when jobs enter the queue, and may withdraw them.
 
 A time step with any other effect, such as a preemption, sets STOPPED. Its events are discarded, and the loop's state is
 then invalid.
@@ -34,7 +35,9 @@ from k8slab.kernels.jobs.loop_state import (
     BY_SHARE,
     CHANGES,
     DELAYED,
+    ENTERING,
     EVENTS,
+    GATE_NS,
     HEADS,
     NOW,
     QUEUED,
@@ -43,8 +46,11 @@ from k8slab.kernels.jobs.loop_state import (
     SHARED_BIT,
     SKIP,
     SORTED,
+    STEPS,
     STOPPED,
     TIMERS,
+    UNBOUND,
+    WITHDRAWN,
     Loop,
     Placing,
     add_time,
@@ -59,13 +65,16 @@ from k8slab.kernels.jobs.loop_state import (
     push,
     release_pods,
     start_job,
+    stop_pod,
 )
 from k8slab.kernels.jobs.waiting_tree import ALL_SHAPES, insert, next_waiting, remove
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND
-from k8slab.kernels.runtime.timers import pop
+from k8slab.kernels.runtime.timers import pop, sift_up
 
 # A C function that sorts `queue` by the queue's order, writes the same jobs to `scan_order`, and sets SORTED.
 Sort = Callable[[], None]
+# A C function that reads the arrivals and completions of a time step from the events, and fills `gated`.
+Gate = Callable[[], None]
 
 
 @inlined_kernel
@@ -89,6 +98,7 @@ def _enqueue(loop: Loop, job: int) -> None:
         state.fits_drained[shape] = 1 if job_fits(loop, loop.drained, job) else -1
     counts[STOPPED] |= state.fits_drained[shape] < 0 and loop.conditions.may_grow[job]
     state.waiting_count[shape] += 1
+    state.started[job] = False
     if jobs.reorders:
         state.queue[counts[QUEUED]] = job
         counts[QUEUED] += 1
@@ -97,18 +107,55 @@ def _enqueue(loop: Loop, job: int) -> None:
 
 
 @no_refcount_kernel
-def _admit_due(loop: Loop, now_ns: int) -> None:
-    """Let the due pods arrive, and queue each job that is then complete."""
-    conditions, state, counts = loop.conditions, loop.state, loop.state.counts
+def _arrive_due(loop: Loop, now_ns: int) -> None:
+    conditions, counts = loop.conditions, loop.state.counts
     while counts[ARRIVED] < conditions.arriving.shape[0] and conditions.arrival_ns[counts[ARRIVED]] == now_ns:
         pod = conditions.arriving[counts[ARRIVED]]
-        job = loop.jobs.job_of[pod]
         counts[STOPPED] |= conditions.stop_pods[pod]
         counts[ARRIVED] += 1
         emit(loop, now_ns, ADDED, pod, -1)
-        state.arrived[job] += 1
-        if state.arrived[job] == loop.jobs.size[job]:
+
+
+@no_refcount_kernel
+def _enter(loop: Loop, pods: Ints) -> None:
+    """Let pods enter the queue, in which a job waits once it is complete."""
+    for pod in pods:
+        job = loop.jobs.job_of[pod]
+        loop.state.counts[STOPPED] |= loop.conditions.stop_pods[pod]
+        loop.state.arrived[job] += 1
+        if loop.state.arrived[job] == loop.jobs.size[job]:
             _enqueue(loop, job)
+
+
+@no_refcount_kernel
+def _discard(heap: Ints, counts: Ints, counter: int, value: int) -> bool:
+    """Remove a value from a heap whose keys are not negative. Return whether it was there."""
+    for position in range(counts[counter]):
+        if heap[1, position] == value:
+            heap[0, position] = -1
+            sift_up(heap, position)
+            counts[counter] -= 1
+            pop(heap, counts[counter])
+            return True
+    return False
+
+
+@no_refcount_kernel
+def _withdraw(loop: Loop, placing: Placing, job: int, now_ns: int) -> None:
+    """Take a job whose pods all wait or all run out of the queue and off its nodes. It then counts as started."""
+    jobs, state, counts, waits = loop.jobs, loop.state, loop.state.counts, True
+    for pod in jobs.members[member_span(jobs, job)]:
+        counts[STOPPED] |= loop.conditions.stop_pods[pod]
+        if not counts[STOPPED] and _discard(state.timers, counts, TIMERS, pod):
+            stop_pod(loop, placing, pod, UNBOUND, now_ns)
+            waits = False
+    _discard(state.heads, counts, HEADS, job)
+    if waits:
+        remove(state.waiting, jobs.scan_rank[job])
+        state.waiting_count[jobs.shape[job]] -= 1
+    state.started[job], state.arrived[job] = True, 0
+    for shape in range(state.failed_at.shape[0]):
+        state.failed_at[shape] = 0
 
 
 @no_refcount_kernel
@@ -312,19 +359,31 @@ def _may_preempt(loop: Loop, head: int) -> bool:
 
 
 @no_refcount_kernel
-def _step(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> None:
+def _step(loop: Loop, placing: Placing, sort: Sort, gate: Gate, now_ns: int) -> None:
     """End the due pods, admit the due arrivals, and make one pass."""
     jobs, state, counts = loop.jobs, loop.state, loop.state.counts
-    first_arrival, counts[NOW] = counts[ARRIVED], now_ns
+    first_arrival, first_event, counts[NOW] = counts[ARRIVED], counts[EVENTS], now_ns
     counts[CHANGES] += 1
     complete_due(loop, placing, now_ns)
-    _admit_due(loop, now_ns)
+    _arrive_due(loop, now_ns)
+    arrived = loop.conditions.arriving[first_arrival : counts[ARRIVED]]
+    if state.gated.shape[0] > 0 and not counts[STOPPED]:
+        gate()
+        for job in state.gated[: counts[WITHDRAWN]]:
+            _withdraw(loop, placing, job, now_ns)
+        if counts[EVENTS] == first_event:  # the caller sees only steps with events
+            counts[STOPPED] |= counts[ENTERING] > 0
+            return
+        if counts[WITHDRAWN] > 0 and jobs.reorders:
+            _reorder(loop, sort)
+        arrived = state.gated[counts[WITHDRAWN] : counts[ENTERING]]
+    if not counts[STOPPED]:
+        _enter(loop, arrived)
     if counts[STOPPED]:
         return
     if jobs.reorders:
         _reorder(loop, sort)
     head = _start_heads(loop, placing, sort, now_ns)
-    arrived = loop.conditions.arriving[first_arrival : counts[ARRIVED]]
     for pod in arrived:
         job = jobs.job_of[pod]
         if not jobs.reorders and state.arrived[job] == jobs.size[job] and not state.started[job]:
@@ -342,8 +401,9 @@ def _step(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> None:
 
 @no_refcount_kernel
 def advance(
-    loop: Loop, placing: Placing, sort: Sort, waiting: Ints, before_ns: int, max_events: int, allow_pending: bool
-) -> None:
+    loop: Loop, placing: Placing, sort: Sort, gate: Gate, waiting: Ints, before_ns: int, max_events: int,
+    allow_pending: bool,
+) -> None:  # fmt: skip
     """Simulate the time steps before `before_ns`, up to one that sets STOPPED or reaches `max_events`.
 
     The events and the delayed pods of this call replace those of the previous one.
@@ -352,7 +412,7 @@ def advance(
     allow_pending : if False, a pod that is not bound on arrival sets STOPPED
     """
     conditions, counts = loop.conditions, loop.state.counts
-    counts[EVENTS] = counts[DELAYED] = counts[ATTEMPTS] = 0
+    counts[EVENTS] = counts[DELAYED] = counts[ATTEMPTS] = counts[STEPS] = 0
     for job in waiting:
         _enqueue(loop, job)
         if not loop.jobs.reorders:
@@ -361,11 +421,14 @@ def advance(
         now_ns = loop.state.timers[0, 0] if counts[TIMERS] > 0 else NEVER
         if counts[ARRIVED] < conditions.arriving.shape[0]:
             now_ns = min(now_ns, conditions.arrival_ns[counts[ARRIVED]])
+        if counts[GATE_NS] > 0:
+            now_ns = min(now_ns, counts[GATE_NS])
         if now_ns >= before_ns or (counts[EVENTS] >= max_events and now_ns > counts[NOW]):
             return
         events, arrived, delayed, attempts = counts[EVENTS], counts[ARRIVED], counts[DELAYED], counts[ATTEMPTS]
-        _step(loop, placing, sort, now_ns)
+        _step(loop, placing, sort, gate, now_ns)
         counts[STOPPED] |= counts[DELAYED] > delayed and not allow_pending
+        counts[STEPS] += counts[STOPPED] == 0
         if counts[STOPPED]:
             # The index needs no undoing of completions: it reads their nodes again after Python has repeated them.
             for k in range(events, counts[EVENTS]):

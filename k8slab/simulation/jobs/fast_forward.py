@@ -33,7 +33,8 @@ from k8slab.simulation.jobs.loop_inputs import MODES, LoopInputs, sort_jobs
 from k8slab.simulation.runtime.world import World
 from k8slab.state import EVENT_TYPES
 
-_EVENT_CODES: Final = np.array([EVENT_TYPES.index(name) for name in ("POD_ADDED", "BOUND", "FINISHED")], dtype=np.int8)
+_EVENT_CODES: Final = np.array([*map(EVENT_TYPES.index, ("POD_ADDED", "BOUND", "FINISHED", "UNBOUND"))], dtype=np.int8)
+_NO_GATE: Final = CFUNCTYPE(None)(lambda: None)
 # Events per call, so that progress callbacks run regularly.
 MAX_EVENTS: Final = 32_768
 # Loading the loop costs about as much as a time step in Python. After each load that is followed by fewer events, one
@@ -42,12 +43,13 @@ _LEAST_EVENTS: Final = 3
 _MAX_SKIPS: Final = 32
 
 
-class _Loaded(NamedTuple):
+class Loaded(NamedTuple):
     """The arguments of `queue_loop.advance` that persist between intervals."""
 
     loop: loop_state.Loop
     placing: loop_state.Placing
     sort: queue_loop.Sort
+    gate: queue_loop.Gate
     waiting: Ints
 
 
@@ -60,7 +62,7 @@ class QueueFastForwarder:
         self._world = world
         self._scheduler = scheduler
         self._service = service
-        self._loaded: _Loaded | None = None
+        self._loaded: Loaded | None = None
         # The conditions under which `_loaded` is current. If it is None, Python must make the next change.
         self._conditions: tuple[int, ...] = ()
         self._events = _LEAST_EVENTS
@@ -110,7 +112,7 @@ class QueueFastForwarder:
             return False
         return True
 
-    def _load(self, watched_nodes: Collection[int]) -> _Loaded | None:
+    def _load(self, watched_nodes: Collection[int]) -> Loaded | None:
         """Read the current state, or return None if the loop cannot continue from it."""
         state = self._world.state
         if not self._scheduler.can_fast_forward() or not self._world.kubelets.predictable or not state.node_alive.any():
@@ -123,9 +125,9 @@ class QueueFastForwarder:
         self._events, self._skips = 0, min(self._failures // 2, _MAX_SKIPS)
         loop = self._inputs.new_loop(watched_nodes, MAX_EVENTS)
         sort = CFUNCTYPE(None)(partial(_sort_queue, self._scheduler.parts, loop))
-        return _Loaded(loop, self._inputs.new_placing(view, loop.running), sort, waiting)
+        return Loaded(loop, self._inputs.new_placing(view, loop.running), sort, _NO_GATE, waiting)
 
-    def _advance(self, loaded: _Loaded, before_ns: int, allow_pending: bool) -> bool:
+    def _advance(self, loaded: Loaded, before_ns: int, allow_pending: bool) -> bool:
         queue_loop.advance(*loaded, before_ns, MAX_EVENTS, allow_pending)
         loop, placing, counts = loaded.loop, loaded.placing, loaded.loop.state.counts
         count = counts.item(loop_state.EVENTS)
@@ -147,8 +149,10 @@ class QueueFastForwarder:
         world.state.play(at_ns, _EVENT_CODES.take(event_type), pods, nodes)
         world.clock.sleep_until(at_ns.item(-1))
         (bound,) = (event_type == BOUND).nonzero()
-        world.kubelets.started(pods[bound], at_ns[bound])
         world.kubelets.skip_journal()
+        if len(loop.state.gated):
+            world.kubelets.stop(pods[event_type == loop_state.UNBOUND], at_ns.item(-1))
+        world.kubelets.started(pods[bound], at_ns[bound])
         world.workloads.skip_journal()
         world.arrivals.advance(int(np.count_nonzero(event_type == ADDED)))
         attempts = counts.item(loop_state.ATTEMPTS)
@@ -169,7 +173,7 @@ def _sort_queue(parts: QueueParts, loop: loop_state.Loop) -> None:
     counts[loop_state.SORTED], counts[loop_state.READS_SHARE] = True, inputs.read_share
 
 
-def queue_fast_forwarder(world: World) -> FastForwardPort | None:
+def queue_fast_forwarder(world: World, kind: type[QueueFastForwarder] = QueueFastForwarder) -> FastForwardPort | None:
     """Return the fast-forwarder of a world with a job queue, or None if the run must go step by step."""
     scheduler, service = world.scheduler, world.scheduler.placer
     if not isinstance(scheduler, JobScheduler) or not isinstance(service, PlacementService):
@@ -183,4 +187,4 @@ def queue_fast_forwarder(world: World) -> FastForwardPort | None:
         return None
     if parts.force or world.arrivals.gate is not None or not parts.table.count:
         return None
-    return QueueFastForwarder(world, scheduler, service)
+    return kind(world, scheduler, service)

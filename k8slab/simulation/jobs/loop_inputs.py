@@ -37,6 +37,7 @@ class LoopInputs:
 
     rows    : int64[n]  the pods of the handled jobs
     handled : bool[J]
+    staggered : int64[k]  those of `rows` whose job's pods arrive at different times
     """
 
     def __init__(self, world: World, scheduler: JobScheduler) -> None:
@@ -52,7 +53,7 @@ class LoopInputs:
         arrival_ns = np.full(len(all_rows), -1)
         arrival_ns[arriving] = at_ns
         is_staggered = table.per_job(np.minimum, arrival_ns) < table.per_job(np.maximum, arrival_ns)
-        self._staggered = self.rows[is_staggered[job_of[self.rows]]]
+        self.staggered = self.rows[is_staggered[job_of[self.rows]]]
         leader, last = members[first], members[np.minimum(first + size, len(members)) - 1]
         keys = [*table.total[jobs].T, model.needs.node_class[leader], table.topology[jobs], table.priority[jobs]]
         keys += [self.handled, *(state.pod_request[last].T if len(members) > len(first) else ())]
@@ -109,10 +110,10 @@ class LoopInputs:
     def _stop_pods(self, bound: Ints, stop_nodes: Mask) -> Mask:
         state, kubelets, job_of = self._world.state, self._world.kubelets, self._jobs.job_of
         # A gang that has started in part cannot wait as a whole.
-        started = self._staggered[state.pod_last_node[self._staggered] >= 0]
+        started = self.staggered[state.pod_last_node[self.staggered] >= 0]
         stops = np.ones(state.pod_count, dtype=np.bool_)
         stops[: len(job_of)] = ~np.append(self.handled, False)[job_of]
-        stops[self._staggered[np.isin(job_of[self._staggered], job_of[started])]] = True
+        stops[self.staggered[np.isin(job_of[self.staggered], job_of[started])]] = True
         stops |= (state.pod_leaving != 0) | (kubelets.at_risk() & (state.pod_node < 0))
         if stop_nodes.any():
             jobs, is_watched = self._parts.table.jobs_of(bound), stop_nodes[state.pod_node[bound]]
@@ -127,10 +128,10 @@ class LoopInputs:
         new = LoopState(
             _ints(loop_state.COUNTERS), _ints(count), np.zeros(count, dtype=np.bool_), _ints(2, pods), _ints(2, count),
             _ints(2 << count.bit_length(), resources + 2), _ints(count), _ints(resources), _ints(pods), used,
-            (used / conditions.capacity).max(axis=1) / conditions.weight, _ints(2, pods), _ints(pods),
+            (used / conditions.capacity).max(axis=1) / conditions.weight, _ints(2, pods), _ints(pods), _ints(0),
             *_ints(4, len(jobs.shape_bit)),
         )  # fmt: skip
-        np.add.at(new.arrived, jobs.job_of[np.intersect1d(self._staggered, state.pending_rows())], 1)
+        np.add.at(new.arrived, jobs.job_of[np.intersect1d(self.staggered, state.pending_rows())], 1)
         due_ns = self._world.kubelets.due_ns(bound)
         order = np.argsort(due_ns, kind="stable")
         new.timers[:, : len(bound)] = due_ns[order], bound[order]

@@ -89,7 +89,12 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
         from k8slab.simulation.jobs.fast_forward import queue_fast_forwarder
 
         world.scheduler.has_autoscaler = world.parts.cloud is not None
-        world.calendar.fast_forwarder = queue_fast_forwarder(world)
+        if inputs.kueue is None:
+            world.calendar.fast_forwarder = queue_fast_forwarder(world)
+        else:
+            from k8slab.simulation.kueue.fast_forward import KueueFastForwarder
+
+            world.calendar.fast_forwarder = queue_fast_forwarder(world, KueueFastForwarder)
     elif FAST_FORWARD.unsupported(world.settings):
         world.calendar.fast_forwarder = None
     if continues_dump:

@@ -14,6 +14,7 @@ from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.errors import PluginError
 from k8slab.policies import policy
 from k8slab.simulation.jobs import fast_forward, loop_inputs
+from tests.support.kueue.manifests import random_kueue
 from tests.support.simulation.feature_pairs import SMALL, Meddler
 from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, starts, trace
 
@@ -77,6 +78,8 @@ def scenario(features, seed):
         settings |= {"autoscalers": [scaler], "cluster": sim.cluster_of(scaler.groups), "health": None}
     if "controller" in features:
         settings["controllers"] = [Meddler("web", ())]
+    if "kueue" in features:
+        settings["kueue"] = random_kueue(random, ["t0", "t1", "t2"])
     if settings["faults"] or "autoscalers" in settings or "controllers" in settings:
         settings["until"] = "40m"
     return settings
@@ -94,6 +97,8 @@ def compiled_attempts(features, seed):
     pd.testing.assert_frame_equal(compiled.world.state.journal.to_frame(), stepwise.world.state.journal.to_frame())
     pd.testing.assert_frame_equal(compiled.frames.events, stepwise.frames.events)
     pd.testing.assert_frame_equal(compiled.summary(), stepwise.summary())
+    for name in ("jobs", "kueue_events", "kueue_jobs") if "kueue" in features else ():
+        pd.testing.assert_frame_equal(compiled.frames[name], stepwise.frames[name])
     assert compiled.world.scheduler.attempts == stepwise.world.scheduler.attempts
     assert compiled.world.scheduler.waiting_rows.tolist() == stepwise.world.scheduler.waiting_rows.tolist()
     return sum(use.attempts for use in compiled.placement_paths if use.path == "fast-forward")
@@ -109,6 +114,12 @@ def test_loop_runs_with_each_feature_and_equals_a_step_by_step_run(seed, feature
 @pytest.mark.parametrize("seed", range(12))
 def test_loop_equals_a_step_by_step_run_with_several_features(seed):
     compiled_attempts(tuple(Random(seed).sample(FEATURES, 3)), seed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "feature"), [pair for pair in enumerate(FEATURES) if pair[1] != "crashes"])
+def test_loop_runs_under_kueue_and_equals_a_step_by_step_run(seed, feature):
+    assert compiled_attempts((feature, "kueue"), seed) > 0
 
 
 @pytest.mark.long

@@ -60,7 +60,7 @@ def paths_of(run):
 # The fields for which a path is switched off on purpose.
 UNSUPPORTED = {
     ("FAST_FORWARD", "Parts"): "store dependencies kueue progress",
-    ("QUEUE_LOOP", "Parts"): "store dependencies kueue progress",
+    ("QUEUE_LOOP", "Parts"): "store dependencies progress",
     ("QUEUE_LOOP", "QueuePolicy"): "preemption timer allocate every",
     ("PREEMPTIVE_LOOP", "Parts"): "cloud store updater dependencies kueue",
     ("PREEMPTIVE_LOOP", "QueuePolicy"): "backfill_order allocate every",

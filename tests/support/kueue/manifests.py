@@ -32,6 +32,23 @@ def two_teams(resource="cpu", **spec):
     return [kueue_object("ResourceFlavor", "std"), *reclaiming, *team("b", quota)]
 
 
+def random_kueue(random, tenants):
+    """Return random quotas on CPU in one cohort. The jobs of the last tenant may bypass them."""
+    pick, objects = random.choice, [kueue_object("ResourceFlavor", name) for name in "xy"]
+    for name in tenants:
+        preemption = {
+            "withinClusterQueue": pick(["Never", "LowerPriority", "LowerOrNewerEqualPriority"]),
+            "reclaimWithinCohort": pick(["Never", "LowerPriority", "Any", "Any"]),
+        }
+        quotas = group(**{flavor: pick([4, 8, 16]) for flavor in pick(["x", "xy"])})
+        strategy = pick(["StrictFIFO", "BestEffortFIFO", "BestEffortFIFO"])
+        objects += team(name, quotas, preemption=preemption, queueingStrategy=strategy)
+    resources = {"excludeResourcePrefixes": ["memory", "gpu"]}
+    objects.append({"apiVersion": "config.kueue.x-k8s.io/v1beta2", "kind": "Configuration", "resources": resources})
+    bypassing = pick([{}, {}, {tenants[-1]: None}])
+    return k8slab.Kueue(objects, eviction_delay=pick([0, 15]), fair_sharing=pick([False, True]), local_queues=bypassing)
+
+
 def jobs(*rows, **columns):
     """Return one pod for each (name, tenant, arrival_s, duration_s, cpu)."""
     frame = pd.DataFrame(rows, columns=["pod", "namespace", "arrival_s", "duration_s", "cpu"])
