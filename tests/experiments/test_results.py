@@ -14,6 +14,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.restored import SavedTables
 from k8slab.files.output import OutputFolder
+from tests.support.kueue.manifests import jobs, two_teams
 
 CLUSTER = k8slab.Cluster.synthetic(4, seed=1)
 TRACE = k8slab.datasets.example_trace(jobs=60)
@@ -197,6 +198,25 @@ def test_sweep_over_queues_measures_the_jobs_of_the_default_queue():
 
     result = k8slab.sweep(simulate, {"order": ["kubernetes", "sjf"]}, 1, **OPTIONS)
     assert result.frame["jct_mean"].notna().all()
+
+
+def under_quota(**settings):
+    workload = jobs(("borrower", "b", 0, 1000, 8), ("owner", "a", 100, 50, 4))
+    cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["1Gi"]})
+    return k8slab.Simulation(cluster, workload, **settings).run("completion")
+
+
+def test_sweep_over_kueue_configurations_reports_jct():
+    grid = {"quotas": [None, k8slab.Kueue(two_teams())]}
+    result = k8slab.sweep(lambda quotas, seed: under_quota(kueue=quotas), grid, 1, **OPTIONS)
+    assert result.main_metrics[0] == "jct_mean"
+    assert result.frame["jct_mean"].tolist() == [525, 600]
+
+
+def test_counterfactual_with_none_turns_a_feature_of_jobs_off():
+    run = under_quota(kueue=two_teams(), checkpoints=k8slab.Checkpoints(60), speed=lambda job: 2)
+    changes = run.counterfactual(kueue=None, checkpoints=None, speed=None).changes
+    assert [changes[name][1] for name in ("kueue", "checkpoints", "speed")] == ["none"] * 3
 
 
 def test_counterfactual_names_what_differs_and_leads_with_the_changes():

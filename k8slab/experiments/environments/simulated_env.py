@@ -140,8 +140,9 @@ class SimulatedEnvironment(Environment):
         self._is_running, to_completion = self._question is not None, self._until_ns is None
         if not self._is_running:
             self._run = Run(self._simulation, self._world, np.nan, to_completion=to_completion)
-        is_over = not self._is_running
-        return observation, float(reward), is_over and to_completion, is_over and not to_completion, info
+        # With faults or autoscalers, a run to completion has a time limit too.
+        is_over, at_limit = not self._is_running, self._world.clock.now() >= self._world.until_ns
+        return observation, float(reward), is_over and not at_limit, is_over and at_limit, info
 
     def close(self) -> None:
         """End the current episode and its thread."""

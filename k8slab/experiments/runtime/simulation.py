@@ -393,7 +393,7 @@ class Simulation:
         Parameters
         ----------
         **changes
-            Arguments of `Simulation`. A value of None keeps the current argument.
+            Arguments of `Simulation`. None turns `kueue`, `checkpoints` or `speed` off, and keeps any other.
 
         Returns
         -------
@@ -408,7 +408,8 @@ class Simulation:
             "checkpoints": self.checkpoints, "speed": self.speed, "kueue": self.kueue,
             "reporters": self.reporters, "updates": self.updates,
         }  # fmt: skip
-        overrides = {name: value for name, value in changes.items() if value is not None}
+        optional = "kueue", "checkpoints", "speed"
+        overrides = {name: value for name, value in changes.items() if value is not None or name in optional}
         cluster, workload = overrides.pop("cluster", self.cluster), overrides.pop("workload", self.parts)
         create = Simulation._continuing if self._continues_dump else Simulation
         simulation = create(cluster, workload, **{**arguments, **overrides})

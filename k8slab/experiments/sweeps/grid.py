@@ -15,8 +15,10 @@ import numpy as np
 
 from k8slab import limits
 from k8slab.analysis.sweeps.labels import Label
+from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy
 from k8slab.errors import InputError
+from k8slab.simulation.kueue.settings import Kueue
 
 ERROR: Final = "error"
 RESERVED: Final = ("seed", ERROR)
@@ -36,11 +38,15 @@ def checked_grid(grid: Mapping[str, Iterable[Any]], seeds: int) -> dict[str, dic
 
 
 def queue_parameter(grid: Mapping[str, Mapping[Label, Any]]) -> str | None:
-    """Return the first parameter that compares several queue policies, judging by its values or its name."""
+    """Return the first parameter that compares queue policies, or else Kueue configurations or checkpoints."""
     for name, labeled in grid.items():
         others = [v for v in labeled.values() if not (isinstance(v, QueuePolicy) or (type(v) is str and v in QUEUES))]
         is_queue = name == "queue" or len(others) < len(labeled)
         if len(labeled) > 1 and is_queue and all(callable(v) or (name == "queue" and type(v) is str) for v in others):
+            return name
+    for name, labeled in grid.items():
+        has_type = any(isinstance(value, Kueue | Checkpoints) for value in labeled.values())
+        if len(labeled) > 1 and (has_type or name.partition(".")[0] in ("kueue", "checkpoints")):
             return name
     return None
 

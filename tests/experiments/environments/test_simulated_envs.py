@@ -43,6 +43,19 @@ def test_default_environment_passes_check_env(name):
 
 
 @pytest.mark.long
+def test_episode_that_reaches_the_limit_of_a_run_with_faults_is_truncated():
+    table = pd.DataFrame({"job": range(12), "submit_s": 0, "duration_s": 40_000, "cpu": 1})
+    cluster, workload = k8slab.datasets.load_trace(table).pool(processors=1)
+    outage = sim.ListedFailures(events=[{"at": "10m", "duration": "1m", "node": cluster.names[0]}])
+    for faults in ([], [outage]):
+        env, ends = make("JobQueue", cluster=cluster, workload=workload, faults=faults), (False, False)
+        env.reset(seed=0)
+        while not any(ends):
+            ends = env.step(env.baseline_action())[2:4]
+        assert ends == (not faults, bool(faults))
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("queue", QUEUES)
 def test_baseline_and_agent_queue_equal_the_simulation(queue):
     env = job_queue(queue=queue, slots=3)
