@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
 _MUTABLE: Final = (list, dict, set, deque, np.ndarray, np.random.Generator)
+# The name of the controller that declares the node groups of a stepped run.
+MANUAL_NODE_GROUPS: Final = "manual-node-groups"
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
 _MAX_VALUE_LENGTH: Final = 400
 
@@ -147,6 +149,7 @@ def _ensure_cloud(world: World, settings: Sequence[ControllerSettings]) -> Cloud
                 )
     elif groups:
         check_groups(groups)
+        world.adds_nodes_manually = all(own.name == MANUAL_NODE_GROUPS for own in settings if own.groups)
         cloud = world.parts.cloud = Cloud(world, tuple(groups))
         world.calendar.add(cloud)
         if isinstance(world.calendar.fast_forwarder, FastForwarder):

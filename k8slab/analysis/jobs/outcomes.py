@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.scheduler import SCALE_UP_TIMEOUT_NS, JobScheduler
 from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import LEAVING, NEVER
@@ -103,7 +103,10 @@ class JobOutcomes:
         }
         status = np.select(list(conditions.values()), list(conditions), WAITING)
         if (status == WAITING).any():
-            status[too_large_jobs(state, self.world.policy, table)] = TOO_LARGE
+            jobs = too_large_jobs(state, self.world.policy, table)
+            if self.world.has_node_autoscaler:  # it may still add the nodes for a recent job
+                jobs = jobs[table.submit_ns[jobs] + SCALE_UP_TIMEOUT_NS <= self.history.until_ns]
+            status[jobs] = TOO_LARGE
         return status
 
     @property
@@ -232,5 +235,14 @@ class JobOutcomes:
             if len(jobs):
                 names = ", ".join(self.names(jobs[:_NAMES_LISTED]))
                 names += f" and {len(jobs) - _NAMES_LISTED:,} more" if len(jobs) > _NAMES_LISTED else ""
-                notices.append(Notice(code, message.format(counted(len(jobs), "job"), names), len(jobs)))
+                text = message.format(counted(len(jobs), "job"), names)
+                notices.append(Notice(code, text + (self._absent(jobs) if status == TOO_LARGE else ""), len(jobs)))
         return notices
+
+    def _absent(self, jobs: Ints) -> str:
+        """Name the resources that these jobs request and no node has, as GPUs under another name."""
+        names, offered = np.array(self.table.resources), self.world.state.allocatable.any(axis=1)
+        absent = names[self.table.total[jobs].any(axis=0) & ~offered]
+        if not len(absent) or not offered.any():
+            return ""
+        return f" No node has the resource {', '.join(absent)}; the nodes have {', '.join(names[offered])}."

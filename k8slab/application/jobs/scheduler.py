@@ -54,7 +54,7 @@ class JobScheduler(SchedulingController):
     ----------
     has_autoscaler : bool
         Whether nodes can be added. A job that is too large for the current nodes then keeps its place in the queue
-        until no node has joined for `SCALE_UP_TIMEOUT_NS`.
+        until the cluster has not grown for `SCALE_UP_TIMEOUT_NS`.
     progress : JobProgress or None
         The progress of the jobs, if the run tracks it.
     plan : callable or None
@@ -97,6 +97,8 @@ class JobScheduler(SchedulingController):
         self._retry_ns: int | None = None
         self._now_ns = 0
         self._grow_deadlines: dict[int, int] = {}
+        # The largest total of each resource since a job last began to wait for nodes.
+        self._peak_capacity = self._capacity()
         self._waiting_rows: Ints | None = None
         self._has_peer_constraints = not state.plain(table.members[: table.member_count]).all()
 
@@ -118,6 +120,11 @@ class JobScheduler(SchedulingController):
             jobs = (waiting.pods for waiting in self._tracker.waiting.values())
             self._waiting_rows = np.concatenate([self._unschedulable.rows, *jobs])
         return self._waiting_rows
+
+    @property
+    def waits_for_nodes_until_ns(self) -> int:
+        """The time until which a job that is too large for the current nodes keeps its place in the queue, or 0."""
+        return max(self._grow_deadlines.values(), default=0)
 
     def tenant_weights(self) -> Floats:
         """Return the weight of each tenant of the table, float64[T]."""
@@ -234,7 +241,9 @@ class JobScheduler(SchedulingController):
             self._model.nodes_changed()
         if change.verb in _USAGE_EVENTS and (self._table.jobs_of(rows) < 0).any():
             self._model.other_pods_changed()
-        if change.verb == "NODE_ADDED":
+        # Only a new peak counts as growth. Otherwise the replacement of failed nodes could block the queue for good.
+        if change.verb == "NODE_ADDED" and self._grow_deadlines and (self._capacity() > self._peak_capacity).any():
+            self._peak_capacity = np.maximum(self._capacity(), self._peak_capacity)
             for job, deadline_ns in self._grow_deadlines.items():
                 if deadline_ns > change.time_ns:
                     self._grow_deadlines[job] = change.time_ns + SCALE_UP_TIMEOUT_NS
@@ -275,10 +284,15 @@ class JobScheduler(SchedulingController):
     def _may_grow(self, job: int) -> bool:
         if not self.has_autoscaler:
             return False
+        if job not in self._grow_deadlines:
+            self._peak_capacity = self._capacity()
         deadline_ns = self._grow_deadlines.setdefault(job, self._now_ns + SCALE_UP_TIMEOUT_NS)
         if deadline_ns > self._now_ns:
             self._retry_by(deadline_ns)
         return deadline_ns > self._now_ns
+
+    def _capacity(self) -> Floats:
+        return np.asarray(self._state.allocatable.astype(np.float64) @ self._state.node_alive)
 
     def _retry_by(self, at_ns: int) -> None:
         self._retry_ns = at_ns if self._retry_ns is None else min(self._retry_ns, at_ns)

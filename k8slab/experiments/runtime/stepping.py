@@ -35,7 +35,7 @@ from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, InputWarning, Interrupted, StateConflict
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.supervision import Progress, supervised
-from k8slab.simulation.custom_controllers import ensure_components, fresh_copies
+from k8slab.simulation.custom_controllers import MANUAL_NODE_GROUPS, ensure_components, fresh_copies
 from k8slab.simulation.jobs.completion import completion_targets, earliest_end_ns
 from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS, metrics_of
 from k8slab.units import counted, duration_ns, format_duration
@@ -71,7 +71,7 @@ class ManualNodeGroups:
     """A controller that only declares the node groups to which a user can add nodes."""
 
     node_groups: Sequence[NodeGroup]
-    name = "manual-node-groups"
+    name = MANUAL_NODE_GROUPS
     watches = ("node_removed",)
 
     def reconcile(self, cluster: ClusterView, actions: ClusterActions) -> None:

@@ -138,13 +138,23 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
             return target_ns <= now_ns
         if target_ns > now_ns:
             stalled_ns = 0
-        elif stalled_ns >= max(timeout_ns, _planned_timeout_ns(world)) and not world.kubelets.nodes_down.any():
+        elif stalled_ns >= max(timeout_ns, _planned_timeout_ns(world)) and not _expects_room(world):
             return True
         else:
             step_ns = max(_POLL_NS, stalled_ns // 10)
             if world.parts.progress is not None:
                 step_ns = min(step_ns, world.calendar.next_ns() - now_ns)
             target_ns, stalled_ns = now_ns + step_ns, stalled_ns + step_ns
+
+
+def _expects_room(world: World) -> bool:
+    """Return whether a repair, an uncordon, an update or the end of a wait for nodes may yet let a job start."""
+    health, updater = world.parts.health, world.parts.updater
+    drains = () if health is None else health.drains
+    times = [duration_ns(drain.at) + duration_ns(drain.uncordon) for drain in drains if drain.uncordon is not None]
+    times += [updater.last_ns + STALL_TIMEOUT_NS] if updater is not None and updater.last_ns else []
+    times += [world.scheduler.waits_for_nodes_until_ns] if isinstance(world.scheduler, JobScheduler) else []
+    return world.clock.now() < max(times, default=0) or bool(world.kubelets.nodes_down.any())
 
 
 def _planned_timeout_ns(world: World) -> int:

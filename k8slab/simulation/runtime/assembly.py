@@ -88,7 +88,7 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
     if isinstance(world.scheduler, JobScheduler):
         from k8slab.simulation.jobs.fast_forward import queue_fast_forwarder
 
-        world.scheduler.has_autoscaler = world.parts.cloud is not None
+        world.scheduler.has_autoscaler = world.has_node_autoscaler
         if inputs.kueue is None:
             world.calendar.fast_forwarder = queue_fast_forwarder(world)
         else:

@@ -78,6 +78,7 @@ class World:
     on_join       : notified by any controller that adds nodes
     launch_labels : label key -> the values on nodes that an autoscaler can launch
     controllers   : this run's copies of the custom controllers, by name
+    adds_nodes_manually : whether only the user of a stepped run can add nodes
     """
 
     cluster: Cluster
@@ -99,6 +100,12 @@ class World:
     on_join: list[JoinWatcher] = field(default_factory=list)
     launch_labels: Mapping[str, set[str]] = field(default_factory=dict)
     controllers: dict[str, Any] = field(default_factory=dict)
+    adds_nodes_manually: bool = False
+
+    @property
+    def has_node_autoscaler(self) -> bool:
+        """Whether an autoscaler or a custom controller can add nodes."""
+        return self.parts.cloud is not None and not self.adds_nodes_manually
 
     @property
     def settings(self) -> list[object]:

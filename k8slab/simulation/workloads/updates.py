@@ -206,6 +206,7 @@ class Updater:
     """Applies each update at its time.
 
     applied  : the specs of workloads that start with an earlier template; they take effect once its pods run
+    last_ns  : the time of the last update
     replaced : the workload, the state and the last status of each rollout that a later one has followed
     """
 
@@ -223,6 +224,7 @@ class Updater:
     ) -> None:
         self._workloads, self._sink, self._applied = workloads, sink, applied
         self._due = deque(sorted(updates, key=lambda update: duration_ns(update.at)))
+        self.last_ns = duration_ns(self._due[-1].at) if self._due else 0
         self.replaced: list[tuple[str, Rollout, RolloutStatus]] = []
         specs: dict[str, WorkloadSpec] = {}
         for update in self._due:  # Report mistakes before the run.
