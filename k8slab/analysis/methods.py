@@ -138,6 +138,7 @@ def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
     return paragraph(
         f"We simulated {format_duration(run.until_ns)} of a cluster of {run.nodes_text()} with the discrete-event "
         f"simulator of {software(manifest['versions'])}, using {', '.join(settings)} and {seeds_text(used)}.",
+        _model_sentence(manifest),
         f"We repeated each run, changing {changes_text(against.changes)}." if against and against.changes else "",
         "A pod's wait time is the total time that it was pending. Means of pod counts, node counts and utilization are "
         "weighted by time.",
@@ -172,6 +173,7 @@ def replay_methods(replay: QueueComparison, about: Mapping[str, Any]) -> str:
         f"{software(manifest['versions'])}, under each queue policy ({joined(replay.runs)}), using the placement "
         f"policy {manifest['policy']['name']}, a load factor of {manifest.get('load_factor', 1):g} and "
         f"{seeds_text(replay.trials.seeds)}.",
+        _model_sentence(manifest),
         f"The metrics omit the jobs that were submitted in the first {format_duration(warmup)}." if warmup else "",
         analysis_sentences(replay.trials, "queue policies"),
         data_sentences(about["sources"]),
@@ -184,6 +186,17 @@ def analysis_sentences(trials: Trials, compared: str) -> str:
         return "The seed had no effect on the results, so the values are exact."
     seeds = int(trials.finished.all(axis=0).sum())
     return statistics_sentences(seeds, compared=compared if len(trials.keys) > 1 else "")
+
+
+def _model_sentence(manifest: Mapping[str, Any]) -> str:
+    """Name the optional parts of a simulation that affect its results."""
+    parts = []
+    for key in ("faults", "autoscalers", "controllers"):
+        names = [text.partition("(")[0] for text in manifest.get(key, ()) if "enabled=False, " not in text]
+        parts += [f"{key} ({', '.join(dict.fromkeys(names))})"] if names else []
+    others = {"checkpoints": "checkpoints", "speed": "a model of job speed", "kueue": "Kueue"}
+    parts += [text for key, text in others.items() if key in manifest]
+    return f"The simulation included {joined(parts)}, with the settings in the manifest." if parts else ""
 
 
 def _lifecycle(departures: bool) -> str:

@@ -61,8 +61,10 @@ def render(comparison: QueueComparison, about: Mapping[str, Any]) -> str:
     sections += [section("Variation over the seeds", figures=means_figures(comparison, ["jct_mean"]))] * (seeds > 1)
     sections += render_sections(kueue_sections(comparison.kueue_frames)) if comparison.kueue_frames else []
     sections += _sections(comparison) if len(jobs) else []
+    sections += about.get("sections", ())
     inputs = [("" if at else "trace", line) for at, line in enumerate(source.splitlines())]
     inputs += [("cluster", manifest["cluster"]["source"].partition("\n")[0] or "user-defined")]
+    inputs += [(key[:-1], text) for key in ("faults", "autoscalers") for text in manifest.get(key, ())]
     inputs += [("checkpoints", manifest["checkpoints"])] if "checkpoints" in manifest else []
     inputs += [("speed", text.rpartition(" ")[0]) for text in manifest.get("speed", ())]
     table = pd.DataFrame([*inputs, ("placement policy", about["policy"])], columns=["input", "description"])

@@ -88,7 +88,8 @@ def format_metric(value: float, unit: str) -> str:
     if unit == "s":
         return format_duration(round(value * SECOND_NS))
     if unit in _DECIMALS or unit in _SYMBOLS:
-        text = f"{value:z,.{_DECIMALS.get(unit, 1)}f}"
+        # The mean of a count over several seeds can have a fraction.
+        text = f"{value:z,.{1 if unit == 'count' and value % 1 else _DECIMALS.get(unit, 1)}f}"
     else:
         text = f"{value:,.0f}" if abs(value) >= 1000 else f"{value:z,.4g}"
     return f"{text}\u00a0{unit_symbol(unit)}".rstrip()

@@ -83,7 +83,10 @@ class ClusterReporter(Reporter):
         if all(np.isnan(value) for name, (value, _) in run.metrics.items() if name.endswith("_requested_mean")):
             sections.append(Section("Utilization", "No node was ready during the run, so utilization is undefined."))
         else:
-            text = "Pod requests and usage, as a share of the allocatable capacity of ready nodes."
+            text = (
+                "Pod requests and usage, as a share of the allocatable capacity of the nodes that are ready and not "
+                "cordoned. Pods on the other nodes count too, so the share can exceed 100 %."
+            )
             sections.append(Section("Utilization", text, {"Utilization over time": partial(utilization, run)}))
         if run.metrics["pending_max"][0] > 0:
             text = "A pod's wait time is the total time that it was pending. Both axes are logarithmic."

@@ -144,7 +144,7 @@ def replay(
 
     def repeat(task: tuple[QueuePolicy, int]) -> Repeat:
         run = simulate(*task)
-        return task[0].name, task[1], run.job_metrics(warmup), run.end_notices
+        return task[0].name, task[1], _metrics(run, warmup), run.end_notices
 
     for policy in policies:
         try:
@@ -216,6 +216,12 @@ def _common_cores(cluster: Cluster) -> int:
     return int(np.clip(cores[nodes.argmax()], 1, _MAX_CORES_PER_POD)) if len(cores) else _MAX_CORES_PER_POD
 
 
+def _metrics(run: Run, warmup: str | float) -> Metrics:
+    """Return the job metrics, and those of custom reporters, which cover the whole run."""
+    custom = run.custom_metrics if run.simulation.reporters else []
+    return run.job_metrics(warmup) | {name: run.metrics[name] for name in custom}
+
+
 def _stacked(frames: Mapping[str, pd.DataFrame]) -> pd.DataFrame:
     return pd.concat(frames, names=["queue", None]).reset_index(level="queue").reset_index(drop=True)
 
@@ -237,7 +243,7 @@ class QueueComparison(TrialResult):
     runs : dict of str to Run
         The run of each queue policy with the first seed. After `k8slab.load`, it has only `frames.jobs`.
     metrics : dict of str to dict
-        The `Run.job_metrics` of each.
+        The `Run.job_metrics` of each, followed by the metrics of custom reporters.
     frame : pandas.DataFrame
         One row per queue policy and seed, with one column per metric. It has the seeds that all queues finished.
     notices : tuple of Notice
@@ -249,7 +255,7 @@ class QueueComparison(TrialResult):
     ) -> None:
         self.runs = dict(runs)
         self.warmup_ns = duration_ns(warmup, "warmup")
-        self.metrics: dict[str, Metrics] = {name: run.job_metrics(warmup) for name, run in self.runs.items()}
+        self.metrics: dict[str, Metrics] = {name: _metrics(run, warmup) for name, run in self.runs.items()}
         every = [(name, run.simulation.seed, self.metrics[name], run.notices) for name, run in self.runs.items()]
         every += repeats or ()
         frame = pd.DataFrame([
@@ -271,7 +277,8 @@ class QueueComparison(TrialResult):
         """The metrics that tables and plots show by default. The number of unfinished jobs is one unless it is 0."""
         unfinished = ["jobs_unfinished"] if self.frame["jobs_unfinished"].any() else []
         used = [name for name in self.frame.filter(regex="(^cpu|^gpu|/gpu)_utilization$") if self.frame[name].count()]
-        return ["jct_mean", *unfinished, "wait_mean", "bounded_slowdown_mean", *used]
+        custom = self._about.get("custom_metrics", ())
+        return ["jct_mean", *unfinished, "wait_mean", "bounded_slowdown_mean", *used, *custom]
 
     def heading(self, metric: str) -> str:
         """Return the display name of a metric, with its unit."""
@@ -411,7 +418,13 @@ class QueueComparison(TrialResult):
         # With one node and a fixed trace, only a policy that chooses among GPUs can use the seed.
         no_choice = len(simulation.cluster) == 1 and "GpuDevices" not in simulation.policy.plugin_names
         totals = zip(simulation.cluster.schema.names, simulation.cluster.totals().tolist(), strict=True)
+        sections = [
+            {**section, "title": f"{section['title']} under {name}"}
+            for name, item in self.runs.items()
+            for section in item.custom_sections
+        ]
         return {
+            **({"custom_metrics": run.custom_metrics, "sections": sections} if simulation.reporters else {}),
             "gpus": sum(total / (1000 if name == GPU else 1) for name, total in totals if is_gpu(name)),
             "deterministic": no_choice and not any(drawn) and all(isinstance(p, Workload) for p in simulation.parts),
             "nodes": run.nodes_text(), "cores": float(simulation.cluster.totals()[0] / 1000),
