@@ -20,8 +20,8 @@ from k8slab.domain.resources import GPU
 
 MILLI_PER_GPU: Final = 1000  # milli-GPU per device
 MAX_DEVICES: Final = 63  # per node, so that a pod's devices fit in an int64 bitmask
-# Milli-GPU per unit of each GPU resource. The Kubernetes device plugin counts whole devices.
-MILLI_PER_UNIT: Final = {GPU: 1, "nvidia.com/gpu": MILLI_PER_GPU}
+# Milli-GPU per unit of each GPU resource. These Kubernetes device plugins count whole devices.
+MILLI_PER_UNIT: Final = {GPU: 1, "nvidia.com/gpu": MILLI_PER_GPU, "amd.com/gpu": MILLI_PER_GPU}
 # For GPUs shared by memory: the node's total GPU memory, of which a pod takes part on one GPU, and its GPU count.
 GPU_MEMORY: Final = "aliyun.com/gpu-mem"
 GPU_COUNT: Final = "aliyun.com/gpu-count"

@@ -18,6 +18,7 @@ from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.devices import (
     MAX_DEVICES,
     MILLI_PER_GPU,
+    MILLI_PER_UNIT,
     SLICE_LABEL,
     SLICING_LABEL,
     SPEC_LABEL,
@@ -25,9 +26,10 @@ from k8slab.domain.devices import (
     has_device_resources,
     milli_units,
 )
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.resources import ResourceSchema, is_extended
 from k8slab.errors import UnknownName
 from k8slab.policies.claims.filters import VOLUME_FILTERS, ClaimFilter, DynamicResources
 from k8slab.policies.filtering import FilterResult
@@ -113,7 +115,20 @@ def effective_policy(policy: Policy, gpu_model: GpuModel, cluster: ClusterLike, 
     pod_sets = [pods for pods in (*workloads, cluster.bound, cluster.nominated) if pods is not None]
     claims = bool(cluster.objects.claims) or any(spec.claims for pods in pod_sets for spec in pods.specs.values)
     gpus = NO_GPUS if gpu_model == "pooled" else _constraints(cluster, *workloads)
+    if policy._gpu_chooser() is not None or "GpuDevices" in policy.plugin_names:
+        _warn_of_other_devices(policy, workloads)
     return with_required_filters(policy, claims=claims, gpus=gpus)
+
+
+def _warn_of_other_devices(policy: Policy, workloads: Iterable[PodsLike]) -> None:
+    """Warn if a policy for GPUs sees none, because the pods request their devices under other names."""
+    names = {pods.schema.names[row] for pods in workloads for row in np.flatnonzero(pods.requests.any(axis=0))}
+    if not has_device_resources(sorted(names)) and (others := sorted(filter(is_extended, names))):
+        message = (
+            f"Policy {policy.name!r} packs only the resources {', '.join(MILLI_PER_UNIT)}, which no pod requests. "
+            f"Its scores ignore {', '.join(others)}."
+        )
+        emit_warnings([Notice("unscored-devices", message)])
 
 
 def policy_for_state(policy: Policy, state: ClusterStatePort | None, *, claims: bool = False) -> Policy:

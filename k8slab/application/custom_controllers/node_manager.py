@@ -89,7 +89,8 @@ class NodeManager:
         """Return the index of a group. Raises UnknownName if there is none with this name."""
         names = [group.name for group in self.groups]
         if name not in names:
-            raise UnknownName("node group", name, names, "Declare it in the controller's node_groups.")
+            hint = "Declare it in the controller's node_groups, or in those of Simulation.start."
+            raise UnknownName("node group", name, names, hint)
         return names.index(name)
 
     def group_of(self) -> Codes32:

@@ -19,6 +19,7 @@ from k8slab.errors import InputError
 _PREFIX: Final = "alibabacloud.com/"
 _COUNT: Final = f"{_PREFIX}gpu-count"
 _MILLI: Final = f"{_PREFIX}gpu-milli"
+_MEMORY: Final = f"{_PREFIX}gpu-mem"
 _MODEL: Final = f"{_PREFIX}gpu-card-model"
 _INDEX: Final = f"{_PREFIX}gpu-index"
 _MEMORY_INDEX: Final = "ALIYUN_COM_GPU_MEM_IDX"
@@ -43,7 +44,8 @@ def pod_gpus(pod: ApiObject) -> Amounts:
         return {}
     count = _integer_annotation(annotations, _COUNT, MAX_DEVICES, default=1)
     if count and not annotations.get(_MILLI):
-        annotations.fail(_MILLI, annotations.get(_MILLI), f"milli-GPU per device, 1 to {MILLI_PER_GPU}")
+        hint = f". A share of GPU memory in {_MEMORY} is not modeled" if annotations.get(_MEMORY) else ""
+        annotations.fail(_MILLI, annotations.get(_MILLI), f"milli-GPU per device, 1 to {MILLI_PER_GPU}{hint}")
     milli = _integer_annotation(annotations, _MILLI, MILLI_PER_GPU, default=0)
     if count > 1 and milli < MILLI_PER_GPU:
         annotations.fail(

@@ -231,7 +231,9 @@ class Dump:
 
     def describe_counts(self) -> str:
         """Return the number of objects of each kind, for messages."""
-        return ", ".join(f"{number:,} {kind}" for kind, number in self.kind_counts().items()) or "it is empty"
+        counts = ", ".join(f"{number:,} {kind}" for kind, number in self.kind_counts().items())
+        skipped = (notice.message for notice in self.report.notices() if notice.code == "other-document")
+        return counts or next(skipped, "it is empty").rstrip(".").replace("Skipped", "skipped", 1)
 
     def _add(self, obj: ApiObject) -> None:
         check_fields(obj, self.report)

@@ -60,7 +60,10 @@ class NodeSizes:
         return cls(free, counts, resource, int(bytes_per_core), (cpu[gpu > 0] / gpu[gpu > 0]).min(initial=2**20))
 
     def widest_pod(self, totals: Ints, units: int, limit: int) -> int:
-        """Return the most units per pod, up to `limit`, with which the nodes hold a job. If none does, `limit`."""
+        """Return the most units per pod, up to `limit`, with which the nodes hold a job.
+
+        If they are too few, return the most that one node holds, so that the job fits once there are more.
+        """
         needed = totals > 0
         per_node = np.floor(self.free[:, needed] * units / totals[needed]).min(axis=1, initial=units)
         for width in np.unique(np.append(np.clip(per_node, 1, limit), 1))[::-1].tolist():
@@ -68,7 +71,7 @@ class NodeSizes:
             slots = per_node // width @ self.counts
             if slots > full or (slots == full and (per_node % width >= remainder).any()):
                 return int(width)
-        return limit
+        return int(min(per_node.max(initial=0), limit)) or limit
 
 
 def split_totals(totals: Ints, recorded: Numbers, nodes: NodeSizes | None, gpus: int | None) -> tuple[Ints, Ints]:

@@ -11,6 +11,7 @@ import numpy as np
 
 from k8slab.datasets import Cluster, Workload, openb
 from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.devices import MILLI_PER_UNIT, milli_units
 from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import GPU
@@ -75,8 +76,10 @@ class Observer:
     def _scaled(self, snapshot: SchedulingSnapshot, amounts: Ints) -> Any:
         names = snapshot.nodes.schema.names
         if names != self.resources:
-            rows = [names.index(name) if name in names else -1 for name in self.resources]
-            amounts = np.vstack([amounts, 0 * amounts[:1]])[rows]
+            # Another cluster may offer its GPUs under another name.
+            rows, gpus = dict(zip(names, amounts, strict=True)), milli_units(names) @ amounts
+            rows |= {name: gpus / unit for name, unit in MILLI_PER_UNIT.items() if name not in rows}
+            amounts = np.array([rows.get(name, 0 * gpus) for name in self.resources])
         return np.clip(amounts / self.scale[:, None], 0, 1).astype(np.float32)
 
 

@@ -102,6 +102,7 @@ def test_bound_devices_survive_save_and_load(tmp_path):
          r"gpu-milli is '500'; expected 1000, because .* 2 GPUs takes whole devices"),
         ({"gpu_milli": "500", "gpu_count": "-1"}, r"gpu-count is '-1'; expected an integer from 0 to 63"),
         ({"gpu_count": "1"}, r"gpu-milli is None; expected milli-GPU per device, 1 to 1000"),
+        ({"gpu_count": "1", "gpu_mem": "1024Mi"}, r"GPU memory in alibabacloud\.com/gpu-mem is not modeled"),
         ({"gpu_milli": "500", "gpu_index": "first"}, r'gpu-index is \'first\'; expected GPU indices separated by -'),
         ({"gpu_milli": "1000", "gpu_count": "2", "gpu_index": "1-1"},
          r"gpu-index is '1-1'; expected distinct GPU indices"),

@@ -485,3 +485,9 @@ def test_requests_match_recorded_kube_scheduler_verdicts(category):
 
 def _items(scenario, key, kind):
     return [{**item, "kind": kind} for item in scenario.get(key, {}).get("items") or ()]
+
+
+def test_folder_without_kinds_is_not_called_empty(tmp_path):
+    (tmp_path / "nodes.json").write_text('{"selfLink": "/api/v1/nodes", "Items": [{"name": "n"}]}')
+    with pytest.raises(InputError, match=r"no nodes in it \(skipped 1 document without a Kubernetes kind"):
+        Cluster.from_kubernetes(tmp_path)

@@ -37,6 +37,7 @@ def waits(text, **options):
         ({"gpus": 8, "cpu": 8}, nodes(4, 4, 8), [[8, 8]]),
         ({"gpus": 16, "cpu": 16}, nodes(4, 4, 8), [[4, 4]] * 4),
         ({"gpus": 8, "cpu": 128}, nodes(8, 8), [[64, 4], [64, 4]]),
+        ({"gpus": 20, "cpu": 20}, nodes(8), [[8, 8], [8, 8], [4, 4]]),
         ({"gpus": 16}, nodes(8, 8, cpu=0.5), [[0.5, 8], [0.5, 8]]),
         ({"gpus_per_node": 4, "cpu": 6, "num_nodes": 3}, None, [[2, 4]] * 3),
         ({"total_gpus": 4, "cpu": 6, "workers": 2}, None, [[6, 2]] * 2),
@@ -55,10 +56,11 @@ def test_node_count_mapped_to_pods_does_not_multiply_the_totals():
     assert per_pod.workload().requests[:, 3].tolist() == [16_000, 16_000]
 
 
-def test_pods_request_the_gpu_resource_of_the_nodes():
-    cluster = nodes(8, 8, resource="nvidia.com/gpu")
+@pytest.mark.parametrize("resource", ["nvidia.com/gpu", "amd.com/gpu"])
+def test_pods_request_the_gpu_resource_of_the_nodes(resource):
+    cluster = nodes(8, 8, resource=resource)
     pods = one_job(gpus=12).workload(cluster)
-    assert pods.requests[:, pods.schema.index("nvidia.com/gpu")].tolist() == [8, 4]
+    assert pods.requests[:, pods.schema.index(resource)].tolist() == [8, 4]
     with pytest.warns(InputWarning, match="rounded the GPUs of 1 job up"):
         assert k8slab.replay(one_job(gpus=0.5), cluster, "fcfs").jobs["status"].tolist() == ["completed"]
 

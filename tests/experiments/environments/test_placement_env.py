@@ -136,3 +136,17 @@ def test_agent_is_ranked_by_compare_and_runs_in_a_simulation():
     assert sum(play(env, 1, lambda observation, mask: mask.argmax())[1]) == pytest.approx(ours[1])
     run = k8slab.Simulation(cluster, workload, policy=policy).run("1s")
     assert run.world.state.pod_node.tolist() == k8slab.schedule(cluster, workload, "first-fit").node_rows.tolist()
+
+
+def test_agent_observes_gpus_that_another_cluster_names_differently():
+    seen = []
+
+    def agent(observation, mask):
+        seen.append((observation["request"][-1], observation["free"][-1].tolist()))
+        return mask.argmax()
+
+    cluster, workload = gpu_inputs()
+    policy = make("Placement", cluster=cluster, workload=workload).as_policy(agent)
+    other = Cluster.from_frame({"node": [*"ab"], "cpu": 8, "memory": "8Gi", "nvidia.com/gpu": [4, 2]})
+    k8slab.schedule(other, Workload.from_frame({"pod": ["p"], "cpu": 1, "memory": "1Gi", "nvidia.com/gpu": 1}), policy)
+    assert seen == [(0.25, [1.0, 0.5])]

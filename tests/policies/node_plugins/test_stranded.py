@@ -121,3 +121,16 @@ def test_gpu_memory_requests_warn():
     cluster = k8slab.Cluster.from_frame({"node": ["n"], **amounts, "aliyun.com/gpu-count": 1})
     with pytest.warns(InputWarning, match="as if they needed no GPU"):
         assert k8slab.schedule(cluster, k8slab.Workload.from_frame({"pod": ["p"], **amounts}), "least-stranded").placed
+
+
+def device_input(resource):
+    cluster = k8slab.Cluster.from_frame({"node": [*"abc"], "cpu": 64, "memory": "64Gi", resource: [4, 4, 2]})
+    return cluster, k8slab.Workload.from_frame({"pod": [*"xyz"], "cpu": 1, "memory": "1Gi", resource: [2, 4, 4]})
+
+
+@pytest.mark.parametrize("policy", ["least-stranded", "fgd"])
+def test_gpus_of_both_vendors_are_packed_and_other_devices_cause_a_warning(policy):
+    for resource in ("nvidia.com/gpu", "amd.com/gpu"):
+        assert k8slab.schedule(*device_input(resource), policy).to_frame()["node"].tolist() == ["c", "a", "b"]
+    with pytest.warns(InputWarning, match="Its scores ignore example.com/fpga"):
+        k8slab.schedule(*device_input("example.com/fpga"), policy)
