@@ -93,15 +93,18 @@ def _earlier_files(folder: Path) -> Sequence[str]:
         return ()
     if manifest.get("kind") == "comparison":
         return COMPARISON_FILES
-    if manifest.get("kind") in ("sweep", "backtest", "counterfactual") or "ties" in manifest:  # a placement
-        from k8slab.experiments.saved.folder import indexed_files
-
-        return [*indexed_files(folder), REPORT]
-    if manifest.get("kind") == "replay":
-        return REPLAY_FILES
     if "study" in manifest:
         return REPRODUCTION_FILES
+    from k8slab.experiments.saved.folder import indexed_files
+
+    # Only the index lists the optional tables, such as those of Kueue. Folders of release 0.1.0 have none.
+    indexed = indexed_files(folder)
+    if manifest.get("kind") in ("sweep", "backtest", "counterfactual") or "ties" in manifest:  # a placement
+        return [*indexed, REPORT]
+    if manifest.get("kind") == "replay":
+        return [*indexed, *REPLAY_FILES]
     suffixes = [suffix for suffix in (".csv", ".csv.gz", ".parquet") if (folder / f"summary{suffix}").exists()]
     store = "store" in manifest
     jobs = [f"jobs{suffix}" for suffix in suffixes if "queue" in manifest]
-    return jobs + [name for suffix in suffixes for name in simulation_files(suffix, store=store, differences=True)]
+    tables = [name for suffix in suffixes for name in simulation_files(suffix, store=store, differences=True)]
+    return [*indexed, *jobs, *tables]

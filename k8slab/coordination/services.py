@@ -25,7 +25,7 @@ from k8slab.domain.models import ConsensusRole, Node, NodeState
 from k8slab.domain.ports import ClockPort, HealthSourcePort, IntentPort, NodeRepositoryPort, PodRepositoryPort, TimePort
 from k8slab.domain.raft import LogStorePort
 from k8slab.domain.resources import ResourceSchema
-from k8slab.errors import InputError, PluginError
+from k8slab.errors import InputError, PluginError, UnknownName
 from k8slab.infrastructure.compaction import Compactor
 from k8slab.infrastructure.health import ReportedHealth
 from k8slab.infrastructure.reported_metrics import ReportedMetrics
@@ -269,7 +269,7 @@ def _compile_plugins(policy: Policy, schema: ResourceSchema) -> None:
     state = ClusterState(schema)
     state.add_nodes(["sample"], [[4 * amount] for amount in request])
     pods = state.pod_columns(state.add_pods(["sample"], [request]))
-    with suppress(PluginError), without_interpreting():  # A plugin's real errors come with real pods.
+    with suppress(PluginError, UnknownName), without_interpreting():  # A plugin's real errors come with real pods.
         policy_for_state(policy, state).place(state.node_columns(), pods, path="stepwise")
 
 

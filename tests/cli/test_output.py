@@ -226,6 +226,18 @@ def test_saving_from_python_replaces_the_report_of_an_earlier_result(kind):
 
 
 @pytest.mark.long
+def test_optional_tables_of_an_earlier_result_are_deleted():
+    Path("saving.toml").write_text(f'{SCENARIO}[checkpoints]\ninterval = "1m"\n')
+    Path("jobs.csv").write_text("job,submit_s,duration_s,cpu\nlong,0,100,1\nshort,10,5,1\n")
+    replay = "replay", "jobs.csv", "--processors", "1", "-q", "fcfs"
+    for first, second in ((("simulate", "saving.toml"), SIMULATE), ((*replay, "-q", "srtf"), replay)):
+        succeeds(*first, "-o", "out")
+        assert Path("out/job_segments.csv").exists()
+        succeeds(*second, "-o", "out")
+        assert not Path("out/job_segments.csv").exists()
+
+
+@pytest.mark.long
 def test_result_of_another_command_is_replaced_and_other_files_stay():
     Path("events.csv").write_text("mine")
     succeeds(*COMPARE, "-o", ".")

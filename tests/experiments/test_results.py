@@ -213,6 +213,12 @@ def test_sweep_over_kueue_configurations_reports_jct():
     assert result.frame["jct_mean"].tolist() == [525, 600]
 
 
+@pytest.mark.parametrize(("values", "expected"), [(["a.csv", "b.csv"], True), ([abs, len], True), ([1, 2], False)])
+def test_only_a_sweep_over_speed_functions_compares_jobs(values, expected):
+    result = k8slab.sweep(lambda speed, seed: {"x": 1}, {"speed": values}, 1, **OPTIONS)
+    assert (result.queue_parameter == "speed") == expected
+
+
 def test_counterfactual_with_none_turns_a_feature_of_jobs_off():
     run = under_quota(kueue=two_teams(), checkpoints=k8slab.Checkpoints(60), speed=lambda job: 2)
     changes = run.counterfactual(kueue=None, checkpoints=None, speed=None).changes

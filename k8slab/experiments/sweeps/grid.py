@@ -38,7 +38,7 @@ def checked_grid(grid: Mapping[str, Iterable[Any]], seeds: int) -> dict[str, dic
 
 
 def queue_parameter(grid: Mapping[str, Mapping[Label, Any]]) -> str | None:
-    """Return the first parameter that compares queue policies, or else Kueue configurations or checkpoints."""
+    """Return the first parameter that compares queue policies, or else Kueue, checkpoints or the speed of jobs."""
     for name, labeled in grid.items():
         others = [v for v in labeled.values() if not (isinstance(v, QueuePolicy) or (type(v) is str and v in QUEUES))]
         is_queue = name == "queue" or len(others) < len(labeled)
@@ -46,7 +46,8 @@ def queue_parameter(grid: Mapping[str, Mapping[Label, Any]]) -> str | None:
             return name
     for name, labeled in grid.items():
         has_type = any(isinstance(value, Kueue | Checkpoints) for value in labeled.values())
-        if len(labeled) > 1 and (has_type or name.partition(".")[0] in ("kueue", "checkpoints")):
+        is_speed = name == "speed" and any(callable(v) or re.search(r"\.py:|\.csv", str(k)) for k, v in labeled.items())
+        if len(labeled) > 1 and (has_type or is_speed or name.partition(".")[0] in ("kueue", "checkpoints")):
             return name
     return None
 

@@ -281,3 +281,12 @@ def test_pod_arrays_follow_their_pods_through_compaction():
     state.remove_pods(rows[:1])
     state.compact()
     np.testing.assert_array_equal(state.pod_columns().arrays["iops"], [5, np.nan])
+
+
+def test_orchestrator_starts_with_a_plugin_whose_inputs_its_sample_node_lacks():
+    @k8slab.node_score(watts=k8slab.array("watts"))
+    def frugal(node, pod):
+        return -node.watts
+
+    policy = k8slab.policy("first-fit").with_score(frugal)
+    assert k8slab.KubernetesOrchestrator(policy=policy).scheduler.policy.name == policy.name
