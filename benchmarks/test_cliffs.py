@@ -129,7 +129,7 @@ CLIFFS: Final = {
     "dump-schedule": Cliff(dump, 25, (2847, "b443abf79ea2")),
     "plugin-kernel-1k": Cliff(partial(plugin, tetris_kernel), 10, (3000, "5dd600393010")),
     "plugin-numpy-1k": Cliff(partial(plugin, tetris_numpy), 25, (3000, "5dd600393010")),
-    # Ten times the nodes and pods, so a ratio of 10 is linear. Every completion reorders every pending pod.
+    # Ten times the nodes and pods, so a ratio of 10 is linear.
     "growth-overload": Cliff(lambda: (stream(100, 20_000), stream(10, 2000)), 15, (10923, "c72aaa8b5b62")),
     # The disruption scan runs in Python; its profile is flat.
     "karpenter": Cliff(node_autoscalers, 10, (2980, "65e0c3807124")),

@@ -4,6 +4,10 @@ The loop merges the sorted inputs with a heap of the completions of pods that it
 index. It records events in a buffer and does not change the cluster state. Each binding, completion or join costs one
 index update. A pending pod is retried only after a completion or a join, and is first tested on the affected nodes.
 
+In an overloaded cluster, most pending pods have reached the maximum backoff, and every retry leaves them in the same
+order at the end of the queue. These "settled" pods wait on a stack and share one record of their retries, so a retry
+costs nothing for those that it does not reach.
+
 The events equal those of the normal event loop. The loop stops before any time step in which another controller would
 act. If it detects that during a step, it rolls the step back.
 
@@ -58,9 +62,11 @@ MAX = np.int64(2**63 - 1)
 # pods attempted in this step, pending pods, the next sequence number, total attempts, first failures, nodes joined,
 # underutilized nodes, and the next scan time. For deferred scans: the maximum number of nodes requested, the pods
 # recorded, and the earliest time at which a requested node can join. For Jobs: the pods to create in this step, and the
-# next pod row.
+# next pod row. For the settled pods: their number, their position in the queue, the time of their last attempt, the
+# sequence number of the first, and the number of retries, which is subtracted from their failures.
 EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, FIRST_FAILURES, NODES = range(11)
-UNDERUTILIZED, SCAN_NS, NODES_REQUESTED, RECORDED, JOIN_NS, CREATED, NEXT_ROW, COUNTERS = range(11, 19)
+UNDERUTILIZED, SCAN_NS, NODES_REQUESTED, RECORDED, JOIN_NS, CREATED, NEXT_ROW = range(11, 18)
+SETTLED, SETTLED_AT, SETTLED_NS, SETTLED_SEQUENCE, RETRIES, COUNTERS = range(18, 24)
 # With more pending pods, leave the scan to the autoscaler, which tests nodes once per class instead of once per pod.
 MAX_PENDING = 256
 # With more freed nodes, updating `LoopBuffers.fits` after each binding costs more than the tests that it saves.
@@ -81,6 +87,8 @@ class LoopBuffers(NamedTuple):
     node, pod_class, gpu_row : int64[K]  the index node, index column and GPU row of each event
     free      : int64[R]         the free resources of the upcoming node that is being filled
     fits      : bool[C]          the classes that may still fit a freed node
+    settled   : int64[n + W]     the indices of the settled pods, last in the queue first. They have one priority
+    settled_by_class : int64[C]  their number in each class
     """
 
     counts: np.ndarray
@@ -96,6 +104,8 @@ class LoopBuffers(NamedTuple):
     gpu_row: np.ndarray
     free: np.ndarray
     fits: np.ndarray
+    settled: np.ndarray
+    settled_by_class: np.ndarray
 
 
 # -- Scheduling queue ----------------------------------------------------------------
@@ -204,6 +214,82 @@ def _mark_fitting_classes(index: ScoreIndex, buffers: LoopBuffers) -> None:
     fits, freed = buffers.fits, buffers.freed
     for c in range(fits.shape[0]):
         fits[c] = _may_fit(c, freed, buffers.counts[FREED], index)
+
+
+@no_refcount_kernel
+def _settle(now_ns: int, interval: FastForwardInput, buffers: LoopBuffers, queue: np.ndarray) -> None:
+    """After a retry, record that the settled pods failed too, and add the pods that will stay just ahead of them."""
+    pods, count, backoff_ns = interval.pods, buffers.counts, interval.rules.backoff_ns
+    count[SEQUENCE] += count[SETTLED]
+    count[ATTEMPTS] += count[SETTLED]
+    count[RETRIES] += 1
+    # Scans read the whole queue.
+    while count[PENDING] > 0 and interval.scans.period_ns == 0:
+        pod_index = queue[count[PENDING] - 1]
+        is_longest = backoff_ns[min(pods.failures[pod_index], backoff_ns.shape[0] - 1)] == backoff_ns[-1]
+        is_peer = count[SETTLED] == 0 or pods.priority[pod_index] == pods.priority[buffers.settled[0]]
+        # If backoffs expire between retries, then new pods go behind this one.
+        if not (is_longest and is_peer and buffers.window[pod_index] >= 0):
+            break
+        pods.failures[pod_index] -= count[RETRIES]
+        buffers.settled[count[SETTLED]] = pod_index
+        buffers.settled_by_class[pods.pod_class[pod_index]] += 1
+        count[SETTLED] += 1
+        count[PENDING] -= 1
+    count[SETTLED_AT], count[SETTLED_NS] = count[PENDING], now_ns
+    count[SETTLED_SEQUENCE] = count[SEQUENCE] - count[SETTLED]
+
+
+@no_refcount_kernel
+def _unsettle(number: int, pods: IntervalPods, buffers: LoopBuffers, queue: np.ndarray) -> None:
+    """Return the first `number` settled pods to their place in the queue."""
+    count = buffers.counts
+    for i in range(count[PENDING] - 1, count[SETTLED_AT] - 1, -1):
+        queue[i + number] = queue[i]
+    for i in range(number):
+        pod_index = queue[count[SETTLED_AT] + i] = buffers.settled[count[SETTLED] - 1 - i]
+        pods.failures[pod_index] += count[RETRIES]
+        pods.since_ns[pod_index], pods.sequence[pod_index] = count[SETTLED_NS], count[SETTLED_SEQUENCE] + i
+        buffers.settled_by_class[pods.pod_class[pod_index]] -= 1
+    count[SETTLED] -= number
+    count[SETTLED_AT] += number
+    count[SETTLED_SEQUENCE] += number
+    count[PENDING] += number
+
+
+@no_refcount_kernel
+def _add_retries(now_ns: int, interval: FastForwardInput, buffers: LoopBuffers, queue: np.ndarray) -> None:
+    """Add the pending pods to the batch. Of the settled pods, add only the first if all other pods sort before it."""
+    pods, count, batch, window = interval.pods, buffers.counts, buffers.batch, buffers.window
+    number = min(count[SETTLED], 1)
+    while True:
+        _unsettle(number, pods, buffers, queue)
+        _set_backoff_windows(now_ns, queue[: count[PENDING]], pods, interval.rules, window)
+        _copy(queue[: count[PENDING]], batch[count[BATCH] :])
+        number = 0
+        for i in range(count[BATCH] + count[PENDING] if count[SETTLED] else 0):
+            first = _queue_key(queue[count[SETTLED_AT] - 1], window, pods.priority, pods.sequence)
+            if first < _queue_key(batch[i], window, pods.priority, pods.sequence):
+                number = count[SETTLED]
+        if number == 0:
+            count[BATCH] += count[PENDING]
+            return
+
+
+@no_refcount_kernel
+def _add_fitting(pods: IntervalPods, buffers: LoopBuffers, queue: np.ndarray) -> bool:
+    """Add the settled pods to the batch, up to the first that may fit a freed node. Return False if none may."""
+    count, fits, any_fits = buffers.counts, buffers.fits, False
+    for c in range(fits.shape[0]):
+        any_fits |= fits[c] & (buffers.settled_by_class[c] > 0)
+    if any_fits:
+        number = 1
+        while not fits[pods.pod_class[buffers.settled[count[SETTLED] - number]]]:
+            number += 1
+        _unsettle(number, pods, buffers, queue)
+        _copy(queue[count[SETTLED_AT] - number : count[SETTLED_AT]], buffers.batch[count[BATCH] :])
+        count[BATCH] += number
+    return any_fits
 
 
 # -- Autoscaler scans ----------------------------------------------------------------
@@ -441,15 +527,12 @@ def _build_batch(now_ns, interval, rows, buffers, events, queue):
     count[CREATED] = 0
     count[SEQUENCE] += count[BATCH]
     if count[FREED] > 0:
-        pending = queue[: count[PENDING]]
-        _set_backoff_windows(now_ns, pending, pods, interval.rules, buffers.window)
-        _copy(pending, batch[count[BATCH] :])
-        count[BATCH] += count[PENDING]
+        _add_retries(now_ns, interval, buffers, queue)
     _sort_batch(batch, count[BATCH], buffers.window, pods)
 
 
 @no_refcount_kernel
-def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch, buffers, events):
+def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch, buffers, events, queue):
     """Place the batch and return the number of failures. If an outcome has further effects, roll back and return -1."""
     pods, down, failures = interval.pods, interval.rules.down, 0
     set_time(index.plugins, now_ns)
@@ -457,13 +540,13 @@ def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch,
     if has_retries:
         _mark_fitting_classes(index, buffers)
     position = 0
-    while position < buffers.counts[BATCH]:
+    while position < buffers.counts[BATCH] or (has_retries and _add_fitting(pods, buffers, queue)):
         if has_retries:
             candidate = _next_candidate(position, pods, buffers)
             _copy(buffers.batch[position:candidate], buffers.failed[failures:])
             failures, position = failures + candidate - position, candidate
             if position == buffers.counts[BATCH]:
-                break
+                continue
         pod_index, node = buffers.batch[position], -1
         pod_class = pods.pod_class[pod_index]
         position += 1
@@ -574,12 +657,9 @@ def _allocate_buffers(interval, index, events):
         np.empty(events.pod.shape[0], dtype=np.int64),
         np.empty(interval.scans.upcoming.capacity.shape[1], dtype=np.int64),
         np.zeros(index.allowed.shape[1], dtype=np.bool_),
+        np.empty(pod_count, dtype=np.int64),
+        np.zeros(index.allowed.shape[1], dtype=np.int64),
     )
-
-
-@no_refcount_kernel
-def _outcome(stop_ns, count):
-    return stop_ns, count[EVENTS], count[PENDING], count[SEQUENCE], count[ATTEMPTS], count[FIRST_FAILURES], count[NODES]
 
 
 @kernel
@@ -642,22 +722,26 @@ def _run_loop(interval, index, rows, tie_break, events, queue, failed_ns, failed
     flush_ns = _first_flush_ns(interval)
     while True:
         now_ns = _due_ns(interval, buffers)
-        stop_ns = min(min(interval.before_ns, flush_ns), _batch_deadline_ns(interval.scans.batches, count[PENDING]))
+        pending = count[PENDING] + count[SETTLED]
+        stop_ns = min(min(interval.before_ns, flush_ns), _batch_deadline_ns(interval.scans.batches, pending))
         stop_ns = min(stop_ns, _advance_scans(min(now_ns, stop_ns), interval, buffers, queue))
         if now_ns >= stop_ns:
-            return _outcome(stop_ns, count)
+            break
         first_event, nodes = count[EVENTS], count[NODES]
         _join_due(now_ns, interval, index, rows, scratch, buffers, events)
         _complete_due(now_ns, interval, index, rows, scratch, buffers, events)
         sequence = count[SEQUENCE]
         _build_batch(now_ns, interval, rows, buffers, events, queue)
-        failures = _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch, buffers, events)
+        failures = _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch, buffers, events, queue)
         if failures < 0:
-            count[SEQUENCE], count[NODES] = sequence, nodes
-            return _outcome(now_ns, count)
+            stop_ns, count[SEQUENCE], count[NODES] = now_ns, sequence, nodes
+            break
         count[ATTEMPTS] += count[BATCH]
         _set_timers(now_ns, first_event, interval, buffers, events)
-        still_queued = count[PENDING] if count[FREED] == 0 else 0
-        _requeue(now_ns, still_queued, failures, interval, buffers, queue, failed_ns, failed)
-        if still_queued == 0:
-            flush_ns = _flush_ns(now_ns, interval.rules) if failures > 0 else MAX
+        _requeue(now_ns, 0 if count[FREED] else count[PENDING], failures, interval, buffers, queue, failed_ns, failed)
+        if count[FREED]:
+            _settle(now_ns, interval, buffers, queue)
+        if count[FREED] or pending == 0:
+            flush_ns = _flush_ns(now_ns, interval.rules) if failures + count[SETTLED] > 0 else MAX
+    _unsettle(count[SETTLED], interval.pods, buffers, queue)
+    return stop_ns, count[EVENTS], count[PENDING], count[SEQUENCE], count[ATTEMPTS], count[FIRST_FAILURES], count[NODES]

@@ -62,6 +62,30 @@ def test_fast_forward_matches_stepped_run(rows, with_job, scale):
     assert told[0] == told[1]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(8))
+def test_overloaded_queue_matches_stepped_run(seed):
+    """Most pods reach the maximum backoff, which sometimes expires. Binding a Job's pod rolls a step back."""
+
+    def run(fast):
+        world = new_world(NODES, parts, replace(KUBE, post_filter=None), 0, 400 * SECOND_NS)
+        world.calendar.fast_forwarder = world.calendar.fast_forwarder if fast else None
+        world.calendar.run_until(400 * SECOND_NS)
+        queue = {name: column.tolist() for name, column in vars(world.scheduler.queue).items()}
+        return columns(world.state), queue, world.scheduler.attempts, world.scheduler.sequence
+
+    rng = np.random.default_rng(seed)
+    at, lasting = rng.choice([0, 1, 2], 400).cumsum(), rng.choice([1, 3, 9, 25], 400)
+    cpu, priority = rng.choice([100, 300, 500, 700, 2000], 400), -rng.integers(1 + seed % 3, size=400)
+    rows = np.column_stack([at * SECOND_NS // 3, lasting * SECOND_NS, cpu, priority]).tolist()
+    durations = SimpleNamespace(draw=Exponential(20).draw)
+    job = Job("job", {"cpu": "400m"}, completions=12, parallelism=12, durations=durations)
+    parts = [trace(rows), job] if seed % 2 else [trace(rows)]
+    fast = run(True)
+    assert fast == run(False)
+    assert max(fast[1]["failures"]) > 20
+
+
 def test_uneventful_interval_takes_few_steps():
     rng = np.random.default_rng(0)
     at, lasting = rng.integers(0, 10**6, 500), rng.integers(1, 9000, 500)
@@ -152,7 +176,7 @@ def test_fast_forward_matches_stepped_run_under_faults(seed):
     health = Health(probes={"web": Probes(liveness=Probe(ProbeKind.LIVENESS))})
     found = []
     for fast_forward in (True, False):
-        world = new_world(NODES, parts, KUBE, seed, 7200 * SECOND_NS)
+        world = new_world(NODES, parts, KUBE, seed, 7400 * SECOND_NS)
         build_health(world, faults, health)
         steps: list[int] = []
         if not fast_forward:
@@ -202,7 +226,7 @@ def test_hpa_lookahead_matches_stepped_run(seed, load):
     faults = [NodeFailures(mtbf="1h", repair="5m"), PodCrashes(mtbf="40m")]
     found = []
     for fast_forward in (True, False):
-        world = new_world(NODES, [crowded, web], KUBE, seed, 7200 * SECOND_NS)
+        world = new_world(NODES, [crowded, web], KUBE, seed, 7400 * SECOND_NS)
         build_health(world, faults, None)
         build_autoscalers([scaler], world)
         steps: list[int] = []
