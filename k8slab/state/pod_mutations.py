@@ -231,7 +231,7 @@ class PodMutations(ResourceAccounting):
         """
         with self.lock:
             pods = self._alive_pods(pod_rows)
-            nodes = np.broadcast_to(np.array(node_rows, dtype=np.int64, ndmin=1), pods.shape)
+            nodes = np.full(len(pods), node_rows, dtype=np.int64)
             self._alive_nodes(nodes[nodes >= 0])
             for pod in pods[(self.pod_phase[pods] != PENDING) | (self.pod_node[pods] >= 0)][:1].tolist():
                 raise StateConflict(
@@ -241,7 +241,7 @@ class PodMutations(ResourceAccounting):
             if len(pods):
                 self._promises = True
                 self.pod_nominated[pods] = nodes
-                self._log("NOMINATED", pod_rows=pods, node_rows=nodes.copy())
+                self._log("NOMINATED", pod_rows=pods, node_rows=nodes)
 
     def set_leaving(self, pod_rows: PodRows, code: int) -> None:
         """Mark pods as terminating. They keep their resources until they end.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from copy import copy
 from typing import Final, Protocol, runtime_checkable
 
 import numpy as np
@@ -51,7 +52,7 @@ class UnschedulablePods:
     """The unschedulable pods, as columns, in the order in which they were requeued.
 
     rows          : int64[W]
-    sequence      : int64[W]  the sequence number of each pod's latest requeue
+    sequence      : int64[W]  the sequence number of each pod's latest requeue; ascending
     failures      : int64[W]  the number of failed attempts
     since_ns      : int64[W]  the time of the latest failure; ascending, because a pod that fails again moves to the end
     capacity_only : bool[W]   the pod waits only for free capacity, or for pods with anti-affinity to it to leave
@@ -84,12 +85,11 @@ class UnschedulablePods:
         self, rows: Ints, sequence: Ints, failures: Ints, since_ns: int | Ints, capacity_only: Mask, needs_peers: Mask
     ) -> None:
         """Append pods that failed at `since_ns`."""
-        self.rows = np.concatenate([self.rows, rows])
-        self.sequence = np.concatenate([self.sequence, sequence])
-        self.failures = np.concatenate([self.failures, failures])
-        self.since_ns = np.concatenate([self.since_ns, np.full(len(rows), since_ns)])
-        self.capacity_only = np.concatenate([self.capacity_only, capacity_only])
-        self.needs_peers = np.concatenate([self.needs_peers, needs_peers])
+        added = rows, sequence, failures, np.full(len(rows), since_ns), capacity_only, needs_peers
+        columns = self.rows, self.sequence, self.failures, self.since_ns, self.capacity_only, self.needs_peers
+        self.rows, self.sequence, self.failures, self.since_ns, self.capacity_only, self.needs_peers = (
+            map(np.concatenate, zip(columns, added, strict=True)) if len(self.rows) else added
+        )
 
 
 class SchedulingController:
@@ -240,11 +240,12 @@ class SchedulingController:
         self._preempted = False
         new_rows = self._newly_pending(changes)
         self._prune_queue()
-        if not len(self._unschedulable):
-            if len(new_rows):
-                self._schedule(self._order_new(new_rows), np.zeros(len(new_rows), dtype=np.int64), now_ns)
-        else:
-            self._try_with_retries(new_rows, changes, now_ns)
+        retried, eligible = self._take_retries(changes, now_ns) if len(self._unschedulable) else (None, None)
+        self._sequence += len(new_rows)
+        if retried is not None:
+            self._try_with_retries(new_rows, retried, eligible, now_ns)
+        elif len(new_rows):
+            self._schedule(self._order_new(new_rows), np.zeros(len(new_rows), dtype=np.int64), now_ns)
         # A pod may have failed before a later binding, preemption or cleared nomination that helps it. Leaving those
         # changes unread retries it in the next round of this time step.
         rerun = self._preempted or (
@@ -286,34 +287,41 @@ class SchedulingController:
 
     def _order_new(self, new_rows: Ints) -> Ints:
         """Order new pods by descending priority, then by arrival."""
-        self._sequence += len(new_rows)
         return new_rows if len(new_rows) == 1 else new_rows[(-self._priority(new_rows)).argsort(kind="stable")]
 
     def _priority(self, rows: Ints) -> Ints:
         return self._state.pod_priority[rows].astype(np.int64)
 
-    def _try_with_retries(self, new_rows: Ints, changes: Sequence[Change], now_ns: int) -> None:
-        """Try the new pods, and the unschedulable pods that an event may help or that timed out."""
-        queue = self._unschedulable
-        changed = self._changed_nodes(changes)
-        timed_out = self._timed_out(now_ns)
+    def _take_retries(self, changes: Sequence[Change], now_ns: int) -> tuple[UnschedulablePods | None, Mask | None]:
+        """Remove the unschedulable pods that an event may help or that timed out.
+
+        Return them, or None if there are none, and which of them may fit, or None if all may.
+        """
+        queue, changed = self._unschedulable, self._changed_nodes(changes)
         released = any(change.verb == "NOMINATED" and -1 in change.node_rows.tolist() for change in changes)
-        retry = timed_out | (len(changed) > 0) | released | (_changes_topology(changes) & queue.needs_peers)
-        if not np.count_nonzero(retry):
-            if len(new_rows):
-                self._schedule(self._order_new(new_rows), np.zeros(len(new_rows), dtype=np.int64), now_ns)
-            return
-        new_sequence = np.arange(self._sequence, self._sequence + len(new_rows))
-        self._sequence += len(new_rows)
-        rows = np.concatenate([new_rows, queue.rows[retry]])
-        sequence = np.concatenate([new_sequence, queue.sequence[retry]])
-        failures = np.concatenate([np.zeros(len(new_rows), dtype=np.int64), queue.failures[retry]])
-        window = np.concatenate([np.full(len(new_rows), -1), self._backoff_window(retry, now_ns)])
-        may_fit = timed_out[retry] | released | self._may_fit(retry, changed) | self._anti_affinity_left(changes)
-        eligible = np.concatenate([np.ones(len(new_rows), dtype=np.bool_), may_fit])
-        queue.keep(~retry)
-        order = np.lexsort((sequence, -self._priority(rows), window))
-        self._schedule(rows[order], failures[order], now_ns, eligible[order])
+        has_timeouts = now_ns >= self._leftover_ns()
+        if len(changed) or released:
+            self._unschedulable = UnschedulablePods()
+        elif has_timeouts or (np.count_nonzero(queue.needs_peers) and _changes_topology(changes)):
+            retry, queue = _timed_out(queue, now_ns) | (_changes_topology(changes) & queue.needs_peers), copy(queue)
+            self._unschedulable.keep(~retry)
+            queue.keep(retry)
+        else:
+            return None, None
+        if released or self._anti_affinity_left(changes):
+            return queue, None
+        may_fit = self._may_fit(queue, changed)
+        return queue, may_fit | _timed_out(queue, now_ns) if has_timeouts else may_fit
+
+    def _try_with_retries(self, new_rows: Ints, queue: UnschedulablePods, eligible: Mask | None, now_ns: int) -> None:
+        """Try pods by the end of their backoff, then by priority, then in queue order with the new pods last."""
+        rows, failures, window = queue.rows, queue.failures, self._backoff_window(queue, now_ns)
+        if len(new_rows):
+            zeros = np.zeros(len(new_rows), dtype=np.int64)
+            rows, failures, window = map(np.concatenate, ((rows, new_rows), (failures, zeros), (window, zeros - 1)))
+            eligible = None if eligible is None else np.concatenate([eligible, zeros == 0])
+        order = np.lexsort((-self._priority(rows), window))
+        self._schedule(rows[order], failures[order], now_ns, None if eligible is None else eligible[order])
 
     def _changed_nodes(self, changes: Iterable[Change]) -> Ints:
         """Return the nodes that were added or changed, or on which a pod released resources or was updated."""
@@ -336,28 +344,22 @@ class SchedulingController:
         specs = self._state.pod_columns(departed).specs
         return any(specs.values[code].anti_affinity for code in np.unique(specs.codes).tolist())
 
-    def _may_fit(self, retry: Mask, changed: Ints) -> Mask:
-        """Return which retried pods, bool[n], fit on a changed node or depend on more than capacity."""
-        state, queue = self._state, self._unschedulable
-        free = state.allocatable[:, changed] - state.requested[:, changed]
-        request = state.pod_request[queue.rows[retry]]
-        fits = np.zeros(len(request), dtype=np.bool_)
+    def _may_fit(self, queue: UnschedulablePods, changed: Ints) -> Mask:
+        """Return which pods, bool[n], fit on a changed node or depend on more than capacity."""
+        state, fits = self._state, ~queue.capacity_only
+        free = np.maximum(state.allocatable.take(changed, axis=1) - state.requested.take(changed, axis=1), 0)
+        request = state.pod_request.take(queue.rows, axis=0).T[:, None]
         # Work in blocks: a thousand changed nodes times all unschedulable pods would need a large array.
         for first in range(0, len(changed), _NODE_BLOCK):
-            part = free[:, first : first + _NODE_BLOCK]
-            fits |= ((request[:, :, None] <= part) | (request[:, :, None] == 0)).all(axis=1).any(axis=1)
-        return np.asarray(fits | ~queue.capacity_only[retry])
+            enough = np.less_equal(request, free[:, first : first + _NODE_BLOCK, None], order="C")
+            fits |= enough.all(axis=0).any(axis=0)
+        return fits
 
-    def _backoff_window(self, retry: Mask, now_ns: int) -> Ints:
+    def _backoff_window(self, queue: UnschedulablePods, now_ns: int) -> Ints:
         """Return the second, int64[n], in which each pod's backoff ends; -1 if it ended in an earlier one."""
-        failures = self._unschedulable.failures[retry]
-        window = (self._unschedulable.since_ns[retry] + self._backoff_ns.take(failures, mode="clip")) // WINDOW_NS
-        expired = (window < now_ns // WINDOW_NS) | (self._backoff.max_ns == 0)
-        return np.where(expired, -1, window)
-
-    def _timed_out(self, now_ns: int) -> Mask:
-        tick = now_ns - now_ns % UNSCHEDULABLE_FLUSH_NS
-        return np.asarray(tick - self._unschedulable.since_ns > MAX_UNSCHEDULABLE_NS)
+        window = (queue.since_ns + self._backoff_ns.take(queue.failures, mode="clip")) // WINDOW_NS
+        window[window < now_ns // WINDOW_NS if self._backoff.max_ns else slice(None)] = -1
+        return window
 
     def _leftover_ns(self) -> int:
         past = self._unschedulable.since_ns.item(0) + MAX_UNSCHEDULABLE_NS
@@ -404,24 +406,25 @@ class SchedulingController:
 
     def _split_points(self, rows: Ints, placed: Mask) -> list[int]:
         """Return the batch's split points: before the first placed pod after each possible preemptor, and the end."""
-        (indices,) = placed.nonzero()
-        if self.preempt is None or not len(indices):
+        indices = [] if self.preempt is None else placed.nonzero()[0].tolist()
+        if not indices:
             return [len(rows)]
-        preemptors = (self.may_preempt(rows) & ~placed).cumsum()[indices]
-        return [*indices[preemptors > np.concatenate([[0], preemptors[:-1]])].tolist(), len(rows)]
+        preemptors = [0, *(self.may_preempt(rows) & ~placed).cumsum()[indices].tolist()]
+        return [*(index for k, index in enumerate(indices) if preemptors[k + 1] > preemptors[k]), len(rows)]
 
     def _commit(self, rows: Ints, nodes: Ints, failures: Ints, now_ns: int) -> bool:
         """Bind the placed pods and requeue the others. Return whether preemption changed the state."""
         placed = nodes >= 0
         if np.count_nonzero(placed):
             self._bind(rows[placed], nodes[placed])
-        if np.count_nonzero(placed) == len(rows):
+            rows, failures = rows[~placed], failures[~placed]
+        if not len(rows):
             return False
-        self._requeue(rows[~placed], failures[~placed] + 1, now_ns)
+        self._requeue(rows, failures + 1, now_ns)
         if self.preempt is None:
             return False
         version = self._state.version
-        self.preempt(rows[~placed], now_ns)
+        self.preempt(rows, now_ns)
         preempted = self._state.version != version
         self._preempted |= preempted
         return preempted
@@ -444,6 +447,10 @@ class SchedulingController:
             "events", time_ns=at_ns, controller=self.name, event="FailedScheduling", pod_row=rows, node_row=-1,
             detail="no node fits",
         )  # fmt: skip
+
+
+def _timed_out(queue: UnschedulablePods, now_ns: int) -> Mask:
+    return np.asarray(now_ns - now_ns % UNSCHEDULABLE_FLUSH_NS - queue.since_ns > MAX_UNSCHEDULABLE_NS)
 
 
 def _changes_topology(changes: Iterable[Change]) -> bool:

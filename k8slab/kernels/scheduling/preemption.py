@@ -197,23 +197,56 @@ def link_bound_pods(node_rows, nodes, records):
 
 
 @kernel
-def relink_pods(moved, new_rows, node_rows, linked_to, nodes, records):
-    """Relink pods to their current nodes. The caller updates the nodes' requested amounts.
+def follow_state(
+    moved: Ints, pods: tuple[Codes, Codes, Ints, Ints], allocatable: Ints, requested: Ints, linked_to: Codes,
+    nodes: NodeRecords, rows: Ints,
+) -> None:  # fmt: skip
+    """Relink pods to their current nodes, and copy the amounts of the nodes on which they differ.
 
-    moved     : int64[M]
-    new_rows  : int64[M, HELD + R]  their new rows of PodRecords.rows
-    node_rows : int64[M]            their new nodes, or -1
-    linked_to : int64[G]            the node on which each pod is linked; updated in place
+    moved     : int64[M]  pods, which can repeat; -1 is ignored
+    pods      : the state's node, priority, start time and request of each pod
+    allocatable, requested : int64[R, <= N]
+    linked_to : int32[G]  the node on which each pod is linked; updated in place
     """
-    for i in range(moved.shape[0]):
-        pod = moved[i]
-        if linked_to[pod] >= 0:
-            _unlink(pod, linked_to[pod], nodes, records.rows)
-        for column in range(new_rows.shape[1]):
-            records.rows[pod, column] = new_rows[i, column]
-        linked_to[pod] = node_rows[i]
-        if linked_to[pod] >= 0:
-            _link(pod, linked_to[pod], nodes, records.rows)
+    pod_node, priority, started, request = pods
+    for pod in moved:
+        if pod >= 0:
+            if linked_to[pod] >= 0:
+                _unlink(pod, linked_to[pod], nodes, rows)
+            rows[pod, PRIORITY], rows[pod, STARTED], linked_to[pod] = priority[pod], started[pod], pod_node[pod]
+            for r in range(request.shape[1]):
+                rows[pod, HELD + r] = request[pod, r]
+            if linked_to[pod] >= 0:
+                _link(pod, linked_to[pod], nodes, rows)
+    for node in range(requested.shape[1]):
+        for r in range(requested.shape[0]):
+            if nodes.allocatable[node, r] != allocatable[r, node] or nodes.requested[node, r] != requested[r, node]:
+                nodes.allocatable[node, r], nodes.requested[node, r] = allocatable[r, node], requested[r, node]
+                nodes.version[node] += 1
+
+
+@kernel
+def charge_nominated(
+    pods: Ints, nominated: Codes, request: Ints, sign: int, requested: Ints, version: Codes
+) -> None:
+    """Add the requests of pods to their nominated nodes (sign 1), or remove them (sign -1)."""
+    for pod in pods:
+        version[nominated[pod]] += 1
+        for r in range(request.shape[1]):
+            requested[nominated[pod], r] += sign * request[pod, r]
+
+
+@kernel
+def fitting_nodes(request: Ints, checked: Mask, potential: Codes, allocatable: Ints, requested: Ints, out: Ints) -> int:
+    """Fill `out` with the potential nodes whose free resources fit a request. Return their number."""
+    count = 0
+    for node in potential:
+        fits = True
+        for r in range(request.shape[0]):
+            fits &= request[r] <= max(allocatable[node, r] - requested[node, r], 0) or not checked[r]
+        out[count] = node
+        count += fits
+    return count
 
 
 @kernel

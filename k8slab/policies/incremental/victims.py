@@ -172,16 +172,14 @@ class VictimFinder:
         self._catch_up()
         self._sync_budgets(budgets)
         state, priority = self._state, int(pod.priority[0])
-        nominated_pods = np.flatnonzero(state.pod_nominated >= 0)
-        nominated_pods = nominated_pods[
-            (state.pod_priority[nominated_pods] >= priority) & (nominated_pods != state.pod_row(pod.names[0]))
-        ]
-        nominated_to, amounts = state.pod_nominated[nominated_pods], state.pod_request[nominated_pods]
-        self._charge(nominated_to, amounts)
+        (nominees,) = (state.pod_nominated >= 0).nonzero()
+        nominees = nominees[(state.pod_priority[nominees] >= priority) & (nominees != state.pod_row(pod.names[0]))]
+        self._charge(nominees, 1)
         if tracks_devices(self._policy):
-            self._scratch = self._scratch._replace(gpus=self._device_search(pod, nominated_to, amounts))
+            gpus = self._device_search(pod, state.pod_nominated[nominees], state.pod_request[nominees])
+            self._scratch = self._scratch._replace(gpus=gpus)
         found = self._search(pod, priority, nominated_row, candidates)
-        self._charge(nominated_to, -amounts)
+        self._charge(nominees, -1)
         return found
 
     def _device_search(self, pod: PodColumns, nominated_to: Codes32, requests: Ints) -> DeviceSearch:
@@ -207,14 +205,15 @@ class VictimFinder:
         else:
             cache = self._cache_for(candidates)
         potential = cache.potential[: cache.size]
-        free = nodes.allocatable[potential] - nodes.requested[potential]
-        fitting = potential[((request <= free) | (request <= 0) | ~searches.checked).all(axis=1)].tolist()
+        count = preemption.fitting_nodes(
+            request, searches.checked, potential, nodes.allocatable, nodes.requested, scratch.tied
+        )
         gpus = scratch.gpus
         if candidates is None and any(
-            gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in fitting
+            gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in scratch.tied[:count].tolist()
         ):
             return None
-        if nominated_row in potential and self._has_terminating_victims(nominated_row, priority):
+        if nominated_row >= 0 and nominated_row in potential and self._has_terminating_victims(nominated_row, priority):
             return None
         draw = draw01(self._seed, int(pod.rows[0])) if self._policy.ties == "random" else 0.0
         node, count = preemption.find_victims(
@@ -244,10 +243,11 @@ class VictimFinder:
             for term in self._anti_affinity_terms
         )
 
-    def _charge(self, node_rows: Codes32, amounts: Ints) -> None:
-        """Add amounts, int64[n, R], to the requested resources of these nodes."""
-        np.add.at(self._nodes.requested, node_rows, amounts)
-        self._nodes.version[node_rows] += 1
+    def _charge(self, pods: Ints, sign: int) -> None:
+        from k8slab.kernels.scheduling.preemption import charge_nominated
+
+        state, nodes = self._state, self._nodes
+        charge_nominated(pods, state.pod_nominated, state.pod_request, sign, nodes.requested, nodes.version)
 
     # -- Synchronization with the state --------------------------------------------------
 
@@ -271,7 +271,7 @@ class VictimFinder:
 
     def _catch_up(self) -> None:
         """Apply the changes to the state since the last call."""
-        from k8slab.kernels.scheduling.preemption import HELD, NEXT, PRIORITY, STARTED, relink_pods
+        from k8slab.kernels.scheduling.preemption import follow_state
 
         state = self._state
         if self._synced_version == state.version:
@@ -286,21 +286,15 @@ class VictimFinder:
             self._reset()
             moved = np.flatnonzero(state.pod_node >= 0)
         else:
-            moved = np.array(sorted({*record.pod.tolist()} - {-1}), dtype=np.int64)
+            moved = record.pod
             if event_types & _NODE_EVENTS:
                 self._searches = SearchCache(self._policy, state.schema, len(self._nodes.version))
         if _POD_UPDATED in event_types:
             self._budget_selectors = None
         self._synced_version = state.version
-        new_rows = np.empty((len(moved), HELD + len(state.schema)), dtype=np.int64)
-        new_rows[:, NEXT] = -1
-        new_rows[:, PRIORITY], new_rows[:, STARTED] = state.pod_priority[moved], state.pod_started[moved]
-        new_rows[:, HELD:] = state.pod_request[moved]
-        relink_pods(moved, new_rows, state.pod_node[moved], self._linked_to, self._nodes, self._records)
-        for cached, current in ((self._nodes.allocatable, state.allocatable), (self._nodes.requested, state.requested)):
-            changed = np.flatnonzero((cached[: state.node_count] != current.T).any(axis=1))
-            cached[changed] = current[:, changed].T
-            self._nodes.version[changed] += 1
+        pods = state.pod_node, state.pod_priority, state.pod_started, state.pod_request
+        amounts = np.ascontiguousarray(state.allocatable), np.ascontiguousarray(state.requested)
+        follow_state(moved, pods, *amounts, self._linked_to, self._nodes, self._records.rows)
 
     def _reset(self) -> None:
         """Allocate empty arrays with spare capacity."""
