@@ -2,7 +2,8 @@
 
 During a fast-forward interval, scans are either skipped, because they provably have no effect, or deferred. Deferred
 scans are replayed from the journal when the interval ends, which is before any node that they request can join and
-before any node is due for deletion. Results are the same as in a step-by-step run.
+before any node is due for deletion. In any run, a scan that had no effect is not repeated until one of its inputs
+changes or a timer expires. Results are the same as in a step-by-step run.
 """
 
 from __future__ import annotations
@@ -137,6 +138,8 @@ class ClusterAutoscaler:
         # Whether the state is unchanged since unneeded nodes were last computed, and whether scans are deferred.
         self._is_unneeded_current = self._defers_scans = False
         self._deferred = NO_DEFERRED_SCANS
+        # The time and the inputs of the last scan, unless it can give another result for the same inputs and timers.
+        self._last_scan: tuple[int, tuple[object, ...]] | None = None
 
     @property
     def unneeded(self) -> dict[str, int]:
@@ -221,6 +224,7 @@ class ClusterAutoscaler:
         if not len(skipped):
             return
         self._ticks.take(before_ns - 1)
+        self._last_scan = None
         if not self._defers_scans:
             return
         at_ns, pending = self._deferred.pending[0], self._deferred.pending[1]
@@ -233,6 +237,25 @@ class ClusterAutoscaler:
                 self._evaluate(pending[at_ns == now_ns], now_ns)
             elif self._config.scale_down:
                 self._update_unneeded(now_ns, NO_RESERVATIONS)
+
+    def skip_repeated_scans(self, before_ns: int) -> bool:
+        """Skip the scans before `before_ns` that would repeat the last one. Return whether there were any."""
+        if self._last_scan is None or self._unsupported or self._last_scan[1] != self._scan_inputs():
+            return False
+        last_ns, cooldown_ns = self._last_scan[0], self._cooldown_until_ns
+        before_ns = min(
+            before_ns, self._deletion.next_ns() or NEVER, self._provider.next_failure_ns(self._config.provision_ns),
+            self._down.next_recheck_ns(), cooldown_ns if last_ns < cooldown_ns else self._down.next_overdue_ns(last_ns),
+        )  # fmt: skip
+        if before_ns <= self._ticks.next_ns:
+            return False
+        self._ticks.take(before_ns - 1)
+        return True
+
+    def _scan_inputs(self) -> tuple[object, ...]:
+        """Return all that a scan reads, apart from timers. A scan that taints or deletes a node changes it."""
+        pending, upcoming = self._unschedulable(), self._provider.upcoming()
+        return self._state.version, pending.tobytes(), upcoming.tobytes(), self._deletion.deleting_nodes()
 
     def run_once(self, now_ns: int) -> None:
         self._catch_up()
@@ -253,6 +276,7 @@ class ClusterAutoscaler:
             self._is_unneeded_current = False
 
     def _scan(self, now_ns: int) -> None:
+        self._last_scan = now_ns, self._scan_inputs()
         if not self._evaluate(self._unschedulable(), now_ns):
             return
         if now_ns >= self._cooldown_until_ns:
@@ -267,6 +291,8 @@ class ClusterAutoscaler:
             return False
         unready = [*map(self._too_many_unready, counts.unready_by_group, counts.by_group)]
         plan = self._up.plan(self._pods_to_schedule(unschedulable), now_ns, unready)
+        if not plan.is_final:
+            self._last_scan = None
         if self._scale_up(plan, now_ns) or not self._config.scale_down:
             return False
         self._update_unneeded(now_ns, plan.reserved)
@@ -285,6 +311,7 @@ class ClusterAutoscaler:
         self._reset_backoffs({failure.group for failure in failures})
         self._is_unneeded_current = self._is_unneeded_current and not failures  # A group may be at its minimum again.
         for failure in failures:
+            self._last_scan = None
             group = self._provider.groups[failure.group].name
             remaining = 0 if failure.timed_out else self._requested.get(failure.group, 0) - failure.count
             self._requested[failure.group] = max(remaining, 0)

@@ -46,6 +46,7 @@ class FeasibilityCache:
     request     : int64[C, R]
     on_template : bool[C, G]   whether the class passes the template's static filters
     relational  : bool[C]      whether feasibility depends on more than a node's labels, taints and free capacity
+    is_custom   : whether a filter or a field is unknown, so that results may depend on anything
     """
 
     def __init__(
@@ -70,7 +71,7 @@ class FeasibilityCache:
         self._any_anti_affinity = any(_has_anti_affinity(spec) for spec in nodes.bound_specs)
         # All PreferNoSchedule taints seen so far.
         self._soft_taints = soft_taints([*(template.taints for template in templates), *nodes.taints.values])
-        self._has_custom_filters = not all(
+        self.is_custom = not all(
             _is_supported_filter(item) for profile in policy.profiles for item in profile.filters
         )
         self.request: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
@@ -178,8 +179,8 @@ class FeasibilityCache:
         self._by_description.clear()
         specs = [pods.spec(index) for index in range(len(pods))]
         self._any_anti_affinity = self._any_anti_affinity or any(_has_anti_affinity(spec) for spec in specs)
-        is_unsupported = bool(unsupported_field(self._policy, pods.specs.values))
-        all_relational = self._has_custom_filters or self._any_anti_affinity or is_unsupported
+        self.is_custom |= bool(unsupported_field(self._policy, pods.specs.values))
+        all_relational = self.is_custom or self._any_anti_affinity
         relational = np.array([all_relational or _is_relational(spec) for spec in specs], dtype=np.bool_)
         relational |= self.needs_devices(pods.requests)
         self.relational = np.concatenate([self.relational | all_relational, relational | self._can_relax(pods)])

@@ -301,6 +301,12 @@ class ScaleDownPlanner:
         nodes = self._unneeded
         return nodes[self._expiry_ns() < now_ns] if len(nodes) else nodes
 
+    def next_overdue_ns(self, after_ns: int) -> int:
+        """Return the first time after `after_ns` at which an unneeded node becomes overdue."""
+        if not len(self._unneeded):
+            return NEVER
+        return min((at_ns + 1 for at_ns in self._expiry_ns().tolist() if at_ns >= after_ns), default=NEVER)
+
     def _expiry_ns(self) -> Ints:
         """Return when each unneeded node's timer expires, given the readiness that the next scan will see."""
         nodes = self._unneeded

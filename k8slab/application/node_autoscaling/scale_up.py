@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
@@ -55,6 +55,7 @@ class ScaleUpPlan:
     reasons      : by group index, why the group could not run a pod
     options      : number of groups that could run some pod
     too_early    : whether all pods are too new, which postpones both scale-up and scale-down
+    is_final     : whether the plan does nothing, and stays the same for as long as the pods and nodes do
     """
 
     group: int
@@ -65,6 +66,7 @@ class ScaleUpPlan:
     reasons: dict[int, str] = field(default_factory=dict)
     options: int = 0
     too_early: bool = False
+    is_final: bool = False
 
     def format_reasons(self) -> str:
         """Summarize why no group fits, as in "2 max node group size reached, 1 Insufficient cpu"."""
@@ -72,7 +74,7 @@ class ScaleUpPlan:
         return ", ".join(f"{count} {reason}" for reason, count in sorted(counts.items(), key=lambda item: item[::-1]))
 
 
-_NO_PLAN: Final = ScaleUpPlan(-1, 0, _NO_PODS, NO_RESERVATIONS, _NO_PODS)
+_NO_PLAN: Final = ScaleUpPlan(-1, 0, _NO_PODS, NO_RESERVATIONS, _NO_PODS, is_final=True)
 
 
 class ScaleUpPlanner:
@@ -124,11 +126,13 @@ class ScaleUpPlanner:
                 np.concatenate([nominated.pods, reserved.pods]), np.concatenate([nominated.nodes, reserved.nodes])
             )
         remaining = self._pod_delay.old_enough(pods[unplaced], now_ns)
+        is_final = len(remaining) == unplaced.sum() and not (self._policy.scores or self._feasibility.is_custom)
         if not len(remaining):
-            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, _NO_PODS)
+            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, _NO_PODS, is_final=is_final)
         if self._pod_delay.are_all_new(remaining, now_ns):
             return ScaleUpPlan(-1, 0, _NO_PODS, reserved, _NO_PODS, too_early=True)
-        return self._best_plan(remaining, self._feasibility.class_of(remaining), reserved, now_ns, unready)
+        plan = self._best_plan(remaining, self._feasibility.class_of(remaining), reserved, now_ns, unready)
+        return replace(plan, is_final=is_final and not plan.options and _BACKOFF not in plan.reasons.values())
 
     # -- pods that need new nodes -------------------------------------------------------
 
@@ -200,7 +204,7 @@ class ScaleUpPlanner:
         best = self._expander([option for option, _, _ in options]) if options else None
         unhelped = pods[~helped_by_any]
         if best is None:
-            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, unhelped, reasons)
+            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, unhelped, reasons, len(options))
         _, number, helped = next(item for item in options if item[0] is best)
         return ScaleUpPlan(number, best.node_count, pods[helped], reserved, unhelped, reasons, len(options))
 

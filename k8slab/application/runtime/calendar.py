@@ -86,6 +86,9 @@ class ScanningController(ControllerPort, Protocol):
 
     One whose schedules always have `period_ns == 0` sets `can_skip_scans = False`. It is then not asked for a schedule
     when it is due first.
+
+    One that has `skip_repeated_scans(before_ns)` is told when no other controller is due before that time. It skips the
+    scans that would only repeat its last one, and returns whether there were any.
     """
 
     def scan_schedule(self, now_ns: int) -> ScanSchedule | None:
@@ -246,12 +249,23 @@ class Calendar:
             at_ns = max(min(due_ns, default=NEVER), self._clock.now())
             if at_ns > until_ns:
                 break
+            if self._skip_repeated_scans(at_ns, until_ns, due_ns):
+                continue
             if not self._try_fast_forward(at_ns, until_ns, due_ns):
                 self._clock.sleep_until(at_ns)
                 self.step()
             if on_step is not None:
                 on_step(self._clock.now())
         self._clock.sleep_until(until_ns)
+
+    def _skip_repeated_scans(self, at_ns: int, until_ns: int, due_ns: list[int]) -> bool:
+        """If only the scanner is due next, let it skip ahead. Return whether it did."""
+        skip = getattr(self._scanner, "skip_repeated_scans", None)
+        if skip is None:
+            return False
+        others = [next_ns for one, next_ns in zip(self._controllers, due_ns, strict=True) if one is not self._scanner]
+        before_ns = min([until_ns + 1, *others])
+        return before_ns > at_ns and bool(skip(before_ns))
 
     def _try_fast_forward(self, at_ns: int, until_ns: int, due_ns: list[int]) -> bool:
         """Try to fast-forward until an uncovered controller is due. Return whether any progress was made.
