@@ -121,10 +121,10 @@ def _compute_limits(step, steps, relations, counts):
 
 
 @no_refcount_kernel
-def _satisfies(step, host, steps, relations, counts):
-    """Return whether a host satisfies a step, ignoring resources. Call `_compute_limits` first."""
+def _satisfies(step, allowed, host, steps, relations, counts):
+    """Return whether a host satisfies a step, ignoring resources, and is `allowed`. Call `_compute_limits` first."""
     start, rows, counter, amounts = relations.start, relations.rows, relations.counter, counts.amounts
-    if not steps.on_host[steps.label[step], host]:
+    if not (allowed[host] and steps.on_host[steps.label[step], host]):
         return False
     for v in range(steps.variant[step], steps.variant[step + 1]):
         selector_class, port = steps.key[v, 0], steps.key[v, 1]
@@ -199,7 +199,7 @@ def _narrow_claim(c, step, pods, options, steps, claim_options, used):
 
 
 @no_refcount_kernel
-def _cheapest_option(c, step, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible):
+def _cheapest_option(c, step, allowed, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible):
     """Return the cheapest option that fits the pod in the first pool that has one, or -1.
 
     zero_usage : int64[R]  zeros
@@ -212,7 +212,7 @@ def _cheapest_option(c, step, pods, options, remaining, zero_usage, steps, hosts
                 feasible[g] = feasible[g] and options.capacity[g, r] <= remaining[k, r]
         for i in range(feasible.shape[0]):
             best = hosts.ranked[i]
-            if feasible[best] and _satisfies(step, hosts.empty[hosts.domain[best]], steps, relations, counts):
+            if feasible[best] and _satisfies(step, allowed, hosts.empty[hosts.domain[best]], steps, relations, counts):
                 for g in range(feasible.shape[0]):
                     feasible[g] = feasible[g] and hosts.domain[g] == hosts.domain[best]
                 return best
@@ -236,11 +236,11 @@ def _open_claim(c, best, feasible, pods, options, remaining, claim_options, used
 
 
 @no_refcount_kernel
-def _first_node(c, step, pods, nodes, steps, hosts, relations, counts):
+def _first_node(c, step, allowed, pods, nodes, steps, hosts, relations, counts):
     """Return the first feasible node for a pod, or the number of nodes if there is none."""
     node = 0
     while node < nodes.row.shape[0] and not (
-        fits_node(c, node, pods, nodes) and _satisfies(step, hosts.of_node[node], steps, relations, counts)
+        fits_node(c, node, pods, nodes) and _satisfies(step, allowed, hosts.of_node[node], steps, relations, counts)
     ):
         node += 1
     return node
@@ -260,7 +260,8 @@ def _undo(queue, claim_host, pods, nodes, steps, hosts, relations, counts, targe
 
 @kernel
 def schedule_with_constraints(
-    queue, closed, pods, nodes, options, steps, hosts, relations, counts, target, claim_options
+    queue, closed, pods, nodes, options, steps, hosts, relations, counts, volume_row, by_volumes, target,
+    claim_options,
 ):
     """Place each pod on the first feasible node, or else on the single claim.
 
@@ -270,6 +271,7 @@ def schedule_with_constraints(
 
     queue         : int64[n]  pods in scheduling order
     closed        : int64[X]  nodes that are removed with their pods; they must already be unschedulable
+    volume_row    : int64[P]  each pod's row in `by_volumes`, bool[., H]: the hosts that its volumes allow
     target        : int64[P]  -1 on entry; output: a node, M for the claim, or -1
     claim_options : bool[G]   output: remaining options of the claim
     """
@@ -283,21 +285,21 @@ def schedule_with_constraints(
         i = ring[head]
         head, queued, pod = (head + 1) % count, queued - 1, queue[i]
         c, kind, node, host = pods.pod_class[pod], steps.kind[pod], -1, -1
-        step = steps.step[kind]
+        step, allowed = steps.step[kind], by_volumes[volume_row[pod]]
         while node < 0 and failed == 0 and step < steps.step[kind + 1]:
             _compute_limits(step, steps, relations, counts)
-            node, host = _first_node(c, step, pods, nodes, steps, hosts, relations, counts), claim_host
+            node, host = _first_node(c, step, allowed, pods, nodes, steps, hosts, relations, counts), claim_host
             if node < claim_target:
                 host = hosts.of_node[node]
                 if pods.role[pod] == MOVING and node >= nodes.ready:
                     failed = UPCOMING
             elif not (
                 claims == 1
-                and _satisfies(step, claim_host, steps, relations, counts)
+                and _satisfies(step, allowed, claim_host, steps, relations, counts)
                 and _narrow_claim(c, step, pods, options, steps, claim_options, used)
             ):
                 best = _cheapest_option(
-                    c, step, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible
+                    c, step, allowed, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible
                 )
                 if best < 0:
                     node = -1

@@ -98,6 +98,12 @@ class SnapshotClaims:
                 over[place] |= ledger.attach_count(self._names[rows[place]], driver, volumes) > limits[place]
         return over
 
+    def free_attachments(self, rows: Ints) -> Ints:
+        """Return a lower bound on the number of further volumes that each node can attach, whatever their driver."""
+        limits = [self._attach_limits(driver)[rows] for driver in self.ledger.index.attach_limits]
+        used = np.array([self.ledger.volume_bound.get(self._names[row], 0) for row in rows.tolist()], dtype=np.int64)
+        return np.asarray(np.minimum.reduce([np.full(len(rows), _UNLIMITED), *limits]) - used)
+
     def can_allocate(self, specs: tuple[DeviceClaimSpec, ...], rows: Ints) -> Mask:
         """Return the nodes that have free devices for all of these claims."""
         ledger, known = self.ledger, self._allocatable.setdefault(specs, {})

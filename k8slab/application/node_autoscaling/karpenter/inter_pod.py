@@ -51,8 +51,8 @@ def build_inter_pod_tables(
     offerings: Offerings,
     kind: npt.NDArray[np.int32],
     pods: PodPreferences,
-) -> ConstraintTables:
-    """Build the tables for a policy whose only filters are host ports, topology spread and pod affinity.
+) -> tuple[ConstraintTables, NodeColumns]:
+    """Return the tables for a policy's host port, topology spread and pod affinity filters, and the hosts.
 
     nodes    : existing nodes
     upcoming : upcoming nodes, which follow them
@@ -75,7 +75,7 @@ def build_inter_pod_tables(
         np.argsort(offerings.price, kind="stable"), _host_contributions(snapshot),
     )  # fmt: skip
     steps = _encode_steps(snapshot, template_columns(options, nodes.schema), related.keys(), kind, pods, first)
-    return ConstraintTables(steps, hosts, relations, _encode_counts(snapshot, related, len(relations.rows)))
+    return ConstraintTables(steps, hosts, relations, _encode_counts(snapshot, related, len(relations.rows))), snapshot.nodes
 
 
 def _encode_steps(

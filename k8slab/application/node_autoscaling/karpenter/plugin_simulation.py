@@ -1,7 +1,7 @@
 """Karpenter's scheduling simulation for pods with inter-pod constraints or preferences.
 
 It applies the rules of `kernels.node_claims` one pod at a time, using the filter plugins. Consolidation with only
-built-in filters and neither GPU devices nor claims uses the compiled `node_claims_inter_pod` kernel instead.
+built-in filters, no GPU devices and no claims but bound volumes uses the `node_claims_inter_pod` kernel instead.
 """
 
 from __future__ import annotations
@@ -23,10 +23,11 @@ from k8slab.application.node_autoscaling.karpenter.inter_pod import (
 )
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.preferences import PodPreferences, PodStep, matching_nodes
+from k8slab.application.node_autoscaling.karpenter.volumes import BoundVolumes, has_only_bound_volumes
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.index import INSTANCE_TYPE
-from k8slab.domain.claims.subjects import has_claims
+from k8slab.domain.claims.subjects import claiming_pods, has_claims
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import device_requests
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
@@ -87,8 +88,8 @@ class RelationalSimulator:
         self._relaxation = relaxation
         built_in = (NodePorts, PodTopologySpread, InterPodAffinity, *CLAIM_FILTERS)
         self._can_compile = all(type(item) in built_in for item in filters)
-        self._checks_claims = any(type(item) in CLAIM_FILTERS for item in filters)
-        self._cached_tables: tuple[ClaimPods, ConstraintTables] | None = None
+        self._claim_filters = [item for item in filters if type(item) in CLAIM_FILTERS]
+        self._encoding: _Encoding | None = None
 
     def run(
         self, inputs: SimulationInput, queue: Ints, marked: Mask, closed: Sequence[int], *, strict: bool,
@@ -106,8 +107,8 @@ class RelationalSimulator:
         if gpu and not device_requests(state.schema.names, state.pod_request[inputs.rows[queue]]).any():
             gpu = []
         compiles = strict and max_claims == 1 and self._can_compile and not gpu
-        if compiles and not self._any_claims(inputs.rows[queue]):
-            return self._run_compiled(inputs, queue, marked, closed)
+        if compiles and (compiled := self._run_compiled(inputs, queue, marked, closed)) is not None:
+            return compiled
         removed = marked.copy()
         removed[inputs.nodes.row[list(closed)]] = True
         nodes = without_nodes(self._state.node_columns(), removed)
@@ -122,39 +123,65 @@ class RelationalSimulator:
         target[queue] = simulation.target
         return result, target, simulation.options()
 
-    def _any_claims(self, pod_rows: Ints) -> bool:
-        return self._checks_claims and bool(has_claims(self._state.pod_columns(pod_rows).specs).any())
-
     def _run_compiled(
         self, inputs: SimulationInput, queue: Ints, marked: Mask, closed: Sequence[int]
-    ) -> tuple[int, Ints, Mask]:
-        """Run the simulation in one kernel call. Consolidation repeats it for every candidate at every scan."""
+    ) -> tuple[int, Ints, Mask] | None:
+        """Run the simulation in one kernel call, or return None if the pods' claims need the plugins.
+
+        Consolidation repeats it for every candidate at every scan.
+        """
         from k8slab.kernels.node_autoscaling.node_claims_inter_pod import schedule_with_constraints
 
-        if self._cached_tables is None or self._cached_tables[0] is not inputs.pods:
-            self._cached_tables = inputs.pods, self._build_tables(inputs, marked)
+        claiming = claiming_pods(self._state.pod_columns(inputs.rows[queue])) if self._claim_filters else {}
+        if claiming:
+            ledger = claim_ledger(self._state.node_columns())
+            if not all(has_only_bound_volumes(ledger, pod) for pod in claiming.values()):
+                return None
+        if self._encoding is None or self._encoding.pods is not inputs.pods:
+            self._encoding = self._encode(inputs, marked)
+        encoding, with_volumes = self._encoding, queue[list(claiming)]
+        if claiming and not encoding.has_fixed_domains:
+            return None
         is_open = inputs.nodes.is_open.copy()
         is_open[list(closed)] = False
         target = np.full(len(inputs.rows), -1, dtype=np.int64)
         claim_options = np.zeros(len(inputs.options.pool), dtype=np.bool_)
         result = schedule_with_constraints(
             queue, np.array(closed, dtype=np.int64), inputs.pods, inputs.nodes._replace(is_open=is_open),
-            inputs.options, *self._cached_tables[1], target, claim_options,
+            inputs.options, *encoding.tables, *encoding.volumes.masks(with_volumes), target, claim_options,
         )  # fmt: skip
+        if claiming:
+            hosts = encoding.tables.hosts
+            host_of = np.append(hosts.of_node, [hosts.new[hosts.domain[claim_options.argmax()]], -1])
+            if not encoding.volumes.stay_within_limits(with_volumes, host_of[target[with_volumes]]):
+                return None
         return result, target, claim_options[None][: max(result, 0)]
 
-    def _build_tables(self, inputs: SimulationInput, marked: Mask) -> ConstraintTables:
+    def _encode(self, inputs: SimulationInput, marked: Mask) -> _Encoding:
         nodes, groups = without_nodes(self._state.node_columns(), marked), self._provider.groups
-        kind, sample = group_equivalent_pods(self._state.pod_columns(inputs.rows))
+        kind, sample = group_equivalent_pods(all_pods := self._state.pod_columns(inputs.rows))
         pods = PodPreferences(self._state, inputs.rows[sample], self._relaxation)
         upcoming = [
             with_node_name(groups[g].template, f"coming-{k}") for k, g in enumerate(inputs.nodes.upcoming.tolist())
         ]
         templates = [group.template for group in groups]
         domains = _topology_domains(templates, self._offerings, nodes, pods.columns)
-        return build_inter_pod_tables(
+        tables, hosts = build_inter_pod_tables(
             self._policy, nodes, upcoming, inputs.nodes.row, templates, domains, self._offerings, kind, pods
         )
+        is_fixed = len(pods.columns) == pods.count or np.array_equal(
+            domains[0], _topology_domains(templates, self._offerings, nodes, all_pods)[0]
+        )
+        return _Encoding(inputs.pods, tables, BoundVolumes(self._claim_filters, hosts, all_pods), is_fixed)
+
+
+class _Encoding(NamedTuple):
+    """The kernel's tables for one input. `has_fixed_domains` is False if a pod's preference splits a domain."""
+
+    pods: ClaimPods
+    tables: ConstraintTables
+    volumes: BoundVolumes
+    has_fixed_domains: bool
 
 
 class _FeasibleTargets(NamedTuple):

@@ -1,0 +1,57 @@
+"""Bound volumes as fixed sets of hosts, so that the compiled simulation can move the pods that use them.
+
+Such a pod depends on other pods only through attach limits. The kernel applies these limits as they are before the
+simulation, so its result stands only if no host that received a volume came close to its limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.claims.ledger import ClaimLedger
+from k8slab.domain.claims.subjects import ClaimingPod
+from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.policies.filtering import passing_nodes
+from k8slab.policies.plugins import Filter
+from k8slab.policies.plugins.base import Decision
+from k8slab.policies.snapshot import SchedulingSnapshot
+
+
+def has_only_bound_volumes(ledger: ClaimLedger, pod: ClaimingPod) -> bool:
+    """Return whether all of a pod's claims are bound volumes that neither its eviction nor another pod can affect."""
+    return not (pod.claims.devices or pod.claims.disks or ledger.missing(pod)) and all(
+        claim is not None and claim.bound and not ephemeral and "ReadWriteOncePod" not in claim.request.access_modes
+        for _, claim, ephemeral in ledger.pod_volumes(pod)
+    )
+
+
+class BoundVolumes:
+    """The results of the claim `filters` on H hosts, for those of P pods that `has_only_bound_volumes` accepts."""
+
+    def __init__(self, filters: Sequence[Filter], hosts: NodeColumns, pods: PodColumns) -> None:
+        self._filters, self._hosts, self._pods = filters, hosts, pods
+        self._masks: dict[int, Mask] = {}
+
+    @cached_property
+    def _snapshot(self) -> SchedulingSnapshot:
+        return SchedulingSnapshot(self._hosts, self._pods)
+
+    def masks(self, pods: Ints) -> tuple[Ints, Mask]:
+        """Return each pod's row, int64[P], in the allowed hosts, bool[1 + n, H]. Only `pods`, int64[n], are limited."""
+        for pod in set(pods.tolist()).difference(self._masks):
+            self._masks[pod] = passing_nodes(self._filters, Decision.on(self._snapshot, pod))
+        rows = np.zeros(len(self._pods), dtype=np.int64)
+        rows[pods] = np.arange(1, len(pods) + 1)
+        return rows, np.array([np.ones(len(self._hosts), dtype=np.bool_), *map(self._masks.get, pods.tolist())])
+
+    def stay_within_limits(self, pods: Ints, hosts: Ints) -> bool:
+        """Return whether each of `hosts` can attach the volumes of its pods and of one more. -1 is an unplaced pod."""
+        view, placed = self._snapshot.claims, hosts >= 0
+        assert view is not None, "the pods have volumes"
+        counts = np.array([len(claims.volumes) for pod in pods.tolist() if (claims := self._pods.spec(pod).claims)])
+        used, inverse = np.unique(hosts[placed], return_inverse=True)
+        return bool((np.bincount(inverse, counts[placed]) + counts.max() <= view.free_attachments(used)).all())
