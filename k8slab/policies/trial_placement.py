@@ -20,7 +20,8 @@ from k8slab.domain.columns import NodeColumns, PlacedPods, PodColumns
 from k8slab.domain.devices import DeviceAllocations
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
 from k8slab.domain.pod_spec import HOSTNAME
-from k8slab.policies.plugins.pod_topology_spread import SKEWED
+from k8slab.policies.plugins.base import Filter
+from k8slab.policies.plugins.pod_topology_spread import SKEWED, PodTopologySpread
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import SchedulingSnapshot
@@ -30,9 +31,17 @@ def filters_only(policy: Policy, *, scoring: bool) -> Policy:
     """Return the policy for autoscaler trials: no preemption or sampling, and scores only if `scoring`."""
     return policy.map_profiles(
         lambda profile: replace(
-            profile, post_filter=None, sampling=None, scores=profile.scores if scoring else (), ties="lowest"
+            profile, post_filter=None, sampling=None, scores=profile.scores if scoring else (), ties="lowest",
+            filters=profile.filters if scoring else tuple(map(_without_soft_defaults, profile.filters)),
         )
-    )
+    )  # fmt: skip
+
+
+def _without_soft_defaults(item: Filter) -> Filter:
+    """Drop the default spread constraints that only scores use, so that their pods are not counted."""
+    if type(item) is not PodTopologySpread:
+        return item
+    return PodTopologySpread(tuple(constraint for constraint in item.defaults or () if constraint.hard))
 
 
 def fill_by_policy(

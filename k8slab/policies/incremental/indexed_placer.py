@@ -181,6 +181,7 @@ class IndexedPlacer:
 
     # The cost of the batches that the fallback has placed instead of a rebuilt index.
     _deferred_cost = 0
+    _was_built = False
 
     def __init__(self, policy: Policy, state: ClusterStatePort, *, seed: int = 0) -> None:
         built_in = without_node_plugins(policy)
@@ -445,18 +446,20 @@ class IndexedPlacer:
         if self._table is None:
             if may_defer and self._defers_build(rows):
                 return None
-            self._deferred_cost = 0
+            self._deferred_cost, self._was_built = 0, True
             self._build()
         return classes if self._supported else None
 
     def _defers_build(self, rows: Ints) -> bool:
         """Return whether to leave a batch to the fallback, which happens until that has cost as much as a build."""
         classes = len(self._sample)
-        if self._labels is None or classes <= _FEW_CLASSES:
+        if self._labels is None or (classes <= _FEW_CLASSES and not self._was_built):
             return False
         specs = self._state.pod_columns(rows).specs
         if any(code >= 0 and specs.values[code].pod_terms for code in set(specs.codes.tolist())):
             return True  # The index could not place this batch.
+        if classes <= _FEW_CLASSES:
+            return False
         self._deferred_cost += _BATCH_COST + _POD_COST * len(rows)
         return self._deferred_cost < classes or classes > _MAX_CLASSES
 
