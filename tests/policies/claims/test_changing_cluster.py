@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import pickle
+from collections import Counter
 from dataclasses import replace
+from random import Random
 
 import numpy as np
 import pytest
 
 import k8slab
+from k8slab.application.node_autoscaling.karpenter.plugin_simulation import RelationalSimulator
 from k8slab.datasets.inputs import read_pending
 from k8slab.domain.claims.subjects import NodeFacts, claiming_pods
 from k8slab.errors import InputWarning
@@ -190,3 +193,40 @@ def test_scale_down_keeps_nodes_whose_claims_are_not_in_the_input(autoscaler):
     with pytest.warns(InputWarning, match="PersistentVolumeClaim default/x"):
         run = simulate([*objects, *(make.pod(name, [name], cpu="1") for name in "xy")], "1h", autoscalers=[scaler])
     assert sorted(running_on(run).values()) == ["a1", "b1"]
+
+
+def nodes_with_volumes(seed, groups):
+    """Return lightly used nodes with low attach limits, whose pods have zonal, local, shared or exclusive volumes."""
+    random, objects, limit = Random(seed), [], 2 + seed % 3
+    for number in range(8):
+        group, name = random.choice(groups), f"n{number}"
+        objects += [node(name, group.zone, **group.labels, **{GROUP_LABEL: group.name})]
+        objects += [make.csi_node(name, {make.DISK: limit})]
+        volumes = [f"{name}-{k}" for k in range(random.randint(0, 2))]
+        for volume in volumes:
+            fields = [{"zone": group.zone}] * 4 + [{}] * 4 + [{"host": name}, {"mode": "ReadWriteOncePod"}]
+            objects += make.bound_claim(volume, **random.choice(fields))
+        for k, used in enumerate([volumes, volumes[: random.random() < 0.2], []]):
+            objects.append(make.pod(f"{name}-{k}", used, on=name, cpu=random.choice(["100m", "1"])))
+    return objects
+
+
+@pytest.mark.long
+def test_compiled_consolidation_of_pods_with_volumes_equals_the_plugins(monkeypatch):
+    outcomes, run_compiled, simulate_trial = Counter(), RelationalSimulator._run_compiled, RelationalSimulator.run
+
+    def run_both(simulator, inputs, queue, marked, closed, *, strict, max_claims):
+        expected = simulate_trial(simulator, inputs, queue, marked, closed, strict=strict, max_claims=max_claims)
+        if strict and claiming_pods(simulator._state.pod_columns(inputs.rows[queue])):
+            result = run_compiled(simulator, inputs, queue, marked, closed)
+            outcomes["declined" if result is None else "fits" if result[0] >= 0 else "fails"] += 1
+            if result is not None:
+                np.testing.assert_equal(*(one[: 3 if expected[0] >= 0 else 2] for one in (result, expected)))
+        return expected
+
+    monkeypatch.setattr(RelationalSimulator, "_run_compiled", lambda *_: None)
+    monkeypatch.setattr(RelationalSimulator, "run", run_both)
+    groups = [group for group in karpenter().groups if group.instance_type.name == "small"]
+    for seed in range(6):
+        simulate(nodes_with_volumes(seed, groups), "10m", autoscalers=[karpenter()])
+    assert min(outcomes["declined"], outcomes["fits"], outcomes["fails"]) >= 5

@@ -101,12 +101,13 @@ def random_simulation(seed: int) -> Simulation:
 
 
 def disable_fast_paths(patch: pytest.MonkeyPatch) -> None:
-    """Disable fast-forwarding and the caches of budgets, node costs, zones and heartbeats."""
+    """Disable fast-forwarding, skipped scans and the caches of budgets, node costs, zones and heartbeats."""
     node_costs = DisruptionClassifier.node_costs
     patch.setattr(
         DisruptionClassifier, "node_costs", lambda pods: setattr(pods, "_costs_version", None) or node_costs(pods)
     )
     patch.setattr("k8slab.simulation.runtime.placement.PlacementService", Placer)
+    patch.delattr(ClusterAutoscaler, "skip_repeated_scans")
     patch.setattr(DisruptionBudgets, "status", lambda budgets, *args: budgets._compute_status(*args).status)
     patch.setattr(NodeLifecycleController, "_matches_last_pass", lambda _: False)
     patch.setattr(NodeLifecycleController, "watches_node", lambda *_: True)
@@ -157,3 +158,26 @@ def test_a_growing_cluster_with_faults_does_not_stop_for_each_join_and_scan(monk
     assert quick == run_tables(growing)
     assert few["joins"] < stops["joins"] / 10
     assert few["scans"] < stops["scans"] / 5
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(6))
+def test_scans_with_soft_taints_and_gpus_are_skipped_while_nothing_changes(seed, monkeypatch):
+    random = Random(seed)
+    kind = replace(KINDS[0], resources={"cpu": 4, "memory": "16Gi", "gpu": 2}, launch_failure=seed % 2 * 0.3)
+    groups = [sim.NodeGroup(name="a", instance_type=kind, initial=2, max_size=random.choice([3, 8]))]
+    shapes = Workload.from_frame({"pod": [*"ab"], "cpu": [1, 2], "memory": ["1Gi"] * 2, "gpu": [1, 2]})
+    scaler = sim.ClusterAutoscaler(
+        groups=groups, scan_interval="3s", unneeded_time="2m", delay_after_add=random.choice([0, "3m"]),
+        new_pod_delay=random.choice([0, "45s"]), max_node_provision_time=random.choice(["15m", "60s"]),
+        evict_bare_pods=seed % 3 == 0,
+    )  # fmt: skip
+    pods = sim.PodStream("batch", shapes, sim.Poisson("2m"), sim.Exponential("6m"))
+    simulation = Simulation(sim.cluster_of(groups), pods, queue="easy", autoscalers=[scaler], seed=seed)
+    scans, scan = [], ClusterAutoscaler._scan
+    monkeypatch.setattr(ClusterAutoscaler, "_scan", lambda *args: scans.append(1) or scan(*args))
+    quick = run_tables(simulation)
+    assert len(scans) < 1200 * 2 / 3
+    monkeypatch.delattr(ClusterAutoscaler, "skip_repeated_scans")
+    assert quick == run_tables(simulation)
+    assert quick["node_scaling"]
