@@ -121,7 +121,9 @@ class PodTopologySpread:
         spec, labels = snapshot.selector_classes.spec(class_id), snapshot.selector_classes.labels_of(class_id)
         defaults = SYSTEM_DEFAULTS if self.defaults is None else self.defaults
         objects = snapshot.nodes.objects
-        constraints = spec.spread or (defaults and _with_selector(defaults, _owner_selector(objects, labels, spec.owner)))
+        constraints = spec.spread
+        if defaults and not constraints:
+            constraints = _with_selector(defaults, _owner_selector(objects, labels, spec.owner))
         if not constraints:
             return _NO_SPREADS
         hard, soft = [c for c in constraints if c.hard], [c for c in constraints if not c.hard]

@@ -75,7 +75,8 @@ def build_inter_pod_tables(
         np.argsort(offerings.price, kind="stable"), _host_contributions(snapshot),
     )  # fmt: skip
     steps = _encode_steps(snapshot, template_columns(options, nodes.schema), related.keys(), kind, pods, first)
-    return ConstraintTables(steps, hosts, relations, _encode_counts(snapshot, related, len(relations.rows))), snapshot.nodes
+    counts = _encode_counts(snapshot, related, len(relations.rows))
+    return ConstraintTables(steps, hosts, relations, counts), snapshot.nodes
 
 
 def _encode_steps(
