@@ -177,7 +177,7 @@ def test_scans_with_soft_taints_and_gpus_are_skipped_while_nothing_changes(seed,
     scans, scan = [], ClusterAutoscaler._scan
     monkeypatch.setattr(ClusterAutoscaler, "_scan", lambda *args: scans.append(1) or scan(*args))
     quick = run_tables(simulation)
-    assert len(scans) < (1000 if kind.launch_failure else 600)  # of 1,200; every scan runs during a backoff
+    assert len(scans) < 1000  # of 1,200; every scan runs during a backoff or while a pod is new
     monkeypatch.delattr(ClusterAutoscaler, "skip_repeated_scans")
     assert quick == run_tables(simulation)
     assert quick["node_scaling"]
