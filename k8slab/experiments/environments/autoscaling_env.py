@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
+from functools import partial, reduce
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -16,6 +17,7 @@ from k8slab.datasets import Cluster
 from k8slab.domain.arrays import Mask
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.resources import CPU
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.environments.contract import Agent, Reward, ask, checked_function, unit_box
@@ -25,7 +27,7 @@ from k8slab.simulation.pod_autoscaling.horizontal import AutoscalerFlags, Horizo
 from k8slab.simulation.runtime.world import Parts, World
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.specs import Deployment
-from k8slab.units import duration_ns
+from k8slab.units import amount, duration_ns
 
 if TYPE_CHECKING:
     from k8slab.application.custom_controllers.actions import ClusterActions
@@ -55,6 +57,17 @@ def noisy_deployment(seed: int, minutes: int) -> Deployment:
 def _period(autoscaler: Any) -> Duration:
     period: Duration = (autoscaler if isinstance(autoscaler, ThresholdAutoscaler) else autoscaler.flags).period
     return period
+
+
+def _check_requests(name: str, requests: Mapping[str, Any], default: Cluster | None) -> None:
+    """Raise InputError if pods request no CPU, in which the load is measured, or fit no node of the default cluster."""
+    amounts = {resource: amount(resource, value) for resource, value in requests.items()}
+    if not amounts.get(CPU):
+        raise InputError(f"Deployment {name!r} requests no CPU; the observations and the reward need a CPU request")
+    if default is not None:
+        offered = dict(zip(default.schema.names, default.allocatable, strict=True))
+        if not np.any(reduce(np.logical_and, (offered.get(key, 0) >= value for key, value in amounts.items()))):
+            raise InputError(f"the pods of Deployment {name!r} fit no node of the default cluster; pass cluster=")
 
 
 class AgentController:
@@ -142,8 +155,8 @@ class AutoscalingEnv(SimulatedEnvironment):
         minutes = duration_ns(until, "until", least_ns=1) // (60 * SECOND_NS) + 2
         workload = (lambda seed: noisy_deployment(seed, minutes)) if workload is None else workload
         most = 50 if autoscaler is None else autoscaler.max_replicas
-        cluster = Cluster.synthetic(most) if cluster is None else cluster
-        super().__init__(most + 1, cluster, workload, until, settings, reward, render_mode)
+        nodes = Cluster.synthetic(most) if cluster is None else cluster
+        super().__init__(most + 1, nodes, workload, until, settings, reward, render_mode)
         inputs = self._inputs(0)
         names = [part.name for part in inputs.parts if isinstance(part, Deployment) and part.load is not None]
         if not names:
@@ -151,6 +164,8 @@ class AutoscalingEnv(SimulatedEnvironment):
         self.autoscaler = autoscaler or HorizontalAutoscaler(names[0], 1, most, flags=AutoscalerFlags(period="1m"))
         if (target := self.autoscaler.deployment) not in names:
             raise UnknownName("Deployment with a load", target, names)
+        requests = next(part.requests for part in inputs.parts if isinstance(part, Deployment) and part.name == target)
+        _check_requests(target, requests, nodes if cluster is None else None)
         if any(isinstance(item, _Autoscaler) and item.deployment == target for item in inputs.autoscalers):
             raise InputError(f"autoscalers would overwrite the actions for {target!r}; use autoscaler= instead")
         self._period_ns = duration_ns(_period(self.autoscaler))

@@ -151,6 +151,9 @@ def test_invalid_arguments_are_rejected():
         make("Autoscaling", fault=[])
     with pytest.raises(InputError, match="no Deployment with a load"):
         make("Autoscaling", workload=sim.Deployment("web", {"cpu": 1}))
+    for requests, message in (({"memory": "1Gi"}, "requests no CPU"), ({"cpu": 1, "nvidia.com/gpu": 1}, "fit no node")):
+        with pytest.raises(InputError, match=message):
+            make("Autoscaling", workload=sim.Deployment("web", requests, load=sim.Load(cpu=4)))
     with pytest.raises(InputError, match="overwrite"):
         make("Autoscaling", autoscalers=[sim.HorizontalAutoscaler("web")])
     with pytest.warns(InputWarning, match="pod queue"):
