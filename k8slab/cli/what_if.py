@@ -63,7 +63,7 @@ def what_if_command(
         str | None,
         _question(
             "--like", metavar="NODE",
-            text="The node, instance type or KEY=VALUE that --add-nodes copies. Default: the most common kind of node.",
+            text="The node, instance type or KEY=VALUE that --add-nodes copies. Default: the most common worker node.",
         ),
     ] = None,
     apply: Annotated[

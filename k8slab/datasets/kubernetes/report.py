@@ -98,7 +98,7 @@ _MESSAGES: Final = {
     "quota": ("new pod", "ResourceQuotas are not enforced for {0} in these namespaces: {1}."),
     "no-controller": (
         "pod", "The controllers of {0} are not in the input or not simulated: {1}. Such a pod is scheduled again "
-        "after an eviction, but nothing scales it or adds it to new nodes."
+        "after an eviction, but nothing scales it or adds it to the nodes that an autoscaler launches."
     ),
     "injected": (
         "workload", "Assumed that a webhook injects the same sidecars into the new pods of {0} as into the existing "

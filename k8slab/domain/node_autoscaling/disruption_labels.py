@@ -17,6 +17,10 @@ SCALE_DOWN_DISABLED: Final = "cluster-autoscaler.kubernetes.io/scale-down-disabl
 # "true" on a pod or a node: Karpenter does not disrupt the node. On a pod, a duration such as "30m" protects
 # the node for that long after the pod's start.
 DO_NOT_DISRUPT: Final = "karpenter.sh/do-not-disrupt"
+# The label or taint by which kubeadm, k3s, OpenShift and RKE mark their control-plane nodes.
+CONTROL_PLANE_ROLES: Final = frozenset(
+    f"node-role.kubernetes.io/{role}" for role in ("control-plane", "controlplane", "master", "etcd")
+)
 # Contributes to a pod's eviction cost, along with its priority. From -2147483647 to 2147483647.
 DELETION_COST: Final = "controller.kubernetes.io/pod-deletion-cost"
 # "Guaranteed" for a pod of that QoS class. The class of other pods follows from their requests.

@@ -10,6 +10,7 @@ from typing import Any, Final
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of
+from k8slab.domain.node_autoscaling.disruption_labels import CONTROL_PLANE_ROLES
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
@@ -27,9 +28,11 @@ def add_nodes(dump: Dump, number: int, like: str | None) -> None:
     """Add empty nodes named new-node-N, in turn to each zone that has a node like `like`.
 
     `like` is a node name, an instance type or KEY=VALUE. By default, it is the most common kind of node.
+    A control-plane node is copied only if no other node matches.
     """
+    nodes = _matching(dump, like)
     by_zone: dict[str | None, ApiObject] = {}
-    for node in _most_common_kind(_matching(dump, like)):
+    for node in _most_common_kind([node for node in nodes if not _is_control_plane(node)] or nodes):
         by_zone.setdefault(node.labels.get(ZONE), node)
     attached = {model: _attached_objects(dump, model.name) for model in by_zone.values()}
     names = (name for index in count() if dump.get("Node", name := f"new-node-{index}") is None)
@@ -62,6 +65,11 @@ def _matching(dump: Dump, like: str | None) -> list[ApiObject]:
         types = sorted({node.labels[TYPE_LABEL] for node in nodes if TYPE_LABEL in node.labels})
         raise UnknownName("node or instance type", like, [*types, *(node.name for node in nodes)])
     return matches
+
+
+def _is_control_plane(node: ApiObject) -> bool:
+    is_tainted = any(taint.text("key") in CONTROL_PLANE_ROLES for taint in node.spec.items("taints"))
+    return is_tainted or any(node.labels.get(role, "false") != "false" for role in CONTROL_PLANE_ROLES)
 
 
 def _most_common_kind(nodes: list[ApiObject]) -> list[ApiObject]:

@@ -228,7 +228,7 @@ class ClusterWhatIf:
         count : int
             The number of nodes.
         like : str, optional
-            A node name, an instance type, or a label as KEY=VALUE. By default, the most common kind of node.
+            A node name, an instance type, or a label as KEY=VALUE. By default, the most common kind of worker node.
 
         Returns
         -------

@@ -28,7 +28,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.columns import NEVER, NOT_STARTED
 from k8slab.domain.instants import to_ns
-from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT, SCALE_DOWN_DISABLED
+from k8slab.domain.node_autoscaling.disruption_labels import CONTROL_PLANE_ROLES, DO_NOT_DISRUPT, SCALE_DOWN_DISABLED
 from k8slab.domain.node_autoscaling.karpenter.do_not_disrupt import protection_ns
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import PODS
@@ -52,10 +52,6 @@ NODE, POD, BUDGET, AFFINITY, STORAGE, CAPACITY = "node", "pod", "budget", "affin
 VOLUME, RESOURCE_CLAIM, MISSING = "volume", "resource claim", "missing objects"
 EMPTY = ""
 _MAX_HTML_ROWS: Final = 20
-# The label or taint by which kubeadm, k3s, OpenShift and RKE mark their control-plane nodes.
-_CONTROL_PLANE_ROLES: Final = frozenset(
-    f"node-role.kubernetes.io/{role}" for role in ("control-plane", "controlplane", "master", "etcd")
-)
 _CONTROL_PLANE: Final = "it is a control-plane node"
 
 
@@ -271,9 +267,9 @@ class _DrainSimulator:
     def _protections(self) -> Iterator[tuple[int, str, str, int]]:
         """Yield the nodes that a role or an annotation protects, with the kind of blocker, the reason and the pod."""
         state, pods = self._state, self._state.pod_columns(self._rows)
-        roles = [column for key in _CONTROL_PLANE_ROLES if (column := state.node_label(key)) is not None]
+        roles = [column for key in CONTROL_PLANE_ROLES if (column := state.node_label(key)) is not None]
         for node in np.flatnonzero(state.node_alive).tolist():
-            is_tainted = any(taint.key in _CONTROL_PLANE_ROLES for taint in state.node_taints(node))
+            is_tainted = any(taint.key in CONTROL_PLANE_ROLES for taint in state.node_taints(node))
             if is_tainted or any(column[node] not in (None, "false") for column in roles):
                 yield node, NODE, _CONTROL_PLANE, -1
         if (component := pods.labels.get("component")) is not None:

@@ -109,6 +109,19 @@ def test_pending_pod_that_fits_anyway_is_not_reported_as_moved():
     assert outcomes(k8slab.ClusterWhatIf(objects).add_nodes(1)) == {}
 
 
+@pytest.mark.parametrize("marked_by", ["label", "taint"])
+def test_added_node_is_a_copy_of_a_worker(marked_by):
+    role, servers = "node-role.kubernetes.io/control-plane", [node("s1"), node("s2")]
+    for server in servers:
+        server["status"] = {"allocatable": {"cpu": "500m", "memory": "1Gi", "pods": "110"}}
+        if marked_by == "label":
+            server["metadata"]["labels"][role] = ""
+        else:
+            server["spec"] = {"taints": [{"key": role, "effect": "NoSchedule"}]}
+    cluster = k8slab.ClusterWhatIf([*servers, node("a1"), *running("Deployment", "web", ["a1", None], pod_spec("3"))])
+    assert (cluster.add_nodes(1).ok, cluster.add_nodes(1, "s1").ok) == (True, False)
+
+
 def test_losing_the_only_zone_evicts_nothing():
     answer = k8slab.ClusterWhatIf([node("a1"), *running("Deployment", "web", ["a1"])]).lose_zone("a")
     assert answer.pods["reason"].tolist() == ["Kubernetes evicts no pods when all nodes are unreachable"]
