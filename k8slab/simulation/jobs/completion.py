@@ -204,6 +204,8 @@ def early_end_notices(world: World, *, to_completion: bool) -> list[Notice]:
     remedy = "Check the faults and the capacity." if to_completion else 'Use until="completion" to run the whole trace.'
     if to_completion and world.parts.progress is not None and world.parts.progress.speeds is not None:
         remedy = "Check the faults, the capacity, and whether a job's speed is 0."
+    if to_completion and now_ns >= world.until_ns:
+        remedy += " To simulate longer, pass a duration as until."
     message = (
         f"The run ended at {format_duration(now_ns)}, before its trace: of {counted(total, 'pod')}, {absent:,} had not "
         f"arrived and {len(unfinished):,} had not finished. {remedy}"

@@ -9,7 +9,7 @@ import pytest
 import k8slab
 from k8slab import Cluster, Simulation, Workload
 from k8slab import simulation as sim
-from k8slab.errors import InputError, Interrupted, PluginError, StateConflict, UnknownName
+from k8slab.errors import InputError, InputWarning, Interrupted, PluginError, StateConflict, UnknownName
 from tests.support.simulation.feature_pairs import FEATURES, UNTIL_S, build
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -200,3 +200,11 @@ def test_invalid_use_is_rejected():
         failing.advance("6m")
     with pytest.raises(StateConflict, match="broken"):
         failing.finish()
+
+
+def test_run_that_reaches_the_limit_of_a_run_with_faults_says_how_to_go_on():
+    table = pd.DataFrame({"job": range(12), "submit_s": 0, "duration_s": 40_000, "cpu": 1})
+    cluster, workload = k8slab.datasets.load_trace(table).pool(processors=1)
+    outage = sim.ListedFailures(events=[{"at": "10m", "duration": "1m", "node": cluster.names[0]}])
+    with pytest.warns(InputWarning, match="To simulate longer, pass a duration as until"):
+        k8slab.Simulation(cluster, workload, faults=[outage], queue="fcfs").start("completion").finish()
