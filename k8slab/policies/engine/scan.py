@@ -334,8 +334,8 @@ class InterPodEncoder:
     def _states(self, items: Iterable[Any], kind: Any) -> list[Any]:
         """Return the state of each selector class with pods to schedule under a type of plugin; [] without one."""
         for item in items:
-            if type(item) is kind and self._snapshot.prepared(item) is not None:
-                return [item.class_state(self._snapshot, class_id) for class_id in self._snapshot.incoming_classes]
+            if type(item) is kind and (states := self._snapshot.prepared(item)) is not None:
+                return [states[class_id] for class_id in self._snapshot.incoming_classes]  # `counters` has built them
         return []
 
     def _hard(self, spread: SpreadCount) -> Row:

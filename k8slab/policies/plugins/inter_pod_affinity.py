@@ -103,8 +103,9 @@ class InterPodAffinity:
         return states[class_id]
 
     def _build_state(self, snapshot: SchedulingSnapshot, class_id: int) -> AffinityState:
-        spec = snapshot.selector_classes.spec(class_id)
-        existing, scoring = _existing_terms(snapshot, class_id, self.hard_weight)
+        spec, labels = snapshot.selector_classes.spec(class_id), snapshot.selector_classes.labels_of(class_id)
+        key = "existing", id(labels), self.hard_weight
+        existing, scoring = snapshot.cached(key, lambda: _existing_terms(snapshot, labels, self.hard_weight))
         preferred = (*spec.near_preferred, *((-weight, term) for weight, term in spec.far_preferred))
         if not (existing or scoring or preferred or spec.affinity or spec.anti_affinity):
             return _NO_TERMS
@@ -193,11 +194,11 @@ class InterPodAffinity:
 
 
 def _existing_terms(
-    snapshot: SchedulingSnapshot, class_id: int, hard_weight: int
+    snapshot: SchedulingSnapshot, labels: Mapping[str, str], hard_weight: int
 ) -> tuple[list[TermCount], list[TermCount]]:
-    """Count the pods whose terms match a class: for required anti-affinity, and for the terms that are scored."""
+    """Count the pods whose terms match labels: for required anti-affinity, and for the terms that are scored."""
     classes = snapshot.selector_classes
-    table, labels = spec_table(classes.specs.values), classes.labels_of(class_id)
+    table = spec_table(classes.specs.values)
     repelling: list[TermCount] = []
     scoring: list[TermCount] = []
     for number in table.term_index.matching(labels) if NAMESPACE in labels else ():

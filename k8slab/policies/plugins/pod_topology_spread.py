@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -123,7 +123,10 @@ class PodTopologySpread:
         objects = snapshot.nodes.objects
         constraints = spec.spread
         if defaults and not constraints:
-            constraints = _with_selector(defaults, _owner_selector(objects, labels, spec.owner))
+            # The pods of a DaemonSet have a class each, but the same labels and owner.
+            key = "owner selector", id(labels), spec.owner
+            selector = snapshot.cached(key, lambda: _owner_selector(objects, labels, spec.owner))
+            constraints = _with_selector(defaults, selector)
         if not constraints:
             return _NO_SPREADS
         hard, soft = [c for c in constraints if c.hard], [c for c in constraints if not c.hard]
@@ -218,7 +221,7 @@ class PodTopologySpread:
 
 
 def _with_selector(defaults: Iterable[SpreadConstraint], selector: Selector) -> tuple[SpreadConstraint, ...]:
-    return tuple([replace(constraint, selector=selector) for constraint in defaults]) if selector else ()
+    return tuple([SpreadConstraint(**vars(item) | {"selector": selector}) for item in defaults]) if selector else ()
 
 
 def _keys(constraints: Iterable[SpreadConstraint]) -> tuple[str, ...]:

@@ -69,6 +69,7 @@ class SelectorClasses:
     labels: Mapping[str, Codes[str]]
     _selected: dict[Selector, list[int]] = field(default_factory=dict)
     _indexes: dict[str, _LabelIndex] = field(default_factory=dict)
+    _labels_by_codes: dict[tuple[int, ...], Mapping[str, str]] = field(default_factory=dict)
 
     def __len__(self) -> int:
         return len(self.terminating)
@@ -77,11 +78,14 @@ class SelectorClasses:
         """Return the spec shared by the pods of a class."""
         return self.specs[class_id] or PLAIN
 
-    def labels_of(self, class_id: int) -> dict[str, str]:
-        """Return the labels of a class, with its namespace under NAMESPACE."""
-        codes = self._label_codes[class_id].tolist()
-        return {key: column.values[code] for (key, column), code in zip(self.labels.items(), codes, strict=True)
-                if code >= 0}  # fmt: skip
+    def labels_of(self, class_id: int) -> Mapping[str, str]:
+        """Return the labels of a class, with its namespace under NAMESPACE. Equal labels are the same object."""
+        codes = tuple(self._label_codes[class_id].tolist())
+        if (labels := self._labels_by_codes.get(codes)) is None:
+            columns = zip(self.labels.items(), codes, strict=True)
+            labels = {key: column.values[code] for (key, column), code in columns if code >= 0}
+            self._labels_by_codes[codes] = labels
+        return labels
 
     @cached_property
     def _label_codes(self) -> npt.NDArray[np.int32]:
