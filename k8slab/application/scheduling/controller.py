@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from copy import copy
-from typing import Final, Protocol, runtime_checkable
+from typing import Any, Final, Protocol, runtime_checkable
 
 import numpy as np
 
@@ -85,11 +85,11 @@ class UnschedulablePods:
         self, rows: Ints, sequence: Ints, failures: Ints, since_ns: int | Ints, capacity_only: Mask, needs_peers: Mask
     ) -> None:
         """Append pods that failed at `since_ns`."""
-        added = rows, sequence, failures, np.full(len(rows), since_ns), capacity_only, needs_peers
-        columns = self.rows, self.sequence, self.failures, self.since_ns, self.capacity_only, self.needs_peers
-        self.rows, self.sequence, self.failures, self.since_ns, self.capacity_only, self.needs_peers = (
-            map(np.concatenate, zip(columns, added, strict=True)) if len(self.rows) else added
-        )
+        added: Iterable[Any] = rows, sequence, failures, np.full(len(rows), since_ns), capacity_only, needs_peers
+        if len(self.rows):
+            columns = self.rows, self.sequence, self.failures, self.since_ns, self.capacity_only, self.needs_peers
+            added = map(np.concatenate, zip(columns, added, strict=True))
+        self.rows, self.sequence, self.failures, self.since_ns, self.capacity_only, self.needs_peers = added
 
 
 class SchedulingController:

@@ -107,11 +107,14 @@ class Preemptor:
         else:
             # `_may_help` adds the static filters but is slow, so it is kept for the pods whose search has failed.
             candidates = chances > kernels.preemptors.NO_NODE
-            doubtful = candidates & np.fromiter(map(self._failed.__contains__, pod_rows.tolist()), np.bool_)
+            doubtful = np.zeros(len(pod_rows), dtype=np.bool_)
+            if self._failed:
+                doubtful = candidates & np.fromiter(map(self._failed.__contains__, pod_rows.tolist()), np.bool_)
         if np.count_nonzero(doubtful):
             candidates[doubtful] = self._may_help(pod_rows[doubtful])
         tried = candidates | nominated
-        self._preempt_each(pod_rows[tried], None if chances is None else chances[tried], now_ns)
+        if np.count_nonzero(tried):
+            self._preempt_each(pod_rows[tried], None if chances is None else chances[tried], now_ns)
 
     def _preempt_each(self, pod_rows: Ints, chances: Ints | None, now_ns: int) -> None:
         state, version = self._state, self._state.version

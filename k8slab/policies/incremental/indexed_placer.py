@@ -129,6 +129,11 @@ class _IndexState:
         index_only = ~self.needs_fallback if self.soft is None else ~self.needs_fallback & ~self.soft.classes
         return None if index_only.all() else index_only
 
+    def fits_any(self, classes: Ints) -> bool:
+        """Return whether one of these classes fits some node, by the top level of the index."""
+        top = self.index.encoded[:, self.index.levels.item(-2) : self.index.levels.item(-1)]
+        return bool(np.count_nonzero(top.max(axis=1, initial=0).take(self.column[classes])))
+
     def put(self, positions: Ints, amounts: Ints, column: Floats) -> int:
         """Write int64[n, R] amounts to an array of the index. See `kernels.scheduling.score_index.put_amounts`."""
         changed: int = kernels.score_index.put_amounts(positions, np.ascontiguousarray(amounts), self.units, column)
@@ -259,13 +264,15 @@ class IndexedPlacer:
 
     def _place(self, rows: Ints, classes: Ints) -> Ints | None:
         """Place pods with the index. Return None if the fallback must decide, or must report a plugin's failure."""
-        table, nominations = self._built, self._nominations(rows)
+        table, chosen = self._built, np.full(len(classes), -1, dtype=np.int64)
         index, plugins = table.index, self._plugins
+        if self._has_nominations and plugins is None and not table.fits_any(classes):
+            return chosen
+        nominations = self._nominations(rows)
         if plugins is not None:
             if nominations is not None and plugins.has_filters:
                 return None  # a filter must also pass with the nominated pods added
             index = plugins.for_pods(index, table.rows, rows)
-        chosen = np.full(len(classes), -1, dtype=np.int64)
         if table.soft is not None and np.count_nonzero(table.soft.classes[classes]):
             from k8slab.kernels.scheduling.spreading import place_spread
 
@@ -294,15 +301,16 @@ class IndexedPlacer:
         state, table = self._state, self._built
         (pods,) = (state.pod_nominated >= 0).nonzero()
         position = table.position[state.pod_nominated[pods]]
-        pods, position = pods[position >= 0], position[position >= 0]
-        requests, classes = state.pod_request[pods], self._class_of[pods]
+        if -1 in position.tolist():
+            pods, position = pods[position >= 0], position[position >= 0]
+        requests, classes = state.pod_request.take(pods, axis=0), self._class_of[pods]
         if -1 in classes.tolist():
             held, _, _ = PodSet(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
         else:
-            held = requests + table.extras[classes, 0]
+            held = requests + table.extras[:, 0].take(classes, axis=0)
         priority, batch_priority = (state.pod_priority[each].astype(np.int64) for each in (pods, rows))
         reserved, masked = np.zeros(table.index.requested.shape), np.zeros(len(pods), dtype=table.index.encoded.dtype)
-        gpu_requests = device_requests(state.schema.names, requests)
+        gpu_requests = pods[:0] if table.index.gpus is None else device_requests(state.schema.names, requests)
         return kernels.score_index.NominatedPods(
             pods, position, priority, held / table.units.T, batch_priority, reserved, masked, gpu_requests
         )
@@ -533,7 +541,7 @@ class IndexedPlacer:
 
         Both are the same array if no pod makes them differ.
         """
-        requested = self._state.requested[:, nodes]
+        requested = self._state.requested.take(nodes, axis=1)
         if not len(self._built.index.nonzero):
             return requested, requested
         usage = np.array([requested, requested])
