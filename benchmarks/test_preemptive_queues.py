@@ -60,10 +60,12 @@ def test_pool_against_the_reference(queue: str) -> None:
     assert reference_s / pool_s >= 10
 
 
-def test_ten_times_the_jobs_on_80_nodes() -> None:
-    queue, (small, large) = "srtf", (on_nodes(gpu_jobs(count, 640)) for count in (10_000, 100_000))
+@pytest.mark.parametrize("queue", ["srtf", "tiresias"])
+def test_ten_times_the_jobs_on_80_nodes(queue: str) -> None:
+    """Under `tiresias`, the largest jobs rarely find whole nodes, so the backlog grows with the trace."""
+    small, large = (on_nodes(gpu_jobs(count, 640)) for count in (10_000, 100_000))
     _, small_s = cpu_seconds(partial(simulate, queue, *small))
-    jobs, large_s = cpu_seconds(partial(simulate, queue, *large), rounds=1)
+    jobs, large_s = cpu_seconds(partial(simulate, queue, *large), rounds=2)
     assert (jobs["status"] == "completed").all()
     peak = peak_bytes(partial(simulate, queue, *large))
     print(f"\n{queue}: {large_s:.1f} s, {large_s / small_s:.1f} times the time, peak {peak / 1e6:,.0f} MB", end="")

@@ -15,6 +15,8 @@ from k8slab.kernels.arrays import Floats, Ints
 # The caller of `evaluate` fills the registers of INPUT. The operations from ADD on have the names of NumPy's.
 INPUT, CONSTANT, COLUMN, WHERE, ADD, SUBTRACT, MULTIPLY, DIVIDE, FLOOR_DIVIDE, MINIMUM, MAXIMUM = range(11)
 LESS, LESS_EQUAL, EQUAL, FLOOR, ABSOLUTE, SQRT = range(11, 17)
+# Whether a job's results stay the same while it waits. With BY_POSITION they do, except that the last is its position.
+CHANGING, CONSTANT_RESULTS, BY_POSITION = range(3)
 
 
 class Program(NamedTuple):
@@ -25,12 +27,14 @@ class Program(NamedTuple):
     columns   : float64[., J]  values that do not change
     results   : int64[K]       the registers of the function's values
     registers : float64[I, J]  those of constants are filled in advance
+    steady    : the register that holds CHANGING, CONSTANT_RESULTS or BY_POSITION
     """
 
     code: Ints
     columns: Floats
     results: Ints
     registers: Floats
+    steady: int
 
 
 @inlined_kernel

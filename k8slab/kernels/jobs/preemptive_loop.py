@@ -1,7 +1,7 @@
 """A compiled event loop for preemptive queues whose jobs run at speed 1.
 
 It makes the decisions of `application.jobs.preemptive_pass`, and keeps the accounts of `application.jobs.progress`.
-Each pass orders all unfinished jobs, so it takes time in proportion to their number.
+Each pass evaluates the order for the running jobs, and for the waiting jobs that are not in the `backlog`.
 """
 
 from __future__ import annotations
@@ -12,8 +12,22 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints
-from k8slab.kernels.jobs.capacity import NEVER, add_pod, covers
-from k8slab.kernels.jobs.expressions import INPUT, Program, evaluate
+from k8slab.kernels.jobs.backlog import (
+    OTHERS,
+    SHAPES,
+    SIZE,
+    Backlog,
+    add,
+    begin_visit,
+    has_failed,
+    last_position,
+    mark_failed,
+    next_open,
+    sort_others,
+    take_out,
+)
+from k8slab.kernels.jobs.capacity import NEVER, add_pod, covers, fits_any
+from k8slab.kernels.jobs.expressions import CHANGING, CONSTANT_RESULTS, INPUT, Program, evaluate
 from k8slab.kernels.jobs.loop_state import (
     ARRIVED,
     ATTEMPTS,
@@ -76,14 +90,17 @@ class Work(NamedTuple):
 class Queue(NamedTuple):
     """The order of the jobs. `LoopState.queue` holds those that wait or run, in the order of the last pass.
 
+    During `advance`, it holds only those that are not in the backlog.
+
     order, timer : the queue's functions; `timer` has no results if there is none
-    fits         : int64[J]  for each place in the queue, 1 if the total capacity suffices for that job in this pass
+    fits         : int64[J]  1 for a running job if the total capacity suffices for it in this pass
     slots, pods  : int64[J] and int64[P]  scratch
     left, room   : int64[R]  scratch
     """
 
     order: Program
     timer: Program
+    backlog: Backlog
     fits: Ints
     slots: Ints
     pods: Ints
@@ -121,27 +138,16 @@ def _run(program: Program, work: Work, jobs: Ints, now_ns: int) -> bool:
     return bool(evaluate(program, jobs))
 
 
-@inlined_kernel
-def _precedes(order: Program, submit_ns: Ints, jobs: Ints, slot: int, other: int) -> bool:
-    for at in order.results:
-        if order.registers[at, slot] != order.registers[at, other]:
-            return bool(order.registers[at, slot] < order.registers[at, other])
-    return bool((submit_ns[jobs[slot]], jobs[slot]) < (submit_ns[jobs[other]], jobs[other]))
-
-
 @no_refcount_kernel
-def _sort(order: Program, work: Work, slots: Ints, jobs: Ints) -> None:
-    """Sort the jobs by their keys. Few change places between passes, so this is an insertion sort."""
+def _sort(order: Program, backlog: Backlog, work: Work, jobs: Ints) -> None:
     for slot in range(jobs.shape[0]):
-        work.last_key[jobs[slot]], at = order.registers[order.results[0], slot], slot
-        while at > 0 and _precedes(order, work.submit_ns, jobs, slot, slots[at - 1]):
-            slots[at] = slots[at - 1]
-            at -= 1
-        slots[at] = slot
-    for at in range(jobs.shape[0]):
-        slots[at] = jobs[slots[at]]
-    for at in range(jobs.shape[0]):
-        jobs[at], work.position[slots[at]] = slots[at], at
+        job = jobs[slot]
+        for k in range(order.results.shape[0]):
+            backlog.keys[job, k] = order.registers[order.results[k], slot]
+        has_same_inputs = work.since_ns[job] == NEVER and work.last_key[job] == backlog.keys[job, 0]
+        backlog.steady[job] = order.registers[order.steady, slot] if has_same_inputs else CHANGING
+        work.last_key[job] = backlog.keys[job, 0]
+    sort_others(backlog, work.submit_ns, jobs)
 
 
 @no_refcount_kernel
@@ -189,36 +195,40 @@ def _start(loop: Loop, placing: Placing, work: Work, job: int, now_ns: int) -> b
     return True
 
 
-@no_refcount_kernel
-def _fits_after(loop: Loop, job: int, victim: int, sign: int) -> bool:
-    """Release a victim in `loop.free` (sign 1) or charge it again (-1). Return whether `job`, unless -1, then fits."""
+@inlined_kernel
+def _add_victim(loop: Loop, job: int, victim: int, sign: int) -> bool:
+    """Release a victim in `loop.free` (sign 1) or charge it (-1). Return whether its nodes fit a pod of `job`."""
+    smallest, has_room = loop.jobs.members[member_span(loop.jobs, job)][-1:], False
     for pod in loop.jobs.members[member_span(loop.jobs, victim)]:
         add_pod(loop.free, loop.needs, pod, loop.running.node[pod], loop.running.units[pod], sign)
-    return bool(job >= 0 and job_fits(loop, loop.free, job))
+        has_room = has_room or (sign > 0 and fits_any(loop.free, loop.needs, smallest, loop.running.node[pod]))
+    return has_room
 
 
 @no_refcount_kernel
-def _choose_victims(loop: Loop, queue: Queue, work: Work, at: int) -> int:
-    """Write the jobs that must stop for the job at this place to `queue.slots`, and return their number.
+def _choose_victims(loop: Loop, queue: Queue, work: Work, job: int, later: Ints) -> int:
+    """Write those of the later jobs that must stop for a job to `queue.slots`, and return their number.
 
-    Entries of -1 are to be skipped. The result is 0 if stopping all later jobs does not help.
+    Entries of -1 are to be skipped. The result is 0 if stopping all of them does not help.
     """
-    jobs, victims, count, fits = loop.state.queue, queue.slots, 0, False
+    victims, count, fits = queue.slots, 0, False
     for has_room in range(2):
-        later = loop.state.counts[QUEUED] - 1
-        while later > at and not fits:
-            if work.since_ns[jobs[later]] < NEVER and queue.fits[later] == has_room:
-                victims[count], fits = jobs[later], _fits_after(loop, jobs[at], jobs[later], 1)
+        at = later.shape[0] - 1
+        while at >= 0 and not fits:
+            if work.since_ns[later[at]] < NEVER and queue.fits[later[at]] == has_room:
+                victims[count] = later[at]
+                fits = _add_victim(loop, job, later[at], 1) and job_fits(loop, loop.free, job)
                 count += 1
-            later -= 1
+            at -= 1
     for k in range(count - 2 if fits else -1, -1, -1):
-        if _fits_after(loop, jobs[at], victims[k], -1):
+        _add_victim(loop, job, victims[k], -1)
+        if job_fits(loop, loop.free, job):
             victims[k] = -1
         else:
-            _fits_after(loop, -1, victims[k], 1)
+            _add_victim(loop, job, victims[k], 1)
     for victim in victims[:count]:
         if victim >= 0:
-            _fits_after(loop, -1, victim, -1)
+            _add_victim(loop, job, victim, -1)
     return count if fits else 0
 
 
@@ -228,33 +238,95 @@ def _add_total(amounts: Ints, total: Ints, job: int, sign: int) -> None:
         amounts[r] += sign * total[job, r]
 
 
+@inlined_kernel
+def _fill(loop: Loop, queue: Queue, job: int) -> None:
+    queue.fits[job] = 1 if covers(queue.left, loop.jobs.total[job]) else 0
+    if queue.fits[job]:
+        _add_total(queue.left, loop.jobs.total, job, -1)
+    else:
+        mark_failed(queue.backlog, loop.jobs.shape[job])
+
+
 @no_refcount_kernel
-def _start_in_order(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -> None:
-    # `room` is the free capacity, plus that of the running jobs after the current place.
-    jobs, total, left, room = loop.state.queue[: loop.state.counts[QUEUED]], loop.jobs.total, queue.left, queue.room
+def _mark_fits(loop: Loop, queue: Queue, work: Work, jobs: Ints) -> None:
+    """Set `room` to the capacity without jobs, and fill that with the jobs in order."""
+    backlog, room, index = queue.backlog, queue.room, 0
     for r in range(room.shape[0]):
         room[r] = loop.free.total[r]
     for job in jobs:
         if work.since_ns[job] < NEVER:
-            _add_total(room, total, job, 1)
+            _add_total(room, loop.jobs.total, job, 1)
     for r in range(room.shape[0]):
-        left[r] = room[r]
+        queue.left[r] = room[r]
+    begin_visit(backlog)
     for at in range(jobs.shape[0]):
-        queue.fits[at] = 1 if covers(left, total[jobs[at]]) else 0
-        _add_total(left, total, jobs[at], -queue.fits[at])
-    for at in range(jobs.shape[0]):
-        job = jobs[at]
-        if work.since_ns[job] == NEVER and covers(room, total[job]):
-            count = -1 if job_fits(loop, loop.free, job) else _choose_victims(loop, queue, work, at)
+        index = next_open(backlog, index, at)
+        while index < backlog.before[at]:
+            _fill(loop, queue, backlog.jobs[index])
+            index = next_open(backlog, index + 1, at)
+        _fill(loop, queue, jobs[at])
+
+
+@no_refcount_kernel
+def _start_in_order(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -> None:
+    # `room` is the free capacity, plus that of the running jobs after the current place. Since that only shrinks on
+    # each node, a shape that has failed fails for the rest of the pass.
+    jobs, counts, total, backlog = loop.state.queue, loop.state.counts, loop.jobs.total, queue.backlog
+    begin_visit(backlog)
+    at, index = 0, next_open(backlog, 0, 0)
+    while at < counts[QUEUED] or index < backlog.before[at]:
+        in_backlog = index < backlog.before[at]
+        job = backlog.jobs[index] if in_backlog else jobs[at]
+        shape, later = loop.jobs.shape[job], jobs[at : counts[QUEUED]]
+        if work.since_ns[job] == NEVER and not has_failed(backlog, shape) and covers(queue.room, total[job]):
+            count = -1 if job_fits(loop, loop.free, job) else _choose_victims(loop, queue, work, job, later)
             for victim in queue.slots[: max(count, 0)]:
                 if victim >= 0:
                     _preempt(loop, placing, work, victim, now_ns)
-            if count != 0:
-                _start(loop, placing, work, job, now_ns)
+            if count != 0 and _start(loop, placing, work, job, now_ns) and in_backlog:
+                counts[QUEUED] += 1
+                take_out(backlog, index, jobs[: counts[QUEUED]], at)
+                in_backlog = False
         if work.since_ns[job] < NEVER:
-            _add_total(room, total, job, -1)
+            _add_total(queue.room, total, job, -1)
         elif loop.jobs.mode == BLOCK and job_fits(loop, loop.drained, job):
             return
+        else:
+            mark_failed(backlog, shape)
+        at += 0 if in_backlog else 1
+        index = next_open(backlog, index, at)
+
+
+@no_refcount_kernel
+def _end_pass(loop: Loop, queue: Queue, work: Work) -> float:
+    """Record the positions, move the steady waiting jobs to the backlog, and return the least value of the timer."""
+    jobs, backlog, timer, kept = loop.state.queue, queue.backlog, queue.timer, 0
+    least_s = backlog.delay_s[0] if backlog.counts[SIZE] else np.inf
+    for at in range(loop.state.counts[QUEUED]):
+        job, index, delay_s = jobs[at], backlog.before[at] + at - kept, np.inf
+        for result in timer.results:
+            delay_s = min(delay_s, timer.registers[result, at])
+        work.position[job], least_s = kept + index, min(least_s, delay_s)
+        is_steady = backlog.steady[job] != CHANGING and timer.registers[timer.steady, at] == CONSTANT_RESULTS
+        if is_steady and work.since_ns[job] == NEVER and (delay_s == backlog.delay_s[0] or not backlog.counts[SIZE]):
+            backlog.delay_s[0] = delay_s
+            add(backlog, index, job, loop.jobs.shape[job])
+        else:
+            jobs[kept], backlog.last_before[kept] = job, index
+            kept += 1
+    loop.state.counts[QUEUED] = backlog.counts[OTHERS] = kept
+    return float(least_s)
+
+
+@no_refcount_kernel
+def _empty_backlog(backlog: Backlog, position: Ints, jobs: Ints, counts: Ints) -> None:
+    for at in range(counts[QUEUED] - 1 if backlog.counts[SIZE] else -1, -1, -1):
+        jobs[position[jobs[at]]] = jobs[at]
+    for index in range(backlog.counts[SIZE]):
+        job, at = backlog.jobs[index], last_position(backlog, index)
+        jobs[at], position[job], backlog.per_shape[backlog.shapes[index]] = job, at, 0
+    counts[QUEUED] += backlog.counts[SIZE]
+    backlog.counts[SIZE] = backlog.counts[SHAPES] = 0
 
 
 @no_refcount_kernel
@@ -296,16 +368,15 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -
     jobs = state.queue[: counts[QUEUED]]
     if not _run(queue.order, work, jobs, now_ns):
         return False
-    _sort(queue.order, work, queue.slots, jobs)
+    _sort(queue.order, queue.backlog, work, jobs)
+    _mark_fits(loop, queue, work, jobs)
     _start_in_order(loop, placing, queue, work, now_ns)
     for pod in arriving[first_arrival : counts[ARRIVED]]:
         if work.since_ns[loop.jobs.job_of[pod]] == NEVER:
             state.delayed[0, counts[DELAYED]], state.delayed[1, counts[DELAYED]] = now_ns, pod
             counts[DELAYED] += 1
-    is_valid, delay_s = _run(queue.timer, work, jobs, now_ns), np.inf
-    for at in queue.timer.results:
-        for i in range(jobs.shape[0]):
-            delay_s = min(delay_s, queue.timer.registers[at, i])
+    is_valid = _run(queue.timer, work, state.queue[: counts[QUEUED]], now_ns)
+    delay_s = _end_pass(loop, queue, work)
     counts[TIMER_NS] = add_time(now_ns, max(int(np.rint(delay_s * 1e9)), 1)) if 0 < delay_s < NEVER / 1e9 else NEVER
     return bool(is_valid and delay_s > 0)
 
@@ -319,12 +390,15 @@ def advance(loop: Loop, placing: Placing, queue: Queue, work: Work, before_ns: i
     counts, arrival_ns = loop.state.counts, loop.conditions.arrival_ns
     counts[EVENTS] = counts[DELAYED] = counts[ATTEMPTS] = 0
     for _ in range(max_steps):
-        now_ns = min(counts[TIMER_NS], arrival_ns[counts[ARRIVED]] if counts[ARRIVED] < arrival_ns.shape[0] else NEVER)
+        now_ns = arrival_ns[counts[ARRIVED]] if counts[ARRIVED] < arrival_ns.shape[0] else NEVER
         for job in loop.state.queue[: counts[QUEUED]]:
             now_ns = min(now_ns, work.end_ns[job])
+        # If only the timer is left, the caller decides whether the run has ended.
+        now_ns = min(now_ns, counts[TIMER_NS]) if now_ns < NEVER else NEVER
         if now_ns >= before_ns or counts[EVENTS] + 3 * queue.pods.shape[0] > loop.events.pod.shape[0]:
-            return
+            break
         counts[NOW] = now_ns
         if not _step(loop, placing, queue, work, now_ns):
             counts[STOPPED] = True
             return
+    _empty_backlog(queue.backlog, work.position, loop.state.queue, counts)

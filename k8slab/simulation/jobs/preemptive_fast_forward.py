@@ -19,7 +19,7 @@ from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.runtime.fast_paths import PREEMPTIVE_LOOP
 from k8slab.errors import PluginError
-from k8slab.kernels.jobs import loop_state, preemptive_loop
+from k8slab.kernels.jobs import backlog, loop_state, preemptive_loop
 from k8slab.kernels.jobs.expressions import Program
 from k8slab.kernels.jobs.preemptive_loop import TIMER_NS, Queue, Work
 from k8slab.kernels.runtime.fast_forward_columns import ADDED
@@ -109,7 +109,6 @@ class PreemptiveFastForwarder:
         loop.state.queue[: len(jobs)] = jobs[np.argsort(progress.position[jobs])]
         loop.state.counts[loop_state.QUEUED] = len(jobs)
         loop.state.arrived[:] = np.bincount(table.job_of[pending], minlength=count)
-        sizes = count, count, state.pod_count, len(state.schema), len(state.schema)
         checkpoints, preemption = progress.checkpoints, self._scheduler.parts.queue.preemption or "restart"
         work = Work._make([
             *(getattr(progress, name) for name in Work._fields[: Work._fields.index("saved_ns")]),
@@ -118,7 +117,12 @@ class PreemptiveFastForwarder:
             -1 if checkpoints.interval_ns is None else checkpoints.interval_ns, *checkpoints.costs_ns,
             checkpoints.saves_on(preemption),
         ])  # fmt: skip
-        queue = Queue(*self._programs, *(np.zeros(size, dtype=np.int64) for size in sizes))
+        shapes = len(loop.jobs.shape_bit)
+        empty = backlog.Backlog._make([
+            *_zeros(backlog.COUNTERS, count, count, count + 1, count, shapes, shapes),
+            np.zeros((count, len(self._programs[0].results))), np.zeros(count), np.zeros(1),
+        ])  # fmt: skip
+        queue = Queue(*self._programs, empty, *_zeros(count, count, state.pod_count, *[len(state.schema)] * 2))
         return loop, inputs.new_placing(view, loop.running), queue, work
 
     @staticmethod
@@ -148,6 +152,10 @@ class PreemptiveFastForwarder:
         self._service.record_fast_forward(attempts)
         self._service.mark_synced()
         self._version = world.state.version
+
+
+def _zeros(*sizes: int) -> list[Ints]:
+    return [np.zeros(size, dtype=np.int64) for size in sizes]
 
 
 def preemptive_fast_forwarder(

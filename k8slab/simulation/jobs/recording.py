@@ -60,6 +60,29 @@ class _Recorder:
         self.columns += [] if known else [array]
         return self.add(expressions.COLUMN, known[0] if known else len(self.columns) - 1)
 
+    def steady(self, results: list[int]) -> int:
+        """Return the register for `Program.steady`."""
+        code, changes = list(self.code), list[bool]()
+        for operation, *operands in code:
+            count = 3 if operation == expressions.WHERE else 1 if operation >= expressions.FLOOR else 2
+            changes.append(
+                any(changes[operand] for operand in operands[:count])
+                if operation > expressions.COLUMN
+                else operation == expressions.INPUT and INPUTS[operands[0]] in ("wait_s", "position")
+            )
+
+        def by_position(register: int) -> int:
+            operation, first, *branches = code[register]
+            if operation == expressions.WHERE and not changes[first]:
+                return self.add(operation, first, *map(by_position, branches))
+            is_position = operation == expressions.INPUT and INPUTS[first] == "position"
+            return self.register(expressions.BY_POSITION if is_position else expressions.CHANGING)
+
+        if not any(changes[result] for result in results):
+            return self.register(expressions.CONSTANT_RESULTS)
+        is_tie_break = len(results) > 1 and not any(changes[result] for result in results[:-1])
+        return by_position(results[-1]) if is_tie_break else self.register(expressions.CHANGING)
+
 
 class _Symbol(NDArrayOperatorsMixin):
     """A value that changes during the run. Any operation that the kernel lacks raises TypeError."""
@@ -124,8 +147,9 @@ def record(function: Callable[[Any], Any] | None, table: JobTable) -> Program | 
         return None
     if inputs.read_share or bool(results) != (function is not None):
         return None
+    steady = recorder.steady(results)
     code = np.array(list(recorder.code), dtype=np.int64).reshape(-1, 4)
     columns = np.array(recorder.columns, dtype=np.float64).reshape(-1, table.count)
     registers = np.empty((len(code), table.count))
     registers[code[:, 0] == expressions.CONSTANT] = np.array(list(recorder.constants))[:, None]
-    return Program(code, columns, np.array(results, dtype=np.int64), registers)
+    return Program(code, columns, np.array(results, dtype=np.int64), registers, steady)

@@ -20,9 +20,16 @@ def every_operation(job):
     return (is_late + job.running) * 1, np.maximum(key, job["estimate_s"] / 50), job.last_key
 
 
+def by_position(job):
+    """The first key takes two passes to settle, and the last mixes positions with constants."""
+    return np.minimum(job.last_key + 1, job.remaining_s // 40), np.where(job.pods > 2, 3, job.position)
+
+
 QUEUES = [
     "srtf", "srsf", "tiresias:40,200", "priority", QueuePolicy(every_operation, "skip", preemption="suspend"),
     QueuePolicy(lambda job: job.attained_s // 40, preemption="suspend", timer=lambda job: 40 + 0 * job.cpu),
+    QueuePolicy(by_position, "skip", preemption="suspend", timer=lambda job: np.where(job.cpu > 4, np.inf, 50)),
+    QueuePolicy(lambda job: (job.remaining_s // 30, -job.position), "skip", preemption="suspend"),
 ]  # fmt: skip
 CHECKPOINTS = [None, Checkpoints(15, 4, 1), Checkpoints(restart_cost=5), Checkpoints(25, on_preemption=True)]
 
@@ -49,10 +56,16 @@ def check_equal_runs(seed):
     compiled.world.state.check()
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(16))
 def test_compiled_loop_equals_step_by_step_run(seed, monkeypatch):
     monkeypatch.setattr(preemptive_fast_forward, "MAX_STEPS", 17)
     check_equal_runs(seed)
+
+
+def test_run_with_a_timer_ends_although_a_job_is_too_large():
+    queue = QueuePolicy(lambda job: job.attained_s, "skip", preemption="suspend", timer=lambda job: 3600)
+    result = run(nodes(4), trace(job("a", 5), job("huge", 5, cores=8)), queue=queue)
+    assert result.frames.jobs["status"].tolist() == ["completed", "too_large"]
 
 
 @pytest.mark.parametrize("order", [lambda job: job.remaining_s if job.running else 0, lambda job: np.log1p(job.done_s)])
