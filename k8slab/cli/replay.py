@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 from rich.console import Console
@@ -141,9 +141,9 @@ def replay_command(
         str | None,
         typer.Option(
             "--format", metavar="NAME", rich_help_panel=_TRACE_PANEL,
-            help="swf, batsim, sacct, philly, pollux, tiresias, helios, acme, alibaba-pai, alibaba-2018, alibaba-dlrm, "
-            "alibaba-spot, azure-vm, azure-functions, huawei, google-2011, opendc, workload (one row per pod) or table "
-            "(one row per job). Default: detected.",
+            help="swf, batsim, sacct, philly, pollux, tiresias, chronus, helios, acme, alibaba-pai, alibaba-2018, "
+            "alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, google-2011, opendc, workload (one row per "
+            "pod) or table (one row per job). Default: detected.",
         ),
     ] = None,
     column: Annotated[
@@ -165,6 +165,13 @@ def replay_command(
         typer.Option(
             "--drop-negative-times", rich_help_panel=_TRACE_PANEL,
             help="Skip the rows from before the start of the trace, instead of stopping at a negative time.",
+        ),
+    ] = False,
+    repair_dependencies: Annotated[
+        bool,
+        typer.Option(
+            "--repair-dependencies", rich_help_panel=_TRACE_PANEL,
+            help="Ignore the parents that the trace lacks, and skip the jobs in or after a cycle, instead of stopping.",
         ),
     ] = False,
     clean: Annotated[
@@ -219,10 +226,10 @@ def replay_command(
     from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queue_tables
     from k8slab.application.jobs.progress import Checkpoints
     from k8slab.application.jobs.queue_policy import load_queue
-    from k8slab.application.jobs.speed import load_speed
     from k8slab.datasets.inputs import read_cluster
     from k8slab.experiments.jobs.replay import DEFAULT_QUEUES, replay
     from k8slab.policies.python_file import load_policy
+    from k8slab.simulation.jobs.speed_file import load_speed
 
     chosen, placer = seed_range(seed, seeds, workers), load_policy(policy)
     queues = list(dict.fromkeys(map(load_queue, queue or (() if kueue else DEFAULT_QUEUES))))
@@ -234,7 +241,10 @@ def replay_command(
     checkpoints = None if times == [None, None] else Checkpoints(times[0], times[1] or 0)
     speeds = [load_speed(text) for text in speed or ()]
     columns, units = _pairs(column, "--column"), _pairs(unit, "--unit")
-    jobs = _read_trace(trace, trace_format, columns, units, drop_negative_times, seed)
+    jobs = _read_trace(
+        trace, seed, format=trace_format, columns=columns, units=units, drop_negative_times=drop_negative_times,
+        repair_dependencies=repair_dependencies,
+    )  # fmt: skip
     nodes = read_cluster(cluster) if cluster else None
     with result_folder(out, [*REPLAY_FILES, *(f"{name}.csv" for name in KUEUE_FRAMES if kueue)]) as output:
         try:
@@ -284,15 +294,14 @@ def _read_kueue(paths: list[Path], queues: dict[str, str], delay: str | None, fa
     return [Kueue(path, eviction_delay=delay_time, fair_sharing=fair, local_queues=queues) for path in paths]
 
 
-def _read_trace(
-    path: Path | None, format: str | None, columns: dict[str, str], units: dict[str, str], drop: bool, seed: int
-) -> Trace:
+def _read_trace(path: Path | None, seed: int, **options: Any) -> Trace:
     from k8slab.datasets import example_trace, load_trace
 
     if path is not None:
-        return load_trace(path, format, columns=columns, units=units, drop_negative_times=drop)
-    if format or columns or units or drop:
-        raise InputError("--format, --column, --unit and --drop-negative-times describe a trace. Pass its file too")
+        return load_trace(path, **options)
+    if any(options.values()):
+        flags = "--format, --column, --unit, --drop-negative-times and --repair-dependencies"
+        raise InputError(f"{flags} describe a trace. Pass its file too")
     return example_trace(seed=seed)
 
 

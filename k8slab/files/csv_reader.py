@@ -72,10 +72,11 @@ class Rows:
     widths: pd.Series[int]
 
 
-def find_header(text: str, name: str, is_heading: Callable[[str], bool]) -> Header:
+def find_header(text: str, name: str, is_heading: Callable[[str], int]) -> Header:
     """Choose the line and the separator that give the most known headings.
 
-    If no line has two known headings, the header is the first line with content.
+    If no line has two known headings, the header is the first line with content. `is_heading` can return 2 for a
+    heading that suffices.
     """
     separators, titles = _SEPARATORS, list[tuple[int, str]]()
     best, best_score = None, 1

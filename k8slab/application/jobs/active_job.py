@@ -47,13 +47,16 @@ class ActiveJob(QueuedJob):
         The state of the run.
     job : int
         The job's number.
+    trial : tuple of two int64[n], optional
+        Pods and their nodes. The job then appears as if it ran these.
     """
 
     _inputs: JobInputs
     _jobs: int
 
-    def __init__(self, inputs: JobInputs, job: int) -> None:
+    def __init__(self, inputs: JobInputs, job: int, trial: tuple[Ints, Ints] | None = None) -> None:
         super().__init__(inputs, job)
+        self._trial = trial
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, ActiveJob) and other._jobs == self._jobs
@@ -72,12 +75,13 @@ class ActiveJob(QueuedJob):
     @property
     def pod_rows(self) -> Ints:
         """int64[size]: the rows of the running pods."""
-        return self._inputs.progress.running.get(self._jobs, self._table.members[:0])
+        running = self._inputs.progress.running
+        return self._trial[0] if self._trial else running.get(self._jobs, self._table.members[:0])
 
     @property
     def node_rows(self) -> Ints:
         """int64[size]: the row of each running pod's node."""
-        return self._inputs.state.pod_node[self.pod_rows].astype(np.int64)
+        return self._trial[1] if self._trial else self._inputs.state.pod_node[self.pod_rows].astype(np.int64)
 
     @property
     def size(self) -> int:
@@ -150,10 +154,8 @@ class ActiveJob(QueuedJob):
         -------
         float64[size]
         """
-        self._inputs.read_neighbors = True
-        state, nodes = self._inputs.state, self.node_rows
-        index = state.schema.index(resource)
-        return np.asarray(state.requested[index, nodes] / np.maximum(state.allocatable[index, nodes], 1))
+        state, index = self._inputs.state, self._inputs.state.schema.index(resource)
+        return self._load(index, state.requested[index, self.node_rows], lambda pods: state.pod_request[pods, index])
 
     def usage_load(self) -> Floats:
         """Like ``node_load("cpu")``, for the CPU that the pods use instead of their requests.
@@ -162,8 +164,15 @@ class ActiveJob(QueuedJob):
         -------
         float64[size]
         """
-        self._inputs.read_neighbors = True
-        state, nodes = self._inputs.state, self.node_rows
+        state, nodes, usage = self._inputs.state, self.node_rows, self._inputs.cpu_usage
         pods = state.pods_on(np.unique(nodes))
-        used = np.bincount(state.pod_node[pods], self._inputs.cpu_usage(pods))
-        return np.asarray(used[nodes] / np.maximum(state.allocatable[state.schema.index(CPU), nodes], 1))
+        used = np.bincount(state.pod_node[pods], usage(pods), state.node_count)
+        return self._load(state.schema.index(CPU), used[nodes], usage)
+
+    def _load(self, resource: int, used: Floats | Ints, amounts: Callable[[Ints], Ints]) -> Floats:
+        """Add the amounts of a trial's unbound pods to those used on each pod's node, and divide by its capacity."""
+        self._inputs.read_neighbors = True
+        state, pods, nodes = self._inputs.state, self.pod_rows, self.node_rows
+        if self._trial:
+            used = used + np.bincount(nodes, amounts(pods) * (state.pod_node[pods] < 0))[nodes]
+        return np.asarray(used / np.maximum(state.allocatable[resource, nodes], 1))

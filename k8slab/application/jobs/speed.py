@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from numbers import Real
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import numpy as np
 
 from k8slab.application.jobs.active_job import ActiveJob, JobInputs
+from k8slab.domain.arrays import Ints
 from k8slab.errors import InputError, PluginError
-from k8slab.policies.python_file import load_object, names_python_file
 from k8slab.policies.source_code import lambda_safe_hash
 
 if TYPE_CHECKING:
@@ -19,8 +18,8 @@ if TYPE_CHECKING:
 
 Speed = Callable[[ActiveJob], float]
 SpeedLike: TypeAlias = "Speed | pd.DataFrame | Sequence[Speed | pd.DataFrame]"
-_NODE_LABEL: Final = "label:"
-_KEYS: Final[dict[str, Callable[[ActiveJob], Any]]] = {
+NODE_LABEL: Final = "label:"
+KEYS: Final[dict[str, Callable[[ActiveJob], Any]]] = {
     "job": lambda job: job.name,
     "tenant": lambda job: job.tenant,
     "size": lambda job: job.size,
@@ -37,20 +36,24 @@ class SpeedTable:
     columns : dict of str to list
         The column "speed", and the keys: "job", "tenant", "size", "gpus", "nodes", "label:KEY" for a label of the job's
         nodes, or a column of the trace. A job on nodes with different labels runs at the lowest of their speeds.
+    locate : callable, optional
+        Describes a row, from 0, in messages.
     """
 
-    def __init__(self, columns: dict[str, list[Any]]) -> None:
+    def __init__(
+        self, columns: dict[str, list[Any]], locate: Callable[[int], str] = lambda row: f"speed table, row {row + 1}"
+    ) -> None:
         self.keys = [name for name in columns if name != "speed"]
         if "speed" not in columns or not self.keys:
             raise InputError(f'the speed table has the columns {list(columns)}; expected "speed" and at least one key')
         self.is_factor = {"size", "gpus"}.isdisjoint(self.keys)
         self.speeds: dict[tuple[Any, ...], float] = {}
         rows = zip(columns["speed"], *(columns[name] for name in self.keys), strict=True)
-        for number, (speed, *values) in enumerate(rows, 1):
+        for number, (speed, *values) in enumerate(rows):
             if not isinstance(speed, Real) or not float(speed) >= 0:
-                raise InputError(f"speed table, row {number}: speed is {speed!r}; expected a number of 0 or more")
+                raise InputError(f"{locate(number)}: speed is {speed!r}; expected a number of 0 or more")
             if (key := tuple(map(_as_key, values))) in self.speeds:
-                raise InputError(f"speed table, row {number}: an earlier row also has {self._text(key)}")
+                raise InputError(f"{locate(number)}: an earlier row also has {self._text(key)}")
             self.speeds[key] = float(speed)
 
     def __call__(self, job: ActiveJob) -> float:
@@ -61,9 +64,9 @@ class SpeedTable:
         return min(self.speeds[key] for key in keys)
 
     def _values(self, job: ActiveJob, name: str) -> list[Any]:
-        if name.startswith(_NODE_LABEL):
-            return job.node_labels(name.removeprefix(_NODE_LABEL))
-        return [_KEYS[name](job) if name in _KEYS else job[name]] * job.size
+        if name.startswith(NODE_LABEL):
+            return job.node_labels(name.removeprefix(NODE_LABEL))
+        return [KEYS[name](job) if name in KEYS else job[name]] * job.size
 
     def _text(self, key: tuple[Any, ...]) -> str:
         return ", ".join(f"{name}={value}" for name, value in zip(self.keys, key, strict=True))
@@ -93,18 +96,6 @@ def _name(function: Speed) -> str:
     return getattr(function, "__name__", type(function).__name__)
 
 
-def load_speed(text: str, folder: Path = Path()) -> Speed:
-    """Return the speed function FILE.py:NAME, or the table in a CSV file."""
-    import pandas as pd
-
-    if names_python_file(text):
-        return as_speeds([load_object(text, "speed", folder)])[0]
-    try:
-        return SpeedTable(pd.read_csv(folder / text, skipinitialspace=True).to_dict("list"))
-    except (OSError, ValueError) as error:
-        raise InputError(f"{text}: {error}") from None
-
-
 class JobSpeeds:
     """Multiplies the speed functions of a run, and records what each job's speed depends on.
 
@@ -128,7 +119,14 @@ class JobSpeeds:
         (self.timed.add if inputs.read_time else self.timed.discard)(job)
         for node in view.node_rows.tolist() if inputs.read_neighbors else ():
             self._watched.setdefault(node, set()).add(job)
-        return 0.0 if 0 in speeds else float(np.prod(speeds)) * (view.scale if self._scales else 1.0)
+        return self._product(speeds, view)
+
+    def speed_on(self, job: int, pod_rows: Ints, node_rows: Ints, now_ns: int) -> float:
+        self._inputs.now_ns, view = now_ns, ActiveJob(self._inputs, job, (pod_rows, node_rows))
+        return self._product([_checked(function, view) for function in self._functions], view)
+
+    def _product(self, speeds: list[float], job: ActiveJob) -> float:
+        return 0.0 if 0 in speeds else float(np.prod(speeds)) * (job.scale if self._scales else 1.0)
 
     def affected(self, node_rows: set[int]) -> list[int]:
         return [job for node in node_rows for job in self._watched.pop(node, ())]

@@ -50,6 +50,15 @@ def spot_priorities(table: TraceTable) -> Derived:
     return {"priority": priority}
 
 
+def chronus_deadlines(table: TraceTable) -> Derived:
+    """Return the seconds from submission to the first deadline, in a list such as "159-189". Best effort has none."""
+    flags, lists = table.cells("best_effort"), table.texts("expect_time_list").str.partition("-")
+    flags.reject(~np.isin(flags.numbers(), (0, 1)), "0 or 1")
+    has_deadline, first = flags.numbers() == 0, table.as_cells(lists[0].replace("", "-"), "expect_time_list")
+    table.rows.note(has_deadline & (lists[2] > "").to_numpy(), "only the first of the deadlines of {} counts")
+    return {"due_in": np.where(has_deadline, first.numbers(), np.nan)}
+
+
 def pai_tasks(table: TraceTable) -> Derived:
     """Group the tasks of each job, which runs from the first start to the last end among them."""
     import pandas as pd
@@ -84,12 +93,10 @@ def batch_tasks(table: TraceTable) -> Derived:
     numbers = names.str.extract(r"^[A-Za-z]+([0-9]+)((?:_[0-9]+)*)").dropna()
     tasks = list(zip(numbers.index, groups[numbers.index], numbers[0], numbers[1], job[numbers.index], strict=True))
     task_named = {(group, number): task for _, group, number, _, task in tasks}
-    parents, is_absent = np.full(len(rows), None), np.zeros(len(rows), dtype=np.bool_)
+    parents = np.full(len(rows), None)
     for row, group, _, listed, _ in tasks:
-        found = [task_named.get((group, number)) for number in listed.split("_")[1:]]
-        parents[row], is_absent[row] = ";".join(filter(None, found)) or None, None in found
-    # Any part of the published file splits some jobs, so this is no error.
-    rows.impute(is_absent, "{} will not wait for a parent that is not in the file", "task")
+        found = (task_named.get((group, number), f"{group}/{number}") for number in listed.split("_")[1:])
+        parents[row] = ";".join(found) or None
     times = {"submit": start, "duration": end - start}
     return {"job": job, **times, "min_count": np.ones(len(rows)), "depends_on": parents}
 

@@ -56,6 +56,7 @@ FIELDS: Final[dict[str, tuple[str, ...]]] = {
     "topology_key": ("topologykey",),
     "max_per_node": ("maxpernode",),
     "deadline": ("deadline", "ddl"),
+    "due_in": ("duein|relativedeadline",),
     "depends_on": ("dependson", "parents|parentids|dependencies"),
 }  # fmt: skip
 
@@ -66,7 +67,7 @@ def _resource_units(resource: str) -> dict[str, float]:
 
 # The units of each field, in seconds, cores, bytes or GPUs.
 _UNITS: Final[dict[str, Mapping[str, float]]] = {
-    **dict.fromkeys((*INSTANTS, "deadline", "duration", "estimate"), TIME_UNITS),
+    **dict.fromkeys((*INSTANTS, "deadline", "due_in", "duration", "estimate"), TIME_UNITS),
     CPU: _resource_units(CPU) | {"percent": 0.01},
     MEMORY: _resource_units(MEMORY),
     GPU: _resource_units(GPU) | {"percent": 0.01},
@@ -230,7 +231,7 @@ class Fields:
 
 def _check_unit(name: str, unit: str) -> str:
     """Return the name of a unit in lowercase, or the quantity that 1 stands for in a normalized column."""
-    names = [*_UNITS[name], *(DATE_FORMS if name in INSTANTS else ())]
+    names = [*_UNITS[name], *(DATE_FORMS if name in (*INSTANTS, "deadline") else ())]
     if name in RESOURCES and unit[:1].isdigit() and parse_quantity(unit, f"the unit of {name}"):
         return unit
     if unit.lower() not in names:

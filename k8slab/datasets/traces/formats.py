@@ -48,6 +48,15 @@ FORMATS: Final = {
         usual_headings=True,
         texts="cluster",
     ),
+    "chronus": TraceFormat(
+        "Chronus jobs",
+        "the format of github.com/S-Lab-System-Group/ChronusArtifact",
+        "Gao et al.: Chronus: A Novel Deadline-Aware Scheduler for Deep Learning Training Jobs. SoCC 2021.",
+        signature="job_id num_gpu submit_time duration expect_time_list best_effort",
+        usual_headings=True,
+        derive=derived.chronus_deadlines,
+        texts="expect_time_list expect_value_list",
+    ),
     "tiresias": TraceFormat(
         "Tiresias jobs",
         "the format of github.com/SymbioticLab/Tiresias",

@@ -59,6 +59,7 @@ def load_trace(
     columns: Mapping[str, str] | None = None,
     units: Mapping[str, str] | None = None,
     drop_negative_times: bool = False,
+    repair_dependencies: bool = False,
 ) -> Trace:
     """Read a trace of jobs. docs/traces.md describes the formats.
 
@@ -67,21 +68,24 @@ def load_trace(
     source : str, path, open file or DataFrame
         The trace, which may be compressed with gzip or be the only file in a zip or tar archive. "-" is standard input.
     format : str, optional
-        One of swf, batsim, sacct, philly, pollux, tiresias, helios, acme, alibaba-pai, alibaba-2018, alibaba-dlrm,
-        alibaba-spot, azure-vm, azure-functions, huawei, google-2011, opendc, workload and table. By default, the format
-        is recognized from the content. "workload" is a table of pods for `Workload.load`, and "table" is any other
-        table with one row per job.
+        One of swf, batsim, sacct, philly, pollux, tiresias, chronus, helios, acme, alibaba-pai, alibaba-2018,
+        alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, google-2011, opendc, workload and table. By
+        default, the format is recognized from the content. "workload" is a table of pods for `Workload.load`, and
+        "table" is any other table with one row per job.
     columns : mapping of str to str, optional
         For a table, the heading of each field whose heading is not a usual one. The fields are job, submit, start, end,
         duration, estimate, pods, nodes, processors, cpu, memory, gpu, cpu_per_pod, memory_per_pod, gpu_per_pod,
-        gpu_model, tenant, priority, min_count, topology_key, max_per_node, deadline and depends_on. A submit time and a
-        duration or end time are required.
+        gpu_model, tenant, priority, min_count, topology_key, max_per_node, deadline, due_in and depends_on. A submit
+        time and a duration or end time are required.
     units : mapping of str to str, optional
         For a table, the unit of each field whose heading has none, such as "ms", "milli", "percent" or "GiB". The
         defaults are seconds, cores, GPUs and bytes. For dates, it is "mdy", "dmy", "ymd", "serial" or "yyyymmdd". For a
         normalized request, it is the quantity that 1 stands for, such as "256Gi".
     drop_negative_times : bool, default False
         Whether to drop the rows from before the start of the trace, instead of raising an error.
+    repair_dependencies : bool, default False
+        For a table of jobs, whether to ignore the parents that it lacks and drop the jobs in or after a cycle, instead
+        of raising an error.
 
     Returns
     -------
@@ -110,7 +114,7 @@ def load_trace(
         raise UnknownName("trace format", format, TRACE_FORMATS)
     if (columns or units) and format not in (None, *FORMATS):
         raise InputError(f"the format {format!r} has fixed columns and units. To map them, use the format 'table'.")
-    trace = _Reader(format, columns or {}, units or {}, drop_negative_times).read(source)
+    trace = _Reader(format, columns or {}, units or {}, drop_negative_times, repair_dependencies).read(source)
     # The reader of workload tables has issued its own notices.
     issued = trace.listed_pods.workload.notices if trace.listed_pods else ()
     emit_warnings(notice for notice in trace.card.notices if notice not in issued)
@@ -121,8 +125,10 @@ class _Reader:
     """Reads one input with the options of `load_trace`. `format` is set as soon as it is known."""
 
     def __init__(
-        self, format: str | None, columns: Mapping[str, str], units: Mapping[str, str], drop_negative_times: bool
-    ) -> None:
+        self, format: str | None, columns: Mapping[str, str], units: Mapping[str, str], drop_negative_times: bool,
+        repair_dependencies: bool,
+    ) -> None:  # fmt: skip
+        self.repair_dependencies = repair_dependencies
         self.format, self.columns, self.units, self.drop_negative_times = format, columns, units, drop_negative_times
         self.file, self.sha256 = "a frame", ""
 
@@ -135,6 +141,7 @@ class _Reader:
         found = self._from_frame(source) if isinstance(source, pd.DataFrame) else self._from_file(source)
         if isinstance(found, TraceTable):
             found.rows.drop_negative_times = self.drop_negative_times
+            found.rows.repair_dependencies = self.repair_dependencies
             found = read_mapped(found, FORMATS[self.format or "table"], self.columns, self.units)
         return replace(found, card=replace(found.card, sha256=self.sha256))
 
@@ -223,6 +230,8 @@ class _Reader:
         published = (name for name, format in FORMATS.items() if format.matches(headings))
         is_listed = _lists_pods(headings) and not self.columns and not self.units
         self.format = next(published, "workload" if is_listed else "table")
+        # An earlier release read such a file with a header row as a plain table, so its parents must cause no error.
+        self.repair_dependencies |= self.format == "alibaba-2018"
         return self.format
 
 

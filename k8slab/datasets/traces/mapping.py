@@ -45,10 +45,10 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
         fields.cells("min_count").reject(too_many, "at most the number of pods", jobs["min_count"])
     if "priority" in fields:
         jobs["priority"] = np.nan_to_num(fields.whole_numbers("priority", minimum=1 - 2**31))
-    parents, deadlines = jobs.pop("depends_on", None), _read_deadlines(fields)
+    parents, deadlines = jobs.pop("depends_on", None), _read_deadlines(fields, jobs)
     others = table.other_columns(lambda heading: format.is_text(heading, columns))
     remedy = "" if format.citation else f" To use one, map it to a field: {', '.join(FIELDS)}."
-    used = (*SIZE_RANGES, *([fields.headings["deadline"]] if deadlines else []))
+    used = (*SIZE_RANGES, *(fields.headings.get(name) for name in ("deadline", "due_in") if deadlines))
     unused = [name for name in others if name not in used]
     rows.notices += unused_columns(f"{rows.file}: the column mapping", unused, _OTHER_COLUMNS + remedy)
     others |= deadlines
@@ -112,23 +112,43 @@ def _read_times(fields: Fields) -> dict[str, Any]:
     return jobs
 
 
-def _read_deadlines(fields: Fields) -> dict[str, Numbers]:
-    """Return the column `DUE_IN_S`, if the table has deadlines on the clock of its submit times. 0 or less is none."""
-    if not {"deadline", "submit"} <= fields.headings.keys():
+def _read_deadlines(fields: Fields, jobs: Mapping[str, Numbers]) -> dict[str, Numbers]:
+    """Return the column `DUE_IN_S`, if the table has deadlines. 0 or less is none."""
+    rows, names = fields.table.rows, [name for name in ("due_in", "deadline") if name in fields]
+    if not names:
         return {}
-    rows, cells = fields.table.rows, fields.table.cells(fields.headings["deadline"], keep=True)
+    name = next((name for name in names if name in fields.mapped), names[0])
+    if len(names) > 1:
+        if set(names) <= fields.mapped.keys():
+            raise InputError(f"{rows.file}: both deadline and due_in are mapped to a column; expected one of them")
+        fields.headings.pop("due_in" if name == "deadline" else "deadline", None)  # reported as unused
+    if name in fields.derived:
+        return {DUE_IN_S: fields.derived[name]}
+    cells = fields.table.cells(fields.headings[name], keep=True)
+    remedy = f"If it counts from the submission, use --column due_in={cells.heading}"
     try:
-        unit = fields.units["submit"]
-        submit, deadline = read_times([fields.cells("submit"), cells], unit).seconds
-        if fields.units["deadline"] not in ("", unit):
-            (deadline,) = read_times([cells], fields.units["deadline"]).seconds
-        cells.reject((deadline > 0) & (deadline < submit), "a time that is not before the submission")
+        if name == "due_in":
+            due_in = read_durations(cells, fields.units[name], _unit_option(name))
+            return {DUE_IN_S: check_seconds(cells, np.where(due_in > 0, due_in, np.nan))}
+        deadline = _read_deadline_times(fields, cells)
+        due_in = np.where(deadline > 0, deadline - jobs["submit_s"], np.nan).round(6)
+        cells.reject(due_in < 0, f"a time that is not before the submission. {remedy}")
     except InputError as error:
-        if "deadline" in fields.mapped:
+        if name in fields.mapped:
             raise
         rows.notices.append(Notice("not-modeled", f"{error}. Deadline misses are not counted."))
         return {}
-    return {DUE_IN_S: np.where(deadline > 0, deadline - submit, np.nan).round(6)}
+    text = f"{cells.heading} is a point in time, which {{}} cannot meet even without waiting. {remedy}"
+    rows.note(due_in < jobs["duration_s"].round(6), text, "early-deadline")
+    return {DUE_IN_S: due_in}
+
+
+def _read_deadline_times(fields: Fields, cells: Cells) -> Numbers:
+    """Read deadlines in their own unit, or else on the clock of the arrivals."""
+    arrival = "submit" if "submit" in fields else "start"
+    unit, own = fields.units.get(arrival, ""), fields.units["deadline"]
+    shared = [fields.cells(arrival)] if arrival in fields.headings and own in ("", unit) else []
+    return read_times([*shared, cells], own or unit, _unit_option("deadline")).seconds[-1]
 
 
 def _read_span(fields: Fields, name: str) -> Numbers:
@@ -187,7 +207,10 @@ def _read_requests(fields: Fields, format: TraceFormat, has_totals: bool) -> dic
         amounts[MEMORY] = amounts[MEMORY] / np.fmax(count, 1)
     elif size != "processors":
         cores = amounts.get(CPU, np.full(len(rows), np.nan))
-        rows.impute(np.isnan(cores), "assumed 1 core per pod for {} without a CPU request")
+        if CPU not in amounts and np.any(amounts.get(GPU, 0) > 0):
+            rows.imputed[:] = True  # a pool of GPUs ignores these cores, so `split_jobs` reports them
+        else:
+            rows.impute(np.isnan(cores), "assumed 1 core per pod for {} without a CPU request")
         amounts[CPU] = np.nan_to_num(cores, nan=1)
     for resource, values in amounts.items():
         # Round up, but ignore floating-point error.

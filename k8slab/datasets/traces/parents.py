@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
+from graphlib import CycleError, TopologicalSorter
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -21,22 +23,48 @@ if TYPE_CHECKING:
     from k8slab.datasets.workload import Workload
 
 COLUMN: Final = "depends_on"
+_REMEDY: Final = (
+    "To ignore unknown parents and skip the jobs that wait for a cycle, use --repair-dependencies, or "
+    "repair_dependencies=True in Python"
+)
 
 
 def read_parents(rows: JobRows, jobs: pd.Series[str], cells: pd.Series[str]) -> list[str | None]:
     """Return the parents of each row, without the jobs that were dropped. Call this after the last `rows.drop`."""
     names, filled = jobs.fillna("").tolist(), np.flatnonzero(cells.notna().to_numpy() & rows.kept)
-    parents = read_dependencies(names, zip(filled.tolist(), cells.iloc[filled], strict=True), rows.locate)
-    counts = jobs[rows.kept].value_counts().to_dict() if parents else {}
-    known, texts, has_lost = set(names), list[str | None]([None] * len(rows)), np.zeros(len(rows), dtype=np.bool_)
-    for row, text in zip(filled.tolist(), cells.iloc[filled], strict=True):
-        listed = parents_in(text, known)
-        for parent in (parent for parent in listed if counts.get(parent, 0) > 1):
+    known, texts = set(names), list[str | None]([None] * len(rows))
+    listed = {row: parents_in(text, known) for row, text in zip(filled.tolist(), cells.iloc[filled], strict=True)}
+    if rows.repair_dependencies:
+        rows.drop(jobs.isin(_behind_cycles(names, listed)).to_numpy(), "in or after a cycle of dependencies")
+    else:
+        try:
+            read_dependencies(names, zip(filled.tolist(), cells.iloc[filled], strict=True), rows.locate)
+        except InputError as error:
+            raise InputError(f"{error}. {_REMEDY}") from None
+    counts = jobs[rows.kept].value_counts().to_dict() if listed else {}
+    has_unknown, has_lost = np.zeros((2, len(rows)), dtype=np.bool_)
+    for row, parents in listed.items():
+        for parent in (parent for parent in parents if counts.get(parent, 0) > 1):
             raise InputError(f"{rows.locate(row)}: job {names[row]!r} depends on {parent!r}, which is not unique")
-        kept = [parent for parent in listed if parent in counts]
-        texts[row], has_lost[row] = SEPARATOR.join(kept) or None, len(kept) < len(listed)
+        texts[row] = SEPARATOR.join(parent for parent in parents if parent in counts) or None
+        has_unknown[row] = not known.issuperset(parents)
+        has_lost[row] = any(parent in known and parent not in counts for parent in parents)
+    rows.impute(has_unknown, "{} will not wait for a parent that is not in the file")
     rows.impute(has_lost, "{} will not wait for a parent that was skipped")
     return texts
+
+
+def _behind_cycles(names: list[str], parents: dict[int, list[str]]) -> set[str]:
+    """Return the jobs that could never start."""
+    sorter, left = TopologicalSorter[str](), {names[row] for row in parents}
+    for row, listed in parents.items():
+        sorter.add(names[row], *listed)
+    with suppress(CycleError):
+        sorter.prepare()
+    while ready := sorter.get_ready():
+        sorter.done(*ready)
+        left.difference_update(ready)
+    return left
 
 
 def with_parents(pods: Workload, file: str, key: str = COLUMN) -> Workload:

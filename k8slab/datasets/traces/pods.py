@@ -101,8 +101,10 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     sizes = np.bincount(job, minlength=len(jobs))
     is_split = trace.has_totals & (sizes > jobs["nodes"].fillna(1).to_numpy())
     is_rounded = pod_gpu % MILLI_PER_UNIT[gpu_resource] > 0
+    assumes_cpu = not trace.states_cpu and bool(gpu.any())
     for code, rows, text in (
         (IMPUTED, job[np.isnan(memory)[group]], f"assumed {format_bytes(bytes_per_core)} of memory per core for {{}}"),
+        (RESHAPED, job[: len(job) * assumes_cpu], "assumed up to 1 core per pod for {} without a CPU request"),
         (RESHAPED, np.flatnonzero(is_split), "split the total requests of {} into a gang of smaller pods"),
         (RESHAPED, job[is_rounded], f"rounded the GPUs of {{}} up, because {gpu_resource} counts whole GPUs"),
     ):

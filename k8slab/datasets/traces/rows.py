@@ -60,12 +60,15 @@ class JobRows:
         What `lines` counts, such as "line" or "row".
     drop_negative_times : bool
         Whether a row from before the trace's start is dropped instead of rejected.
+    repair_dependencies : bool
+        Whether unknown parents and cycles are left out instead of rejected.
     """
 
     file: str
     lines: Ints
     position: str = "line"
     drop_negative_times: bool = False
+    repair_dependencies: bool = False
     notices: list[Notice] = field(default_factory=list)
 
     def __post_init__(self) -> None:

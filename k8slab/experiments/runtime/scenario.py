@@ -14,7 +14,6 @@ import numpy as np
 from k8slab.application.admission.namespaces import LimitRange, Namespace, Quota, all_rules
 from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import load_queue
-from k8slab.application.jobs.speed import load_speed
 from k8slab.datasets import Cluster, Workload
 from k8slab.datasets.inputs import classify, read_pending, read_workload
 from k8slab.datasets.taints import parse_tolerations
@@ -33,6 +32,7 @@ from k8slab.policies.python_file import load_policy
 from k8slab.policies.routing import scheduler_names
 from k8slab.simulation.adoption.inputs import Adoption, read_adoption
 from k8slab.simulation.distributions import DISTRIBUTIONS
+from k8slab.simulation.jobs.speed_file import load_speed
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.pod_autoscaling.hpa_manifest import autoscaler_arguments
 from k8slab.simulation.raft.store import Store

@@ -78,3 +78,29 @@ def test_total_wait_is_the_time_outside_the_segments(until):
     assert jobs["total_wait_s"].max() > 0
     end_s = jobs["end_s"].fillna(run.until_ns / 1e9)
     assert jobs["total_wait_s"].tolist() == (end_s - jobs["submit_s"] - held_s).tolist()
+
+
+@pytest.mark.parametrize(
+    ("heading", "columns"), [("due_in", {}), ("Relative deadline (s)", {}), ("ddl", {"due_in": "ddl"})]
+)
+def test_deadlines_can_count_from_the_submission(heading, columns):
+    text = f"submit,duration,cpu,{heading}\n1000,100,4,110\n1020,10,4,1m\n2000,10,1,\n"
+    assert load_trace(io.StringIO(text), columns=columns).jobs["due_in_s"].fillna(-1).tolist() == [110, 60, -1]
+
+
+def test_deadline_that_cannot_be_met_suggests_a_relative_one():
+    with pytest.warns(InputWarning, match="1 job cannot meet even without waiting.*--column due_in=deadline"):
+        load_trace(io.StringIO("submit,duration,cpu,deadline\n0,100,4,110\n20,30,4,40\n"))
+
+
+def test_mapped_deadline_is_read_without_submit_times():
+    with pytest.warns(InputWarning, match="start time as the submit time"):
+        trace = load_trace(io.StringIO("start,duration,cpu,by\n10,5,4,30\n"), columns={"deadline": "by"})
+    assert trace.jobs["due_in_s"].tolist() == [20]
+
+
+def test_chronus_deadlines_count_from_the_submission_and_spare_best_effort_jobs():
+    text = "job_id,num_gpu,submit_time,duration,expect_time_list,best_effort\n0,1,500,9,20,0\n1,1,600,9,600,1\n"
+    with pytest.warns(InputWarning, match="only the first of the deadlines of 1 job"):
+        trace = load_trace(io.StringIO(text + "2,1,700,9,30-40-50,0\n"))
+    assert trace.jobs["due_in_s"].fillna(-1).tolist() == [20, -1, 30]

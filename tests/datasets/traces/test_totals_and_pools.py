@@ -104,3 +104,9 @@ def test_pool_has_the_exact_totals_of_a_gang_of_different_pods():
     pods = {"pod": ["a", "b", "c"], "gang": "g", "cpu": [1, 1, 2], "memory": "1Gi", "gpu": [1, 1, 0]}
     cluster, workload = load_trace(pd.DataFrame(pods | {"submit_s": 0, "duration_s": 1})).pool()
     np.testing.assert_array_equal([workload.requests[0, [0, 3]], cluster.allocatable[[0, 3], 0]], [[4000, 2000]] * 2)
+
+
+def test_assumed_cores_of_gpu_jobs_are_reported_only_on_nodes():
+    trace = one_job(gpus=2)
+    assert not trace.pool(gpus=4)[1].notices
+    assert "assumed up to 1 core per pod for 1 job" in " ".join(map(str, trace.workload(nodes(8)).notices))

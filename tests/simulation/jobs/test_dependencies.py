@@ -24,6 +24,7 @@ def run_jobs(cluster, pods, **settings):
     return Simulation(cluster, pods, **settings).run("completion", progress=False).frames.jobs.set_index("job")
 
 
+@pytest.mark.filterwarnings("ignore:All 5 jobs have the same tenant")
 @pytest.mark.parametrize("queue", ["kubernetes", "fcfs", "easy", "drf"])
 def test_job_starts_after_its_last_parent(queue):
     jobs = run_jobs(*trace_of(DIAMOND).pool(8), queue=queue)
@@ -82,10 +83,25 @@ def test_opendc_lists_parents(tmp_path):
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 def test_alibaba_task_names_list_parents_of_the_same_job():
     tasks = [("M1", "j_1", 100), ("M1", "j_2", 500), ("R2_1", "j_1", 10), ("J3_1_2_9_Stg4", "j_1", 10)]
-    trace = trace_of("".join(f"{task},2,{job},1,Terminated,1,{1 + run},100,0.3\n" for task, job, run in tasks))
-    assert "1 task will not wait for a parent that is not in the file" in str(trace.card)
+    text = "".join(f"{task},2,{job},1,Terminated,1,{1 + run},100,0.3\n" for task, job, run in tasks)
+    with pytest.raises(InputError, match=r"line 4: .* depends on 'j_1/9', .* use --repair-dependencies"):
+        trace_of(text)
+    with pytest.warns(InputWarning):
+        trace = load_trace(io.StringIO(text), repair_dependencies=True)
+    assert "1 job will not wait for a parent that is not in the file" in str(trace.card)
     cluster = Cluster.synthetic(4)
     assert run_jobs(cluster, trace.workload(cluster))["start_s"].tolist() == [0, 0, 100, 110]
+
+
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_repair_skips_the_jobs_in_and_after_a_cycle():
+    rows = "".join(f"{task},1,j,1,Terminated,1,9,100,0.3\n" for task in ("M1_2", "R2_1", "R3_2", "M4", "R5_4_7"))
+    with pytest.raises(InputError, match="--repair-dependencies"):
+        trace_of(rows)
+    header = "task_name,instance_num,job_name,task_type,status,start_time,end_time,plan_cpu,plan_mem\n"
+    for trace in (load_trace(io.StringIO(rows), repair_dependencies=True), trace_of(header + rows)):
+        assert trace.jobs[["job", "depends_on"]].fillna("").to_numpy().tolist() == [["j/M4", ""], ["j/R5_4_7", "j/M4"]]
+        assert "skipped 3 jobs in or after a cycle" in str(trace.card)
 
 
 def test_table_of_pods_keeps_dependencies_when_saved_and_pooled(tmp_path):

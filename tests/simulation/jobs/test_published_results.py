@@ -10,7 +10,6 @@ from tests.support.simulation import gpu_jobs
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(not gpu_jobs.FOLDER.exists(), reason="needs ../shared"),
-    pytest.mark.filterwarnings("ignore:.*without a CPU request"),
 ]
 SAMPLES = {
     "tiresias": lambda key: key[:2] == ("tiresias-60", 2) or key == ("ties", 3, 4, "dlas-gpu-2", "count"),

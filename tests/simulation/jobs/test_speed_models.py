@@ -7,6 +7,7 @@ from k8slab import Cluster, Simulation
 from k8slab import simulation as sim
 from k8slab.datasets import load_trace
 from k8slab.errors import InputError
+from k8slab.simulation.jobs.speed_file import load_speed
 
 SMALL = Cluster.from_frame({"node": ["small"], "cpu": [4], "memory": ["16Gi"]})
 
@@ -53,3 +54,23 @@ def test_sixteen_busy_cores_on_four_take_four_times_as_long_or_give_a_warning():
 def test_usage_above_the_request_needs_no_warning_while_the_node_has_room():
     job = sim.Job("busy", {"cpu": 1}, completions=3, parallelism=1, durations="10s", usage=sim.Usage(cpu=4))
     assert Simulation(SMALL, job).run("completion", progress=False).notices == ()
+
+
+@pytest.mark.filterwarnings("ignore:.*skipped 1 title row")
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"job,speed\n007,1.5\n7,2\n",
+        b"Measured\r\nJob;Speed\r\n007;1,5\r\n\r\n7;2\r\n",
+        "job\tspeed\n007\t1.5\n7\t2".encode("utf-16"),
+    ],
+)
+def test_speed_file_is_read_like_other_tables(content, tmp_path):
+    (tmp_path / "speeds.csv").write_bytes(content)
+    assert load_speed("speeds.csv", tmp_path).speeds == {("007",): 1.5, ("7",): 2}
+
+
+def test_invalid_speed_in_a_file_names_the_line(tmp_path):
+    (tmp_path / "speeds.csv").write_text("model,speed\n\na,1\nb,-1\n")
+    with pytest.raises(InputError, match=r"speeds\.csv, line 4: speed is -1"):
+        load_speed("speeds.csv", tmp_path)
