@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from k8slab.analysis.jobs.contention import contention_notices, unused_speed_notices
+from k8slab.analysis.jobs.order_inputs import order_notices
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime import reporter as reporting
 from k8slab.analysis.runtime.input_summary import InputSummary, summarize_inputs
@@ -326,7 +327,7 @@ class RunRecord:
             notices += self.frames.job_outcomes.notices(to_completion=self.to_completion and not notices)
         if self.world.parts.kueue is not None:
             notices += self.kueue_outcomes.notices()
-        return (*notices, *contention_notices(self), *unused_speed_notices(self))
+        return (*notices, *contention_notices(self), *unused_speed_notices(self), *order_notices(self.world))
 
     def answer(self) -> str:
         """Summarize the run in a few sentences.

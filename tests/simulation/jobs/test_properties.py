@@ -24,7 +24,7 @@ from tests.support.simulation.jobs import (
     trace,
 )
 
-pytestmark = pytest.mark.filterwarnings("ignore:The cluster is too small")
+pytestmark = pytest.mark.filterwarnings("ignore:The cluster is too small", "ignore:All .* same priority")
 CASES = SHARED / "conformance" / "batch" / "public"
 LOGS = SHARED / "data" / "traces"
 RECORDED_QUEUES = ("fcfs", "easy", "easy_sjbf")

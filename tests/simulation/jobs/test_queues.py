@@ -160,3 +160,14 @@ def test_run_to_completion_lists_no_faults_after_its_end():
     assert len(simulation.run("2d", progress=False).frames.faults) == 2
     run = simulation.run("completion", progress=False)
     assert (len(run.frames.faults), run.metrics["faults_told"][0]) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    ("queue", "value"),
+    [("priority", "priority"), ("drf", "tenant"), (lambda job: job["due"], "value in the column 'due'")],
+)
+def test_order_by_a_value_that_all_jobs_share_gives_a_notice(queue, value):
+    with pytest.warns(InputWarning, match=f"All 5 jobs have the same {value}, so the queue"):
+        run(nodes(4), BLOCKED.with_arrays(due=[1] * 5), queue=queue)
+    jobs = trace(job("a", tenant="x", priority=1), job("b")).with_arrays(due=[1, 2])
+    assert not run(nodes(4), jobs, queue=queue).notices
