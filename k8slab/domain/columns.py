@@ -12,7 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.api_objects import NOTHING, ApiObjects
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.devices import DeviceAllocations, Devices
 from k8slab.domain.pod_spec import PLAIN, Images, PodSpec
 from k8slab.domain.resources import ResourceSchema
@@ -284,6 +284,8 @@ class PodColumns:
     started_ns  : int64[P]     the start time since the Unix epoch; NOT_STARTED if the pod has not started
     arrays      : name -> [P]  custom per-pod arrays
     duration_ns : int64[P]     the expected run time, NEVER for an indefinite one; None if unknown
+    time_left_s : in a run that tracks progress, takes `rows` and the pods' total work in seconds, and returns for how
+                  long each will hold its node from now or from its start; NaN for a pod that belongs to no job
     """
 
     schema: ResourceSchema
@@ -299,6 +301,7 @@ class PodColumns:
     started_ns: Ints
     arrays: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
     duration_ns: Ints | None = None
+    time_left_s: Callable[[Ints, Floats], Floats] | None = None
 
     def __setstate__(self, fields: dict[str, Any]) -> None:
         vars(self).update({"arrays": {}, **fields})  # older pickles have no arrays

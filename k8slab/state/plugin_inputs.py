@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol
 
 import numpy as np
@@ -20,6 +20,10 @@ class Measurements(Protocol):
 
     def duration_ns(self, pod_rows: Ints) -> Ints:
         """Return int64[n]: how long the pods will run once started; NEVER for indefinitely."""
+
+    @property
+    def time_left_s(self) -> Callable[[Ints, Floats], Floats] | None:
+        """See `PodColumns.time_left_s`."""
 
     def usage_offset(self) -> Ints:
         """Return int64[R, N]: each node's current usage minus its requests."""

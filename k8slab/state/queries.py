@@ -312,6 +312,7 @@ class StateQueries(StateColumns):
                 started_ns=self._pod_started.view[take],
                 arrays={} if self._pod_arrays is None else self._pod_arrays.get(rows),
                 duration_ns=None if self._measurements is None else self._measurements.duration_ns(rows),
+                time_left_s=None if self._measurements is None else self._measurements.time_left_s,
             )
 
     def pod_specs(self, pod_rows: Ints) -> Codes[PodSpec]:

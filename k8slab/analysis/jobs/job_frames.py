@@ -138,8 +138,8 @@ def _texts(values: Sequence[str], codes: Ints) -> Any:
 
 def _seconds(time_ns: Ints, missing: float = np.nan) -> Floats:
     # Dividing the parts keeps whole seconds exact beyond 2**53 ns.
-    whole, rest = np.divmod(time_ns, SECOND_NS)
-    return np.where(time_ns == NEVER, missing, whole + rest / SECOND_NS)
+    whole = time_ns // SECOND_NS  # several times as fast as np.divmod
+    return np.where(time_ns == NEVER, missing, whole + (time_ns - whole * SECOND_NS) / SECOND_NS)
 
 
 def after_warmup(frame: pd.DataFrame, warmup_ns: int) -> pd.DataFrame:

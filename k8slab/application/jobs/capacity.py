@@ -147,10 +147,9 @@ class CapacityModel:
             self._fits_drained[shape] = self.fits(self._drained, job, self._tracker.waiting[job])
         return self._fits_drained[shape]
 
-    def running(self) -> RunningPods:
-        """Return the running pods of all jobs, sorted by their expected end."""
+    def running(self, end_ns: Ints) -> RunningPods:
+        """Return the running pods of all jobs, sorted by their expected ends, int64[n]."""
         running = self._tracker.running
-        end_ns = np.fromiter(running.values(), dtype=np.int64, count=len(running))
         order = np.argsort(end_ns)
         pods = np.fromiter(running, dtype=np.int64, count=len(running))
         return kernels.capacity.RunningPods(end_ns[order], order, pods, *self.held(pods))
@@ -220,6 +219,8 @@ class CapacityModel:
 
         first : int64[J]  the position in `members`, int64[n], at which each job begins
         """
+        if len(members) == len(first):
+            return np.zeros(len(members), dtype=np.bool_)
         requests, classes = self._state.pod_request[members], self._node_class[members]
         step = requests[1:] - requests[:-1]
         is_last = np.zeros(len(members), dtype=np.bool_)

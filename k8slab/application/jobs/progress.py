@@ -110,6 +110,9 @@ class SpeedPort(Protocol):
     def speed(self, job: int, now_ns: int) -> float:
         """Return the seconds of work that a job does per second."""
 
+    def speed_on(self, job: int, pod_rows: Ints, node_rows: Ints, now_ns: int) -> float:
+        """Return the speed that a job would have if it ran these pods on these nodes."""
+
     def affected(self, node_rows: set[int]) -> list[int]:
         """Return the jobs whose speed can change if the pods on these nodes do."""
 
@@ -127,11 +130,13 @@ class JobProgress:
     overhead_ns, lost_ns, requeues, preemptions, resizes : the totals for the frame of jobs
     position, last_key : see `QueuedJob`
     running     : job -> its bound pods, int64[n]
+    top_speed   : the highest speed of any job so far, and at least 1
     """
 
     name = "job-progress"
     rank: int = Rank.PODS
     speeds: SpeedPort | None = None
+    top_speed = 1.0
 
     def __init__(
         self, state: ClusterStatePort, table: JobTable, kubelets: KubeletsPort, checkpoints: Checkpoints
@@ -178,6 +183,39 @@ class JobProgress:
         """Return int64[n]: when the pods finish at their current speed; NEVER for those that do not advance."""
         self.grow()
         return self._pod_end[pod_rows]
+
+    def time_left_ns(self, pod_rows: Ints, work_ns: Floats | Ints, now_ns: int, speed: float = 1.0) -> Floats:
+        """Return float64[n]: how long pods of jobs will hold their nodes, if they have this much work in total.
+
+        A bound pod keeps its current speed. A pending one pays its start or restart cost, and then runs at `speed`.
+        """
+        self.grow()
+        state, jobs, done_ns = self._state, self._table.jobs_of(pod_rows), self._pod_done[pod_rows]
+        is_bound = is_known = state.pod_node[pod_rows] >= 0
+        if is_bound.any():
+            is_known = is_bound & np.isin(pod_rows, np.concatenate([pod_rows[:0], *self.running.values()]))
+        speeds = np.where(is_known, self.speed[jobs], speed)
+        for job in set(jobs[is_bound & ~is_known].tolist()):  # bound since the last `sync`
+            speeds[is_bound & (jobs == job)] = self.speed_with(job, jobs[:0], jobs[:0], now_ns)
+        for owner, saved in self._orphaned.items():
+            if saved:
+                done_ns[~is_known & (done_ns == 0) & (state.pod_owner[pod_rows] == owner)] = saved[0]
+        cost_ns = np.where((self.attained_ns[jobs] > 0) | (done_ns > 0), *self._costs_ns[::-1])
+        advances = is_known & (self.resume_ns[jobs] < NEVER)
+        begin_ns = np.where(advances, np.maximum(self.since_ns[jobs], self.resume_ns[jobs]) - now_ns, cost_ns)
+        left_ns = np.where(work_ns < NEVER, work_ns - done_ns, np.inf)
+        with np.errstate(divide="ignore"):
+            run_ns = np.divide(left_ns, np.minimum(speeds, NEVER), out=np.zeros(len(jobs)), where=left_ns > 0)
+        return np.asarray(np.maximum(begin_ns + np.rint(run_ns), 0))
+
+    def speed_with(self, job: int, pod_rows: Ints, node_rows: Ints, now_ns: int) -> float:
+        """Return the speed that a job would have with its bound pods, and these further pods on these nodes."""
+        bound = self._table.pods_of(job)
+        bound = bound[self._state.pod_node[bound] >= 0]
+        pods, nodes = np.concatenate([bound, pod_rows]), np.concatenate([self._state.pod_node[bound], node_rows])
+        if self.speeds is None:
+            return len(pods) / (self._table.nominal.item(job) or len(pods))
+        return self.speeds.speed_on(job, pods, nodes, now_ns)
 
     def saved_ns(self, pod_rows: Ints) -> float:
         """Return the total work that these pods would keep after a fault."""
@@ -233,6 +271,7 @@ class JobProgress:
         pods, nominal = self.running[job], self._table.nominal.item(job)
         speed = len(pods) / (nominal or len(pods)) if self.speeds is None else self.speeds.speed(job, now_ns)
         self.speed[job], begin_ns = speed, max(now_ns, self.resume_ns.item(job))
+        self.top_speed = max(self.top_speed, speed)
         work = zip(self._kubelets.lifetime(pods).tolist(), self._pod_done[pods].tolist(), strict=True)
         ends = [min(begin_ns + _time_for(total, done, speed), NEVER) for total, done in work]
         if min(ends) < NEVER and min(ends) != self._pod_end[pods].min():

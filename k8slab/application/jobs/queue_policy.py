@@ -9,6 +9,8 @@ from inspect import getdoc
 from pathlib import Path
 from typing import Any, Final, Literal, get_args
 
+import numpy as np
+
 from k8slab.application.jobs import preemptive_orders
 from k8slab.application.jobs.queued_job import QueuedJob
 from k8slab.errors import InputError, UnknownName
@@ -32,8 +34,8 @@ def submit_time(job: QueuedJob) -> Any:
 
 
 def runtime_estimate(job: QueuedJob) -> Any:
-    """Order jobs from the shortest estimate to the longest."""
-    return job.estimate_s
+    """Order jobs from the shortest estimate to the longest, without the work that they have saved."""
+    return np.maximum(job.estimate_s - job.done_s, 0)
 
 
 def dominant_share(job: QueuedJob) -> Any:

@@ -124,6 +124,8 @@ class QueuedJob:
     @property
     def done_s(self) -> Any:
         """The work that the job has done and not lost, in seconds of its run time in the trace."""
+        if self._inputs.progress is None:  # a waiting job then starts from zero
+            return self.submit_s * 0
         return self._progress.done_at(self._jobs, self._inputs.now_ns) / SECOND_NS
 
     @property

@@ -15,7 +15,7 @@ from k8slab.application.jobs.queue_policy import QueuePolicy
 from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.jobs.tracker import JobTracker, WaitingJob
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.selectors import selector_mask
@@ -63,6 +63,16 @@ class QueueParts:
     may_grow: Callable[[int], bool]
     force: bool
     attempts: int = 0
+
+    def expected_ends(self, inputs: OrderInputs) -> Ints:
+        """Return int64[n]: when each pod of `tracker.running` is expected to end."""
+        running, now_ns = self.tracker.running, inputs.now_ns
+        if inputs.progress is None:
+            return np.fromiter(running.values(), dtype=np.int64, count=len(running))
+        pods = np.fromiter(running, dtype=np.int64, count=len(running))
+        left_ns = inputs.progress.time_left_ns(pods, self.table.estimate_ns[self.table.job_of[pods]], now_ns)
+        ends = left_ns < (NEVER - now_ns) // 2
+        return np.where(ends, now_ns + np.where(ends, left_ns, 0).astype(np.int64), NEVER)
 
 
 class _Reservation(NamedTuple):
@@ -247,7 +257,7 @@ class SchedulingPass:
 
     def _backfill(self, head: int, jobs: Ints) -> None:
         """Start the jobs that end by the head's shadow time, or that leave room for the head then."""
-        queue, now_ns = self._parts.queue, self._inputs.now_ns
+        queue, now_ns, progress = self._parts.queue, self._inputs.now_ns, self._inputs.progress
         if queue.when_blocked != "backfill":
             return
         jobs = self._fitting(jobs)
@@ -256,15 +266,35 @@ class SchedulingPass:
         if queue.backfill_order is not None:
             jobs = jobs[sort_positions(queue.backfill_order, self._inputs, jobs)]
         reservation = self._reserve(head)
-        overruns = np.minimum(self._parts.table.estimate_ns[jobs], NEVER - now_ns) > reservation.shadow_ns - now_ns
+        window_ns = np.inf if reservation.shadow_ns == NEVER else reservation.shadow_ns - now_ns
+        time_ns: Ints | Floats = self._parts.table.estimate_ns[jobs]
+        if progress is not None:
+            # A job's speed depends on its nodes, so this is a lower bound, and each start is checked again.
+            pods = np.array([self._waiting[job].pods.item(0) for job in jobs.tolist()])
+            time_ns = progress.time_left_ns(pods, time_ns, now_ns, progress.top_speed)
+        overruns = time_ns > window_ns
         eligible = ~overruns | self._within_spare(reservation, head, jobs)
-        jobs, first = jobs[eligible], 0
-        for position in np.flatnonzero(overruns[eligible]).tolist():
+        jobs, overruns, first = jobs[eligible], overruns[eligible], 0
+        for position in np.flatnonzero(overruns | (progress is not None)).tolist():
             self._start_each(jobs[first:position])
             job, first = jobs.item(position), position + 1
-            if self._may_fit(job) and self._within_spare(reservation, head, job):
+            if not self._may_fit(job) or (not overruns[position] and self._start_in_time(job, window_ns)):
+                continue
+            if self._within_spare(reservation, head, job):
                 self._start_on_spare(reservation, head, job)
         self._start_each(jobs[first:])
+
+    def _start_in_time(self, job: int, window_ns: float) -> bool:
+        """Start a job if it ends within this time at its speed on the nodes that the policy chooses."""
+        progress, now_ns = self._inputs.progress, self._inputs.now_ns
+        if progress is None or (placed := self._place(job)) is None:
+            return False
+        speed = progress.speed_with(job, *placed, now_ns)
+        if progress.time_left_ns(placed[0], self._parts.table.estimate_ns[job], now_ns, speed).max() > window_ns:
+            self._parts.placer.forget(placed[0])
+            return False
+        self._bind(*placed)
+        return True
 
     def _reserve(self, head: int) -> _Reservation:
         parts, waiting, future = self._parts, self._waiting[head], self._parts.model.free()
@@ -273,7 +303,7 @@ class SchedulingPass:
         is_exact = model.is_exact(waiting) and not model.fits(future, head, waiting)
         shadow_ns = kernels.capacity.shadow_time(
             future, model.needs, waiting.pods, waiting.needed, parts.tracker.least[head], model.domains(head, waiting),
-            model.running(), self._inputs.now_ns,
+            model.running(parts.expected_ends(self._inputs)), self._inputs.now_ns,
         )  # fmt: skip
         return _Reservation(shadow_ns, future, is_exact and bool(parts.state.plain(waiting.pods).all()))
 

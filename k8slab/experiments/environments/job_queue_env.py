@@ -69,12 +69,14 @@ def _observation(candidates: Candidates, slots: int) -> dict[str, Any]:
     shares = units.T / np.maximum(capacity, 1)
     free = (state.allocatable - state.requested)[:, state.node_alive].sum(axis=1, dtype=np.float64)
     # A job that has exceeded its estimate is expected to end at any moment, but has not ended yet.
-    left_ns = np.maximum(np.fromiter(running.values(), np.int64) - inputs.now_ns, 1)
+    left_ns = np.maximum(parts.expected_ends(inputs) - inputs.now_ns, 1)
     released = (left_ns <= _HORIZONS_NS[:, None]) @ state.pod_request[[*running]].astype(np.float64)
     observation["free"][:] = np.clip((free + released) @ shares, 0, 1).T
+    done_ns = 0 if inputs.progress is None else inputs.progress.done_ns[jobs]
+    estimate_ns = np.maximum(table.estimate_ns[jobs] - done_ns, 0)
     observation["jobs"][: len(jobs)] = np.column_stack([
         np.ones(len(jobs)), _squashed(inputs.now_ns - table.submit_ns[jobs], _HOUR_NS),
-        _squashed(table.estimate_ns[jobs], _HOUR_NS), table.total[jobs] @ shares, _squashed(table.size[jobs], 8),
+        _squashed(estimate_ns, _HOUR_NS), table.total[jobs] @ shares, _squashed(table.size[jobs], 8),
         inputs.shares()[table.tenant[jobs]], _squashed(table.priority[jobs].astype(np.float64), 1000),
     ]).clip(-1, 1)  # fmt: skip
     observation["waiting"][:] = _squashed(len(parts.tracker.waiting), slots)

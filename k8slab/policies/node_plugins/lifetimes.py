@@ -23,8 +23,8 @@ def duration_s(pods: PodColumns, rows: Ints | slice) -> Floats:
     return np.where(pods.duration_ns[rows] == NEVER, np.inf, pods.duration_ns[rows] / 1e9)
 
 
-def expected_s(pods: PodColumns, rows: Ints | slice) -> Floats:
-    """Return the expected run times, float64[n], of some pods: the estimate, or else `duration_s`."""
+def expected_s(pods: PodColumns, rows: Ints | slice, elapsed_s: Floats | float = 0.0) -> Floats:
+    """Return float64[n]: the estimate of some pods, or else `duration_s`, minus their progress or else `elapsed_s`."""
     estimates = []
     if (label := pods.labels.get(ESTIMATE_LABEL)) is not None:
         codes, inverse = np.unique(label.codes[rows], return_inverse=True)
@@ -34,7 +34,8 @@ def expected_s(pods: PodColumns, rows: Ints | slice) -> Floats:
     expected = duration_s(pods, rows)
     for estimate in estimates:
         expected = np.where(np.isnan(estimate), expected, estimate)
-    return expected
+    left_s = np.nan if pods.time_left_s is None else pods.time_left_s(pods.rows[rows], expected)
+    return np.where(np.isnan(left_s), expected - elapsed_s, left_s)
 
 
 def _seconds(text: str) -> float:
@@ -69,7 +70,7 @@ def current_remaining_times(snapshot: SchedulingSnapshot) -> Floats:
 
 
 def _remaining_s(pods: PodColumns, rows: Ints | slice, now_ns: int) -> Floats:
-    return np.asarray(expected_s(pods, rows) - (now_ns - np.minimum(pods.started_ns[rows], now_ns)) / 1e9)
+    return expected_s(pods, rows, (now_ns - np.minimum(pods.started_ns[rows], now_ns)) / 1e9)
 
 
 def _add(result: Floats, remaining_s: Floats, node_rows: Ints) -> None:

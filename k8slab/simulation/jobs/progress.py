@@ -5,13 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+import numpy as np
+
 from k8slab.application.jobs.active_job import JobInputs
 from k8slab.application.jobs.allocation import Allocator
 from k8slab.application.jobs.preemptive_pass import PreemptivePass
 from k8slab.application.jobs.progress import Checkpoints, JobProgress
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.speed import JobSpeeds, Speed
+from k8slab.application.jobs.table import JobTable
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU
+from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.simulation.runtime.world import World
 
 
@@ -23,6 +29,7 @@ def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequen
     progress = JobProgress(state, parts.table, world.kubelets, checkpoints or Checkpoints())
     world.parts.progress = scheduler.progress = progress
     world.kubelets.on_halt = progress.halt
+    world.kubelets.time_left_s = partial(_time_left_s, world.clock, parts.table, progress)
     world.calendar.add(progress)
     inputs = JobInputs(scheduler.order_inputs(0), state, partial(world.usage.full, resource=state.schema.index(CPU)))
     if speeds:
@@ -31,6 +38,12 @@ def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequen
         scheduler.plan = Allocator(parts, inputs, scheduler).run
     elif parts.queue.preemption is not None:
         scheduler.plan = partial(_preemptive_pass, scheduler, progress)
+
+
+def _time_left_s(clock: VirtualClock, table: JobTable, progress: JobProgress, pod_rows: Ints, work_s: Floats) -> Floats:
+    left_s, in_job = np.full(len(pod_rows), np.nan), table.jobs_of(pod_rows) >= 0
+    left_s[in_job] = progress.time_left_ns(pod_rows[in_job], work_s[in_job] * SECOND_NS, clock.now()) / SECOND_NS
+    return left_s
 
 
 def _preemptive_pass(scheduler: JobScheduler, progress: JobProgress, now_ns: int) -> int:

@@ -16,7 +16,7 @@ from k8slab.application.workloads.controller import WorkloadController, Workload
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import ApiObjects
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, Names
 from k8slab.domain.resources import CPU, MEMORY, PODS, ResourceSchema
 from k8slab.domain.streams import Streams
@@ -193,6 +193,10 @@ class _Measurements:
 
     def duration_ns(self, pod_rows: Ints) -> Ints:
         return self.kubelets.lifetime(pod_rows)
+
+    @property
+    def time_left_s(self) -> Callable[[Ints, Floats], Floats] | None:
+        return self.kubelets.time_left_s
 
     def usage_offset(self) -> Ints:
         return self.usage.node_offset(self.clock.now())

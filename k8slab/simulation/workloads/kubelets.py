@@ -10,7 +10,7 @@ import numpy.typing as npt
 
 from k8slab import kernels
 from k8slab.application.runtime.calendar import Rank
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort
@@ -50,6 +50,8 @@ class Kubelets:
     is_stalled: Callable[[Ints], npt.NDArray[np.bool_]] | None = None
     # Set by a controller that finishes the pods in place of the kubelets. It takes the pods of nodes that go down.
     on_halt: Callable[[Ints, int], None] | None = None
+    # Set by the same controller. See `PodColumns.time_left_s`.
+    time_left_s: Callable[[Ints, Floats], Floats] | None = None
 
     def __init__(self, state: ClusterStatePort) -> None:
         self._state = state
