@@ -148,9 +148,8 @@ class KueueController:
 
     def _shape(self, pods: Ints) -> tuple[tuple[PodSet, ...], list[str]]:
         """Return the pod sets of a job in the order of their first pods, and the pod set of each pod by row."""
-        rows = pods if len(pods) == 1 else sorted(pods.tolist())
-        columns = zip(self.jobs.template[rows].tolist(), self._state.pod_request[rows].tolist(), strict=True)
-        kinds = tuple((template, *request) for template, request in columns)
+        templates, requests = self.jobs.template, self._state.pod_request
+        kinds = tuple([(templates.item(pod), *requests[pod].tolist()) for pod in sorted(pods.tolist())])
         if kinds not in self._shapes:
             sets: dict[tuple[int, ...], PodSet] = {}
             for kind, size in Counter(kinds).items():

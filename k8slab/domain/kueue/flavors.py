@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import NEVER
+from k8slab.domain.kueue.pending import Shape
 from k8slab.domain.kueue.preemption import Victims, find_victims, may_have_victims, shift
-from k8slab.domain.kueue.quota import Flavors, PodSet, Queue, Usage, Workload
+from k8slab.domain.kueue.quota import Demand, Flavors, Option, PodSet, Queue, Usage, Workload
 from k8slab.domain.resources import PODS
 
 # How a request fits, from worst to best. Only the last three can end a scan.
@@ -32,15 +33,9 @@ class Assignment(NamedTuple):
     resume: tuple[int, ...]
 
 
-class _Fit(NamedTuple):
-    """How one resource fits one flavor. The better fit has the higher rank."""
-
-    rank: tuple[int, int, int]
-    mode: int
-    level: int
-
-
-_NO_FIT: Final = _Fit((NO_FIT, 0, 0), NO_FIT, 0)
+# How one resource fits one flavor: three numbers that rank the better fit higher, and then its mode and level.
+_Fit = tuple[int, int, int, int, int]
+_NO_FIT: Final = (NO_FIT, 0, 0, NO_FIT, 0)
 
 
 def grouped_requests(queue: Queue, pod_set: PodSet) -> list[tuple[tuple[str, ...], dict[str, int]]]:
@@ -53,21 +48,41 @@ def grouped_requests(queue: Queue, pod_set: PodSet) -> list[tuple[tuple[str, ...
     return [((), requests)] if requests else groups
 
 
-def leading_failures(queue: Queue, workloads: Iterable[Workload]) -> int:
-    """Count the first workloads of a queue for which `assign` surely finds no room, victims or resume position.
+def demand_of(queue: Queue, pod_sets: tuple[PodSet, ...]) -> Demand:
+    """Return the options of pod sets in a queue."""
+    scans, counts = [], []
+    for pod_set in pod_sets:
+        groups = []
+        for flavors, requests in grouped_requests(queue, pod_set):
+            counts.append(len(flavors))
+            groups.append([
+                Option(
+                    position, (position + 1) % len(flavors),
+                    {queue.slots[flavor, name]: amount for name, amount in requests.items()},
+                    dict.fromkeys(requests, flavor),
+                )
+                for position, flavor in enumerate(flavors) if flavor not in pod_set.unsuitable
+            ])  # fmt: skip
+        scans.append((pod_set.name, groups))
+    if len(counts) > 1 and max(counts) > 1:
+        return Demand(scans)
+    return Demand(scans, [[[*one.usage.items()] for one in options] for _, groups in scans for options in groups])
+
+
+def leading_failures(queue: Queue, shapes: list[Shape]) -> int:
+    """Count the first shapes of a queue for whose heads `assign` surely finds no room, victims or resume position.
 
     This is much faster than `assign`, and may stop early.
     """
-    count, available, may_preempt = 0, {}, {}
-    for workload in workloads:
-        if workload.demands is None:
-            workload.demands = _demands(workload)
-        for flavors in workload.demands:
-            for usage in flavors:
-                for slot, amount in usage.items():
+    count, available, without_victims = 0, {}, None
+    for shape in shapes:
+        workload = shape[0][3]
+        for options in workload.demand.usages:
+            for usage in options:
+                for slot, amount in usage:
                     if slot not in available:
-                        available[slot] = max(0, queue.available(slot))
-                    if amount > available[slot]:
+                        available[slot] = queue.available(slot)
+                    if amount > available[slot] and amount:
                         break
                 else:
                     break  # The group fits this flavor.
@@ -75,80 +90,80 @@ def leading_failures(queue: Queue, workloads: Iterable[Workload]) -> int:
                 break  # The group fits no flavor.
         else:
             return count
-        if workload.priority not in may_preempt:
-            may_preempt[workload.priority] = may_have_victims(workload)
-        if may_preempt[workload.priority]:
-            return count
+        if queue.preempts and workload.priority != without_victims:
+            if may_have_victims(workload):
+                return count
+            without_victims = workload.priority
         count += 1
     return count
-
-
-def _demands(workload: Workload) -> list[list[Usage]]:
-    """Return the usage of each group in each flavor, or nothing if a failed attempt can leave a resume position."""
-    scans = [scan for pod_set in workload.pod_sets for scan in grouped_requests(workload.queue, pod_set)]
-    if len(scans) > 1 and any(len(flavors) > 1 for flavors, _ in scans):
-        return []
-    return [
-        [{workload.queue.slots[flavor, name]: amount for name, amount in requests.items()} for flavor in flavors]
-        for flavors, requests in scans
-    ]
 
 
 def assign(workload: Workload, strategies: tuple[str, ...]) -> Assignment:
     """Choose flavors, starting at the workload's resume positions, and victims if it does not fit."""
     queue, mode, level = workload.queue, FIT, 0
-    usage: dict[int, int] = {}
-    flavors: dict[str, dict[str, str]] = {}
-    need: set[int] = set()
-    resume: list[int] = []
-    for pod_set in workload.pod_sets:
-        chosen: list[tuple[str, dict[str, int], list[_Fit], int]] = []
-        for names, requests in grouped_requests(queue, pod_set):
-            start = workload.resume[scan] if (scan := len(resume) + len(chosen)) < len(workload.resume) else 0
-            flavor, fits, position = _scan(workload, pod_set, names, start, requests, usage, strategies)
-            if not flavor:
-                return Assignment(workload, NO_FIT, level, usage, flavors, {}, tuple(resume) if any(resume) else ())
-            chosen.append((flavor, requests, fits, position))
-        assigned = flavors[pod_set.name] = {}
-        for flavor, requests, fits, position in chosen:
-            resume.append(position)
-            mode = mode if min(fits).mode == FIT else PREEMPT
-            for (resource, amount), fit in zip(requests.items(), fits, strict=True):
-                slot, assigned[resource], level = queue.slots[flavor, resource], flavor, max(level, fit.level)
-                usage[slot] = usage.get(slot, 0) + amount
-                if fit.mode != FIT:
-                    need.add(slot)
+    usage: Usage = {}
+    flavors: dict[str, Mapping[str, str]] = {}
+    need: list[int] = []
+    resume: tuple[int, ...] = ()
+    for name, groups in workload.demand.scans:
+        earlier, earlier_level, earlier_resume = usage, level, resume
+        assigned: Mapping[str, str] = {}
+        for options in groups:
+            start = workload.resume[len(resume)] if len(resume) < len(workload.resume) else 0
+            option, worst, highest, short, position = _scan(workload, options, start, earlier, strategies)
+            if option is None:
+                resume = earlier_resume if any(earlier_resume) else ()
+                return Assignment(workload, NO_FIT, earlier_level, earlier, flavors, {}, resume)
+            mode, level = mode if worst == FIT else PREEMPT, highest if highest > level else level
+            resume += (position,)
+            need += short
+            assigned = {**assigned, **option.flavors} if assigned else option.flavors
+            usage = {**usage, **_on_top(option.usage, usage)} if usage else option.usage
+        flavors[name] = assigned
     victims: Victims = {}
-    if mode == PREEMPT:
+    if mode == PREEMPT and queue.preempts:
         pods = {queue.slots[assigned[PODS], PODS] for assigned in flavors.values() if PODS in assigned}
-        victims = find_victims(workload, {slot: usage[slot] for slot in usage.keys() - pods}, need, strategies)
-        mode = PREEMPT if victims else NO_CANDIDATES
-    return Assignment(workload, mode, level, usage, flavors, victims, tuple(resume) if any(resume) else ())
+        victims = find_victims(workload, {slot: usage[slot] for slot in usage.keys() - pods}, set(need), strategies)
+    mode = mode if mode == FIT or victims else NO_CANDIDATES
+    return Assignment(workload, mode, level, usage, flavors, victims, resume if any(resume) else ())
+
+
+def _on_top(usage: Usage, earlier: Usage) -> Usage:
+    return {slot: amount + earlier.get(slot, 0) for slot, amount in usage.items()}
 
 
 def _scan(
-    workload: Workload, pod_set: PodSet, flavors: tuple[str, ...], start: int, requests: dict[str, int], earlier: Usage,
-    strategies: tuple[str, ...],
-) -> tuple[str, list[_Fit], int]:  # fmt: skip
-    """Return the flavor for one group, or "", the fit of each resource in it, and the next resume position."""
-    queue, config = workload.queue, workload.queue.config
-    best, best_fits, best_rank = "", [], _NO_FIT.rank
-    for index in range(start, len(flavors)):
-        if (flavor := flavors[index]) in pod_set.unsuitable:
+    workload: Workload, options: list[Option], start: int, earlier: Usage, strategies: tuple[str, ...]
+) -> tuple[Option | None, int, int, list[int], int]:
+    """Choose the option for one group.
+
+    Return it or None, the mode of its worst resource, its highest level, the slots that do not fit, and the next resume
+    position.
+    """
+    config, best_fit = workload.queue.config, _NO_FIT
+    best: tuple[Option | None, int, int, list[int], int] = None, NO_FIT, 0, [], 0
+    for option in options:
+        if option.position < start:
             continue
-        fits = []
-        for resource, amount in requests.items():
-            slot = queue.slots[flavor, resource]
-            fits.append(fit := _fit(workload, slot, amount + earlier.get(slot, 0), strategies))
-            if fit is _NO_FIT:
+        worst, highest, short = None, 0, []
+        for slot, amount in (_on_top(option.usage, earlier) if earlier else option.usage).items():
+            if (fit := _fit(workload, slot, amount, strategies)) is _NO_FIT:
                 break
-        rank, mode, level = min(fits)
-        may_stop = mode == FIT or (mode >= PREEMPT and config.stops_at_preemption)
-        if may_stop and (config.stops_at_borrowing or not level):
-            return flavor, fits, (index + 1) % len(flavors)
-        if rank > best_rank:
-            best, best_fits, best_rank = flavor, fits, rank
-    return best, best_fits, 0
+            if worst is None or fit < worst:
+                worst = fit
+            if fit[4] > highest:
+                highest = fit[4]
+            if fit[3] != FIT:
+                short.append(slot)
+        else:
+            assert worst is not None
+            mode = worst[3]
+            may_stop = mode == FIT or (mode >= PREEMPT and config.stops_at_preemption)
+            if may_stop and (config.stops_at_borrowing or not worst[4]):
+                return option, mode, highest, short, option.resume
+            if worst > best_fit:
+                best, best_fit = (option, mode, highest, short, 0), worst
+    return best
 
 
 def _fit(workload: Workload, slot: int, amount: int, strategies: tuple[str, ...]) -> _Fit:
@@ -160,10 +175,10 @@ def _fit(workload: Workload, slot: int, amount: int, strategies: tuple[str, ...]
         preempts_to_borrow = config.borrow_threshold is not None or (strategies and config.reclaim != NEVER)
         if not (amount <= queue.quota[slot] or may_reclaim or preempts_to_borrow):
             return _NO_FIT
-        if not (victims := find_victims(workload, {slot: amount}, (slot,), strategies)):
-            return _Fit((NO_CANDIDATES, 0, -level), NO_CANDIDATES, level)
+        if not (queue.preempts and (victims := find_victims(workload, {slot: amount}, (slot,), strategies))):
+            return NO_CANDIDATES, 0, -level, NO_CANDIDATES, level
         mode = PREEMPT if any(victim.queue is queue for victim in victims) else RECLAIM
         shift(victims, -1)
         level = queue.borrow_level(slot, amount)[0]
         shift(victims, 1)
-    return _Fit((PREEMPT, -level, mode) if config.prefers_preemption else (PREEMPT, mode, -level), mode, level)
+    return (PREEMPT, -level, mode, mode, level) if config.prefers_preemption else (PREEMPT, mode, -level, mode, level)

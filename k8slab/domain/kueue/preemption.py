@@ -87,7 +87,7 @@ def _classical_victims(preemptor: Workload, wanted: Usage, need: Collection[int]
     elif threshold is None and all(group != _HIERARCHY for _, group, _ in candidates):
         attempts = [False, True]
     candidates += [(workload, _OWN, ()) for workload in _candidates(preemptor, queue, need)]
-    candidates.sort(key=lambda item: (not item[0].is_evicting, item[1], item[0].victim_order()))
+    candidates.sort(key=lambda item: (not item[0].is_evicting, item[1], item[0].victim_order))
     for may_borrow in attempts:
         removed: Victims = {}
         for workload, group, borrowers in candidates:
@@ -200,7 +200,7 @@ def _targets(own: Queue, candidates: dict[Node, list[Workload]]) -> Iterator[Nod
         if not isinstance(node, Queue):
             return node.share(), True
         first = candidates[node][0]
-        return node.share(), False, first.is_evicting, node is not own, [-key for key in first.victim_order()]
+        return node.share(), False, first.is_evicting, node is not own, [-key for key in first.victim_order]
 
     while is_eligible(node := own.root):
         while children := list(filter(is_eligible, node.children)):

@@ -6,11 +6,11 @@ A slot is the index of a (flavor, resource) pair. Source: pkg/cache/scheduler in
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from k8slab.domain.kueue.config import ClusterQueue, Cohort, KueueConfig
+from k8slab.domain.kueue.config import NEVER, ClusterQueue, Cohort, KueueConfig
 
 # Amounts by slot.
 Usage = Mapping[int, int]
@@ -29,6 +29,26 @@ class PodSet(NamedTuple):
     unsuitable: frozenset[str] = frozenset()
 
 
+class Option(NamedTuple):
+    """A flavor that suits the requests of a pod set in one resource group. `resume` is the position of the next."""
+
+    position: int
+    resume: int
+    usage: Usage
+    flavors: Mapping[str, str]
+
+
+class Demand(NamedTuple):
+    """The options of a workload in its queue.
+
+    scans  : the name of each pod set, and the options of each of its groups
+    usages : the usage of each option of each group; empty if a failed attempt can leave a resume position
+    """
+
+    scans: Sequence[tuple[str, list[list[Option]]]] = ()
+    usages: Sequence[list[Iterable[tuple[int, int]]]] = ()
+
+
 @dataclass(eq=False, slots=True)
 class Workload:
     """A job as Kueue sees it. `number` is unique, and breaks ties as the UID does.
@@ -36,7 +56,8 @@ class Workload:
     usage  : the quota that it holds; None unless it is admitted
     resume : the flavor at which each scan of its next attempt starts; () for the first flavors
     resume_stamp : the cycle and the generation of its queue when `resume` was recorded
-    demands : see `flavors.leading_failures`, which fills it
+    victim_order : its sort key among candidates for preemption, while it is admitted
+    demand : set when it is submitted
     """
 
     number: int
@@ -45,15 +66,11 @@ class Workload:
     created_ns: int
     pod_sets: tuple[PodSet, ...]
     usage: Usage | None = None
-    admitted_ns: int = 0
+    victim_order: tuple[int, ...] = ()
     is_evicting: bool = False
     resume: tuple[int, ...] = ()
     resume_stamp: tuple[int, int] = (0, 0)
-    demands: list[list[Usage]] | None = None
-
-    def victim_order(self) -> tuple[int, int, int]:
-        """Return the sort key among candidates for preemption."""
-        return self.priority, -self.admitted_ns, self.number
+    demand: Demand = Demand()  # noqa: RUF009  # immutable
 
 
 class Node:
@@ -173,6 +190,7 @@ class Queue(Node):
 
     admitted   : its workloads that hold quota, in `Workload.victim_order`
     generation : counts their admissions and releases
+    preempts   : whether any of its preemption policies is on
     """
 
     def __init__(self, config: ClusterQueue, parent: Node | None, slots: Mapping[tuple[str, str], int]) -> None:
@@ -180,6 +198,7 @@ class Queue(Node):
         self.config, self.queues = config, [self]
         self.admitted: list[Workload] = []
         self.generation = 0
+        self.preempts = config.within_queue != NEVER or config.reclaim != NEVER
 
 
 def build_queues(config: KueueConfig) -> dict[str, Queue]:

@@ -5,16 +5,19 @@ from __future__ import annotations
 from bisect import insort
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
+from functools import cache
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import KueueConfig
-from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, leading_failures
+from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, demand_of, leading_failures
 from k8slab.domain.kueue.pending import PendingWorkloads
 from k8slab.domain.kueue.preemption import shift
 from k8slab.domain.kueue.quota import Flavors, Node, Queue, Usage, Workload, build_queues
 
 # A workload that preempts the same victim this often is in a preemption cycle.
 CYCLE_REPEATS: Final = 10
+_VICTIM_ORDER: Final = attrgetter("victim_order")
 
 
 class Event(NamedTuple):
@@ -44,11 +47,12 @@ class KueueScheduler:
     def __init__(self, config: KueueConfig, eviction_delay_ns: int = 0) -> None:
         self.config = config
         self.queues = build_queues(config)
-        self.pending = {queue: PendingWorkloads() for queue in self.queues.values()}
+        self.pending = {queue: PendingWorkloads(queue) for queue in self.queues.values()}
         self.log: list[Event] = []
         self._delay_ns = eviction_delay_ns
         self._evictions: deque[tuple[int, Workload]] = deque()
         self._cycle = 0
+        self._demand_of = cache(demand_of)
         self._repeats: defaultdict[Node, Counter[tuple[Workload, Workload]]] = defaultdict(Counter)
         self._stopped: defaultdict[Node, set[Workload]] = defaultdict(set)
 
@@ -59,6 +63,7 @@ class KueueScheduler:
 
     def submit(self, workload: Workload, now_ns: int) -> None:
         """Add a workload to its queue."""
+        workload.demand = self._demand_of(workload.queue, workload.pod_sets)
         self.pending[workload.queue].add(workload)
         self._repeats.pop(workload.queue.root, None)
         self.log.append(Event(now_ns, "submit", workload))
@@ -67,8 +72,8 @@ class KueueScheduler:
         """Give quota to a pending workload."""
         queue = workload.queue
         self.pending[queue].remove(workload)
-        workload.usage, workload.admitted_ns, workload.resume = usage, now_ns, ()
-        insort(queue.admitted, workload, key=Workload.victim_order)
+        workload.usage, workload.resume, workload.victim_order = usage, (), (workload.priority, -now_ns, workload.number)
+        insort(queue.admitted, workload, key=_VICTIM_ORDER)
         self._charge(queue, usage, 1)
         self.log.append(Event(now_ns, "admit", workload, usage, flavors))
 
@@ -87,47 +92,57 @@ class KueueScheduler:
 
     def run(self, now_ns: int) -> None:
         """Run cycles until no workload is active, or the state repeats without an admission or a preemption."""
-        seen = set()
+        seen, active = set(), self.pending.values()
         while True:
             while self._evictions and self._evictions[0][0] <= now_ns:
+                active = self.pending.values()
                 if (victim := self._evictions.popleft()[1]).is_evicting:
                     self.evict(victim, now_ns)
-            heads = [
-                (head := queue.head(), head.resume, len(queue.active))
-                for queue in self.pending.values()
-                if queue.active
-            ]
-            if not heads or (state := tuple(heads)) in seen:
+            if not (active := self._skip_failing_cycles([pending for pending in active if pending.active])):
                 return
-            seen.add(state)
-            self._cycle += 1
-            trees: dict[Node, list[Workload]] = {}
-            for head, _, _ in heads:
+            state, trees = [], {}
+            for pending in active:
+                head = pending.head()
+                state += head, head.resume, len(pending.active)
                 trees.setdefault(head.queue.root, []).append(head)
+            if seen and tuple(state) in seen:
+                return
+            self._cycle += 1
             logged = len(self.log)
-            for workloads in trees.values():
-                self._process(workloads, now_ns)
+            for heads in trees.values():
+                self._process(heads, now_ns)
             if len(self.log) > logged:
                 seen.clear()
             else:
-                self._skip_failing_cycles()
+                seen.add(tuple(state))
 
-    def _skip_failing_cycles(self) -> None:
-        """Run at once the next cycles in which all heads fail. After a release, most of a backlog does."""
-        active = {queue: pending for queue, pending in self.pending.items() if pending.active}
-        cycles = max(
-            (len(pending.active) for queue, pending in active.items() if not queue.config.is_strict), default=0
-        )
-        for queue, pending in active.items():
-            if not cycles or pending.head() is pending.sticky:
-                return
-            tried = pending.active[: 1 if queue.config.is_strict else cycles]
-            if (failing := leading_failures(queue, (entry.workload for entry in tried))) < len(tried):
+    def _skip_failing_cycles(self, active: list[PendingWorkloads]) -> list[PendingWorkloads]:
+        """Run at once the next cycles in which all heads fail, and return the queues that stay active.
+
+        After a release, most of a backlog fails.
+        """
+        cycles = 0
+        for pending in active:
+            if len(pending.active) > cycles and not pending.queue.config.is_strict:
+                cycles = len(pending.active)
+        for pending in active:
+            if not cycles or (pending.sticky and pending.head() is pending.sticky):
+                return active
+            tried = pending.active[: 1 if pending.queue.config.is_strict else cycles]
+            if (failing := leading_failures(pending.queue, tried)) < len(tried):
                 cycles = failing
+        if not cycles:
+            return active
         self._cycle += cycles
-        for queue, pending in active.items() if cycles else ():
-            pending.head().resume = ()
-            pending.park_first(0 if queue.config.is_strict else cycles)
+        left = []
+        for pending in active:
+            if pending.queue.config.is_strict:
+                pending.head().resume = ()
+            else:
+                pending.park_first(cycles)
+            if pending.active:
+                left.append(pending)
+        return left
 
     def _charge(self, queue: Queue, usage: Usage, sign: int) -> None:
         queue.add(usage, sign)
@@ -141,7 +156,8 @@ class KueueScheduler:
             self._charge(workload.queue, workload.usage, -1)
         workload.usage, workload.is_evicting = None, False
         for queue in workload.queue.root.queues:
-            self.pending[queue].flush()
+            if (pending := self.pending[queue]).parked:
+                pending.flush()
 
     def _nominate(self, workload: Workload) -> Assignment:
         queue, (cycle, generation) = workload.queue, workload.resume_stamp
@@ -156,23 +172,24 @@ class KueueScheduler:
 
     def _process(self, heads: list[Workload], now_ns: int) -> None:
         """Decide on the heads of one tree, and park those that fail in all flavors."""
-        if all(leading_failures(head.queue, [head]) for head in heads):
-            failed = heads
-        else:
-            entries = [self._nominate(head) for head in heads]
-            failed = [entry.workload for entry in entries if entry.mode < PREEMPT and not entry.resume]
-            for entry in self._decide(entries) if len(failed) < len(entries) else ():
-                if entry.mode == FIT:
-                    self.admit(entry.workload, entry.usage, entry.flavors, now_ns)
-                else:
-                    self._preempt(entry, now_ns)
-        for workload in failed:
-            workload.resume = ()
-            if not workload.queue.config.is_strict:
-                self.pending[workload.queue].park(workload)
+        entries, hopeful = [], 0
+        for head in heads:
+            entries.append(entry := self._nominate(head))
+            if entry.mode >= PREEMPT:
+                hopeful += 1
+            elif not entry.resume and not head.queue.config.is_strict:
+                self.pending[head.queue].park(head)
+        for entry in self._decide(entries, hopeful) if hopeful else ():
+            if entry.mode == FIT:
+                self.admit(entry.workload, entry.usage, entry.flavors, now_ns)
+            else:
+                self._preempt(entry, now_ns)
 
-    def _decide(self, entries: list[Assignment]) -> list[Assignment]:
-        """Return the entries that still fit when their turn comes. Each sets quota aside from the later ones."""
+    def _decide(self, entries: list[Assignment], hopeful: int) -> list[Assignment]:
+        """Return the entries that still fit when their turn comes. Each sets quota aside from the later ones.
+
+        hopeful : the number of entries that fit or have victims
+        """
         accepted, set_aside = [], []
         taken: set[Workload] = set()
         for entry in _by_share(entries) if self.config.fair_strategies else sorted(entries, key=_classical_order):
@@ -188,6 +205,8 @@ class KueueScheduler:
                     accepted.append(entry)
                     taken.update(entry.victims)
                 shift(leaving, 1)
+            if not (hopeful := hopeful - (entry.mode >= PREEMPT)):
+                break
             if usage:
                 queue.add(usage)
                 set_aside.append((queue, usage))
