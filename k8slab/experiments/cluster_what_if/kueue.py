@@ -10,6 +10,7 @@ import pandas as pd
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import KUEUE_KINDS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.pods import PodReader, priority
 from k8slab.datasets.kubernetes.replicas import desired_job_pods, inactive_reason
 from k8slab.datasets.kubernetes.requests import integer_amount
@@ -60,11 +61,17 @@ def admit_applied(before: Dump, dump: Dump) -> list[Decision]:
     jobs = [job for job in dump.of("Job") if QUEUE_LABEL in job.labels and job is not before.get("Job", job.full_name)]
     if not dump.kueue_objects("ClusterQueue"):
         for job in jobs:
-            dump.report.add("kueue-incomplete", f"the ClusterQueue of {job.title}")
+            dump.report.add("kueue-incomplete", f"the ClusterQueue of {_title(job)}")
         return []
     if not jobs and dump.kueue_objects(*KUEUE_KINDS) == before.kueue_objects(*KUEUE_KINDS):
         return []
     return _Cluster(before, dump).decide(jobs)
+
+
+def _title(job: ApiObject) -> str:
+    """Return the title of a Job, or that of the JobSet for which it stands."""
+    kind, _, name = job.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")
+    return f"{kind} {job.namespace}/{name}" if name else job.title
 
 
 def _owners(obj: ApiObject) -> list[str]:
@@ -86,6 +93,7 @@ class _Cluster:
         self._names: list[str] = []
         self._objects: list[ApiObject] = []
         self._applied: list[Workload] = []
+        self._jobs: dict[str, list[ApiObject]] = {}
         self._blocked: list[Decision] = []
         self._now_ns = dump.taken_ns or 0
 
@@ -98,10 +106,12 @@ class _Cluster:
         self._now_ns, logged = self._now_ns + 1, len(kueue.log)
         kueue.run(self._now_ns)
         for job in jobs:
-            if job.title in self._names:
-                dump.report.add("unmodeled-field", f"the change to {job.title}, which Kueue already manages")
+            self._jobs.setdefault(_title(job), []).append(job)
+        for title, parts in self._jobs.items():
+            if title in self._names:
+                dump.report.add("unmodeled-field", f"the change to {title}, which Kueue already manages")
             else:
-                self._add_job(job)
+                self._add_jobs(parts)
         kueue.run(self._now_ns)
         return [*self._blocked, *self._apply(logged)]
 
@@ -126,7 +136,7 @@ class _Cluster:
 
     def _submit(self, obj: ApiObject, queue: str, level: int, created_ns: int, pod_sets: list[PodSet]) -> Workload:
         workload = Workload(len(self._names), self._kueue.queues[queue], level, created_ns, tuple(pod_sets))
-        self._names.append(obj.title if obj.kind == "Job" else (*_owners(obj), obj.title)[0])
+        self._names.append(_title(obj) if obj.kind == "Job" else (*_owners(obj), obj.title)[0])
         self._objects.append(obj)
         self._kueue.submit(workload, created_ns)
         return workload
@@ -137,9 +147,8 @@ class _Cluster:
         if full_name not in queues:
             raise UnknownName("LocalQueue", full_name, queues, f"Found in {obj}.")
         queue, reason = queues[full_name]
-        self._blocked += [Decision(obj.title, queue, NOT_ADMITTED, reason=f"{reason[:1].upper()}{reason[1:]}.")] * bool(
-            reason
-        )
+        if reason:
+            self._blocked.append(Decision(_title(obj), queue, NOT_ADMITTED, reason=f"{reason[0].upper()}{reason[1:]}."))
         return "" if reason else queue
 
     def _add_workload(self, obj: ApiObject, *, is_applied: bool) -> None:
@@ -184,17 +193,20 @@ class _Cluster:
                     usage[slot] = usage.get(slot, 0) + amounts.get(resource, 0)
         return usage
 
-    def _add_job(self, job: ApiObject) -> None:
-        classes, pod = self._kueue.config.priority_classes, template_pod(job)
-        for key in (*job.metadata.inside("annotations").content, *pod.metadata.inside("annotations").content):
-            self._dump.report.add("unmodeled-field", f"{key} in {job.title}", str(key).startswith("kueue.x-k8s.io/"))
+    def _add_jobs(self, jobs: list[ApiObject]) -> None:
+        """Submit one workload, with a pod set for each Job."""
+        job, classes, pods = jobs[0], self._kueue.config.priority_classes, [*map(template_pod, jobs)]
+        for key in (key for obj in (job, *pods) for key in obj.metadata.inside("annotations").content):
+            self._dump.report.add("unmodeled-field", f"{key} in {_title(job)}", str(key).startswith("kueue.x-k8s.io/"))
         if (name := job.labels.get(PRIORITY_LABEL)) and name not in classes:
             raise UnknownName("WorkloadPriorityClass", name, classes, f"Found in {job}.")
-        self._dump.patch(job, {"suspend": True})
+        for one in jobs:
+            self._dump.patch(one, {"suspend": True})
         if queue := self._open_queue(job, job.labels[QUEUE_LABEL]):
+            pod = next((pod for pod in pods if pod.spec.text("priorityClassName")), pods[0])
             level = classes[name] if name else priority(next(self._admission.admit([pod]), pod))
-            pod_set = self._pod_set("main", desired_job_pods(job, []), pod)
-            self._applied.append(self._submit(job, queue, level, self._now_ns, [pod_set]))
+            pod_sets = [self._pod_set(one.name, desired_job_pods(one, []), template_pod(one)) for one in jobs]
+            self._applied.append(self._submit(job, queue, level, self._now_ns, pod_sets))
 
     def _apply(self, logged: int) -> list[Decision]:
         """Start and stop the pods of the workloads whose admission has changed."""
@@ -211,7 +223,7 @@ class _Cluster:
                 reason = f"{names[event.preemptor.number]} takes its quota ({event.reason})."
                 decisions.append(Decision(name, queue, PREEMPTED, reason=reason))
             if workload.usage is not None:
-                self._start(name, flavors[workload])
+                self._start(name, flavors[workload], is_applied=self._objects[workload.number].kind == "Job")
                 decisions.append(Decision(name, queue, ADMITTED, flavor_text(flavors[workload])))
             elif workload in self._applied:
                 decisions.append(Decision(name, queue, NOT_ADMITTED, reason=why_pending(self._kueue, workload, names)))
@@ -226,11 +238,16 @@ class _Cluster:
                     if not (keep_job and kind == "Job"):
                         self._dump.restore(obj, Dump())
 
-    def _start(self, name: str, flavors: Flavors) -> None:
-        if not name.startswith("Job ") or (job := self._dump.get("Job", name.removeprefix("Job "))) is None:
-            self._dump.report.add("unexpanded", f"{name} (Kueue admits it, but only the pods of Jobs are placed)")
-            return
-        spec, chosen = job.spec.inside("template", "spec"), flavor_text(flavors).split(", ")
+    def _start(self, name: str, flavors: Flavors, *, is_applied: bool) -> None:
+        names = [job.full_name for job in self._jobs[name]] if is_applied else [name.removeprefix("Job ")]
+        for full_name, chosen in zip(names, flavors.values(), strict=False):
+            if (job := self._dump.get("Job", full_name)) is None:
+                self._dump.report.add("unexpanded", f"{name} (Kueue admits it, but only the pods of Jobs are placed)")
+            else:
+                self._resume(job, set(chosen.values()))
+
+    def _resume(self, job: ApiObject, chosen: set[str]) -> None:
+        spec = job.spec.inside("template", "spec")
         selector, tolerations = spec.pairs("nodeSelector") or {}, spec.items("tolerations")
         for flavor in (obj for obj in self._dump.kueue_objects("ResourceFlavor") if obj.name in chosen):
             selector |= flavor.spec.pairs("nodeLabels") or {}

@@ -136,7 +136,9 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     content = as_manifest(item.content) if is_workload else dict(item.content)
     content["metadata"] = {**(content.get("metadata") or {}), "namespace": namespace}
     is_batch = item.api_version.partition("/")[0] in ("", "batch")
-    if QUEUE_LABEL in obj.labels and not (is_batch and item.kind in ("Job", "CronJob")):  # Only Jobs are admitted.
+    if QUEUE_LABEL in obj.labels and item.kind == "JobSet" and item.api_version.startswith("jobset.x-k8s.io/"):
+        content["spec"] = {**obj.spec.content, "suspend": False}  # Kueue decides.
+    elif QUEUE_LABEL in obj.labels and not (is_batch and item.kind in ("Job", "CronJob")):
         dump.report.add("unmodeled-field", f"the label {QUEUE_LABEL} in {item.kind} {obj.metadata.get('name') or ''}")
     is_cron_job = is_batch and item.kind == "CronJob"
     is_hook = is_batch and item.kind == "Job" and any(map(obj.metadata.inside("annotations").get, _HOOKS))

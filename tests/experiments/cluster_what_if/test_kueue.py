@@ -77,3 +77,32 @@ def test_answer_is_not_confirmed_without_the_usage_or_with_partial_admission():
 def test_unknown_queue_is_an_error():
     with pytest.raises(InputError, match=r"LocalQueue 'default/c'.*Job default/new"):
         ClusterWhatIf(dump()).apply(job("new", "c", "1"))
+
+
+def job_set(*sizes, **metadata):
+    """Return a JobSet of team a with one replicated Job for each (replicas, cpu)."""
+    parts = [
+        {
+            "name": f"r{number}",
+            "replicas": replicas,
+            "template": {"spec": {"template": job("", "", cpu)["spec"]["template"]}},
+        }
+        for number, (replicas, cpu) in enumerate(sizes)
+    ]
+    spec = {"suspend": True, "replicatedJobs": parts}
+    return {
+        **job("set", "a", "0", **metadata),
+        "apiVersion": "jobset.x-k8s.io/v1alpha2",
+        "kind": "JobSet",
+        "spec": spec,
+    }
+
+
+def test_job_set_is_admitted_as_a_whole_with_a_flavor_for_each_replicated_job():
+    what_if = ClusterWhatIf(dump()[:-3])
+    answer = what_if.apply(job_set((3, "1"), (1, "1")))
+    assert decisions(answer) == [["JobSet default/set", "admitted", "spot, fixed"]]
+    assert (answer.ok, sorted(answer.pods["to_node"])) == (True, ["fixed", "spot", "spot", "spot"])
+    answer = what_if.apply(job_set((3, "1"), (2, "1")))
+    assert (decisions(answer), len(answer.pods)) == ([["JobSet default/set", "not admitted", ""]], 0)
+    assert not what_if.apply(job_set((1, "1"), annotations={"kueue.x-k8s.io/elastic-job": "true"})).ok

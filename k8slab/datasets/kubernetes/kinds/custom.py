@@ -12,6 +12,7 @@ from typing import Any, Final
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.report import Report
+from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
 
 WORKLOAD_KIND: Final = "WorkloadKind"
@@ -253,6 +254,10 @@ def _controller(obj: ApiObject, rules: Fields, name: str, template: Entry, count
         "namespace": obj.namespace,
         "annotations": {EXPANDED_FROM: f"{obj.kind}/{obj.name}"},
     }
+    if obj.kind == "JobSet" and QUEUE_LABEL in obj.labels:  # Kueue admits its Jobs together.
+        for part in ("labels", "annotations"):
+            pairs = obj.metadata.inside(part).content.items()
+            metadata = merged(metadata, {part: {key: text for key, text in pairs if "kueue.x-k8s.io/" in str(key)}})
     labeled = merged(template, {"metadata": {"labels": {label: obj.name}}}) if label else template
     counts = ("parallelism", "completions") if kind == "Job" else ("replicas",)
     return {"kind": kind, "metadata": metadata, "spec": {**dict.fromkeys(counts, count), "template": labeled}}
