@@ -28,6 +28,7 @@ from k8slab.experiments.fgd.reproduce import reproduce_fgd
 from k8slab.experiments.scheduling.weight_flips import weight_flips
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+from tests.support.kueue.manifests import jobs, two_teams
 from tests.support.raft.store_runs import stored_run
 from tests.support.scheduling.placements import small_placement
 from tests.support.simulation.detection_runs import small_run
@@ -248,8 +249,10 @@ def simulation_frames() -> dict[str, Any]:
     other = run.counterfactual(policy="most-allocated")
     update = k8slab.simulation.WorkloadUpdate(workload="web", at="1m", requests={"cpu": "1"})
     of_jobs = k8slab.Simulation(run.simulation.cluster, k8slab.Workload.synthetic(3)).run("1m").frames
+    queued = k8slab.Simulation(run.simulation.cluster, jobs(("j", "a", 0, 9, 1)), kueue=two_teams()).run("1m").frames
     return {
         **{f"run_{name}": run.frames[name] for name in ("pods", "nodes", "utilization", "events")},
+        **{f"run_{name}": queued[name] for name in queued if name.startswith("kueue_")},
         "run_rollouts": run.simulation.replaced(updates=[update]).run("10m").frames.rollouts,
         "run_jobs": of_jobs.jobs, "run_job_segments": of_jobs.job_segments,
         "run_summary": run.summary(), "counterfactual": other.frame, "counterfactual_pods": other.pods(),

@@ -14,6 +14,7 @@ from k8slab.analysis.frames.autoscaling import ELASTIC
 from k8slab.analysis.frames.column import Column, percent_column, resource_column, stem_of, texts
 from k8slab.analysis.frames.comparisons import COMPARING
 from k8slab.analysis.frames.fgd import REPRODUCING
+from k8slab.analysis.frames.kueue import KUEUE
 from k8slab.analysis.frames.raft import CONSENSUS
 from k8slab.analysis.frames.runtime import RUNNING
 from k8slab.analysis.frames.scheduling import PLACING
@@ -22,7 +23,7 @@ from k8slab.errors import UnknownName
 __all__ = ["FRAMES", "Column", "check_frame", "describe", "percent_column", "resource_column", "stem_of", "texts"]
 
 FRAMES: Final[dict[str, tuple[Column, ...]]] = {
-    **PLACING, **COMPARING, **RUNNING, **ELASTIC, **REPRODUCING, **CONSENSUS,
+    **PLACING, **COMPARING, **RUNNING, **ELASTIC, **REPRODUCING, **CONSENSUS, **KUEUE,
 }  # fmt: skip
 
 

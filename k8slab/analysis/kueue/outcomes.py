@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.frames.column import Column
+from k8slab.analysis.frames.kueue import KUEUE
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.kueue.explanation import flavor_text, state_at, why_pending
@@ -23,18 +25,6 @@ from k8slab.units import counted, format_duration, joined
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
-_JOB_COLUMNS: Final = {
-    "job": object, "local_queue": object, "cluster_queue": object, "priority": "int64", "state": object,
-    "submit_s": float, "admit_s": float, "quota_wait_s": float, "node_wait_s": float, "flavors": object,
-    **dict.fromkeys(REASONS, "int64"),
-}  # fmt: skip
-_EVENT_COLUMNS: Final = {
-    "time_s": float,
-    **dict.fromkeys(("event", "job", "cluster_queue", "flavors", "preemptor", "preemptor_queue", "reason"), object),
-}
-_USAGE_COLUMNS: Final = {
-    "cluster_queue": object, "flavor": object, "resource": object, "nominal": "int64", "time_s": float, "usage": "int64"
-}  # fmt: skip
 _STATES: Final = {"submit": "pending", "evict": "pending", "admit": "admitted", "finish": "finished"}
 
 
@@ -54,7 +44,9 @@ class KueueOutcomes:
         if (controller := run.world.parts.kueue) is None:
             raise InputError("the run has no Kueue configuration. Pass one with kueue= or --kueue")
         self._run, self._kueue, self._queues = run, controller.kueue, controller.jobs.queues
-        self._arrivals, self._input_notices = controller.arrival_ns, controller.notices
+        # In an interrupted run, Kueue can be one time step ahead of the pods.
+        self._log, self._input_notices = controller.kueue.log[: controller.applied], controller.notices
+        self._arrivals = {job: at_ns for job, at_ns in controller.arrival_ns.items() if at_ns <= run.until_ns}
         self._jobs = run.frames.job_outcomes
 
     @cached_property
@@ -74,7 +66,7 @@ class KueueOutcomes:
             bindings[job] += [at_ns] * (sign > 0)
             steps[job][at_ns] += sign
         events: dict[int, list[Event]] = {job: [] for job in self._arrivals}
-        for event in self._kueue.log:
+        for event in self._log:
             if event.kind in _STATES:
                 events[event.workload.number].append(event)
         intervals, until_ns = {}, self._run.until_ns
@@ -96,7 +88,7 @@ class KueueOutcomes:
     @cached_property
     def jobs(self) -> pd.DataFrame:
         """One row per job that arrived in a LocalQueue."""
-        preempted = Counter((event.workload.number, event.reason) for event in self._kueue.log if event.reason)
+        preempted = Counter((event.workload.number, event.reason) for event in self._log if event.reason)
         rows = []
         for job, intervals in self._intervals.items():
             local_queue, priority = self._queues[job]
@@ -111,7 +103,7 @@ class KueueOutcomes:
                 admissions[0].time_ns / SECOND_NS if admissions else np.nan, *waits_s,
                 flavor_text(admissions[-1].flavors) if admissions else "", *(preempted[job, key] for key in REASONS),
             ))  # fmt: skip
-        return _frame(rows, _JOB_COLUMNS)
+        return _frame(rows, KUEUE["run_kueue_jobs"])
 
     def events(self) -> pd.DataFrame:
         """Return one row per entry of the log."""
@@ -121,9 +113,9 @@ class KueueOutcomes:
                 flavor_text(event.flavors), self.names[event.preemptor.number] if event.preemptor else "",
                 event.preemptor.queue.name if event.preemptor else "", event.reason,
             )
-            for event in self._kueue.log
+            for event in self._log
         ]  # fmt: skip
-        return _frame(rows, _EVENT_COLUMNS)
+        return _frame(rows, KUEUE["run_kueue_events"])
 
     def usage(self) -> pd.DataFrame:
         """Return the usage of each quota at the start, after each change, and at the end."""
@@ -132,7 +124,7 @@ class KueueOutcomes:
             for queue in self._kueue.queues.values()
             for quota in queue.config.quotas
         }
-        for event in self._kueue.log:
+        for event in self._log:
             for slot, amount in (event.usage or {}).items():
                 levels = steps[event.workload.queue, slot][1]
                 levels.append((event.time_ns, levels[-1][1] + (amount if event.kind == "admit" else -amount)))
@@ -141,7 +133,7 @@ class KueueOutcomes:
             for (queue, _), (quota, levels) in steps.items()
             for time_ns, level in dict([*levels, (self._run.until_ns, levels[-1][1])]).items()
         ]
-        frame = _frame(rows, _USAGE_COLUMNS)
+        frame = _frame(rows, KUEUE["run_kueue_usage"][:-1])
         return frame.assign(borrowed=(frame["usage"] - frame["nominal"]).clip(lower=0))
 
     def explain(self, name: str, at_ns: int | None) -> str:
@@ -196,7 +188,7 @@ class KueueOutcomes:
         return notices
 
     def _cycle_notices(self) -> list[Notice]:
-        preemptions = [(event.preemptor, event) for event in self._kueue.log if event.preemptor]
+        preemptions = [(event.preemptor, event) for event in self._log if event.preemptor]
         counts = Counter((preemptor, event.workload) for preemptor, event in preemptions)
         repeated = [pair for pair in preemptions if counts[pair[0], pair[1].workload] >= CYCLE_REPEATS]
         if not repeated:
@@ -208,7 +200,7 @@ class KueueOutcomes:
             f"{self.names[preemptor.number]} preempted job {self.names[first.workload.number]} "
             f"{counts[preemptor, first.workload]:,} times, because that job was admitted again each time."
         )
-        if stops := sum(event.kind == "cycle" for event in self._kueue.log):
+        if stops := sum(event.kind == "cycle" for event in self._log):
             message += (
                 f" In {counted(stops, 'case')}, k8slab stopped a preemptor after {CYCLE_REPEATS} rounds until another "
                 "job finished. Kueue would go on, so the later results are approximate."
@@ -216,6 +208,6 @@ class KueueOutcomes:
         return [Notice("preemption-cycle", message, len(repeated))]
 
 
-def _frame(rows: list[Any], columns: dict[str, Any]) -> pd.DataFrame:
-    frame = pd.DataFrame(rows, columns=list(columns))
-    return frame.astype({name: kind for name, kind in columns.items() if kind is not object})
+def _frame(rows: list[Any], columns: tuple[Column, ...]) -> pd.DataFrame:
+    frame = pd.DataFrame(rows, columns=[column.name for column in columns])
+    return frame.astype({column.name: column.dtype for column in columns if column.dtype != "string"})
