@@ -54,36 +54,38 @@ def simulate(workload: k8slab.Workload, **settings: Any) -> pd.DataFrame:
     return frame
 
 
-def against_drf(policy: str, workload: k8slab.Workload) -> tuple[float, float]:
-    """Return the CPU time of Kueue in seconds, and its ratio to that of `drf`."""
-    kueue = configuration(policy)
-    for settings in ({"queue": "drf"}, {"kueue": kueue}):
-        simulate(workload.take(range(200)), **settings)  # load the kernels
-    _, drf_s = cpu_seconds(partial(simulate, workload, queue="drf"), rounds=1)
-    frame, kueue_s = cpu_seconds(partial(simulate, workload, kueue=kueue), rounds=1)
-    assert frame["requeues"].any() == (policy != "Never")
+def against_drf(policy: str, workload: k8slab.Workload, rounds: int) -> tuple[float, float]:
+    """Return the CPU time of Kueue in seconds, and its ratio to that of `drf`. Both are medians of alternating runs."""
+    runs = [partial(simulate, queue="drf"), partial(simulate, kueue=configuration(policy))]
+    for run in runs:
+        run(workload.take(range(200)))  # load the kernels
+    results = [[cpu_seconds(partial(run, workload), rounds=1) for run in runs] for _ in range(rounds)]
+    assert results[0][1][0]["requeues"].any() == (policy != "Never")
+    drf_s, kueue_s = np.median([[seconds for _, seconds in pair] for pair in results], axis=0)
     return kueue_s, kueue_s / drf_s
 
 
 @pytest.mark.published
 def test_equal_priorities_against_the_compiled_drf() -> None:
-    """Kueue runs step by step, and `drf` in the compiled queue loop, so the bound of 20 does not hold."""
-    seconds, ratio = against_drf("Never", jobs(5000, priorities=1))
+    seconds, ratio = against_drf("Never", jobs(5000, priorities=1), rounds=5)
     result = f"{5000 / seconds:,.0f} jobs/s; {ratio:.0f} times the time of the compiled `drf`"
     publish("Job traces", f"Kueue with {QUEUES} queues, 5,000 jobs of equal priority", result)
+    assert ratio <= 20
 
 
 def test_three_priorities_against_drf() -> None:
-    """Under `drf`, these pods preempt each other on the node, which takes minutes."""
-    seconds, ratio = against_drf("LowerPriority", jobs(5000))
+    """Under `drf`, these pods preempt each other on the node."""
+    seconds, ratio = against_drf("LowerPriority", jobs(5000), rounds=1)
     print(f"\n{seconds:.1f} s, {ratio:.2f} times the time of drf")
     assert ratio <= 20
 
 
-@pytest.mark.parametrize("policy", ["Never", "LowerPriority"])
-def test_ten_times_the_jobs(policy: str) -> None:
-    kueue = configuration(policy)
-    simulate(jobs(200), kueue=kueue)
-    small_s, large_s = (cpu_seconds(partial(simulate, jobs(n), kueue=kueue), rounds=1)[1] for n in (5000, 50_000))
-    print(f"\n{policy}: {small_s:.1f} s; ten times the jobs take {large_s / small_s:.1f} times as long")
+@pytest.mark.parametrize(("policy", "priorities"), [("Never", 1), ("Never", 3), ("LowerPriority", 3)])
+def test_ten_times_the_jobs(policy: str, priorities: int) -> None:
+    run = partial(simulate, kueue=configuration(policy))
+    run(jobs(200))
+    # The small runs surround the large one, because the speed of a machine drifts.
+    times = [cpu_seconds(partial(run, jobs(n, priorities)), rounds=1)[1] for n in (5000, 5000, 50_000, 5000, 5000)]
+    large_s, small_s = times.pop(2), np.mean(times)
+    print(f"\n{policy}, {priorities}: {small_s:.1f} s; ten times the jobs take {large_s / small_s:.1f} times as long")
     assert large_s <= 15 * small_s

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -72,7 +72,8 @@ class KueueScheduler:
         """Give quota to a pending workload."""
         queue = workload.queue
         self.pending[queue].remove(workload)
-        workload.usage, workload.resume, workload.victim_order = usage, (), (workload.priority, -now_ns, workload.number)
+        workload.usage, workload.resume = usage, ()
+        workload.victim_order = workload.priority, -now_ns, workload.number
         insort(queue.admitted, workload, key=_VICTIM_ORDER)
         self._charge(queue, usage, 1)
         self.log.append(Event(now_ns, "admit", workload, usage, flavors))
@@ -92,7 +93,8 @@ class KueueScheduler:
 
     def run(self, now_ns: int) -> None:
         """Run cycles until no workload is active, or the state repeats without an admission or a preemption."""
-        seen, active = set(), self.pending.values()
+        seen: set[tuple[object, ...]] = set()
+        active: Iterable[PendingWorkloads] = self.pending.values()
         while True:
             while self._evictions and self._evictions[0][0] <= now_ns:
                 active = self.pending.values()
@@ -100,7 +102,8 @@ class KueueScheduler:
                     self.evict(victim, now_ns)
             if not (active := self._skip_failing_cycles([pending for pending in active if pending.active])):
                 return
-            state, trees = [], {}
+            state: list[object] = []
+            trees: dict[Node, list[Workload]] = {}
             for pending in active:
                 head = pending.head()
                 state += head, head.resume, len(pending.active)
