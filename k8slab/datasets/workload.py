@@ -77,6 +77,9 @@ class Workload:
         For running pods that are placed again, the current node of each. Not included in the content hash.
     arrays : mapping of str to ndarray
         Custom per-pod values from `with_arrays`.
+    imputed_resources : tuple of str, default ()
+        The resources that a trace does not state, whose requests are assumed. They need no quota under Kueue. Not
+        included in the content hash or in saved files.
 
     Examples
     --------
@@ -101,6 +104,7 @@ class Workload:
     notices: tuple[Notice, ...] = ()
     current_nodes: Codes[str] | None = None
     arrays: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
+    imputed_resources: tuple[str, ...] = ()
 
     terminating = alias_of("leaving")
 
@@ -669,7 +673,7 @@ class Workload:
         Returns
         -------
         str
-            The SHA-256 digest in hexadecimal. It does not cover `source`, `notices` or `current_nodes`.
+            The SHA-256 digest in hexadecimal. It omits `source`, `notices`, `current_nodes` and `imputed_resources`.
         """
         return self._hash
 

@@ -20,12 +20,17 @@ _VERBS: Final = ("POD_ADDED", "FINISHED", "POD_REMOVED")
 
 
 class Template(NamedTuple):
-    """What the pods of one class have in common before admission. `name` is that of their pod set, or ""."""
+    """What the pods of one class have in common before admission.
+
+    name      : that of their pod set, or ""
+    resources : for each column of the requests that counts, its index, its name in the quotas, and the divisor
+    """
 
     name: str
     tolerations: Tolerations
     spec: PodSpec
     unsuitable: frozenset[str]
+    resources: list[tuple[int, str, int]]
 
 
 class ManagedJobs(NamedTuple):
@@ -33,13 +38,11 @@ class ManagedJobs(NamedTuple):
 
     queues    : job -> its LocalQueue and its priority
     template  : int64[P]  an index into `templates`
-    resources : for each column of the requests that counts, its index, its name in the quotas, and the divisor
     """
 
     queues: Mapping[int, tuple[str, int]]
     template: Ints
     templates: list[Template]
-    resources: list[tuple[int, str, int]]
 
 
 def net_effect(events: Iterable[Event]) -> tuple[list[int], dict[int, Flavors]]:
@@ -156,7 +159,7 @@ class KueueController:
                 template, request = self.jobs.templates[kind[0]], kind[1:]
                 name = template.name or "main"
                 name += f"-{len(sets) + 1}" if any(other.name == name for other in sets.values()) else ""
-                totals = [(key, -(-request[at] // unit) * size) for at, key, unit in self.jobs.resources if request[at]]
+                totals = [(key, -(-request[at] // unit) * size) for at, key, unit in template.resources if request[at]]
                 sets[kind] = PodSet(name, size, tuple(totals), template.unsuitable)
             self._shapes[kinds] = tuple(sets.values()), [sets[kind].name for kind in kinds]
         return self._shapes[kinds]
@@ -164,7 +167,7 @@ class KueueController:
     def _apply_flavors(self, job: int, flavors: Flavors) -> None:
         state: Any = self._state  # the released port updates only requests
         for pod, pod_set in zip(sorted(self._table.pods_of(job).tolist()), self._pod_sets[job], strict=True):
-            _, tolerations, spec, _ = self.jobs.templates[self.jobs.template[pod]]
+            _, tolerations, spec, _, _ = self.jobs.templates[self.jobs.template[pod]]
             for name in dict.fromkeys(flavors[pod_set].values()):
                 tolerations, spec = self.kueue.config.flavors[name].applied_to(tolerations, spec)
             if pod in self._live_pods[job]:

@@ -15,6 +15,7 @@ from k8slab.datasets.traces.card import DROPPED, IMPUTED, TraceCard
 from k8slab.datasets.traces.parents import with_parents
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.units import Quantity, counted, format_duration, memory_bytes
 from k8slab.validation import check_integer
@@ -130,7 +131,7 @@ class Trace:
             raise InputError(f"cluster has type {type(cluster).__name__}; expected a k8slab.Cluster")
         if self.listed_pods is not None:
             return with_parents(self.listed_pods.of_jobs(self.jobs, self.card), self.card.file, DEPENDS_ON)
-        return with_parents(conversion.split_jobs(self, cluster, cores, gpus, default_bytes), self.card.file)
+        return self._completed(conversion.split_jobs(self, cluster, cores, gpus, default_bytes))
 
     def pool(self, processors: int | None = None, gpus: int | None = None) -> tuple[Cluster, Workload]:
         """Return one pool of processors and GPUs as a single node, and one pod for each job.
@@ -160,7 +161,11 @@ class Trace:
         size = self.processors if processors is None else check_integer(processors, "processors", 1, 2**40)
         devices = None if gpus is None else check_integer(gpus, "gpus", 1, 2**40)
         cluster, pods = conversion.pool_jobs(self, size, devices)
-        return cluster, with_parents(pods, self.card.file)
+        return cluster, self._completed(pods)
+
+    def _completed(self, pods: Workload) -> Workload:
+        imputed = (CPU,) * (not self.states_cpu) + (MEMORY,) * bool(self.jobs["memory_bytes"].isna().all())
+        return replace(with_parents(pods, self.card.file), imputed_resources=imputed)
 
     def select(self, mask: npt.ArrayLike) -> Trace:
         """Keep some of the jobs. Their submit times do not change.

@@ -122,7 +122,7 @@ def replay(
     groups = [group for autoscaler in settings["autoscalers"] for group in getattr(autoscaler, "groups", ())]
     source = example_trace() if trace is None else trace
     source = source if isinstance(source, Trace | Workload) else load_trace(source)
-    configurations = kueue_inputs.configurations(kueue or (), source, has_cluster=cluster is not None)
+    configurations = kueue_inputs.configurations(kueue or (), has_cluster=cluster is not None)
     listed = queues if isinstance(queues, Sequence) and not isinstance(queues, str) else [queues]
     listed = [] if configurations and queues is DEFAULT_QUEUES else listed
     policies = _named_queues(listed, [item.name for item in configurations])
@@ -371,7 +371,7 @@ class QueueComparison(TrialResult):
         shared = next(iter(self.runs.values())).manifest()
         queues = [{**run.simulation.queue.describe(), "until_ns": run.until_ns} for run in self.runs.values()]
         for entry, run in zip(queues, self.runs.values(), strict=True):
-            entry |= {"kueue": run.simulation.kueue.describe()} if run.simulation.kueue else {}
+            entry |= {"kueue": run.simulation.kueue.describe(run.simulation.parts)} if run.simulation.kueue else {}
         per_run = ("queue", "kueue", "until_ns", "interrupted")
         shared = {key: value for key, value in shared.items() if key not in per_run}
         seeds = {"seeds": self.frame["seed"].unique().tolist()} if len(self.frame) > len(self.runs) else {}

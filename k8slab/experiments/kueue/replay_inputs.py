@@ -30,28 +30,15 @@ _UNCONSTRAINED: Final = Notice(
 )
 
 
-def configurations(
-    given: KueueLike | Sequence[KueueLike], trace: Trace | Workload, *, has_cluster: bool
-) -> list[Kueue]:
-    """Return a copy of each configuration for this replay.
-
-    Resources that the trace does not state need no quota. Without a cluster, flavors select no nodes.
-    """
+def configurations(given: KueueLike | Sequence[KueueLike], *, has_cluster: bool) -> list[Kueue]:
+    """Return a copy of each configuration for this replay. Without a cluster, flavors select no nodes."""
     is_list = isinstance(given, list | tuple) and not any(isinstance(item, dict) for item in given)
     items: Any = given if is_list else [given]
     found = [copy(as_kueue(item)) for item in items]
-    for kueue in found:
-        config = replace(kueue.config, excluded_prefixes=(*kueue.config.excluded_prefixes, *_assumed(trace)))
-        unlabeled = {name: replace(flavor, labels={}) for name, flavor in config.flavors.items()}
-        kueue.config = config if has_cluster else replace(config, flavors=unlabeled)
+    for kueue in () if has_cluster else found:
+        unlabeled = {name: replace(flavor, labels={}) for name, flavor in kueue.config.flavors.items()}
+        kueue.config = replace(kueue.config, flavors=unlabeled)
     return found
-
-
-def _assumed(trace: Trace | Workload) -> list[str]:
-    """Return the resources that a trace does not state."""
-    if isinstance(trace, Workload):
-        return []
-    return [CPU] * (not trace.states_cpu) + [MEMORY] * bool(trace.jobs["memory_bytes"].isna().all())
 
 
 def quota_pool(
@@ -62,7 +49,7 @@ def quota_pool(
     `processors` and `gpus` replace the node's amounts. A resource that no quota covers has no limit.
     """
     pods = trace.workload(memory_per_core=0) if isinstance(trace, Trace) else trace
-    pods = replace(pods, requests=pods.requests * ~np.isin(pods.schema.names, _assumed(trace)))
+    pods = replace(pods, requests=pods.requests * ~np.isin(pods.schema.names, pods.imputed_resources))
     names, labels = (
         pods.schema.names,
         {key: column for key, column in pods.labels.items() if key not in _CONSTRAINT_LABELS},
@@ -79,7 +66,8 @@ def quota_pool(
             totals[quota.resource] += quota.nominal
         sizes = unlimited.copy()
         for column, name, unit in quota_resources(names, kueue.config):
-            sizes[column] = min(totals[name] * unit, _LARGEST_TOTAL) or unlimited[column]
+            if name not in pods.imputed_resources:
+                sizes[column] = min(totals[name] * unit, _LARGEST_TOTAL) or unlimited[column]
         capacity = np.maximum(capacity, sizes)
     capacity[names.index(PODS)] = limits.PODS.maximum
     for size, units, name in (

@@ -453,7 +453,7 @@ class Simulation:
             **({"tenant_weights": dict(self.tenant_weights)} if self.tenant_weights else {}),
             **({} if self.checkpoints is None else {"checkpoints": repr(self.checkpoints)}),
             **({"speed": [describe_speed(item) for item in self.speed]} if self.speed else {}),
-            **({} if self.kueue is None else {"kueue": self.kueue.describe()}),
+            **({} if self.kueue is None else {"kueue": self.kueue.describe(self.parts)}),
             **({} if self.load_factor == 1 else {"load_factor": self.load_factor}),
             **({"reporters": self._describe_reporters()} if self.reporters else {}),
             **({"actions": [[at, *map(str, actions)] for at, actions in self._actions]} if self._actions else {}),

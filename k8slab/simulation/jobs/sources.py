@@ -22,6 +22,7 @@ class BarePods(NamedTuple):
     rows: Ints
     arrival_ns: Ints
     is_trace: bool
+    imputed_resources: tuple[str, ...] = ()
 
 
 class JobSources:
@@ -40,7 +41,7 @@ class JobSources:
     def new_table(self, *, with_running_peers: bool = False) -> JobTable:
         """Return a table with the jobs of all bare pods. At time 0, gangs can include the cluster's bound pods."""
         state, table = self.state, JobTable(self.state.schema.names)
-        for rows, arrival_ns, is_trace in self.bare:
+        for rows, arrival_ns, is_trace, _ in self.bare:
             if is_trace and with_running_peers and len(peers := self._running_peers(rows, table)):
                 rows, arrival_ns = np.concatenate([peers, rows]), np.concatenate([np.zeros_like(peers), arrival_ns])
             table.add(state.pod_columns(rows), arrival_ns, self.kubelets.lifetime(rows), gangs=is_trace)

@@ -20,6 +20,7 @@ from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
 from k8slab.domain.resources import GPU, PODS, is_gpu
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.jobs.elastic import has_size_ranges
+from k8slab.simulation.jobs.sources import BarePods
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.specs import Job
@@ -58,7 +59,7 @@ def build_kueue(world: World, settings: Kueue) -> None:
             raise UnknownName("WorkloadPriorityClass", priority_class, config.priority_classes, hint)
         if local_queue := local_queue_of(tenants[table.tenant[job]], queue):
             queues[job] = local_queue, config.priority_classes.get(priority_class or "", table.priority.item(job))
-    managed = ManagedJobs(queues, *_templates(pods, config), quota_resources(state.schema.names, config))
+    managed = ManagedJobs(queues, *_templates(pods, world.jobs.bare, config))
     world.parts.kueue = KueueController(KueueScheduler(config, settings.eviction_delay_ns), scheduler, managed)
     world.calendar.add(world.parts.kueue)
     bypassing = [part.name for part in world.workload_parts if isinstance(part, Job)]
@@ -71,7 +72,7 @@ def build_kueue(world: World, settings: Kueue) -> None:
 
 
 def quota_resources(names: Sequence[str], config: KueueConfig) -> list[tuple[int, str, int]]:
-    """Return `ManagedJobs.resources`. The milli-GPUs of traces count as whole units of the quotas' GPU resource."""
+    """Return `Template.resources`. The milli-GPUs of traces count as whole units of the quotas' GPU resource."""
     covered = dict.fromkeys(quota.resource for quota in config.quotas)
     gpus = sorted(filter(is_gpu, covered), key=lambda name: name != "nvidia.com/gpu")
     renamed = {GPU: (gpus[0], MILLI_PER_GPU)} if gpus and GPU not in covered else {}
@@ -95,9 +96,12 @@ def _texts(pods: PodColumns, rows: Ints, keys: Sequence[str], known: set[str]) -
     return found
 
 
-def _templates(pods: PodColumns, config: KueueConfig) -> tuple[Ints, list[Template]]:
+def _templates(pods: PodColumns, sources: Sequence[BarePods], config: KueueConfig) -> tuple[Ints, list[Template]]:
     names, models = (pods.labels.get(key, Codes.none(len(pods))) for key in (POD_SET_LABEL, SPEC_LABEL))
-    keys = np.column_stack([column.codes for column in (names, models, pods.tolerations, pods.specs)])
+    resources, source = quota_resources(pods.schema.names, config), np.full(len(pods), -1)
+    for number, bare in enumerate(sources):
+        source[bare.rows] = number
+    keys = np.column_stack([source, *(column.codes for column in (names, models, pods.tolerations, pods.specs))])
     _, first, inverse = np.unique(keys, axis=0, return_index=True, return_inverse=True)
     templates = []
     for row in first.tolist():
@@ -107,5 +111,7 @@ def _templates(pods: PodColumns, config: KueueConfig) -> tuple[Ints, list[Templa
         unsuitable = [
             name for name, flavor in config.flavors.items() if not all(flavor.suits(tolerations, one) for one in specs)
         ]
-        templates.append(Template(names[row] or "", tolerations, spec, frozenset(unsuitable)))
+        imputed = sources[source[row]].imputed_resources if source[row] >= 0 else ()
+        stated = [entry for entry in resources if entry[1] not in imputed]
+        templates.append(Template(names[row] or "", tolerations, spec, frozenset(unsuitable), stated))
     return inverse.reshape(-1), templates

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.sources import UNNAMED, Source
 from k8slab.datasets.kueue.manifests import CONFIG_KINDS, read_config
-from k8slab.domain.notices import emit_warnings
+from k8slab.domain.kueue.quota import build_queues
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted, duration_ns
 
@@ -80,6 +81,9 @@ class Kueue:
         for kind, count in dump.kind_counts().items():
             report.add("kueue-other", kind, count * (kind not in (*CONFIG_KINDS, "Namespace")))
         self.notices = (*(notice for notice in dump.report.notices() if notice.code in _KEPT), *report.notices())
+        if fair_sharing and all(len(queue.root.queues) == 1 for queue in build_queues(self.config).values()):
+            text = "Fair sharing has no shares to compare, because no two ClusterQueues are in one cohort tree."
+            self.notices += (Notice("kueue-unused", text),)
         emit_warnings(self.notices)
 
     def local_queue_of(self, tenant: str, queue: str | None = None) -> str | None:
@@ -127,17 +131,24 @@ class Kueue:
             raise InputError(f"{self.name}: several LocalQueues are named {name!r}; use one of {', '.join(found)}")
         return found[0]
 
-    def describe(self) -> dict[str, Any]:
+    def describe(self, parts: Sequence[object] = ()) -> dict[str, Any]:
         """Return the settings for a manifest.
+
+        Parameters
+        ----------
+        parts : sequence, default ()
+            The workloads of a run.
 
         Returns
         -------
         dict
-            The name, a hash of the configuration, the eviction delay and `local_queues`.
+            The name, a hash of the configuration, the eviction delay, `local_queues`, and the
+            `imputed_resources` of each workload, which its hash omits.
         """
         return {
             "name": self.name, "sha256": hashlib.sha256(repr(self.config).encode()).hexdigest(),
             "eviction_delay_ns": self.eviction_delay_ns, "local_queues": dict(self.local_queues),
+            "imputed_resources": [list(getattr(getattr(one, "pods", one), "imputed_resources", ())) for one in parts],
         }  # fmt: skip
 
     def __repr__(self) -> str:

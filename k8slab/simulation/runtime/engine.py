@@ -234,7 +234,7 @@ class _BarePods:
         self._state.set_pod_arrays(rows, pods.arrays)
         kubelets.set_lifetime(rows, lifetime_ns)
         usage.set_share(rows, pod_usage, self._streams.generator(f"usage/{name}"))
-        self.sources.append(BarePods(rows, at, isinstance(part, Workload)))
+        self.sources.append(BarePods(rows, at, isinstance(part, Workload), pods.imputed_resources))
         self._at.append(at[new])
         self._rows.append(rows[new])
 

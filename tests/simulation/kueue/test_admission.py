@@ -2,6 +2,7 @@
 
 import json
 import pickle
+from unittest import mock
 
 import numpy as np
 import pandas as pd
@@ -12,8 +13,11 @@ import k8slab
 from k8slab import Kueue
 from k8slab import simulation as sim
 from k8slab.cli import app
+from k8slab.datasets import load_trace
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.runtime.scenario import load_scenario
+from k8slab.kernels._numba.interpreter import _writable_arrays
+from k8slab.kernels.jobs import queue_loop
 from tests.support.kubernetes.dumps import node
 from tests.support.kueue.manifests import group, jobs, kueue_object, team, two_teams
 
@@ -140,6 +144,12 @@ def test_job_without_a_local_queue_is_an_error():
         run(two_teams(), jobs(("j", "c", 0, 1, 1)))
 
 
+def test_fair_sharing_without_a_shared_cohort_is_reported():
+    assert not Kueue(two_teams(), fair_sharing=True).notices
+    with pytest.warns(InputWarning, match="no shares to compare"):
+        Kueue(two_teams(cohortName="alone"), fair_sharing=True)
+
+
 def test_simulation_with_kueue_can_be_pickled():
     simulation = run(two_teams(), jobs(*RECLAIM)).simulation
     assert pickle.loads(pickle.dumps(simulation)).manifest() == simulation.manifest()
@@ -185,6 +195,34 @@ def test_replay_compares_configurations_and_can_be_loaded(tmp_path, monkeypatch)
     report = (tmp_path / "replay" / "report.html").read_text()
     assert "InCohortReclamation" in report
     assert k8slab.load("replay").report() == report
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_only_the_requests_that_a_trace_states_need_quota(tmp_path):
+    (tmp_path / "t.csv").write_text("job,tenant,submit_s,duration_s,gpus\nx,b,0,900,8\ny,a,100,50,4\n")
+    trace, objects = load_trace(tmp_path / "t.csv"), two_teams("nvidia.com/gpu")
+    cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["1Ti"], "gpu": [16]})
+    alone, replayed = run(objects, trace.workload(), cluster), k8slab.replay(trace, cluster=cluster, kueue=objects)
+    assert ends(alone) == ends(replayed.runs["kueue"]) == {"x": 1050, "y": 150}
+    mixed = run(objects, [trace.workload(), jobs(("stated", "a", 0, 10, 1))], cluster)
+    assert mixed.frames.kueue_jobs.query("state == 'pending'")["job"].tolist() == ["stated"]
+
+
+@pytest.mark.long
+def test_loop_that_the_interpreter_gives_up_repeats_no_decision():
+    # The interpreter restores the arrays and calls the kernel again.
+    def twice(*args):
+        copies = [(array, array.copy()) for array in _writable_arrays(args)]
+        advance(*args)
+        for array, copy in copies:
+            array[...] = copy
+        advance(*args)
+
+    advance = queue_loop.advance
+    with mock.patch.object(queue_loop, "advance", side_effect=twice) as called:
+        assert ends(run(two_teams(), jobs(*RECLAIM), delay=30)) == {"owner": 180, "borrower": 1180}
+    assert called.called
 
 
 def test_job_that_loses_its_nodes_waits_for_room_with_its_quota():
