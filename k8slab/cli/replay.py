@@ -185,7 +185,7 @@ def replay_command(
         int | None,
         typer.Option(
             "--cores-per-pod", metavar="N", min=1, rich_help_panel=_TRACE_PANEL,
-            help="The pod size of SWF and Batsim jobs on --cluster. Default: the most common node's cores, up to 16.",
+            help="The pod size of SWF and Batsim jobs on --cluster. Default: a typical node's free cores, up to 16.",
         ),
     ] = None,
 ) -> None:

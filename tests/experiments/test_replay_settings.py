@@ -1,9 +1,11 @@
-"""A replay reports the reporters, faults and autoscalers that it was given."""
+"""A replay with reporters, faults, autoscalers and the pods of a dump."""
 
+import pandas as pd
 import pytest
 
 import k8slab
 from k8slab import simulation as sim
+from tests.support.kubernetes.cluster_objects import live_pod, node
 from tests.support.simulation.jobs import job, nodes, trace
 
 JOBS = trace(job("a", cores=3), job("b", 1, cores=4), job("c", 2, 50))
@@ -17,6 +19,7 @@ class LastStart(k8slab.Reporter):
         return [k8slab.Section("Starts", f"The last job started at {run.metrics['last_start'][0]:.0f} s.")]
 
 
+@pytest.mark.long
 def test_metrics_of_reporters_are_compared_over_all_seeds():
     result = k8slab.replay(JOBS, nodes(4), ["fcfs", "easy"], reporters=[LastStart()], seeds=2, workers=1)
     assert result.frame["last_start"].tolist() == [200, 100, 200, 100]
@@ -38,3 +41,14 @@ def test_methods_name_the_faults_and_checkpoints():
     for text in (result.methods(), result.runs["fcfs"].methods()):
         assert "The simulation included faults (NodeFailures) and checkpoints," in text
     assert "included" not in k8slab.replay(JOBS, nodes(4), "fcfs").methods()
+
+
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_pods_of_processors_fit_beside_running_pods_and_on_launched_nodes():
+    log = k8slab.datasets.load_trace(pd.DataFrame({"submit": [0], "duration": 60, "processors": 6}))
+    dump = k8slab.Cluster.from_kubernetes([node("a"), node("b"), live_pod("x", "a"), live_pod("y", "b")])
+    assert k8slab.replay(log, dump, "fcfs").jobs[["status", "pods"]].to_numpy().tolist() == [["completed", 2]]
+    machine = sim.InstanceType(name="m4", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1)
+    scaler = sim.ClusterAutoscaler(groups=[sim.NodeGroup(name="pool", instance_type=machine, initial=0)])
+    jobs = k8slab.replay(log, sim.cluster_of(scaler.groups), "fcfs", autoscalers=[scaler]).jobs
+    assert jobs[["status", "pods"]].to_numpy().tolist() == [["completed", 2]]

@@ -85,8 +85,8 @@ def replay(
     until : str or float, default "completion"
         The end of each run; see `Simulation.run`.
     cores_per_pod : int, optional
-        The size of the pods into which jobs that count processors are split on `cluster`. By default, the cores of its
-        most common node, up to 16.
+        The size of the pods into which jobs that count processors are split on `cluster`. By default, the most common
+        number of free cores of a node, up to 16.
     processors, gpus : int, optional
         The size of the pool, if there is no `cluster`; see `Trace.pool`.
     seeds : iterable of int or int, default 1
@@ -196,7 +196,9 @@ def _inputs(
     if cluster is None:
         return trace.pool(processors, gpus)
     nodes = _at_full_size(cluster, groups) if groups and not trace.counts_processors else cluster
-    pods = trace.workload(nodes, cores_per_pod=_common_cores(cluster) if cores_per_pod is None else cores_per_pod)
+    if cores_per_pod is None:
+        cores_per_pod = _common_cores(_at_full_size(cluster, groups) if groups and not len(cluster) else cluster)
+    pods = trace.workload(nodes, cores_per_pod=cores_per_pod)
     emit_warnings(notice for notice in pods.notices if notice.code == RESHAPED)
     return cluster, pods
 
@@ -212,7 +214,10 @@ def _at_full_size(cluster: Cluster, groups: Sequence[NodeGroup]) -> Cluster:
 
 
 def _common_cores(cluster: Cluster) -> int:
-    cores, nodes = np.unique(cluster.allocatable[cluster.schema.index(CPU)] // 1000, return_counts=True)
+    """Return the most common number of free cores, among the nodes that their pods do not fill."""
+    total, used = (amounts[cluster.schema.index(CPU)] for amounts in (cluster.allocatable, cluster.requested()))
+    free = (total - used) // 1000
+    cores, nodes = np.unique(free[(free > 0) | (used == 0)], return_counts=True)
     return int(np.clip(cores[nodes.argmax()], 1, _MAX_CORES_PER_POD)) if len(cores) else _MAX_CORES_PER_POD
 
 
