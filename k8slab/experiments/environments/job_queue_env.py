@@ -201,7 +201,7 @@ class JobQueueEnv(SimulatedEnvironment):
         return self.simulation(seed, self._queue(handoff.ask, "agent", ""))
 
     def _prepare(self, world: World) -> None:
-        self._seen, self._waited_s = 0, 0.0
+        self._seen, self._waited_s, self._is_reset = 0, 0.0, True
         self._start_ns = np.zeros(0, dtype=np.int64)
 
     def _observe(self, question: Any) -> tuple[Any, Mask, float, dict[str, Any]]:
@@ -216,7 +216,9 @@ class JobQueueEnv(SimulatedEnvironment):
         jobs, at_ns = table.jobs_of(pods[event_type == _BOUND]), at_ns[event_type == _BOUND]
         np.minimum.at(self._start_ns, jobs[jobs >= 0], at_ns[jobs >= 0])
         waits_ns = np.maximum(np.minimum(self._start_ns, now_ns) - table.submit_ns[: table.count], 0)
-        previous_s, self._waited_s = self._waited_s, float(waits_ns.sum(dtype=np.float64)) / SECOND_NS
+        # A reset has no reward, so the first step includes the waits before the first decision.
+        total_s = 0.0 if self._is_reset else float(waits_ns.sum(dtype=np.float64)) / SECOND_NS
+        previous_s, self._waited_s, self._is_reset = self._waited_s, total_s, False
         waited_s, observation = self._waited_s - previous_s, _blank(self.slots) if question is None else question[0]
         info = {"time_s": now_ns / SECOND_NS, "waited_s": waited_s, "waiting": len(scheduler.parts.tracker.waiting)}
         return observation, observation["action_mask"] > 0, -waited_s / 3600, info

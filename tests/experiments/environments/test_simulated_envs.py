@@ -115,6 +115,13 @@ def test_replicas_below_the_minimum_become_the_minimum():
     np.testing.assert_allclose(observations[0][:6], [0.4, 0.4, 0, 0.6, 0, 0.75], atol=1e-6)
 
 
+def test_return_includes_the_wait_before_the_first_decision():
+    cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": 4, "memory": "8Gi"})
+    jobs = k8slab.Workload.from_frame({"pod": ["a"], "cpu": 1, "memory": "1Gi", "submit_s": 5, "duration_s": 60})
+    health = sim.Health(drains=[sim.Drain(node="n", at=0, uncordon=365)])
+    assert sum(play(make("JobQueue", cluster=cluster, workload=jobs, health=health), 0)[1]) == pytest.approx(-0.1)
+
+
 def test_threads_end_with_their_episodes_and_errors_reach_the_caller():
     def fail(observation, mask):
         raise KeyError("weights")
