@@ -139,7 +139,10 @@ def _texts(values: Sequence[str], codes: Ints) -> Any:
 def _seconds(time_ns: Ints, missing: float = np.nan) -> Floats:
     # Dividing the parts keeps whole seconds exact beyond 2**53 ns.
     whole = time_ns // SECOND_NS  # several times as fast as np.divmod
-    return np.where(time_ns == NEVER, missing, whole + (time_ns - whole * SECOND_NS) / SECOND_NS)
+    seconds = (time_ns - whole * SECOND_NS) / SECOND_NS
+    seconds += whole
+    seconds[time_ns == NEVER] = missing
+    return seconds
 
 
 def after_warmup(frame: pd.DataFrame, warmup_ns: int) -> pd.DataFrame:
@@ -189,7 +192,7 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
         metrics["deadline_misses"] = (int((end_s.round(6) > jobs["deadline_s"].round(6)).sum()), "count")
     metrics["job_requeues"] = (int(jobs["requeues"].sum()), "count")
     metrics["job_preemptions"] = (int(jobs["preemptions"].sum()), "count")
-    metrics["total_wait_mean"] = (float(jobs["total_wait_s"].mean()), "s")
+    metrics["total_wait_mean"] = (float(jobs["total_wait_s"][jobs["start_s"].notna()].mean()), "s")
     metrics["overhead_mean"] = (float(jobs["overhead_s"].mean()), "s")
     metrics["lost_cpu_hours"] = (float(jobs["lost_cpu_s"].sum()) / 3600, "core-hours")
     if milli_units(outcomes.table.resources).any():

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from html import escape
-from inspect import getdoc
 from pathlib import Path
 from typing import Any, Final, Literal, get_args
 
@@ -174,7 +174,7 @@ class QueuePolicy:
 
 
 def _order_text(order: Order) -> str:
-    summary = (getdoc(order) or "").partition("\n")[0] if hasattr(order, "__name__") else ""
+    summary = "" if isinstance(order, partial) else (order.__doc__ or "").strip().partition("\n")[0]
     return summary or "The job with the lowest value of a custom function is first."
 
 

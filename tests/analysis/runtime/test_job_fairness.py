@@ -104,3 +104,9 @@ def test_chronus_deadlines_count_from_the_submission_and_spare_best_effort_jobs(
     with pytest.warns(InputWarning, match="only the first of the deadlines of 1 job"):
         trace = load_trace(io.StringIO(text + "2,1,700,9,30-40-50,0\n"))
     assert trace.jobs["due_in_s"].fillna(-1).tolist() == [20, -1, 30]
+
+
+@pytest.mark.filterwarnings("ignore:The cluster is too small")
+def test_total_wait_leaves_out_the_jobs_that_never_start():
+    metrics = run_of(JOBS + "huge,1000,10,5,\n", "fcfs").metrics
+    assert metrics["total_wait_mean"] == metrics["wait_mean"] == (80 / 3, "s")

@@ -44,6 +44,7 @@ def test_run_on_a_pool_of_gpus_reports_its_gpus_and_its_queue(tmp_path, monkeypa
 
 
 def test_queue_view_explains_the_orders():
+    assert "attained GPU time" in QUEUES["tiresias"]._repr_html_()
     view = QUEUES["easy-sjbf"]._repr_html_()
     for text in ("easy-sjbf", "by arrival", "will not delay", "from the shortest estimate"):
         assert text in view
