@@ -97,13 +97,14 @@ class Preemptor:
         state = self._state
         if self._policy.post_filter is None:
             return
-        priority, nominated = state.pod_priority[pod_rows], state.pod_nominated[pod_rows] >= 0
-        if not np.count_nonzero(nominated | (priority > state.lowest_priority)):
-            # No pod, bound or not, has a lower priority. This check avoids the scan for the lowest bound priority.
+        # This check avoids a scan of the bound pods for the pods that have the lowest priority of all.
+        has_lower = state.pod_priority[pod_rows] > state.lowest_priority
+        pod_rows = pod_rows[has_lower | (state.pod_nominated[pod_rows] >= 0)]
+        if not len(pod_rows):
             return
         chances = self._chances(pod_rows)
         if chances is None:
-            candidates = doubtful = priority > self._lowest_bound_priority()
+            candidates = doubtful = state.pod_priority[pod_rows] > self._lowest_bound_priority()
         else:
             # `_may_help` adds the static filters but is slow, so it is kept for the pods whose search has failed.
             candidates = chances > kernels.preemptors.NO_NODE
@@ -112,7 +113,7 @@ class Preemptor:
                 doubtful = candidates & np.fromiter(map(self._failed.__contains__, pod_rows.tolist()), np.bool_)
         if np.count_nonzero(doubtful):
             candidates[doubtful] = self._may_help(pod_rows[doubtful])
-        tried = candidates | nominated
+        tried = candidates | (state.pod_nominated[pod_rows] >= 0)
         if np.count_nonzero(tried):
             self._preempt_each(pod_rows[tried], None if chances is None else chances[tried], now_ns)
 
@@ -312,4 +313,5 @@ class Preemptor:
 
 def lower_priority_nominees(state: ClusterStatePort, node_row: int, priority: int) -> Ints:
     """Return the rows of the pods that are nominated to a node and have a lower priority."""
-    return np.flatnonzero((state.pod_nominated == node_row) & (state.pod_priority < priority))
+    (nominees,) = (state.pod_nominated == node_row).nonzero()
+    return nominees[state.pod_priority[nominees] < priority]
