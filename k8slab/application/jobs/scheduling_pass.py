@@ -130,8 +130,28 @@ class SchedulingPass:
             jobs = jobs[max(count, 1) :]
             if len(self._unfit_shapes) > unfit:
                 jobs = self._fitting(jobs)
+            elif not count:
+                jobs = self._without_leading_failures(jobs)
             if count and by_share:
                 jobs = self._in_order(jobs)
+
+    def _without_leading_failures(self, jobs: Ints) -> Ints:
+        """Attempt the leading single pods as one batch, and drop those before the first that gets a node.
+
+        The capacity test does not see what nominated pods reserve, so a whole queue can pass it and then fail.
+        """
+        parts, table = self._parts, self._parts.table
+        is_simple = (table.size[jobs] == 1) & (table.topology[jobs] < 0)
+        is_simple &= parts.state.plain(table.members[table.first[jobs]])
+        count = int(np.logical_and.accumulate(is_simple).sum())
+        if count < 2 or not parts.model.allows_batches or not len(batch := self._fitting(jobs[:count])):
+            return jobs
+        pods = table.members[table.first[batch]]
+        failed = parts.placer.place(pods) < 0
+        parts.placer.forget(pods[~failed])
+        failures = int(np.logical_and.accumulate(failed).sum())
+        parts.attempts += failures
+        return np.concatenate([batch[failures:], jobs[count:]])
 
     def _in_order(self, jobs: Ints) -> Ints:
         """Sort jobs by the queue's order, with preemptors that wait for their victims first and optional pods last."""

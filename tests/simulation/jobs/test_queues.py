@@ -8,8 +8,11 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.application.jobs.scheduling_pass import SchedulingPass
 from k8slab.errors import InputError, InputWarning, PluginError, UnknownName
+from k8slab.policies.incremental.service import PlacementService
 from tests.support.simulation.jobs import job, nodes, random_jobs, run, run_stepwise, starts, trace
+from tests.support.simulation.traces import columns
 
 BLOCKED = trace(
     job("a", 0, 100, 3), job("wide", 1, 50, 4), job("long", 2, 500, 1), job("mid", 3, 90, 1), job("short", 3, 20, 1)
@@ -171,3 +174,28 @@ def test_order_by_a_value_that_all_jobs_share_gives_a_notice(queue, value):
         run(nodes(4), BLOCKED.with_arrays(due=[1] * 5), queue=queue)
     jobs = trace(job("a", tenant="x", priority=1), job("b")).with_arrays(due=[1, 2])
     assert not run(nodes(4), jobs, queue=queue).notices
+
+
+@pytest.mark.long
+def test_jobs_behind_nominated_pods_fail_in_batches(monkeypatch):
+    """The free capacity fits many waiting jobs, but nominated pods reserve it."""
+
+    def run():
+        with monkeypatch.context() as patch:
+            calls = []
+            patch.setattr(PlacementService, "place", lambda self, rows: calls.append(rows) or place(self, rows))
+            world = k8slab.Simulation(node, workload, queue="drf").run("completion", progress=False)._world
+        return len(calls), (columns(world.state), world.scheduler.attempts)
+
+    rng, place = np.random.default_rng(0), PlacementService.place
+    node = k8slab.Cluster.from_frame({"node": ["pool"], "cpu": [32], "memory": ["1Ti"]})
+    workload = k8slab.Workload.from_frame({
+        "pod": [f"p{n}" for n in range(120)], "cpu": rng.choice([1, 2, 8], 120), "memory": "1Gi",
+        "namespace": rng.choice([*"abc"], 120), "priority": rng.integers(3, size=120),
+        "arrival_s": np.arange(120) * 3, "duration_s": rng.integers(60, 200, 120),
+    })  # fmt: skip
+    calls, result = run()
+    monkeypatch.setattr(SchedulingPass, "_without_leading_failures", lambda _, jobs: jobs)
+    single_calls, expected = run()
+    assert result == expected
+    assert calls < single_calls / 3
