@@ -138,10 +138,17 @@ class JobTracker:
         if job in self.held:
             return
         state, pods = self._state, self._table.pods_of(job)
+        self.waiting.pop(job, None)
+        if len(pods) == 1 and self._table.min_count.item(job) == 1:  # most jobs, and NumPy is slow for one pod
+            pod = pods.item(0)
+            is_pending = state.pod_node.item(pod) < 0 and state.pod_phase.item(pod) == _PENDING
+            if is_pending and state.pod_alive.item(pod) and not state.pod_leaving.item(pod):
+                self.waiting[job] = WaitingJob(pods.copy(), 1, False, -1)
+                self.is_extra[job], self.least[job] = False, state.pod_request[pod]
+            return
         phase, nodes = state.pod_phase[pods], state.pod_node[pods]
         stays = state.pod_leaving[pods] == 0
         pending = pods[state.pod_alive[pods] & (phase == _PENDING) & (nodes < 0) & stays]
-        self.waiting.pop(job, None)
         if not len(pending):
             return
         peer_node = int(nodes[stays].max())

@@ -261,28 +261,26 @@ class History:
     @cached_property
     def ready_ns(self) -> Ints:
         """int64[N]: the total time that each node was ready."""
-        total = np.zeros(self.state.node_count, dtype=np.int64)
-        for node, at_ns, is_ready in self._readiness_changes():
-            total[node] += self.until_ns - at_ns if is_ready else at_ns - self.until_ns
+        total, (node, at_ns, sign) = np.zeros(self.state.node_count, dtype=np.int64), self._readiness_changes
+        np.add.at(total, node, sign * (self.until_ns - at_ns))
         return total
 
     def _node_steps(self, weight: Ints) -> StepFunction:
         """Return the sum of a per-node weight over the ready nodes."""
-        changes = self._readiness_changes()
-        change = [int(weight[node]) if is_ready else -int(weight[node]) for node, _, is_ready in changes]
-        return StepFunction(np.array([at for _, at, _ in changes], dtype=np.int64), np.array(change, dtype=np.int64))
+        node, at_ns, sign = self._readiness_changes
+        return StepFunction(at_ns, sign * weight[node])
 
-    def _readiness_changes(self) -> list[tuple[int, int, bool]]:
-        """Return (node row, time, is ready) for each change in a node's readiness."""
-        changes = []
-        ready = np.zeros(self.state.node_count, dtype=np.bool_)
-        for k in np.flatnonzero(self._where("NODE_ADDED", "NODE_STATE", "NODE_REMOVED")).tolist():
-            node = int(self._node[k])
-            is_ready = self._is_ready(int(self._event_type[k]), node, int(self._value[k]))
-            if is_ready != ready[node]:
-                changes.append((node, int(self._time[k]), is_ready))
-                ready[node] = is_ready
-        return changes
+    @cached_property
+    def _readiness_changes(self) -> Ints:
+        """int64[3, K]: the node and time of each change in readiness, and 1 if the node becomes ready, or else -1."""
+        changes, ready = [], [False] * self.state.node_count
+        chosen = self._where("NODE_ADDED", "NODE_STATE", "NODE_REMOVED")
+        entries = (column[chosen].tolist() for column in (self._time, self._event_type, self._node, self._value))
+        for at_ns, event_type, node, value in zip(*entries, strict=True):
+            if self._is_ready(event_type, node, value) != ready[node]:
+                ready[node] = not ready[node]
+                changes.append((node, at_ns, 1 if ready[node] else -1))
+        return np.array(changes, dtype=np.int64).reshape(-1, 3).T.copy()
 
     def _is_ready(self, event_type: int, node: int, value: int) -> bool:
         """Return whether a node is ready after a journal entry. Nodes added during the run start ready."""
