@@ -138,8 +138,8 @@ class ClusterAutoscaler:
         # Whether the state is unchanged since unneeded nodes were last computed, and whether scans are deferred.
         self._is_unneeded_current = self._defers_scans = False
         self._deferred = NO_DEFERRED_SCANS
-        # The time and the inputs of the last scan, unless it can give another result for the same inputs and timers.
-        self._last_scan: tuple[int, tuple[object, ...]] | None = None
+        # The time, state version and other inputs at the start of the last scan; None if time alone can change it.
+        self._last_scan: tuple[int, int, tuple[object, ...]] | None = None
 
     @property
     def unneeded(self) -> dict[str, int]:
@@ -240,9 +240,11 @@ class ClusterAutoscaler:
 
     def skip_repeated_scans(self, before_ns: int) -> bool:
         """Skip the scans before `before_ns` that would repeat the last one. Return whether there were any."""
-        if self._last_scan is None or self._unsupported or self._last_scan[1] != self._scan_inputs():
+        if self._last_scan is None or self._unsupported or self._down.next_recheck_ns() <= self._ticks.next_ns:
             return False
-        last_ns, cooldown_ns = self._last_scan[0], self._cooldown_until_ns
+        (last_ns, version, inputs), cooldown_ns = self._last_scan, self._cooldown_until_ns
+        if version != self._state.version or inputs != self._scan_inputs():
+            return False
         before_ns = min(
             before_ns, self._deletion.next_ns() or NEVER, self._provider.next_failure_ns(self._config.provision_ns),
             self._down.next_recheck_ns(), cooldown_ns if last_ns < cooldown_ns else self._down.next_overdue_ns(last_ns),
@@ -253,9 +255,8 @@ class ClusterAutoscaler:
         return True
 
     def _scan_inputs(self) -> tuple[object, ...]:
-        """Return all that a scan reads, apart from timers. A scan that taints or deletes a node changes it."""
-        pending, upcoming = self._unschedulable(), self._provider.upcoming()
-        return self._state.version, pending.tobytes(), upcoming.tobytes(), self._deletion.deleting_nodes()
+        """Return all that a scan reads, apart from the state and timers."""
+        return self._unschedulable().tobytes(), self._provider.upcoming().tobytes(), self._deletion.deleting_nodes()
 
     def run_once(self, now_ns: int) -> None:
         self._catch_up()
@@ -276,7 +277,7 @@ class ClusterAutoscaler:
             self._is_unneeded_current = False
 
     def _scan(self, now_ns: int) -> None:
-        self._last_scan = now_ns, self._scan_inputs()
+        self._last_scan = now_ns, self._state.version, self._scan_inputs()
         if not self._evaluate(self._unschedulable(), now_ns):
             return
         if now_ns >= self._cooldown_until_ns:

@@ -242,19 +242,25 @@ class ScaleDownPlanner:
         candidates, rows, offsets = self._snapshot.list_pods_to_evict(candidates, reserved)
         statuses = self._classifier.base_statuses(rows)
         self._classifier.release_old_system_pods(rows, statuses, now_ns)
+        removable = offsets[1:] == offsets[:-1]
+        # An empty node is always removable, and a node with a pod that cannot move never is.
+        if np.count_nonzero(statuses > STAYS) < len(rows):
+            removable = self._simulate_drains(candidates, offsets, rows, statuses, reserved, now_ns)
+        self._recheck_at_ns.update(dict.fromkeys(candidates[~removable].tolist(), now_ns + self._rules.recheck_ns))
+        return np.asarray(candidates[removable])
+
+    def _simulate_drains(
+        self, candidates: Ints, offsets: Ints, rows: Ints, statuses: DrainStatuses, reserved: Reservations, now_ns: int
+    ) -> Mask:
+        """Return which candidates are removable, bool[K]."""
         protected, allowed = self._disruption_budgets(rows, now_ns)
         classes = self._feasibility.class_of(rows)
         if self._policy.scores or self._feasibility.any_relational(classes[statuses == MOVES]):
-            removable = self._simulate_with_plugins(candidates, offsets, rows, statuses, reserved, protected, allowed)
-        else:
-            excluded = np.array(self._deleting_nodes(), dtype=np.int64)
-            removable = self._snapshot.simulate_drains(
-                candidates, offsets, classes, statuses, excluded, reserved, protected, allowed
-            )
-        unremovable = candidates[~removable].tolist()
-        if unremovable:
-            self._recheck_at_ns.update(dict.fromkeys(unremovable, now_ns + self._rules.recheck_ns))
-        return np.asarray(candidates[removable])
+            return self._simulate_with_plugins(candidates, offsets, rows, statuses, reserved, protected, allowed)
+        excluded = np.array(self._deleting_nodes(), dtype=np.int64)
+        return self._snapshot.simulate_drains(
+            candidates, offsets, classes, statuses, excluded, reserved, protected, allowed
+        )
 
     def _disruption_budgets(self, rows: Ints, now_ns: int) -> tuple[Mask, Ints]:
         """Return the pods that each relevant disruption budget covers, and its allowed disruptions.

@@ -158,7 +158,7 @@ class RelationalSimulator:
         return result, target, claim_options[None][: max(result, 0)]
 
     def _encode(self, inputs: SimulationInput, marked: Mask) -> _Encoding:
-        nodes, groups = without_nodes(self._state.node_columns(), marked), self._provider.groups
+        nodes, groups = self._state.node_columns(), self._provider.groups
         kind, sample = group_equivalent_pods(all_pods := self._state.pod_columns(inputs.rows))
         pods = PodPreferences(self._state, inputs.rows[sample], self._relaxation)
         upcoming = [
@@ -167,8 +167,9 @@ class RelationalSimulator:
         templates = [group.template for group in groups]
         domains = _topology_domains(templates, self._offerings, nodes, pods.columns)
         tables, hosts = build_inter_pod_tables(
-            self._policy, nodes, upcoming, inputs.nodes.row, templates, domains, self._offerings, kind, pods
-        )
+            self._policy, without_nodes(nodes, marked), upcoming, inputs.nodes.row, templates, domains, self._offerings,
+            kind, pods,
+        )  # fmt: skip
         is_fixed = len(pods.columns) == pods.count or np.array_equal(
             domains[0], _topology_domains(templates, self._offerings, nodes, all_pods)[0]
         )
