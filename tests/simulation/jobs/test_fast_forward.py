@@ -45,6 +45,8 @@ def scenario(features, seed):
     }  # fmt: skip
     for item in jobs:
         item["submit"] *= 2
+        if "kueue" in features:  # small and long jobs borrow quota, and are then preempted
+            item |= {"cores": item["cores"][:2], "run": 4 * item["run"], "gpu_milli": item["gpu_milli"] % 1000}
         if "topology" in features and random.random() < 0.5:
             item["topology"] = random.choice([ZONE, ZONE, "kubernetes.io/hostname", "absent"])
         if "priorities" in features:
