@@ -314,4 +314,4 @@ class Preemptor:
 def lower_priority_nominees(state: ClusterStatePort, node_row: int, priority: int) -> Ints:
     """Return the rows of the pods that are nominated to a node and have a lower priority."""
     (nominees,) = (state.pod_nominated == node_row).nonzero()
-    return nominees[state.pod_priority[nominees] < priority]
+    return np.asarray(nominees[state.pod_priority[nominees] < priority])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -221,7 +221,7 @@ class PodTopologySpread:
 
 
 def _with_selector(defaults: Iterable[SpreadConstraint], selector: Selector) -> tuple[SpreadConstraint, ...]:
-    return tuple([SpreadConstraint(**vars(item) | {"selector": selector}) for item in defaults]) if selector else ()
+    return tuple([replace(constraint, selector=selector) for constraint in defaults]) if selector else ()
 
 
 def _keys(constraints: Iterable[SpreadConstraint]) -> tuple[str, ...]:

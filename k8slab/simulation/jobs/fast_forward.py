@@ -37,9 +37,9 @@ _EVENT_CODES: Final = np.array([*map(EVENT_TYPES.index, ("POD_ADDED", "BOUND", "
 _NO_GATE: Final = CFUNCTYPE(None)(lambda: None)
 # Events per call, so that progress callbacks run regularly.
 MAX_EVENTS: Final = 32_768
-# Loading the loop costs about as much as a time step in Python. After each load that is followed by fewer events, one
-# more load is skipped, up to _MAX_SKIPS in a row.
-_LEAST_EVENTS: Final = 3
+# Loading the loop costs as much as _LEAST_EVENTS events in Python, and one more for every _PODS_PER_EVENT pods. After
+# each load that is followed by fewer events, one more load is skipped, up to _MAX_SKIPS in a row.
+_LEAST_EVENTS, _PODS_PER_EVENT = 3, 1000
 _MAX_SKIPS: Final = 32
 
 
@@ -117,11 +117,12 @@ class QueueFastForwarder:
         state = self._world.state
         if not self._scheduler.can_fast_forward() or not self._world.kubelets.predictable or not state.node_alive.any():
             return None
-        waiting = self._inputs.waiting_jobs()
+        waiting = None if np.count_nonzero(state.pod_nominated >= 0) else self._inputs.waiting_jobs()
         view = None if waiting is None or not len(self._inputs.rows) else self._service.index_for(self._inputs.rows)
         if waiting is None or view is None:
             return None
-        self._failures = 0 if self._events >= _LEAST_EVENTS else self._failures + 1
+        paid_off = self._events >= _LEAST_EVENTS + state.pod_count // _PODS_PER_EVENT
+        self._failures = 0 if paid_off else self._failures + 1
         self._events, self._skips = 0, min(self._failures // 2, _MAX_SKIPS)
         loop = self._inputs.new_loop(watched_nodes, MAX_EVENTS)
         sort = CFUNCTYPE(None)(partial(_sort_queue, self._scheduler.parts, loop))
