@@ -100,7 +100,7 @@ class LoopInputs:
         )  # fmt: skip
         # A call stops after the time at which it reaches the limit, and each pod has at most three events.
         size, free = max_events + 3 * pods, model.free()
-        events = EventBuffer(*(np.empty(size, dtype=kind) for kind in (np.int64, np.int8, np.int64, np.int64)))
+        events = EventBuffer(_ints(size), np.zeros(size, dtype=np.int8), _ints(size), _ints(size))
         future, loop_state_ = FreeCapacity(*map(np.copy, free)), self._new_state(conditions, bound, running)
         return Loop(
             jobs, conditions, loop_state_, model.needs, free, future, model.drained(), keys[0].nodes, domains, running,
