@@ -203,9 +203,9 @@ class Calendar:
         self._index_controllers()
 
     def _index_controllers(self) -> None:
-        self._scanner = next(
-            (controller for controller in self._controllers if isinstance(controller, ScanningController)), None
-        )
+        # Checking a whole protocol is much slower than checking one attribute.
+        candidates = (controller for controller in self._controllers if hasattr(controller, "scan_schedule"))
+        self._scanner = next((one for one in candidates if isinstance(one, ScanningController)), None)
         self._pod_watchers = [one for one in self._controllers if _watch(one, "watches_pods_on", None) is not None]
         predicates = (_watch(controller, "watches_node", None) for controller in self._controllers)
         self._node_predicates = [predicate for predicate in predicates if predicate is not None]
