@@ -52,3 +52,10 @@ def test_pods_of_processors_fit_beside_running_pods_and_on_launched_nodes():
     scaler = sim.ClusterAutoscaler(groups=[sim.NodeGroup(name="pool", instance_type=machine, initial=0)])
     jobs = k8slab.replay(log, sim.cluster_of(scaler.groups), "fcfs", autoscalers=[scaler]).jobs
     assert jobs[["status", "pods"]].to_numpy().tolist() == [["completed", 2]]
+
+
+def test_pods_of_processors_that_exceed_every_node_cause_a_warning():
+    log = k8slab.datasets.load_trace(pd.DataFrame({"submit": [0], "duration": 60, "processors": 16}))
+    with pytest.warns(k8slab.errors.InputWarning, match="up to 16 cores exceed the largest node's 8. Lower cores_per"):
+        log.workload(nodes(8, 8))
+    assert len(log.workload(nodes(8, 8), cores_per_pod=8)) == 2

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -16,7 +17,7 @@ from k8slab.datasets.traces.parents import with_parents
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.errors import InputError
+from k8slab.errors import InputError, InputWarning
 from k8slab.units import Quantity, counted, format_duration, memory_bytes
 from k8slab.validation import check_integer
 
@@ -131,7 +132,13 @@ class Trace:
             raise InputError(f"cluster has type {type(cluster).__name__}; expected a k8slab.Cluster")
         if self.listed_pods is not None:
             return with_parents(self.listed_pods.of_jobs(self.jobs, self.card), self.card.file, DEPENDS_ON)
-        return self._completed(conversion.split_jobs(self, cluster, cores, gpus, default_bytes))
+        pods = self._completed(conversion.split_jobs(self, cluster, cores, gpus, default_bytes))
+        if cluster is not None and len(cluster) and self.counts_processors:
+            most = int(cluster.allocatable[cluster.schema.index(CPU)].max())
+            if (pods.requests[:, pods.schema.index(CPU)] > most).any():
+                text = f"pods of up to {cores} cores exceed the largest node's {most / 1000:g}. Lower cores_per_pod"
+                warnings.warn(f"{self.card.file}: {text}", InputWarning, stacklevel=2)
+        return pods
 
     def pool(self, processors: int | None = None, gpus: int | None = None) -> tuple[Cluster, Workload]:
         """Return one pool of processors and GPUs as a single node, and one pod for each job.
