@@ -42,7 +42,7 @@ class KueueFastForwarder(QueueFastForwarder):
         # For the start of a call and each of its time steps: the number of log entries and of events so far, the values
         # of WITHDRAWN, GATE_NS and STOPPED, and `gated`. A call that the interpreter gives up reads them again.
         self._answers: list[tuple[int, int, int, int, bool, list[int]]] = []
-        self._error: Exception | None = None
+        self._error: BaseException | None = None
 
     def fast_forward(self, before_ns: int, *args: Any, **options: Any) -> bool:
         controller, now_ns = self._controller, self._world.clock.now()
@@ -73,7 +73,7 @@ class KueueFastForwarder(QueueFastForwarder):
         try:
             if counts[STEPS] + 1 == len(self._answers):
                 self._decide(counts[NOW], counts[EVENTS], event_types, pods)
-        except Exception as error:  # ctypes would print it and go on
+        except BaseException as error:  # ctypes would print it, even KeyboardInterrupt, and go on
             self._error, counts[STOPPED] = error, True
             return
         _, _, counts[WITHDRAWN], counts[GATE_NS], counts[STOPPED], rows = self._answers[counts[STEPS] + 1]

@@ -14,6 +14,7 @@ from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.errors import PluginError
 from k8slab.policies import policy
 from k8slab.simulation.jobs import fast_forward, loop_inputs
+from k8slab.simulation.kueue.fast_forward import KueueFastForwarder
 from tests.support.kueue.manifests import random_kueue
 from tests.support.simulation.feature_pairs import SMALL, Meddler
 from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, starts, trace
@@ -139,3 +140,12 @@ def test_error_in_an_order_function_is_raised_from_the_loop():
 
     with pytest.raises(PluginError, match="queue order fails_later failed with KeyError"):
         run(nodes(1), trace(job("a"), job("b"), job("c")), queue=fails_later)
+
+
+@pytest.mark.long
+def test_interrupt_in_kueue_is_raised_from_the_loop():
+    with (
+        mock.patch.object(KueueFastForwarder, "_decide", side_effect=KeyboardInterrupt),
+        pytest.raises(KeyboardInterrupt),
+    ):
+        run(**scenario(("kueue",), 0))
