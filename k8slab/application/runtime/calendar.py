@@ -87,8 +87,8 @@ class ScanningController(ControllerPort, Protocol):
     One whose schedules always have `period_ns == 0` sets `can_skip_scans = False`. It is then not asked for a schedule
     when it is due first.
 
-    One that has `skip_repeated_scans(before_ns)` is told when no other controller is due before that time. It skips the
-    scans that would only repeat its last one, and returns whether there were any.
+    If the controller has `skip_repeated_scans(before_ns)`, the calendar calls it when no other controller is due before
+    that time. The method skips the scans that would only repeat the last one, and returns whether there were any.
     """
 
     def scan_schedule(self, now_ns: int) -> ScanSchedule | None:
