@@ -78,22 +78,41 @@ def stateful_set(app, namespace, spec, hosts):
     labels = {"app": app}
     size = {"requests": {"storage": "20Gi"}}
     claim = {"accessModes": ["ReadWriteOnce"], "storageClassName": "gp3", "resources": size}
-    yield manifest("StatefulSet", app, namespace, spec={
-        "replicas": len(hosts), "selector": {"matchLabels": labels}, "podManagementPolicy": "Parallel",
-        "template": {"metadata": {"labels": labels}, "spec": spec},
-        "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}],
-    })
+    yield manifest(
+        "StatefulSet",
+        app,
+        namespace,
+        spec={
+            "replicas": len(hosts),
+            "selector": {"matchLabels": labels},
+            "podManagementPolicy": "Parallel",
+            "template": {"metadata": {"labels": labels}, "spec": spec},
+            "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}],
+        },
+    )
     for index, (node, zone) in enumerate(hosts):
         name = f"data-{app}-{index}"
         terms = [{"matchExpressions": [{"key": ZONE, "operator": "In", "values": [zone]}]}]
-        yield manifest("PersistentVolume", f"pv-{name}", status={"phase": "Bound"}, spec={
-            "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "20Gi"}, "storageClassName": "gp3",
-            "claimRef": {"name": name, "namespace": namespace},
-            "csi": {"driver": "ebs.csi.aws.com", "volumeHandle": name},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": terms}},
-        })
-        bound = manifest("PersistentVolumeClaim", name, namespace, spec={**claim, "volumeName": f"pv-{name}"},
-                         status={"phase": "Bound"})
+        yield manifest(
+            "PersistentVolume",
+            f"pv-{name}",
+            status={"phase": "Bound"},
+            spec={
+                "accessModes": ["ReadWriteOnce"],
+                "capacity": {"storage": "20Gi"},
+                "storageClassName": "gp3",
+                "claimRef": {"name": name, "namespace": namespace},
+                "csi": {"driver": "ebs.csi.aws.com", "volumeHandle": name},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": terms}},
+            },
+        )
+        bound = manifest(
+            "PersistentVolumeClaim",
+            name,
+            namespace,
+            spec={**claim, "volumeName": f"pv-{name}"},
+            status={"phase": "Bound"},
+        )
         bound["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
         yield bound
         mounted = {**spec, "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]}
@@ -105,8 +124,14 @@ def deployment(app, namespace, spec, hosts):
     controllers = ("Deployment", app, labels, None), ("ReplicaSet", f"{app}-1", hashed, ("Deployment", app))
     for kind, name, own, owner in controllers:
         template = {"metadata": {"labels": own}, "spec": spec}
-        yield manifest(kind, name, namespace, own, owner,
-                       spec={"replicas": len(hosts), "selector": {"matchLabels": own}, "template": template})
+        yield manifest(
+            kind,
+            name,
+            namespace,
+            own,
+            owner,
+            spec={"replicas": len(hosts), "selector": {"matchLabels": own}, "template": template},
+        )
     for index, (node, _) in enumerate(hosts):
         yield running_pod(f"{app}-1-{index}", namespace, hashed, ("ReplicaSet", f"{app}-1"), spec, node)
 
@@ -116,7 +141,10 @@ def hpa(app, namespace, replicas, utilization):
     current = {"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": utilization}}}
     target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": app}
     return manifest(
-        "HorizontalPodAutoscaler", app, namespace, apiVersion="autoscaling/v2",
+        "HorizontalPodAutoscaler",
+        app,
+        namespace,
+        apiVersion="autoscaling/v2",
         spec={"scaleTargetRef": target, "minReplicas": 2, "maxReplicas": 3 * replicas, "metrics": [cpu]},
         status={"currentReplicas": replicas, "currentMetrics": [current]},
     )
@@ -136,8 +164,14 @@ def dump(nodes, load=0.6, constraints=True, volumes=True):
     for daemon in DAEMONS:
         spec = pod_spec(100, 128, tolerations=[{"operator": "Exists"}])
         template = {"metadata": {"labels": {"app": daemon}}, "spec": spec}
-        items.append(manifest("DaemonSet", daemon, "kube-system",
-                              spec={"selector": {"matchLabels": {"app": daemon}}, "template": template}))
+        items.append(
+            manifest(
+                "DaemonSet",
+                daemon,
+                "kube-system",
+                spec={"selector": {"matchLabels": {"app": daemon}}, "template": template},
+            )
+        )
     used, kinds = np.full(nodes, 300), ("hard-anti", "soft-anti", "soft-spread", "hard-spread", *[""] * 6)
     for number in itertools.count():
         if used.sum() >= load * 16_000 * nodes:
@@ -168,10 +202,17 @@ def dump(nodes, load=0.6, constraints=True, volumes=True):
 def gpu_cluster(nodes):
     """Return nodes with 8 GPUs each, in racks of 16."""
     rows = np.arange(nodes)
-    return Cluster.from_frame(pd.DataFrame({
-        "node": [f"node-{row}" for row in rows], "cpu": 96, "memory": "768Gi", "gpu": 8,
-        "label:rack": [f"rack-{row // 16}" for row in rows],
-    }))
+    return Cluster.from_frame(
+        pd.DataFrame(
+            {
+                "node": [f"node-{row}" for row in rows],
+                "cpu": 96,
+                "memory": "768Gi",
+                "gpu": 8,
+                "label:rack": [f"rack-{row // 16}" for row in rows],
+            }
+        )
+    )
 
 
 def gpu_jobs(nodes, jobs, load=0.85, **columns):
@@ -181,11 +222,19 @@ def gpu_jobs(nodes, jobs, load=0.85, **columns):
     gpus = np.where(pods > 1, 8, rng.choice([1, 2, 4, 8], jobs, p=[0.6, 0.2, 0.1, 0.1]))
     duration = np.ceil(np.minimum(rng.lognormal(np.log(1200), 1.2, jobs), 43_200))
     gap = (pods * gpus * duration).mean() / (8 * nodes * load)
-    frame = pd.DataFrame({
-        "job": [f"job-{row}" for row in range(jobs)], "submit": np.cumsum(rng.exponential(gap, jobs)).round(3),
-        "duration": duration, "estimate": np.ceil(duration * rng.uniform(1, 3, jobs)), "pods": pods, "gpu": gpus,
-        "cpu": 8 * gpus, "memory": 64 * 2**30 * gpus, "tenant": [f"team-{team}" for team in rng.integers(8, size=jobs)],
-    })
+    frame = pd.DataFrame(
+        {
+            "job": [f"job-{row}" for row in range(jobs)],
+            "submit": np.cumsum(rng.exponential(gap, jobs)).round(3),
+            "duration": duration,
+            "estimate": np.ceil(duration * rng.uniform(1, 3, jobs)),
+            "pods": pods,
+            "gpu": gpus,
+            "cpu": 8 * gpus,
+            "memory": 64 * 2**30 * gpus,
+            "tenant": [f"team-{team}" for team in rng.integers(8, size=jobs)],
+        }
+    )
     for name, value in columns.items():
         frame[name] = value(frame)
     return k8slab.datasets.load_trace(frame).workload()

@@ -71,9 +71,14 @@ class CustomDurations:
 def job(spec: dict[str, Any], durations: Any = None) -> Job:
     """Return a Job of 1,000 pods with this spec, 100 at a time."""
     part = sim.Job(
-        "web", {"cpu": "1"}, labels={"app": "web"}, spec=spec, completions=1000, parallelism=100,
+        "web",
+        {"cpu": "1"},
+        labels={"app": "web"},
+        spec=spec,
+        completions=1000,
+        parallelism=100,
         durations=durations or sim.Exponential("5m"),
-    )  # fmt: skip
+    )
     return simulating(Cluster.synthetic(500), part, "2h")
 
 

@@ -83,9 +83,12 @@ def autoscaled(pods: int, days: float) -> Simulation:
     every = days * 86_400 / pods
     stream = PodStream("batch", SHAPES, Diurnal(every, swing=0.6), Exponential(28_000 * every))
     autoscaler = ClusterAutoscaler(
-        groups=groups, evict_bare_pods=True, max_drain_parallelism=10, max_scale_down_parallelism=50,
+        groups=groups,
+        evict_bare_pods=True,
+        max_drain_parallelism=10,
+        max_scale_down_parallelism=50,
         max_bulk_soft_taint_count=0,
-    )  # fmt: skip
+    )
     return Simulation(cluster_of(groups), stream, autoscalers=[autoscaler])
 
 
@@ -132,9 +135,13 @@ def daily_cycle(pods: int, days: float) -> Simulation:
     ]
     stream = PodStream("batch", SHAPES, Diurnal(days * 86_400 / pods, swing=0.95), Exponential("4h"))
     autoscaler = ClusterAutoscaler(
-        groups=groups, evict_bare_pods=True, max_drain_parallelism=10, max_scale_down_parallelism=50,
-        max_nodes_total=8_000, max_bulk_soft_taint_count=0,
-    )  # fmt: skip
+        groups=groups,
+        evict_bare_pods=True,
+        max_drain_parallelism=10,
+        max_scale_down_parallelism=50,
+        max_nodes_total=8_000,
+        max_bulk_soft_taint_count=0,
+    )
     return Simulation(cluster_of(groups), stream, autoscalers=[autoscaler])
 
 
@@ -177,9 +184,12 @@ def full_autoscaled_simulation() -> Simulation:
     ]
     wave = Diurnal(every, swing=0.62, peak="3d", period="7d")
     autoscaler = ClusterAutoscaler(
-        groups=groups, evict_bare_pods=True, max_drain_parallelism=10, max_scale_down_parallelism=50,
+        groups=groups,
+        evict_bare_pods=True,
+        max_drain_parallelism=10,
+        max_scale_down_parallelism=50,
         max_bulk_soft_taint_count=0,
-    )  # fmt: skip
+    )
     return week.replaced(
         cluster=cluster_of(groups),
         workload=[PodStream("batch", SHAPES, wave, Exponential(CONCURRENT_PODS * every)), *week.parts[1:]],

@@ -40,11 +40,17 @@ def jobs(count: int, priorities: int = 3) -> k8slab.Workload:
     rng = np.random.default_rng(0)
     cores, duration_s = rng.choice([1, 2, 4, 8], count), rng.integers(60, 1200, count)
     span_s = (cores * duration_s).sum() / (1.1 * QUEUES * CORES)
-    return k8slab.Workload.from_frame({
-        "pod": [f"job-{number}" for number in range(count)], "cpu": cores, "memory": [f"{3 * n}Gi" for n in cores],
-        "namespace": [f"team-{team}" for team in rng.integers(QUEUES, size=count)], "duration_s": duration_s,
-        "priority": rng.integers(priorities, size=count), "arrival_s": np.sort(rng.integers(span_s, size=count)),
-    })  # fmt: skip
+    return k8slab.Workload.from_frame(
+        {
+            "pod": [f"job-{number}" for number in range(count)],
+            "cpu": cores,
+            "memory": [f"{3 * n}Gi" for n in cores],
+            "namespace": [f"team-{team}" for team in rng.integers(QUEUES, size=count)],
+            "duration_s": duration_s,
+            "priority": rng.integers(priorities, size=count),
+            "arrival_s": np.sort(rng.integers(span_s, size=count)),
+        }
+    )
 
 
 def simulate(workload: k8slab.Workload, **settings: Any) -> pd.DataFrame:

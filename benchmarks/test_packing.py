@@ -66,8 +66,16 @@ def test_search_and_bounds_beat_the_published_ones():
         bound, bound_s = cpu_seconds(lambda: result.lower_bound, 1)  # noqa: B023
         assert (result.loads <= capacity).all()
         row = {heuristic: k8slab.pack(sizes, capacity, heuristic).bins for heuristic in HEURISTICS}
-        rows.append(row | {"search": result.bins, "bound": bound, "optimal": result.optimal, "search_s": search_s,
-                           "bound_s": bound_s})  # fmt: skip
+        rows.append(
+            row
+            | {
+                "search": result.bins,
+                "bound": bound,
+                "optimal": result.optimal,
+                "search_s": search_s,
+                "bound_s": bound_s,
+            }
+        )
     found = pd.DataFrame(rows)
     print(f"\n{found.sum().to_string()}\nslowest bound: {found['bound_s'].max():.1f} s")
     assert (found["search"] <= published["best_heuristic"]).all()

@@ -128,4 +128,3 @@ def as_reference(cluster: k8slab.Cluster, workload: k8slab.Workload, rows: list[
     assert all(eviction.bound for eviction in evictions)
     victims = [[running.names[e.row] for e in evictions if e.by == pod] for pod in range(len(rows))]
     return [("" if row < 0 else cluster.names[row], names) for row, names in zip(rows, victims, strict=True)]
-

@@ -52,10 +52,14 @@ def etcd_leader(folder: Path) -> Iterator[int]:
         for name, peer in peers.items():
             client = f"http://127.0.0.1:{ports[name]}"
             flags = {
-                "name": name, "data-dir": folder / f"etcd-{name}", "listen-client-urls": client,
-                "advertise-client-urls": client, "listen-peer-urls": peer, "initial-advertise-peer-urls": peer,
+                "name": name,
+                "data-dir": folder / f"etcd-{name}",
+                "listen-client-urls": client,
+                "advertise-client-urls": client,
+                "listen-peer-urls": peer,
+                "initial-advertise-peer-urls": peer,
                 "initial-cluster": ",".join(f"{member}={url}" for member, url in peers.items()),
-            }  # fmt: skip
+            }
             command = [program("etcd"), *(f"--{flag}={value}" for flag, value in flags.items())]
             stack.callback(Server(command, folder / f"etcd-{name}.log").start().kill)
         yield wait_until(lambda: next(filter(is_leader, ports.values()), None), "an etcd leader")

@@ -80,6 +80,7 @@ def what_if(nodes):
 @cache
 def drain(nodes):
     """Drain a tenth of the nodes."""
+
     def job():
         answer = cluster.drain([f"node-{row}" for row in range(nodes // 10)])
         assert answer.ok
@@ -150,8 +151,10 @@ def schedule_dump(nodes):
 
 @k8slab.node_score
 def tetris(node, pod):
-    return (pod.cpu_milli * node.free_cpu_milli / node.allocatable_cpu_milli**2
-            + pod.memory_bytes * node.free_memory_bytes / node.allocatable_memory_bytes**2)
+    return (
+        pod.cpu_milli * node.free_cpu_milli / node.allocatable_cpu_milli**2
+        + pod.memory_bytes * node.free_memory_bytes / node.allocatable_memory_bytes**2
+    )
 
 
 # -- Simulations of a dump ---------------------------------------------------------------
@@ -171,8 +174,10 @@ def batch_work(nodes, as_jobs, policy="kube-default"):
     """Simulate an hour of a dump with 12 short pods per node: bare, or in Jobs of 100."""
     requests, count = {"cpu": "500m", "memory": "1Gi"}, 12 * nodes
     if as_jobs:
-        work = [sim.Job(f"job-{number}", requests, completions=100, parallelism=4, durations=sim.Exponential("2m"))
-                for number in range(count // 100)]
+        work = [
+            sim.Job(f"job-{number}", requests, completions=100, parallelism=4, durations=sim.Exponential("2m"))
+            for number in range(count // 100)
+        ]
     else:
         shape = Workload.from_frame({"pod": ["batch"], "cpu": ["500m"], "memory": ["1Gi"]})
         work = sim.PodStream("batch", shape, sim.Poisson(3600 / count), sim.Exponential("2m"))
@@ -184,9 +189,15 @@ def daily_load(nodes, until="6h", policy="kube-default"):
     """Simulate a dump with one more Deployment per five nodes, each under an HPA, whose load rises until 14:00."""
     names = [f"web-{number}" for number in range(nodes // 5)]
     web = [
-        sim.Deployment(name, {"cpu": "250m", "memory": "512Mi"}, labels={"app": name}, replicas=10, startup="20s",
-                       load=sim.Load(cpu=3 + number % 7 / 5, swing=0.6),
-                       spec=constraint(("", "", "soft-anti", "hard-spread")[number % 4], name))
+        sim.Deployment(
+            name,
+            {"cpu": "250m", "memory": "512Mi"},
+            labels={"app": name},
+            replicas=10,
+            startup="20s",
+            load=sim.Load(cpu=3 + number % 7 / 5, swing=0.6),
+            spec=constraint(("", "", "soft-anti", "hard-spread")[number % 4], name),
+        )
         for number, name in enumerate(names)
     ]
     scalers = [sim.HorizontalAutoscaler(name, 2, 60) for name in names]
@@ -197,8 +208,12 @@ def daily_load(nodes, until="6h", policy="kube-default"):
 def karpenter(nodes, until="10m"):
     """Simulate a dump with a NodePool that consolidates, and without it."""
     disruption = {"consolidationPolicy": "WhenEmptyOrUnderutilized", "consolidateAfter": "1m"}
-    pool = manifest("NodePool", "default", apiVersion="karpenter.sh/v1",
-                    spec={"template": {"spec": {"requirements": []}}, "disruption": disruption})
+    pool = manifest(
+        "NodePool",
+        "default",
+        apiVersion="karpenter.sh/v1",
+        spec={"template": {"spec": {"requirements": []}}, "disruption": disruption},
+    )
 
     def job():
         run = managed.run(until, progress=False)
@@ -255,8 +270,12 @@ def preemption(nodes, priorities):
     cluster = sim.cluster_of([sim.NodeGroup(name="general", instance_type=NODE_TYPE, initial=nodes, max_size=nodes)])
     every = 3 * 600 * (7 / 3) / (16 * nodes * 4 / 3)
     streams = [
-        sim.PodStream(f"tier-{tier}", Workload.from_frame({**shape, "priority": [priority] * 3}), sim.Poisson(every),
-                      sim.Exponential("10m"))
+        sim.PodStream(
+            f"tier-{tier}",
+            Workload.from_frame({**shape, "priority": [priority] * 3}),
+            sim.Poisson(every),
+            sim.Exponential("10m"),
+        )
         for tier, priority in enumerate(priorities)
     ]
     return simulate(k8slab.Simulation(cluster, streams), "1h", 20 * nodes)

@@ -71,9 +71,7 @@ def test_table(benchmark: Any, name: str, ties: Any) -> None:
     row = ROWS[name]
     cluster, workload, leave = inputs(row)
     options = {"departures": leave, "ties": ties, "progress": False}
-    placement = benchmark.pedantic(
-        k8slab.schedule, (cluster, workload), options, rounds=row.rounds, warmup_rounds=1
-    )
+    placement = benchmark.pedantic(k8slab.schedule, (cluster, workload), options, rounds=row.rounds, warmup_rounds=1)
     assert placement.path == "tree"
     assert placement.placed == row.pods
     assert (placement.requested() <= cluster.allocatable).all()

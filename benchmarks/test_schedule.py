@@ -67,8 +67,7 @@ def test_speedup_over_python_and_numpy(benchmark: Any, policy: str) -> None:
     slow = []
     for name, (baseline, pods, rounds, min_speedup) in BASELINES.items():
         rate = pods / statistics.median(
-            timed(baseline(cluster, workload, pods, policy), placement.node_rows[:pods].tolist())
-            for _ in range(rounds)
+            timed(baseline(cluster, workload, pods, policy), placement.node_rows[:pods].tolist()) for _ in range(rounds)
         )
         benchmark.extra_info[name] = rate
         print(f"    {name}: {rate:,.0f} pods/s; {ours / rate:,.0f} times, target {min_speedup:,}")

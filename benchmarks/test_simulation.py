@@ -132,20 +132,30 @@ def full_simulation(days: float) -> Simulation:
     """Return the week with 200 Deployments that have probes, budgets and HPAs, and with eight kinds of faults."""
     names = [f"web-{number:03d}" for number in range(200)]
     web = [
-        Deployment(name, {"cpu": "500m", "memory": "512Mi"}, replicas=10, startup="20s",
-                   load=Load("3", swing=0.5, peak=f"{8 + number % 12}h"))
+        Deployment(
+            name,
+            {"cpu": "500m", "memory": "512Mi"},
+            replicas=10,
+            startup="20s",
+            load=Load("3", swing=0.5, peak=f"{8 + number % 12}h"),
+        )
         for number, name in enumerate(names)
-    ]  # fmt: skip
+    ]
     probes = Probes(liveness=Probe(ProbeKind.LIVENESS), readiness=Probe(ProbeKind.READINESS))
     health = Health(
         budgets=[DisruptionBudget(name=name, workload=name, max_unavailable="20%") for name in names],
         probes=dict.fromkeys(names, probes),
     )
     faults = [
-        NodeFailures(mtbf="30d", repair="20m"), ZoneFailures(mtbf="60d", repair="30m"),
-        FlappingHeartbeats(mtbf="120d"), LostHeartbeats(probability=1e-4), SlowNodes(mtbf="60d", factor=(2.0, 4.0)),
-        PodCrashes(mtbf="30d"), PodHangs(mtbf="30d"), OomKills(limit_factor=2.0),
-    ]  # fmt: skip
+        NodeFailures(mtbf="30d", repair="20m"),
+        ZoneFailures(mtbf="60d", repair="30m"),
+        FlappingHeartbeats(mtbf="120d"),
+        LostHeartbeats(probability=1e-4),
+        SlowNodes(mtbf="60d", factor=(2.0, 4.0)),
+        PodCrashes(mtbf="30d"),
+        PodHangs(mtbf="30d"),
+        OomKills(limit_factor=2.0),
+    ]
     bare = setup(500_000, 7)
     scalers = [HorizontalAutoscaler(name, 2, 40, [Metric(utilization=60)]) for name in names]
     return Simulation(bare.cluster, [*bare.parts, *web], autoscalers=scalers, faults=faults, health=health)

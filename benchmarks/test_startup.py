@@ -58,9 +58,12 @@ def first_and_later_run(command, folder):
     for interprets in ("", "0", "0"):
         start = time.perf_counter()
         run = subprocess.run(
-            [sys.executable, "-m", "k8slab", *command.split(), "--json"], cwd=folder, stdout=subprocess.PIPE,
-            env={**environment, "K8SLAB_INTERPRET": interprets}, check=False,
-        )  # fmt: skip
+            [sys.executable, "-m", "k8slab", *command.split(), "--json"],
+            cwd=folder,
+            stdout=subprocess.PIPE,
+            env={**environment, "K8SLAB_INTERPRET": interprets},
+            check=False,
+        )
         times.append(time.perf_counter() - start)
         outputs.append(json.loads(run.stdout))
     assert outputs[0] == outputs[2]

@@ -23,7 +23,7 @@ from benchmarks.objects import (
     no_constraints,
     spread,
     zone_affinity,
-)  # fmt: skip
+)
 
 in_cpu_time = pytest.mark.benchmark(timer=time.process_time)
 NODES = 10_000

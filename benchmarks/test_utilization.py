@@ -72,7 +72,9 @@ def test_usage_of_a_million_pods(benchmark: Any, columns: dict[str, Any]) -> Non
 
     numbered = pods.assign(**{key: pods[key].str.rsplit("-").str[-1].astype("int32") for key in KEYS})
     ours, names, numbers = (
-        benchmark.stats.stats.min, best_of(2, lambda: by_pandas(pods)), best_of(2, lambda: by_pandas(numbered)),
+        benchmark.stats.stats.min,
+        best_of(2, lambda: by_pandas(pods)),
+        best_of(2, lambda: by_pandas(numbered)),
     )
     benchmark.extra_info.update(pandas_s=names, pandas_integer_keys_s=numbers)
     result = f"{1e3 * ours:.1f} ms; {names / ours:.0f} times as fast as by name, {numbers / ours:.0f} as by code"

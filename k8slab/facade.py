@@ -188,9 +188,20 @@ class KubernetesOrchestrator:
     ) -> None:
         self.clock: ClockPort = clock if clock is not None else WallClock()
         options = Options(
-            node_id, self.clock, health, policy, background if background is not None else clock is None, budgets,
-            namespaces, priority_classes or {}, store, snapshot_every, compact, INTERVAL_S, _schema(resources),
-        )  # fmt: skip
+            node_id,
+            self.clock,
+            health,
+            policy,
+            background if background is not None else clock is None,
+            budgets,
+            namespaces,
+            priority_classes or {},
+            store,
+            snapshot_every,
+            compact,
+            INTERVAL_S,
+            _schema(resources),
+        )
         peers = sorted(peer for peer in peers if peer != node_id)
         self._coordinator = _coordinator(options, pods, nodes, peers, network, storage, consensus)
         services = self._services = self._coordinator.services

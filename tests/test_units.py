@@ -99,9 +99,37 @@ def test_known_quantities_give_the_expected_amounts(text, milli, count):
 
 @pytest.mark.parametrize(
     "bad",
-    ["", " ", "Gi", ".", "-", "1.5Gib", "1 Gi", " 1", "1\n", "1,5", "1K", "0.1mi", "1.1.1", "1e", "1e1.5", "--1", "1+1",
-     "0x10", "٣", "1e1000", None, True, float("nan"), float("inf"), [], "9Ei9", "8Ei", "1e19"],
-)  # fmt: skip
+    [
+        "",
+        " ",
+        "Gi",
+        ".",
+        "-",
+        "1.5Gib",
+        "1 Gi",
+        " 1",
+        "1\n",
+        "1,5",
+        "1K",
+        "0.1mi",
+        "1.1.1",
+        "1e",
+        "1e1.5",
+        "--1",
+        "1+1",
+        "0x10",
+        "٣",
+        "1e1000",
+        None,
+        True,
+        float("nan"),
+        float("inf"),
+        [],
+        "9Ei9",
+        "8Ei",
+        "1e19",
+    ],
+)
 def test_invalid_quantity_error_quotes_the_value(bad):
     with pytest.raises(QuantityError) as caught:
         units.parse_quantity(bad, where="pod 'web', cpu")
@@ -154,9 +182,17 @@ def test_negative_and_non_finite_amounts_are_rejected(convert, bad):
 
 @pytest.mark.parametrize(
     ("amount", "text"),
-    [(0, "0"), (1, "1m"), (999, "999m"), (1000, "1 core"), (1500, "1.5 cores"), (12_345, "12.3 cores"),
-     (107_018_000, "107,018 cores"), (-2000, "-2 cores")],
-)  # fmt: skip
+    [
+        (0, "0"),
+        (1, "1m"),
+        (999, "999m"),
+        (1000, "1 core"),
+        (1500, "1.5 cores"),
+        (12_345, "12.3 cores"),
+        (107_018_000, "107,018 cores"),
+        (-2000, "-2 cores"),
+    ],
+)
 def test_format_cpu(amount, text):
     assert units.format_cpu(amount) == text
 

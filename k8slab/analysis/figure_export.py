@@ -26,8 +26,11 @@ _MAX_INCHES: Final = 100
 # Without a date, equal plots give identical files.
 _METADATA: Final[dict[str, dict[str, Any]]] = {".pdf": {"CreationDate": None}, ".svg": {"Date": None}, ".png": {}}
 _SETTINGS: Final[dict[Any, Any]] = {
-    **style.EMBEDDED_FONTS, "svg.fonttype": "path", "svg.hashsalt": "k8slab", "savefig.bbox": "standard",
-}  # fmt: skip
+    **style.EMBEDDED_FONTS,
+    "svg.fonttype": "path",
+    "svg.hashsalt": "k8slab",
+    "savefig.bbox": "standard",
+}
 
 
 def save_figure(
@@ -144,9 +147,19 @@ def _move_legend(figure: Figure, ax: Axes, width: float, font_size: float) -> fl
     owner: Any = figure if below_figure else ax
     place = {"loc": "outside lower center"} if below_figure else {"loc": "lower center", "bbox_to_anchor": (0.5, 1.0)}
     moved = owner.legend(
-        handles, [" "] * len(labels), title=heading or None, ncols=columns, frameon=False, fontsize=font_size,
-        title_fontsize=font_size, columnspacing=1.0, handlelength=2.4, handletextpad=0.5, borderaxespad=0.0, **place,
-    )  # fmt: skip
+        handles,
+        [" "] * len(labels),
+        title=heading or None,
+        ncols=columns,
+        frameon=False,
+        fontsize=font_size,
+        title_fontsize=font_size,
+        columnspacing=1.0,
+        handlelength=2.4,
+        handletextpad=0.5,
+        borderaxespad=0.0,
+        **place,
+    )
     for text, label in zip(moved.get_texts(), labels, strict=True):
         text.set_text(label)
     style.show_literally(*moved.get_texts(), moved.get_title())

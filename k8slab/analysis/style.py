@@ -239,8 +239,18 @@ def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid =
     scale, subtitle = _font_scale(ax), None
     heading = ax.set_title(title, loc="left", fontsize=12 * scale, color=INK, pad=22 if note else 10, fontweight="bold")
     if note:
-        subtitle = ax.annotate(note, (0, 1), (0, 6), xycoords="axes fraction", textcoords="offset points",
-                               fontsize=9 * scale, color=FAINT, va="bottom", annotation_clip=False, gid=SUBTITLE)
+        subtitle = ax.annotate(
+            note,
+            (0, 1),
+            (0, 6),
+            xycoords="axes fraction",
+            textcoords="offset points",
+            fontsize=9 * scale,
+            color=FAINT,
+            va="bottom",
+            annotation_clip=False,
+            gid=SUBTITLE,
+        )
     ax.set_xlabel(x, fontsize=10 * scale, color=INK)
     ax.set_ylabel(y, fontsize=10 * scale, color=INK)
     ax.tick_params(labelsize=9 * scale, colors=INK, length=3, color=RULE)
@@ -290,8 +300,18 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
         columns = max(characters(0.85 * panel[0], size) // (longest + 6), 1)
         place |= {"ncols": columns, "columnspacing": 1.0}
     # The labels are set afterwards, because matplotlib omits those that start with an underscore.
-    box = ax.legend(handles, [" "] * len(handles), title=title, borderaxespad=0.0, frameon=False, fontsize=size,
-                    title_fontsize=size, handlelength=2.6, alignment="left", **place)
+    box = ax.legend(
+        handles,
+        [" "] * len(handles),
+        title=title,
+        borderaxespad=0.0,
+        frameon=False,
+        fontsize=size,
+        title_fontsize=size,
+        handlelength=2.6,
+        alignment="left",
+        **place,
+    )
     box.set_gid(SIDE_LEGEND)
     for text, handle in zip(box.get_texts(), handles, strict=True):
         text.set_text(handle.get_label())

@@ -220,9 +220,7 @@ def utilization_over_time(
     codes = np.zeros(len(requests), dtype=np.int32) if group is None else group.codes
     groups, windows = 1 if group is None else len(group.values), len(edges) - 1
     means = np.empty((groups, windows, len(schema)))
-    kernels.window_means(
-        to_read(requests), to_read(codes), to_read(start_ns), to_read(end_ns), to_read(edges), means
-    )
+    kernels.window_means(to_read(requests), to_read(codes), to_read(start_ns), to_read(end_ns), to_read(edges), means)
     columns: dict[str, Any] = {"start_ns": np.repeat(edges[:-1], groups), "end_ns": np.repeat(edges[1:], groups)}
     if group is not None:
         columns[by] = np.tile(np.array(group.values, dtype=object), windows)
@@ -244,13 +242,15 @@ def _node_frame(cluster: Cluster, requested: Ints) -> pd.DataFrame:
     counted = [r for r, resource in enumerate(cluster.schema.names) if resource != PODS]
     dominant, spread = np.empty((2, len(cluster)))
     kernels.dominant_and_spread(percent[counted], dominant, spread)
-    return pd.DataFrame({
-        "node": cluster.names.to_array(),
-        "zone": _texts(cluster.labels.get(ZONE, _missing_codes(len(cluster)))),
-        **_usage_columns(cluster.schema, requested, cluster.allocatable),
-        "dominant_percent": dominant,
-        "spread_percent": spread,
-    })
+    return pd.DataFrame(
+        {
+            "node": cluster.names.to_array(),
+            "zone": _texts(cluster.labels.get(ZONE, _missing_codes(len(cluster)))),
+            **_usage_columns(cluster.schema, requested, cluster.allocatable),
+            "dominant_percent": dominant,
+            "spread_percent": spread,
+        }
+    )
 
 
 def _node_group_frame(column: str, owner: Codes[str], cluster: Cluster, requested: Ints) -> pd.DataFrame:
@@ -258,11 +258,13 @@ def _node_group_frame(column: str, owner: Codes[str], cluster: Cluster, requeste
     sums = np.empty((2, len(cluster.schema), len(groups.values)), dtype=np.int64)
     kernels.sum_by_code(to_read(requested), to_read(groups.codes), sums[0])
     kernels.sum_by_code(to_read(cluster.allocatable), to_read(groups.codes), sums[1])
-    frame = pd.DataFrame({
-        column: np.array(groups.values, dtype=object),
-        "nodes": np.bincount(groups.codes, minlength=len(groups.values)),
-        **_usage_columns(cluster.schema, *sums),
-    })
+    frame = pd.DataFrame(
+        {
+            column: np.array(groups.values, dtype=object),
+            "nodes": np.bincount(groups.codes, minlength=len(groups.values)),
+            **_usage_columns(cluster.schema, *sums),
+        }
+    )
     return _sorted_rows(frame, column, frame["nodes"] > 0)
 
 

@@ -58,7 +58,9 @@ def compare_command(
     baseline: Annotated[
         str | None,
         typer.Option(
-            "--baseline", metavar="NAME", autocompletion=complete_policy,
+            "--baseline",
+            metavar="NAME",
+            autocompletion=complete_policy,
             help="Reference policy for differences. Default: kube-default if it is compared, else the first.",
         ),
     ] = None,
@@ -115,9 +117,16 @@ def compare_command(
         runs = RunLog(output)
         try:
             result = compare(
-                nodes, pods, policies or None, chosen,
-                order=order.value, node_order=node_order.value, gpu_model=gpu_model.value,
-                baseline=baseline, workers=workers, on_run=runs.append,
+                nodes,
+                pods,
+                policies or None,
+                chosen,
+                order=order.value,
+                node_order=node_order.value,
+                gpu_model=gpu_model.value,
+                baseline=baseline,
+                workers=workers,
+                on_run=runs.append,
             )
         except K8slabError as error:
             if error.partial is not None:

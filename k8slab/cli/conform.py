@@ -44,7 +44,8 @@ def conform_command(
     actual: Annotated[
         Path | None,
         typer.Option(
-            "--actual", metavar="FILE",
+            "--actual",
+            metavar="FILE",
             help='Write the results as JSON lines with "id" and "actual", and for raft also "passed".',
         ),
     ] = None,

@@ -114,7 +114,8 @@ OrderOption = Annotated[
 NodeOrderOption = Annotated[
     NodeOrder,
     typer.Option(
-        "--node-order", metavar="ORDER",
+        "--node-order",
+        metavar="ORDER",
         help="Order of the nodes, by which most policies break ties: given, shuffled (by the seed), smallest-first "
         "or largest-first.",
     ),
@@ -122,7 +123,8 @@ NodeOrderOption = Annotated[
 GpuModelOption = Annotated[
     GpuModelChoice,
     typer.Option(
-        "--gpu-model", metavar="MODEL",
+        "--gpu-model",
+        metavar="MODEL",
         help="devices: each pod must fit on individual GPUs of an allowed model. pooled: a node's GPUs count as one "
         "quantity, which allows impossible placements.",
     ),

@@ -47,13 +47,14 @@ def warmup_command(
     commands: Annotated[
         list[str] | None,
         typer.Argument(
-            metavar="[COMMAND]...", show_default=False,
+            metavar="[COMMAND]...",
+            show_default=False,
             help="compare, simulate, schedule, scheduler, replay, what-if or pack. Default: all of them.",
         ),
     ] = None,
     policy: Annotated[list[str] | None, policy_option("Repeat for each policy. Default: the usual ones.")] = None,
     as_json: JsonOption = False,
-) -> None:  # fmt: skip
+) -> None:
     """Compile the kernels in advance, for a container image or a CI cache.
 
     Runs a small example of each command, on all cores. An input that uses

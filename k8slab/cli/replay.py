@@ -35,7 +35,8 @@ def replay_command(
     cluster: Annotated[
         list[Path] | None,
         typer.Option(
-            "--cluster", metavar="FILE",
+            "--cluster",
+            metavar="FILE",
             help="The nodes: a table or the output of kubectl get nodes. Default: one pool of processors and GPUs.",
         ),
     ] = None,
@@ -46,7 +47,9 @@ def replay_command(
     processors: Annotated[
         int | None,
         typer.Option(
-            "--processors", metavar="N", min=1,
+            "--processors",
+            metavar="N",
+            min=1,
             help="The processors of the pool. Default: as the trace states, else no limit with --gpus, else those of "
             "the largest job.",
         ),
@@ -54,7 +57,9 @@ def replay_command(
     queue: Annotated[
         list[str] | None,
         typer.Option(
-            "--queue", "-q", metavar="NAME",
+            "--queue",
+            "-q",
+            metavar="NAME",
             help="kubernetes, fcfs, sjf, easy, easy-sjbf, drf; the preemptive srtf, srsf, priority and tiresias, or "
             "tiresias:1h,10h with thresholds; or FILE.py:NAME for your own. Can be repeated. Default: fcfs and easy.",
         ),
@@ -81,7 +86,9 @@ def replay_command(
     kueue: Annotated[
         list[Path] | None,
         typer.Option(
-            "--kueue", metavar="FILE", rich_help_panel=_KUEUE_PANEL,
+            "--kueue",
+            metavar="FILE",
+            rich_help_panel=_KUEUE_PANEL,
             help="Admit jobs by the quotas in these Kueue manifests: a file, a folder or a snapshot. Repeat it to "
             "compare configurations. Without --cluster, only quota limits.",
         ),
@@ -89,7 +96,9 @@ def replay_command(
     local_queue: Annotated[
         list[str] | None,
         typer.Option(
-            "--local-queue", metavar="TENANT=NAME", rich_help_panel=_KUEUE_PANEL,
+            "--local-queue",
+            metavar="TENANT=NAME",
+            rich_help_panel=_KUEUE_PANEL,
             help="The LocalQueue of a tenant or of a value in the column queue; '*' stands for the rest. Repeatable. "
             "Default: the LocalQueue of that name, or in that namespace.",
         ),
@@ -97,28 +106,36 @@ def replay_command(
     eviction_delay: Annotated[
         str | None,
         typer.Option(
-            "--eviction-delay", metavar="TIME", rich_help_panel=_KUEUE_PANEL,
+            "--eviction-delay",
+            metavar="TIME",
+            rich_help_panel=_KUEUE_PANEL,
             help="How long a preempted job keeps its quota and nodes, such as 30s. Default: 0.",
         ),
     ] = None,
     fair_sharing: Annotated[
         bool | None,
         typer.Option(
-            "--fair-sharing/--no-fair-sharing", rich_help_panel=_KUEUE_PANEL, show_default=False,
+            "--fair-sharing/--no-fair-sharing",
+            rich_help_panel=_KUEUE_PANEL,
+            show_default=False,
             help="Default: as the Kueue Configuration among the manifests says, else off.",
         ),
     ] = None,
     explain: Annotated[
         list[str] | None,
         typer.Option(
-            "--explain", metavar="JOB[@TIME]", rich_help_panel=_KUEUE_PANEL,
+            "--explain",
+            metavar="JOB[@TIME]",
+            rich_help_panel=_KUEUE_PANEL,
             help="Say why a job waits, by default in its longest wait. Repeatable.",
         ),
     ] = None,
     checkpoint_interval: Annotated[
         str | None,
         typer.Option(
-            "--checkpoint-interval", metavar="TIME", rich_help_panel=_PROGRESS_PANEL,
+            "--checkpoint-interval",
+            metavar="TIME",
+            rich_help_panel=_PROGRESS_PANEL,
             help="A preempted job continues from its last checkpoint; with 0 it loses nothing. Default: srtf, srsf and "
             "tiresias suspend a job without loss, and other queues restart it from zero.",
         ),
@@ -126,21 +143,27 @@ def replay_command(
     restart_cost: Annotated[
         str | None,
         typer.Option(
-            "--restart-cost", metavar="TIME", rich_help_panel=_PROGRESS_PANEL,
+            "--restart-cost",
+            metavar="TIME",
+            rich_help_panel=_PROGRESS_PANEL,
             help="How long a job holds its nodes without progress after a restart or resize. Default: 0.",
         ),
     ] = None,
     speed: Annotated[
         list[str] | None,
         typer.Option(
-            "--speed", metavar="FILE", rich_help_panel=_PROGRESS_PANEL,
+            "--speed",
+            metavar="FILE",
+            rich_help_panel=_PROGRESS_PANEL,
             help="The speed of jobs: a CSV table with the column speed, or a function as FILE.py:NAME. Repeatable.",
         ),
     ] = None,
     trace_format: Annotated[
         str | None,
         typer.Option(
-            "--format", metavar="NAME", rich_help_panel=_TRACE_PANEL,
+            "--format",
+            metavar="NAME",
+            rich_help_panel=_TRACE_PANEL,
             help="swf, batsim, sacct, philly, pollux, tiresias, chronus, helios, acme, alibaba-pai, alibaba-2018, "
             "alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, google-2011, opendc, workload (one row per "
             "pod) or table (one row per job). Default: detected.",
@@ -149,42 +172,52 @@ def replay_command(
     column: Annotated[
         list[str] | None,
         typer.Option(
-            "--column", metavar="FIELD=HEADING", rich_help_panel=_TRACE_PANEL,
+            "--column",
+            metavar="FIELD=HEADING",
+            rich_help_panel=_TRACE_PANEL,
             help="A column of a CSV or Parquet table, such as submit=t0. Can be repeated.",
         ),
     ] = None,
     unit: Annotated[
         list[str] | None,
         typer.Option(
-            "--unit", metavar="FIELD=UNIT", rich_help_panel=_TRACE_PANEL,
+            "--unit",
+            metavar="FIELD=UNIT",
+            rich_help_panel=_TRACE_PANEL,
             help="The unit of such a column, such as submit=ms or submit=dmy. Can be repeated.",
         ),
     ] = None,
     drop_negative_times: Annotated[
         bool,
         typer.Option(
-            "--drop-negative-times", rich_help_panel=_TRACE_PANEL,
+            "--drop-negative-times",
+            rich_help_panel=_TRACE_PANEL,
             help="Skip the rows from before the start of the trace, instead of stopping at a negative time.",
         ),
     ] = False,
     repair_dependencies: Annotated[
         bool,
         typer.Option(
-            "--repair-dependencies", rich_help_panel=_TRACE_PANEL,
+            "--repair-dependencies",
+            rich_help_panel=_TRACE_PANEL,
             help="Ignore the parents that the trace lacks, and skip the jobs in or after a cycle, instead of stopping.",
         ),
     ] = False,
     clean: Annotated[
         bool,
         typer.Option(
-            "--clean", rich_help_panel=_TRACE_PANEL,
+            "--clean",
+            rich_help_panel=_TRACE_PANEL,
             help="Drop jobs with a run time of 0, and end each job at its estimate at the latest.",
         ),
     ] = False,
     cores_per_pod: Annotated[
         int | None,
         typer.Option(
-            "--cores-per-pod", metavar="N", min=1, rich_help_panel=_TRACE_PANEL,
+            "--cores-per-pod",
+            metavar="N",
+            min=1,
+            rich_help_panel=_TRACE_PANEL,
             help="The pod size of SWF and Batsim jobs on --cluster. Default: a typical node's free cores, up to 16.",
         ),
     ] = None,
@@ -242,18 +275,35 @@ def replay_command(
     speeds = [load_speed(text) for text in speed or ()]
     columns, units = _pairs(column, "--column"), _pairs(unit, "--unit")
     jobs = _read_trace(
-        trace, seed, format=trace_format, columns=columns, units=units, drop_negative_times=drop_negative_times,
+        trace,
+        seed,
+        format=trace_format,
+        columns=columns,
+        units=units,
+        drop_negative_times=drop_negative_times,
         repair_dependencies=repair_dependencies,
-    )  # fmt: skip
+    )
     nodes = read_cluster(cluster) if cluster else None
     with result_folder(out, [*REPLAY_FILES, *(f"{name}.csv" for name in KUEUE_FRAMES if kueue)]) as output:
         try:
             comparison = replay(
-                jobs.cleaned() if clean else jobs, nodes, queues, warmup=parse_time(warmup) or 0,
-                until=parse_time(until), cores_per_pod=cores_per_pod, policy=placer, load_factor=load_factor,
-                processors=processors, gpus=gpus, checkpoints=checkpoints, speed=speeds,
-                kueue=configurations, tenant_weights=weights, seeds=chosen, workers=workers,
-            )  # fmt: skip
+                jobs.cleaned() if clean else jobs,
+                nodes,
+                queues,
+                warmup=parse_time(warmup) or 0,
+                until=parse_time(until),
+                cores_per_pod=cores_per_pod,
+                policy=placer,
+                load_factor=load_factor,
+                processors=processors,
+                gpus=gpus,
+                checkpoints=checkpoints,
+                speed=speeds,
+                kueue=configurations,
+                tenant_weights=weights,
+                seeds=chosen,
+                workers=workers,
+            )
         except Interrupted as error:
             if error.partial is not None:
                 error.partial.write_tables(output)

@@ -43,7 +43,8 @@ def reproduce_command(
     data: Annotated[
         Path | None,
         typer.Option(
-            "--data", metavar="DIR",
+            "--data",
+            metavar="DIR",
             help="The folder of the published CSVs (openb_node_list_gpu_node.csv, openb_pod_list_default.csv ...). "
             "Default: the embedded data, which has the same pod shapes in a different order.",
         ),
@@ -61,7 +62,8 @@ def reproduce_command(
     published: Annotated[
         Path | None,
         typer.Option(
-            "--published", metavar="DIR",
+            "--published",
+            metavar="DIR",
             help="The folder of published values to compare with: allocation.csv.gz, frag_amount.csv.gz, "
             "frag_ratio.csv.gz. Default: the --data folder, if it has these files.",
         ),

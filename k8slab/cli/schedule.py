@@ -82,6 +82,5 @@ def fail_unschedulable(placement: Placement) -> NoReturn:
     """Fail a command that placed no pod, with the most common reason. Its output files are kept."""
     group = placement.unschedulable(limit=1).iloc[0]
     raise InputError(
-        f"none of the {len(placement):,} pods could be scheduled. For example, {group['first_pod']}: "
-        f"{group['message']}"
+        f"none of the {len(placement):,} pods could be scheduled. For example, {group['first_pod']}: {group['message']}"
     )

@@ -44,25 +44,32 @@ def scheduler_command(
     lease_duration: Annotated[
         int,
         typer.Option(
-            "--lease-duration", metavar="SECONDS", min=1, max=3600,
+            "--lease-duration",
+            metavar="SECONDS",
+            min=1,
+            max=3600,
             help="How long a standby waits before it replaces a silent leader.",
         ),
     ] = 15,
     metrics_port: Annotated[
         int | None,
         typer.Option(
-            "--metrics-port", metavar="PORT", min=0, max=65535,
+            "--metrics-port",
+            metavar="PORT",
+            min=0,
+            max=65535,
             help="Serve Prometheus metrics on this port, or on a free one for 0.",
         ),
     ] = None,
     metrics_host: Annotated[
         str | None,
         typer.Option(
-            "--metrics-host", metavar="ADDRESS",
+            "--metrics-host",
+            metavar="ADDRESS",
             help="The address for the metrics, which have no authentication. The default is 127.0.0.1.",
         ),
     ] = None,
-) -> None:  # fmt: skip
+) -> None:
     """Run a policy as a second scheduler of a Kubernetes cluster.
 
     Without --bind, this is a dry run that only logs its decisions. With

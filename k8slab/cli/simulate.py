@@ -48,7 +48,9 @@ def simulate_command(
     catalogue: Annotated[
         Path | None,
         typer.Option(
-            "--catalogue", "--catalog", metavar="FILE",
+            "--catalogue",
+            "--catalog",
+            metavar="FILE",
             help="The instance types and prices for the NodePools of a dump. Default: those of its nodes.",
         ),
     ] = None,
@@ -61,9 +63,7 @@ def simulate_command(
     out: OutFolder = Path("simulation"),
     parquet: Annotated[bool, typer.Option("--parquet", help="Write the tables as Parquet instead of CSV.")] = False,
     as_json: JsonOption = False,
-    example: Annotated[
-        bool, typer.Option("--example", help="Print a commented example scenario and exit.")
-    ] = False,
+    example: Annotated[bool, typer.Option("--example", help="Print a commented example scenario and exit.")] = False,
 ) -> None:
     """Simulate a cluster over time, with autoscalers and failures.
 

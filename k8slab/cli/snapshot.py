@@ -15,10 +15,11 @@ from k8slab.files.output import check_output_file
 KubeconfigOption = Annotated[
     Path | None,
     typer.Option(
-        "--kubeconfig", metavar="FILE",
+        "--kubeconfig",
+        metavar="FILE",
         help="Default: $KUBECONFIG, then ~/.kube/config, then the service account of the pod that k8slab runs in.",
     ),
-]  # fmt: skip
+]
 ContextOption = Annotated[
     str | None, typer.Option("--context", metavar="NAME", help="The kubeconfig context. Default: the current one.")
 ]

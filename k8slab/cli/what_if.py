@@ -49,7 +49,8 @@ def what_if_command(
     taint: Annotated[
         list[str] | None,
         _question(
-            "--taint", metavar="NODES:TAINT",
+            "--taint",
+            metavar="NODES:TAINT",
             text="Taint these nodes, as in node-1:gpu=a100:NoSchedule. A trailing - removes the taint.",
         ),
     ] = None,
@@ -62,7 +63,8 @@ def what_if_command(
     like: Annotated[
         str | None,
         _question(
-            "--like", metavar="NODE",
+            "--like",
+            metavar="NODE",
             text="The node, instance type or KEY=VALUE that --add-nodes copies. Default: the most common worker node.",
         ),
     ] = None,
@@ -73,14 +75,16 @@ def what_if_command(
     restart: Annotated[
         list[str] | None,
         _question(
-            "--restart", metavar="WORKLOAD",
+            "--restart",
+            metavar="WORKLOAD",
             text="Restart this Deployment, StatefulSet or DaemonSet. NAME, NAMESPACE/NAME or KIND/NAME. Takes commas.",
         ),
     ] = None,
     more_replicas: Annotated[
         str | None,
         _question(
-            "--more-replicas", metavar="WORKLOAD",
+            "--more-replicas",
+            metavar="WORKLOAD",
             text="Count how many more replicas of this Deployment or StatefulSet fit. NAME or NAMESPACE/NAME.",
         ),
     ] = None,
@@ -88,7 +92,10 @@ def what_if_command(
     namespace: Annotated[
         str | None,
         typer.Option(
-            "--namespace", "-n", metavar="NAME", show_default=False,
+            "--namespace",
+            "-n",
+            metavar="NAME",
+            show_default=False,
             help="The namespace of manifests and workload names without one. Default: that of the existing workload.",
         ),
     ] = None,
@@ -127,10 +134,17 @@ def what_if_command(
       2   an error, or Ctrl-C
     """
     given = {
-        "drain": _split(drain), "lose_zone": _split(lose_zone), "add_nodes": add_nodes, "like": like, "apply": apply,
-        "restart": _split(restart), "cordon": _split(cordon), "taint": _taints(taint or []),
-        "one_by_one": one_by_one, "uncordon": uncordon,
-    }  # fmt: skip
+        "drain": _split(drain),
+        "lose_zone": _split(lose_zone),
+        "add_nodes": add_nodes,
+        "like": like,
+        "apply": apply,
+        "restart": _split(restart),
+        "cordon": _split(cordon),
+        "taint": _taints(taint or []),
+        "one_by_one": one_by_one,
+        "uncordon": uncordon,
+    }
     changes: dict[str, Any] = {name: value for name, value in given.items() if value}
     _check_question(changes, more_replicas, removable)
     if namespace is not None and not (apply or restart or more_replicas):

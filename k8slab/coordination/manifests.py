@@ -122,10 +122,17 @@ class Manifests:
             self._ignored[f"the schedulerName of {manifest.title}"] = None
         amounts = dict(zip(columns["schema"].names, columns["requests"][0].tolist(), strict=True))
         spec = WorkloadSpec(
-            manifest.name, "Deployment", tracked_vector(self._schema, amounts, str(manifest)), 1, manifest.namespace,
-            labels, columns["tolerations"][0] or (), int(columns["priority"][0]), constraints,
+            manifest.name,
+            "Deployment",
+            tracked_vector(self._schema, amounts, str(manifest)),
+            1,
+            manifest.namespace,
+            labels,
+            columns["tolerations"][0] or (),
+            int(columns["priority"][0]),
+            constraints,
             strategy=Strategy(**strategy_fields(manifest)),
-        )  # fmt: skip
+        )
         spec.strategy.check("Deployment", str(manifest))
         given = manifest.spec.get("replicas") is not None
         return spec, manifest.spec.integer("replicas", 0, REPLICAS.maximum) if given else None

@@ -81,7 +81,12 @@ def _merged(known: Node, new: Node) -> Node:
     taints = [*new.taints, *kept]
     host: dict[str, str] = {key: known.labels[key] for key in (HOSTNAME, OS_LABEL) if key in known.labels}
     return replace(
-        new, state=known.state, cpu_used=known.cpu_used, memory_used=known.memory_used, pods=known.pods,
-        last_heartbeat=known.last_heartbeat, labels={**host, **new.labels},
+        new,
+        state=known.state,
+        cpu_used=known.cpu_used,
+        memory_used=known.memory_used,
+        pods=known.pods,
+        last_heartbeat=known.last_heartbeat,
+        labels={**host, **new.labels},
         taints=known.taints if set(taints) == set(known.taints) else taints,
-    )  # fmt: skip
+    )

@@ -33,9 +33,15 @@ class ReplicatedCoordinator(Coordinator):
         commands = self.commands = CommandLog(options.clock, options.schema.names[3:])
         config = RaftConfig(election_ticks=ELECTION_TICKS, pre_vote=True, check_quorum=True, forward_proposals=False)
         self._raft = ConsensusManager(
-            options.node_id, peers=peers, store=options.store, apply=commands.committed, restore=commands.restored,
-            clock=options.clock, config=config, snapshot_every=options.snapshot_every,
-        )  # fmt: skip
+            options.node_id,
+            peers=peers,
+            store=options.store,
+            apply=commands.committed,
+            restore=commands.restored,
+            clock=options.clock,
+            config=config,
+            snapshot_every=options.snapshot_every,
+        )
         state = ReplicatedState(commands, options.schema)
         pods, nodes = ReplicatedPods(state, commands), ReplicatedNodes(state, commands)
         services = Services(options, pods, nodes, self._raft, commands)

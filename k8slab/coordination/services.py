@@ -105,16 +105,24 @@ class Services:
         self.autoscaler = AutoScaler(self.pods, nodes, clock=self._event_clock)
         self.healer = SelfHealer(self.pods, nodes, clock=self._event_clock, budgets=options.budgets)
         self.monitor = HealthMonitor(
-            self.pods, nodes, health=self.health, clock=clock,
+            self.pods,
+            nodes,
+            health=self.health,
+            clock=clock,
             on_pod_failure=self.replicated("heal_failed_pod", self.healer.heal_failed_pod),
             on_node_failure=self.replicated("evacuate_node", self.healer.evacuate_node),
-        )  # fmt: skip
+        )
         shared = state_of(nodes)
         self.state = shared if shared is not None and shared is state_of(self.pods) else None
         self.control = ControlLoop(
-            self.monitor, self.autoscaler, self.scheduler, consensus, clock=clock, interval_s=options.interval_s,
+            self.monitor,
+            self.autoscaler,
+            self.scheduler,
+            consensus,
+            clock=clock,
+            interval_s=options.interval_s,
             lock=self.state.lock if self.state is not None else None,
-        )  # fmt: skip
+        )
         self.metrics = ReportedMetrics(self.state, clock) if self.state is not None else None
         self.heartbeats: ReportedHeartbeats | None = None
         self.custom: LiveControllers | None = None

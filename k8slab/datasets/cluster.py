@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from k8slab.state.cluster_state import ClusterState
 
 
-
 @dataclass(frozen=True, eq=False, repr=False)
 class Cluster:
     """An immutable set of nodes, with the pods that already run on them.

@@ -133,9 +133,7 @@ def _workload(names: Names, numbers: Ints, source: str) -> Workload:
     """Build the workload from int64[P, 4]: milli-CPU, MiB, GPU count and milli-GPU per GPU."""
     cpu, mib, gpus, milli = numbers.T
     requests = np.stack([cpu, mib * 2**20, np.ones(len(names), dtype=np.int64), gpus * milli], axis=1)
-    return Workload.of(
-        names, _parts.freeze(requests), ResourceSchema.of([GPU]), source=f"{source}\n{OPENB_CARD}"
-    )
+    return Workload.of(names, _parts.freeze(requests), ResourceSchema.of([GPU]), source=f"{source}\n{OPENB_CARD}")
 
 
 def _table(file: str) -> list[dict[str, str]]:

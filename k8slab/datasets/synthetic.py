@@ -172,5 +172,3 @@ def _make_distinct(requests: Ints, memory_step: int, rng: np.random.Generator) -
         repeated = np.ones(len(requests), dtype=np.bool_)
         repeated[first] = False
         requests[repeated, 1] += memory_step * rng.integers(1, 4, size=int(repeated.sum()))
-
-

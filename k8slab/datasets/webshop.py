@@ -94,18 +94,25 @@ def _apps() -> Iterator[Object]:
     ignored = "IgnoredDuringExecution"
     yield {"name": "web", "replicas": 80, "requests": {"cpu": "500m", "memory": "1Gi"}}
     yield {
-        "name": "cart", "replicas": 40, "requests": {"cpu": "1", "memory": "2Gi"},
+        "name": "cart",
+        "replicas": 40,
+        "requests": {"cpu": "1", "memory": "2Gi"},
         "affinity": {"podAffinity": {f"{preferred}{ignored}": [near_cache]}},
-    }  # fmt: skip
+    }
     yield {
-        "name": "search", "replicas": 24, "requests": {"cpu": "2", "memory": "8Gi"},
+        "name": "search",
+        "replicas": 24,
+        "requests": {"cpu": "2", "memory": "8Gi"},
         "affinity": {"nodeAffinity": {f"{preferred}{ignored}": [{"weight": 80, "preference": _SSD}]}},
-    }  # fmt: skip
+    }
     yield {"name": "cache", "replicas": 20, "requests": {"cpu": "250m", "memory": "4Gi"}}
     yield {
-        "name": "db", "replicas": 9, "requests": {"cpu": "4", "memory": "10752Mi"},
-        "affinity": {"podAntiAffinity": {f"{required}{ignored}": [apart]}}, "spread": [even],
-    }  # fmt: skip
+        "name": "db",
+        "replicas": 9,
+        "requests": {"cpu": "4", "memory": "10752Mi"},
+        "affinity": {"podAntiAffinity": {f"{required}{ignored}": [apart]}},
+        "spread": [even],
+    }
     tolerated = [{"key": "spot", "operator": "Exists", "effect": "PreferNoSchedule"}]
     yield {"name": "report", "replicas": 60, "requests": {}, "tolerations": tolerated}
 

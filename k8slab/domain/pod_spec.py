@@ -292,10 +292,24 @@ class PodSpec:
     def __post_init__(self) -> None:
         # Specs are interned millions of times, so compute the hash once.
         parts = (
-            self.node_name, self.node_selector, self.node_required, self.node_preferred, self.affinity,
-            self.anti_affinity, self.near_preferred, self.far_preferred, self.spread, self.ports, self.images,
-            self.gates, self.may_preempt, self.owner, self.nominated_to, self.adjustments, self.limits,
-        )  # fmt: skip
+            self.node_name,
+            self.node_selector,
+            self.node_required,
+            self.node_preferred,
+            self.affinity,
+            self.anti_affinity,
+            self.near_preferred,
+            self.far_preferred,
+            self.spread,
+            self.ports,
+            self.images,
+            self.gates,
+            self.may_preempt,
+            self.owner,
+            self.nominated_to,
+            self.adjustments,
+            self.limits,
+        )
         object.__setattr__(self, "_hash", hash(parts if self.claims is None else (parts, self.claims)))
 
     def __hash__(self) -> int:

@@ -48,8 +48,7 @@ def is_gpu(resource: str) -> bool:
 
 
 def is_scalar(resource: str) -> bool:
-    """Return whether a resource is scored only for pods that request it: any but cpu, memory, ephemeral-storage, pods.
-    """
+    """Return whether a resource is scored only if requested: any but cpu, memory, ephemeral-storage, pods."""
     return resource not in (CPU, MEMORY, EPHEMERAL_STORAGE, PODS)
 
 

@@ -98,10 +98,14 @@ class _RichBar:
         # The elapsed time keeps moving while the first step compiles.
         self._bar = progress.Progress(
             progress.TextColumn("{task.description}", markup=False),
-            progress.BarColumn(_WIDTH), progress.MofNCompleteColumn(),
-            progress.TimeElapsedColumn(), progress.TextColumn("elapsed,"),
-            progress.TimeRemainingColumn(compact=True), progress.TextColumn("left"),
-            console=Console(stderr=True), transient=True,
+            progress.BarColumn(_WIDTH),
+            progress.MofNCompleteColumn(),
+            progress.TimeElapsedColumn(),
+            progress.TextColumn("elapsed,"),
+            progress.TimeRemainingColumn(compact=True),
+            progress.TextColumn("left"),
+            console=Console(stderr=True),
+            transient=True,
         )
         self._task = self._bar.add_task(label, total=total)
         self._bar.start()
@@ -162,9 +166,7 @@ class _Text(str):
 
 
 @contextmanager
-def progress_bar(
-    label: str, total: int, *, show: bool = True, announce: bool | None = None
-) -> Iterator[ProgressBar]:
+def progress_bar(label: str, total: int, *, show: bool = True, announce: bool | None = None) -> Iterator[ProgressBar]:
     """Provide a bar for a `with` block. It is silent if `show` is False or there is no terminal or notebook.
 
     announce : whether a silent bar reports kernel compilation on stderr; by default the value of `show`

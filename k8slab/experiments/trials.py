@@ -109,10 +109,17 @@ class Trials:
             gaps = statistics.paired_differences(values[others], values[baselines[others]], exact=exact)
             numbers += others.tolist()
             rows += [
-                (describe(baselines[other]), name, *astuple(gap.interval), gap.p_value, gap.distinguishable,
-                 gap.verdict, pairs[other])
+                (
+                    describe(baselines[other]),
+                    name,
+                    *astuple(gap.interval),
+                    gap.p_value,
+                    gap.distinguishable,
+                    gap.verdict,
+                    pairs[other],
+                )
                 for other, gap in zip(others, gaps, strict=True)
-            ]  # fmt: skip
+            ]
         return self._with_keys(pd.DataFrame(rows, columns=list(_DIFFERENCE_COLUMNS), index=numbers))
 
     def differences_from(self, baseline: str | None, metric: str | None) -> pd.DataFrame:

@@ -189,9 +189,15 @@ class RedisConsensus:
         ]
         (role, term), last = self.standing, max(indices, default=0)
         return RaftState(
-            self.member_id, role, term, commit_index=last, last_applied=last, log=log, election_timeout=self._lease_s,
+            self.member_id,
+            role,
+            term,
+            commit_index=last,
+            last_applied=last,
+            log=log,
+            election_timeout=self._lease_s,
             last_heartbeat_time=from_ns(self._heartbeat_ns),
-        )  # fmt: skip
+        )
 
     def append_log_entry(self, entry: dict[str, Any]) -> bool:
         """Append an entry to the log, if this member holds the lease.
@@ -371,8 +377,11 @@ def _client(url: str, shown: ServerUrl, timeout_s: float) -> Any:
     try:
         # No retries: repeating an append whose reply was lost would store the entry twice.
         return redis.Redis.from_url(
-            url, decode_responses=True, socket_timeout=timeout_s, socket_connect_timeout=timeout_s,
+            url,
+            decode_responses=True,
+            socket_timeout=timeout_s,
+            socket_connect_timeout=timeout_s,
             retry=Retry(NoBackoff(), 0),
-        )  # fmt: skip
+        )
     except (TypeError, ValueError) as error:
         raise InputError(f"{shown}: {shown.redact(error)}; expected a URL such as {_EXAMPLE_URL}") from None

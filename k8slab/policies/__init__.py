@@ -127,9 +127,7 @@ _BUILT_IN: Final[dict[str, Callable[..., Policy]]] = {
 def _gpu_factory(name: str, summary: str, *scores: plugins.GpuScore) -> Callable[..., Policy]:
     """Return a factory for a policy of the FGD study, which tracks GPU devices and has at most one score."""
 
-    def make(
-        typical: Any = None, largest_cpu_milli: int | None = None, largest_gpus: int | None = None
-    ) -> Policy:
+    def make(typical: Any = None, largest_cpu_milli: int | None = None, largest_gpus: int | None = None) -> Policy:
         shape_counts = None
         if typical is not None:
             from k8slab.policies.gpu_shapes import counted_shapes

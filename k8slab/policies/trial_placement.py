@@ -31,10 +31,14 @@ def filters_only(policy: Policy, *, scoring: bool) -> Policy:
     """Return the policy for autoscaler trials: no preemption or sampling, and scores only if `scoring`."""
     return policy.map_profiles(
         lambda profile: replace(
-            profile, post_filter=None, sampling=None, scores=profile.scores if scoring else (), ties="lowest",
+            profile,
+            post_filter=None,
+            sampling=None,
+            scores=profile.scores if scoring else (),
+            ties="lowest",
             filters=profile.filters if scoring else tuple(map(_without_soft_defaults, profile.filters)),
         )
-    )  # fmt: skip
+    )
 
 
 def _without_soft_defaults(item: Filter) -> Filter:
@@ -44,9 +48,7 @@ def _without_soft_defaults(item: Filter) -> Filter:
     return PodTopologySpread(tuple(constraint for constraint in item.defaults or () if constraint.hard))
 
 
-def fill_by_policy(
-    policy: Policy, nodes: NodeColumns, templates: Sequence[NodeTemplate], pods: PodColumns
-) -> Ints:
+def fill_by_policy(policy: Policy, nodes: NodeColumns, templates: Sequence[NodeTemplate], pods: PodColumns) -> Ints:
     """Place pods in order. Return their nodes, int64[P], or -1; template rows start at len(nodes)."""
     return policy.place(with_templates(nodes, templates), pods).node_rows
 

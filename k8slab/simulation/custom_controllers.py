@@ -118,9 +118,14 @@ def ensure_components(
         has_karpenter = any(isinstance(autoscaler, Karpenter) for autoscaler in autoscalers)
         error = "Karpenter launches all nodes of this run. Create pending pods instead." if has_karpenter else ""
         nodes = NodeManager(
-            world.state, world.sink, evictor, cloud, partial(node_bound_pods, world),
-            report_failures=not has_node_autoscaler, launch_error=error,
-        )  # fmt: skip
+            world.state,
+            world.sink,
+            evictor,
+            cloud,
+            partial(node_bound_pods, world),
+            report_failures=not has_node_autoscaler,
+            launch_error=error,
+        )
         world.calendar.add(nodes)
     allow_rounds = partial(_allow_rounds, world, {})
     return Components(world.state, world.sink, world.workloads, evictor, nodes, metrics_of(world, {}), allow_rounds)

@@ -114,10 +114,21 @@ class ClusterState(NodeMutations, PodMutations):
                 f"unsorted times, or an unsupported event type in {sorted({EVENT_TYPES[v] for v in verbs})}"
             )
             columns = kernels.pod_events.StateArrays(
-                self._allocatable.buffer, self._requested.buffer, self.node_alive, self.pod_request, self.pod_alive,
-                self.pod_phase, self.pod_node, self.pod_last_node, self.pod_nominated, self.pod_started,
-                self.pod_runs_ns, self.pod_ready_ns, self.pod_unready_ns, self.pod_startup_ns,
-            )  # fmt: skip
+                self._allocatable.buffer,
+                self._requested.buffer,
+                self.node_alive,
+                self.pod_request,
+                self.pod_alive,
+                self.pod_phase,
+                self.pod_node,
+                self.pod_last_node,
+                self.pod_nominated,
+                self.pod_started,
+                self.pod_runs_ns,
+                self.pod_ready_ns,
+                self.pod_unready_ns,
+                self.pod_startup_ns,
+            )
             invalid = kernels.pod_events.apply_events(
                 at_ns, kinds, pod_rows, node_rows, columns, (PENDING, RUNNING, SUCCEEDED), force
             )
@@ -214,18 +225,37 @@ class ClusterState(NodeMutations, PodMutations):
 
     def _stored_columns(self) -> dict[str, Any]:
         return {
-            "node_name": self._node_names, "node_alive": self._node_alive, "node_state": self._node_state,
-            "allocatable": self._allocatable, "requested": self._requested, "unattributed": self._foreign,
-            "node_taints": self._node_taints, "node_labels": self._node_labels, "node_images": self._node_images,
-            "pod_name": self._pod_names, "pod_alive": self._pod_alive, "pod_phase": self._pod_phase,
-            "pod_node": self._pod_node, "pod_last_node": self._pod_last_node, "pod_priority": self._pod_priority,
-            "pod_request": self._pod_request, "pod_namespace": self._pod_namespace,
-            "pod_tolerations": self._pod_tolerations, "pod_labels": self._pod_labels, "pod_spec": self._pod_specs,
-            "pod_terminating": self._pod_leaving, "pod_started_ns": self._pod_started,
-            "pod_nominated": self._pod_nominated, "pod_owner": self._pod_owner, "pod_startup_ns": self._pod_startup,
-            "pod_runs_ns": self._pod_runs, "pod_ready_ns": self._pod_ready, "pod_unready_ns": self._pod_unready,
-            "pod_restarts": self._pod_restarts, **self._devices.stored_columns(),
-        }  # fmt: skip
+            "node_name": self._node_names,
+            "node_alive": self._node_alive,
+            "node_state": self._node_state,
+            "allocatable": self._allocatable,
+            "requested": self._requested,
+            "unattributed": self._foreign,
+            "node_taints": self._node_taints,
+            "node_labels": self._node_labels,
+            "node_images": self._node_images,
+            "pod_name": self._pod_names,
+            "pod_alive": self._pod_alive,
+            "pod_phase": self._pod_phase,
+            "pod_node": self._pod_node,
+            "pod_last_node": self._pod_last_node,
+            "pod_priority": self._pod_priority,
+            "pod_request": self._pod_request,
+            "pod_namespace": self._pod_namespace,
+            "pod_tolerations": self._pod_tolerations,
+            "pod_labels": self._pod_labels,
+            "pod_spec": self._pod_specs,
+            "pod_terminating": self._pod_leaving,
+            "pod_started_ns": self._pod_started,
+            "pod_nominated": self._pod_nominated,
+            "pod_owner": self._pod_owner,
+            "pod_startup_ns": self._pod_startup,
+            "pod_runs_ns": self._pod_runs,
+            "pod_ready_ns": self._pod_ready,
+            "pod_unready_ns": self._pod_unready,
+            "pod_restarts": self._pod_restarts,
+            **self._devices.stored_columns(),
+        }
 
     def check(self) -> None:
         """Recompute every aggregate from the pod rows, and compare it with the stored columns.

@@ -54,9 +54,12 @@ class DeviceLedger:
     def stored_columns(self) -> dict[str, Grid]:
         """Return the columns by their stored names."""
         return {
-            "device_capacity": self._capacity, "device_used": self._used, "device_slots": self._slots,
-            "pod_device_units": self._held, "pod_device_slots": self._held_slots,
-        }  # fmt: skip
+            "device_capacity": self._capacity,
+            "device_used": self._used,
+            "device_slots": self._slots,
+            "pod_device_units": self._held,
+            "pod_device_slots": self._held_slots,
+        }
 
     def add_nodes(self, allocatable: Ints) -> None:
         """Append nodes with idle devices. `allocatable` is int64[R, n]."""

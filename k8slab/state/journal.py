@@ -21,8 +21,13 @@ if TYPE_CHECKING:
 _MAX_CACHED_CHANGES: Final = 256
 _EVENT_CODES: Final = {verb: code for code, verb in enumerate(EVENT_TYPES)}
 Rows = int | Ints
-_FIELDS: Final = (("time_ns", np.int64), ("verb", np.int8), ("pod_row", np.int64), ("node_row", np.int64),
-                  ("value", np.int64))  # fmt: skip
+_FIELDS: Final = (
+    ("time_ns", np.int64),
+    ("verb", np.int8),
+    ("pod_row", np.int64),
+    ("node_row", np.int64),
+    ("value", np.int64),
+)
 
 
 class Journal:

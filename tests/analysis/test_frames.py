@@ -209,8 +209,10 @@ def node_scaling_frames() -> dict[str, Any]:
         **{f"run_{name}": run.frames[name] for name in kinds},
         **rescheduling_frames(),
         "run_disruptions": disruptions_frame(),
-        "backtest": back.frame, "backtest.summary": back.summary(), "backtest.differences": back.differences(),
-    }  # fmt: skip
+        "backtest": back.frame,
+        "backtest.summary": back.summary(),
+        "backtest.differences": back.differences(),
+    }
 
 
 def disruptions_frame() -> Any:
@@ -236,8 +238,9 @@ def rescheduling_frames() -> dict[str, Any]:
     return {
         **{f"run_{name}": run.frames[name] for name in ("descheduling", "descheduled")},
         "recommendations": VerticalRecommender(1, 1).recommend().to_frame(["web"]),
-        "removable_nodes": found.frame, "removable_nodes.moves": found.moves,
-    }  # fmt: skip
+        "removable_nodes": found.frame,
+        "removable_nodes.moves": found.moves,
+    }
 
 
 def simulation_frames() -> dict[str, Any]:
@@ -254,9 +257,12 @@ def simulation_frames() -> dict[str, Any]:
         **{f"run_{name}": run.frames[name] for name in ("pods", "nodes", "utilization", "events")},
         **{f"run_{name}": queued[name] for name in queued if name.startswith("kueue_")},
         "run_rollouts": run.simulation.replaced(updates=[update]).run("10m").frames.rollouts,
-        "run_jobs": of_jobs.jobs, "run_job_segments": of_jobs.job_segments,
-        "run_summary": run.summary(), "counterfactual": other.frame, "counterfactual_pods": other.pods(),
-    }  # fmt: skip
+        "run_jobs": of_jobs.jobs,
+        "run_job_segments": of_jobs.job_segments,
+        "run_summary": run.summary(),
+        "counterfactual": other.frame,
+        "counterfactual_pods": other.pods(),
+    }
 
 
 def raft_frames() -> dict[str, Any]:
@@ -264,8 +270,15 @@ def raft_frames() -> dict[str, Any]:
     write = raft.Request(500 * raft.MS, client=1, kind="put", key="x", value=7)
     run = raft.RaftLab(3, seed=2).run(write, raft.Crash(700 * raft.MS, raft.LEADER, down_ns=400 * raft.MS))
     kinds = (
-        "events", "roles", "elections", "messages", "commits", "operations", "leadership", "commit_latency",
-    )  # fmt: skip
+        "events",
+        "roles",
+        "elections",
+        "messages",
+        "commits",
+        "operations",
+        "leadership",
+        "commit_latency",
+    )
     return {
         **{f"raft.{kind}": getattr(run, kind)() for kind in kinds},
         "raft.trials": raft.after_crash((150, 300), trials=3).to_frame(),

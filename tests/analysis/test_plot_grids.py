@@ -45,14 +45,25 @@ def placement_plots():
     grid = {"nodes": [10, 20], "policy": ["kube-default", "best-fit"]}
     sweep = k8slab.sweep(
         lambda nodes, policy, seed: k8slab.schedule(k8slab.Cluster.synthetic(nodes, seed=seed), workload, policy),
-        grid, seeds=2, workers=1,
-    )  # fmt: skip
+        grid,
+        seeds=2,
+        workers=1,
+    )
     lab = k8slab.RaftLab(3, seed=1).run()
     return [
-        placement.plot.packing, placement.plot.heatmap, placement.plot.utilization, placement.plot.stranding,
-        comparison.plot.allocation, comparison.plot.policies, comparison.plot.stranding, comparison.plot.means,
-        sweep.plot.line, sweep.plot.heatmap, placement.explain(workload.names[5]).plot, lab.plot.timeline,
-    ]  # fmt: skip
+        placement.plot.packing,
+        placement.plot.heatmap,
+        placement.plot.utilization,
+        placement.plot.stranding,
+        comparison.plot.allocation,
+        comparison.plot.policies,
+        comparison.plot.stranding,
+        comparison.plot.means,
+        sweep.plot.line,
+        sweep.plot.heatmap,
+        placement.explain(workload.names[5]).plot,
+        lab.plot.timeline,
+    ]
 
 
 @cache
@@ -65,9 +76,15 @@ def other_plots():
     placement = k8slab.schedule(cluster, workload, "best-fit")
     both = {"best-fit": placement}
     return [
-        lab.plot.log, lab.plot.latency, packing.plot, answer.plot,
-        partial(gpu.gpu_curve, both), partial(gpu.class_bars, both), partial(gpu.failure_bars, placement), packing.plot,
-    ]  # fmt: skip
+        lab.plot.log,
+        lab.plot.latency,
+        packing.plot,
+        answer.plot,
+        partial(gpu.gpu_curve, both),
+        partial(gpu.class_bars, both),
+        partial(gpu.failure_bars, placement),
+        packing.plot,
+    ]
 
 
 def overlaps(figure):

@@ -294,8 +294,12 @@ def kube_decision(node: str = "") -> Any:
 def test_waterfall_omits_plugins_that_score_nothing() -> None:
     ax = plots.waterfall(kube_decision())
     assert [tick.get_text() for tick in ax.get_yticklabels()] == [
-        "TaintToleration", "NodeAffinity", "NodeResourcesFit", "NodeResourcesBalancedAllocation", "total",
-    ]  # fmt: skip
+        "TaintToleration",
+        "NodeAffinity",
+        "NodeResourcesFit",
+        "NodeResourcesBalancedAllocation",
+        "total",
+    ]
     chosen, runner_up = ax.containers
     assert [bar.get_width() for bar in chosen] == [300, 200, 61, 88, 649]
     assert [bar.get_width() for bar in runner_up] == [300, 0, 74, 96, 470]

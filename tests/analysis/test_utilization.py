@@ -53,7 +53,9 @@ def pods_on_nodes(draw: Any) -> dict[str, Any]:
     codes = {
         name: draw(ints(counts[many], st.integers(-1, counts[of] - 1), np.int32))
         for name, many, of in (
-            ("node_row", "pods", "nodes"), ("namespace", "pods", "namespaces"), ("zone", "nodes", "zones"),
+            ("node_row", "pods", "nodes"),
+            ("namespace", "pods", "namespaces"),
+            ("zone", "nodes", "zones"),
         )
     }
     return {**counts, **codes, "requests": draw(ints((counts["pods"], resources))), "resources": resources}
@@ -268,8 +270,12 @@ def test_imbalance_matches_a_worked_example() -> None:
 def test_utilization_over_time_matches_a_worked_example() -> None:
     requests = np.array([[1000, GIB, 1], [500, GIB, 1]])
     frame = utilization_over_time(
-        requests, np.array([0, 5]), np.array([10, 15]), [0, 10, 20],
-        group=Codes.of(["web", "ops"]), allocatable=np.array([[2000, 1000], [GIB, GIB], [10, 0]]),
+        requests,
+        np.array([0, 5]),
+        np.array([10, 15]),
+        [0, 10, 20],
+        group=Codes.of(["web", "ops"]),
+        allocatable=np.array([[2000, 1000], [GIB, GIB], [10, 0]]),
     )
     assert frame["namespace"].tolist() == ["web", "ops", "web", "ops"]
     assert frame["cpu_requested_milli"].tolist() == [1000.0, 250.0, 0.0, 250.0]

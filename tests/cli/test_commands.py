@@ -58,8 +58,12 @@ def start_process(*arguments: str, cwd: Path | None = None) -> subprocess.Popen[
     code = restore_sigint + "import sys; sys.argv[0] = 'k8slab'; from k8slab.cli import main; main()"
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(Path(k8slab.__file__).parents[1])])}
     return subprocess.Popen(
-        [sys.executable, "-c", code, *arguments], cwd=cwd, env=environment, text=True,
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+        [sys.executable, "-c", code, *arguments],
+        cwd=cwd,
+        env=environment,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
     )
 
 
@@ -118,12 +122,22 @@ def test_one_dump_provides_cluster_and_workload(tmp_path: Path) -> None:
     def pod(name: str, node: str | None) -> dict[str, object]:
         request = {"requests": {"cpu": "500m", "memory": "1Gi"}}
         spec = {"containers": [{"name": "c", "resources": request}], **({"nodeName": node} if node else {})}
-        return {"kind": "Pod", "metadata": {"name": name, "namespace": "default"}, "spec": spec,
-                "status": {"phase": "Running" if node else "Pending"}}
+        return {
+            "kind": "Pod",
+            "metadata": {"name": name, "namespace": "default"},
+            "spec": spec,
+            "status": {"phase": "Running" if node else "Pending"},
+        }
 
-    node = {"kind": "Node", "metadata": {"name": "a"}, "spec": {},
-            "status": {"allocatable": {"cpu": "2", "memory": "4Gi", "pods": "10"},
-                       "conditions": [{"type": "Ready", "status": "True"}]}}
+    node = {
+        "kind": "Node",
+        "metadata": {"name": "a"},
+        "spec": {},
+        "status": {
+            "allocatable": {"cpu": "2", "memory": "4Gi", "pods": "10"},
+            "conditions": [{"type": "Ready", "status": "True"}],
+        },
+    }
     dump = tmp_path / "dump.json"
     items = [node, pod("old", "a"), pod("new-1", None), pod("new-2", None)]
     dump.write_text(json.dumps({"kind": "List", "apiVersion": "v1", "items": items}))
@@ -302,9 +316,7 @@ def test_help_imports_no_heavy_dependencies() -> None:
 
 
 @pytest.mark.long
-def test_closed_stdout_is_not_an_error_and_warnings_omit_the_source(
-    inputs: list[str], tmp_path: Path
-) -> None:
+def test_closed_stdout_is_not_an_error_and_warnings_omit_the_source(inputs: list[str], tmp_path: Path) -> None:
     pods = tmp_path / "pods.csv"
     rows = "".join(f"p{n},1,1000,a\n" for n in range(200))
     pods.write_text("pod,cpu_milli,memory_bytes,team\n" + rows, encoding="utf-8")

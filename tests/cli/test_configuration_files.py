@@ -49,24 +49,31 @@ def nodes_by_pod(text):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-@pytest.mark.parametrize("text", [
-    f"---\n{TEXT}---\n",
-    yaml.safe_dump_all([{"kind": "ServiceAccount"}, CONFIG_MAP, {"kind": "ConfigMap"}]),
-    json.dumps({"kind": "Namespace"}) + json.dumps(CONFIG),
-    json.dumps(dump(CONFIG_MAP)),
-    json.dumps({"kind": "ConfigMapList", "items": [{"data": {"config": json.dumps(CONFIG)}}]}),
-], ids=["separators", "manifests", "concatenated", "list", "typed list"])  # fmt: skip
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"---\n{TEXT}---\n",
+        yaml.safe_dump_all([{"kind": "ServiceAccount"}, CONFIG_MAP, {"kind": "ConfigMap"}]),
+        json.dumps({"kind": "Namespace"}) + json.dumps(CONFIG),
+        json.dumps(dump(CONFIG_MAP)),
+        json.dumps({"kind": "ConfigMapList", "items": [{"data": {"config": json.dumps(CONFIG)}}]}),
+    ],
+    ids=["separators", "manifests", "concatenated", "list", "typed list"],
+)
 def test_configuration_is_found_in_any_wrapping(text, encoding):
     Path("config.conf").write_text(text, encoding=encoding)
     assert as_policy("config.conf").arguments() == as_policy("in/config.yaml").arguments()
 
 
-@pytest.mark.parametrize(("documents", "message"), [
-    ([CONFIG, CONFIG_MAP], r"2 objects .*\(document 1; document 2, ConfigMap key 'scheduler.conf'\)"),
-    ([{"kind": "ConfigMap"}, {"kind": "Role"}], "found ConfigMap, Role; expected KubeSchedulerConfiguration"),
-    ([{"kind": "ConfigMap", "data": {"c": TEXT + "a: ["}}], "ConfigMap key 'c': not YAML"),
-    ([], "found no document"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("documents", "message"),
+    [
+        ([CONFIG, CONFIG_MAP], r"2 objects .*\(document 1; document 2, ConfigMap key 'scheduler.conf'\)"),
+        ([{"kind": "ConfigMap"}, {"kind": "Role"}], "found ConfigMap, Role; expected KubeSchedulerConfiguration"),
+        ([{"kind": "ConfigMap", "data": {"c": TEXT + "a: ["}}], "ConfigMap key 'c': not YAML"),
+        ([], "found no document"),
+    ],
+)
 def test_file_must_hold_exactly_one_configuration(documents, message):
     Path("config.yaml").write_text(yaml.safe_dump_all(documents))
     with pytest.raises(InputError, match=message):
@@ -109,11 +116,14 @@ def test_compare_routes_pods_and_reruns_without_the_file():
 
 @pytest.mark.long
 @prints_warnings
-@pytest.mark.parametrize(("policy", "options", "expected"), [
-    ("config.yaml", "", EXPECTED),
-    ("first-fit", "--policy in/config.yaml", EXPECTED),
-    ("first-fit", "--against in/config.yaml", dict.fromkeys(EXPECTED, "zone-3")),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("policy", "options", "expected"),
+    [
+        ("config.yaml", "", EXPECTED),
+        ("first-fit", "--policy in/config.yaml", EXPECTED),
+        ("first-fit", "--against in/config.yaml", dict.fromkeys(EXPECTED, "zone-3")),
+    ],
+)
 def test_simulate_loads_the_pods_of_every_profile(policy, options, expected):
     Path("in/scenario.toml").write_text(f'policy = "{policy}"\n{SCENARIO}', encoding="utf-16")
     assert "volcano" in run(f"simulate in/scenario.toml -o out {options}").stderr

@@ -19,9 +19,11 @@ WEB = f"[[deployment]]\n{TEMPLATE}"
 STREAM = f'{CLUSTER}[[stream]]\nname = "s"\nlifetimes = "1m"\n'
 ALIASES = "a0: &a0 [x]\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n},' * 9}]\n" for n in range(10))
 DEPLOYMENT = {
-    "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
+    "apiVersion": "apps/v1",
+    "kind": "Deployment",
+    "metadata": {"name": "web"},
     "spec": {"replicas": BILLION, "template": {"spec": {"containers": [{"name": "main"}]}}},
-}  # fmt: skip
+}
 
 SCENARIOS = {
     "replicas": f"{CLUSTER}{WEB}replicas = {BILLION}",
@@ -122,9 +124,14 @@ def test_oversized_input_is_rejected_in_one_line(tmp_path):
     for name, content in FILES.items():
         (tmp_path / name).write_bytes(content.encode() if isinstance(content, str) else content)
     done = subprocess.run(
-        [sys.executable, "-c", PROGRAM], input=json.dumps([list(COMMANDS), CALLS]), cwd=tmp_path, text=True,
-        capture_output=True, check=False, env={**os.environ, "PYTHONPATH": str(ROOT), "OPENBLAS_NUM_THREADS": "1"},
-    )  # fmt: skip
+        [sys.executable, "-c", PROGRAM],
+        input=json.dumps([list(COMMANDS), CALLS]),
+        cwd=tmp_path,
+        text=True,
+        capture_output=True,
+        check=False,
+        env={**os.environ, "PYTHONPATH": str(ROOT), "OPENBLAS_NUM_THREADS": "1"},
+    )
     assert done.returncode == 0, done.stderr
     results = json.loads(done.stdout)
     wrong = [call for call in CALLS if "the limit" not in results.get(call, "")]

@@ -57,9 +57,10 @@ def _project(tmp_path, monkeypatch, undrawn):
     Path("study/s.toml").write_text(SCENARIO)
     Path("nodes.csv").write_text("node,cpu,memory\nsmall,1,8Gi\nlarge,2,8Gi\n")
     Path("pods.csv").write_text("pod,cpu,memory,duration_s\na,1,1Gi,5\nb,2,1Gi,10\nc,2,1Gi,30\n")
-    Path("log.swf").write_text("; MaxProcs: 2\n" + "".join(
-        f"{job} 0 0 {run} 2 -1 -1 2 {run} -1 1 1 1 -1 1 -1 -1 -1\n" for job, run in ((1, 10), (2, 30))
-    ))  # fmt: skip
+    Path("log.swf").write_text(
+        "; MaxProcs: 2\n"
+        + "".join(f"{job} 0 0 {run} 2 -1 -1 2 {run} -1 1 1 1 -1 1 -1 -1 -1\n" for job, run in ((1, 10), (2, 30)))
+    )
 
 
 def document(*arguments):

@@ -36,9 +36,13 @@ def test_replay_compares_queues_on_one_pool(log, tmp_path):
     assert result.stderr.count("too small for 1 job") == 1
     jobs = pd.read_csv(tmp_path / "out" / "jobs.csv").dropna(subset="start_s")
     assert jobs[["queue", "job", "submit_s", "start_s", "end_s"]].to_numpy().tolist() == [
-        ["easy", 11, 0, 0, 100], ["easy", 12, 1, 100, 150], ["easy", 13, 2, 2, 22],
-        ["fcfs", 11, 0, 0, 100], ["fcfs", 12, 1, 100, 150], ["fcfs", 13, 2, 150, 170],
-    ]  # fmt: skip
+        ["easy", 11, 0, 0, 100],
+        ["easy", 12, 1, 100, 150],
+        ["easy", 13, 2, 2, 22],
+        ["fcfs", 11, 0, 0, 100],
+        ["fcfs", 12, 1, 100, 150],
+        ["fcfs", 13, 2, 150, 170],
+    ]
     assert (tmp_path / "out" / "report.html").read_text().count("<img") == 7
 
 

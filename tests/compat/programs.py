@@ -53,10 +53,14 @@ def of_workload(workload):
 
 def of_cluster(cluster):
     return {
-        "hash": cluster.content_hash(), "nodes": cluster.to_frame(), "objects": cluster.objects,
-        "bound": of_workload(cluster.bound), "bound_node": cluster.bound_node,
-        "nominated": of_workload(cluster.nominated), "nominated_node": cluster.nominated_node,
-    }  # fmt: skip
+        "hash": cluster.content_hash(),
+        "nodes": cluster.to_frame(),
+        "objects": cluster.objects,
+        "bound": of_workload(cluster.bound),
+        "bound_node": cluster.bound_node,
+        "nominated": of_workload(cluster.nominated),
+        "nominated_node": cluster.nominated_node,
+    }
 
 
 def of_placement(placement):

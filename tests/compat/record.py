@@ -65,8 +65,9 @@ def dump():
         item("Namespace", "default", {}, labels={"team": "shop"}),
         item("Service", "web", {"selector": {"app": "web"}}),
         item("ReplicaSet", "web", {"selector": WEB}, version="apps/v1"),
-        item("PodDisruptionBudget", "web", {"selector": WEB, "minAvailable": 2}, {"disruptionsAllowed": 1},
-             "policy/v1"),
+        item(
+            "PodDisruptionBudget", "web", {"selector": WEB, "minAvailable": 2}, {"disruptionsAllowed": 1}, "policy/v1"
+        ),
     ]
     return {"apiVersion": "v1", "kind": "List", "items": items}
 
@@ -92,10 +93,13 @@ def main():
     (STORED / "raft-schedule.txt").write_text(f"{schedule!r}\n", encoding="utf-8")
     api = Deployment("api", {"cpu": "200m"}, replicas=2, load=Load(cpu=1))
     pickles = {
-        "cluster": cluster, "workload": workload, "comparison": comparison, "raft-schedule": schedule,
+        "cluster": cluster,
+        "workload": workload,
+        "comparison": comparison,
+        "raft-schedule": schedule,
         "placement": k8slab.schedule(cluster, workload, progress=False),
         "simulation": k8slab.Simulation(cluster, api, autoscalers=[HorizontalAutoscaler("api", 1, 8)], seed=4),
-    }  # fmt: skip
+    }
     for name, value in pickles.items():
         (STORED / f"{name}.pickle").write_bytes(pickle.dumps(value, protocol=4))
     write_json(STORED.with_name("expected.json"), {name: plain(program()) for name, program in PROGRAMS.items()})

@@ -26,8 +26,15 @@ import k8slab
 FILE = Path(__file__).with_name("surface.json")
 MORE_MODULES = ("k8slab.domain.models", "k8slab.domain.ports", "k8slab.errors", "k8slab.raft")
 # README gives these without their module in front.
-NAMED_IN_PROSE = ("gpu_curves", "gpu_classes", "gpu_failures", "gpu_curve", "class_bars", "failure_bars",
-                  "weight_flips")
+NAMED_IN_PROSE = (
+    "gpu_curves",
+    "gpu_classes",
+    "gpu_failures",
+    "gpu_curve",
+    "class_bars",
+    "failure_bars",
+    "weight_flips",
+)
 PROTOCOLS = ("__call__", "__enter__", "__exit__", "__getitem__", "__iter__", "__len__", "_repr_html_")
 RETURNS = "->"
 
@@ -62,8 +69,11 @@ def returned_class(member):
     candidates = [one for one in definitions().get(name, ()) if inspect.isclass(one)]
     if len(candidates) > 1:
         source = inspect.getsource(sys.modules[function.__module__])
-        candidates = [one for one in candidates if one.__module__ == function.__module__
-                      or re.search(rf"from {one.__module__} import .*\b{name}\b", source)]
+        candidates = [
+            one
+            for one in candidates
+            if one.__module__ == function.__module__ or re.search(rf"from {one.__module__} import .*\b{name}\b", source)
+        ]
     return candidates[0] if len(candidates) == 1 else None
 
 

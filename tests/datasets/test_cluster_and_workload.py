@@ -197,8 +197,10 @@ def test_all_cluster_columns_are_read():
         (lambda: Workload.synthetic(5, cluster=3), "cluster has type int; expected a k8slab.Cluster, or None"),
         (lambda: Workload.synthetic(5).take([0, 7]), "row 7 is out of range for 5 pods; rows start at 0"),
         (lambda: Workload.synthetic(5).take([-6]), "row -6 is out of range for 5 pods"),
-        (lambda: Workload.synthetic(5).take([0.5]),
-         r"rows are float64 of shape \(1,\); expected row numbers, or a mask"),
+        (
+            lambda: Workload.synthetic(5).take([0.5]),
+            r"rows are float64 of shape \(1,\); expected row numbers, or a mask",
+        ),
         (lambda: Workload.synthetic(5).take([True]), r"rows are bool of shape \(1,\); .* a mask of length 5"),
     ],
 )
@@ -257,8 +259,10 @@ NODES = {"node": ["a", "b", "c"], "cpu_milli": [1000, 2000, 3000], "memory_bytes
         ({"node": ["a", None, "c"]}, "row 1: node is missing; expected a name"),
         ({"node": ["a", "", "c"]}, "row 1: node is ''; expected a name"),
         ({"state": ["ready", "Redy", None]}, "row 1 (node 'b'): state is 'Redy'; expected one of ready, not_ready"),
-        ({"taints": ["", "a=b:NoSchedul", ""]},
-         "row 1 (node 'b'): taints is 'a=b:NoSchedul'; expected key=value:Effect"),
+        (
+            {"taints": ["", "a=b:NoSchedul", ""]},
+            "row 1 (node 'b'): taints is 'a=b:NoSchedul'; expected key=value:Effect",
+        ),
         ({"foreign:fpga": [1, 2, 3]}, "column 'foreign:fpga' names no resource"),
         ({"cpu": ["1", "2", "3"]}, "it has both 'cpu_milli' and 'cpu'; expected one of them"),
         ({"array:tag": ["x", "y", "z"]}, "array 'tag' has dtype object; expected numbers"),
@@ -480,9 +484,22 @@ def test_frames_have_the_documented_columns():
     check_frame("cluster", cluster.to_frame())
     check_frame("workload", Workload.synthetic(5).to_frame())
     assert list(Cluster.synthetic(5).to_frame()) == [
-        "node", "zone", "cpu_milli", "memory_bytes", "pods", "state", "taints"]  # fmt: skip
+        "node",
+        "zone",
+        "cpu_milli",
+        "memory_bytes",
+        "pods",
+        "state",
+        "taints",
+    ]
     assert list(Workload.synthetic(5).to_frame()) == [
-        "pod", "cpu_milli", "memory_bytes", "namespace", "priority", "tolerations"]  # fmt: skip
+        "pod",
+        "cpu_milli",
+        "memory_bytes",
+        "namespace",
+        "priority",
+        "tolerations",
+    ]
 
 
 # -- files -----------------------------------------------------------------
@@ -621,11 +638,18 @@ def test_with_arrays_checks_shape_and_returns_a_copy():
 
 def test_new_state_holds_nodes_usage_and_bound_pods():
     cluster = dataclasses.replace(
-        Cluster.from_frame({**NODES, "zone": ["x", "y", "y"], "state": ["ready", "cordoned", "not_ready"],
-                            "taints": ["a:NoSchedule", "", ""], "foreign:cpu_milli": [0, 7, 0]}),
+        Cluster.from_frame(
+            {
+                **NODES,
+                "zone": ["x", "y", "y"],
+                "state": ["ready", "cordoned", "not_ready"],
+                "taints": ["a:NoSchedule", "", ""],
+                "foreign:cpu_milli": [0, 7, 0],
+            }
+        ),
         bound=Workload.of(["p", "q"], [[900, 5, 1], [10, 0, 1]], namespaces=Codes.of(["n", "m"])),
         bound_node=np.array([0, 2]),
-    )  # fmt: skip
+    )
     state = cluster.new_state(ResourceSchema.of(["gpu"]))
     state.check()
     assert state.schema.names == ("cpu", "memory", "pods", "gpu")

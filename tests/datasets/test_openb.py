@@ -46,8 +46,14 @@ def test_embedded_cluster_has_the_published_gpu_models():
     gpus = cluster.allocatable[cluster.schema.index("gpu")] // 1000
     counts = {model: (int((models == model).sum()), int(gpus[models == model].sum())) for model in set(models)}
     assert counts == {
-        "G2": (549, 4392), "T4": (404, 842), "G3": (39, 312), "P100": (134, 265), "V100M32": (30, 204),
-        "V100M16": (55, 195), "A10": (2, 2)}  # fmt: skip
+        "G2": (549, 4392),
+        "T4": (404, 842),
+        "G3": (39, 312),
+        "P100": (134, 265),
+        "V100M32": (30, 204),
+        "V100M16": (55, 195),
+        "A10": (2, 2),
+    }
 
 
 def test_embedded_order_is_deterministic_and_shuffled():

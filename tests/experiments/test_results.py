@@ -45,8 +45,10 @@ def sweep():
 
 def backtest():
     machine = sim.InstanceCatalogue.example()["general-16"]
-    groups = {name: [sim.NodeGroup(name="pool", instance_type=machine, initial=1, max_size=size)]
-              for name, size in (("small", 1), ("large", 4))}  # fmt: skip
+    groups = {
+        name: [sim.NodeGroup(name="pool", instance_type=machine, initial=1, max_size=size)]
+        for name, size in (("small", 1), ("large", 4))
+    }
     variants = {name: sim.ClusterAutoscaler(groups=items) for name, items in groups.items()}
     return k8slab.backtest(k8slab.Simulation(CLUSTER, stream()), variants, until="10m", **OPTIONS)
 
@@ -242,8 +244,10 @@ def test_counterfactual_names_what_differs_and_leads_with_the_changes():
     assert run.counterfactual().answer() == "Repeating the run changed no metric in 1 pair of runs."
     added = run.counterfactual(workload=[web, stream()], store=sim.Store(), faults=FAULTS)
     assert added.changes == {
-        "other workload": ("none", "batch"), "faults": ("none", "NodeFailures"), "store": ("none", "Store"),
-    }  # fmt: skip
+        "other workload": ("none", "batch"),
+        "faults": ("none", "NodeFailures"),
+        "store": ("none", "Store"),
+    }
     assert "commits" in added.manifest()["uncompared_metrics"]
     assert added.answer().endswith("metrics that only one side has.")
 

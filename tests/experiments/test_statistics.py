@@ -37,8 +37,10 @@ def naive_interval(values: list[float], resamples: int) -> tuple[float, float]:
 
 
 def naive_sign_flip_p(values: list[float]) -> float:
-    outcomes = [abs(math.fsum(s * v for s, v in zip(signs, values, strict=True)))
-                for signs in itertools.product((1, -1), repeat=len(values))]
+    outcomes = [
+        abs(math.fsum(s * v for s, v in zip(signs, values, strict=True)))
+        for signs in itertools.product((1, -1), repeat=len(values))
+    ]
     slack = 1e-9 * math.fsum(map(abs, values))
     return sum(outcome >= outcomes[0] - slack for outcome in outcomes) / len(outcomes)
 

@@ -29,10 +29,16 @@ def message(parse, text):
     return str(caught.value)
 
 
-@pytest.mark.parametrize("text", [
-    ' {"a": 1}{"a": 2}\n', '{"a": 1}\r\n---\r\n{"a": 2}', "{a: 1}\n---\n{a: 2}", '{"a": 1}\n---\na: 2',
-    "# comment\n---\na: 1\n---\n# empty\n---\na: 2\n...\n",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "text",
+    [
+        ' {"a": 1}{"a": 2}\n',
+        '{"a": 1}\r\n---\r\n{"a": 2}',
+        "{a: 1}\n---\n{a: 2}",
+        '{"a": 1}\n---\na: 2',
+        "# comment\n---\na: 1\n---\n# empty\n---\na: 2\n...\n",
+    ],
+)
 def test_several_documents_are_read_in_order(text):
     assert parse_documents(text, "input") == [{"a": 1}, {"a": 2}]
 
@@ -43,26 +49,35 @@ def test_aliases_merges_and_timestamps_read_as_in_kubernetes():
     assert found["c"] == [{"x": "2024-01-01", "z": "="}] * 5_000
 
 
-@pytest.mark.parametrize(("parse", "write"), [
-    (parse_json, nested),
-    (parse_documents, nested),
-    (parse_documents, lambda n: "a: " + nested(n - 1)),
-    (parse_documents, lambda n: "- " * (n - 1) + "x"),
-    (parse_documents, lambda n: aliases(min(n, 1_000) - 3, 1)),
-    (parse_toml, lambda n: "a = " + nested(n - 1)),
-    (parse_toml, lambda n: "a" + ".a" * (n - 2) + " = 1"),
-    (parse_toml, lambda n: "[a" + ' . "a"' * (n - 2) + "]"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("parse", "write"),
+    [
+        (parse_json, nested),
+        (parse_documents, nested),
+        (parse_documents, lambda n: "a: " + nested(n - 1)),
+        (parse_documents, lambda n: "- " * (n - 1) + "x"),
+        (parse_documents, lambda n: aliases(min(n, 1_000) - 3, 1)),
+        (parse_toml, lambda n: "a = " + nested(n - 1)),
+        (parse_toml, lambda n: "a" + ".a" * (n - 2) + " = 1"),
+        (parse_toml, lambda n: "[a" + ' . "a"' * (n - 2) + "]"),
+    ],
+)
 def test_nesting_is_accepted_up_to_the_limit(parse, write):
     assert parse(write(MAX_NESTING), "input")
     for levels in (MAX_NESTING + 1, 200_000):
         assert "nesting exceeds the limit" in message(parse, write(levels))
 
 
-@pytest.mark.parametrize("text", [
-    aliases(9, 9), aliases(7, 9, "{{<<: [{}]}}"), "\n---\n".join([aliases(5, 9)] * 20),
-    "a: &a " + "x" * 100_000 + "\nb: [" + "*a," * 2_000 + "]",
-], ids=["lists", "merges", "documents", "long text"])  # fmt: skip
+@pytest.mark.parametrize(
+    "text",
+    [
+        aliases(9, 9),
+        aliases(7, 9, "{{<<: [{}]}}"),
+        "\n---\n".join([aliases(5, 9)] * 20),
+        "a: &a " + "x" * 100_000 + "\nb: [" + "*a," * 2_000 + "]",
+    ],
+    ids=["lists", "merges", "documents", "long text"],
+)
 def test_alias_expansion_is_limited(text):
     assert "aliases expand beyond the limit" in message(parse_documents, text)
 
@@ -72,16 +87,31 @@ def test_self_reference_is_rejected(text):
     assert "alias to itself (at line 1" in message(parse_documents, text)
 
 
-@pytest.mark.parametrize(("parse", "text"), [
-    *((parse_documents, f"a: 1\nb: {value}") for value in (
-        "hunter2: x", "!hunter2", "*hunter2", "!!int hunter2", "!!bool hunter2", "'hunter2", "@hunter2",
-        "{{ hunter2 }}", "!!python/name:hunter2 ''", "!!binary hunter2", "!!int ''",
-    )),
-    (parse_documents, '{"a":\n"hunter2'),
-    (parse_documents, "kind: Pod\nkind: hunter2"),
-    (parse_json, '{"a":\nhunter2}'),
-    (parse_toml, "a = 1\nb = hunter2"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("parse", "text"),
+    [
+        *(
+            (parse_documents, f"a: 1\nb: {value}")
+            for value in (
+                "hunter2: x",
+                "!hunter2",
+                "*hunter2",
+                "!!int hunter2",
+                "!!bool hunter2",
+                "'hunter2",
+                "@hunter2",
+                "{{ hunter2 }}",
+                "!!python/name:hunter2 ''",
+                "!!binary hunter2",
+                "!!int ''",
+            )
+        ),
+        (parse_documents, '{"a":\n"hunter2'),
+        (parse_documents, "kind: Pod\nkind: hunter2"),
+        (parse_json, '{"a":\nhunter2}'),
+        (parse_toml, "a = 1\nb = hunter2"),
+    ],
+)
 def test_errors_give_the_position_but_not_the_content(parse, text):
     assert "at line 2, column" in message(parse, text)
 

@@ -40,20 +40,23 @@ def test_scheduling_and_cluster_metrics(shared_state):
     orchestrator.pods.save_pod(pod("new"))
     with pytest.raises(InputError):
         orchestrator.schedule_pod(pod("invalid", cpu_request=float("nan")))
-    assert samples(exporter).items() >= {
-        ("scheduler_schedule_attempts_total", "least-used", "scheduled"): 2,
-        ("scheduler_schedule_attempts_total", "least-used", "unschedulable"): 1,
-        ("scheduler_schedule_attempts_total", "least-used", "error"): 1,
-        ("scheduler_scheduling_attempt_duration_seconds_count", "least-used", "scheduled"): 2,
-        ("scheduler_pending_pods", "active"): 1,
-        ("scheduler_pending_pods", "unschedulable"): 1,
-        ("k8slab_pods", "running"): 2,
-        ("k8slab_nodes", "ready"): 3,
-        ("k8slab_cpu_cores", "allocatable"): 45,
-        ("k8slab_cpu_cores", "requested"): 0.5,
-        ("k8slab_memory_bytes", "requested"): 200 * 2**20,
-        ("k8slab_storage_up",): 1,
-    }.items()  # fmt: skip
+    assert (
+        samples(exporter).items()
+        >= {
+            ("scheduler_schedule_attempts_total", "least-used", "scheduled"): 2,
+            ("scheduler_schedule_attempts_total", "least-used", "unschedulable"): 1,
+            ("scheduler_schedule_attempts_total", "least-used", "error"): 1,
+            ("scheduler_scheduling_attempt_duration_seconds_count", "least-used", "scheduled"): 2,
+            ("scheduler_pending_pods", "active"): 1,
+            ("scheduler_pending_pods", "unschedulable"): 1,
+            ("k8slab_pods", "running"): 2,
+            ("k8slab_nodes", "ready"): 3,
+            ("k8slab_cpu_cores", "allocatable"): 45,
+            ("k8slab_cpu_cores", "requested"): 0.5,
+            ("k8slab_memory_bytes", "requested"): 200 * 2**20,
+            ("k8slab_storage_up",): 1,
+        }.items()
+    )
 
 
 def test_preemption_metrics():
@@ -61,12 +64,15 @@ def test_preemption_metrics():
     for number in range(6):
         assert orchestrator.schedule_pod(pod(f"low-{number}", cpu_request=7))
     assert not orchestrator.schedule_pod(pod("high", cpu_request=14, priority=10))
-    assert samples(exporter).items() >= {
-        ("scheduler_preemption_attempts_total",): 1,
-        ("scheduler_preemption_victims_count",): 1,
-        ("scheduler_preemption_victims_sum",): 2,
-        ("k8slab_healing_events_total", "pod_preempt"): 2,
-    }.items()  # fmt: skip
+    assert (
+        samples(exporter).items()
+        >= {
+            ("scheduler_preemption_attempts_total",): 1,
+            ("scheduler_preemption_victims_count",): 1,
+            ("scheduler_preemption_victims_sum",): 2,
+            ("k8slab_healing_events_total", "pod_preempt"): 2,
+        }.items()
+    )
 
 
 def test_scaling_metrics():
@@ -78,13 +84,16 @@ def test_scaling_metrics():
         orchestrator.clock.advance(15)
     for direction in (ScalingDirection.UP, ScalingDirection.UP, ScalingDirection.NONE, ScalingDirection.DOWN):
         orchestrator.autoscaler.scale_deployment(AutoScalingConfig("batch", "batch", "default"), direction)
-    assert samples(exporter).items() >= {
-        ("k8slab_scaling_events_total", "horizontal", "up"): 1,
-        ("k8slab_scaled_replicas_total", "horizontal", "up"): 3,
-        ("k8slab_scaling_events_total", "horizontal", "down"): 0,
-        ("k8slab_scaling_events_total", "threshold", "up"): 2,
-        ("k8slab_scaling_events_total", "threshold", "down"): 1,
-    }.items()  # fmt: skip
+    assert (
+        samples(exporter).items()
+        >= {
+            ("k8slab_scaling_events_total", "horizontal", "up"): 1,
+            ("k8slab_scaled_replicas_total", "horizontal", "up"): 3,
+            ("k8slab_scaling_events_total", "horizontal", "down"): 0,
+            ("k8slab_scaling_events_total", "threshold", "up"): 2,
+            ("k8slab_scaling_events_total", "threshold", "down"): 1,
+        }.items()
+    )
 
 
 def test_healing_is_counted_without_adding_series():

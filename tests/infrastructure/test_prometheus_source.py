@@ -83,11 +83,16 @@ def test_silent_or_absent_server_is_an_error_without_the_password(listens, messa
 @pytest.mark.parametrize(
     ("url", "token"),
     [
-        ("me:hunter2@localhost:9090", None), ("http://me:hunter2/x@localhost", None), ("file:///hunter2", None),
-        ("http://me:1/hunter2@localhost", None), ("http://localhost?token=hunter2", None),
-        ("http://me:hunter2@localhost", "hunter2"), ("http://localhost", "hunter2\nmore"), (None, None),
+        ("me:hunter2@localhost:9090", None),
+        ("http://me:hunter2/x@localhost", None),
+        ("file:///hunter2", None),
+        ("http://me:1/hunter2@localhost", None),
+        ("http://localhost?token=hunter2", None),
+        ("http://me:hunter2@localhost", "hunter2"),
+        ("http://localhost", "hunter2\nmore"),
+        (None, None),
     ],
-)  # fmt: skip
+)
 def test_invalid_url_or_token_is_not_quoted(url, token):
     with pytest.raises(InputError, match=r"URL|token") as error:
         PrometheusSource(url, token=token)
@@ -97,11 +102,14 @@ def test_invalid_url_or_token_is_not_quoted(url, token):
 @pytest.mark.parametrize(
     ("times", "message"),
     [
-        ((60, 0), "after the end"), (("01/02/2026",), "start='01/02/2026'; expected"), (("1h", "soon"), "end='soon'"),
-        ((1.7e12,), "start=1700000000000.0; expected"), (("1h", None, 0), "step: 0 is too short"),
+        ((60, 0), "after the end"),
+        (("01/02/2026",), "start='01/02/2026'; expected"),
+        (("1h", "soon"), "end='soon'"),
+        ((1.7e12,), "start=1700000000000.0; expected"),
+        (("1h", None, 0), "step: 0 is too short"),
         (("365d", None, "1s"), "Use a longer step"),
     ],
-)  # fmt: skip
+)
 def test_invalid_range_is_rejected_before_any_request(times, message):
     with answering() as (url, requests), pytest.raises(InputError, match=message):
         PrometheusSource(url).query_range("up", *times)

@@ -117,8 +117,9 @@ def test_evict_respects_the_budget(play):
     assert script.results == [[True, False, True, True], [None, 4]]
     assert recorded == ["Evict", "EvictionRejected"]
     assert [(event.kind, event.pod) for event in script.events] == [
-        ("pod_terminating", "web-0"), ("pod_deleted", "web-0"),
-    ]  # fmt: skip
+        ("pod_terminating", "web-0"),
+        ("pod_deleted", "web-0"),
+    ]
     assert script.events[1].time_s - script.events[0].time_s == 30
 
 

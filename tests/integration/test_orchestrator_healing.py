@@ -16,6 +16,7 @@ from tests.support.orchestrator.orchestrators import CrashingNetwork, Trio, depl
 
 PROBES = {"web": Probes(liveness=Probe(ProbeKind.LIVENESS), readiness=Probe(ProbeKind.READINESS))}
 
+
 def pods_on(leader, node_id):
     """Return the pods on a node, including terminating pods."""
     return sorted(one.pod_id for one in leader.pods.list_pods() if one.node_id == node_id)

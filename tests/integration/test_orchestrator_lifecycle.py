@@ -144,10 +144,11 @@ def test_manifests_give_pods_gpus_and_affinity(start, policy):
         node("gpu-b", {GPU: 2}, pool="b"),
         deployment("train", replicas=3, limits={GPU: 1}, pod={"nodeSelector": {"pool": "b", OS: "linux"}}),
         deployment(
-            "web", replicas=6,
+            "web",
+            replicas=6,
             pod={"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}}},
         ),
-    ]  # fmt: skip
+    ]
     assert set(cluster.leader.apply(manifests).values()) == {"created"}
     cluster.run(5)
     cluster.fail_over()
@@ -237,9 +238,11 @@ def test_file_is_applied_and_any_change_of_its_template_is_rolled_out(tmp_path):
     cluster, file, web = InMemory(priority_classes={"high": 7}), tmp_path / "web.yaml", deployment("web", replicas=2)
     web["spec"]["template"]["spec"]["priorityClassName"] = "high"
     budget = {
-        "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "web"},
+        "apiVersion": "policy/v1",
+        "kind": "PodDisruptionBudget",
+        "metadata": {"name": "web"},
         "spec": {"minAvailable": 2, "selector": {"matchLabels": {"app": "web"}}},
-    }  # fmt: skip
+    }
     file.write_text(yaml.safe_dump_all([web, budget]))
     assert cluster.leader.apply(file) == {"Deployment/web": "created", "PodDisruptionBudget/web": "created"}
     cluster.run(5)

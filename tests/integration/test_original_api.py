@@ -101,32 +101,57 @@ def test_top_level_names_are_the_domain_classes():
             Pod,
             "pod_id name namespace node_id phase container_image",
             {
-                "replicas": 1, "cpu_request": 0.5, "memory_request": 512, "cpu_limit": 1.0, "memory_limit": 1024,
-                "restart_count": 0, "labels": {}, "created_at": datetime, "last_restart": None,
+                "replicas": 1,
+                "cpu_request": 0.5,
+                "memory_request": 512,
+                "cpu_limit": 1.0,
+                "memory_limit": 1024,
+                "restart_count": 0,
+                "labels": {},
+                "created_at": datetime,
+                "last_restart": None,
             },
         ),
         (
             Node,
             "node_id name state",
             {
-                "cpu_capacity": 16.0, "memory_capacity": 64000, "cpu_allocatable": 15.0, "memory_allocatable": 60000,
-                "cpu_used": 0, "memory_used": 0, "pods": [], "labels": {}, "taints": [], "last_heartbeat": datetime,
+                "cpu_capacity": 16.0,
+                "memory_capacity": 64000,
+                "cpu_allocatable": 15.0,
+                "memory_allocatable": 60000,
+                "cpu_used": 0,
+                "memory_used": 0,
+                "pods": [],
+                "labels": {},
+                "taints": [],
+                "last_heartbeat": datetime,
             },
         ),
         (
             RaftState,
             "node_id role",
             {
-                "term": 0, "voted_for": None, "commit_index": 0, "last_applied": 0, "log": [], "votes_received": set(),
-                "election_timeout": 5.0, "last_heartbeat_time": datetime,
+                "term": 0,
+                "voted_for": None,
+                "commit_index": 0,
+                "last_applied": 0,
+                "log": [],
+                "votes_received": set(),
+                "election_timeout": 5.0,
+                "last_heartbeat_time": datetime,
             },
         ),
         (
             AutoScalingConfig,
             "config_id deployment_name namespace",
             {
-                "min_replicas": 2, "max_replicas": 10, "target_cpu_utilization": 70.0,
-                "target_memory_utilization": 80.0, "scale_up_cooldown": 60, "scale_down_cooldown": 300,
+                "min_replicas": 2,
+                "max_replicas": 10,
+                "target_cpu_utilization": 70.0,
+                "target_memory_utilization": 80.0,
+                "scale_up_cooldown": 60,
+                "scale_down_cooldown": 300,
                 "last_scale_time": None,
             },
         ),
@@ -136,7 +161,7 @@ def test_top_level_names_are_the_domain_classes():
             {"metadata": {}},
         ),
     ],
-)  # fmt: skip
+)
 def test_entities_keep_fields_defaults_and_order(entity, required, defaults):
     names = [*required.split(), *defaults]
     assert [field.name for field in fields(entity)][: len(names)] == names
@@ -749,8 +774,11 @@ def test_evacuation_cordons_and_empties_a_node(repos):
         assert (emptied.state, emptied.pods) == (NodeState.CORDONED, [])
         assert (emptied.cpu_used, emptied.memory_used) == (0, 0)
     assert [(one.phase, one.node_id) for one in pods.list_pods()] == [
-        (PENDING, ""), (RUNNING, "b"), (SUCCEEDED, "a"), (RUNNING, "b"),
-    ]  # fmt: skip
+        (PENDING, ""),
+        (RUNNING, "b"),
+        (SUCCEEDED, "a"),
+        (RUNNING, "b"),
+    ]
     (event,) = healer.get_healing_events()
     assert (event.event_type, event.pod_id, event.node_id, event.success) == ("node_evacuation", "1", "a", True)
 

@@ -28,9 +28,14 @@ FIRST, LAST = map(int, os.environ.get("K8SLAB_CHANGES", "0-19").split("-"))
 BATCH, TIE_SEEDS = 50, range(1, 12)
 WORKLOADS = {"Deployment": "apps/v1", "StatefulSet": "apps/v1", "DaemonSet": "apps/v1", "Job": "batch/v1"}
 KINDS = WORKLOADS | {
-    "Node": "v1", "Pod": "v1", "ResourceQuota": "v1", "LimitRange": "v1", "ReplicaSet": "apps/v1",
-    "PodDisruptionBudget": "policy/v1", "PriorityClass": "scheduling.k8s.io/v1",
-}  # fmt: skip
+    "Node": "v1",
+    "Pod": "v1",
+    "ResourceQuota": "v1",
+    "LimitRange": "v1",
+    "ReplicaSet": "apps/v1",
+    "PodDisruptionBudget": "policy/v1",
+    "PriorityClass": "scheduling.k8s.io/v1",
+}
 # The Job controller waits up to 20 s after two evictions.
 QUIET_S, FINAL_QUIET_S = 5, 24
 
@@ -49,10 +54,11 @@ def list_all(server):
 def own(case, items):
     """Return the case's namespaced objects and nodes, and the priority classes."""
     return [
-        item for item in items
+        item
+        for item in items
         if item["kind"] == "PriorityClass"
         or case.name in (item["metadata"].get("namespace"), item["metadata"].get("labels", {}).get("pool"))
-    ]  # fmt: skip
+    ]
 
 
 class Drain:

@@ -128,8 +128,14 @@ def test_nominated_node_is_preferred_over_higher_score(rule: Policy) -> None:
 
 
 def test_full_nominated_node_is_skipped() -> None:
-    cluster = nodes_of((10, 10), (10, 10), bound=pods_of((9, 9), name="b"), bound_node=[1],
-                       nominated=pods_of((4, 4)), nominated_node=[1])  # fmt: skip
+    cluster = nodes_of(
+        (10, 10),
+        (10, 10),
+        bound=pods_of((9, 9), name="b"),
+        bound_node=[1],
+        nominated=pods_of((4, 4)),
+        nominated_node=[1],
+    )
     placement = k8slab.schedule(cluster, pods_of((4, 4)), KUBE, progress=False)
     assert placement.node_rows.tolist() == [0]
     assert "nominated" not in placement.explain("p0").text
@@ -260,13 +266,13 @@ def test_removed_nodes_are_neither_chosen_nor_counted() -> None:
         ({"ignored_groups": ("other.org",)}, {"Insufficient cpu": 1, f"Insufficient {GPU}": 1}),
         ({"ignored": (GPU,), "ignored_groups": ("other.org",)}, {"Insufficient cpu": 1}),
         # Only extended resources can be ignored, and a group must match the whole prefix.
-        ({"ignored": ("cpu",), "ignored_groups": ("cpu", "other", "example.com/gpu")}, {
-            "Insufficient cpu": 1, f"Insufficient {GPU}": 1, f"Insufficient {FPGA}": 1}),
+        (
+            {"ignored": ("cpu",), "ignored_groups": ("cpu", "other", "example.com/gpu")},
+            {"Insufficient cpu": 1, f"Insufficient {GPU}": 1, f"Insufficient {FPGA}": 1},
+        ),
     ],
-)  # fmt: skip
-def test_fit_skips_ignored_extended_resources(
-    ignoring: dict[str, tuple[str, ...]], reasons: dict[str, int]
-) -> None:
+)
+def test_fit_skips_ignored_extended_resources(ignoring: dict[str, tuple[str, ...]], reasons: dict[str, int]) -> None:
     schema = ResourceSchema.of([GPU, FPGA])
     cluster = Cluster.of(["n0", "n1"], [[1, 10], [10, 10], [5, 5], [0, 8], [0, 8]], schema)
     workload = Workload.of(["p"], [[2, 2, 1, 1, 1]], schema)
@@ -294,8 +300,11 @@ def test_skipped_scores_contribute_nothing() -> None:
 
     assert taking_part(asks_nothing) == ["TaintToleration", "NodeResourcesFit", "ImageLocality"]
     assert taking_part(asks) == [
-        "TaintToleration", "NodeResourcesFit", "NodeResourcesBalancedAllocation", "ImageLocality",
-    ]  # fmt: skip
+        "TaintToleration",
+        "NodeResourcesFit",
+        "NodeResourcesBalancedAllocation",
+        "ImageLocality",
+    ]
     assert asks_nothing.total.tolist() == [300 + 100, 300 + 100]
     assert not asks_nothing.normalized[~asks_nothing.took_part].any()
     frame = k8slab.schedule(cluster, workload, heavy).explain(0).frame

@@ -49,10 +49,13 @@ def random_input(seed, priorities=1, count=90, prefix="p"):
     rng = np.random.default_rng(seed)
     cluster = nodes(rng.choice([0, 1, 2, 4], 14), rng.choice(["T4", "A10", "V100"], 14))
     workload = pods(
-        rng.choice([0, 200, 350, 600, 700, 1000, 2000], count), rng.choice([None, None, "T4", "A10|V100"], count),
-        prefix, cpu=rng.choice([1, 4], count), priority=rng.integers(priorities, size=count),
+        rng.choice([0, 200, 350, 600, 700, 1000, 2000], count),
+        rng.choice([None, None, "T4", "A10|V100"], count),
+        prefix,
+        cpu=rng.choice([1, 4], count),
+        priority=rng.integers(priorities, size=count),
         **{f"label:{SCHEDULER_NAME}": rng.choice(["default-scheduler", "packer"], count)},
-    )  # fmt: skip
+    )
     return cluster, workload
 
 

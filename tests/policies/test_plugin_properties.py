@@ -97,13 +97,25 @@ def test_generated_scenarios_cover_every_plugin() -> None:
         result["candidates"] += bool(candidates)
         result["budgets broken"] += any(candidate["numPDBViolations"] for candidate in candidates.values())
     assert sorted(refused) == [
-        "InterPodAffinity", "NodeAffinity", "NodeName", "NodePorts", "NodeResourcesFit", "NodeUnschedulable",
-        "PodTopologySpread", "TaintToleration", "feasible",
-    ]  # fmt: skip
+        "InterPodAffinity",
+        "NodeAffinity",
+        "NodeName",
+        "NodePorts",
+        "NodeResourcesFit",
+        "NodeUnschedulable",
+        "PodTopologySpread",
+        "TaintToleration",
+        "feasible",
+    ]
     assert sorted(scored) == [
-        "ImageLocality", "InterPodAffinity", "NodeAffinity", "NodeResourcesBalancedAllocation", "NodeResourcesFit",
-        "PodTopologySpread", "TaintToleration",
-    ]  # fmt: skip
+        "ImageLocality",
+        "InterPodAffinity",
+        "NodeAffinity",
+        "NodeResourcesBalancedAllocation",
+        "NodeResourcesFit",
+        "PodTopologySpread",
+        "TaintToleration",
+    ]
     assert all(result.values()), result
 
 
@@ -205,9 +217,15 @@ def snapshot_of(case: Json, bound: dict[str, str] | None = None) -> SchedulingSn
         pod["spec"]["nodeName"] = node
         case = {**case, "pods": {"items": [*case["pods"]["items"], pod]}}
     kinds = {
-        "nodes": "Node", "pods": "Pod", "nominatedPods": "Pod", "namespaces": "Namespace", "services": "Service",
-        "replicationControllers": "ReplicationController", "replicaSets": "ReplicaSet", "statefulSets": "StatefulSet",
-    }  # fmt: skip
+        "nodes": "Node",
+        "pods": "Pod",
+        "nominatedPods": "Pod",
+        "namespaces": "Namespace",
+        "services": "Service",
+        "replicationControllers": "ReplicationController",
+        "replicaSets": "ReplicaSet",
+        "statefulSets": "StatefulSet",
+    }
     items = [{**item, "kind": kind} for key, kind in kinds.items() for item in case.get(key, {}).get("items", [])]
     cluster = Cluster.from_kubernetes({"kind": "List", "items": items})
     workload = Workload.from_kubernetes({"kind": "PodList", "items": pods}, which="given")
@@ -262,7 +280,10 @@ def test_assume_and_assume_all_match_prebound_pods(drawn: tuple[Json, list[tuple
     for pod in range(len(names)):
         here, there = policy.judge(one_by_one, pod), policy.judge(fresh, pod)
         assert (here.message(), here.raw.tolist(), here.total.tolist()) == (
-            there.message(), there.raw.tolist(), there.total.tolist())  # fmt: skip
+            there.message(),
+            there.raw.tolist(),
+            there.total.tolist(),
+        )
 
 
 @pytest.mark.long

@@ -251,9 +251,10 @@ def test_random_draw_is_independent_of_earlier_pods():
 def test_cordons_and_taints_filter_nodes():
     gpu = (Taint("dedicated", "gpu"),)
     nodes = nodes_of(
-        *[(1000, 1000, 10)] * 4, taints=[gpu, (Taint("a", "", "PreferNoSchedule"),), gpu, ()],
+        *[(1000, 1000, 10)] * 4,
+        taints=[gpu, (Taint("a", "", "PreferNoSchedule"),), gpu, ()],
         schedulable=[True, True, True, False],
-    )  # fmt: skip
+    )
     tolerant = (Toleration("dedicated", "Exists"),)
     pods = pods_of((1, 1), (1, 1), (900, 1), (900, 1), tolerations=[(), tolerant, tolerant, ()])
     assert by_every_path(policies.policy("first-fit"), nodes, pods) == [1, 0, 0, 1]

@@ -316,11 +316,13 @@ def test_invalid_configuration_raises(source: Any, message: str) -> None:
         ({"score": enabled(ImageLocality="2")}, "enabled[0].weight is '2'; expected an integer"),
         ({"filter": enabled("ImageLocality")}, "filter.enabled is 'ImageLocality'; expected a plugin that implements"),
         ({"score": {"enabled": [{}]}}, "score.enabled[0].name is None; expected a string"),
-        ({"preFilter": disabled("NodeResourcesFit")},
-         "NodeResourcesFit is disabled at preFilter but enabled at filter"),
+        (
+            {"preFilter": disabled("NodeResourcesFit")},
+            "NodeResourcesFit is disabled at preFilter but enabled at filter",
+        ),
         ({"preScore": disabled("*")}, "TaintToleration is disabled at preScore but enabled at score"),
     ],
-)  # fmt: skip
+)
 def test_invalid_plugin_sets_raise(points: Json, message: str) -> None:
     with pytest.raises(InputError) as caught:
         configured(points)
@@ -337,8 +339,11 @@ POINT = {"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyw
     [
         ("NodeResourcesFi", {}, "did you mean 'NodeResourcesFit'?"),
         ("NodeResourcesFit", [], "pluginConfig[0].args is []; expected an object"),
-        ("NodeResourcesFit", {"kind": "NodeAffinityArgs"},
-         "args.kind is 'NodeAffinityArgs'; expected NodeResourcesFitArgs"),
+        (
+            "NodeResourcesFit",
+            {"kind": "NodeAffinityArgs"},
+            "args.kind is 'NodeAffinityArgs'; expected NodeResourcesFitArgs",
+        ),
         ("NodeResourcesFit", {"scoringStrategi": {}}, "unknown argument of NodeResourcesFit 'scoringStrategi'"),
         ("NodeResourcesFit", {"ignoredResources": "x"}, "args.ignoredResources is a string; expected a list"),
         ("NodeResourcesFit", {"ignoredResourceGroups": ["a/b"]}, "ignoredResourceGroups[0] is 'a/b'; expected a group"),
@@ -346,13 +351,19 @@ POINT = {"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyw
         ("NodeResourcesFit", {"scoringStrategy": {"kind": "x"}}, "unknown field 'kind'"),
         ("NodeResourcesFit", {"scoringStrategy": {"resources": [{}]}}, "resources[0].name is None; expected a string"),
         ("NodeResourcesFit", {"scoringStrategy": {"resources": [{"name": "cpu", "weight": 101}]}}, "from 0 to 100"),
-        ("NodeResourcesFit", {"scoringStrategy": {"resources": [{"name": "cpu"}] * 2}},
-         "expected each resource at most once"),
+        (
+            "NodeResourcesFit",
+            {"scoringStrategy": {"resources": [{"name": "cpu"}] * 2}},
+            "expected each resource at most once",
+        ),
         ("NodeResourcesFit", {"scoringStrategy": RATIO}, "requestedToCapacityRatio is None; expected an object"),
         ("NodeResourcesBalancedAllocation", {"resources": [{"name": "cpu", "weight": 2}]}, "integer from 0 to 1"),
         ("NodeAffinity", {"addedAffinity": {"required": {}}}, "unknown field 'required'. Known: preferredDuring"),
-        ("NodeAffinity", {"addedAffinity": {REQUIRED: {"nodeSelectorTerms": [TERM]}}},
-         "operator is 'Is'; expected one of"),
+        (
+            "NodeAffinity",
+            {"addedAffinity": {REQUIRED: {"nodeSelectorTerms": [TERM]}}},
+            "operator is 'Is'; expected one of",
+        ),
         ("NodeAffinity", {"addedAffinity": {PREFERRED: [{"weight": -1, "preference": {}}]}}, "[0].weight is -1"),
         ("PodTopologySpread", {"defaultConstraints": [POINT]}, "defaultingType is 'System'; expected List"),
         ("PodTopologySpread", {"defaultingType": "list"}, "defaultingType is 'list'; expected one of System, List"),
@@ -366,7 +377,7 @@ POINT = {"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyw
         ("DefaultPreemption", {"minCandidateNodesPercentage": 0, "minCandidateNodesAbsolute": 0}, "above 0"),
         ("ImageLocality", {"threshold": 1}, "ImageLocality takes no arguments"),
     ],
-)  # fmt: skip
+)
 def test_invalid_plugin_arguments_raise(name: str, args: Any, message: str) -> None:
     with pytest.raises(InputError) as caught:
         configured(**{name: args})
@@ -429,8 +440,10 @@ def test_selectors_are_parsed() -> None:
     assert parse_selector({}, "s") == ()
     rule = {"key": "b", "operator": "NotIn", "values": ["2", "1"]}
     assert parse_selector({"matchExpressions": [rule], "matchLabels": {"c": "", "a": "1"}}, "s") == (
-        Requirement("a", "In", ("1",)), Requirement("c", "In", ("",)), Requirement("b", "NotIn", ("2", "1"))
-    )  # fmt: skip
+        Requirement("a", "In", ("1",)),
+        Requirement("c", "In", ("",)),
+        Requirement("b", "NotIn", ("2", "1")),
+    )
     assert parse_match_labels({}, "s") == ()
 
 
@@ -441,12 +454,14 @@ def test_selectors_are_parsed() -> None:
         ({"matchLabels": {"a": 1}}, "s.matchLabels.a is 1; expected a string"),
         ({"matchExpressions": {}}, "s.matchExpressions is {}; expected a list"),
         ({"matchExpressions": [{"operator": "In"}]}, "s.matchExpressions[0].key is None; expected a string"),
-        ({"matchExpressions": [{"key": "a", "operator": "Gt", "values": ["1"]}]},
-         "operator is 'Gt'; expected one of In"),
+        (
+            {"matchExpressions": [{"key": "a", "operator": "Gt", "values": ["1"]}]},
+            "operator is 'Gt'; expected one of In",
+        ),
         ({"matchExpressions": [{"key": "a", "operator": "In"}]}, "values is []; expected at least one value for In"),
         ({"matchExpressions": [{"key": "a", "operator": "Exists", "values": ["1"]}]}, "expected no values for Exists"),
     ],
-)  # fmt: skip
+)
 def test_invalid_selectors_raise(found: Any, message: str) -> None:
     with pytest.raises(InputError) as caught:
         parse_selector(found, "s")

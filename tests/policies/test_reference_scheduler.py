@@ -165,8 +165,10 @@ def test_node_unschedulable_and_node_name() -> None:
 
 
 def test_the_first_untolerated_taint_is_named() -> None:
-    taints = [{"key": k, "value": v, "effect": e} for k, v, e in
-              (("soft", "", "PreferNoSchedule"), ("k", "1", "NoSchedule"), ("l", "2", "NoExecute"))]  # fmt: skip
+    taints = [
+        {"key": k, "value": v, "effect": e}
+        for k, v, e in (("soft", "", "PreferNoSchedule"), ("k", "1", "NoSchedule"), ("l", "2", "NoExecute"))
+    ]
     nodes = [node("n", taints=taints)]
     tolerated = [{"key": "k", "value": "1"}]
     assert verdicts(nodes, pod("p")) == {"n": "R; node(s) had untolerated taint {k: 1}"}

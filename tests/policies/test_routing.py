@@ -156,7 +156,9 @@ def test_cluster_autoscaler_grows_the_group_that_the_profile_allows():
     small = InstanceType(name="small", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2)
     groups = [NodeGroup(name=zone, instance_type=small, initial=1, zone=zone) for zone in ("zone-1", "zone-2")]
     run = k8slab.Simulation(
-        cluster_of(groups), equal_pods(None, "batch", "batch", "batch", None, cpu=3), policy=routed(*ZONES),
+        cluster_of(groups),
+        equal_pods(None, "batch", "batch", "batch", None, cpu=3),
+        policy=routed(*ZONES),
         autoscalers=[ClusterAutoscaler(groups=groups)],
-    ).run("20m")  # fmt: skip
+    ).run("20m")
     assert run.frames["pods"]["node"].str[:6].tolist() == ["zone-1", "zone-2", "zone-2", "zone-2", "zone-1"]

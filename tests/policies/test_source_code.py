@@ -60,9 +60,7 @@ def test_hash_ignores_layout_decorators_and_docstrings() -> None:
 
     def given_again() -> Any:
         def given(free_cpu_milli: Any, score: Any) -> None:
-            score[:] = helper(
-                free_cpu_milli
-            )
+            score[:] = helper(free_cpu_milli)
 
         return given
 
@@ -107,15 +105,17 @@ def test_hash_falls_back_to_bytecode_without_source() -> None:
 @pytest.mark.long
 def test_hash_is_stable_across_processes(tmp_path: Any) -> None:
     """Set order depends on PYTHONHASHSEED, and must not affect the hash."""
-    (tmp_path / "mine.py").write_text(
-        "A, B = {'x', 'y', 'z'}, 2\n\ndef f(a, score):\n    score[:] = a * B + len(A)\n"
-    )
+    (tmp_path / "mine.py").write_text("A, B = {'x', 'y', 'z'}, 2\n\ndef f(a, score):\n    score[:] = a * B + len(A)\n")
     code = "import mine; from k8slab.policies.source_code import code_hash; print(code_hash(mine.f))"
     hashes = {
         subprocess.run(
-            [sys.executable, "-c", code], cwd=tmp_path, check=True, capture_output=True, text=True,
+            [sys.executable, "-c", code],
+            cwd=tmp_path,
+            check=True,
+            capture_output=True,
+            text=True,
             env={"PYTHONPATH": ":".join([str(tmp_path), *sys.path]), "PYTHONHASHSEED": seed},
         ).stdout
         for seed in ("1", "2")
-    }  # fmt: skip
+    }
     assert len(hashes) == 1

@@ -290,8 +290,10 @@ def test_normalization_matches_examples():
 
     given = (10.0, 0.0, 40.0, 999.0)
     assert (scaled(None, *given), scaled("highest", *given), scaled("lowest", *given)) == (
-        [10, 0, 40], [25, 0, 100], [75, 100, 0],
-    )  # fmt: skip
+        [10, 0, 40],
+        [25, 0, 100],
+        [75, 100, 0],
+    )
     none = (0.0, 0.0, 0.0, 999.0)
     assert (scaled("lowest", *none), scaled("highest", *none)) == ([100] * 3, [0] * 3)
     with pytest.raises(InputError, match="normalize='most' is not one of"):
@@ -330,12 +332,23 @@ def test_variations_are_new_policies():
     made = base.with_score(likes_static).without("ImageLocality").with_weight("likes", 3).with_ties("lowest")
     assert made.plugin_names == (
         # filters
-        "NodeUnschedulable", "NodeName", "TaintToleration", "NodeAffinity", "NodePorts", "NodeResourcesFit",
-        "PodTopologySpread", "InterPodAffinity",
+        "NodeUnschedulable",
+        "NodeName",
+        "TaintToleration",
+        "NodeAffinity",
+        "NodePorts",
+        "NodeResourcesFit",
+        "PodTopologySpread",
+        "InterPodAffinity",
         # scores
-        "TaintToleration", "NodeAffinity", "PodTopologySpread", "InterPodAffinity", "NodeResourcesFit",
-        "NodeResourcesBalancedAllocation", "likes",
-    )  # fmt: skip
+        "TaintToleration",
+        "NodeAffinity",
+        "PodTopologySpread",
+        "InterPodAffinity",
+        "NodeResourcesFit",
+        "NodeResourcesBalancedAllocation",
+        "likes",
+    )
     assert (made.ties, base.ties, len(base.scores)) == ("lowest", "random", 7)
     assert made.post_filter == base.post_filter is not None
     assert made.name == "kube-default+likes-ImageLocality(likes=3)"
@@ -367,9 +380,14 @@ def test_unknown_plugin_names_raise_with_suggestions():
     with pytest.raises(UnknownName, match="unknown score of kube-default 'NodePorts'"):
         policy.with_weight("NodePorts", 2)
     assert {score.name: weight for score, weight in policy.with_weight("NodeResourcesFit", 2).scores} == {
-        "TaintToleration": 3, "NodeAffinity": 2, "PodTopologySpread": 2, "InterPodAffinity": 2, "NodeResourcesFit": 2,
-        "NodeResourcesBalancedAllocation": 1, "ImageLocality": 1,
-    }  # fmt: skip
+        "TaintToleration": 3,
+        "NodeAffinity": 2,
+        "PodTopologySpread": 2,
+        "InterPodAffinity": 2,
+        "NodeResourcesFit": 2,
+        "NodeResourcesBalancedAllocation": 1,
+        "ImageLocality": 1,
+    }
     with pytest.raises(UnknownName, match="unknown tie rule 'first'"):
         policy.with_ties("first")
 

@@ -95,10 +95,15 @@ class C:
 """
     found = [(i.module, i.place) for i in imports("policies/x.py", ast.parse(text))]
     assert found == [
-        ("os", "module"), ("k8slab.state", "module"), ("typing", "module"), ("k8slab.units", "module"),
-        ("k8slab.policies.plugins", "module"), ("pandas", "types"), ("k8slab.domain.columns", "function"),
+        ("os", "module"),
+        ("k8slab.state", "module"),
+        ("typing", "module"),
+        ("k8slab.units", "module"),
+        ("k8slab.policies.plugins", "module"),
+        ("pandas", "types"),
+        ("k8slab.domain.columns", "function"),
         ("yaml", "function"),
-    ]  # fmt: skip
+    ]
 
 
 def test_every_module_belongs_to_a_layer():

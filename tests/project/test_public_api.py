@@ -64,14 +64,26 @@ def test_original_service_names_are_importable():
         "k8slab.application": ["PodScheduler", "AutoScaler", "SelfHealer", "HealthMonitor", "ConsensusManager"],
         "k8slab.infrastructure": ["InMemoryPodRepository", "InMemoryNodeRepository"],
         "k8slab.domain.models": [
-            "Pod", "Node", "PodPhase", "NodeState", "ConsensusRole", "ScalingDirection", "RaftState",
-            "AutoScalingConfig", "SelfHealingEvent",
+            "Pod",
+            "Node",
+            "PodPhase",
+            "NodeState",
+            "ConsensusRole",
+            "ScalingDirection",
+            "RaftState",
+            "AutoScalingConfig",
+            "SelfHealingEvent",
         ],
         "k8slab.domain.ports": [
-            "PodRepositoryPort", "NodeRepositoryPort", "SchedulerPort", "AutoScalerPort", "SelfHealingPort",
-            "HealthMonitorPort", "ConsensusPort",
+            "PodRepositoryPort",
+            "NodeRepositoryPort",
+            "SchedulerPort",
+            "AutoScalerPort",
+            "SelfHealingPort",
+            "HealthMonitorPort",
+            "ConsensusPort",
         ],
-    }  # fmt: skip
+    }
     for module, names in original.items():
         found = import_module(module)
         assert [name for name in names if not hasattr(found, name)] == [], module

@@ -17,8 +17,13 @@ from numba import njit
 G, C, WHOLE = 8000.0, 128000.0, 1000
 LOADS = 131
 FGD, BEST_FIT, DOT, CLUSTERING, PACKING = range(5)
-CODE = {"06-FGD": FGD, "05-BestFit": BEST_FIT, "02-DotProd": DOT, "03-GpuClustering": CLUSTERING,
-        "04-GpuPacking": PACKING}
+CODE = {
+    "06-FGD": FGD,
+    "05-BestFit": BEST_FIT,
+    "02-DotProd": DOT,
+    "03-GpuClustering": CLUSTERING,
+    "04-GpuPacking": PACKING,
+}
 LEHMER = 2**31 - 1
 STEPS = 7_800_000_000_000
 
@@ -328,8 +333,24 @@ def place(policy, cpu, memory, gpus, count, model, pods, shape, accepts, tc, tw,
             if share:
                 j = tightest_device(gpus[i], count[i], w)
                 if policy == FGD:
-                    j = score(policy, cpu[i], gpus[i], count[i], model[i], share, tags[i], c, w, k, frag[i], tc, tw,
-                              tk, ta, tp)[1]
+                    j = score(
+                        policy,
+                        cpu[i],
+                        gpus[i],
+                        count[i],
+                        model[i],
+                        share,
+                        tags[i],
+                        c,
+                        w,
+                        k,
+                        frag[i],
+                        tc,
+                        tw,
+                        tk,
+                        ta,
+                        tp,
+                    )[1]
                 gpus[i, j] -= w
                 tags[i, 0] += 1
             elif k:
@@ -350,8 +371,10 @@ def place(policy, cpu, memory, gpus, count, model, pods, shape, accepts, tc, tw,
 
 def curves(folder, trace, policy, seed):
     """Return one float64[131] row for each of the three result tables."""
-    nodes = sorted((row["sn"], int(row["cpu_milli"]), int(row["memory_mib"]), int(row["gpu"]), row["model"])
-                   for row in read(folder / "openb_node_list_gpu_node.csv"))
+    nodes = sorted(
+        (row["sn"], int(row["cpu_milli"]), int(row["memory_mib"]), int(row["gpu"]), row["model"])
+        for row in read(folder / "openb_node_list_gpu_node.csv")
+    )
     all_gpus = sum(node[3] for node in nodes)
     pods, random = read_pods(folder, trace), Random(seed)
     random.draw()
@@ -375,8 +398,22 @@ def curves(folder, trace, policy, seed):
     shape = np.array([index.setdefault((pod[1], *pod[3:]), len(index)) for pod in arrivals])
     numbers = np.array([pod[1:5] for pod in arrivals])
     model = np.array([models.index(node[4]) for node in ranked])
-    used, frag = place(CODE[policy], cpu, memory, gpus, count, model, numbers, shape,
-                       np.array([accepts(key[3]) for key in index]), tc, tw, tk, ta, tp)
+    used, frag = place(
+        CODE[policy],
+        cpu,
+        memory,
+        gpus,
+        count,
+        model,
+        numbers,
+        shape,
+        np.array([accepts(key[3]) for key in index]),
+        tc,
+        tw,
+        tk,
+        ta,
+        tp,
+    )
     return bin_by_load(np.cumsum(numbers[:, 2] * numbers[:, 3]), used, frag, all_gpus)
 
 
@@ -384,10 +421,17 @@ def bin_by_load(arrived, used, frag, all_gpus):
     """Bin the samples by load as the authors' scripts do, with the rounding of their simulator's log."""
     idle = all_gpus * WHOLE - used
     amount = np.array([float(f"{value:.2f}") for value in frag.tolist()])
-    ratio = np.array([float(f"{100 * f / i:.2f}") if i else 0.0 for f, i in zip(frag.tolist(), idle.tolist(),
-                                                                               strict=True)])
-    samples = pd.DataFrame({"load": (arrived / all_gpus / 10).round(0), "alloc": (used / all_gpus / 10).round(2),
-                            "amount": amount, "ratio": ratio})
+    ratio = np.array(
+        [float(f"{100 * f / i:.2f}") if i else 0.0 for f, i in zip(frag.tolist(), idle.tolist(), strict=True)]
+    )
+    samples = pd.DataFrame(
+        {
+            "load": (arrived / all_gpus / 10).round(0),
+            "alloc": (used / all_gpus / 10).round(2),
+            "amount": amount,
+            "ratio": ratio,
+        }
+    )
     rows = []
     for load in range(LOADS):
         in_bin = samples[samples["load"] == load]
@@ -396,4 +440,3 @@ def bin_by_load(arrived, used, frag, all_gpus):
         mean = in_bin.mean()
         rows.append((np.round(mean["alloc"], 2), np.round(100 * mean["amount"] / 1000 / all_gpus, 2), mean["ratio"]))
     return np.array(rows).T
-

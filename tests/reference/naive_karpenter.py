@@ -95,10 +95,14 @@ def simulate_scheduling(problem, queue, closed=(), strict=False, max_claims=10**
         kind = problem.pod_class[pod]
         request = problem.request[kind]
         nodes = [
-            m for m, row in enumerate(free)
-            if problem.is_open[m] and m not in closed and problem.allowed[kind][m] and fits(request, row)
+            m
+            for m, row in enumerate(free)
+            if problem.is_open[m]
+            and m not in closed
+            and problem.allowed[kind][m]
+            and fits(request, row)
             and topology.is_feasible(pod, m)
-        ]  # fmt: skip
+        ]
         if nodes:
             if strict and problem.pod_role[pod] == MOVING and nodes[0] >= problem.ready:
                 return "UPCOMING"
@@ -143,10 +147,12 @@ def simulate_scheduling(problem, queue, closed=(), strict=False, max_claims=10**
 def new_claim(problem, pod, remaining, topology):
     for k, left in enumerate(remaining):
         options = [
-            g for g in topology.allowed_options(pod, range(len(problem.allocatable)))
-            if problem.pool[g] == k and can_hold(problem, g, [pod])
+            g
+            for g in topology.allowed_options(pod, range(len(problem.allocatable)))
+            if problem.pool[g] == k
+            and can_hold(problem, g, [pod])
             and all(c <= limit for c, limit in zip(problem.capacity[g], left, strict=True))
-        ]  # fmt: skip
+        ]
         options = topology.restrict_to_zone(pod, options)
         if options:
             for r in range(len(left)):
@@ -197,10 +203,11 @@ class Topology:
             return options
         remaining, problem = self.constraints[pod], self.problem
         return [
-            g for g in options
+            g
+            for g in options
             if remaining.allows_zone(problem.option_zone[g])
             and not (remaining.avoids_soft_taints and problem.option_soft_tainted[g])
-        ]  # fmt: skip
+        ]
 
     def restrict_to_zone(self, pod, options):
         """Return the options, limited to the zone of the cheapest feasible one if zones matter."""
@@ -221,10 +228,12 @@ class Topology:
         if not self.problem.required:
             return True
         rejected = any(
-            rule.kind == "far" and rule.target == self.problem.app[pod]
+            rule.kind == "far"
+            and rule.target == self.problem.app[pod]
             and self.domain(other_place, rule.domain) == self.domain(place, rule.domain)
-            for other, other_place in self.placed for rule in self.problem.required[other]
-        )  # fmt: skip
+            for other, other_place in self.placed
+            for rule in self.problem.required[other]
+        )
         remaining = self.constraints[pod]
         if not isinstance(place, Claim):  # `allowed_options` checks each option of a claim
             rejected |= not remaining.allows_zone(self.problem.zone[place]) or (

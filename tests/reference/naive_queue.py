@@ -264,18 +264,28 @@ class NaiveQueue:
     def pods(self) -> list[QueuedPodInfo]:
         self.now()
         orders = {
-            "active": lambda r: r.sort_key, "backoff": lambda r: (r.expiry, r.sort_key),
-            "error": lambda r: (r.expiry, r.sort_key), "unschedulable": lambda r: r.arrival,
-            "gated": lambda r: r.arrival, "in flight": lambda r: 0,
-        }  # fmt: skip
+            "active": lambda r: r.sort_key,
+            "backoff": lambda r: (r.expiry, r.sort_key),
+            "error": lambda r: (r.expiry, r.sort_key),
+            "unschedulable": lambda r: r.arrival,
+            "gated": lambda r: r.arrival,
+            "in flight": lambda r: 0,
+        }
         listed = [r for subqueue, key in orders.items() for r in sorted(self.records_in(subqueue), key=key)]
         return [
             QueuedPodInfo(
-                r.pod, r.subqueue, r.since, r.attempts, r.rejections, r.errors,
-                tuple(sorted(r.rejected_by | r.pending)), tuple(sorted(r.pending)), self.next_attempt_ns(r),
+                r.pod,
+                r.subqueue,
+                r.since,
+                r.attempts,
+                r.rejections,
+                r.errors,
+                tuple(sorted(r.rejected_by | r.pending)),
+                tuple(sorted(r.pending)),
+                self.next_attempt_ns(r),
             )
             for r in listed
-        ]  # fmt: skip
+        ]
 
     def records_in(self, subqueue: str) -> list[Record]:
         return [r for r in self.records if r.subqueue == subqueue]

@@ -185,4 +185,3 @@ def drop_terms(spec: Json, kind: str, removed: set[Atom]) -> None:
     kept = [term for term in terms(spec, kind) if term_id(term) not in removed]
     if (spec.get("affinity") or {}).get(kind):
         spec["affinity"][kind][REQUIRED] = kept
-

@@ -20,7 +20,12 @@ def naive_sums(requests: Rows, codes: Sequence[int], groups: int, resources: int
 
 
 def naive_usage(
-    requests: Rows, node_row: Sequence[int], namespace: Sequence[int], zone: Sequence[int], zones: int, namespaces: int,
+    requests: Rows,
+    node_row: Sequence[int],
+    namespace: Sequence[int],
+    zone: Sequence[int],
+    zones: int,
+    namespaces: int,
     resources: int,
 ) -> tuple[list[list[int]], list[list[int]], list[list[int]]]:
     """Return the requests of bound pods by node [R][N], zone [R][Z] and namespace [R][K]."""

@@ -27,12 +27,15 @@ class Prometheus:
         (folder / "config.yml").write_text(json.dumps({"global": {"scrape_interval": "1s"}, "scrape_configs": [job]}))
         (folder / "web.yml").write_text(json.dumps({"basic_auth_users": {"reader": _BCRYPT}}))
         flags = [
-            f"--config.file={folder / 'config.yml'}", f"--web.config.file={folder / 'web.yml'}",
-            f"--storage.tsdb.path={folder / 'data'}", f"--web.listen-address=127.0.0.1:{self.port}",
+            f"--config.file={folder / 'config.yml'}",
+            f"--web.config.file={folder / 'web.yml'}",
+            f"--storage.tsdb.path={folder / 'data'}",
+            f"--web.listen-address=127.0.0.1:{self.port}",
             "--web.enable-remote-write-receiver",
             # Without this, the server would split the stored week into blocks in the background.
-            "--storage.tsdb.min-block-duration=30d", "--storage.tsdb.max-block-duration=30d",
-        ]  # fmt: skip
+            "--storage.tsdb.min-block-duration=30d",
+            "--storage.tsdb.max-block-duration=30d",
+        ]
         self.server = Server([program("prometheus"), *flags], folder / "prometheus.log")
 
     def url(self, password=PASSWORD):

@@ -128,11 +128,13 @@ KARPENTER = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[MACHINE], ini
 def test_fast_forwarding_does_not_change_the_result(scaler, seed, monkeypatch):
     web = replace(WEB, load=sim.Load(1, 0.9, period="30m"))
     setup = k8slab.Simulation(
-        sim.cluster_of(scaler.groups if scaler else [POOL]), [web, STREAM], seed=seed,
+        sim.cluster_of(scaler.groups if scaler else [POOL]),
+        [web, STREAM],
+        seed=seed,
         autoscalers=[sim.HorizontalAutoscaler("web", 1, 6), *([scaler] if scaler else [])],
         controllers=[Churn() if scaler is KARPENTER else Churn(POOL)],
         faults=[sim.NodeFailures(mtbf="2h", repair="5m")],
-    )  # fmt: skip
+    )
     fast = setup.run("1h")
     monkeypatch.setattr(FastForwarder, "fast_forward", lambda *arguments, **keywords: False)
     slow = setup.run("1h")

@@ -432,9 +432,13 @@ def test_journal_records_every_mutation_in_order():
     check_frame("journal", frame)
     recorded = [tuple(row) for row in frame[["verb", "pod_row", "node_row", "value"]].itertuples(index=False)]
     assert recorded == [
-        ("NODE_ADDED", -1, 0, 0), ("NODE_ADDED", -1, 1, 0),
-        ("POD_ADDED", 0, -1, 0), ("POD_ADDED", 1, -1, 0), ("POD_ADDED", 2, -1, 0),
-        ("BOUND", 0, 1, 0), ("BOUND", 1, 0, 0),
+        ("NODE_ADDED", -1, 0, 0),
+        ("NODE_ADDED", -1, 1, 0),
+        ("POD_ADDED", 0, -1, 0),
+        ("POD_ADDED", 1, -1, 0),
+        ("POD_ADDED", 2, -1, 0),
+        ("BOUND", 0, 1, 0),
+        ("BOUND", 1, 0, 0),
         ("READY", 0, -1, NEVER),
         ("RESTARTED", 0, -1, 70),
         ("UNBOUND", 1, 0, 0),
@@ -445,9 +449,10 @@ def test_journal_records_every_mutation_in_order():
         ("POD_UPDATED", 2, -1, 0),
         ("NOMINATED", 2, 0, 0),
         ("LEAVING", 2, -1, 2),
-        ("POD_REMOVED", 2, -1, 0), ("POD_REMOVED", 1, -1, 0),
+        ("POD_REMOVED", 2, -1, 0),
+        ("POD_REMOVED", 1, -1, 0),
         ("NODE_REMOVED", -1, 1, 0),
-    ]  # fmt: skip
+    ]
     assert set(frame["verb"]) == set(EVENT_TYPES)
     assert frame["time_ns"].is_monotonic_increasing
     assert frame["time_ns"].nunique() == 15, "one timestamp per call"
@@ -455,8 +460,10 @@ def test_journal_records_every_mutation_in_order():
     verb, pod, node, at_ns = state.record(state.version - 2)
     assert at_ns.tolist() == frame["time_ns"].tolist()[-3:]
     assert [(EVENT_TYPES[code], *rows) for code, *rows in zip(verb, pod, node, strict=True)] == [
-        ("POD_REMOVED", 2, -1), ("POD_REMOVED", 1, -1), ("NODE_REMOVED", -1, 1),
-    ]  # fmt: skip
+        ("POD_REMOVED", 2, -1),
+        ("POD_REMOVED", 1, -1),
+        ("NODE_REMOVED", -1, 1),
+    ]
     assert not len(state.record(state.version).verb)
 
 

@@ -173,8 +173,10 @@ def test_check_detects_corrupted_devices():
 
 def combinations(slicing):
     """Enumerate every valid set of slices on a device, as sorted profile names."""
-    found, masks = set(), [(name, ((1 << size) - 1) << start) for name, (size, starts) in slicing.profiles.items()
-                           for start in starts]
+    found, masks = (
+        set(),
+        [(name, ((1 << size) - 1) << start) for name, (size, starts) in slicing.profiles.items() for start in starts],
+    )
 
     def grow(first, taken, names):
         found.add(tuple(sorted(names)))
@@ -244,10 +246,18 @@ def test_state_allocates_and_releases_slices():
 def test_policy_and_state_agree_on_slices():
     wanted = ["3g.20gb", "4g.20gb", "1g.5gb", "4g.20gb", "7g.40gb"]
     milli = [500, 500, 125, 500, 1000]
-    cluster = Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [2000],
-                                  f"label:{SLICING_LABEL}": ["A100-40GB"]})
-    workload = Workload.from_frame({"pod": list("abcde"), "cpu": [1] * 5, "memory": ["1Gi"] * 5, "gpu_milli": milli,
-                                    f"label:{SLICE_LABEL}": wanted})
+    cluster = Cluster.from_frame(
+        {"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [2000], f"label:{SLICING_LABEL}": ["A100-40GB"]}
+    )
+    workload = Workload.from_frame(
+        {
+            "pod": list("abcde"),
+            "cpu": [1] * 5,
+            "memory": ["1Gi"] * 5,
+            "gpu_milli": milli,
+            f"label:{SLICE_LABEL}": wanted,
+        }
+    )
     placement = k8slab.schedule(cluster, workload, "fgd-best-fit")
     assert placement.node_rows.tolist() == [0, 0, 0, -1, -1]
     assert "1 Insufficient free GPU devices" in str(placement.explain("d"))
@@ -433,11 +443,18 @@ def test_smallest_change_suggests_other_gpu_model():
 
 def test_named_slice_request_cannot_shrink_to_other_slice():
     """Half of the GPU is in use. A pod that names the full slice can get nothing; a plain request can get half."""
-    cluster = Cluster.from_frame({"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [1000],
-                                  f"label:{SLICING_LABEL}": ["A100-40GB"]})
-    workload = Workload.from_frame({"pod": list("abc"), "cpu": [1] * 3, "memory": ["1Gi"] * 3,
-                                    "gpu_milli": [500, 1000, 1000],
-                                    f"label:{SLICE_LABEL}": ["3g.20gb", "7g.40gb", None]})
+    cluster = Cluster.from_frame(
+        {"node": ["n"], "cpu": [64], "memory": ["64Gi"], "gpu_milli": [1000], f"label:{SLICING_LABEL}": ["A100-40GB"]}
+    )
+    workload = Workload.from_frame(
+        {
+            "pod": list("abc"),
+            "cpu": [1] * 3,
+            "memory": ["1Gi"] * 3,
+            "gpu_milli": [500, 1000, 1000],
+            f"label:{SLICE_LABEL}": ["3g.20gb", "7g.40gb", None],
+        }
+    )
     placement = k8slab.schedule(cluster, workload, "fgd")
     for name, cut in ("b", 1), ("c", 0.5):
         text = placement.explain(name).smallest_change().text

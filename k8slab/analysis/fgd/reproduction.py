@@ -31,8 +31,10 @@ _NAMES: Final = {
 _ARRIVED: Final = "Arrived GPU demand (% of capacity)"
 _UNALLOCATED: Final = "Unallocated GPUs (% of capacity)"
 _CURVE_LABELS: Final = {
-    "allocation": "allocation", "frag_amount": "fragmented share of capacity", "frag_ratio": "fragmented share of idle",
-}  # fmt: skip
+    "allocation": "allocation",
+    "frag_amount": "fragmented share of capacity",
+    "frag_ratio": "fragmented share of idle",
+}
 _LAST_LOAD: Final = 120
 # The bar charts: figure -> (trace name prefix, pod type for the title, x axis label, divisor that converts the number
 # in the trace name to percent).
@@ -119,8 +121,9 @@ def unallocated(curves: pd.DataFrame, ax: Axes | None = None) -> Axes:
     ax = style.new_axes(ax, 8.0, 4.4)
     lines = _draw_lines(ax, curves, 100.0 - curves["allocation"])
     load = np.arange(_LAST_LOAD + 1)
-    lines += ax.plot(load, np.maximum(100 - load, 0), color=style.FAINT, linewidth=0.8, linestyle=(0, (1, 2)),
-                     label="ideal")
+    lines += ax.plot(
+        load, np.maximum(100 - load, 0), color=style.FAINT, linewidth=0.8, linestyle=(0, (1, 2)), label="ideal"
+    )
     style.legend(ax, "policy", lines)
     ax.set(xlim=(60, _LAST_LOAD + 1), ylim=(-1, 42))
     return style.finish(ax, "Unallocated GPUs as pods arrive", _ARRIVED, _UNALLOCATED, note=_note(curves))
@@ -135,8 +138,14 @@ def _draw_lines(ax: Axes, curves: pd.DataFrame, values: pd.Series[Any], ranked_a
             values[selected].groupby(curves["load"][selected]).quantile(part) for part in (0.25, 0.5, 0.75)
         )
         ax.fill_between(median.index, low, high, color=style.color(position), alpha=0.15, lw=0)
-        (line,) = ax.plot(median.index, median, linewidth=1.7, label=_NAMES.get(policy, policy), **style.line(position),
-                          **style.marks(position, len(median)))
+        (line,) = ax.plot(
+            median.index,
+            median,
+            linewidth=1.7,
+            label=_NAMES.get(policy, policy),
+            **style.line(position),
+            **style.marks(position, len(median)),
+        )
         ends.append((float(median[ranked_at]), line))
     handles = [line for _, line in sorted(ends, key=lambda end: -end[0])]
     style.legend(ax, "policy", handles)
@@ -148,8 +157,9 @@ def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = No
     """Plot Figure 9(c): the mean number of unschedulable pods by GPU request, with one bar per policy."""
     policies = list(_positions(runs))
     ax = style.new_axes(ax, 8.0, 1.4 + 0.4 * len(policies))
-    kinds = failures.assign(kind=[_kind(milli, gpus) for milli, gpus in zip(failures["gpu_milli"], failures["gpus"],
-                                                                             strict=True)])
+    kinds = failures.assign(
+        kind=[_kind(milli, gpus) for milli, gpus in zip(failures["gpu_milli"], failures["gpus"], strict=True)]
+    )
     sums = kinds.pivot_table(index="policy", columns="kind", values="pods", aggfunc="sum", fill_value=0)
     means = sums.div(runs.groupby("policy")["seed"].nunique(), axis=0).reindex(policies).fillna(0.0)
     left = np.zeros(len(policies))
@@ -160,15 +170,22 @@ def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = No
         ax.barh(np.arange(len(policies)), means[kind], left=left, height=0.62, label=kind, color=color)
         left += means[kind].to_numpy()
     for y, total in enumerate(left):
-        ax.annotate(f"{total:,.0f}", (total, y), (5, 0), textcoords="offset points", va="center", fontsize=9,
-                    color=style.INK)
+        ax.annotate(
+            f"{total:,.0f}", (total, y), (5, 0), textcoords="offset points", va="center", fontsize=9, color=style.INK
+        )
     ax.set_yticks(np.arange(len(policies)), [_NAMES.get(policy, policy) for policy in policies])
     ax.set_ylim(len(policies) - 0.4, -0.6)
     ax.margins(x=0.08)
     style.legend(ax, "GPU request")
     style.thousands(ax.xaxis)
-    style.finish(ax, "Unschedulable pods by GPU request", "Unschedulable pods at 130 % load", "",
-                 note=f"Mean of {_seeds(runs)}.", grid="x")
+    style.finish(
+        ax,
+        "Unschedulable pods by GPU request",
+        "Unschedulable pods at 130 % load",
+        "",
+        note=f"Mean of {_seeds(runs)}.",
+        grid="x",
+    )
     style.names_on_y(ax)
     return ax
 
@@ -260,8 +277,13 @@ def _methods(manifest: dict[str, Any]) -> str:
 
 def _facts(result: Reproduction) -> list[tuple[str, str]]:
     results = result.results
-    facts = [("runs", len(results)), ("traces", results["trace"].nunique()), ("policies", results["policy"].nunique()),
-             ("seeds", results["seed"].nunique()), ("pods submitted", int(results["pods_submitted"].sum()))]
+    facts = [
+        ("runs", len(results)),
+        ("traces", results["trace"].nunique()),
+        ("policies", results["policy"].nunique()),
+        ("seeds", results["seed"].nunique()),
+        ("pods submitted", int(results["pods_submitted"].sum())),
+    ]
     return [(name, f"{value:,}") for name, value in facts]
 
 
@@ -271,8 +293,11 @@ def _row(results: pd.DataFrame, trace: str, policies: Sequence[str]) -> dict[str
     means = {policy: float(values.mean()) for policy, values in unallocated_percent.items()}
     best = min(means.values())
     cells = [
-        {"mean": _two_decimals(means[policy]), "range": f"± {values.std(ddof=1):.2f}" if len(values) > 1 else "",
-         "best": means[policy] == best}
+        {
+            "mean": _two_decimals(means[policy]),
+            "range": f"± {values.std(ddof=1):.2f}" if len(values) > 1 else "",
+            "best": means[policy] == best,
+        }
         for policy, values in unallocated_percent.items()
     ]
     return {"trace": trace, "cells": cells}
@@ -284,11 +309,18 @@ def _two_decimals(value: float) -> str:
 
 def _differences(frame: pd.DataFrame) -> list[dict[str, str]]:
     shown: list[tuple[str, Callable[[Any], str]]] = [
-        ("runs", "{:,}".format), ("compared", "{:,}".format), ("equal", "{:,}".format), ("largest", "{:.4g}".format),
-        ("gap", "{:+.3f}".format), ("spread", "{:.3f}".format),
+        ("runs", "{:,}".format),
+        ("compared", "{:,}".format),
+        ("equal", "{:,}".format),
+        ("largest", "{:.4g}".format),
+        ("gap", "{:+.3f}".format),
+        ("spread", "{:.3f}".format),
     ]
     return [
-        {"policy": _NAMES[row["policy"]], "curve": _CURVE_LABELS[row["curve"]],
-         **{name: text(row[name]) for name, text in shown}}
+        {
+            "policy": _NAMES[row["policy"]],
+            "curve": _CURVE_LABELS[row["curve"]],
+            **{name: text(row[name]) for name, text in shown},
+        }
         for row in frame.to_dict("records")
     ]

@@ -30,12 +30,21 @@ ELASTIC: Final[dict[str, tuple[Column, ...]]] = {
         Column("node", "string", "", "node name"),
         Column("removable", "bool", "", "all pods of the node fit elsewhere, and nothing blocks its removal"),
         Column("pods", "int64", "count", "pods that would have to move, excluding DaemonSet pods"),
-        Column("held_by", "string", "", "what blocks removal: node, pod, budget, affinity, local storage, volume, "
-               "resource claim, missing objects or room (no capacity elsewhere); empty if the node is removable"),
+        Column(
+            "held_by",
+            "string",
+            "",
+            "what blocks removal: node, pod, budget, affinity, local storage, volume, "
+            "resource claim, missing objects or room (no capacity elsewhere); empty if the node is removable",
+        ),
         Column("reason", "string", "", "explanation of held_by"),
         Column("pod", "string", "", "pod that blocks removal"),
-        Column("<resource>_requested_percent", "float64", "percent", "requests as a share of the node's allocatable "
-               "capacity; missing if the node lacks the resource"),
+        Column(
+            "<resource>_requested_percent",
+            "float64",
+            "percent",
+            "requests as a share of the node's allocatable capacity; missing if the node lacks the resource",
+        ),
     ),
     # removable_nodes(...).moves: one row per pod on a removable node.
     "removable_nodes.moves": (
@@ -56,8 +65,12 @@ ELASTIC: Final[dict[str, tuple[Column, ...]]] = {
         Column("strategy", "string", "", "descheduler strategy that selected the pod"),
         Column("pod", "string", "", "evicted pod"),
         Column("node", "string", "", "node that the pod was evicted from"),
-        Column("replacement", "string", "", "replacement pod, or the pod itself if no workload owns it; missing if "
-               "none was created"),
+        Column(
+            "replacement",
+            "string",
+            "",
+            "replacement pod, or the pod itself if no workload owns it; missing if none was created",
+        ),
         Column("target", "string", "", "node that the replacement was bound to; missing if it was not bound"),
         Column("moved_back", "bool", "", "the replacement was bound to the original node"),
     ),
@@ -77,8 +90,13 @@ ELASTIC: Final[dict[str, tuple[Column, ...]]] = {
     "run_node_scaling": (
         Column("time_ns", "int64", "ns", "simulated time"),
         Column("autoscaler", "string", "", "autoscaler name, or cloud for events of the cloud provider"),
-        Column("action", "string", "", "scale-up, scale-up-failed, joined, scale-down (after its pods are evicted), "
-               "scale-down-empty, removed, scale-down-failed, halt or resume"),
+        Column(
+            "action",
+            "string",
+            "",
+            "scale-up, scale-up-failed, joined, scale-down (after its pods are evicted), "
+            "scale-down-empty, removed, scale-down-failed, halt or resume",
+        ),
         Column("group", "string", "", "node group; empty if the action applies to all groups"),
         Column("nodes", "int64", "count", "nodes requested, failed or removed"),
         Column("pods", "int64", "count", "pending pods that the scale-up is for"),
@@ -90,12 +108,25 @@ ELASTIC: Final[dict[str, tuple[Column, ...]]] = {
         Column("time_ns", "int64", "ns", "simulated time"),
         Column("autoscaler", "string", "", "autoscaler name"),
         Column("command", "int64", "", "ID of the command, which can cover several nodes; -1 if there is none"),
-        Column("method", "string", "", "emptiness, multi- or single-node consolidation, or expiration; empty if there "
-               "is none"),
-        Column("reason", "string", "", "Empty or Underutilized, as in disruption budgets; Expired, which budgets do "
-               "not limit; or empty"),
-        Column("decision", "string", "", "delete or replace: the command was executed; invalid: it failed validation; "
-               "failed: the replacement did not join; keep: the node is not disrupted"),
+        Column(
+            "method",
+            "string",
+            "",
+            "emptiness, multi- or single-node consolidation, or expiration; empty if there is none",
+        ),
+        Column(
+            "reason",
+            "string",
+            "",
+            "Empty or Underutilized, as in disruption budgets; Expired, which budgets do not limit; or empty",
+        ),
+        Column(
+            "decision",
+            "string",
+            "",
+            "delete or replace: the command was executed; invalid: it failed validation; "
+            "failed: the replacement did not join; keep: the node is not disrupted",
+        ),
         Column("node", "string", "", "node name"),
         Column("price_per_hour", "float64", "money an hour", "hourly price of the node"),
         Column("disruption_cost", "float64", "pod evictions", "1 plus the eviction costs of the node's pods"),
@@ -114,8 +145,12 @@ ELASTIC: Final[dict[str, tuple[Column, ...]]] = {
         Column("hours", "float64", "h", "time from launch to ended_s"),
         Column("price_per_hour", "float64", "money an hour", "hourly price of the instance type"),
         Column("cost", "float64", "money", "hours times price_per_hour"),
-        Column("end", "string", "", "removed, still there (not removed during the run), or the reason that the node "
-               "never joined"),
+        Column(
+            "end",
+            "string",
+            "",
+            "removed, still there (not removed during the run), or the reason that the node never joined",
+        ),
     ),
     # Run.frames.node_groups: one row per node group and time bin.
     "run_node_groups": (

@@ -6,22 +6,45 @@ from typing import Final
 
 from k8slab.analysis.frames.column import POLICY, SEED, Column
 
-_ALLOCATED: Final = Column("<resource>_allocated_percent", "float64", "percent", "total requests as a share of the "
-                           "cluster's allocatable capacity, including what was already running")
+_ALLOCATED: Final = Column(
+    "<resource>_allocated_percent",
+    "float64",
+    "percent",
+    "total requests as a share of the cluster's allocatable capacity, including what was already running",
+)
 _PLACEMENT_METRICS: Final = (
     Column("pods", "int64", "count", "pods in the workload"),
     Column("placed", "int64", "count", "pods that were scheduled and not preempted later"),
     Column("placed_percent", "float64", "percent", "placed pods as a share of the workload"),
     _ALLOCATED,
     Column("nodes_used", "int64", "count", "nodes with at least one pod at the end"),
-    Column("workload_nodes", "int64", "count", "nodes with at least one pod at the end, not counting DaemonSet and "
-           "static pods", optional=True),
-    Column("idle_node_capacity_percent", "float64", "percent", "share of the most requested resource that is on "
-           "nodes without pods, not counting DaemonSet and static pods", optional=True),
-    Column("stranded_<resource>_percent", "float64", "percent", "capacity that is free but unusable because its node "
-           "lacks another resource, as a share of the cluster's allocatable capacity"),
-    Column("imbalance_percent", "float64", "percentage points", "standard deviation over the nodes of each node's "
-           "highest resource utilization, in percentage points"),
+    Column(
+        "workload_nodes",
+        "int64",
+        "count",
+        "nodes with at least one pod at the end, not counting DaemonSet and static pods",
+        optional=True,
+    ),
+    Column(
+        "idle_node_capacity_percent",
+        "float64",
+        "percent",
+        "share of the most requested resource that is on nodes without pods, not counting DaemonSet and static pods",
+        optional=True,
+    ),
+    Column(
+        "stranded_<resource>_percent",
+        "float64",
+        "percent",
+        "capacity that is free but unusable because its node "
+        "lacks another resource, as a share of the cluster's allocatable capacity",
+    ),
+    Column(
+        "imbalance_percent",
+        "float64",
+        "percentage points",
+        "standard deviation over the nodes of each node's highest resource utilization, in percentage points",
+    ),
 )
 
 COMPARING: Final[dict[str, tuple[Column, ...]]] = {
@@ -68,8 +91,12 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
     "comparison.curves": (
         POLICY,
         SEED,
-        Column("arrived_percent", "float64", "percent", "cumulative requests as a share of the cluster's allocatable "
-               "capacity, for the most requested resource"),
+        Column(
+            "arrived_percent",
+            "float64",
+            "percent",
+            "cumulative requests as a share of the cluster's allocatable capacity, for the most requested resource",
+        ),
         _ALLOCATED,
     ),
     # Comparison.summary(): one row per policy and metric (a numeric column of Comparison.frame).
@@ -125,8 +152,12 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("base", "float64", "as unit says", "value in the base run, averaged over the seeds"),
         Column("other", "float64", "as unit says", "value in the counterfactual run, averaged over the seeds"),
         Column("difference", "float64", "as unit says", "other - base"),
-        Column("low", "float64", "as unit says", "lower bound of the 95 % confidence interval of the difference; NaN "
-               "for one pair or if exact"),
+        Column(
+            "low",
+            "float64",
+            "as unit says",
+            "lower bound of the 95 % confidence interval of the difference; NaN for one pair or if exact",
+        ),
         Column("high", "float64", "as unit says", "upper bound of the interval"),
         Column("verdict", "string", "", "higher, lower, equal, not distinguishable or too few seeds"),
         Column("pairs", "int64", "", "number of run pairs"),
@@ -148,7 +179,9 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         *(
             Column(f"{name}_difference", dtype, unit, "other - base")
             for name, dtype, unit in (
-                ("pending_s", "float64", "s"), ("restarts", "int64", "count"), ("evictions", "int64", "count"),
+                ("pending_s", "float64", "s"),
+                ("restarts", "int64", "count"),
+                ("evictions", "int64", "count"),
             )
         ),
     ),

@@ -21,8 +21,12 @@ REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
         Column("pod", "string", "", "pod that has just arrived"),
         Column("arrived_percent", "float64", "percent", "cumulative GPU demand as a share of GPU capacity"),
         Column("allocated_percent", "float64", "percent", "allocated share of GPU capacity"),
-        Column("fragmented_percent", "float64", "percent", "share of GPU capacity that is idle but unusable by typical "
-               "pods"),
+        Column(
+            "fragmented_percent",
+            "float64",
+            "percent",
+            "share of GPU capacity that is idle but unusable by typical pods",
+        ),
         Column("fragmented_of_idle_percent", "float64", "percent", "fragmented share of idle GPU capacity"),
     ),
     # k8slab.analysis.fgd.gpu.gpu_classes: one row per fragmentation class.
@@ -37,12 +41,23 @@ REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
     # Reproduction.results: one row per run, with the columns of the published by_seed.csv.
     "reproduction.results": (
         *_RUN_KEY,
-        *(Column(f"alloc_{load}", "float64", "% of GPUs", f"allocated GPUs at load {load} %; "
-                 "missing if no pod arrived near this load") for load in (100, 130)),
-        *(Column(f"frag_amount_{load}", "float64", "% of GPUs", f"fragmented at load {load} %")
-          for load in (50, 100, 130)),
-        *(Column(f"frag_ratio_{load}", "float64", "% of idle GPUs", f"fragmented at load {load} %")
-          for load in (50, 100, 130)),
+        *(
+            Column(
+                f"alloc_{load}",
+                "float64",
+                "% of GPUs",
+                f"allocated GPUs at load {load} %; missing if no pod arrived near this load",
+            )
+            for load in (100, 130)
+        ),
+        *(
+            Column(f"frag_amount_{load}", "float64", "% of GPUs", f"fragmented at load {load} %")
+            for load in (50, 100, 130)
+        ),
+        *(
+            Column(f"frag_ratio_{load}", "float64", "% of idle GPUs", f"fragmented at load {load} %")
+            for load in (50, 100, 130)
+        ),
         Column("failed_pods", "int64", "count", "unschedulable pods"),
         Column("failed_pods_by_100", "int64", "count", "unschedulable pods that arrived at a load of up to 100 %"),
         Column("pods_submitted", "int64", "count", "pods that arrived"),
@@ -52,8 +67,12 @@ REPRODUCING: Final[dict[str, tuple[Column, ...]]] = {
         *_RUN_KEY,
         Column("load", "int64", "% of GPUs", "cumulative GPU demand, rounded to a whole percent"),
         Column("allocation", "float64", "% of GPUs", "allocated GPUs; missing if no pod arrived near this load"),
-        Column("frag_amount", "float64", "% of GPUs", "fragmented GPUs: the expected capacity that a typical pod "
-               "cannot use"),
+        Column(
+            "frag_amount",
+            "float64",
+            "% of GPUs",
+            "fragmented GPUs: the expected capacity that a typical pod cannot use",
+        ),
         Column("frag_ratio", "float64", "% of idle GPUs", "fragmented share of idle GPUs"),
     ),
     # Reproduction.failures: one row per run and shape of unschedulable pods, most frequent first.

@@ -26,8 +26,12 @@ CONSENSUS: Final[dict[str, tuple[Column, ...]]] = {
         Column("leader", "string", "", "elected member"),
         Column("stood_ns", "int64", "ns", "time when the member became a candidate, in this term or an earlier one"),
         Column("elected_ns", "int64", "ns", "time when the member was elected"),
-        Column("without_leader_ns", "int64", "ns", "duration of the preceding leaderless interval; 0 if another member "
-               "was still leader"),
+        Column(
+            "without_leader_ns",
+            "int64",
+            "ns",
+            "duration of the preceding leaderless interval; 0 if another member was still leader",
+        ),
     ),
     "raft.messages": (
         Column("sent_ns", "int64", "ns", "send time"),
@@ -68,8 +72,12 @@ CONSENSUS: Final[dict[str, tuple[Column, ...]]] = {
     # Elections.to_frame(): one row per trial.
     "raft.trials": (
         Column("trial", "int64", "", "trial number, which together with the seed reproduces the trial"),
-        Column("time", "float64", "the setup's unit, ms", "completion time; infinite if the trial did not finish "
-               "within the horizon"),
+        Column(
+            "time",
+            "float64",
+            "the setup's unit, ms",
+            "completion time; infinite if the trial did not finish within the horizon",
+        ),
         Column("term", "int64", "", "term of the last leader; 0 if there was none"),
         Column("served_share", "float64", "share", "fraction of the time in which a leader had a majority in its term"),
         Column("candidacies", "int64", "count", "terms started"),

@@ -22,8 +22,9 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
     "run_pods": (
         Column("pod", "string", "", "the pod's name"),
         Column("namespace", "string", "", "the pod's namespace"),
-        Column("workload", "string", "", "owning Deployment, StatefulSet, Job or DaemonSet; missing for standalone "
-               "pods"),
+        Column(
+            "workload", "string", "", "owning Deployment, StatefulSet, Job or DaemonSet; missing for standalone pods"
+        ),
         Column("node", "string", "", "last node of the pod; missing if it was never bound"),
         Column("outcome", "string", "", "pending, running, succeeded, failed, or removed"),
         Column("arrived_s", "float64", "s", "arrival time"),
@@ -39,8 +40,12 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
     "run_jobs": (
         Column("job", "string", "", "the trace's id; without one, the name of the gang or the pod"),
         Column("tenant", "string", "", "the job's tenant; by default its namespace"),
-        Column("status", "string", "", "completed, running, waiting, too_large, incomplete_gang, failed, rejected, "
-               "or blocked by a parent"),
+        Column(
+            "status",
+            "string",
+            "",
+            "completed, running, waiting, too_large, incomplete_gang, failed, rejected, or blocked by a parent",
+        ),
         Column("submit_s", "float64", "s", "arrival time of the first pod"),
         Column("start_s", "float64", "s", "first start; missing if the job never started"),
         Column("end_s", "float64", "s", "end of the last pod; missing if a pod has not ended"),
@@ -60,10 +65,20 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("overhead_s", "float64", "s", "start and restart costs"),
         Column("lost_work_s", "float64", "s", "work that was lost, in seconds of duration_s"),
         Column("finish_time_fairness", "float64", "ratio", "jct_s over the run time on an equal share of the cluster"),
-        Column("deadline_s", "float64", "s", "only with deadlines: the time by which the job should complete",
-               optional=True),
-        Column("eligible_s", "float64", "s", "only with dependencies: entry into the queue, after the last parent",
-               optional=True),
+        Column(
+            "deadline_s",
+            "float64",
+            "s",
+            "only with deadlines: the time by which the job should complete",
+            optional=True,
+        ),
+        Column(
+            "eligible_s",
+            "float64",
+            "s",
+            "only with dependencies: entry into the queue, after the last parent",
+            optional=True,
+        ),
         Column("<amount>", "int64", UNITS, "the request of all pods together, for every resource except pods"),
     ),
     # Run.frames.job_segments: one row per interval in which a job held a constant set of pods.
@@ -84,8 +99,12 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("ready_s", "float64", "s", "total time that the node was ready and not cordoned"),
         Column("pods_bound", "int64", "count", "pods bound to the node"),
         Column("pods_evicted", "int64", "count", "pods that lost the node and became pending again"),
-        Column("<resource>_requested_percent", "float64", "percent", "requests as a share of allocatable capacity, "
-               "averaged over the run"),
+        Column(
+            "<resource>_requested_percent",
+            "float64",
+            "percent",
+            "requests as a share of allocatable capacity, averaged over the run",
+        ),
     ),
     # Run.frames.utilization: one row per time bin. Values are time-weighted means over the bin.
     "run_utilization": (
@@ -94,10 +113,18 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("pods_running", "float64", "pods", "pods bound to a node"),
         Column("pods_pending", "float64", "pods", "pending pods"),
         Column("nodes_ready", "float64", "nodes", "nodes that are ready and not cordoned"),
-        Column("<resource>_requested_percent", "float64", "percent", "requests as a share of the allocatable capacity "
-               "of ready nodes"),
-        Column("<resource>_used_percent", "float64", "percent", "usage as a share of the allocatable capacity of ready "
-               "nodes"),
+        Column(
+            "<resource>_requested_percent",
+            "float64",
+            "percent",
+            "requests as a share of the allocatable capacity of ready nodes",
+        ),
+        Column(
+            "<resource>_used_percent",
+            "float64",
+            "percent",
+            "usage as a share of the allocatable capacity of ready nodes",
+        ),
     ),
     # Run.frames.events: one row per event that no other table records.
     "run_events": (
@@ -118,8 +145,12 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
     "run_healing": (
         Column("time_ns", "int64", "ns", "simulated time"),
         Column("action", "string", "", "restart, end, evict, preempt, refuse, drain, drained or uncordon"),
-        Column("reason", "string", "", "Error, OOMKilled, a failed probe, taint KEY, preempted by POD, or the reason "
-               "for a drain"),
+        Column(
+            "reason",
+            "string",
+            "",
+            "Error, OOMKilled, a failed probe, taint KEY, preempted by POD, or the reason for a drain",
+        ),
         Column("pod", "string", "", "pod name; missing if the row does not concern a pod"),
         Column("node", "string", "", "the affected node, or the node of the pod"),
         Column("success", "bool", "", "the action was carried out; False for a rejected eviction"),
@@ -143,8 +174,12 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("fault", "string", "", "fault name, or the reason that a container terminated"),
         Column("node", "string", "", "node name"),
         Column("pod", "string", "", "pod name; missing if the row does not concern a pod"),
-        Column("detail", "string", "", "effect on the node: down, silent, late (with the delay) or slow (with the "
-               "factor); empty for a pod"),
+        Column(
+            "detail",
+            "string",
+            "",
+            "effect on the node: down, silent, late (with the delay) or slow (with the factor); empty for a pod",
+        ),
     ),
     # Run.frames.availability: one row per change of either count, sorted by workload and then by time.
     "run_availability": (
@@ -164,20 +199,36 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("wrong", "int64", "count", "false positives: the node was up throughout the suspicion"),
         Column("precision", "float64", "share", "right divided by suspicions; missing without suspicions"),
         Column("recall", "float64", "share", "found divided by outages; missing without outages"),
-        Column("delay_mean_s", "float64", "s", "mean time from the start of an outage to its detection; missing if "
-               "none was detected"),
+        Column(
+            "delay_mean_s",
+            "float64",
+            "s",
+            "mean time from the start of an outage to its detection; missing if none was detected",
+        ),
         Column("delay_median_s", "float64", "s", "median detection delay"),
         Column("delay_p95_s", "float64", "s", "95th percentile of the detection delay"),
         Column("delay_max_s", "float64", "s", "maximum detection delay"),
         Column("wrong_s", "float64", "node s", "time that nodes were suspected while up, summed over the nodes"),
-        Column("moved", "float64", "count", "pods evicted by a taint; this and the following columns are missing "
-               "unless the detector acted"),
+        Column(
+            "moved",
+            "float64",
+            "count",
+            "pods evicted by a taint; this and the following columns are missing unless the detector acted",
+        ),
         Column("moved_for_nothing", "float64", "count", "pods evicted from a node that was up"),
-        Column("lost_pod_s", "float64", "pod s", "total time from each eviction until the pod or its replacement was "
-               "bound and had started"),
+        Column(
+            "lost_pod_s",
+            "float64",
+            "pod s",
+            "total time from each eviction until the pod or its replacement was bound and had started",
+        ),
         Column("lost_pod_s_for_nothing", "float64", "pod s", "lost_pod_s for pods evicted from a node that was up"),
-        Column("work_lost_s_for_nothing", "float64", "pod s", "container run time lost by pods evicted from a node "
-               "that was up"),
+        Column(
+            "work_lost_s_for_nothing",
+            "float64",
+            "pod s",
+            "container run time lost by pods evicted from a node that was up",
+        ),
     ),
     # Run.frames.detections: one row per node outage and detector.
     "run_detections": (
@@ -191,8 +242,12 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
     # Run.frames.commits: one row per controller step that the store committed.
     "run_commits": (
         Column("asked_ns", "int64", "ns", "simulated time when the controller was due to run"),
-        Column("committed_ns", "int64", "ns", "time when a majority of the store's members had persisted the write, "
-               "and it took effect"),
+        Column(
+            "committed_ns",
+            "int64",
+            "ns",
+            "time when a majority of the store's members had persisted the write, and it took effect",
+        ),
         Column("latency_ms", "float64", "ms", "committed_ns minus asked_ns, including any wait for a leader"),
         Column("controller", "string", "", "controller name"),
         Column("writes", "int64", "count", "state mutations in the commit"),
@@ -212,11 +267,19 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("workload", "string", "", "scaled workload"),
         Column("replicas", "int64", "count", "desired replicas before this decision"),
         Column("desired", "int64", "count", "desired replicas after this decision"),
-        Column("proposed", "int64", "count", "largest replica count proposed by any metric, before stabilization and "
-               "limits"),
+        Column(
+            "proposed",
+            "int64",
+            "count",
+            "largest replica count proposed by any metric, before stabilization and limits",
+        ),
         Column("metric", "string", "", "metric with the largest proposal; empty if no metric was available"),
-        Column("utilization_percent", "float64", "% of requests", "observed utilization; missing unless the metric is "
-               "relative to requests"),
+        Column(
+            "utilization_percent",
+            "float64",
+            "% of requests",
+            "observed utilization; missing unless the metric is relative to requests",
+        ),
         Column("able", "string", "", "reason of the AbleToScale condition"),
         Column("active", "string", "", "reason of the ScalingActive condition; empty if unknown"),
         Column("limited", "string", "", "reason of the ScalingLimited condition; empty if unknown"),

@@ -7,18 +7,29 @@ from typing import Final
 from k8slab.analysis.frames.column import UNITS, Column
 
 _REQUESTED: Final = Column(
-    "<resource>_requested[_unit]", "int64", UNITS, "total requests of previously bound and newly placed pods, plus "
-    "usage not attributed to a pod")
+    "<resource>_requested[_unit]",
+    "int64",
+    UNITS,
+    "total requests of previously bound and newly placed pods, plus usage not attributed to a pod",
+)
 _USAGE: Final = (
     _REQUESTED,
     Column("<resource>_allocatable[_unit]", "int64", UNITS, "allocatable capacity"),
-    Column("<resource>_utilization_percent", "float64", "percent", "requests as a share of allocatable capacity; "
-           "missing if that is 0"),
+    Column(
+        "<resource>_utilization_percent",
+        "float64",
+        "percent",
+        "requests as a share of allocatable capacity; missing if that is 0",
+    ),
 )
 _SHARE: Final = (
     _REQUESTED,
-    Column("<resource>_of_cluster_percent", "float64", "percent", "requests as a share of the cluster's allocatable "
-           "capacity; missing if that is 0"),
+    Column(
+        "<resource>_of_cluster_percent",
+        "float64",
+        "percent",
+        "requests as a share of the cluster's allocatable capacity; missing if that is 0",
+    ),
 )
 _NODES: Final = Column("nodes", "int64", "count", "nodes in the group")
 
@@ -30,8 +41,9 @@ PLACING: Final[dict[str, tuple[Column, ...]]] = {
         Column("<amount>", "int64", UNITS, "allocatable capacity"),
         Column("state", "string", "", "ready, not_ready, unknown or cordoned"),
         Column("taints", "string", "", "key=value:effect, joined by commas; empty if there are none"),
-        Column("images", "string", "", "container images on the node, as JSON; missing if there are "
-               "none", optional=True),
+        Column(
+            "images", "string", "", "container images on the node, as JSON; missing if there are none", optional=True
+        ),
         Column("label:<label>", "string", "", "label value; missing if the node lacks the label"),
         Column("foreign:<amount>", "int64", UNITS, "usage not attributed to a pod, if there is any"),
         Column("array:<label>", "any", "the user's", "user-defined per-node values"),
@@ -43,12 +55,27 @@ PLACING: Final[dict[str, tuple[Column, ...]]] = {
         Column("namespace", "string", "", "the pod's namespace"),
         Column("priority", "int64", "", "pod priority; higher values are scheduled first"),
         Column("tolerations", "string", "", "tolerations, joined by commas; empty if there are none"),
-        Column("spec", "string", "", "other placement constraints and preferences, as JSON; missing if there are none",
-               optional=True),
-        Column("leaving", "string", "", "why the pod is terminating: deleted or preempted; missing if it is not "
-               "terminating", optional=True),
-        Column("started_ns", "int64", "ns", "start time since the Unix epoch; 2^63 - 1 if the pod has not started",
-               optional=True),
+        Column(
+            "spec",
+            "string",
+            "",
+            "other placement constraints and preferences, as JSON; missing if there are none",
+            optional=True,
+        ),
+        Column(
+            "leaving",
+            "string",
+            "",
+            "why the pod is terminating: deleted or preempted; missing if it is not terminating",
+            optional=True,
+        ),
+        Column(
+            "started_ns",
+            "int64",
+            "ns",
+            "start time since the Unix epoch; 2^63 - 1 if the pod has not started",
+            optional=True,
+        ),
         Column("arrival_ns", "int64", "ns", "arrival time since the start of the run", optional=True),
         Column("duration_ns", "int64", "ns", "run time; 2^63 - 1 if the pod runs indefinitely", optional=True),
         Column("label:<label>", "string", "", "label value; missing if the pod lacks the label"),
@@ -59,12 +86,18 @@ PLACING: Final[dict[str, tuple[Column, ...]]] = {
         Column("node", "string", "", "assigned node; missing if the pod is unschedulable"),
         Column("node_row", "int64", "", "row of the node in the cluster; -1 if the pod is unschedulable"),
         Column("arrival", "int64", "count", "number of pods that arrived earlier"),
-        Column("departure", "int64", "count", "number of pods that had arrived when the pod left its node; -1 if it "
-               "stayed"),
+        Column(
+            "departure", "int64", "count", "number of pods that had arrived when the pod left its node; -1 if it stayed"
+        ),
         Column("<amount>", "int64", UNITS, "the pod's request, for every resource except pods"),
         Column("namespace", "string", "", "the pod's namespace"),
-        Column("gpu_index", "string", "", "indices of the assigned GPUs, such as 0-1; missing if there are "
-               "none", optional=True),
+        Column(
+            "gpu_index",
+            "string",
+            "",
+            "indices of the assigned GPUs, such as 0-1; missing if there are none",
+            optional=True,
+        ),
     ),
     # Placement.utilization(by=...): one row per node, zone, namespace or label value. A missing zone, namespace or
     # value gets its own last row, so that the rows always sum to the cluster total.
@@ -72,24 +105,31 @@ PLACING: Final[dict[str, tuple[Column, ...]]] = {
         Column("node", "string", "", "the node's name"),
         Column("zone", "string", "", "the node's zone; missing if it has none"),
         *_USAGE,
-        Column("dominant_percent", "float64", "percent", "the node's highest resource utilization, excluding the pod "
-               "count"),
-        Column("spread_percent", "float64", "percent", "highest minus lowest resource utilization, excluding the pod "
-               "count"),
+        Column(
+            "dominant_percent", "float64", "percent", "the node's highest resource utilization, excluding the pod count"
+        ),
+        Column(
+            "spread_percent", "float64", "percent", "highest minus lowest resource utilization, excluding the pod count"
+        ),
     ),
     "utilization.zone": (Column("zone", "string", "", "the zone"), _NODES, *_USAGE),
     "utilization.namespace": (Column("namespace", "string", "", "namespace; missing for unattributed usage"), *_SHARE),
     "utilization.node_label": (Column("label:<label>", "string", "", "the label's value"), _NODES, *_USAGE),
     "utilization.pod_label": (
-        Column("label:<label>", "string", "", "label value; missing for pods without the label and for unattributed "
-               "usage"),
+        Column(
+            "label:<label>", "string", "", "label value; missing for pods without the label and for unattributed usage"
+        ),
         *_SHARE,
     ),
     # analysis.utilization_quantiles(placement)
     "utilization.quantiles": (
         Column("quantile_percent", "float64", "percent", "percentile rank among the nodes"),
-        Column("<resource>_utilization_percent", "float64", "percent", "node utilization at that rank, excluding nodes "
-               "that lack the resource"),
+        Column(
+            "<resource>_utilization_percent",
+            "float64",
+            "percent",
+            "node utilization at that rank, excluding nodes that lack the resource",
+        ),
     ),
     # analysis.utilization_over_time(...): one row per window and group.
     "utilization.over_time": (
@@ -104,10 +144,18 @@ PLACING: Final[dict[str, tuple[Column, ...]]] = {
     "stranded": (
         Column("node", "string", "", "the node's name"),
         Column("<resource>_free[_unit]", "int64", UNITS, "allocatable minus requested, at least 0"),
-        Column("<resource>_stranded[_unit]", "int64", UNITS, "free capacity that is unusable because the node lacks "
-               "another resource"),
-        Column("<resource>_stranded_percent", "float64", "percent", "stranded share of the node's allocatable "
-               "capacity; missing if that is 0"),
+        Column(
+            "<resource>_stranded[_unit]",
+            "int64",
+            UNITS,
+            "free capacity that is unusable because the node lacks another resource",
+        ),
+        Column(
+            "<resource>_stranded_percent",
+            "float64",
+            "percent",
+            "stranded share of the node's allocatable capacity; missing if that is 0",
+        ),
     ),
     # Placement.unschedulable(): one row per distinct request of unschedulable pods, most frequent first.
     "unschedulable": (
@@ -133,10 +181,18 @@ PLACING: Final[dict[str, tuple[Column, ...]]] = {
         Column("attempts", "int64", "count", "scheduling attempts so far"),
         Column("priority", "int64", "", "pod priority; higher values are scheduled first"),
         Column("since_ns", "int64", "ns", "time when the pod was added, or requeued after its last attempt"),
-        Column("next_try_ns", "int64", "ns", "latest time at which the pod leaves this queue; -1 if only an event can "
-               "requeue it"),
-        Column("rejected_by", "string", "", "plugins that rejected the pod in its last attempt, joined by commas; "
-               "empty if there are none"),
+        Column(
+            "next_try_ns",
+            "int64",
+            "ns",
+            "latest time at which the pod leaves this queue; -1 if only an event can requeue it",
+        ),
+        Column(
+            "rejected_by",
+            "string",
+            "",
+            "plugins that rejected the pod in its last attempt, joined by commas; empty if there are none",
+        ),
     ),
     # QueuedScheduler.to_frame(): one row per scheduling attempt, in order, and one per pod that arrived gated.
     "scheduling_attempts": (
@@ -156,8 +212,12 @@ PLACING: Final[dict[str, tuple[Column, ...]]] = {
         Column("refused_by", "string", "", "first plugin that rejected the node; missing for feasible nodes"),
         Column("reason", "string", "", "reasons from that plugin, joined by commas; missing for feasible nodes"),
         Column("total", "float64", "score", "sum of the weighted scores; missing for rejected nodes"),
-        Column("<plugin>:raw", "float64", "score", "score before normalization; missing for rejected nodes, and if the "
-               "plugin skipped this pod"),
+        Column(
+            "<plugin>:raw",
+            "float64",
+            "score",
+            "score before normalization; missing for rejected nodes, and if the plugin skipped this pod",
+        ),
         Column("<plugin>:normalized", "float64", "score", "score after normalization"),
         Column("<plugin>:weighted", "float64", "score", "normalized score times the plugin's weight"),
     ),
@@ -166,8 +226,13 @@ PLACING: Final[dict[str, tuple[Column, ...]]] = {
         Column("change", "int64", "", "rank of the change, from 0; changes that make more nodes feasible are first"),
         Column("constraint", "string", "", "kind of constraint: taint, request, node selector, spread, ..."),
         Column("what", "string", "", "the specific constraint"),
-        Column("cut", "int64", "as in unit", "request reduction needed on the best node, or for pods the increase in "
-               "its pod limit; 0 if the constraint is not a quantity"),
+        Column(
+            "cut",
+            "int64",
+            "as in unit",
+            "request reduction needed on the best node, or for pods the increase in "
+            "its pod limit; 0 if the constraint is not a quantity",
+        ),
         Column("unit", "string", "", "milli, bytes or count; missing if the constraint is not a quantity"),
         Column("best_node", "string", "", "node that needs the smallest sum of relative reductions"),
         Column("enough_on", "int64", "count", "nodes that become feasible with the reductions for the best node"),

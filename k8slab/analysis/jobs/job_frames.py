@@ -120,10 +120,17 @@ def segments_frame(outcomes: JobOutcomes) -> pd.DataFrame:
     row[outcomes.submitted] = np.arange(len(outcomes.submitted))
     order = np.argsort(row[outcomes.segments.job], kind="stable")
     job, start_ns, end_ns, pods, milli_gpus, ended_by = (column[order] for column in outcomes.segments)
-    return pd.DataFrame({
-        "job": outcomes.names(job), "job_row": row[job], "start_s": _seconds(start_ns), "end_s": _seconds(end_ns),
-        "pods": pods, "gpus": milli_gpus / MILLI_PER_GPU, "ended_by": _texts(SEGMENT_ENDS, ended_by),
-    })  # fmt: skip
+    return pd.DataFrame(
+        {
+            "job": outcomes.names(job),
+            "job_row": row[job],
+            "start_s": _seconds(start_ns),
+            "end_s": _seconds(end_ns),
+            "pods": pods,
+            "gpus": milli_gpus / MILLI_PER_GPU,
+            "ended_by": _texts(SEGMENT_ENDS, ended_by),
+        }
+    )
 
 
 def has_interruptions(jobs: pd.DataFrame) -> bool:

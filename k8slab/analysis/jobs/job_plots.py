@@ -49,8 +49,14 @@ def cdf(frames: Mapping[str, pd.DataFrame], metric: str = "jct", warmup_ns: int 
         values = np.sort(frame[column].dropna().to_numpy())
         points = np.unique(np.concatenate([values[:: len(values) // _MAX_POINTS + 1], values[-1:], [right]]))
         percent = 100 * np.searchsorted(values, points, side="right") / len(frame)
-        ax.step(np.append(points[0], points), np.append(0, percent), where="post", label=queue, linewidth=1.6,
-                **style.line(position))  # fmt: skip
+        ax.step(
+            np.append(points[0], points),
+            np.append(0, percent),
+            where="post",
+            label=queue,
+            linewidth=1.6,
+            **style.line(position),
+        )
     # Waits and run times can be zero, so the axis is linear up to 1.
     ax.set_xscale("symlog", linthresh=1.0, linscale=0.4)
     ax.set(xlim=(1.0 if name == "bounded_slowdown" else 0.0, right), ylim=(0, 102))

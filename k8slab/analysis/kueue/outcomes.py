@@ -97,24 +97,37 @@ class KueueOutcomes:
                 sum(item.end_ns - item.start_ns for item in intervals if item.state == state) / SECOND_NS
                 for state in ("pending", "no room")
             ]
-            rows.append((
-                self.names[job], local_queue, self._kueue.config.local_queues[local_queue].cluster_queue, priority,
-                intervals[-1].state, intervals[0].start_ns / SECOND_NS,
-                admissions[0].time_ns / SECOND_NS if admissions else np.nan, *waits_s,
-                flavor_text(admissions[-1].flavors) if admissions else "", *(preempted[job, key] for key in REASONS),
-            ))  # fmt: skip
+            rows.append(
+                (
+                    self.names[job],
+                    local_queue,
+                    self._kueue.config.local_queues[local_queue].cluster_queue,
+                    priority,
+                    intervals[-1].state,
+                    intervals[0].start_ns / SECOND_NS,
+                    admissions[0].time_ns / SECOND_NS if admissions else np.nan,
+                    *waits_s,
+                    flavor_text(admissions[-1].flavors) if admissions else "",
+                    *(preempted[job, key] for key in REASONS),
+                )
+            )
         return _frame(rows, KUEUE["run_kueue_jobs"])
 
     def events(self) -> pd.DataFrame:
         """Return one row per entry of the log."""
         rows = [
             (
-                event.time_ns / SECOND_NS, event.kind, self.names[event.workload.number], event.workload.queue.name,
-                flavor_text(event.flavors), self.names[event.preemptor.number] if event.preemptor else "",
-                event.preemptor.queue.name if event.preemptor else "", event.reason,
+                event.time_ns / SECOND_NS,
+                event.kind,
+                self.names[event.workload.number],
+                event.workload.queue.name,
+                flavor_text(event.flavors),
+                self.names[event.preemptor.number] if event.preemptor else "",
+                event.preemptor.queue.name if event.preemptor else "",
+                event.reason,
             )
             for event in self._log
-        ]  # fmt: skip
+        ]
         return _frame(rows, KUEUE["run_kueue_events"])
 
     def usage(self) -> pd.DataFrame:

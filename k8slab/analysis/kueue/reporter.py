@@ -40,9 +40,11 @@ class KueueReporter(Reporter):
         if run.world.parts.kueue is None:
             return {}
         builders = (
-            lambda: queues_frame(run.kueue_outcomes.jobs), lambda: run.kueue_outcomes.jobs,
-            lambda: run.kueue_outcomes.events(), lambda: run.kueue_outcomes.usage(),
-        )  # fmt: skip
+            lambda: queues_frame(run.kueue_outcomes.jobs),
+            lambda: run.kueue_outcomes.jobs,
+            lambda: run.kueue_outcomes.events(),
+            lambda: run.kueue_outcomes.usage(),
+        )
         return dict(zip(KUEUE_FRAMES, builders, strict=True))
 
     def metrics(self, run: RunRecord) -> Metrics:
@@ -63,11 +65,17 @@ class KueueReporter(Reporter):
 def queues_frame(jobs: pd.DataFrame) -> pd.DataFrame:
     """Summarize `KueueOutcomes.jobs` by ClusterQueue. Waits include those that the end of the run cut short."""
     groups = jobs.assign(pending=jobs["state"] == "pending", no_room=jobs["node_wait_s"] > 0).groupby("cluster_queue")
-    return pd.DataFrame({
-        "jobs": groups.size(), "pending": groups["pending"].sum(), "quota_wait_mean_s": groups["quota_wait_s"].mean(),
-        "quota_wait_p95_s": groups["quota_wait_s"].quantile(0.95), "no_room": groups["no_room"].sum(),
-        "node_wait_mean_s": groups["node_wait_s"].mean(), **{reason: groups[reason].sum() for reason in REASONS},
-    }).reset_index()  # fmt: skip
+    return pd.DataFrame(
+        {
+            "jobs": groups.size(),
+            "pending": groups["pending"].sum(),
+            "quota_wait_mean_s": groups["quota_wait_s"].mean(),
+            "quota_wait_p95_s": groups["quota_wait_s"].quantile(0.95),
+            "no_room": groups["no_room"].sum(),
+            "node_wait_mean_s": groups["node_wait_s"].mean(),
+            **{reason: groups[reason].sum() for reason in REASONS},
+        }
+    ).reset_index()
 
 
 def kueue_sections(frames: Mapping[str, pd.DataFrame]) -> list[Section]:
@@ -93,10 +101,12 @@ def queue_tables(queues: pd.DataFrame) -> tuple[pd.DataFrame, pd.DataFrame]:
     """Return the waits of all queues and the preemptions of those that had any, as text."""
     queues = queues.sort_values("cluster_queue", kind="stable")
     keys, reasons = [key for key in ("cluster_queue", "queue") if key in queues], list(REASONS)
-    text = queues[keys].assign(**{
-        name: [format_metric(value, "s" if name.endswith("_s") else "count") for value in queues[name]]
-        for name in queues.columns.drop(keys)
-    })  # fmt: skip
+    text = queues[keys].assign(
+        **{
+            name: [format_metric(value, "s" if name.endswith("_s") else "count") for value in queues[name]]
+            for name in queues.columns.drop(keys)
+        }
+    )
     headings = {**_HEADINGS, "queue": "configuration"}
     tables = text.drop(columns=reasons), text.loc[queues[reasons].any(axis=1), [*keys, *reasons]]
     return tables[0].rename(columns=headings), tables[1].rename(columns=headings)

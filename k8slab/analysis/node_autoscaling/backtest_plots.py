@@ -24,9 +24,11 @@ def render(result: Backtest) -> str:
     """Return the report as HTML with embedded plots."""
     manifest, metrics = result.manifest(), result.main_metrics
     facts = [
-        ("autoscalers", f"{len(result.names):,}"), ("seeds", f"{len(manifest['seeds']):,}"),
-        ("simulated time", format_duration(result.until_ns)), ("wait time SLO", format_duration(result.slo_ns)),
-    ]  # fmt: skip
+        ("autoscalers", f"{len(result.names):,}"),
+        ("seeds", f"{len(manifest['seeds']):,}"),
+        ("simulated time", format_duration(result.until_ns)),
+        ("wait time SLO", format_duration(result.slo_ns)),
+    ]
     figure = embed_plot(lambda ax: pareto(result, ax=ax), 4.2, "Node cost against wait time")
     sections = [means_section(result, metrics), section("Cost and wait time", figures=[figure])]
     sections += differences_sections(result, metrics)

@@ -23,8 +23,12 @@ _MS: Final = 1e6
 _SIZE, _RING_RADIUS, _MEMBER_RADIUS = 460, 165, 34
 _MAX_MESSAGES: Final = 5000
 _ROLE_COLORS: Final = {
-    "follower": "#cfe3f2", "pre_candidate": "#f7d9a8", "candidate": "#E69F00", "leader": "#0072B2", "down": "#ffffff",
-}  # fmt: skip
+    "follower": "#cfe3f2",
+    "pre_candidate": "#f7d9a8",
+    "candidate": "#E69F00",
+    "leader": "#0072B2",
+    "down": "#ffffff",
+}
 _MESSAGE_COLORS: Final = {"vote": "#D55E00", "pre_vote": "#E69F00", "append": "#009E73", "heartbeat": "#9a9a9a"}
 
 

@@ -32,14 +32,21 @@ __all__ = ["ROLE_COLORS", "LabPlots", "ablation_plot", "animate", "distribution_
 _MS: Final = 1e6
 # Roles differ in lightness and hatching, so that they are distinguishable in grayscale.
 ROLE_COLORS: Final = {
-    "follower": "#cfe3f2", "pre_candidate": "#f7d9a8", "candidate": "#E69F00", "leader": "#0072B2", "down": "#ffffff",
-}  # fmt: skip
+    "follower": "#cfe3f2",
+    "pre_candidate": "#f7d9a8",
+    "candidate": "#E69F00",
+    "leader": "#0072B2",
+    "down": "#ffffff",
+}
 _ROLE_NAMES: Final = {"pre_candidate": "pre-candidate", "down": "down"}
 # Color and legend label of each message category.
 _MESSAGE_STYLES: Final = {
-    "vote": ("#D55E00", "votes"), "pre_vote": ("#E69F00", "pre-votes"), "append": ("#009E73", "appends"),
-    "heartbeat": ("#9a9a9a", "heartbeats"), "other": ("#CC79A7", "other messages"),
-}  # fmt: skip
+    "vote": ("#D55E00", "votes"),
+    "pre_vote": ("#E69F00", "pre-votes"),
+    "append": ("#009E73", "appends"),
+    "heartbeat": ("#9a9a9a", "heartbeats"),
+    "other": ("#CC79A7", "other messages"),
+}
 _MAX_MESSAGES: Final = 4000
 _BAR_HEIGHT: Final = 0.34  # Bar height as a fraction of the lane height.
 Times = Union["Elections", "Replication", npt.ArrayLike]
@@ -58,9 +65,13 @@ class LabPlots:
         self._run = run
 
     def timeline(
-        self, from_ms: float = 0.0, until_ms: float | None = None, *, messages: bool | None = None,
+        self,
+        from_ms: float = 0.0,
+        until_ms: float | None = None,
+        *,
+        messages: bool | None = None,
         ax: Axes | None = None,
-    ) -> Axes:  # fmt: skip
+    ) -> Axes:
         """Plot each member's role and term over time, with the messages between members.
 
         Parameters
@@ -162,9 +173,13 @@ class LabPlots:
 
 
 def timeline(
-    run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *, messages: bool | None = None,
+    run: LabRun,
+    from_ms: float = 0.0,
+    until_ms: float | None = None,
+    *,
+    messages: bool | None = None,
     ax: Axes | None = None,
-) -> Axes:  # fmt: skip
+) -> Axes:
     """Plot each member's role and term over time, with the messages between members.
 
     Each member has one lane. A lost message ends halfway, in a cross.
@@ -238,10 +253,17 @@ def _draw_roles(ax: Axes, run: LabRun, lanes: Mapping[str, float], from_ns: int,
             if stop <= start:
                 continue
             ax.add_patch(
-                Rectangle((start, lane - _BAR_HEIGHT / 2), stop - start, _BAR_HEIGHT,
-                          facecolor=ROLE_COLORS[change.role],
-                          edgecolor="#8a8a8a", linewidth=0.5, hatch="////" * (change.role == "down"), zorder=2)
-            )  # fmt: skip
+                Rectangle(
+                    (start, lane - _BAR_HEIGHT / 2),
+                    stop - start,
+                    _BAR_HEIGHT,
+                    facecolor=ROLE_COLORS[change.role],
+                    edgecolor="#8a8a8a",
+                    linewidth=0.5,
+                    hatch="////" * (change.role == "down"),
+                    zorder=2,
+                )
+            )
             # Omit the term label if the bar is too narrow or the label would repeat the previous one.
             if stop - start > 0.022 * width and change.role != "down" and (change.role, change.term) != term_shown:
                 text_color = "white" if change.role == "leader" else style.INK
@@ -343,9 +365,17 @@ def log_picture(run: LabRun, ax: Axes | None = None, *, entries: int = 40) -> Ax
             face = "#eeeeee" if compacted else style.color(terms.index(term))
             committed = index <= log.committed
             ax.add_patch(
-                Rectangle((index - 0.5, -row - 0.36), 1, 0.72, facecolor=face, edgecolor="white", linewidth=1.2,
-                          alpha=1.0 if committed or compacted else 0.4, hatch="////" * compacted)
-            )  # fmt: skip
+                Rectangle(
+                    (index - 0.5, -row - 0.36),
+                    1,
+                    0.72,
+                    facecolor=face,
+                    edgecolor="white",
+                    linewidth=1.2,
+                    alpha=1.0 if committed or compacted else 0.4,
+                    hatch="////" * compacted,
+                )
+            )
             if not compacted and last - first < 60:
                 text_color = "white" if committed else style.INK
                 ax.text(index, -row, str(term), ha="center", va="center", fontsize=8, color=text_color)
@@ -411,12 +441,26 @@ def distribution_plot(
         share = 100.0 * np.arange(1, len(values) + 1) / trials
         # Downsample to 1,000 steps, which is enough for display.
         indices = np.unique(np.linspace(0, len(values) - 1, min(len(values), 1000)).round().astype(np.int64))
-        ax.step(values[indices], share[indices], where="post", linewidth=1.8, label=name, color=style.color(position),
-                linestyle="-" if references else style.DASHES[position % len(style.DASHES)])
+        ax.step(
+            values[indices],
+            share[indices],
+            where="post",
+            linewidth=1.8,
+            label=name,
+            color=style.color(position),
+            linestyle="-" if references else style.DASHES[position % len(style.DASHES)],
+        )
         if name in references:
-            ax.plot(references[name]["time_ms"], 100.0 * references[name]["share"], linestyle="", markersize=4.5,
-                    marker=style.MARKERS[position % len(style.MARKERS)], color=style.color(position),
-                    markeredgecolor="white", markeredgewidth=0.5)
+            ax.plot(
+                references[name]["time_ms"],
+                100.0 * references[name]["share"],
+                linestyle="",
+                markersize=4.5,
+                marker=style.MARKERS[position % len(style.MARKERS)],
+                color=style.color(position),
+                markeredgecolor="white",
+                markeredgewidth=0.5,
+            )
     ax.set_xscale("log")
     low, high = ax.get_xlim()
     # Beyond about 2.5 decades, tick labels at 2 and 5 would overlap.
@@ -442,10 +486,11 @@ def _finite_times(series: Times) -> tuple[npt.NDArray[np.float64], int]:
 # -- ablations ---------------------------------------------------------------------------
 
 _LEVEL_LABELS: Final = {
-    "loss": "Message loss rate (%)", "deaf member": "Inbound message loss rate at one member (%)",
+    "loss": "Message loss rate (%)",
+    "deaf member": "Inbound message loss rate at one member (%)",
     "cut link": "Message loss rate on one link (%)",
     "clock drift": "Maximum clock drift (%)",
-}  # fmt: skip
+}
 _METRIC_LABELS: Final = {
     "unserved_percent": ("Time without a usable leader (%)", "Unavailability"),
     "leaders_per_minute": ("Leaders elected per minute", "Leader changes"),
@@ -461,8 +506,15 @@ def ablation_plot(ablation: Ablation, metric: str = "unserved_percent", ax: Axes
     frame = ablation.frame[ablation.frame["metric"] == metric]
     for position, (name, rows) in enumerate(frame.groupby("switches", sort=False)):
         level = rows["level_percent"]
-        ax.plot(level, rows["mean"], linewidth=1.8, label=str(name), **style.line(position),
-                marker=style.MARKERS[position], markersize=5)
+        ax.plot(
+            level,
+            rows["mean"],
+            linewidth=1.8,
+            label=str(name),
+            **style.line(position),
+            marker=style.MARKERS[position],
+            markersize=5,
+        )
         ax.fill_between(level, rows["low"], rows["high"], color=style.color(position), alpha=0.18, linewidth=0)
     ax.set_ylim(bottom=0)
     style.thousands(ax.xaxis)

@@ -51,9 +51,16 @@ def store(run: RunRecord, ax: Axes | None = None) -> Axes:
     sparse = len(commits) <= _MAX_OPAQUE_POINTS
     for position, (name, rows) in enumerate(commits.groupby("controller")):
         handles += ax.plot(
-            rows["committed_ns"] * unit, rows["latency_ms"], linestyle="", markersize=3.5 if sparse else 2.0,
-            label=name, color=style.color(position), marker="os^Dv"[position % 5], alpha=0.75 if sparse else 0.3, mew=0,
-        )  # fmt: skip
+            rows["committed_ns"] * unit,
+            rows["latency_ms"],
+            linestyle="",
+            markersize=3.5 if sparse else 2.0,
+            label=name,
+            color=style.color(position),
+            marker="os^Dv"[position % 5],
+            alpha=0.75 if sparse else 0.3,
+            mew=0,
+        )
     for row in spans.itertuples():
         # An election takes 1 to 2 s, so in a run of days only the edge line makes it visible.
         ax.axvspan(row.start_ns * unit, row.end_ns * unit, color=style.color(3), alpha=0.4, linewidth=1.0)

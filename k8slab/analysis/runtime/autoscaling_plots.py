@@ -53,9 +53,15 @@ def autoscaling(run: RunRecord, autoscaler: str | None = None) -> Figure:
     metrics = list(dict.fromkeys(samples["metric"]))
     height = 2.9 + 1.9 * len(metrics)
     figure, axes = plt.subplots(
-        1 + len(metrics), 1, figsize=(9.0, height), sharex=True, layout="constrained", squeeze=False,
-        height_ratios=[1.3, *[1.0] * len(metrics)], FigureClass=style.PaperFigure,
-    )  # fmt: skip
+        1 + len(metrics),
+        1,
+        figsize=(9.0, height),
+        sharex=True,
+        layout="constrained",
+        squeeze=False,
+        height_ratios=[1.3, *[1.0] * len(metrics)],
+        FigureClass=style.PaperFigure,
+    )
     _, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
     divisor = run.until_ns / scale_time_axis(np.array([0]), np.array([run.until_ns]))[0][-1]
     _draw_replicas(axes[0, 0], samples[samples["metric"] == metrics[0]], events, divisor, run.until_ns)
@@ -77,8 +83,13 @@ def _draw_replicas(ax: Any, samples: pd.DataFrame, events: pd.DataFrame, divisor
     desired = np.concatenate([[first], events["desired"].to_numpy()])
     # Use an area and a line, because two lines would mostly overlap.
     ax.fill_between(
-        samples["time_ns"] / divisor, samples["ready"], step="post", color=style.SECOND, alpha=0.3, linewidth=0,
-        label="ready"
+        samples["time_ns"] / divisor,
+        samples["ready"],
+        step="post",
+        color=style.SECOND,
+        alpha=0.3,
+        linewidth=0,
+        label="ready",
     )
     ax.stairs(desired, times, baseline=None, color=style.ACCENT, linewidth=1.7, label="desired")
     style.legend(ax)

@@ -69,9 +69,12 @@ LABELS: Final = {
 }
 # The decimals of the units that the label of a metric names or implies.
 _DECIMALS: Final = {
-    "count": 0, "ratio": 2, "index": 3, **dict.fromkeys(("pods", "nodes", "node h", "core-hours", "GPU-hours"), 1),
+    "count": 0,
+    "ratio": 2,
+    "index": 3,
+    **dict.fromkeys(("pods", "nodes", "node h", "core-hours", "GPU-hours"), 1),
     "money": 1,
-}  # fmt: skip
+}
 _SYMBOLS: Final = {"percent": "%", "percentage points": "pp", "ms": "ms"}
 
 

@@ -49,9 +49,17 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     from k8slab.analysis.runtime.run_frames import ClusterReporter, EventReporter, PodAutoscalingReporter
 
     return (
-        ClusterReporter(), PodAutoscalingReporter(), HealthReporter(), NodeGroupReporter(), DeschedulingReporter(),
-        RolloutReporter(), EventReporter(), JobReporter(), KueueReporter(), StoreReporter(),
-    )  # fmt: skip
+        ClusterReporter(),
+        PodAutoscalingReporter(),
+        HealthReporter(),
+        NodeGroupReporter(),
+        DeschedulingReporter(),
+        RolloutReporter(),
+        EventReporter(),
+        JobReporter(),
+        KueueReporter(),
+        StoreReporter(),
+    )
 
 
 class RunFrames(Mapping[str, "pd.DataFrame"]):

@@ -52,10 +52,15 @@ def rollouts_frame(world: World) -> pd.DataFrame:
             entries.append((name, rollout, workloads.status(owner, world.clock.now())))
     rows = [
         (
-            name, status.revision or "1", status.state, rollout.started_ns / SECOND_NS,
+            name,
+            status.revision or "1",
+            status.state,
+            rollout.started_ns / SECOND_NS,
             np.nan if rollout.finished_ns == NEVER else rollout.finished_ns / SECOND_NS,
-            status.updated, status.running_old, status.min_ready,
+            status.updated,
+            status.running_old,
+            status.min_ready,
         )
         for name, rollout, status in sorted(entries, key=lambda entry: entry[1].started_ns)
-    ]  # fmt: skip
+    ]
     return pd.DataFrame(rows, columns=list(_COLUMNS)).astype(_COLUMNS)

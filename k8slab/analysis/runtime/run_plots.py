@@ -44,15 +44,29 @@ def utilization(run: RunRecord, ax: Axes | None = None) -> Axes:
     ax = style.new_axes(ax, 9.0, 4.2)
     for position, stem in enumerate(_resources(run)):
         name = style.resource_name(stem)
-        ax.stairs(frame[f"{stem}_requested_percent"], edges, baseline=None, color=style.color(position), linewidth=1.6,
-                  label=f"{name} requested")
-        ax.stairs(frame[f"{stem}_used_percent"], edges, baseline=None, color=style.color(position), linewidth=1.2,
-                  linestyle=style.DASHES[1], label=f"{name} used")
+        ax.stairs(
+            frame[f"{stem}_requested_percent"],
+            edges,
+            baseline=None,
+            color=style.color(position),
+            linewidth=1.6,
+            label=f"{name} requested",
+        )
+        ax.stairs(
+            frame[f"{stem}_used_percent"],
+            edges,
+            baseline=None,
+            color=style.color(position),
+            linewidth=1.2,
+            linestyle=style.DASHES[1],
+            label=f"{name} used",
+        )
     style.legend(ax)
     ax.set_ylim(0, max(102.0, ax.get_ylim()[1]))
     ax.margins(x=0.0)
-    return style.finish(ax, "Cluster utilization", f"Simulated time ({scale})", "Utilization (% of allocatable)",
-                        note=run_caption(run))
+    return style.finish(
+        ax, "Cluster utilization", f"Simulated time ({scale})", "Utilization (% of allocatable)", note=run_caption(run)
+    )
 
 
 def pending(run: RunRecord, ax: Axes | None = None) -> Axes:
@@ -82,8 +96,7 @@ def pending(run: RunRecord, ax: Axes | None = None) -> Axes:
                 axis.set_major_locator(MaxNLocator(5))
                 axis.set_minor_locator(NullLocator())
     else:
-        ax.text(0.5, 0.5, "No pod had to wait.", ha="center", transform=ax.transAxes,
-                color=style.FAINT)
+        ax.text(0.5, 0.5, "No pod had to wait.", ha="center", transform=ax.transAxes, color=style.FAINT)
         ax.set(xticks=[], yticks=[])
     no_wait_percent = 100.0 * (1 - len(positive_s) / len(wait_s))
     note = f"{run_caption(run)} {100 - no_wait_percent:.1f} % of {len(wait_s):,} pods had to wait."

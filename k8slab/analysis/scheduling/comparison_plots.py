@@ -69,8 +69,14 @@ def allocation_curve(
         points = by_point.loc[policy]
         points = points[points.index >= start]
         ax.fill_between(points.index, points["min"], points["max"], color=style.color(position), alpha=0.13, lw=0)
-        (line,) = ax.plot(points.index, points["mean"], linewidth=1.7, label=policy, **style.line(position),
-                           **style.marks(position, len(points)))
+        (line,) = ax.plot(
+            points.index,
+            points["mean"],
+            linewidth=1.7,
+            label=policy,
+            **style.line(position),
+            **style.marks(position, len(points)),
+        )
         ends[policy] = float(points["mean"].iloc[-1]), line
     handles = [line for _, line in sorted(ends.values(), key=lambda end: -end[0])]
     demand = _curve_column(curves, None if isinstance(comparison, pd.DataFrame) else comparison.dominant)
@@ -129,8 +135,9 @@ def unscheduled_demand(comparison: Comparison, ax: Axes) -> None:
         initial = runs.groupby("seed")[column].transform("first")
         gap = runs["arrived_percent"] - (runs[column] - initial)
         mean = gap.groupby(runs["arrived_percent"]).mean()
-        lines += ax.plot(mean.index, mean, linewidth=1.7, label=policy, **style.line(position),
-                         **style.marks(position, len(mean)))
+        lines += ax.plot(
+            mean.index, mean, linewidth=1.7, label=policy, **style.line(position), **style.marks(position, len(mean))
+        )
     style.legend(ax, "policy", sorted(lines, key=lambda line: float(line.get_ydata()[-1])))
     ax.margins(x=0.01)
     state = "unscheduled" if comparison.departures is None else "unscheduled or departed"
@@ -139,9 +146,7 @@ def unscheduled_demand(comparison: Comparison, ax: Axes) -> None:
     style.finish(ax, style.sentence(label), _ARRIVED, style.sentence(f"{label} (% of allocatable)"), note=note)
 
 
-def policy_comparison(
-    comparison: Comparison | pd.DataFrame, metric: str | None = None, ax: Axes | None = None
-) -> Axes:
+def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None = None, ax: Axes | None = None) -> Axes:
     """Plot each policy's mean of a metric with its 95 % confidence interval, best first.
 
     Parameters
@@ -174,8 +179,17 @@ def policy_comparison(
         line = ax.axvline(comparison.current[metric], color=style.SECOND, linestyle="--", label=comparison.CURRENT)
         ax.legend(handles=[line], loc="lower right", bbox_to_anchor=(1, 1), borderaxespad=0, frameon=False, fontsize=9)
     for height, mean in zip(y, rows["mean"], strict=True):
-        ax.annotate(number(metric, mean), (1, height), (6, 0), xycoords=("axes fraction", "data"),
-                    textcoords="offset points", va="center", fontsize=9, color=style.INK, annotation_clip=False)
+        ax.annotate(
+            number(metric, mean),
+            (1, height),
+            (6, 0),
+            xycoords=("axes fraction", "data"),
+            textcoords="offset points",
+            va="center",
+            fontsize=9,
+            color=style.INK,
+            annotation_clip=False,
+        )
     ax.set_yticks(y, rows["policy"])
     ax.set_ylim(len(rows) - 0.4, -0.6)
     ax.margins(x=0.06)
@@ -221,8 +235,14 @@ def stranding_comparison(comparison: Comparison | pd.DataFrame, ax: Axes | None 
         y = np.arange(len(policies)) + 0.14 * (position - (len(metrics) - 1) / 2)
         ax.hlines(y, rows["low"], rows["high"], color=style.color(position), linewidth=2.5, alpha=0.45)
         label = style.resource_name(metric.removeprefix("stranded_").removesuffix("_percent"))
-        ax.plot(rows["mean"], y, style.MARKERS[position % len(style.MARKERS)], color=style.color(position),
-                markersize=6.5, label=label)
+        ax.plot(
+            rows["mean"],
+            y,
+            style.MARKERS[position % len(style.MARKERS)],
+            color=style.color(position),
+            markersize=6.5,
+            label=label,
+        )
     ax.set_yticks(range(len(policies)), policies)
     # With one seed, the interval bounds are NaN, which max() would propagate.
     top = np.nanmax([stranded["high"].max(), stranded["mean"].max(), 0.1])

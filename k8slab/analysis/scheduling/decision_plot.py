@@ -66,8 +66,14 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
     margin = 0.28 if len(nodes) == 2 else 0.12
     ax.set(ylim=(len(plugins) + 0.55, -0.55), xlim=(low - 0.02 * (high - low), high + margin * (high - low)))
     style.legend(ax)
-    style.finish(ax, f"Node scores for {explanation.pod}", "Weighted score (points)", "",
-                 note=_outcome(explanation, totals, len(plugins)), grid="x")
+    style.finish(
+        ax,
+        f"Node scores for {explanation.pod}",
+        "Weighted score (points)",
+        "",
+        note=_outcome(explanation, totals, len(plugins)),
+        grid="x",
+    )
     style.names_on_y(ax)
     style.thousands(ax.xaxis)
     return ax
@@ -83,19 +89,44 @@ def _draw_bars(ax: Axes, rank: int, parts: Floats, total: float, label: str, nod
     edge = style.SECOND if rank else style.ACCENT
     ax.vlines(ends, y[:-1], y[1:], color=edge, linewidth=0.9, linestyle=(0, (2, 2)), zorder=0.9)
     for height_at, start, value in zip(y, left, width, strict=True):
-        ax.annotate(f"{value:,g}", (max(start, start + value), height_at), (4, 0), textcoords="offset points",
-                    va="center", fontsize=8.5, color=style.INK,
-                    bbox={"facecolor": "white", "edgecolor": "none", "pad": 0.6})
+        ax.annotate(
+            f"{value:,g}",
+            (max(start, start + value), height_at),
+            (4, 0),
+            textcoords="offset points",
+            va="center",
+            fontsize=8.5,
+            color=style.INK,
+            bbox={"facecolor": "white", "edgecolor": "none", "pad": 0.6},
+        )
 
 
 def _draw_leads(ax: Axes, leads: list[float]) -> None:
     """Write the chosen node's lead in a column on the right."""
-    ax.annotate("lead", (1, 1), (-4, -2), xycoords="axes fraction", textcoords="offset points", fontsize=9,
-                color=style.FAINT, ha="right", va="top")
+    ax.annotate(
+        "lead",
+        (1, 1),
+        (-4, -2),
+        xycoords="axes fraction",
+        textcoords="offset points",
+        fontsize=9,
+        color=style.FAINT,
+        ha="right",
+        va="top",
+    )
     for y, lead in enumerate(leads):
-        ax.annotate(f"{lead:+,g}".replace("-", "\N{MINUS SIGN}") if lead else "0", (1, y), (-4, 0),
-                    xycoords=("axes fraction", "data"), textcoords="offset points", ha="right", va="center", fontsize=9,
-                    color=style.INK, fontweight="bold" if y == len(leads) - 1 else "normal")
+        ax.annotate(
+            f"{lead:+,g}".replace("-", "\N{MINUS SIGN}") if lead else "0",
+            (1, y),
+            (-4, 0),
+            xycoords=("axes fraction", "data"),
+            textcoords="offset points",
+            ha="right",
+            va="center",
+            fontsize=9,
+            color=style.INK,
+            fontweight="bold" if y == len(leads) - 1 else "normal",
+        )
 
 
 def _outcome(explanation: Explanation, totals: Floats, plugins: int) -> str:
@@ -122,8 +153,14 @@ def _plot_rejections(explanation: Explanation, ax: Axes | None) -> Axes:
     ax.set_ylim(len(reasons) - 0.4, -0.6)
     ax.margins(x=0.1)
     outcome = "is unschedulable" if explanation.chosen is None else f"needs preemption on {explanation.chosen}"
-    style.finish(ax, f"{explanation.pod} {outcome}", f"Rejected nodes (of {len(explanation.frame):,})", "",
-                 note="A node can be rejected for several reasons.", grid="x")
+    style.finish(
+        ax,
+        f"{explanation.pod} {outcome}",
+        f"Rejected nodes (of {len(explanation.frame):,})",
+        "",
+        note="A node can be rejected for several reasons.",
+        grid="x",
+    )
     style.names_on_y(ax)
     style.whole_ticks(ax.xaxis)
     return ax

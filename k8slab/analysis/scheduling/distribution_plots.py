@@ -47,8 +47,13 @@ def utilization_distribution(placements: Placements, resource: str | None = None
     """
     title, lines = _lines(placements, resource, utilization, "utilization")
     ax = _draw(title, lines, style.new_axes(ax))
-    return style.finish(ax, f"Node utilization{title[0]}", "Requested (% of the node's allocatable)",
-                        "Cumulative share of nodes (%)", note=_NOTE)
+    return style.finish(
+        ax,
+        f"Node utilization{title[0]}",
+        "Requested (% of the node's allocatable)",
+        "Cumulative share of nodes (%)",
+        note=_NOTE,
+    )
 
 
 def stranding_distribution(placements: Placements, resource: str | None = None, ax: Axes | None = None) -> Axes:
@@ -78,9 +83,13 @@ def stranding_distribution(placements: Placements, resource: str | None = None, 
     """
     title, lines = _lines(placements, resource, stranded, "stranded")
     ax = _draw(title, lines, style.new_axes(ax))
-    return style.finish(ax, f"Stranded capacity per node{title[0]}",
-                        "Stranded (% of the node's allocatable)",
-                        "Cumulative share of nodes (%)", note=_NOTE)
+    return style.finish(
+        ax,
+        f"Stranded capacity per node{title[0]}",
+        "Stranded (% of the node's allocatable)",
+        "Cumulative share of nodes (%)",
+        note=_NOTE,
+    )
 
 
 _NOTE = "Cumulative distribution over the nodes."

@@ -87,8 +87,16 @@ def packing(placement: Placement, nodes: int = 40, resource: str = CPU, ax: Axes
     ax = style.new_axes(ax, 9.0, 4.2)
     positions = np.arange(len(bars.rows))
     ax.bar(positions, bars.allocatable, _WIDTH, color=_FREE)
-    ax.bar(positions, bars.stranded, _WIDTH, bottom=bars.allocatable - bars.stranded, facecolor="white",
-           edgecolor=_STRANDED, hatch="/////", linewidth=0.0)
+    ax.bar(
+        positions,
+        bars.stranded,
+        _WIDTH,
+        bottom=bars.allocatable - bars.stranded,
+        facecolor="white",
+        edgecolor=_STRANDED,
+        hatch="/////",
+        linewidth=0.0,
+    )
     ax.bar(positions, bars.foreign, _WIDTH, color=_UNATTRIBUTED)
     _draw_blocks(ax, bars)
     ax.bar(positions, bars.allocatable, _WIDTH, facecolor="none", edgecolor=_EDGE, linewidth=0.7)
@@ -96,8 +104,10 @@ def packing(placement: Placement, nodes: int = 40, resource: str = CPU, ax: Axes
     sizes = zip(_shades(bars.limits), _size_texts(bars.limits), strict=True)
     handles = [Patch(facecolor=shade, label=text) for shade, text in sizes]
     handles += [Patch(facecolor=_UNATTRIBUTED, label="unattributed")] if bars.foreign.any() else []
-    handles += [Patch(facecolor=_FREE, edgecolor=_EDGE, linewidth=0.7, label="free, usable"),
-                Patch(facecolor="white", edgecolor=_STRANDED, hatch="/////", linewidth=0.0, label="free, stranded")]
+    handles += [
+        Patch(facecolor=_FREE, edgecolor=_EDGE, linewidth=0.7, label="free, usable"),
+        Patch(facecolor="white", edgecolor=_STRANDED, hatch="/////", linewidth=0.0, label="free, stranded"),
+    ]
     style.legend(ax, f"pod request ({unit})", handles)
     top = max(bars.allocatable.max(), (bars.bottom + bars.height).max(initial=0.0))
     ax.set(xlim=(-0.8, len(positions) - 0.2), ylim=(0, 1.03 * top))
@@ -149,8 +159,17 @@ def heatmap(placement: Placement, ax: Axes | None = None) -> Axes:
     bar.outline.set_visible(False)
     for row, name in enumerate(names):
         ax.axhline(row, color="white", linewidth=3)
-        ax.annotate(f"{cluster_percent[name]:.1f} %", (1, row + 0.5), (6, 0), xycoords=("axes fraction", "data"),
-                    textcoords="offset points", va="center", fontsize=9, color=style.INK, annotation_clip=False)
+        ax.annotate(
+            f"{cluster_percent[name]:.1f} %",
+            (1, row + 0.5),
+            (6, 0),
+            xycoords=("axes fraction", "data"),
+            textcoords="offset points",
+            va="center",
+            fontsize=9,
+            color=style.INK,
+            annotation_clip=False,
+        )
     ax.set_yticks(np.arange(len(names)) + 0.5, [style.resource_name(name) for name in names])
     ax.invert_yaxis()
     nodes_per_column = -(-len(frame) // columns)
@@ -184,8 +203,14 @@ def _bars(placement: Placement, nodes: int, resource: str) -> _Bars:
     x, height = _blocks(requests[:, r] / scale, node_row, rows, len(cluster))
     total = allocatable[r].sum()
     return _Bars(
-        rows, allocatable[r, rows] / scale, foreign, stranded[rows] / scale, x.astype(np.float64),
-        foreign[x] + _stacked(x, height), height, _size_limits(requests[:, r] / scale),
+        rows,
+        allocatable[r, rows] / scale,
+        foreign,
+        stranded[rows] / scale,
+        x.astype(np.float64),
+        foreign[x] + _stacked(x, height),
+        height,
+        _size_limits(requests[:, r] / scale),
         (100.0 * requested[r].sum() / total, 100.0 * stranded.sum() / total),
     )
 

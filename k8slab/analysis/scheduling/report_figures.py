@@ -30,10 +30,16 @@ def _final_state(comparison: Comparison) -> dict[str, Any]:
         "title": "Final state",
         "text": "Stranded capacity is free but unusable, because its node lacks another resource that pods need.",
         "figures": [
-            embed_plot(lambda ax: plots.policy_comparison(comparison, ax=ax), 1.5 + 0.33 * rows,
-                    f"{label_of(comparison.headline)} by policy, with confidence intervals"),
-            embed_plot(lambda ax: plots.stranding_comparison(comparison, ax=ax), 1.5 + 0.36 * rows,
-                    "Stranded capacity by policy and resource, with confidence intervals"),
+            embed_plot(
+                lambda ax: plots.policy_comparison(comparison, ax=ax),
+                1.5 + 0.33 * rows,
+                f"{label_of(comparison.headline)} by policy, with confidence intervals",
+            ),
+            embed_plot(
+                lambda ax: plots.stranding_comparison(comparison, ax=ax),
+                1.5 + 0.36 * rows,
+                "Stranded capacity by policy and resource, with confidence intervals",
+            ),
         ],
     }
 
@@ -72,9 +78,15 @@ def _nodes(examples: Mapping[str, Placement], resource: str) -> dict[str, Any]:
         "text": f"Shown: {joined(list(examples))}, for seed {seed}. Each bar is a node, and each block is a pod.",
         "figures": [
             *packings,
-            embed_plot(partial(plots.utilization_distribution, examples, resource), 3.6,
-                    f"Distribution of {name} utilization over the nodes"),
-            embed_plot(partial(plots.stranding_distribution, examples, resource), 3.6,
-                    f"Distribution of stranded {name} over the nodes"),
+            embed_plot(
+                partial(plots.utilization_distribution, examples, resource),
+                3.6,
+                f"Distribution of {name} utilization over the nodes",
+            ),
+            embed_plot(
+                partial(plots.stranding_distribution, examples, resource),
+                3.6,
+                f"Distribution of stranded {name} over the nodes",
+            ),
         ],
     }

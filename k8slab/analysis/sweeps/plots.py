@@ -157,10 +157,18 @@ class _Section:
             numbers = numbers.T
         mean, low, high, seeds = (intervals[name].to_numpy()[numbers] for name in ("mean", "low", "high", "seeds"))
         return cls(
-            x, grid[x], rows, ("",) if rows is None else grid[rows], mean, low, high,
-            style.sentence(sweep.heading(metric)), NumberFormat(intervals), seeds_note(seeds),
+            x,
+            grid[x],
+            rows,
+            ("",) if rows is None else grid[rows],
+            mean,
+            low,
+            high,
+            style.sentence(sweep.heading(metric)),
+            NumberFormat(intervals),
+            seeds_note(seeds),
             fixed=describe_combination({name: grid[name][at] for name, at in fixed.items() if len(grid[name]) > 1}),
-        )  # fmt: skip
+        )
 
     def note(self, detail: str = "") -> str:
         return f"{self.seeds}{detail}{'; ' if self.fixed else ''}{self.fixed}."

@@ -73,10 +73,15 @@ def side_names(changes: dict[str, tuple[str, str]]) -> tuple[str, str]:
 def table(result: Counterfactual, metrics: Sequence[str]) -> TextTable:
     """Return one row of text per metric."""
     rows = [
-        (metric_label(row.Index), format_metric(row.base, row.unit), format_metric(row.other, row.unit),
-         _difference_text(row), _VERDICTS.get(row.verdict, row.verdict))
+        (
+            metric_label(row.Index),
+            format_metric(row.base, row.unit),
+            format_metric(row.other, row.unit),
+            _difference_text(row),
+            _VERDICTS.get(row.verdict, row.verdict),
+        )
         for row in result.frame.set_index("metric").loc[list(metrics)].itertuples()
-    ]  # fmt: skip
+    ]
     cells = TextTable(rows, columns=["metric", *result.names, "difference", "verdict"])
     return cells if len(result.pairs) > 1 else cells.iloc[:, :-1]
 

@@ -22,15 +22,26 @@ Section = dict[str, Any]
 
 
 def page(
-    result: TrialResult, title: str, facts: Iterable[Sequence[str]], sections: list[Section],
-    notices: Sequence[object] = (), answer: str = "",
-) -> str:  # fmt: skip
+    result: TrialResult,
+    title: str,
+    facts: Iterable[Sequence[str]],
+    sections: list[Section],
+    notices: Sequence[object] = (),
+    answer: str = "",
+) -> str:
     """Return a self-contained HTML report."""
     manifest = result.manifest()
     return template("sections.html").render(
-        kind=manifest["kind"], title=title, answer=answer or result.answer(), facts=facts, notices=notices,
-        sections=sections, methods=result.methods(), manifest=manifest, manifest_json=json.dumps(manifest, indent=2),
-    )  # fmt: skip
+        kind=manifest["kind"],
+        title=title,
+        answer=answer or result.answer(),
+        facts=facts,
+        notices=notices,
+        sections=sections,
+        methods=result.methods(),
+        manifest=manifest,
+        manifest_json=json.dumps(manifest, indent=2),
+    )
 
 
 def means_section(result: TrialResult, metrics: Sequence[str]) -> Section:
@@ -54,11 +65,17 @@ def differences_sections(result: TrialResult, metrics: Sequence[str]) -> list[Se
         number = NumberFormat(values.rename(columns={"difference": "mean"}))
         baselines |= set(values["baseline"])
         rows += [
-            [*cells, row.baseline, result.heading(metric), number(row.difference, signed=True),
-             number.interval(row, signed=True), "" if math.isnan(row.p_value) else f"{row.p_value:.3g}",
-             verdict_text(row)]
+            [
+                *cells,
+                row.baseline,
+                result.heading(metric),
+                number(row.difference, signed=True),
+                number.interval(row, signed=True),
+                "" if math.isnan(row.p_value) else f"{row.p_value:.3g}",
+                verdict_text(row),
+            ]
             for cells, row in zip(key_cells(frame.iloc[:, : keys.shape[1]]), values.itertuples(), strict=True)
-        ]  # fmt: skip
+        ]
     table = pd.DataFrame(rows, columns=[*keys, "baseline", "metric", "difference", "95 % CI", "p-value", "verdict"])
     reference = "its baseline"
     if len(baselines) == 1:

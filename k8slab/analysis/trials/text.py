@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from k8slab.experiments.result import TrialResult
 
 
-
 def run_heading(metric: str, unit: str) -> str:
     """Return the display name of a simulation's metric, with its unit."""
     return metric_label(metric) + (f" ({unit_symbol(unit)})" if unit_symbol(unit) else "")

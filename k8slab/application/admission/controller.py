@@ -266,9 +266,14 @@ class AdmissionController:
     def emit_rejection(self, message: str, now_ns: int, pod_row: int = -1, subject: str = "") -> None:
         """Emit a FailedCreate event for a rejected pod."""
         self._sink.emit(
-            "events", time_ns=now_ns, controller=self.name, event="FailedCreate", pod_row=pod_row, node_row=-1,
+            "events",
+            time_ns=now_ns,
+            controller=self.name,
+            event="FailedCreate",
+            pod_row=pod_row,
+            node_row=-1,
             detail=f"{subject}: {message}" if subject else message,
-        )  # fmt: skip
+        )
 
     # -- Control loop: releasing quota -----------------------------------------------------
 

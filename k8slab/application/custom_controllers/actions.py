@@ -59,10 +59,19 @@ class ClusterActions:
         if parts.on_scale is not None:
             parts.on_scale(owner, replicas)
         parts.sink.emit(
-            "scaling", time_ns=call.now_ns, autoscaler=call.controller, workload=workload, replicas=previous,
-            desired=replicas, proposed=replicas, metric="", utilization_percent=math.nan, able="SucceededRescale",
-            active="", limited="",
-        )  # fmt: skip
+            "scaling",
+            time_ns=call.now_ns,
+            autoscaler=call.controller,
+            workload=workload,
+            replicas=previous,
+            desired=replicas,
+            proposed=replicas,
+            metric="",
+            utilization_percent=math.nan,
+            able="SucceededRescale",
+            active="",
+            limited="",
+        )
         self._emit("Scale", f"{workload} from {previous} to {counted(replicas, 'replica')}")
 
     def evict(self, pod: str, reason: str = "") -> bool:
@@ -210,7 +219,12 @@ class ClusterActions:
     def _emit(self, event: str, detail: str, pod_row: int = -1, node_row: int = -1) -> None:
         call = self._call
         call.parts().sink.emit(
-            "events", time_ns=call.now_ns, controller=call.controller, event=event, pod_row=pod_row, node_row=node_row,
+            "events",
+            time_ns=call.now_ns,
+            controller=call.controller,
+            event=event,
+            pod_row=pod_row,
+            node_row=node_row,
             detail=str(detail),
-        )  # fmt: skip
+        )
         call.action_count += 1

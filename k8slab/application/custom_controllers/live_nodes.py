@@ -70,9 +70,15 @@ class LiveNodeProvider:
                 group.name, allocatable, np.zeros_like(allocatable), group.node_labels(), group.node_taints()
             )
             managed = ManagedGroup(
-                group.name, template, group.min_size, group.max_size, kind.price_per_hour, kind.name, kind.limit,
+                group.name,
+                template,
+                group.min_size,
+                group.max_size,
+                kind.price_per_hour,
+                kind.name,
+                kind.limit,
                 group.all_or_nothing,
-            )  # fmt: skip
+            )
             self._uninitialized.append(len(self.groups))
             self.groups = (*self.groups, managed)
 
@@ -98,15 +104,30 @@ class LiveNodeProvider:
         names = [next(unused) for _ in range(count)]
         for name in names:
             node = Node(
-                name, name, NodeState.READY, cpu, memory, cpu, memory, labels={**template.labels, HOSTNAME: name},
-                taints=[taint_text(taint) for taint in template.taints], last_heartbeat=from_ns(now_ns),
-            )  # fmt: skip
+                name,
+                name,
+                NodeState.READY,
+                cpu,
+                memory,
+                cpu,
+                memory,
+                labels={**template.labels, HOSTNAME: name},
+                taints=[taint_text(taint) for taint in template.taints],
+                last_heartbeat=from_ns(now_ns),
+            )
             self._nodes.save_node(node)
             self._on_join(name)
             self._sink.emit(
-                "node_scaling", time_ns=now_ns, autoscaler=self.name, action="joined", group=template.name, nodes=1,
-                pods=0, node_row=state.node_row(name), reason="",
-            )  # fmt: skip
+                "node_scaling",
+                time_ns=now_ns,
+                autoscaler=self.name,
+                action="joined",
+                group=template.name,
+                nodes=1,
+                pods=0,
+                node_row=state.node_row(name),
+                reason="",
+            )
         return names
 
     def terminate(self, node_row: int, now_ns: int) -> None:

@@ -207,6 +207,13 @@ class NodeManager:
         self, controller: str, action: str, group: str, nodes: int, node_row: int, reason: str, now_ns: int
     ) -> None:
         self._sink.emit(
-            "node_scaling", time_ns=now_ns, autoscaler=controller, action=action, group=group, nodes=nodes, pods=0,
-            node_row=node_row, reason=reason,
-        )  # fmt: skip
+            "node_scaling",
+            time_ns=now_ns,
+            autoscaler=controller,
+            action=action,
+            group=group,
+            nodes=nodes,
+            pods=0,
+            node_row=node_row,
+            reason=reason,
+        )

@@ -90,13 +90,18 @@ class ClusterView:
         cpu, memory = used[:, sampled].sum(axis=1).tolist() if sampled.any() else (None, None)
         cpu_request, memory_request = parts.workloads.request(owner)[_resources(state)].tolist()
         return WorkloadStatus(
-            name, spec.namespace, spec.kind,
+            name,
+            spec.namespace,
+            spec.kind,
             replicas=len(rows) if spec.kind == "DaemonSet" else parts.workloads.replicas(owner),
             ready=int(np.count_nonzero(state.pod_ready_ns[rows] <= self._call.now_ns)),
-            pending=int(np.count_nonzero(state.pod_node[rows] < 0)), sampled=int(np.count_nonzero(sampled)),
-            cpu_request_milli=cpu_request, memory_request_bytes=memory_request, cpu_usage_milli=cpu,
+            pending=int(np.count_nonzero(state.pod_node[rows] < 0)),
+            sampled=int(np.count_nonzero(sampled)),
+            cpu_request_milli=cpu_request,
+            memory_request_bytes=memory_request,
+            cpu_usage_milli=cpu,
             memory_usage_bytes=memory,
-        )  # fmt: skip
+        )
 
     def pods(
         self, *, workload: str | None = None, node: str | None = None, phase: str | None = None
@@ -261,12 +266,22 @@ class ClusterView:
             cpu, memory = usage[k] if sampled[k] else (None, None)
             pods.append(
                 PodStatus(
-                    state.pod_name(row), columns.namespaces[k] or "default", workloads[owner] if owner >= 0 else None,
-                    state.node_name(node) if node >= 0 else None, _PHASES[state.pod_phase[row]], bool(ready[k]),
-                    bool(terminating[k]), int(state.pod_restarts[row]), int(columns.priority[k]), columns.labels_of(k),
-                    requests[k][0], requests[k][1], cpu, memory,
+                    state.pod_name(row),
+                    columns.namespaces[k] or "default",
+                    workloads[owner] if owner >= 0 else None,
+                    state.node_name(node) if node >= 0 else None,
+                    _PHASES[state.pod_phase[row]],
+                    bool(ready[k]),
+                    bool(terminating[k]),
+                    int(state.pod_restarts[row]),
+                    int(columns.priority[k]),
+                    columns.labels_of(k),
+                    requests[k][0],
+                    requests[k][1],
+                    cpu,
+                    memory,
                 )
-            )  # fmt: skip
+            )
         return pods
 
 
@@ -283,10 +298,15 @@ def _node(parts: Components, row: int, group: int) -> NodeStatus:
         for amounts in (state.allocatable, state.requested)
     )
     return NodeStatus(
-        state.node_name(row), parts.nodes.groups[group].name if group >= 0 else None,
-        NODE_STATES[state.node_state[row]].value, is_cordoned(state, row), parts.nodes.is_removing(row),
-        state.node_labels(row), allocatable, requested,
-    )  # fmt: skip
+        state.node_name(row),
+        parts.nodes.groups[group].name if group >= 0 else None,
+        NODE_STATES[state.node_state[row]].value,
+        is_cordoned(state, row),
+        parts.nodes.is_removing(row),
+        state.node_labels(row),
+        allocatable,
+        requested,
+    )
 
 
 def _resources(state: ClusterStatePort) -> list[int]:

@@ -38,8 +38,11 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.trial_placement import filters_only
 
 STRATEGIES: Final = (
-    "LowNodeUtilization", "HighNodeUtilization", "RemoveDuplicates", "RemovePodsViolatingTopologySpreadConstraint",
-)  # fmt: skip
+    "LowNodeUtilization",
+    "HighNodeUtilization",
+    "RemoveDuplicates",
+    "RemovePodsViolatingTopologySpreadConstraint",
+)
 
 
 # Pods at or above this priority (system-cluster-critical, system-node-critical) are never evicted.
@@ -184,12 +187,15 @@ class Descheduler:
         is_open = self._fits.is_open()
         return [
             NodeUsage(
-                node, tuple(state.requested[resources, node].tolist()),
-                tuple(state.allocatable[resources, node].tolist()), pods[node], bool(is_open[node]),
+                node,
+                tuple(state.requested[resources, node].tolist()),
+                tuple(state.allocatable[resources, node].tolist()),
+                pods[node],
+                bool(is_open[node]),
                 state.node_taints(node),
             )
             for node in np.flatnonzero(self._ready()).tolist()
-        ]  # fmt: skip
+        ]
 
     def _duplicate_groups(self) -> dict[object, dict[int, list[int]]]:
         """Group pods by namespace and owner, then by node. All pods of a workload have the same images."""

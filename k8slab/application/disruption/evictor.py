@@ -333,17 +333,27 @@ class Evictor:
         if desired != taints:
             self._state.update_node(node_row, taints=desired)
 
-    def _emit(
-        self, action: str, reason: str, rows: Ints, detail: str, now_ns: int, *, success: bool = True
-    ) -> None:
+    def _emit(self, action: str, reason: str, rows: Ints, detail: str, now_ns: int, *, success: bool = True) -> None:
         nodes: Any = self._state.pod_node[rows].astype(np.int64)
         self._sink.emit(
-            "healing", time_ns=now_ns, action=action, reason=reason, pod_row=rows, node_row=nodes, success=success,
+            "healing",
+            time_ns=now_ns,
+            action=action,
+            reason=reason,
+            pod_row=rows,
+            node_row=nodes,
+            success=success,
             detail=detail,
-        )  # fmt: skip
+        )
 
     def _emit_node(self, action: str, reason: str, node_row: int, detail: str, now_ns: int) -> None:
         self._sink.emit(
-            "healing", time_ns=now_ns, action=action, reason=reason, pod_row=-1, node_row=node_row, success=True,
+            "healing",
+            time_ns=now_ns,
+            action=action,
+            reason=reason,
+            pod_row=-1,
+            node_row=node_row,
+            success=True,
             detail=detail,
-        )  # fmt: skip
+        )

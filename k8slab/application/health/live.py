@@ -105,13 +105,20 @@ class LiveHealth:
             workloads.set_ready_after(owner, ready_after(workload_probes, 0, f"probes of {name!r}"))
             self._probes[owner] = workload_probes
         self.restarts = PodRestarts(
-            state, sink, move_after=move_after, move=evictor.delete,
+            state,
+            sink,
+            move_after=move_after,
+            move=evictor.delete,
             restarted=lambda rows: self._monitor.restarted(rows),
-        )  # fmt: skip
+        )
         self.prober = PodProber(
-            state, sink, self.restarts, self._probes_of, lambda row: 0,
+            state,
+            sink,
+            self.restarts,
+            self._probes_of,
+            lambda row: 0,
             lambda rows, ready_ns: self._monitor.report(rows, ready_ns),
-        )  # fmt: skip
+        )
         self._lifecycle = NodeLifecycleController(state, sink, evictor)
         self._monitor = NodeHealthMonitor(
             state, heartbeats, sink, detector=detector, cordoned=self._cordoned, watchers=(self._on_node_health_change,)

@@ -165,7 +165,14 @@ class NodeHealthMonitor:
     def _emit(self, row: int, condition: str, now_ns: int) -> None:
         truth: Any = "" if self._truth is None else ("up" if self._truth(np.array([row]))[0] else "down")
         self._sink.emit(
-            "health", time_ns=now_ns, detector=self._detector, node_row=row, pod_row=-1, condition=condition,
-            truth=truth, since_ns=self._since.get(row, 0), reason=STATUS_UNKNOWN if condition == "Unknown" else "",
-        )  # fmt: skip
+            "health",
+            time_ns=now_ns,
+            detector=self._detector,
+            node_row=row,
+            pod_row=-1,
+            condition=condition,
+            truth=truth,
+            since_ns=self._since.get(row, 0),
+            reason=STATUS_UNKNOWN if condition == "Unknown" else "",
+        )
         self._since[row] = now_ns

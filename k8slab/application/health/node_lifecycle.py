@@ -170,10 +170,18 @@ class NodeLifecycleController:
     def export(self) -> LifecycleMemory:
         """Return what a Raft member needs to taint the same nodes at the same times as the others."""
         return LifecycleMemory(
-            frozenset(self._changed), tuple(self._initial), tuple(self._unhealthy_rows), dict(self._evicting),
-            tuple(map(self._zone, range(len(self._zone_of)))), tuple(self._counts_in_zone.tolist()), dict(self._states),
-            {zone: queue.export() for zone, queue in self._queues.items()}, self._seen, self._pass_ns, self._evicted_ns,
-        )  # fmt: skip
+            frozenset(self._changed),
+            tuple(self._initial),
+            tuple(self._unhealthy_rows),
+            dict(self._evicting),
+            tuple(map(self._zone, range(len(self._zone_of)))),
+            tuple(self._counts_in_zone.tolist()),
+            dict(self._states),
+            {zone: queue.export() for zone, queue in self._queues.items()},
+            self._seen,
+            self._pass_ns,
+            self._evicted_ns,
+        )
 
     def restore(self, memory: LifecycleMemory) -> None:
         """Replace the result of `export`."""

@@ -144,10 +144,16 @@ class PodProber:
         if action in ("ready", "unready"):
             self._report(rows, now_ns if action == "ready" else NEVER)
             self._sink.emit(
-                "health", time_ns=now_ns, detector="readiness", node_row=self._state.pod_node[rows].astype(np.int64),
-                pod_row=rows, condition="Ready" if action == "ready" else "NotReady", truth="", since_ns=now_ns,
+                "health",
+                time_ns=now_ns,
+                detector="readiness",
+                node_row=self._state.pod_node[rows].astype(np.int64),
+                pod_row=rows,
+                condition="Ready" if action == "ready" else "NotReady",
+                truth="",
+                since_ns=now_ns,
                 reason="readiness probe",
-            )  # fmt: skip
+            )
             return
         for row in rows.tolist():
             self._unhealthy.pop(row, None)

@@ -110,6 +110,12 @@ class PodRestarts:
 
     def _emit(self, action: str, reason: str, rows: Ints, nodes: Ints, detail: str, now_ns: int) -> None:
         self._sink.emit(
-            "healing", time_ns=now_ns, action=action, reason=reason, pod_row=rows, node_row=nodes, success=True,
+            "healing",
+            time_ns=now_ns,
+            action=action,
+            reason=reason,
+            pod_row=rows,
+            node_row=nodes,
+            success=True,
             detail=detail,
-        )  # fmt: skip
+        )

@@ -116,9 +116,14 @@ class CapacityModel:
                 self._device_capacity = free + nodes.devices.used
             trial_units = np.zeros((self._largest_job, self._device_capacity.shape[1]), dtype=np.int64)
             self._needs = kernels.capacity.PodNeeds(
-                state.pod_request, self._gpu_request, self._node_class, allowed, size,
-                np.zeros(self._largest_job, dtype=np.int64), trial_units,
-            )  # fmt: skip
+                state.pod_request,
+                self._gpu_request,
+                self._node_class,
+                allowed,
+                size,
+                np.zeros(self._largest_job, dtype=np.int64),
+                trial_units,
+            )
         return self._needs
 
     @property

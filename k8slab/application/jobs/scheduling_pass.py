@@ -322,9 +322,15 @@ class SchedulingPass:
         # If the capacity suffices already, then something else keeps the head waiting.
         is_exact = model.is_exact(waiting) and not model.fits(future, head, waiting)
         shadow_ns = kernels.capacity.shadow_time(
-            future, model.needs, waiting.pods, waiting.needed, parts.tracker.least[head], model.domains(head, waiting),
-            model.running(parts.expected_ends(self._inputs)), self._inputs.now_ns,
-        )  # fmt: skip
+            future,
+            model.needs,
+            waiting.pods,
+            waiting.needed,
+            parts.tracker.least[head],
+            model.domains(head, waiting),
+            model.running(parts.expected_ends(self._inputs)),
+            self._inputs.now_ns,
+        )
         return _Reservation(shadow_ns, future, is_exact and bool(parts.state.plain(waiting.pods).all()))
 
     def _within_spare(self, reservation: _Reservation, head: int, jobs: int | Ints) -> Mask:

@@ -118,13 +118,27 @@ class ClusterAutoscaler:
         )
         self._snapshot = ClusterSnapshot(state, provider, self._feasibility, classifier)
         self._up = ScaleUpPlanner(
-            state, provider, self._feasibility, self._snapshot, trial_policy, self._backoff, expander, config.limits,
+            state,
+            provider,
+            self._feasibility,
+            self._snapshot,
+            trial_policy,
+            self._backoff,
+            expander,
+            config.limits,
             NewPodDelay(state, config.new_pod_delay_ns),
-        )  # fmt: skip
+        )
         self._deletion = NodeDeletion(state, provider, evictor, self._snapshot, classifier, config.times)
         self._down = ScaleDownPlanner(
-            state, provider, self._feasibility, self._snapshot, trial_policy, classifier, budgets, config.rules,
-            self._deletion.deleting_nodes
+            state,
+            provider,
+            self._feasibility,
+            self._snapshot,
+            trial_policy,
+            classifier,
+            budgets,
+            config.rules,
+            self._deletion.deleting_nodes,
         )
         managed = np.flatnonzero(provider.group_of() >= 0).tolist()
         self._tainter = SoftTainter(state, config.soft_taint_count if config.scale_down else 0, managed)
@@ -172,9 +186,10 @@ class ClusterAutoscaler:
             return None
         next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
         before_ns = min(
-            self._deletion.next_action_ns(), self._provider.next_failure_ns(self._config.provision_ns),
+            self._deletion.next_action_ns(),
+            self._provider.next_failure_ns(self._config.provision_ns),
             next_ns + _MAX_SCANS_AHEAD * every_ns,
-        )  # fmt: skip
+        )
         # A soft taint affects the next placement, so a scan that may set one cannot be deferred.
         self._defers_scans = self._down.can_defer and not self._tainter.limit
         if self._defers_scans:
@@ -213,9 +228,14 @@ class ClusterAutoscaler:
             return None
         self._deferred = DeferredScans(boot_ns, displaced, np.zeros((2, len(boot_ns)), dtype=np.int64))
         return ScanSchedule(
-            next_ns, every_ns, before_ns, NO_SCANS.threshold, NO_SCANS.resources, upcoming=self._up.upcoming(),
+            next_ns,
+            every_ns,
+            before_ns,
+            NO_SCANS.threshold,
+            NO_SCANS.resources,
+            upcoming=self._up.upcoming(),
             deferred=self._deferred,
-        )  # fmt: skip
+        )
 
     def skip_scans(self, before_ns: int) -> None:
         """Skip the scans before `before_ns`, or replay them if they were deferred."""
@@ -246,9 +266,12 @@ class ClusterAutoscaler:
         if version != self._state.version or inputs != self._scan_inputs():
             return False
         before_ns = min(
-            before_ns, self._deletion.next_ns() or NEVER, self._provider.next_failure_ns(self._config.provision_ns),
-            self._down.next_recheck_ns(), cooldown_ns if last_ns < cooldown_ns else self._down.next_overdue_ns(last_ns),
-        )  # fmt: skip
+            before_ns,
+            self._deletion.next_ns() or NEVER,
+            self._provider.next_failure_ns(self._config.provision_ns),
+            self._down.next_recheck_ns(),
+            cooldown_ns if last_ns < cooldown_ns else self._down.next_overdue_ns(last_ns),
+        )
         if before_ns <= self._ticks.next_ns:
             return False
         self._ticks.take(before_ns - 1)
@@ -371,9 +394,14 @@ class ClusterAutoscaler:
         # Report each new reason once: a group that is full or in backoff may become usable later.
         self._reported.update(dict.fromkeys(new, reason))
         self._sink.emit(
-            "events", time_ns=now_ns, controller=self.name, event="NotTriggerScaleUp",
-            pod_row=np.array(new, dtype=np.int64), node_row=-1, detail=f"pod didn't trigger scale-up: {reason}",
-        )  # fmt: skip
+            "events",
+            time_ns=now_ns,
+            controller=self.name,
+            event="NotTriggerScaleUp",
+            pod_row=np.array(new, dtype=np.int64),
+            node_row=-1,
+            detail=f"pod didn't trigger scale-up: {reason}",
+        )
 
     # -- scale-down ---------------------------------------------------------------------
 
@@ -412,6 +440,13 @@ class ClusterAutoscaler:
         self, action: str, group: str, nodes: int, pods: int, reason: str, now_ns: int, node_row: Any = -1
     ) -> None:
         self._sink.emit(
-            "node_scaling", time_ns=now_ns, autoscaler=self.name, action=action, group=group, nodes=nodes, pods=pods,
-            node_row=node_row, reason=reason,
-        )  # fmt: skip
+            "node_scaling",
+            time_ns=now_ns,
+            autoscaler=self.name,
+            action=action,
+            group=group,
+            nodes=nodes,
+            pods=pods,
+            node_row=node_row,
+            reason=reason,
+        )

@@ -142,9 +142,14 @@ class ClusterSnapshot:
         self._free[nodes] = allocatable - requested
         self._cached_counts = None
         kernels.cluster_snapshot.update_conditions(
-            nodes, state.node_alive, state.node_state, _conditions(), self._provider.group_of(), self._condition,
+            nodes,
+            state.node_alive,
+            state.node_state,
+            _conditions(),
+            self._provider.group_of(),
+            self._condition,
             self._counts,
-        )  # fmt: skip
+        )
 
     def counts(self) -> NodeCounts:
         """Return the node counts as of the last `sync`."""
@@ -199,9 +204,15 @@ class ClusterSnapshot:
         """
         ordered, offsets = np.empty(len(nodes), dtype=np.int64), np.empty(len(nodes) + 1, dtype=np.int64)
         rows = kernels.cluster_snapshot.list_pods_to_evict(
-            nodes, self._pods.lists, self._classifier.all_statuses(), self._state.pod_leaving, *reserved,
-            self._arrays.position, ordered, offsets,
-        )  # fmt: skip
+            nodes,
+            self._pods.lists,
+            self._classifier.all_statuses(),
+            self._state.pod_leaving,
+            *reserved,
+            self._arrays.position,
+            ordered,
+            offsets,
+        )
         return ordered, rows, offsets
 
     def simulate_first_fit(self, classes: Codes32, reserved: Reservations, upcoming: Ints, available: Ints) -> Ints:
@@ -239,8 +250,16 @@ class ClusterSnapshot:
         """Return which nodes, bool[K], are removable when drained in order. See `kernels.cluster_snapshot`."""
         removable = np.empty(len(nodes), dtype=np.bool_)
         kernels.cluster_snapshot.simulate_drains(
-            nodes, offsets, classes, kinds, excluded, self._reserved_classes(reserved), protected, allowed,
-            self._arrays, removable
+            nodes,
+            offsets,
+            classes,
+            kinds,
+            excluded,
+            self._reserved_classes(reserved),
+            protected,
+            allowed,
+            self._arrays,
+            removable,
         )
         return removable
 
@@ -263,9 +282,14 @@ class ClusterSnapshot:
         # The feasibility matrix is reallocated whenever classes are added.
         if nodes > len(snapshot.is_open) or allowed is not snapshot.allowed:
             self._arrays = kernels.cluster_snapshot.SnapshotArrays(
-                self._free[:nodes], self._is_open[:nodes], allowed, request, first,
-                with_room(snapshot.position, nodes, -1), with_room(snapshot.charged, nodes),
-            )  # fmt: skip
+                self._free[:nodes],
+                self._is_open[:nodes],
+                allowed,
+                request,
+                first,
+                with_room(snapshot.position, nodes, -1),
+                with_room(snapshot.charged, nodes),
+            )
 
 
 @cache

@@ -71,9 +71,7 @@ class FeasibilityCache:
         self._any_anti_affinity = any(_has_anti_affinity(spec) for spec in nodes.bound_specs)
         # All PreferNoSchedule taints seen so far.
         self._soft_taints = soft_taints([*(template.taints for template in templates), *nodes.taints.values])
-        self.is_custom = not all(
-            _is_supported_filter(item) for profile in policy.profiles for item in profile.filters
-        )
+        self.is_custom = not all(_is_supported_filter(item) for profile in policy.profiles for item in profile.filters)
         self.request: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self.on_template: Mask = np.zeros((0, len(templates)), dtype=np.bool_)
         self.relational: Mask = np.zeros(0, dtype=np.bool_)
@@ -215,9 +213,13 @@ class FeasibilityCache:
         count = len(nodes)
         # Readiness changes over time, so `is_open` checks it separately.
         ready = replace(
-            nodes, state=np.zeros(count, dtype=np.int8), alive=np.ones(count, dtype=np.bool_), bound=None,
-            nominated=None, devices=None,
-        )  # fmt: skip
+            nodes,
+            state=np.zeros(count, dtype=np.int8),
+            alive=np.ones(count, dtype=np.bool_),
+            bound=None,
+            nominated=None,
+            devices=None,
+        )
         policy = self._policy.map_profiles(
             lambda profile: replace(profile, filters=tuple(filter(is_static, profile.filters)))
         )

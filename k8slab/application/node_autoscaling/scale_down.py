@@ -196,8 +196,12 @@ class ScaleDownPlanner:
         eligible[self._excluded_nodes()] = False
         if len(reserved.pods):
             kernels.scale_down.apply_reservations(
-                *reserved, self._state.pod_request, self._snapshot.nodes(), self._ignored_requests(reserved.nodes),
-                self._eligibility_rules, eligible
+                *reserved,
+                self._state.pod_request,
+                self._snapshot.nodes(),
+                self._ignored_requests(reserved.nodes),
+                self._eligibility_rules,
+                eligible,
             )
         rows: Ints = eligible.nonzero()[0]
         if len(rows):
@@ -276,8 +280,14 @@ class ScaleDownPlanner:
         return protected, np.array(allowed, dtype=np.int64)
 
     def _simulate_with_plugins(
-        self, candidates: Ints, offsets: Ints, rows: Ints, statuses: DrainStatuses, reserved: Reservations,
-        protected: Mask, allowed: Ints
+        self,
+        candidates: Ints,
+        offsets: Ints,
+        rows: Ints,
+        statuses: DrainStatuses,
+        reserved: Reservations,
+        protected: Mask,
+        allowed: Ints,
     ) -> Mask:
         """Return which candidates are removable, bool[K], using the policy's plugins.
 

@@ -241,9 +241,13 @@ class ScaleUpPlanner:
         class_ids, groups = np.array(order, dtype=np.int32), [members[c] for c in order]
         if self._needs_plugins(class_ids):
             count, placed = pack_by_policy(
-                self._policy, self._snapshot.node_columns(), group.template, self._state.pod_columns(pods),
-                [np.array(indices) for indices in groups], max_nodes,
-            )  # fmt: skip
+                self._policy,
+                self._snapshot.node_columns(),
+                group.template,
+                self._state.pod_columns(pods),
+                [np.array(indices) for indices in groups],
+                max_nodes,
+            )
         else:
             count, placed = self._pack(number, class_ids, [*map(len, groups)], max_nodes)
         helped = [index for indices, n in zip(groups, placed, strict=True) for index in indices[:n]]
@@ -254,10 +258,15 @@ class ScaleUpPlanner:
         placed = np.zeros(len(class_ids), dtype=np.int64)
         taken = np.zeros(len(self._state.schema), dtype=np.int64)
         used = kernels.repacking.pack_new(
-            class_ids, np.array(counts, dtype=np.int64), feasibility.request,
-            np.ascontiguousarray(feasibility.on_template[:, number]), self._available[number],
-            min(max_nodes, sum(counts) + len(counts)), placed, taken,
-        )  # fmt: skip
+            class_ids,
+            np.array(counts, dtype=np.int64),
+            feasibility.request,
+            np.ascontiguousarray(feasibility.on_template[:, number]),
+            self._available[number],
+            min(max_nodes, sum(counts) + len(counts)),
+            placed,
+            taken,
+        )
         return int(used), placed.tolist()
 
     # -- expander inputs and reasons -------------------------------------------------------

@@ -63,13 +63,28 @@ from k8slab.kernels.pod_autoscaling.horizontal_columns import (
 METRIC_TYPES: Final = ("Resource", "ContainerResource", "Pods", "Object", "External")
 # Reason text by row and code of `HpaVerdict.reasons`. "" means that the condition is not set.
 REASONS: Final = (
-    ("SucceededGetScale", "ReadyForNewScale", "ScaleDownStabilized", "ScaleUpStabilized", "SucceededRescale",
-     "FailedUpdateScale"),
-    ("", "ValidMetricFound", "ScalingDisabled", "AmbiguousSelector", "FailedGetResourceMetric",
-     "FailedGetContainerResourceMetric", "FailedGetPodsMetric", "FailedGetObjectMetric", "FailedGetExternalMetric",
-     "InvalidMetricSourceType"),
+    (
+        "SucceededGetScale",
+        "ReadyForNewScale",
+        "ScaleDownStabilized",
+        "ScaleUpStabilized",
+        "SucceededRescale",
+        "FailedUpdateScale",
+    ),
+    (
+        "",
+        "ValidMetricFound",
+        "ScalingDisabled",
+        "AmbiguousSelector",
+        "FailedGetResourceMetric",
+        "FailedGetContainerResourceMetric",
+        "FailedGetPodsMetric",
+        "FailedGetObjectMetric",
+        "FailedGetExternalMetric",
+        "InvalidMetricSourceType",
+    ),
     ("", "DesiredWithinRange", "TooFewReplicas", "TooManyReplicas", "ScaleUpLimit", "ScaleDownLimit"),
-)  # fmt: skip
+)
 CONDITIONS: Final = ("AbleToScale", "ScalingActive", "ScalingLimited")
 _SELECT: Final = {"Max": MAX, "Min": MIN, "Disabled": DISABLED_POLICY}
 _LONG_AGO: Final = -(2**62)
@@ -128,11 +143,13 @@ def static_rules(hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig, win
         spec=np.zeros(count, dtype=np.int64),
         ambiguous=np.zeros(count, dtype=np.bool_),
         has_behavior=np.array([hpa.behavior is not None for hpa in hpas], dtype=np.bool_),
-        tolerance=np.array([[tolerance.up for tolerance in tolerances], [tolerance.down for tolerance in tolerances]],
-            dtype=np.float64),
+        tolerance=np.array(
+            [[tolerance.up for tolerance in tolerances], [tolerance.down for tolerance in tolerances]], dtype=np.float64
+        ),
         window_ns=np.array(windows, dtype=np.int64).reshape(2, count),
-        select=np.array([[_SELECT[rules.select_policy or "Max"] for rules in side] for side in sides], dtype=np.int8)
-        .reshape(2, count),
+        select=np.array(
+            [[_SELECT[rules.select_policy or "Max"] for rules in side] for side in sides], dtype=np.int8
+        ).reshape(2, count),
         first=np.stack([ends[: count + 1], ends[count:]]),
         policies=np.array(policies, dtype=np.int64).reshape(len(policies), 3),
         factor=float(config.scale_up_limit_factor),
@@ -141,7 +158,7 @@ def static_rules(hpas: Sequence[HorizontalPodAutoscaler], config: HpaConfig, win
             [config.readiness.cpu_initialization_ns, config.readiness.initial_readiness_delay_ns, window_ns],
             dtype=np.int64,
         ),
-    )  # fmt: skip
+    )
 
 
 def static_metrics(hpas: Sequence[HorizontalPodAutoscaler], locations: Sequence[tuple[int, int, int]]) -> HpaMetrics:
@@ -169,19 +186,33 @@ def new_verdict(autoscalers: int, metrics: int) -> HpaVerdict:
         return np.zeros(count, dtype=np.int64)
 
     return HpaVerdict(
-        zeros(metrics), zeros(metrics), zeros(metrics), zeros(autoscalers), zeros(autoscalers),
-        zeros(autoscalers), np.zeros(autoscalers, dtype=np.int8), np.zeros(autoscalers, dtype=np.int8),
-        zeros(autoscalers), np.zeros((3, autoscalers), dtype=np.int8), np.zeros(autoscalers, dtype=np.bool_),
-    )  # fmt: skip
+        zeros(metrics),
+        zeros(metrics),
+        zeros(metrics),
+        zeros(autoscalers),
+        zeros(autoscalers),
+        zeros(autoscalers),
+        np.zeros(autoscalers, dtype=np.int8),
+        np.zeros(autoscalers, dtype=np.int8),
+        zeros(autoscalers),
+        np.zeros((3, autoscalers), dtype=np.int8),
+        np.zeros(autoscalers, dtype=np.bool_),
+    )
 
 
 def new_counts(autoscalers: int, metrics: int) -> HpaCounts:
     """Allocate empty counts."""
     status, serving, ready, matched = (np.zeros(autoscalers, dtype=np.int64) for _ in range(4))
     return HpaCounts(
-        np.zeros((metrics, 8), dtype=np.int64), status, serving, ready, matched, np.zeros(1, dtype=np.bool_),
-        np.full(autoscalers, NEVER), np.zeros(autoscalers, dtype=np.bool_),
-    )  # fmt: skip
+        np.zeros((metrics, 8), dtype=np.int64),
+        status,
+        serving,
+        ready,
+        matched,
+        np.zeros(1, dtype=np.bool_),
+        np.full(autoscalers, NEVER),
+        np.zeros(autoscalers, dtype=np.bool_),
+    )
 
 
 class CompiledHpaEngine:
@@ -214,8 +245,14 @@ class CompiledHpaEngine:
         self._sync(now_ns, rules, metrics, pods, self.counts, self.memory, self.verdict)
 
     def decide_sampled(
-        self, now_ns: int, rows: Ints, owners: Codes32, rules: HpaRules, metrics: HpaMetrics, pods: HpaPods,
-        sources: UsageSources
+        self,
+        now_ns: int,
+        rows: Ints,
+        owners: Codes32,
+        rules: HpaRules,
+        metrics: HpaMetrics,
+        pods: HpaPods,
+        sources: UsageSources,
     ) -> None:
         """Like `decide`, but compute pod usage from `sources`. `pods` provides the scratch buffers."""
         columns = rules, metrics, pods, sources, self.counts, self.memory, self.verdict

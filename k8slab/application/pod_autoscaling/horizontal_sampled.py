@@ -44,9 +44,21 @@ def hpa_pod_columns(
 ) -> HpaPods:
     """Return the pod columns of a sync. `readings` is the result of `MetricReader.read`."""
     return HpaPods(
-        rows, owners, target, _PENDING, _RUNNING, _FAILED, state.pod_phase, state.pod_leaving, state.pod_alive,
-        state.pod_ready_ns, state.pod_unready_ns, state.pod_started, state.pod_request, *readings,
-    )  # fmt: skip
+        rows,
+        owners,
+        target,
+        _PENDING,
+        _RUNNING,
+        _FAILED,
+        state.pod_phase,
+        state.pod_leaving,
+        state.pod_alive,
+        state.pod_ready_ns,
+        state.pod_unready_ns,
+        state.pod_started,
+        state.pod_request,
+        *readings,
+    )
 
 
 class SampledSyncs:

@@ -144,10 +144,11 @@ class HorizontalScaler:
             SampledSyncs(
                 state, scale, metrics, self._engine, self._metric_columns, self._owners, self._reader.resources
             )
-            if isinstance(metrics, SampledMetrics) and isinstance(self._engine,
-                CompiledHpaEngine) and self._reader.resources_only
+            if isinstance(metrics, SampledMetrics)
+            and isinstance(self._engine, CompiledHpaEngine)
+            and self._reader.resources_only
             else None
-        )  # fmt: skip
+        )
         # While syncs are skipped: the state version for which the inputs are constant, and until when.
         self._idle: tuple[int, int] | None = None
         # The last time at which next_ns was called while syncs were skipped.
@@ -344,10 +345,16 @@ class HorizontalScaler:
             utilization = int(verdict.utilization[winner]) if valid else -1
             metric = self.autoscalers[h].hpa.metrics[winner - int(first[h])] if valid else None
             self._sink.emit(
-                "scaling", time_ns=now_ns, autoscaler=self.autoscalers[h].name, workload=self.autoscalers[h].workload,
-                replicas=int(self._rules.spec[h]), desired=int(verdict.desired[h]), proposed=int(verdict.proposed[h]),
+                "scaling",
+                time_ns=now_ns,
+                autoscaler=self.autoscalers[h].name,
+                workload=self.autoscalers[h].workload,
+                replicas=int(self._rules.spec[h]),
+                desired=int(verdict.desired[h]),
+                proposed=int(verdict.proposed[h]),
                 metric=metric_label(metric) if metric is not None else "",
                 utilization_percent=float(utilization) if utilization >= 0 else float("nan"),
-                able=REASONS[ABLE][reasons[ABLE, h]], active=REASONS[ACTIVE][reasons[ACTIVE, h]],
+                able=REASONS[ABLE][reasons[ABLE, h]],
+                active=REASONS[ACTIVE][reasons[ACTIVE, h]],
                 limited=REASONS[LIMITED][reasons[LIMITED, h]],
-            )  # fmt: skip
+            )

@@ -99,15 +99,22 @@ class ThresholdScaler:
         self._last_ns[h] = now_ns
         by_memory = not cpu > config.target_cpu_utilization and memory > config.target_memory_utilization
         self._sink.emit(
-            "scaling", time_ns=now_ns, autoscaler=config.config_id, workload=config.deployment_name,
-            replicas=replicas, desired=desired, proposed=desired, metric=MEMORY if by_memory else CPU,
-            utilization_percent=memory if by_memory else cpu, able="SucceededRescale", active="ValidMetricFound",
+            "scaling",
+            time_ns=now_ns,
+            autoscaler=config.config_id,
+            workload=config.deployment_name,
+            replicas=replicas,
+            desired=desired,
+            proposed=desired,
+            metric=MEMORY if by_memory else CPU,
+            utilization_percent=memory if by_memory else cpu,
+            able="SucceededRescale",
+            active="ValidMetricFound",
             limited="DesiredWithinRange",
-        )  # fmt: skip
+        )
 
     def _utilization(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.float64]]:
-        """Return the ready pods, int64[H], and the running pods' CPU and memory utilization in percent, float64[2, H].
-        """
+        """Return the ready pods, int64[H], and running pods' CPU and memory utilization in percent, float64[2, H]."""
         state, count = self._state, len(self._owners)
         rows, owners = self._scale.members()
         scaler = np.full(max([*self._owners, int(owners.max(initial=-1))]) + 1, -1, dtype=np.int64)

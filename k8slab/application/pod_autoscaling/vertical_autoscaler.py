@@ -250,7 +250,14 @@ class VerticalAutoscaler:
         if len(rows):
             cpu, memory = before[:, self._resources].T
             self._sink.emit(
-                "right_sizing", time_ns=now_ns, autoscaler=self.name, workload=workload.name, action=action,
-                pod_row=rows, cpu_milli=int(target[0]), memory_bytes=int(target[1]), cpu_milli_before=cpu,
+                "right_sizing",
+                time_ns=now_ns,
+                autoscaler=self.name,
+                workload=workload.name,
+                action=action,
+                pod_row=rows,
+                cpu_milli=int(target[0]),
+                memory_bytes=int(target[1]),
+                cpu_milli_before=cpu,
                 memory_bytes_before=memory,
-            )  # fmt: skip
+            )

@@ -69,9 +69,18 @@ class _Histograms:
 
         buckets = self._buckets
         add_samples(
-            workload, value, weight, at_ns, buckets.epsilon, buckets.first_bucket_size, buckets.ratio,
-            self._half_life_ns, self._weights, self._total, self._reference_ns,
-        )  # fmt: skip
+            workload,
+            value,
+            weight,
+            at_ns,
+            buckets.epsilon,
+            buckets.first_bucket_size,
+            buckets.ratio,
+            self._half_life_ns,
+            self._weights,
+            self._total,
+            self._reference_ns,
+        )
 
     def percentiles(self) -> Floats:
         """Return float64[W, 3]: the target, lower and upper percentiles."""
@@ -135,13 +144,20 @@ class VerticalRecommender:
         # float64 holds nanosecond times exactly for 104 days, which is precise enough for histogram weights.
         out = np.empty((2 * len(pod), 4))
         count = memory_peaks(
-            pod, workload, value, at_ns, oom, MEMORY_INTERVAL_NS, self._window_end_ns, self._seen_ns, self._peak,
-            self._oom_peak, out,
-        )  # fmt: skip
-        rows = out[:count]
-        self._memory.add(
-            rows[:, 0].astype(np.int64), rows[:, 1].copy(), rows[:, 2].copy(), rows[:, 3].astype(np.int64)
+            pod,
+            workload,
+            value,
+            at_ns,
+            oom,
+            MEMORY_INTERVAL_NS,
+            self._window_end_ns,
+            self._seen_ns,
+            self._peak,
+            self._oom_peak,
+            out,
         )
+        rows = out[:count]
+        self._memory.add(rows[:, 0].astype(np.int64), rows[:, 1].copy(), rows[:, 2].copy(), rows[:, 3].astype(np.int64))
 
     def sampled(self) -> Mask:
         """Return bool[W]: the workloads that have samples. Upstream gives no recommendation for the others."""

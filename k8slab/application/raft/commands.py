@@ -92,9 +92,13 @@ class CommandLog:
                 return self._handlers[verb](*arguments, **named)
             request_id = (self._consensus.member_id, next(self._serials))
             command = {
-                COMMAND_KEY: verb, "arguments": arguments, "named": named, "at_ns": self._clock.now(), "by": request_id,
+                COMMAND_KEY: verb,
+                "arguments": arguments,
+                "named": named,
+                "at_ns": self._clock.now(),
+                "by": request_id,
                 **self._header,
-            }  # fmt: skip
+            }
             # An earlier member with this ID may have used the same serial numbers. Its commands are all applied.
             self._outcomes.clear()
             self._consensus.propose_and_wait(command, self._leader_term, self._wait_s)

@@ -31,13 +31,19 @@ _ARRAYS: Final = {
     "pod_unready_ns": "_pod_unready", "pod_restarts": "_pod_restarts",
 }  # fmt: skip
 _CODES: Final = {
-    "node_taints": "_node_taints", "node_images": "_node_images", "pod_namespace": "_pod_namespace",
-    "pod_tolerations": "_pod_tolerations", "pod_spec": "_pod_specs",
-}  # fmt: skip
+    "node_taints": "_node_taints",
+    "node_images": "_node_images",
+    "pod_namespace": "_pod_namespace",
+    "pod_tolerations": "_pod_tolerations",
+    "pod_spec": "_pod_specs",
+}
 _DEVICES: Final = {
-    "device_capacity": "_capacity", "device_used": "_used", "device_slots": "_slots", "pod_device_units": "_held",
+    "device_capacity": "_capacity",
+    "device_used": "_used",
+    "device_slots": "_slots",
+    "pod_device_units": "_held",
     "pod_device_slots": "_held_slots",
-}  # fmt: skip
+}
 
 
 def upgrade(old: Mapping[str, Any]) -> Parts:
@@ -104,12 +110,14 @@ def _disruptions(budgets: Parts, evictor: Parts, state: Parts) -> Parts:
             deadlines.setdefault(row, []).append(at_ns)
     drains = {
         row: values.Drain(
-            drain["reason"], drain["since_ns"], drain["next_ns"],
+            drain["reason"],
+            drain["since_ns"],
+            drain["next_ns"],
             tuple(_by_name(state, "pod", dict.fromkeys(drain["remaining"]))),
             _by_name(state, "pod", drain["rejections"]),
         )
         for row, drain in zip(evictor["_drains"], map(vars, evictor["_drains"].values()), strict=True)
-    }  # fmt: skip
+    }
     return {
         "DisruptionBudget": {budget.name: budget for budget in budgets["budgets"]},
         "AdmittedEvictions": {
@@ -160,13 +168,19 @@ def _health(old: Mapping[str, Any], state: Parts) -> Parts:
         **{kind: _by_name(state, "pod", by_row) for kind, by_row in by_pod.items()},
         "NodeTransition": _by_name(state, "node", transitions),
         "NodeLifecycle": LifecycleMemory(
-            frozenset(lifecycle["_changed"]), tuple(lifecycle["_initial"]), tuple(lifecycle["_unhealthy_rows"]),
-            lifecycle["_evicting"], tuple(lifecycle["_zones"][code] for code in lifecycle["_zone_of"].tolist()),
-            tuple(lifecycle["_counts_in_zone"].tolist()), lifecycle["_states"],
+            frozenset(lifecycle["_changed"]),
+            tuple(lifecycle["_initial"]),
+            tuple(lifecycle["_unhealthy_rows"]),
+            lifecycle["_evicting"],
+            tuple(lifecycle["_zones"][code] for code in lifecycle["_zone_of"].tolist()),
+            tuple(lifecycle["_counts_in_zone"].tolist()),
+            lifecycle["_states"],
             {zone: _queue(vars(queue)) for zone, queue in lifecycle["_queues"].items()},
-            lifecycle["_seen"], lifecycle["_pass_ns"], lifecycle["_evicted_ns"],
+            lifecycle["_seen"],
+            lifecycle["_pass_ns"],
+            lifecycle["_evicted_ns"],
         ),
-    }  # fmt: skip
+    }
 
 
 def _queue(old: Parts) -> QueueMemory:

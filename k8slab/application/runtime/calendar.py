@@ -302,10 +302,13 @@ class Calendar:
             return False
         with self._lock:
             advanced = forwarder.fast_forward(
-                min(before_ns, scanner_ns), self._lookahead, may_join=may_join, scans=scans,
+                min(before_ns, scanner_ns),
+                self._lookahead,
+                may_join=may_join,
+                scans=scans,
                 allow_pending=not _any_watches("watches_pending", others, default=False),
                 watched_nodes=[row for watcher in self._pod_watchers for row in _watch(watcher, "watches_pods_on", ())],
-            )  # fmt: skip
+            )
         if scanner is not None and scans is not None and advanced:
             scanner.skip_scans(self._clock.now())
         return advanced

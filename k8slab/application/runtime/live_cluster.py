@@ -101,9 +101,14 @@ class LiveCluster:
         self.enable_default_spread()  # preemption matches budgets to pods by the same label
         workloads = self.workloads
         preemptor = Preemptor(
-            self._state, policy_for_state(policy, self._state), self.evictor, self.budgets, self.rows, seed=seed,
+            self._state,
+            policy_for_state(policy, self._state),
+            self.evictor,
+            self.budgets,
+            self.rows,
+            seed=seed,
             namespace_of=lambda name: workloads.spec(workloads.owner(name)).namespace,
-        )  # fmt: skip
+        )
         self._preemption = LivePreemption(self._state, preemptor, self._clock)
         return self._preemption
 
@@ -114,8 +119,13 @@ class LiveCluster:
         with self._state.lock:
             workloads = self.workloads
             admission = AdmissionController(
-                self._state, self.rows, rules, priority_classes, workloads.retry_rejected, limits_of,
-                self.evictor.grace_ns
+                self._state,
+                self.rows,
+                rules,
+                priority_classes,
+                workloads.retry_rejected,
+                limits_of,
+                self.evictor.grace_ns,
             )
             admission.adopt()
             if self._intents is not None:
@@ -149,9 +159,16 @@ class LiveCluster:
     def deployment_spec(self, name: str, template: Pod) -> WorkloadSpec:
         """Return a Deployment of one pod like `template`."""
         return WorkloadSpec(
-            name, "Deployment", self._state.schema.vector(request_of(template)), 1, template.namespace,
-            dict(template.labels), tolerations_of(template), template.priority, spec_of(template),
-        )  # fmt: skip
+            name,
+            "Deployment",
+            self._state.schema.vector(request_of(template)),
+            1,
+            template.namespace,
+            dict(template.labels),
+            tolerations_of(template),
+            template.priority,
+            spec_of(template),
+        )
 
     def deploy(self, name: str, template: Pod, replicas: int) -> None:
         """Create a Deployment with `replicas` pods based on `template`."""
@@ -234,9 +251,15 @@ class LiveCluster:
                 return
             # With few pods, the scalar engine is fast enough and needs no compilation.
             scaler = HorizontalScaler(
-                self._state, self.workloads, self._metrics, self.rows, [ScaledWorkload(name, name, hpa)],
-                compiled=False, start_ns=self._clock.now(), name=f"horizontal-autoscaler/{name}",
-            )  # fmt: skip
+                self._state,
+                self.workloads,
+                self._metrics,
+                self.rows,
+                [ScaledWorkload(name, name, hpa)],
+                compiled=False,
+                start_ns=self._clock.now(),
+                name=f"horizontal-autoscaler/{name}",
+            )
             self._scalers[name] = scaler
             self._control.add(scaler)
 
@@ -298,9 +321,15 @@ class LiveCluster:
             if self._health is not None:
                 raise StateConflict("heal_as_kubernetes() has already been called")
             health = LiveHealth(
-                self._state, self.rows, self.workloads, self.evictor, heartbeats, detector=detector, probes=probes,
+                self._state,
+                self.rows,
+                self.workloads,
+                self.evictor,
+                heartbeats,
+                detector=detector,
+                probes=probes,
                 move_after=move_after,
-            )  # fmt: skip
+            )
             if self._intents is not None:
                 health.join(self._intents)
             pod_reports = PodFailurePoller(self._state, pods, source, health.exited, period_ns, self._clock.now())

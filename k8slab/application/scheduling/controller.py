@@ -444,9 +444,14 @@ class SchedulingController:
 
     def _emit_failed(self, rows: Ints, at_ns: int | Ints) -> None:
         self._sink.emit(
-            "events", time_ns=at_ns, controller=self.name, event="FailedScheduling", pod_row=rows, node_row=-1,
+            "events",
+            time_ns=at_ns,
+            controller=self.name,
+            event="FailedScheduling",
+            pod_row=rows,
+            node_row=-1,
             detail="no node fits",
-        )  # fmt: skip
+        )
 
 
 def _timed_out(queue: UnschedulablePods, now_ns: int) -> Mask:

@@ -71,11 +71,19 @@ class LeastUsed:
 LEAST_USED: Final = Policy(
     "least-used",
     "The orchestration API's preference: the least mean of cpu and memory fractions in use, before the pod.",
-    (NodeUnschedulable(), NodeName(), TaintToleration(), NodeAffinity(), NodePorts(), NodeResourcesFit(),
-     PodTopologySpread(), InterPodAffinity()),
+    (
+        NodeUnschedulable(),
+        NodeName(),
+        TaintToleration(),
+        NodeAffinity(),
+        NodePorts(),
+        NodeResourcesFit(),
+        PodTopologySpread(),
+        InterPodAffinity(),
+    ),
     ((LeastUsed(), 1),),
     "lowest",
-)  # fmt: skip
+)
 
 
 class PodScheduler:
@@ -123,10 +131,12 @@ class PodScheduler:
         self._state = state_of(node_repo)
         self._effective_policy = policy_for_state(self._policy, self._state)
         self._service = PlacementService(
-            self._effective_policy, self._state, seed=seed,
+            self._effective_policy,
+            self._state,
+            seed=seed,
             numpy_decisions=check_integer(numpy_decisions, "numpy_decisions", 0),
             waits_for_kernels=numpy_decisions == 0,
-        )  # fmt: skip
+        )
         self._host_names: Codes[str] = Codes.none(0)
         self._seed = seed
         self._placed = 0

@@ -149,9 +149,14 @@ class Preemptor:
             return None
         chances = np.empty(len(pod_rows), dtype=np.int64)
         kernels.preemptors.preemption_chances(
-            pod_rows, state.pod_node, state.pod_nominated, state.pod_priority, state.pod_request,
-            state.allocatable - state.requested, chances,
-        )  # fmt: skip
+            pod_rows,
+            state.pod_node,
+            state.pod_nominated,
+            state.pod_priority,
+            state.pod_request,
+            state.allocatable - state.requested,
+            chances,
+        )
         return chances
 
     def find(self, pod: PodColumns, now_ns: int) -> VictimSet | None:
@@ -178,9 +183,14 @@ class Preemptor:
         state.nominate(pod, selection.node_row)
         self._nominations[pod] = _Nomination(selection.victims, self._node_status(selection.node_row))
         self._sink.emit(
-            "events", time_ns=now_ns, controller="scheduler", event="Nominated", pod_row=pod,
-            node_row=selection.node_row, detail=f"victims: {len(selection.victims)}",
-        )  # fmt: skip
+            "events",
+            time_ns=now_ns,
+            controller="scheduler",
+            event="Nominated",
+            pod_row=pod,
+            node_row=selection.node_row,
+            detail=f"victims: {len(selection.victims)}",
+        )
         self._evictor.preempt(selection.victims, f"preempted by {state.pod_name(pod)}", now_ns)
 
     def adopt(self) -> None:

@@ -61,11 +61,19 @@ class Deployments:
     def _spec(self, name: str, deployment: Deployment, template: Template) -> WorkloadSpec:
         amounts = dict(zip(ResourceSchema().names, template.request, strict=True)) | template.extended
         return WorkloadSpec(
-            name, "Deployment", tracked_vector(self._schema, amounts, f"the stored Deployment {name!r}"),
-            deployment.replicas, deployment.namespace, template.labels, template.tolerations, template.priority,
-            replace(template.constraints or PLAIN, images=template.images, limits=template.limits), template.startup_ns,
-            revision=template.revision, strategy=deployment.strategy,
-        )  # fmt: skip
+            name,
+            "Deployment",
+            tracked_vector(self._schema, amounts, f"the stored Deployment {name!r}"),
+            deployment.replicas,
+            deployment.namespace,
+            template.labels,
+            template.tolerations,
+            template.priority,
+            replace(template.constraints or PLAIN, images=template.images, limits=template.limits),
+            template.startup_ns,
+            revision=template.revision,
+            strategy=deployment.strategy,
+        )
 
 
 def stored_deployments(table: DeploymentTable, schema: ResourceSchema) -> dict[str, Deployment]:
@@ -74,10 +82,17 @@ def stored_deployments(table: DeploymentTable, schema: ResourceSchema) -> dict[s
     def template(spec: WorkloadSpec) -> Template:
         request, rest = spec.request.tolist(), replace(spec.spec, images=(), limits=())
         return Template(
-            request=tuple(request[:3]), labels=dict(spec.labels), tolerations=spec.tolerations, priority=spec.priority,
-            images=spec.spec.images, limits=spec.spec.limits, startup_ns=spec.startup_ns, revision=spec.revision,
-            extended=extended_amounts(schema, request), constraints=None if rest == PLAIN else rest,
-        )  # fmt: skip
+            request=tuple(request[:3]),
+            labels=dict(spec.labels),
+            tolerations=spec.tolerations,
+            priority=spec.priority,
+            images=spec.spec.images,
+            limits=spec.spec.limits,
+            startup_ns=spec.startup_ns,
+            revision=spec.revision,
+            extended=extended_amounts(schema, request),
+            constraints=None if rest == PLAIN else rest,
+        )
 
     def progress(rollout: Rollout | None) -> RolloutProgress | None:
         if rollout is None:
@@ -87,9 +102,14 @@ def stored_deployments(table: DeploymentTable, schema: ResourceSchema) -> dict[s
 
     return {
         spec.name: Deployment(
-            **vars(template(spec)), number=number, replicas=table.replicas[number], created=table.created[number],
-            namespace=spec.namespace, strategy=spec.strategy, rollout=progress(table.rollouts.get(number)),
+            **vars(template(spec)),
+            number=number,
+            replicas=table.replicas[number],
+            created=table.created[number],
+            namespace=spec.namespace,
+            strategy=spec.strategy,
+            rollout=progress(table.rollouts.get(number)),
             deleted=number in table.deleted,
         )
         for number, spec in enumerate(table.specs)
-    }  # fmt: skip
+    }

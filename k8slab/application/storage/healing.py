@@ -44,11 +44,13 @@ class StoredHealing:
             self._part("FailingProbes", FailingProbes, _failing_probes, _restore_failing_probes),
             self._part("KubeletReadiness", KubeletReadiness, _readiness, _restore_readiness),
             self._part(
-                "TaintEviction", EvictionTimer, lambda health: health.lifecycle.timers(),
+                "TaintEviction",
+                EvictionTimer,
+                lambda health: health.lifecycle.timers(),
                 lambda health, timers: health.lifecycle.restore_timers(timers),
             ),
             Part("NodeTransition", NodeTransition, self._transitions, self._restore_transitions),
-        ]  # fmt: skip
+        ]
         self.parts = [Part("Healing", Healing, self._export, self._restore), *self._memory]
 
     def join(self, intents: IntentPort) -> None:
@@ -128,9 +130,12 @@ class StoredHealing:
     ) -> Part:
         live = self._live
         return pod_part(
-            kind, value_type, self._state, lambda: {} if live.health is None else export(live.health),
+            kind,
+            value_type,
+            self._state,
+            lambda: {} if live.health is None else export(live.health),
             lambda values: None if live.health is None else restore(live.health, values),
-        )  # fmt: skip
+        )
 
 
 def stored_settings(detector: FailureDetector, probes: Mapping[str, Probes], move_after: int | None) -> Healing:

@@ -71,9 +71,11 @@ class WorkloadController(WorkloadPods):
     def _add_reconcilers(self) -> None:
         self.daemon_sets, self.stateful_sets, self.jobs = DaemonSets(self), StatefulSets(self), Jobs(self)
         self._reconcilers: dict[Kind, Reconciler] = {
-            "Deployment": Deployments(self), "StatefulSet": self.stateful_sets, "Job": self.jobs,
+            "Deployment": Deployments(self),
+            "StatefulSet": self.stateful_sets,
+            "Job": self.jobs,
             "DaemonSet": self.daemon_sets,
-        }  # fmt: skip
+        }
 
     def __setstate__(self, attributes: dict[str, Any]) -> None:
         vars(self).update({"_rollouts": {}, "_revisions": {}, **attributes})
@@ -213,9 +215,12 @@ class WorkloadController(WorkloadPods):
         state, updated = self._state, self.is_updated(owner, rows)
         active = state.pod_leaving[rows] == 0
         masks = (
-            updated & active, ~updated, ~updated & active & (state.pod_node[rows] >= 0),
-            active & (state.pod_ready_ns[rows] <= now_ns), active & (self.available_ns(owner, rows) <= now_ns),
-        )  # fmt: skip
+            updated & active,
+            ~updated,
+            ~updated & active & (state.pod_node[rows] >= 0),
+            active & (state.pod_ready_ns[rows] <= now_ns),
+            active & (self.available_ns(owner, rows) <= now_ns),
+        )
         counts = [int(np.count_nonzero(mask)) for mask in masks]
         if rollout is None or rollout.finished_ns != NEVER:
             phase = rollouts.COMPLETE

@@ -203,13 +203,20 @@ class WorkloadPods:
         # Plain lists suffice, because a workload has dozens of pods rather than thousands.
         keys = [
             (
-                node >= 0, phase != _PENDING, at <= now_ns, cost, -pods_per_node[node], -at if at <= now_ns else 0,
-                -count, age, -row,
+                node >= 0,
+                phase != _PENDING,
+                at <= now_ns,
+                cost,
+                -pods_per_node[node],
+                -at if at <= now_ns else 0,
+                -count,
+                age,
+                -row,
             )
             for node, phase, at, cost, count, age, row in zip(
                 nodes, phases, ready_ns, costs, restarts, ages, rows.tolist(), strict=True
             )
-        ]  # fmt: skip
+        ]
         return -np.array([key[-1] for key in sorted(keys)], dtype=np.int64)
 
     # -- creating and deleting pods ------------------------------------------------------
@@ -337,9 +344,14 @@ class WorkloadPods:
     def emit(self, owner: int, event: str, detail: str, now_ns: int) -> None:
         """Emit an event about a workload."""
         self._sink.emit(
-            "events", time_ns=now_ns, controller="workloads", event=event, pod_row=-1, node_row=-1,
+            "events",
+            time_ns=now_ns,
+            controller="workloads",
+            event=event,
+            pod_row=-1,
+            node_row=-1,
             detail=f"{self._specs[owner].name}: {detail}",
-        )  # fmt: skip
+        )
 
 
 class Reconciler:

@@ -98,9 +98,15 @@ def start(previous: Rollout | None, replaced: WorkloadSpec, new: WorkloadSpec, r
     recent = others[-_HISTORY_LIMIT:]
     old = tuple(spec for spec in others if spec in recent or sizes.get(spec.revision) or spec.revision == base.stable)
     return Rollout(
-        old, tuple(sizes.get(spec.revision, 0) for spec in (*old, new)), base.replicas, base.max_replicas, base.stable,
-        1 + (previous.number if previous else 1), now_ns, now_ns,
-    )  # fmt: skip
+        old,
+        tuple(sizes.get(spec.revision, 0) for spec in (*old, new)),
+        base.replicas,
+        base.max_replicas,
+        base.stable,
+        1 + (previous.number if previous else 1),
+        now_ns,
+        now_ns,
+    )
 
 
 def with_progress(rollout: Rollout, status: RolloutStatus, desired: int, strategy: Strategy, now_ns: int) -> Rollout:

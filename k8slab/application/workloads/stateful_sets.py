@@ -105,9 +105,11 @@ class StatefulSets(Reconciler):
         if workloads.unfinished_rollout(owner) is None or spec.strategy.type == "OnDelete" or created < len(step.make):
             return step.again_ns
         members = self._members(owner)
-        settled = len(members) == replicas and not step.make and not any(
-            member.terminating or member.ready_ns > now_ns for member in members.values()
-        )  # fmt: skip
+        settled = (
+            len(members) == replicas
+            and not step.make
+            and not any(member.terminating or member.ready_ns > now_ns for member in members.values())
+        )
         if (spec.parallel or settled) and (old := next_update(members, replicas, spec.strategy.partition or 0, now_ns)):
             workloads.replace_pods(owner, np.array([old.row], dtype=np.int64), now_ns)
             return now_ns

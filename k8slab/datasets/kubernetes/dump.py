@@ -81,8 +81,11 @@ _EARLIER_VERSIONS: Final = {
     "scheduling.k8s.io/v1alpha1": tuple(f"scheduling.k8s.io/{name}" for name in ("v1alpha2", "v1alpha3", "v1beta1")),
     # The PodGroups of other schedulers are distinguished by their fields.
     "scheduling.k8s.io/v1beta1": (
-        "scheduling.k8s.io/v1alpha2", "scheduling.k8s.io/v1alpha3", "scheduling.x-k8s.io/v1alpha1",
-        "scheduling.sigs.k8s.io/v1alpha1", "scheduling.volcano.sh/v1beta1",
+        "scheduling.k8s.io/v1alpha2",
+        "scheduling.k8s.io/v1alpha3",
+        "scheduling.x-k8s.io/v1alpha1",
+        "scheduling.sigs.k8s.io/v1alpha1",
+        "scheduling.volcano.sh/v1beta1",
     ),
     "storage.k8s.io/v1": ("storage.k8s.io/v1beta1",),
 }
@@ -94,9 +97,12 @@ _UNUSED_KINDS: Final = frozenset({
     "PodTemplate", "ServiceCIDR", "VolumeAttributesClass", "VolumeSnapshotClass",
 })  # fmt: skip
 _ADMISSION_KINDS: Final = (
-    "MutatingWebhookConfiguration", "MutatingAdmissionPolicy", "MutatingAdmissionPolicyBinding",
-    "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding",
-)  # fmt: skip
+    "MutatingWebhookConfiguration",
+    "MutatingAdmissionPolicy",
+    "MutatingAdmissionPolicyBinding",
+    "ValidatingAdmissionPolicy",
+    "ValidatingAdmissionPolicyBinding",
+)
 # Kueue's objects are kept apart from the others, because its kind Workload also exists in scheduling.k8s.io.
 KUEUE_KINDS: Final = (
     "ResourceFlavor", "Cohort", "ClusterQueue", "LocalQueue", "WorkloadPriorityClass", "Configuration", "Workload",

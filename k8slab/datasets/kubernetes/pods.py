@@ -146,9 +146,7 @@ class PodReader:
         return request, pod_adjustments(pod, request)
 
 
-def template_spec(
-    kind: str, metadata: Mapping[str, Any], spec: Mapping[str, Any], requests: Container[str]
-) -> PodSpec:
+def template_spec(kind: str, metadata: Mapping[str, Any], spec: Mapping[str, Any], requests: Container[str]) -> PodSpec:
     """Parse the scheduling constraints of a pod template in manifest syntax.
 
     metadata : the name, namespace and labels of the workload's pods

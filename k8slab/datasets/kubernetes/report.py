@@ -131,8 +131,16 @@ _MESSAGES: Final = {
 _MAX_DETAILS: Final = 5
 # Users must see each of these names, so the lists are cut much later.
 _MAX_DETAILS_BY_CODE: Final = dict.fromkeys(
-    ("forbidden-kind", "unknown-field", "unknown-kind", "unmodeled-field", "unexpanded", "refused-manifest",
-     "other-scheduler", "immovable"),
+    (
+        "forbidden-kind",
+        "unknown-field",
+        "unknown-kind",
+        "unmodeled-field",
+        "unexpanded",
+        "refused-manifest",
+        "other-scheduler",
+        "immovable",
+    ),
     40,
 )
 

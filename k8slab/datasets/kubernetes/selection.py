@@ -13,10 +13,15 @@ from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT, SAFE_TO_EVICT
 
 # Profiles of kube-scheduler that GKE and Gardener assign to ordinary pods.
-_DEFAULT_ALIASES: Final = frozenset({
-    "gke.io/default-scheduler", "gke.io/optimize-utilization-scheduler", "gke.io/high-throughput-scheduler",
-    "gke.io/first-fit", "bin-packing-scheduler",
-})  # fmt: skip
+_DEFAULT_ALIASES: Final = frozenset(
+    {
+        "gke.io/default-scheduler",
+        "gke.io/optimize-utilization-scheduler",
+        "gke.io/high-throughput-scheduler",
+        "gke.io/first-fit",
+        "bin-packing-scheduler",
+    }
+)
 
 
 def is_scheduled_by(pod: ApiObject, schedulers: Collection[str], report: Report) -> bool:

@@ -64,11 +64,14 @@ def read_config(dump: Dump, report: Report, fair_sharing: bool | None = None) ->
     if not settings.content and any(obj.is_live for obj in objects["ClusterQueue"].values()):
         report.add("kueue-defaults", "on" if strategies else "off")
     return KueueConfig(
-        flavors, cohorts, queues,
+        flavors,
+        cohorts,
+        queues,
         {name: _local_queue(obj, objects["ClusterQueue"], dump, report) for name, obj in objects["LocalQueue"].items()},
         {obj.name: obj.root.integer("value", -_INT32 - 1, _INT32) for obj in objects["WorkloadPriorityClass"].values()},
-        strategies, settings.inside("resources").texts("excludeResourcePrefixes"),
-    )  # fmt: skip
+        strategies,
+        settings.inside("resources").texts("excludeResourcePrefixes"),
+    )
 
 
 def _version(obj: ApiObject) -> str:

@@ -42,11 +42,16 @@ _GROUPED: Final = re.compile(
 _PERIOD_HOURS: Final = {
     word: Decimal(seconds) / 3600
     for words, seconds in {
-        "s sec second secondly": 1, "min minute minutely": 60, "h hr hour hourly": 3600, "day daily": 86_400,
-        "week weekly": 604_800, "mo month monthly": 2_628_000, "yr year yearly annually": 31_536_000,
+        "s sec second secondly": 1,
+        "min minute minutely": 60,
+        "h hr hour hourly": 3600,
+        "day daily": 86_400,
+        "week weekly": 604_800,
+        "mo month monthly": 2_628_000,
+        "yr year yearly annually": 31_536_000,
     }.items()
     for word in words.split()
-}  # fmt: skip
+}
 _PRICE: Final = re.compile(
     rf"({CURRENCY})?\s?(.{{1,40}}?)\s?({CURRENCY})?(?:(?:\s?(?:/|per)\s?|\s(?=\w+ly))({'|'.join(_PERIOD_HOURS)}))?",
     re.IGNORECASE,

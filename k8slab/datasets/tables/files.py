@@ -32,8 +32,10 @@ if TYPE_CHECKING:
 _EMPTY_LABEL: Final = "''"  # a label's value may be empty, and an empty cell means that the label is absent
 _TABLE_NAME: Final = re.compile(r"(?:[^.]*|.*\.(?:csv|tsv|tab|txt|psv|parquet|xlsx|xlsm))(?:\.gz)?", re.IGNORECASE)
 _SHEET_TITLES: Final = {
-    "node": ("node", "cluster"), "pod": ("pod", "workload", "job"), "instance type": ("instance", "price", "catalog"),
-}  # fmt: skip
+    "node": ("node", "cluster"),
+    "pod": ("pod", "workload", "job"),
+    "instance type": ("instance", "price", "catalog"),
+}
 
 
 def read_table(source: TextSource, layout: Layout, what: str) -> Table:

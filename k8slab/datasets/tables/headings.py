@@ -167,8 +167,24 @@ _MONEY: Final = f"(?:in)?(?:{CURRENCY})"
 NODES: Final = Layout(
     "node",
     "node",
-    ("nodename", "name", "hostname", "host", "sn", "server", "machine", "nodeid", "nodepool", "nodegroup", "pool",
-     "nodetype", "instancetype", "instance", "type", "id"),
+    (
+        "nodename",
+        "name",
+        "hostname",
+        "host",
+        "sn",
+        "server",
+        "machine",
+        "nodeid",
+        "nodepool",
+        "nodegroup",
+        "pool",
+        "nodetype",
+        "instancetype",
+        "instance",
+        "type",
+        "id",
+    ),
     {
         COUNT: f"{_COUNTS}|nodecount|(?:num|numberof)?nodes",
         "pods": _MAX_PODS,
@@ -179,7 +195,7 @@ NODES: Final = Layout(
         LABEL + GPU_MODEL: "gpumodel|gputype",
     },
     ("state", "taints"),
-)  # fmt: skip
+)
 PODS: Final = Layout(
     "pod",
     "pod",

@@ -43,9 +43,16 @@ DATE_FORMS: Final = {
 }
 
 _WORDS: Final = TIME_UNITS | {
-    "µs": 1e-6, "second": 1.0, "m": 60.0, "minute": 60.0, "hr": 3600.0, "hrs": 3600.0, "hour": 3600.0, "day": 86400.0,
+    "µs": 1e-6,
+    "second": 1.0,
+    "m": 60.0,
+    "minute": 60.0,
+    "hr": 3600.0,
+    "hrs": 3600.0,
+    "hour": 3600.0,
+    "day": 86400.0,
     "w": 604_800.0,
-}  # fmt: skip
+}
 _PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?) ?([a-zµ]+) ?")
 _CLOCK: Final = re.compile(r"(?:(-?\d+)(?:-| days?,? \+?))?(\d+):([0-5]\d)(?::([0-5]\d))?([.,]\d+)?")
 _PLAIN_CLOCK: Final = "(?:[0-9]{1,3}-)?[0-9]{2}:[0-5][0-9]:[0-5][0-9]"

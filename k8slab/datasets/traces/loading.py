@@ -125,9 +125,13 @@ class _Reader:
     """Reads one input with the options of `load_trace`. `format` is set as soon as it is known."""
 
     def __init__(
-        self, format: str | None, columns: Mapping[str, str], units: Mapping[str, str], drop_negative_times: bool,
+        self,
+        format: str | None,
+        columns: Mapping[str, str],
+        units: Mapping[str, str],
+        drop_negative_times: bool,
         repair_dependencies: bool,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.repair_dependencies = repair_dependencies
         self.format, self.columns, self.units, self.drop_negative_times = format, columns, units, drop_negative_times
         self.file, self.sha256 = "a frame", ""
@@ -186,9 +190,11 @@ class _Reader:
         return table
 
     def _is_heading(self, heading: str) -> bool:
-        return heading.strip() in self.columns.values() or bool(match_heading(heading[:200])) or (
-            squash(heading[:200]) in _KNOWN_HEADINGS
-        )  # fmt: skip
+        return (
+            heading.strip() in self.columns.values()
+            or bool(match_heading(heading[:200]))
+            or (squash(heading[:200]) in _KNOWN_HEADINGS)
+        )
 
     def _published_header(self, text: str) -> Header | None:
         """Return the header of a file that is published without one, if its name or its first row identify it."""

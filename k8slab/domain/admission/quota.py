@@ -138,9 +138,11 @@ def _charge(
         over = exceeded(mask(used, requested.keys()), quota.hard)
         if over:
             return QuotaResult(
-                False, quotas, f"exceeded quota {quota.name!r}: {', '.join(over)}",
+                False,
+                quotas,
+                f"exceeded quota {quota.name!r}: {', '.join(over)}",
                 "; ".join(_describe_excess(name, requested[name], quota) for name in over),
-            )  # fmt: skip
+            )
         charged[quota.name] = replace(quota, used=used)
     if request.dry_run:
         return QuotaResult(True, quotas)

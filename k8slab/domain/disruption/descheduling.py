@@ -75,8 +75,11 @@ def _always_evict(pod: int, node: int) -> bool:
 
 
 def low_node_utilization(
-    nodes: Sequence[NodeUsage], thresholds: Amounts, targets: Amounts, number_of_nodes: int = 0,
-    evict: Evict = _always_evict
+    nodes: Sequence[NodeUsage],
+    thresholds: Amounts,
+    targets: Amounts,
+    number_of_nodes: int = 0,
+    evict: Evict = _always_evict,
 ) -> list[tuple[int, int]]:
     """Evict pods from nodes above any target, while the nodes under all thresholds have capacity.
 

@@ -55,14 +55,18 @@ def demand_of(queue: Queue, pod_sets: tuple[PodSet, ...]) -> Demand:
         groups = []
         for flavors, requests in grouped_requests(queue, pod_set):
             counts.append(len(flavors))
-            groups.append([
-                Option(
-                    position, (position + 1) % len(flavors),
-                    {queue.slots[flavor, name]: amount for name, amount in requests.items()},
-                    dict.fromkeys(requests, flavor),
-                )
-                for position, flavor in enumerate(flavors) if flavor not in pod_set.unsuitable
-            ])  # fmt: skip
+            groups.append(
+                [
+                    Option(
+                        position,
+                        (position + 1) % len(flavors),
+                        {queue.slots[flavor, name]: amount for name, amount in requests.items()},
+                        dict.fromkeys(requests, flavor),
+                    )
+                    for position, flavor in enumerate(flavors)
+                    if flavor not in pod_set.unsuitable
+                ]
+            )
         scans.append((pod_set.name, groups))
     if len(counts) > 1 and max(counts) > 1:
         return Demand(scans)

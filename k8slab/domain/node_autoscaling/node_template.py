@@ -98,7 +98,15 @@ def with_templates(nodes: NodeColumns, templates: Sequence[NodeTemplate]) -> Nod
 def _empty_columns(schema: ResourceSchema) -> NodeColumns:
     amounts: Ints = np.zeros((len(schema), 0), dtype=np.int64)
     return NodeColumns(
-        schema=schema, names=Names([]), allocatable=amounts, requested=amounts, alive=np.zeros(0, dtype=np.bool_),
-        state=np.zeros(0, dtype=np.int8), taints=Codes.none(0), labels={}, arrays={}, images=Codes.none(0),
+        schema=schema,
+        names=Names([]),
+        allocatable=amounts,
+        requested=amounts,
+        alive=np.zeros(0, dtype=np.bool_),
+        state=np.zeros(0, dtype=np.int8),
+        taints=Codes.none(0),
+        labels={},
+        arrays={},
+        images=Codes.none(0),
         bound=lambda: PlacedPods.none(schema),
-    )  # fmt: skip
+    )

@@ -201,9 +201,7 @@ class Log:
         if index <= self.committed:
             return
         if index > self.last_index:
-            raise LogConflict(
-                f"commit index {index} is beyond the last index, {self.last_index}: entries were lost"
-            )
+            raise LogConflict(f"commit index {index} is beyond the last index, {self.last_index}: entries were lost")
         self.committed = index
 
     def maybe_commit(self, index: int, term: int) -> bool:

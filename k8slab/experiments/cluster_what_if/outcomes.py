@@ -19,8 +19,12 @@ from k8slab.simulation.disruption.evictor import ensure_evictor
 
 MOVED, SCHEDULED, DELETED, ALREADY_PENDING = "moved", "scheduled", "deleted", "already pending"
 PENDING, BLOCKED, TERMINATING, UNREACHABLE, NOT_CREATED = FAILURES = (
-    "pending", "blocked", "terminating", "unreachable", "not created",
-)  # fmt: skip
+    "pending",
+    "blocked",
+    "terminating",
+    "unreachable",
+    "not created",
+)
 # The order of rows, most important first.
 OUTCOMES: Final = (*FAILURES, DELETED, MOVED, SCHEDULED, ALREADY_PENDING)
 RUNNING: Final = "running"

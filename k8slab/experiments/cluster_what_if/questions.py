@@ -377,9 +377,16 @@ class ClusterWhatIf:
         nodes = pd.DataFrame(per_node.most_common(), columns=["node", "new_pods"]).astype({"new_pods": np.int64})
         question = f"How many more replicas of {target.name} fit{f' if we {change}' if str(change) else ''}?"
         return ReplicasAnswer(
-            question, self._inputs(), self._notices(change, dump, adoption), target.name, target.replicas,
-            per_node.total(), limit, nodes, unevaluated=self._unevaluated(dump, after),
-        )  # fmt: skip
+            question,
+            self._inputs(),
+            self._notices(change, dump, adoption),
+            target.name,
+            target.replicas,
+            per_node.total(),
+            limit,
+            nodes,
+            unevaluated=self._unevaluated(dump, after),
+        )
 
     def removable_nodes(self) -> RemovalAnswer:
         """Check for each node whether cluster-autoscaler could remove it, as `k8slab.removable_nodes` does.
@@ -435,14 +442,26 @@ class ClusterWhatIf:
         label = "simulating the change" if str(change) else "simulating the cluster as it is"
         with progress_bar(label, 2 + len(drains), show=self._progress, announce=False) as bar:
             return run_to_steady_state(
-                adoption, self._policy, self._seed, bar, drains if str(change) else (), lost, uncordon=change.uncordon,
-                order=order, unattached_drivers=unattached,
-            )  # fmt: skip
+                adoption,
+                self._policy,
+                self._seed,
+                bar,
+                drains if str(change) else (),
+                lost,
+                uncordon=change.uncordon,
+                order=order,
+                unattached_drivers=unattached,
+            )
 
     def _settle_again(
-        self, change: Change, dump: Dump, adoption: Adoption, order: int,
-        strategies: Mapping[str, Strategy], more_nodes: int,
-    ) -> SteadyState:  # fmt: skip
+        self,
+        change: Change,
+        dump: Dump,
+        adoption: Adoption,
+        order: int,
+        strategies: Mapping[str, Strategy],
+        more_nodes: int,
+    ) -> SteadyState:
         """Make a change again, with other update strategies for some workloads, and with more nodes."""
         if more_nodes:
             add_nodes(dump := dump.copy(), more_nodes, change.like)
@@ -471,9 +490,14 @@ def _adopt(
     dump: Dump, earlier: Adoption | None = None, progress: Callable[[float], None] = lambda share: None
 ) -> Adoption:
     return adopt(
-        dump, job_duration=FOREVER, pod_autoscalers=False, node_pools=False, job_deadlines=False, earlier=earlier,
+        dump,
+        job_duration=FOREVER,
+        pod_autoscalers=False,
+        node_pools=False,
+        job_deadlines=False,
+        earlier=earlier,
         progress=progress,
-    )  # fmt: skip
+    )
 
 
 def _time_of(dump: Dump) -> datetime | None:

@@ -28,9 +28,12 @@ def workload_table(
     ordered = sorted(names, key=lambda name: (running[1][name] / running[0][name] if running[0][name] else 1.0, name))
     rows = [(name, running[0][name], running[1][name], *endings.get(name, (COMPLETE, 0))) for name in ordered]
     columns = {
-        "workload": object, "running_before": np.int64, "running_after": np.int64, "rollout": object,
+        "workload": object,
+        "running_before": np.int64,
+        "running_after": np.int64,
+        "rollout": object,
         "running_old": np.int64,
-    }  # fmt: skip
+    }
     return pd.DataFrame(rows, columns=list(columns)).astype(columns)
 
 

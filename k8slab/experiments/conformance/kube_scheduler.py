@@ -310,9 +310,7 @@ def _steps(cluster: Cluster, workload: Workload, policy: Policy) -> Json:
 def _best(evaluation: Evaluation, nodes: NodeColumns) -> list[str]:
     best_total = evaluation.total[evaluation.feasible].max()
     return [
-        name
-        for row, name in enumerate(nodes.names)
-        if evaluation.feasible[row] and evaluation.total[row] == best_total
+        name for row, name in enumerate(nodes.names) if evaluation.feasible[row] and evaluation.total[row] == best_total
     ]
 
 

@@ -90,9 +90,15 @@ class AgentController:
         change, self._usage = 0.0 if self._usage is None else usage - self._usage, usage
         angle = 2 * math.pi * cluster.time_s / _DAY_S
         features = [
-            web.replicas / most, web.ready / most, web.pending / most, usage, change,
-            usage * most / max(web.ready, 1) / 2, math.sin(angle), math.cos(angle),
-        ]  # fmt: skip
+            web.replicas / most,
+            web.ready / most,
+            web.pending / most,
+            usage,
+            change,
+            usage * most / max(web.ready, 1) / 2,
+            math.sin(angle),
+            math.cos(angle),
+        ]
         mask = np.arange(most + 1) >= self.min_replicas
         replicas = self._ask(np.clip(features, -1, 1).astype(np.float32), mask)
         actions.scale(self.deployment, max(replicas, self.min_replicas))
@@ -146,10 +152,16 @@ class AutoscalingEnv(SimulatedEnvironment):
     _last: tuple[Any, Mask]
 
     def __init__(
-        self, cluster: Cluster | None = None, workload: Any = None, *,
-        autoscaler: HorizontalAutoscaler | ThresholdAutoscaler | None = None, until: str | float = "6h",
-        reward: Reward | None = None, render_mode: None = None, **settings: Any,
-    ) -> None:  # fmt: skip
+        self,
+        cluster: Cluster | None = None,
+        workload: Any = None,
+        *,
+        autoscaler: HorizontalAutoscaler | ThresholdAutoscaler | None = None,
+        until: str | float = "6h",
+        reward: Reward | None = None,
+        render_mode: None = None,
+        **settings: Any,
+    ) -> None:
         if not isinstance(autoscaler, _Autoscaler | None):
             raise InputError(f"autoscaler is {autoscaler!r}; expected a HorizontalAutoscaler or a ThresholdAutoscaler")
         minutes = duration_ns(until, "until", least_ns=1) // (60 * SECOND_NS) + 2
@@ -245,7 +257,10 @@ class AutoscalingEnv(SimulatedEnvironment):
         cost = web.replicas + _UNSERVED_COST * unserved / max(web.cpu_request_milli, 1)
         periods, self._time_ns = (now_ns - self._time_ns) / self._period_ns, now_ns
         info = {
-            "time_s": now_ns / SECOND_NS, "replicas": web.replicas, "ready": web.ready, "demand_milli": demand,
+            "time_s": now_ns / SECOND_NS,
+            "replicas": web.replicas,
+            "ready": web.ready,
+            "demand_milli": demand,
             "unserved_milli": unserved,
-        }  # fmt: skip
+        }
         return observation.copy(), mask, -cost * periods / (self._actions - 1), info

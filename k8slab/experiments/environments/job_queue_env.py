@@ -74,11 +74,17 @@ def _observation(candidates: Candidates, slots: int) -> dict[str, Any]:
     observation["free"][:] = np.clip((free + released) @ shares, 0, 1).T
     done_ns = 0 if inputs.progress is None else inputs.progress.done_ns[jobs]
     estimate_ns = np.maximum(table.estimate_ns[jobs] - done_ns, 0)
-    observation["jobs"][: len(jobs)] = np.column_stack([
-        np.ones(len(jobs)), _squashed(inputs.now_ns - table.submit_ns[jobs], _HOUR_NS),
-        _squashed(estimate_ns, _HOUR_NS), table.total[jobs] @ shares, _squashed(table.size[jobs], 8),
-        inputs.shares()[table.tenant[jobs]], _squashed(table.priority[jobs].astype(np.float64), 1000),
-    ]).clip(-1, 1)  # fmt: skip
+    observation["jobs"][: len(jobs)] = np.column_stack(
+        [
+            np.ones(len(jobs)),
+            _squashed(inputs.now_ns - table.submit_ns[jobs], _HOUR_NS),
+            _squashed(estimate_ns, _HOUR_NS),
+            table.total[jobs] @ shares,
+            _squashed(table.size[jobs], 8),
+            inputs.shares()[table.tenant[jobs]],
+            _squashed(table.priority[jobs].astype(np.float64), 1000),
+        ]
+    ).clip(-1, 1)
     observation["waiting"][:] = _squashed(len(parts.tracker.waiting), slots)
     observation["action_mask"][: len(jobs)] = fits
     # On an idle cluster, no event might ever follow.
@@ -129,10 +135,17 @@ class JobQueueEnv(SimulatedEnvironment):
     """
 
     def __init__(
-        self, cluster: Cluster | None = None, workload: Any = None, *, queue: QueueLike = "easy", slots: int = 32,
-        until: str | float | None = "completion", reward: Reward | None = None, render_mode: None = None,
+        self,
+        cluster: Cluster | None = None,
+        workload: Any = None,
+        *,
+        queue: QueueLike = "easy",
+        slots: int = 32,
+        until: str | float | None = "completion",
+        reward: Reward | None = None,
+        render_mode: None = None,
         **settings: Any,
-    ) -> None:  # fmt: skip
+    ) -> None:
         if workload is None:
             cluster = example_trace(1).pool()[0] if cluster is None else cluster
             workload, settings = example_jobs, {"load_factor": _DEFAULT_LOAD_FACTOR, **settings}
@@ -150,9 +163,11 @@ class JobQueueEnv(SimulatedEnvironment):
             emit_warnings([Notice("pod-queue", message, 1)])
         shapes = {key: value.shape for key, value in _blank(self.slots).items()}
         self.observation_space = spaces.Dict(
-            action_mask=spaces.MultiBinary(self.slots + 1), free=unit_box(*shapes["free"]),
-            jobs=unit_box(*shapes["jobs"], low=-1.0), waiting=unit_box(1),
-        )  # fmt: skip
+            action_mask=spaces.MultiBinary(self.slots + 1),
+            free=unit_box(*shapes["free"]),
+            jobs=unit_box(*shapes["jobs"], low=-1.0),
+            waiting=unit_box(1),
+        )
 
     def baseline_action(self) -> int:
         """Return the slot of the job that `queue` starts, or `slots`. Following it gives the result of `simulation`."""

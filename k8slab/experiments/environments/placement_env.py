@@ -62,10 +62,15 @@ class PlacementEnv(Environment):
     """
 
     def __init__(
-        self, cluster: Cluster | None = None, workload: Workload | None = None, *,
-        policy: str | Policy = "kube-default", order: str = "shuffled", reward: Reward | None = None,
+        self,
+        cluster: Cluster | None = None,
+        workload: Workload | None = None,
+        *,
+        policy: str | Policy = "kube-default",
+        order: str = "shuffled",
+        reward: Reward | None = None,
         render_mode: None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         task = PlacementTask(cluster, workload, policy, order)
         super().__init__(len(task.cluster), reward, render_mode)
         self.cluster, self.workload, self.resources = task.cluster, task.workload, task.observer.resources
@@ -143,9 +148,15 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
     metadata = {"autoreset_mode": AutoresetMode.NEXT_STEP}  # noqa: RUF012
 
     def __init__(
-        self, num_envs: int, cluster: Cluster | None = None, workload: Workload | None = None, *,
-        policy: str | Policy = "kube-default", order: str = "shuffled", reward: Reward | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        num_envs: int,
+        cluster: Cluster | None = None,
+        workload: Workload | None = None,
+        *,
+        policy: str | Policy = "kube-default",
+        order: str = "shuffled",
+        reward: Reward | None = None,
+    ) -> None:
         self.num_envs = check_integer(num_envs, "num_envs", 1)
         task = PlacementTask(cluster, workload, policy, order)
         self.cluster, self.workload, self.resources = task.cluster, task.workload, task.observer.resources

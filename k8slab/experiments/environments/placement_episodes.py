@@ -110,9 +110,22 @@ class Episodes:
         order = self._inputs[k][1]
         node_rows, evictions, devices = in_workload_order(decisions, order)
         return Placement(
-            task.cluster, task.workload, task.recorded_policy(run), run.seed, run.ties, order, node_rows, "stepwise",
-            np.nan, evictions, devices, decisions.starts, None, decisions.given_up, "devices",
-        )  # fmt: skip
+            task.cluster,
+            task.workload,
+            task.recorded_policy(run),
+            run.seed,
+            run.ties,
+            order,
+            node_rows,
+            "stepwise",
+            np.nan,
+            evictions,
+            devices,
+            decisions.starts,
+            None,
+            decisions.given_up,
+            "devices",
+        )
 
 
 class CompiledEpisodes(Episodes):
@@ -138,10 +151,20 @@ class CompiledEpisodes(Episodes):
         is_exact = bool((scale[:-1] < 2.0**23 * np.maximum(units, 1)).all() and gpu_request.max() < 2**23)
         observed = np.stack([self._observed] * count)
         self._arrays = episodes.Episodes(
-            requests, allowed, scale, is_exact, size, np.tile(np.arange(self.length), (count, 1)),
-            np.full((count, self.length), -1), self.position, np.stack([self._nodes] * count),
-            np.empty(free.shape[1], np.int64), observed, self.observations["request"], self.observations["action_mask"],
-        )  # fmt: skip
+            requests,
+            allowed,
+            scale,
+            is_exact,
+            size,
+            np.tile(np.arange(self.length), (count, 1)),
+            np.full((count, self.length), -1),
+            self.position,
+            np.stack([self._nodes] * count),
+            np.empty(free.shape[1], np.int64),
+            observed,
+            self.observations["request"],
+            self.observations["action_mask"],
+        )
         self._observe_arrays()
 
     def _observe_arrays(self) -> None:
@@ -183,10 +206,13 @@ def new_episodes(task: PlacementTask, count: int) -> Episodes:
         return type(item) is GpuDeviceFit or is_static(item)
 
     is_compiled = (
-        len(policy.profiles) == 1 and policy.sampling is None and policy.checks_fit
-        and all(map(is_supported, policy.filters)) and not unsupported_field(policy, snapshot.pods.specs.values)
+        len(policy.profiles) == 1
+        and policy.sampling is None
+        and policy.checks_fit
+        and all(map(is_supported, policy.filters))
+        and not unsupported_field(policy, snapshot.pods.specs.values)
         and (devices is None or type(devices) is GpuAllocation)
         and (devices is None or not (devices.slicing or devices.depends_on_other_resources))
         and not (len(snapshot.nominated.pods) or snapshot.incoming.adjusted or may_preempt(task.initial).any())
-    )  # fmt: skip
+    )
     return (CompiledEpisodes if is_compiled else Episodes)(task, count)

@@ -91,9 +91,15 @@ class SimulatedEnvironment(Environment):
     _is_running = False
 
     def __init__(
-        self, actions: int, cluster: Cluster, workload: Any, until: str | float | None, settings: Mapping[str, Any],
-        reward: Reward | None, render_mode: None,
-    ) -> None:  # fmt: skip
+        self,
+        actions: int,
+        cluster: Cluster,
+        workload: Any,
+        until: str | float | None,
+        settings: Mapping[str, Any],
+        reward: Reward | None,
+        render_mode: None,
+    ) -> None:
         super().__init__(actions, reward, render_mode)
         for name in sorted(settings.keys() - _SETTINGS):
             raise UnknownName("argument", name, _SETTINGS, "The seed is an argument of reset.")

@@ -101,9 +101,15 @@ def execute(
 
 
 def execute_all(
-    call: Callable[[Task], Result], tasks: Sequence[Task], collect: Callable[[list[Result]], Total], label: str, *,
-    workers: int | None, progress: bool, client: Client | None = None,
-) -> Total:  # fmt: skip
+    call: Callable[[Task], Result],
+    tasks: Sequence[Task],
+    collect: Callable[[list[Result]], Total],
+    label: str,
+    *,
+    workers: int | None,
+    progress: bool,
+    client: Client | None = None,
+) -> Total:
     """`execute` with a progress bar, and collect the results in task order. After Ctrl-C, collect the finished ones."""
     results: dict[int, Result] = {}
     with progress_bar(label, len(tasks), show=progress) as bar:

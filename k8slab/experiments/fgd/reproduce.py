@@ -193,9 +193,7 @@ def _traces(folder: Path | None, names: Iterable[str] | None) -> list[str]:
     requested = list(dict.fromkeys(names or ())) or list(TRACES if folder else TRACES[:1])
     if folder is None and requested != ["default"]:
         other = next(name for name in requested if name != "default")
-        raise InputError(
-            f"trace {other!r}: only 'default' is embedded. Pass the folder of the published CSVs"
-        )
+        raise InputError(f"trace {other!r}: only 'default' is embedded. Pass the folder of the published CSVs")
     return requested
 
 

@@ -93,15 +93,26 @@ def run_fgd(trace: Trace, policy: str | Policy, seed: int, arrivals: Arrivals | 
     placed = kernels.GpuPlacement(*(np.zeros(pods, dtype=np.int64) for _ in kernels.GpuPlacement._fields))
     if isinstance(policy, str):
         kernels.place(
-            _CODES[policy], nodes, trace.shapes, trace.pod_shape[order.pod_rows], trace.pod_memory[order.pod_rows],
-            trace.typical, LARGEST, kernels.scratch_for(nodes, trace.shapes, pods), order.words.copy(),
-            order.cursors.copy(), placed,
+            _CODES[policy],
+            nodes,
+            trace.shapes,
+            trace.pod_shape[order.pod_rows],
+            trace.pod_memory[order.pod_rows],
+            trace.typical,
+            LARGEST,
+            kernels.scratch_for(nodes, trace.shapes, pods),
+            order.words.copy(),
+            order.cursors.copy(),
+            placed,
         )
     else:
         _place(trace, policy, seed, order, nodes, placed)
     requested = trace.pod_milli[order.pod_rows]
     return FgdRun(
-        trace, policy if isinstance(policy, str) else policy.name, seed, order.pod_rows,
+        trace,
+        policy if isinstance(policy, str) else policy.name,
+        seed,
+        order.pod_rows,
         np.append(order.node_rows, -1)[placed.node],
         placed.devices,
         np.cumsum(requested),

@@ -44,7 +44,6 @@ LOAD_TENTHS: Final = 13  # total demand, in tenths of GPU capacity
 WATCHERS: Final = 10
 
 
-
 @dataclass(frozen=True, eq=False)
 class Trace:
     """A cluster and the pods of a trace as kernel inputs, both sorted by name.
@@ -146,9 +145,7 @@ def _stamp(file: Path) -> tuple[int, int]:
 
 
 @functools.lru_cache(maxsize=len(TRACES))
-def _read_trace(
-    folder: Path | None, name: str, files: tuple[str, str], stamps: tuple[tuple[int, int], ...]
-) -> Trace:
+def _read_trace(folder: Path | None, name: str, files: tuple[str, str], stamps: tuple[tuple[int, int], ...]) -> Trace:
     node_file, pod_file = files
     cluster, workload = openb(folder, pods=name)
     _check_devices(cluster, node_file)

@@ -263,10 +263,12 @@ class QueueComparison(TrialResult):
         self.metrics: dict[str, Metrics] = {name: _metrics(run, warmup) for name, run in self.runs.items()}
         every = [(name, run.simulation.seed, self.metrics[name], run.notices) for name, run in self.runs.items()]
         every += repeats or ()
-        frame = pd.DataFrame([
-            {"queue": queue, "seed": seed, **{name: value for name, (value, _) in metrics.items()}}
-            for queue, seed, metrics, _ in every
-        ])  # fmt: skip
+        frame = pd.DataFrame(
+            [
+                {"queue": queue, "seed": seed, **{name: value for name, (value, _) in metrics.items()}}
+                for queue, seed, metrics, _ in every
+            ]
+        )
         complete = frame.groupby("seed")["queue"].transform("size") == len(self.runs)
         self.frame = frame[complete | (frame.index < len(self.runs))].reset_index(drop=True)
         self.notices = tuple(dict.fromkeys(notice for *_, notices in every for notice in notices))
@@ -409,10 +411,13 @@ class QueueComparison(TrialResult):
         if has_interruptions(self.jobs) and all(hasattr(run.frames, "job_segments") for run in self.runs.values()):
             frames["job_segments"] = self._by_queue("job_segments")
         return ResultWriter(output, "replay").write(
-            frames | self.kueue_frames, self.manifest(), about=self._about, notices=list(map(asdict, self.notices)),
+            frames | self.kueue_frames,
+            self.manifest(),
+            about=self._about,
+            notices=list(map(asdict, self.notices)),
             units={name: unit for name, (_, unit) in next(iter(self.metrics.values())).items()},
             share_curves=[run.frames.share_curves._asdict() if len(self.jobs) else None for run in self.runs.values()],
-        )  # fmt: skip
+        )
 
     @cached_property
     def _about(self) -> dict[str, Any]:
@@ -432,9 +437,11 @@ class QueueComparison(TrialResult):
             **({"custom_metrics": run.custom_metrics, "sections": sections} if simulation.reporters else {}),
             "gpus": sum(total / (1000 if name == GPU else 1) for name, total in totals if is_gpu(name)),
             "deterministic": no_choice and not any(drawn) and all(isinstance(p, Workload) for p in simulation.parts),
-            "nodes": run.nodes_text(), "cores": float(simulation.cluster.totals()[0] / 1000),
-            "policy": f"{simulation.policy.name}: {simulation.policy.summary}", "sources": run.input_summary.sources,
-        }  # fmt: skip
+            "nodes": run.nodes_text(),
+            "cores": float(simulation.cluster.totals()[0] / 1000),
+            "policy": f"{simulation.policy.name}: {simulation.policy.summary}",
+            "sources": run.input_summary.sources,
+        }
 
     def report(self) -> str:
         """Return the report as self-contained HTML."""

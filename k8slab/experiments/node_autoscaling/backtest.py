@@ -301,9 +301,14 @@ class Backtest(TrialResult):
     def manifest(self) -> dict[str, Any]:
         """Return the versions, inputs, variants and seeds that determine the result."""
         return {
-            "kind": "backtest", "versions": manifests.versions(), **(self.setup or {}), "names": list(self.names),
-            "seeds": self.frame["seed"].unique().tolist(), "slo_ns": self.slo_ns, "until_ns": self.until_ns,
-        }  # fmt: skip
+            "kind": "backtest",
+            "versions": manifests.versions(),
+            **(self.setup or {}),
+            "names": list(self.names),
+            "seeds": self.frame["seed"].unique().tolist(),
+            "slo_ns": self.slo_ns,
+            "until_ns": self.until_ns,
+        }
 
     def write_tables(self, output: OutputFolder) -> list[Path]:
         """Add runs.csv, summary.csv, differences.csv, manifest.json and result.json to an open output folder."""
@@ -386,9 +391,11 @@ def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> S
         except InputError as error:
             raise InputError(f"{name} cannot start on the run's cluster or on its own node groups: {error}") from error
     return simulation.replaced(
-        cluster=cluster, workload=parts, autoscalers=[item for item in items if not _is_custom(item)],
+        cluster=cluster,
+        workload=parts,
+        autoscalers=[item for item in items if not _is_custom(item)],
         controllers=[item for item in items if _is_custom(item)],
-    )  # fmt: skip
+    )
 
 
 def _is_custom(item: object) -> bool:

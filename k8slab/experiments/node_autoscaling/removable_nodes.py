@@ -201,9 +201,12 @@ class _DrainSimulator:
         self._feasibility = FeasibilityCache(policy, state, [], lambda: none)
         self._budget_of = self._budgets()
         self._running = RunningPods(
-            state, lambda rows: np.zeros(len(rows), dtype=np.bool_), bare_block=bare_block,
-            custom_block=bare_block, protected=lambda rows: self._budget_of[rows] >= 0,
-        )  # fmt: skip
+            state,
+            lambda rows: np.zeros(len(rows), dtype=np.bool_),
+            bare_block=bare_block,
+            custom_block=bare_block,
+            protected=lambda rows: self._budget_of[rows] >= 0,
+        )
         rows = self._running.rows()
         self._rows = rows[np.argsort(state.pod_node[rows], kind="stable")]
         self._nodes = state.pod_node[self._rows].astype(np.int64)
@@ -331,9 +334,17 @@ class _DrainSimulator:
             batch = part[use_kernel[part]]
             failed = np.empty(len(batch), dtype=np.int64)
             simulate_each_drain(
-                nodes[batch], head, next_pod, classes, feasibility.request, feasibility.matrix(), free,
-                feasibility.is_open(), target, failed,
-            )  # fmt: skip
+                nodes[batch],
+                head,
+                next_pod,
+                classes,
+                feasibility.request,
+                feasibility.matrix(),
+                free,
+                feasibility.is_open(),
+                target,
+                failed,
+            )
             unplaced[batch] = failed
             report(len(batch))
             for index in part[~use_kernel[part]].tolist():

@@ -153,13 +153,17 @@ class Counterfactual(TrialResult):
         tests[~np.isfinite(other - base).all(axis=1)] = None
         return pd.DataFrame(
             {
-                "metric": np.array(names, dtype=object), "base": base.mean(axis=1), "other": other.mean(axis=1),
+                "metric": np.array(names, dtype=object),
+                "base": base.mean(axis=1),
+                "other": other.mean(axis=1),
                 "difference": (other - base).mean(axis=1),
-                "low": tests["low"].to_numpy(float), "high": tests["high"].to_numpy(float),
-                "verdict": tests["verdict"].fillna("").to_numpy(object), "pairs": np.full(len(names), len(self.pairs)),
+                "low": tests["low"].to_numpy(float),
+                "high": tests["high"].to_numpy(float),
+                "verdict": tests["verdict"].fillna("").to_numpy(object),
+                "pairs": np.full(len(names), len(self.pairs)),
                 "unit": np.array([self.pairs[0][0][name][1] for name in names], dtype=object),
             }
-        )  # fmt: skip
+        )
 
     @cached_property
     def changed_metrics(self) -> list[str]:
@@ -247,10 +251,13 @@ class Counterfactual(TrialResult):
         rows = reader.frame("runs").to_dict("records")
         runs = [{name: (row[name], unit) for name, unit in saved["units"].items()} for row in rows]
         vars(result).update(
-            pairs=list(zip(runs[::2], runs[1::2], strict=True)), seeds=tuple(reader.manifest["seeds"]),
-            notices=saved["notices"], _methods=saved["methods"], _manifest=reader.manifest,
+            pairs=list(zip(runs[::2], runs[1::2], strict=True)),
+            seeds=tuple(reader.manifest["seeds"]),
+            notices=saved["notices"],
+            _methods=saved["methods"],
+            _manifest=reader.manifest,
             _pods=reader.frame("pod_pairs"),
-        )  # fmt: skip
+        )
         return result
 
     def pods(self) -> pd.DataFrame:
@@ -281,11 +288,15 @@ class Counterfactual(TrialResult):
     def _manifest(self) -> dict[str, Any]:
         base, changes = self.base.manifest(), text.changed_settings(self.base.simulation, self.other.simulation)
         return {
-            "kind": "counterfactual", "versions": base["versions"], "seeds": list(self.seeds),
-            "until_ns": self.base.until_ns, "changes": {name: list(texts) for name, texts in changes.items()},
+            "kind": "counterfactual",
+            "versions": base["versions"],
+            "seeds": list(self.seeds),
+            "until_ns": self.base.until_ns,
+            "changes": {name: list(texts) for name, texts in changes.items()},
             "uncompared_metrics": sorted(self.pairs[0][0].keys() ^ self.pairs[0][1].keys()),
-            "base": base, "other": self.other.manifest(),
-        }  # fmt: skip
+            "base": base,
+            "other": self.other.manifest(),
+        }
 
     @cached_property
     def _methods(self) -> str:

@@ -67,9 +67,14 @@ class Run(RunRecord):
     """
 
     def __init__(
-        self, simulation: Simulation, world: World, seconds: float, *, interrupted: bool = False,
+        self,
+        simulation: Simulation,
+        world: World,
+        seconds: float,
+        *,
+        interrupted: bool = False,
         to_completion: bool = False,
-    ) -> None:  # fmt: skip
+    ) -> None:
         super().__init__(simulation, world, interrupted=interrupted, to_completion=to_completion)
         self.seconds = seconds
 
@@ -160,9 +165,14 @@ class Run(RunRecord):
     # -- Counterfactuals -----------------------------------------------------------------
 
     def counterfactual(
-        self, policy: Any = None, *, seeds: Iterable[int] | int = 1, workers: int | None = None, progress: bool = True,
+        self,
+        policy: Any = None,
+        *,
+        seeds: Iterable[int] | int = 1,
+        workers: int | None = None,
+        progress: bool = True,
         **changes: Any,
-    ) -> Counterfactual:  # fmt: skip
+    ) -> Counterfactual:
         """Repeat the run with another policy or other settings, and compare the results.
 
         Both runs of a pair use the same seed, so they draw the same arrivals, lifetimes and faults.
@@ -267,9 +277,7 @@ class Run(RunRecord):
             rows.append((metric_label(name), format_metric(*self.metrics[name])))
         return TextTable(rows, columns=["metric", self.simulation.policy.name])
 
-    def to_latex(
-        self, path: str | Path | None = None, *, caption: str | None = None, label: str | None = None
-    ) -> str:
+    def to_latex(self, path: str | Path | None = None, *, caption: str | None = None, label: str | None = None) -> str:
         """Return the metrics as a LaTeX table, which needs the package booktabs.
 
         Parameters

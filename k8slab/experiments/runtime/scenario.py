@@ -160,7 +160,10 @@ def build_scenario(
     classes = reader.table(settings.get("priority_classes", {}), "[priority_classes]")
     reader.checked("[priority_classes]" if classes else "", all_rules, namespaces, classes)
     simulation = reader.checked(
-        "", Simulation if adoption is None else partial(_continue_dump, adoption), cluster, parts,
+        "",
+        Simulation if adoption is None else partial(_continue_dump, adoption),
+        cluster,
+        parts,
         autoscalers=autoscalers,
         faults=faults,
         updates=[reader.build(WorkloadUpdate, *entry) for entry in reader.tables(settings, "update")],
@@ -172,7 +175,7 @@ def build_scenario(
         seed=settings.get("seed", 0),
         gpu_model=settings.get("gpu_model", "devices"),
         **{key: settings[key] for key in _JOB_KEYS if key in settings},
-    )  # fmt: skip
+    )
     # Some errors, such as an autoscaler with an unknown deployment, appear only at startup. Add the file name to them.
     reader.checked("", simulation.check)
     return Scenario(simulation, until, source)
@@ -312,12 +315,14 @@ class _Reader:
     def stream(self, table: Table, where: str, cluster: Cluster) -> PodStream:
         """Read a [[stream]]. Its `pods` table has `requests`, `classes` (random sizes) or `file`."""
         result: PodStream = self.build(
-            PodStream, table, where,
+            PodStream,
+            table,
+            where,
             pods=partial(self.shapes, cluster=cluster),
             arrivals=self.arrivals,
             lifetimes=self.distribution,
             usage=partial(self.build, Usage),
-        )  # fmt: skip
+        )
         return result
 
     def arrivals(self, value: Any, where: str) -> Any:
@@ -363,11 +368,15 @@ class _Reader:
             )
             tolerated = parse_tolerations(",".join(template.tolerations))
             return Workload.of(
-                ["shape"], vector[None], schema, priority=[template.priority],
-                namespaces=Codes.constant(template.namespace, 1), tolerations=Codes.constant(tolerated, 1),
+                ["shape"],
+                vector[None],
+                schema,
+                priority=[template.priority],
+                namespaces=Codes.constant(template.namespace, 1),
+                tolerations=Codes.constant(tolerated, 1),
                 labels={key: Codes.constant(value, 1) for key, value in template.pod_labels().items()},
                 specs=Codes.constant(template.pod_spec(), 1) if template.spec else None,
-            )  # fmt: skip
+            )
         self.check_keys(table, ("classes", "pods", "seed"), where)
         # Without initial nodes, the pods are sized for a synthetic cluster.
         sizes = {"pods": 10 * len(cluster) or 100, "classes": 20, "seed": 0, **table}
@@ -397,8 +406,11 @@ class _Reader:
         """Read the [[namespace]] tables, with their `quotas` and `limits`."""
         return [
             self.build(
-                Namespace, table, where, quotas=partial(self.build_each, Quota),
-                limits=partial(self.build_each, LimitRange)
+                Namespace,
+                table,
+                where,
+                quotas=partial(self.build_each, Quota),
+                limits=partial(self.build_each, LimitRange),
             )
             for table, where in self.tables(settings, "namespace")
         ]
@@ -426,8 +438,13 @@ class _Reader:
         return str(name)
 
     def build(
-        self, kind: type, value: Any, where: str, *, extra: tuple[str, ...] = (),
-        **converters: Callable[[Any, str], Any]
+        self,
+        kind: type,
+        value: Any,
+        where: str,
+        *,
+        extra: tuple[str, ...] = (),
+        **converters: Callable[[Any, str], Any],
     ) -> Any:
         """Build a dataclass from the keys of a table. `converters` maps keys to functions that parse their values."""
         assert is_dataclass(kind), f"{kind} has no fields to read"

@@ -310,9 +310,12 @@ class Simulation:
         return run
 
     def start(
-        self, until: str | int | float | None = "1d", *, node_groups: Sequence[NodeGroup] = (),
+        self,
+        until: str | int | float | None = "1d",
+        *,
+        node_groups: Sequence[NodeGroup] = (),
         progress: Progress = True,
-    ) -> SteppedRun:  # fmt: skip
+    ) -> SteppedRun:
         """Begin a run that advances in steps, and can be inspected, changed and forked in between.
 
         Parameters
@@ -401,13 +404,25 @@ class Simulation:
             The new simulation.
         """
         arguments: dict[str, Any] = {
-            "autoscalers": self.autoscalers, "faults": self.faults, "health": self.health, "store": self.store,
-            "policy": self.policy, "namespaces": self.namespaces, "priority_classes": self.priority_classes,
-            "seed": self.seed, "gpu_model": self.gpu_model, "controllers": self.controllers,
-            "queue": self.queue, "tenant_weights": self.tenant_weights, "load_factor": self.load_factor,
-            "checkpoints": self.checkpoints, "speed": self.speed, "kueue": self.kueue,
-            "reporters": self.reporters, "updates": self.updates,
-        }  # fmt: skip
+            "autoscalers": self.autoscalers,
+            "faults": self.faults,
+            "health": self.health,
+            "store": self.store,
+            "policy": self.policy,
+            "namespaces": self.namespaces,
+            "priority_classes": self.priority_classes,
+            "seed": self.seed,
+            "gpu_model": self.gpu_model,
+            "controllers": self.controllers,
+            "queue": self.queue,
+            "tenant_weights": self.tenant_weights,
+            "load_factor": self.load_factor,
+            "checkpoints": self.checkpoints,
+            "speed": self.speed,
+            "kueue": self.kueue,
+            "reporters": self.reporters,
+            "updates": self.updates,
+        }
         optional = "kueue", "checkpoints", "speed"
         overrides = {name: value for name, value in changes.items() if value is not None or name in optional}
         cluster, workload = overrides.pop("cluster", self.cluster), overrides.pop("workload", self.parts)
@@ -436,7 +451,9 @@ class Simulation:
         return {
             "versions": manifest.versions(),
             "cluster": {
-                "sha256": self.cluster.content_hash(), "nodes": len(self.cluster), "source": self.cluster.source,
+                "sha256": self.cluster.content_hash(),
+                "nodes": len(self.cluster),
+                "source": self.cluster.source,
             },
             "parts": [describe_part(part) for part in self.parts],
             "autoscalers": [repr(item) for item in self.autoscalers],
@@ -448,7 +465,8 @@ class Simulation:
             "policy": self.policy.arguments(),
             "namespaces": [repr(item) for item in self.namespaces],
             "priority_classes": self.priority_classes,
-            "seed": self.seed, "gpu_model": self.gpu_model,
+            "seed": self.seed,
+            "gpu_model": self.gpu_model,
             **({"queue": self.queue.describe()} if needs_job_scheduler(self.queue, self.parts) else {}),
             **({"tenant_weights": dict(self.tenant_weights)} if self.tenant_weights else {}),
             **({} if self.checkpoints is None else {"checkpoints": repr(self.checkpoints)}),
@@ -457,7 +475,7 @@ class Simulation:
             **({} if self.load_factor == 1 else {"load_factor": self.load_factor}),
             **({"reporters": self._describe_reporters()} if self.reporters else {}),
             **({"actions": [[at, *map(str, actions)] for at, actions in self._actions]} if self._actions else {}),
-        }  # fmt: skip
+        }
 
     def _describe_controllers(self) -> dict[str, str]:
         from k8slab.application.custom_controllers.protocol import read_settings

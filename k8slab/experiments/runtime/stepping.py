@@ -194,9 +194,12 @@ class SteppedRun:
         return self
 
     def advance_until(
-        self, condition: Callable[[ClusterView], object], *, timeout: Duration | None = None,
+        self,
+        condition: Callable[[ClusterView], object],
+        *,
+        timeout: Duration | None = None,
         every: Duration | None = None,
-    ) -> bool:  # fmt: skip
+    ) -> bool:
         """Simulate until a condition holds. If it holds already, the time does not change.
 
         Parameters

@@ -78,9 +78,14 @@ class ResultWriter:
     def finish(self, **attributes: Any) -> Path:
         """Write the index, with the JSON-compatible parts of the result that are in no other file."""
         index = {
-            "format": FORMAT, "version": VERSION, "k8slab": __version__, "kind": self._kind,
-            "files": self._checksums, "frames": self._frames, "attributes": attributes,
-        }  # fmt: skip
+            "format": FORMAT,
+            "version": VERSION,
+            "k8slab": __version__,
+            "kind": self._kind,
+            "files": self._checksums,
+            "frames": self._frames,
+            "attributes": attributes,
+        }
         return self._output.write_text(INDEX, json.dumps({**index, "sha256": _index_checksum(index)}, indent=1) + "\n")
 
     def _write(self, name: str, parts: Iterable[bytes]) -> Path:

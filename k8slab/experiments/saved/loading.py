@@ -124,12 +124,18 @@ def _load_comparison(reader: ResultReader, custom: tuple[Policy, ...]) -> Compar
     cluster, workload = decode_inputs(reader.archive)
     policies = {policy.name: policy for policy in _policies(manifest["policies"], custom)}
     comparison = Comparison(
-        cluster, workload, tuple(policies.values()), tuple(manifest["seeds"]),
+        cluster,
+        workload,
+        tuple(policies.values()),
+        tuple(manifest["seeds"]),
         departures=np.array(manifest["departures"], dtype=np.int64) if "departures" in manifest else None,
-        dominant=attributes["dominant"], current=attributes["current"],
-        frame=frame, curves=reader.frame("curves"), timings=frame[["policy", "seed"]].assign(seconds=np.nan),
+        dominant=attributes["dominant"],
+        current=attributes["current"],
+        frame=frame,
+        curves=reader.frame("curves"),
+        timings=frame[["policy", "seed"]].assign(seconds=np.nan),
         **{name: manifest[name] for name in ("order", "baseline", "daemons_first", "node_order", "gpu_model")},
-    )  # fmt: skip
+    )
     examples = {}
     for name, decisions in json.loads(reader.archive[DECISIONS]).items():
         ordered = order_nodes(cluster, comparison.node_order, decisions["values"]["seed"])

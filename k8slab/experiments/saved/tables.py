@@ -50,10 +50,12 @@ def decode_frame(content: bytes, file: str, columns: Sequence[Column]) -> pd.Dat
         na_values={at: [""] for at in numeric},
         skip_blank_lines=False,
     )
-    return pd.DataFrame({
-        column["name"]: cells[at].astype(numeric[at]) if at in numeric else _decode_text(cells[at], column)
-        for at, column in enumerate(columns)
-    })  # fmt: skip
+    return pd.DataFrame(
+        {
+            column["name"]: cells[at].astype(numeric[at]) if at in numeric else _decode_text(cells[at], column)
+            for at, column in enumerate(columns)
+        }
+    )
 
 
 def _decode_text(cells: pd.Series[Any], column: Column) -> pd.Series[Any]:

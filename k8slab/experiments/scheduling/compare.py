@@ -144,12 +144,22 @@ def compare(
         ordered = [runs[key] for key in sorted(runs, key=lambda key: (chosen.index(key.policy), position[key.seed]))]
         frame = pd.DataFrame([run.row for run in ordered])
         return Comparison(
-            cluster=cluster, workload=workload, policies=chosen, seeds=all_seeds, order=order, departures=departs_at,
-            baseline=reference, dominant=dominant_resource(cluster, workload), frame=frame,
+            cluster=cluster,
+            workload=workload,
+            policies=chosen,
+            seeds=all_seeds,
+            order=order,
+            departures=departs_at,
+            baseline=reference,
+            dominant=dominant_resource(cluster, workload),
+            frame=frame,
             curves=curves_frame(ordered, measured_resources(cluster)),
             timings=frame[["policy", "seed"]].assign(seconds=[run.seconds for run in ordered]),
-            node_order=node_order, gpu_model=gpu_model, current=current, daemons_first=daemons_first,
-        )  # fmt: skip
+            node_order=node_order,
+            gpu_model=gpu_model,
+            current=current,
+            daemons_first=daemons_first,
+        )
 
     # Seed by seed, so that an interrupted comparison still has paired runs.
     tasks = Product(all_seeds, chosen, [node_order])
@@ -212,10 +222,19 @@ def rerun(
     cluster, workload = recorded_inputs(recorded, cluster, workload)
     manifests.check_inputs(recorded, cluster, workload)
     result = compare(
-        cluster, workload, manifests.policies(recorded, policies), recorded["seeds"],
-        order=recorded["order"], departures=recorded.get("departures"), baseline=recorded["baseline"],
-        node_order=recorded.get("node_order", "given"), gpu_model=recorded.get("gpu_model", "pooled"),
-        daemons_first=recorded.get("daemons_first", False), progress=progress, workers=workers, metrics=metrics,
+        cluster,
+        workload,
+        manifests.policies(recorded, policies),
+        recorded["seeds"],
+        order=recorded["order"],
+        departures=recorded.get("departures"),
+        baseline=recorded["baseline"],
+        node_order=recorded.get("node_order", "given"),
+        gpu_model=recorded.get("gpu_model", "pooled"),
+        daemons_first=recorded.get("daemons_first", False),
+        progress=progress,
+        workers=workers,
+        metrics=metrics,
     )
     if not _has_hash(result, recorded["result"]["sha256"]):
         differing = manifests.differing_versions(recorded)

@@ -311,9 +311,15 @@ class Comparison(TrialResult):
         chosen = self.policies[self._names.index(policy)]
         order = order_pods(self.workload, self.order, seed, self.daemons_first)
         return schedule(
-            self.cluster, self.workload, chosen, seed=seed, order=order, node_order=self.node_order,
-            departures=reorder_departures(self.departures, order), gpu_model=self.gpu_model,
-        )  # fmt: skip
+            self.cluster,
+            self.workload,
+            chosen,
+            seed=seed,
+            order=order,
+            node_order=self.node_order,
+            departures=reorder_departures(self.departures, order),
+            gpu_model=self.gpu_model,
+        )
 
     def example_placements(self) -> dict[str, Placement]:
         """Return the runs that the report shows node by node. They are cached, and saved with the comparison.

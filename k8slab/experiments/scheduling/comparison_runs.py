@@ -102,8 +102,16 @@ class Runner:
         cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload
         order = order_pods(workload, self.order, task.seed, self.daemons_first)
         return place_columns(
-            cluster, workload, task.policy, build_columns(cluster, workload, order),
-            seed=task.seed, ties=task.policy.ties, arrival=order, path=None, progress=checkpoint,
-            departs_at=reorder_departures(self.departures, order), other_pods=(self.run_count - 1) * len(workload),
+            cluster,
+            workload,
+            task.policy,
+            build_columns(cluster, workload, order),
+            seed=task.seed,
+            ties=task.policy.ties,
+            arrival=order,
+            path=None,
+            progress=checkpoint,
+            departs_at=reorder_departures(self.departures, order),
+            other_pods=(self.run_count - 1) * len(workload),
             gpu_model=self.gpu_model,
-        )  # fmt: skip
+        )

@@ -39,9 +39,15 @@ def measure_sensitivity(comparison: Comparison, workers: int | None, progress: b
         if order != comparison.node_order
     ]
     runner = Runner(
-        comparison.cluster, comparison.workload, comparison.order, comparison.daemons_first, comparison.departures,
-        comparison.gpu_model, metrics={}, run_count=len(comparison.frame) + len(tasks),
-    )  # fmt: skip
+        comparison.cluster,
+        comparison.workload,
+        comparison.order,
+        comparison.daemons_first,
+        comparison.departures,
+        comparison.gpu_model,
+        metrics={},
+        run_count=len(comparison.frame) + len(tasks),
+    )
     values = {(name, comparison.node_order): float(value) for name, value in first[metric].items()}
     with progress_bar("checking node orders", len(tasks), show=progress) as bar:
         for task, run in runner.execute(tasks, workers, bar):
@@ -53,8 +59,15 @@ def measure_sensitivity(comparison: Comparison, workers: int | None, progress: b
         results = {order.replace("-", "_"): values[name, order] if name in checked else np.nan for order in _ORDERS}
         order_range = round(float(np.ptp(list(results.values()))), 6)
         noise = round(float(seed_range[name]), 6)
-        rows.append({
-            "policy": name, "metric": metric, "uses_node_order": name in checked, **results,
-            "order_range": order_range, "seed_range": noise, "sensitive": order_range > noise,
-        })  # fmt: skip
+        rows.append(
+            {
+                "policy": name,
+                "metric": metric,
+                "uses_node_order": name in checked,
+                **results,
+                "order_range": order_range,
+                "seed_range": noise,
+                "sensitive": order_range > noise,
+            }
+        )
     return pd.DataFrame(rows)

@@ -166,9 +166,18 @@ class Placement(PlacementOutput):
         rows, order = read_assignment(cluster, workload, assignment)
         order = feasible_order(checking, *build_columns(cluster, workload), rows, order)
         return cls(
-            cluster, workload, policy, 0, policy.ties, order, rows, "stepwise", 0.0,
-            gpu_model=gpu_model, path_reason=NODES_GIVEN,
-        )  # fmt: skip
+            cluster,
+            workload,
+            policy,
+            0,
+            policy.ties,
+            order,
+            rows,
+            "stepwise",
+            0.0,
+            gpu_model=gpu_model,
+            path_reason=NODES_GIVEN,
+        )
 
     @property
     def is_given(self) -> bool:
@@ -480,9 +489,7 @@ class Placement(PlacementOutput):
             The filter results and scores for every node.
         """
         chosen = self.effective_policy if policy is None else self._effective(policy)
-        return chosen.judge(
-            self.snapshot(arrival, chosen), int(self.arrival[arrival]), seed=self.seed, ties=self.ties
-        )
+        return chosen.judge(self.snapshot(arrival, chosen), int(self.arrival[arrival]), seed=self.seed, ties=self.ties)
 
     def replay(self, numbers: Iterable[int]) -> Iterator[Evaluation]:
         """Replay several decisions, each on the cluster state at its arrival.

@@ -15,7 +15,6 @@ from k8slab.errors import InputError
 from k8slab.units import counted
 
 if TYPE_CHECKING:
-
     from k8slab.datasets import Cluster, Workload
 
 

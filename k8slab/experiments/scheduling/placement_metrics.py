@@ -204,8 +204,10 @@ def curves_frame(runs: Sequence[Measurement], names: Sequence[str]) -> pd.DataFr
     """Combine the curves of several runs into Comparison.curves. `names` are the measured resources."""
     points = np.hstack([run.curve for run in runs])
     columns = ["arrived_percent", *(percent_column(name, "allocated") for name in names)]
-    return pd.DataFrame({
-        "policy": np.repeat([run.row["policy"] for run in runs], CURVE_POINTS),
-        "seed": np.repeat([run.row["seed"] for run in runs], CURVE_POINTS),
-        **dict(zip(columns, points, strict=True)),
-    })
+    return pd.DataFrame(
+        {
+            "policy": np.repeat([run.row["policy"] for run in runs], CURVE_POINTS),
+            "seed": np.repeat([run.row["seed"] for run in runs], CURVE_POINTS),
+            **dict(zip(columns, points, strict=True)),
+        }
+    )

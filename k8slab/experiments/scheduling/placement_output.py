@@ -66,9 +66,7 @@ class PlacementOutput:
 
         return table(cast("Placement", self))
 
-    def to_latex(
-        self, path: str | Path | None = None, *, caption: str | None = None, label: str | None = None
-    ) -> str:
+    def to_latex(self, path: str | Path | None = None, *, caption: str | None = None, label: str | None = None) -> str:
         """Return `table` as a LaTeX table, which needs the package booktabs.
 
         Parameters

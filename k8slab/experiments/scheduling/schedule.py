@@ -33,7 +33,6 @@ from k8slab.units import counted
 from k8slab.validation import check_seed
 
 if TYPE_CHECKING:
-
     from k8slab.datasets import Cluster, Workload
 
 
@@ -135,10 +134,18 @@ def schedule(
     with progress_bar("placing pods", len(workload), show=shown and not callable(progress), announce=shown) as bar:
         report = progress if callable(progress) else bar.set_completed
         return place_columns(
-            cluster, workload, chosen, build_columns(cluster, workload, arrival),
-            seed=seed, ties=rule, arrival=arrival, path=path, progress=report, departs_at=departs_at,
+            cluster,
+            workload,
+            chosen,
+            build_columns(cluster, workload, arrival),
+            seed=seed,
+            ties=rule,
+            arrival=arrival,
+            path=path,
+            progress=report,
+            departs_at=departs_at,
             gpu_model=gpu_model,
-        )  # fmt: skip
+        )
 
 
 def place_columns(
@@ -170,9 +177,23 @@ def place_columns(
     seconds = time.perf_counter() - started
     node_rows, evictions, devices = in_workload_order(decisions, arrival)
     return Placement(
-        cluster, workload, policy, seed, ties, arrival, node_rows, decisions.path, seconds, evictions, devices,
-        decisions.starts, departs_at, decisions.given_up, gpu_model, decisions.path_reason,
-    )  # fmt: skip
+        cluster,
+        workload,
+        policy,
+        seed,
+        ties,
+        arrival,
+        node_rows,
+        decisions.path,
+        seconds,
+        evictions,
+        devices,
+        decisions.starts,
+        departs_at,
+        decisions.given_up,
+        gpu_model,
+        decisions.path_reason,
+    )
 
 
 def in_workload_order(decisions: Decisions, arrival: Ints | None) -> tuple[Ints, tuple[Eviction, ...], Ints | None]:

@@ -123,15 +123,22 @@ class WhatIf:
             changes = self.variants[name]
             scaled = {"requests": _factors_to_json(changes["requests"])} if "requests" in changes else {}
             entries[name] = {
-                "policy": placement.policy.arguments(), "seed": placement.seed, "ties": placement.ties,
-                "workload_sha256": placement.workload.content_hash(), "gpu_model": placement.gpu_model, **scaled,
-            }  # fmt: skip
+                "policy": placement.policy.arguments(),
+                "seed": placement.seed,
+                "ties": placement.ties,
+                "workload_sha256": placement.workload.content_hash(),
+                "gpu_model": placement.gpu_model,
+                **scaled,
+            }
         order = None if first.order is None else first.order.tolist()
         departures = None if first.departures is None else first.departures.tolist()
         return {
-            "versions": manifests.versions(), **manifests.inputs(first.cluster, first.workload),
-            "order": order, "departures": departures, "variants": entries,
-        }  # fmt: skip
+            "versions": manifests.versions(),
+            **manifests.inputs(first.cluster, first.workload),
+            "order": order,
+            "departures": departures,
+            "variants": entries,
+        }
 
     def __repr__(self) -> str:
         names = list(self.placements)
@@ -220,9 +227,16 @@ def what_if(
     chosen = as_policy(policy)
     emit_warnings([*missing_profile_notices(chosen, count_schedulers(workload)), *ignored_pod_groups(workload.labels)])
     plan = _VariantPlan.build(
-        cluster, workload, variants, chosen, check_seed(seed), ties, order, departures,
+        cluster,
+        workload,
+        variants,
+        chosen,
+        check_seed(seed),
+        ties,
+        order,
+        departures,
         check_gpu_model(gpu_model),
-    )  # fmt: skip
+    )
     if workers is not None and workers < 1:
         raise InputError(f"workers={workers}: expected 1 or more, or None for one per core")
     WORKERS.check(workers or 1, "workers")
@@ -315,10 +329,19 @@ class _VariantPlan:
         checkpoint()
         case = self.cases[name]
         placement = place_columns(
-            self.cluster, case.workload, case.policy, case.inputs,
-            seed=case.seed, ties=case.ties, arrival=self.arrival, path=None, progress=checkpoint,
-            departs_at=self.departures, other_pods=(len(self.cases) - 1) * len(case.workload), gpu_model=case.gpu_model,
-        )  # fmt: skip
+            self.cluster,
+            case.workload,
+            case.policy,
+            case.inputs,
+            seed=case.seed,
+            ties=case.ties,
+            arrival=self.arrival,
+            path=None,
+            progress=checkpoint,
+            departs_at=self.departures,
+            other_pods=(len(self.cases) - 1) * len(case.workload),
+            gpu_model=case.gpu_model,
+        )
         # Metrics are computed here so that they, too, use all cores.
         return _VariantResult(placement, measured_row(placement, {}))
 
@@ -396,5 +419,3 @@ def _scale_requests(name: str, workload: Workload, factors: Mapping[str, float])
         requests[:, row] = np.array(scaled, dtype=np.int64)[inverse]
     description = ", ".join(f"{resource} times {factor:g}" for resource, factor in factors.items())
     return replace(workload, requests=requests, source=f"{workload.source}; requests of {description}")
-
-

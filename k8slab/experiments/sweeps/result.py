@@ -308,11 +308,20 @@ class Sweep(TrialResult):
         grid = {name: tuple(labels) for name, labels in manifest["grid"].items()}
         timings = with_keys(frame[[*grid, "seed"]], pd.DataFrame({"seconds": np.full(len(frame), np.nan)}))
         return cls(
-            manifest["name"], grid, tuple(manifest["seeds"]), frame, reader.frame("failures"), timings,
-            attributes["kind"], attributes["units"], tuple(attributes["featured"]),
-            tuple(manifest["sources"]), manifest["fingerprint"], manifest["versions"],
+            manifest["name"],
+            grid,
+            tuple(manifest["seeds"]),
+            frame,
+            reader.frame("failures"),
+            timings,
+            attributes["kind"],
+            attributes["units"],
+            tuple(attributes["featured"]),
+            tuple(manifest["sources"]),
+            manifest["fingerprint"],
+            manifest["versions"],
             attributes.get("queue_parameter"),
-        )  # fmt: skip
+        )
 
     def __repr__(self) -> str:
         size = f"{counted(math.prod(self._shape), 'combination')} x {counted(len(self.seeds), 'seed')}"

@@ -226,11 +226,20 @@ class _Runs:
         if not table.finished.any():
             return None
         return Sweep(
-            plan.name, plan.grid, plan.seeds, table.frame(), table.failures(), table.timings(),
-            kind=table.kind, units=dict(sorted(table.units.items())), featured=tuple(table.featured),
-            sources=tuple(sorted(filter(None, table.sources))), fingerprint=self._sha256, versions=manifests.versions(),
+            plan.name,
+            plan.grid,
+            plan.seeds,
+            table.frame(),
+            table.failures(),
+            table.timings(),
+            kind=table.kind,
+            units=dict(sorted(table.units.items())),
+            featured=tuple(table.featured),
+            sources=tuple(sorted(filter(None, table.sources))),
+            fingerprint=self._sha256,
+            versions=manifests.versions(),
             queue_parameter=plan.queue_parameter,
-        )  # fmt: skip
+        )
 
     def _record(self, run: int, outcome: Outcome) -> None:
         if self._journal is not None:

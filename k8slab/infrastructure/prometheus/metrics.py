@@ -39,9 +39,12 @@ class _AttemptMetrics:
         labels = ["result", "profile"]
         counts = Counter("scheduler_schedule_attempts", "Attempts to schedule a pod.", labels, registry=registry)
         durations = Histogram(
-            "scheduler_scheduling_attempt_duration_seconds", "Time for placement and binding.", labels,
-            buckets=_DURATION_BUCKETS_S, registry=registry,
-        )  # fmt: skip
+            "scheduler_scheduling_attempt_duration_seconds",
+            "Time for placement and binding.",
+            labels,
+            buckets=_DURATION_BUCKETS_S,
+            registry=registry,
+        )
         # Looking up labels costs more than recording. This also starts each series at 0, which rate() needs.
         self._by_result = {name: (counts.labels(name, profile), durations.labels(name, profile)) for name in _RESULTS}
         self._preemptions = Counter("scheduler_preemption_attempts", "Attempts to preempt.", registry=registry)

@@ -103,9 +103,18 @@ def pickle_by_value(value: object) -> bytes:
 
 @intrinsic
 def call_plugin(
-    typing: Any, address: Any, nodes: Any, gpus: Any, pods: Any, rows: Any, parameters: Any, out: Any, node: Any,
-    pod: Any, count: Any,
-) -> Any:  # fmt: skip
+    typing: Any,
+    address: Any,
+    nodes: Any,
+    gpus: Any,
+    pods: Any,
+    rows: Any,
+    parameters: Any,
+    out: Any,
+    node: Any,
+    pod: Any,
+    count: Any,
+) -> Any:
     """Call a callback on C-contiguous arrays. See `kernels.scheduling.node_plugins.NodePlugins` for their shapes.
 
     If `node` or `pod` is -1, the callback writes its result for the first `count` of those to `out`. Otherwise the pod

@@ -88,10 +88,16 @@ class _EntryCompiler(_FunctionCompiler):
 
     def _compile(self, args: Any, return_type: Any, flags: Any, make_library: Callable[[], Any]) -> Any:
         result = compiler.compile_extra(
-            CachingTypingContext(self.targetdescr.typing_context), self.targetdescr.target_context, self.py_func,
-            args=args, return_type=return_type, flags=flags, locals=self.locals,
-            library=make_library(), pipeline_class=self.pipeline_class,
-        )  # fmt: skip
+            CachingTypingContext(self.targetdescr.typing_context),
+            self.targetdescr.target_context,
+            self.py_func,
+            args=args,
+            return_type=return_type,
+            flags=flags,
+            locals=self.locals,
+            library=make_library(),
+            pipeline_class=self.pipeline_class,
+        )
         # A reference can dangle after the function returns, so recompile to return the tuple by value.
         by_value = by_value_type(result.signature.return_type)
         if by_value == result.signature.return_type:

@@ -166,9 +166,16 @@ def _group_rows(rows: np.ndarray, group: np.ndarray, first: np.ndarray) -> int:
 
 
 def _recompute_parent(
-    rows: np.ndarray, child: int, row: int, child_counts: np.ndarray | None, below: int, counts: np.ndarray | None,
-    above: int, old_best: None, old_counts: None,
-) -> bool:  # fmt: skip
+    rows: np.ndarray,
+    child: int,
+    row: int,
+    child_counts: np.ndarray | None,
+    below: int,
+    counts: np.ndarray | None,
+    above: int,
+    old_best: None,
+    old_counts: None,
+) -> bool:
     siblings = rows[child : child + 8]
     best = siblings.max(axis=0)
     changed, rows[row] = (best != rows[row]).any(), best

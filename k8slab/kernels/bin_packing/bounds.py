@@ -41,9 +41,16 @@ def select_without_triples(sizes: Ints, empty: Ints, guards: Ints, chosen: Mask)
 
 @kernel
 def best_patterns(
-    sizes: Ints, empty: Ints, guards: Ints, counts: Ints, values: Floats, volumes: Floats,
-    patterns: Ints, totals: Floats, budget: int,
-) -> int:  # fmt: skip
+    sizes: Ints,
+    empty: Ints,
+    guards: Ints,
+    counts: Ints,
+    values: Floats,
+    volumes: Floats,
+    patterns: Ints,
+    totals: Floats,
+    budget: int,
+) -> int:
     """For each class, find the most valuable content of a bin with that class and later ones, by branch and bound.
 
     Return the remaining budget of comparisons. If it is negative, the search is incomplete.

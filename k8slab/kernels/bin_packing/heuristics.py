@@ -60,9 +60,18 @@ def _block_may_fit(free: Ints, start: int, sizes: Ints, item: int, guards: Ints)
 
 @kernel
 def fill_bins(
-    sizes: Ints, empty: Ints, guards: Ints, shares: npt.NDArray[Any], full: npt.NDArray[Any], by_gap: bool,
-    heads: Ints, following: Ints, bins: Ints, first_bin: int, budget: int,
-) -> int:  # fmt: skip
+    sizes: Ints,
+    empty: Ints,
+    guards: Ints,
+    shares: npt.NDArray[Any],
+    full: npt.NDArray[Any],
+    by_gap: bool,
+    heads: Ints,
+    following: Ints,
+    bins: Ints,
+    first_bin: int,
+    budget: int,
+) -> int:
     """Fill bins from `first_bin` on, until all items are packed or `budget` comparisons are spent. Return the next bin.
 
     Each step adds the item with the largest dot product with the free space or, with `by_gap`, the one at the

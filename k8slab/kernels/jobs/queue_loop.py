@@ -261,9 +261,15 @@ def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: i
     bounds = loop.domains.bounds[bounds_span(loop, head)]
     domain = max(fitting_domain(loop, loop.future, head, 0), 0) if bounds.shape[0] > 2 else 0
     count, is_restricted = spare_nodes(
-        loop.free, loop.future, loop.needs, head_pods, head_pods.shape[0],
-        loop.domains.nodes[bounds[domain] : bounds[domain + 1]], pods[0], placing.spare,
-    )  # fmt: skip
+        loop.free,
+        loop.future,
+        loop.needs,
+        head_pods,
+        head_pods.shape[0],
+        loop.domains.nodes[bounds[domain] : bounds[domain + 1]],
+        pods[0],
+        placing.spare,
+    )
     nodes = placing.spare[:count] if is_restricted else loop.nodes
     if not packs(loop.free, loop.needs, pods, pods.shape[0], nodes):
         state.no_spare_at[jobs.shape[job]] = state.counts[CHANGES]
@@ -401,9 +407,15 @@ def _step(loop: Loop, placing: Placing, sort: Sort, gate: Gate, now_ns: int) -> 
 
 @no_refcount_kernel
 def advance(
-    loop: Loop, placing: Placing, sort: Sort, gate: Gate, waiting: Ints, before_ns: int, max_events: int,
+    loop: Loop,
+    placing: Placing,
+    sort: Sort,
+    gate: Gate,
+    waiting: Ints,
+    before_ns: int,
+    max_events: int,
     allow_pending: bool,
-) -> None:  # fmt: skip
+) -> None:
     """Simulate the time steps before `before_ns`, up to one that sets STOPPED or reaches `max_events`.
 
     The events and the delayed pods of this call replace those of the previous one.

@@ -396,9 +396,12 @@ def simulate_drains(nodes, offsets, pod_class, kinds, excluded, reserved, protec
     was_open, candidate_was_open = _close(excluded, is_open), _close(nodes, is_open)
     _set_open(nodes, candidate_was_open, is_open)
     scratch = _DrainScratch(
-        snapshot.first.copy(), np.empty(pods, dtype=np.int64), np.empty(is_open.shape[0], dtype=np.int64),
-        np.empty(snapshot.free.shape, dtype=np.int64), np.zeros(1, dtype=np.int64),
-    )  # fmt: skip
+        snapshot.first.copy(),
+        np.empty(pods, dtype=np.int64),
+        np.empty(is_open.shape[0], dtype=np.int64),
+        np.empty(snapshot.free.shape, dtype=np.int64),
+        np.zeros(1, dtype=np.int64),
+    )
     before = scratch.start.copy()
     for i in range(reserved.shape[1]):
         _save_free(reserved[1, i], snapshot, scratch)

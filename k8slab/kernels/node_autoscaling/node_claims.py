@@ -211,9 +211,21 @@ def schedule(queue, strict, pods, nodes, options, max_claims, target, claim_opti
     order = np.zeros(max_claims + 1, dtype=np.int64)
     start, remaining = nodes.start.copy(), options.remaining.copy()
     claims = _run(
-        queue, queue.shape[0], strict, pods, nodes, options, start, remaining, max_claims, target, claim_options, used,
-        count, order
-    )  # fmt: skip
+        queue,
+        queue.shape[0],
+        strict,
+        pods,
+        nodes,
+        options,
+        start,
+        remaining,
+        max_claims,
+        target,
+        claim_options,
+        used,
+        count,
+        order,
+    )
     _release(queue, queue.shape[0], pods, nodes, target)
     return claims
 
@@ -358,7 +370,7 @@ def find_consolidatable(
         target[base[i]] = NEVER_TRIED
     claims = _run(
         base, base.shape[0], True, pods, nodes, options, starts, remaining, 1, target, claim_options, used, count, order
-    )  # fmt: skip
+    )
     failed = UNTRIED if claims >= 0 else _failure_outcome(claims)
     tried = _summarize_base(base, pods, nodes, target, fits_until, taken)
     for c in range(starts.shape[0]):
@@ -371,7 +383,7 @@ def find_consolidatable(
         if not taken[node] and not tight[pool]:
             outcome[n] = _quick_outcome(
                 movers, low, high, base, tried, failed, pods, nodes, starts, fits_until, taken, target
-            )  # fmt: skip
+            )
             for i in range(low, high):
                 starts[pods.pod_class[movers[i]]] = nodes.start[pods.pod_class[movers[i]]]
             if outcome[n] != UNTRIED:
@@ -385,7 +397,7 @@ def find_consolidatable(
             remaining[pool, r] += options.capacity[option[n], r]
         claims = _run(
             queue, length, True, pods, nodes, options, starts, remaining, 1, target, claim_options, used, count, order
-        )  # fmt: skip
+        )
         nodes.is_open[node] = was_open
         _release(queue, length, pods, nodes, target)
         for i in range(length):

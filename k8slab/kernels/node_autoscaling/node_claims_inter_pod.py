@@ -260,7 +260,18 @@ def _undo(queue, claim_host, pods, nodes, steps, hosts, relations, counts, targe
 
 @kernel
 def schedule_with_constraints(
-    queue, closed, pods, nodes, options, steps, hosts, relations, counts, volume_row, by_volumes, target,
+    queue,
+    closed,
+    pods,
+    nodes,
+    options,
+    steps,
+    hosts,
+    relations,
+    counts,
+    volume_row,
+    by_volumes,
+    target,
     claim_options,
 ):
     """Place each pod on the first feasible node, or else on the single claim.

@@ -81,9 +81,16 @@ def sync_sampled(now_ns, rows, owners, rules, metrics, pods, sources, counts, me
     counts, memory, verdict = HpaCounts(*counts), HpaHistory(*memory), HpaVerdict(*verdict)
     at_ns = now_ns - now_ns % sources.interval_ns
     share_loads(
-        sources.curve, sources.spans, sources.samples, sources.load_of, rows, owners, pods.ready_ns, at_ns,
+        sources.curve,
+        sources.spans,
+        sources.samples,
+        sources.load_of,
+        rows,
+        owners,
+        pods.ready_ns,
+        at_ns,
         sources.pod_load,
-    )  # fmt: skip
+    )
     reuse_counts(now_ns, metrics, sources, counts)
     count = 0
     for i in range(rows.shape[0]):
@@ -96,9 +103,18 @@ def sync_sampled(now_ns, rows, owners, rules, metrics, pods, sources, counts, me
         r = sources.resource[c]
         pod_load = sources.pod_load if c == sources.cpu else sources.pod_load[:0]
         pod_usage(
-            uncached, r, pods.request, sources.declared, sources.share, pods.owner[:count], pod_load, sources.runs_ns,
-            pods.ready_ns, at_ns, pods.used[c],
-        )  # fmt: skip
+            uncached,
+            r,
+            pods.request,
+            sources.declared,
+            sources.share,
+            pods.owner[:count],
+            pod_load,
+            sources.runs_ns,
+            pods.ready_ns,
+            at_ns,
+            pods.used[c],
+        )
     sample_times(uncached, sources.node, sources.runs_ns, sources.down, at_ns, sources.interval_ns, pods.taken_ns)
     count_pods(now_ns, count, rules, metrics, pods, counts)
     decide_all(now_ns, rules, metrics, counts, memory, verdict)

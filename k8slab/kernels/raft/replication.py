@@ -162,9 +162,17 @@ def _send(model, sim, message, now):
         return
     at = departure + model.delay_low + (model.delay_high - model.delay_low) * uniform(sim.rng)
     _add_in_flight(
-        sim, at, message.kind, source, message.target, message.index, message.entries, message.commit, message.rejected,
+        sim,
+        at,
+        message.kind,
+        source,
+        message.target,
+        message.index,
+        message.entries,
+        message.commit,
+        message.rejected,
         message.hint,
-    )  # fmt: skip
+    )
 
 
 # -- leader -----------------------------------------------------------------------
@@ -455,11 +463,15 @@ def run_replication(model, seed, horizon, latency, answered_at):
     overflowed.
     """
     sim = _ReplicationState(
-        np.empty(model.members, _MEMBER), np.empty(_MAX_IN_FLIGHT, _MESSAGE),
-        np.empty((3, model.members, _MAX_IN_FLIGHT), _MESSAGE), np.empty((model.members, model.max_inflight), np.int64),
-        np.empty(model.clients + 2, np.int64), np.empty(model.clients, _CLIENT), np.empty(4, np.int64),
+        np.empty(model.members, _MEMBER),
+        np.empty(_MAX_IN_FLIGHT, _MESSAGE),
+        np.empty((3, model.members, _MAX_IN_FLIGHT), _MESSAGE),
+        np.empty((model.members, model.max_inflight), np.int64),
+        np.empty(model.clients + 2, np.int64),
+        np.empty(model.clients, _CLIENT),
+        np.empty(4, np.int64),
         np.empty(1, np.uint64),
-    )  # fmt: skip
+    )
     _init_run(model, sim, seed)
     _process_ready(model, sim, _LEADER, 0.0, latency, answered_at)
     next_heartbeat = model.heartbeat

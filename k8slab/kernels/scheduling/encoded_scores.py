@@ -118,14 +118,34 @@ def score_fixed_point(
         offsets = (flip, top0, top1, bias_diff)
         if size_class >= 0:
             ambiguous = _score_lanes(
-                requests, 2 * size_class, 2 * size_class + 1, c, (scaled0, scaled1), offsets, weights,
-                fixed_point.balance_weight, allowed, kind, best, strip
-            )  # fmt: skip
+                requests,
+                2 * size_class,
+                2 * size_class + 1,
+                c,
+                (scaled0, scaled1),
+                offsets,
+                weights,
+                fixed_point.balance_weight,
+                allowed,
+                kind,
+                best,
+                strip,
+            )
         else:
             ambiguous = _score_lanes(
-                request, fused.first, fused.second, c, (free0, scale0, free1, scale1), offsets, weights,
-                fixed_point.balance_weight, allowed, kind, best, strip
-            )  # fmt: skip
+                request,
+                fused.first,
+                fused.second,
+                c,
+                (free0, scale0, free1, scale1),
+                offsets,
+                weights,
+                fixed_point.balance_weight,
+                allowed,
+                kind,
+                best,
+                strip,
+            )
         if ambiguous:
             _score_exactly(
                 allocatable,
@@ -164,9 +184,20 @@ def _score_exactly(allocatable, requested, request, start, ambiguous, fused, fix
 
 @intrinsic
 def _score_lanes(
-    typing: Any, request: Any, first: Any, second: Any, c: Any, amounts: Any, offsets: Any, weights: Any,
-    balance: Any, allowed: Any, kind: Any, best: Any, strip: Any,
-) -> Any:  # fmt: skip
+    typing: Any,
+    request: Any,
+    first: Any,
+    second: Any,
+    c: Any,
+    amounts: Any,
+    offsets: Any,
+    weights: Any,
+    balance: Any,
+    allowed: Any,
+    kind: Any,
+    best: Any,
+    strip: Any,
+) -> Any:
     """Fill best[strip] for 64 classes from `c` on, and return a bit mask of the ambiguous ones.
 
     With float64 `request`, `amounts` holds the free amount and the scale of each resource. With scaled int32 `request`,
@@ -274,8 +305,15 @@ def score_slots(free, scale, bias_diff, first, request0, request1, weights, enco
 
 @intrinsic
 def _score_eight(
-    typing: Any, free_table: Any, scale_table: Any, bias_diff: Any, slot: Any, pod_request: Any, weights: Any,
-    encoded: Any, i: Any
+    typing: Any,
+    free_table: Any,
+    scale_table: Any,
+    bias_diff: Any,
+    slot: Any,
+    pod_request: Any,
+    weights: Any,
+    encoded: Any,
+    i: Any,
 ) -> Any:
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
         tables = [RowAccessor(context, builder, signature.args[position], args[position]) for position in (0, 1, 2, 6)]

@@ -19,9 +19,16 @@ from k8slab.kernels.scheduling.gpu import (
 
 @no_refcount_kernel
 def add_scores(
-    policy: int, weight: float, nodes: GpuNodes, shapes: PodShapes, s: int, typical: TypicalPods,
-    largest: LargestNode, scratch: GpuScratch, total: Floats,
-) -> None:  # fmt: skip
+    policy: int,
+    weight: float,
+    nodes: GpuNodes,
+    shapes: PodShapes,
+    s: int,
+    typical: TypicalPods,
+    largest: LargestNode,
+    scratch: GpuScratch,
+    total: Floats,
+) -> None:
     """Add `weight` times each node's score for a pod of shape s to `total`, float64[N].
 
     The scores are those of `gpu.evaluate_nodes`. Nodes that the pod does not fit score 0.

@@ -86,9 +86,23 @@ class ForestUpdates(NamedTuple):
 
 @no_refcount_kernel
 def place_by_groups(
-    pods, updates, pod_class, forest, marks, usage, inputs, static, inter_pod, weights, scoring, fused, tie_break,
-    stops, scratch, chosen,
-):  # fmt: skip
+    pods,
+    updates,
+    pod_class,
+    forest,
+    marks,
+    usage,
+    inputs,
+    static,
+    inter_pod,
+    weights,
+    scoring,
+    fused,
+    tie_break,
+    stops,
+    scratch,
+    chosen,
+):
     """Place pods in order, and return the index of the next pod. Updates `usage`, `forest` and `marks`.
 
     pods      : (start, stop)  the pods to place

@@ -25,9 +25,15 @@ from k8slab.kernels.scheduling.score_index import (
 
 @kernel
 def place_by_index(
-    pods: tuple[int, int], departed: Ints, column: npt.NDArray[np.int32], index: ScoreIndex,
-    departures: tuple[Ints, Ints], tie_break: tuple[bool, Any, Ints], stops: Mask, chosen: Ints,
-) -> int:  # fmt: skip
+    pods: tuple[int, int],
+    departed: Ints,
+    column: npt.NDArray[np.int32],
+    index: ScoreIndex,
+    departures: tuple[Ints, Ints],
+    tie_break: tuple[bool, Any, Ints],
+    stops: Mask,
+    chosen: Ints,
+) -> int:
     """Place pods in order, and return the index of the next pod.
 
     column : int32[P]  the index column of each pod
@@ -60,9 +66,14 @@ def place_by_index(
 
 @kernel
 def place_scored(
-    pod: int, column: npt.NDArray[np.int32], index_tuple: tuple[Any, ...], scoring: tuple[float, Floats, Floats],
-    nodes: tuple[Ints, Ints, Ints, Floats], tie_break: tuple[bool, Any, Ints], chosen: Ints,
-) -> int:  # fmt: skip
+    pod: int,
+    column: npt.NDArray[np.int32],
+    index_tuple: tuple[Any, ...],
+    scoring: tuple[float, Floats, Floats],
+    nodes: tuple[Ints, Ints, Ints, Floats],
+    tie_break: tuple[bool, Any, Ints],
+    chosen: Ints,
+) -> int:
     """Place a pod whose K whole-array scores the caller has computed, and return the next pod that fits some node.
 
     Returns `pod` itself, without placing it, if a score is not finite. Start with pod -1.

@@ -22,8 +22,16 @@ LANES = 64
 
 @intrinsic
 def recompute_parent(
-    typing: Any, rows: Any, child: Any, row: Any, child_counts: Any, below: Any, counts: Any, above: Any, old_best: Any,
-    old_counts: Any
+    typing: Any,
+    rows: Any,
+    child: Any,
+    row: Any,
+    child_counts: Any,
+    below: Any,
+    counts: Any,
+    above: Any,
+    old_best: Any,
+    old_counts: Any,
 ) -> Any:
     """Set rows[row] to the maxima of the eight rows from `child` on, and return whether anything changed.
 
@@ -73,9 +81,18 @@ SAME, CHANGED, UNRESOLVED = 0, 1, 2
 
 @intrinsic
 def update_parent(
-    typing: Any, rows: Any, child: Any, row: Any, old_best: Any, child_counts: Any, below: Any, old_counts: Any,
-    counts: Any, above: Any, old_parent_counts: Any,
-) -> Any:  # fmt: skip
+    typing: Any,
+    rows: Any,
+    child: Any,
+    row: Any,
+    old_best: Any,
+    child_counts: Any,
+    below: Any,
+    old_counts: Any,
+    counts: Any,
+    above: Any,
+    old_parent_counts: Any,
+) -> Any:
     """Update a parent row after one child changed, without reading the other seven children.
 
     Returns SAME, CHANGED or UNRESOLVED. UNRESOLVED means that the child held the only maximum of some lane and lost it,

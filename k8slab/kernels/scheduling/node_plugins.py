@@ -108,9 +108,17 @@ def report_binding(plugins: NodePlugins, gpus: Gpus | None, node: int, pod: int,
 @inlined_kernel
 def _call(plugins: NodePlugins, k: int, node: int, pod: int, count: int) -> None:
     call_plugin(
-        plugins.functions[k], plugins.nodes, plugins.gpus, plugins.pods, plugins.rows[k], plugins.parameters[k],
-        plugins.part, node, pod, count,
-    )  # fmt: skip
+        plugins.functions[k],
+        plugins.nodes,
+        plugins.gpus,
+        plugins.pods,
+        plugins.rows[k],
+        plugins.parameters[k],
+        plugins.part,
+        node,
+        pod,
+        count,
+    )
 
 
 @inlined_kernel

@@ -198,9 +198,14 @@ def link_bound_pods(node_rows, nodes, records):
 
 @kernel
 def follow_state(
-    moved: Ints, pods: tuple[Codes, Codes, Ints, Ints], allocatable: Ints, requested: Ints, linked_to: Codes,
-    nodes: NodeRecords, rows: Ints,
-) -> None:  # fmt: skip
+    moved: Ints,
+    pods: tuple[Codes, Codes, Ints, Ints],
+    allocatable: Ints,
+    requested: Ints,
+    linked_to: Codes,
+    nodes: NodeRecords,
+    rows: Ints,
+) -> None:
     """Relink pods to their current nodes, and copy the amounts of the nodes on which they differ.
 
     moved     : int64[M]  pods, which can repeat; -1 is ignored
@@ -226,9 +231,7 @@ def follow_state(
 
 
 @kernel
-def charge_nominated(
-    pods: Ints, nominated: Codes, request: Ints, sign: int, requested: Ints, version: Codes
-) -> None:
+def charge_nominated(pods: Ints, nominated: Codes, request: Ints, sign: int, requested: Ints, version: Codes) -> None:
     """Add the requests of pods to their nominated nodes (sign 1), or remove them (sign -1)."""
     for pod in pods:
         version[nominated[pod]] += 1
@@ -368,8 +371,7 @@ def _compare_costs(costs, position, best):
 
 @kernel
 def _break_tie(tied, draw, scratch):
-    """Return the tied node that `draw` picks, in row order. The list ascends, except where the search wrapped around.
-    """
+    """Return the tied node that `draw` picks, in row order. The list ascends, except where the search wrapped."""
     wrap = 0
     for i in range(1, tied):
         wrap = i if scratch.tied[i] < scratch.tied[i - 1] else wrap
@@ -416,8 +418,7 @@ def _dry_run(position, request, priority, resource_count, costs, node, nodes, re
 
 @kernel
 def _remove_lower_priority(node, priority, resource_count, nodes, rows, scratch):
-    """List a node's lower-priority pods in `scratch.lower`, and return their number. Fills `scratch.free` without them.
-    """
+    """List a node's lower-priority pods in `scratch.lower`, and return the count. Fills `scratch.free` without them."""
     for a in range(resource_count):
         r = scratch.resources[a]
         scratch.free[r] = nodes.allocatable[node, r] - nodes.requested[node, r]

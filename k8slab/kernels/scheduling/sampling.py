@@ -91,8 +91,20 @@ class _SampleScratch(NamedTuple):
 
 @kernel
 def place_by_sample(
-    pods, departed, pod_class, allocatable, usage, classes, static, inter_pod, scoring, departures, tie_break, stops,
-    sample, chosen
+    pods,
+    departed,
+    pod_class,
+    allocatable,
+    usage,
+    classes,
+    static,
+    inter_pod,
+    scoring,
+    departures,
+    tie_break,
+    stops,
+    sample,
+    chosen,
 ):
     """Place pods in order, each on the best of its sampled nodes, and return the index of the next pod.
 

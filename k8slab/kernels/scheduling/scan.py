@@ -103,8 +103,20 @@ def add_normalized(raw, feasible, weight, total):
 
 @kernel
 def place_by_scan(
-    pods, departed, pod_class, allocatable, usage, classes, static, inter_pod, scoring, departures, tie_break, stops,
-    chosen, plugins
+    pods,
+    departed,
+    pod_class,
+    allocatable,
+    usage,
+    classes,
+    static,
+    inter_pod,
+    scoring,
+    departures,
+    tie_break,
+    stops,
+    chosen,
+    plugins,
 ):
     """Place pods in order by scanning every node, and return the index of the next pod. Updates `usage`.
 

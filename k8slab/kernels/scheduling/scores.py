@@ -74,6 +74,7 @@ class ScoreInputs(NamedTuple):
     scored_used: Floats
     scored: Floats
 
+
 # -- filter -----------------------------------------------------------------
 
 

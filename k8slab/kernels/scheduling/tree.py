@@ -418,8 +418,7 @@ def _update_node(node, tree, leaves, blocks, fused, random_ties, encoded):
 def _place_until_interrupted(
     cursor, stop, pod_class, classes, tree, leaves, blocks, fused, departures, tie_break, stops, chosen, encoded
 ):
-    """Place pods from cursor[0] on, and return the status code that ended the loop. cursor[2] is the last changed node.
-    """
+    """Place pods from cursor[0] on, and return the status that ended the loop. cursor[2] is the last changed node."""
     random_ties, seed, pod_row = tie_break
     departed_before, departure_order = departures
     requested, request, column = leaves.requested, classes.request, classes.column

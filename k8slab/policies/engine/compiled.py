@@ -369,9 +369,7 @@ def fused_scorer(problem: EncodedProblem) -> FusedScorer | None:
 # -- running ------------------------------------------------------------------------
 
 
-def in_batches(
-    start: int, count: int, run: Callable[[tuple[int, int]], object], report: Callable[[int], None]
-) -> None:
+def in_batches(start: int, count: int, run: Callable[[tuple[int, int]], object], report: Callable[[int], None]) -> None:
     """Call `run` on consecutive (start, stop) ranges of about 0.1 s each, so that Ctrl-C works between them."""
     size = 64
     while start < count:

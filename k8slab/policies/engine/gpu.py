@@ -44,9 +44,16 @@ def place_by_devices(run: PlacementRun, report: Callable[[int], None]) -> Decisi
     placed = gpu.GpuPlacement(*(np.zeros(len(pods), dtype=np.int64) for _ in gpu.GpuPlacement._fields))
     score: Any = run.policy.scores[0][0]
     gpu.place(
-        getattr(gpu, score.kernel), nodes, table.shapes, table.incoming_shapes,
-        pods.requests[:, columns.schema.index(MEMORY)].copy(), table.typical, table.largest,
-        gpu.scratch_for(nodes, table.shapes, len(pods)), np.zeros(607, dtype=np.uint64), np.zeros(2, dtype=np.int64),
+        getattr(gpu, score.kernel),
+        nodes,
+        table.shapes,
+        table.incoming_shapes,
+        pods.requests[:, columns.schema.index(MEMORY)].copy(),
+        table.typical,
+        table.largest,
+        gpu.scratch_for(nodes, table.shapes, len(pods)),
+        np.zeros(607, dtype=np.uint64),
+        np.zeros(2, dtype=np.int64),
         placed,
     )
     pods_per_node = np.bincount(placed.node[placed.node >= 0], minlength=len(columns))

@@ -140,9 +140,15 @@ class IndexedBatch:
         (start, stop), run = span, self._run
         while start < stop:
             start = place_by_index(
-                (start, stop), self._departed, self._column, self._index, run.departure_schedule, self._tie_break,
-                self._stops, run.chosen,
-            )  # fmt: skip
+                (start, stop),
+                self._departed,
+                self._column,
+                self._index,
+                run.departure_schedule,
+                self._tie_break,
+                self._stops,
+                run.chosen,
+            )
             if start < stop:
                 run.check_plugins(start)
                 self._preempt(start)

@@ -166,9 +166,20 @@ class BatchPreemptor:
         draw = draw01(run.seed, int(self._pods.rows[pod])) if run.ties == "random" else 0.0
         cache = searches.entry((int(self._pod_class[pod]), priority), lambda: run.snapshot, pod)
         node, victims = preemption.preempt(
-            pod, self._seen, self._bound_count, run.chosen, to_read(self._pods.requests[pod]), priority,
-            searches.checked, searches.limit, draw, cache, self._nodes, self._records, self._scratch,
-        )  # fmt: skip
+            pod,
+            self._seen,
+            self._bound_count,
+            run.chosen,
+            to_read(self._pods.requests[pod]),
+            priority,
+            searches.checked,
+            searches.limit,
+            draw,
+            cache,
+            self._nodes,
+            self._records,
+            self._scratch,
+        )
         if node < 0:
             return False
         run.record_preemption(
@@ -320,8 +331,10 @@ def _pod_records(run: PlacementRun, bound: Ints) -> PodRecords:
     rows[:, PRIORITY] = np.concatenate([pod_set.pods.priority[indices] for pod_set, indices in pod_sets])
     rows[:, STARTED] = np.concatenate([pod_set.pods.started_ns[indices] for pod_set, indices in pod_sets])
     rows[:, HELD:] = np.concatenate([pod_set.amounts(indices)[0] for pod_set, indices in pod_sets])
-    masks = [np.concatenate([budget_mask(budget, pod_set.pods)[indices] for pod_set, indices in pod_sets])
-               for budget in run.snapshot.nodes.objects.budgets]  # fmt: skip
+    masks = [
+        np.concatenate([budget_mask(budget, pod_set.pods)[indices] for pod_set, indices in pod_sets])
+        for budget in run.snapshot.nodes.objects.budgets
+    ]
     return PodRecords(rows, *budget_lists(masks, len(rows)))
 
 

@@ -181,8 +181,13 @@ class _TreePlacer:
             node_row = change.node_row
             self._leaves.requested[node_row] = self._preemptions.requested[node_row] // self._problem.units[:, 0]
             rescore(
-                np.array([node_row]), self._tree, self._leaves, self._blocks, self._scoring, self._fused,
-                self._tie_break[0]
+                np.array([node_row]),
+                self._tree,
+                self._leaves,
+                self._blocks,
+                self._scoring,
+                self._fused,
+                self._tie_break[0],
             )
 
 
@@ -272,8 +277,7 @@ def node_kinds(passes: npt.NDArray[np.bool_]) -> tuple[npt.NDArray[np.int32], np
 
 
 def group_by_columns(*columns: npt.NDArray[Any]) -> tuple[npt.NDArray[np.int32], Ints]:
-    """Group equal rows of integer-valued columns. Return each row's group, int32[N], and one row per group, int64[G].
-    """
+    """Group equal rows of integer-valued columns. Return each row's group, int32[N], and a row per group, int64[G]."""
     # Integer-valued floats can be grouped by their bit patterns.
     return group_equal_rows(np.column_stack(columns).astype(np.float64).view(np.int64))
 
@@ -354,16 +358,34 @@ def build_blocks(problem: EncodedProblem, leaves: LeafInputs, fused: FusedScorer
         return np.zeros(width, dtype=np.int32)
 
     blocks = Blocks(
-        allocatable=floats(count * SIZE), requested=floats(count * SIZE), inverse=floats(count * SIZE, 2),
-        node=codes(count * SIZE), slot=codes(nodes),
-        slot_free=floats(count * SIZE, 2), scale=floats(count * SIZE, 2), bias_diff=codes(count * SIZE)[None],
+        allocatable=floats(count * SIZE),
+        requested=floats(count * SIZE),
+        inverse=floats(count * SIZE, 2),
+        node=codes(count * SIZE),
+        slot=codes(nodes),
+        slot_free=floats(count * SIZE, 2),
+        scale=floats(count * SIZE, 2),
+        bias_diff=codes(count * SIZE)[None],
         fixed_point_exact=np.zeros(count, dtype=np.bool_),
-        max_free=floats(count), min_inverse=floats(count, 2), max_inverse=floats(count, 2), share=floats(count, 2),
-        half=np.zeros(count), min_mean=np.zeros(count), max_mean=np.zeros(count), min_tilt=np.zeros(count),
+        max_free=floats(count),
+        min_inverse=floats(count, 2),
+        max_inverse=floats(count, 2),
+        share=floats(count, 2),
+        half=np.zeros(count),
+        min_mean=np.zeros(count),
+        max_mean=np.zeros(count),
+        min_tilt=np.zeros(count),
         max_tilt=np.zeros(count),
-        lowest_row=codes(count), block_group=codes(count), kind=codes(count), bonus=np.zeros(count), group=group,
-        next_slot=np.zeros((2, groups), dtype=np.int64), counters=np.zeros(3, dtype=np.int64),
-        bound=codes(count), encoded=codes(SIZE)[None], tie_stamps=np.zeros((1, nodes + -nodes % LANES), dtype=np.uint8),
-    )  # fmt: skip
+        lowest_row=codes(count),
+        block_group=codes(count),
+        kind=codes(count),
+        bonus=np.zeros(count),
+        group=group,
+        next_slot=np.zeros((2, groups), dtype=np.int64),
+        counters=np.zeros(3, dtype=np.int64),
+        bound=codes(count),
+        encoded=codes(SIZE)[None],
+        tie_stamps=np.zeros((1, nodes + -nodes % LANES), dtype=np.uint8),
+    )
     fill_blocks(blocks, leaves, fused)
     return blocks

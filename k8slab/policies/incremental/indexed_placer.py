@@ -140,8 +140,7 @@ class _IndexState:
         return changed
 
     def add(self, rows: Ints, allocatable: Ints) -> bool:
-        """Append nodes (ascending rows) with only their allocatable, int64[n, R]. Return False if a rebuild is needed.
-        """
+        """Append nodes (ascending rows) with only their allocatable, int64[n, R]. Return False to ask for a rebuild."""
         first, stop, node_allocatable = len(self.rows), len(self.rows) + len(rows), self.store.allocatable
         positions = np.arange(first, stop)
         if stop > len(node_allocatable) or self.put(positions, allocatable, node_allocatable) < 0:
@@ -168,9 +167,13 @@ class _IndexState:
 def _index_view(store: ScoreIndex, nodes: int) -> ScoreIndex:
     """Return a view of the index with only its first `nodes` nodes."""
     return store._replace(
-        allocatable=store.allocatable[:nodes], requested=store.requested[:nodes], nonzero=store.nonzero[:nodes],
-        allowed=store.allowed[:nodes], bonus=store.bonus[:nodes], class_bonus=store.class_bonus[:nodes],
-    )  # fmt: skip
+        allocatable=store.allocatable[:nodes],
+        requested=store.requested[:nodes],
+        nonzero=store.nonzero[:nodes],
+        allowed=store.allowed[:nodes],
+        bonus=store.bonus[:nodes],
+        class_bonus=store.class_bonus[:nodes],
+    )
 
 
 class IndexedPlacer:
@@ -684,9 +687,13 @@ class IndexedPlacer:
             plugins = self._plugins.encode(snapshot, problem, first, live_nodes, capacity)
             plugins = plugins._replace(offset=plugins.offset - score_offset)
         store = allocate_index(
-            problem, column_classes, capacity, self._tie_break[0], has_class_bonus=bool(class_bonus.any()),
+            problem,
+            column_classes,
+            capacity,
+            self._tie_break[0],
+            has_class_bonus=bool(class_bonus.any()),
             plugins=plugins,
-        )  # fmt: skip
+        )
         store.bonus[:] = score_offset
         if problem.gpu_request is not None:
             store = store._replace(
@@ -705,10 +712,23 @@ class IndexedPlacer:
         position[live_nodes] = np.arange(len(live_nodes))
         max_removed = np.where(snapshot.nodes.alive, 0.0, problem.allocatable).max(axis=1, initial=0.0)
         self._table = _IndexState(
-            store, index, live_nodes, position, max_removed, snapshot.pods, class_constraints, samples, problem.units,
-            ignores_node_labels(self._policy, snapshot.pods), column.astype(np.int64), fallback_columns, needs_fallback,
-            score_offset, soft, np.stack(snapshot.incoming.extras(), axis=1),
-        )  # fmt: skip
+            store,
+            index,
+            live_nodes,
+            position,
+            max_removed,
+            snapshot.pods,
+            class_constraints,
+            samples,
+            problem.units,
+            ignores_node_labels(self._policy, snapshot.pods),
+            column.astype(np.int64),
+            fallback_columns,
+            needs_fallback,
+            score_offset,
+            soft,
+            np.stack(snapshot.incoming.extras(), axis=1),
+        )
         self._stale.clear()
 
     def __repr__(self) -> str:

@@ -77,9 +77,15 @@ class ResidentScan(DeviceScan):
 
     @classmethod
     def build(
-        cls, policy: Policy, state: ClusterStatePort, nodes: NodeColumns, samples: PodColumns,
-        label_keys: Sequence[str], seed: int, ties: Ties,
-    ) -> ResidentScan | str:  # fmt: skip
+        cls,
+        policy: Policy,
+        state: ClusterStatePort,
+        nodes: NodeColumns,
+        samples: PodColumns,
+        label_keys: Sequence[str],
+        seed: int,
+        ties: Ties,
+    ) -> ResidentScan | str:
         """Return the scan for pods like `samples`, or why there is none. Call `cannot_keep_scan` first."""
         policy, snapshot, devices = scan_inputs(policy.for_nodes(nodes), nodes, samples)
         if sum(counter.layout.size for counter in snapshot.counters) > _MAX_COUNTS:
@@ -213,10 +219,13 @@ class ResidentScan(DeviceScan):
         undoes = len(usage.counts) > _COPIED_PER_POD * count
         # The kernel charges each pod to its node, but the caller may not bind it.
         self._usage = usage._replace(
-            requested=usage.requested.copy(), nonzero=usage.nonzero.copy(), ports=usage.ports.copy(),
+            requested=usage.requested.copy(),
+            nonzero=usage.nonzero.copy(),
+            ports=usage.ports.copy(),
             counts=usage.counts if undoes else usage.counts.copy(),
-            totals=usage.totals.copy(), gpus=gpus,
-        )  # fmt: skip
+            totals=usage.totals.copy(),
+            gpus=gpus,
+        )
         try:
             if self._devices is None:
                 self._advance(0, count)

@@ -85,9 +85,14 @@ class PlacementService:
     """
 
     def __init__(
-        self, policy: Policy, state: ClusterStatePort | None, *, seed: int = 0, numpy_decisions: int = 1,
+        self,
+        policy: Policy,
+        state: ClusterStatePort | None,
+        *,
+        seed: int = 0,
+        numpy_decisions: int = 1,
         waits_for_kernels: bool = True,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._waits_for_kernels = waits_for_kernels
         self._preempting_policy = policy
         self._policy = policy.map_profiles(lambda profile: replace(profile, post_filter=None))

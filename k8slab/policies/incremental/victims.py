@@ -155,8 +155,11 @@ class VictimFinder:
         )
 
     def find(
-        self, pod: PodColumns, nominated_row: int, budgets: Sequence[DisruptionBudget],
-        candidates: CandidateNodes | None = None
+        self,
+        pod: PodColumns,
+        nominated_row: int,
+        budgets: Sequence[DisruptionBudget],
+        candidates: CandidateNodes | None = None,
     ) -> VictimSet | None:
         """Select victims for a single pod.
 

@@ -51,9 +51,13 @@ class NodeFunction:
     """
 
     def __init__(
-        self, function: Callable[..., Any], name: str | None, declared: Mapping[str, NodeInput],
-        prepare: Prepare | None = None, chooses_gpu: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        function: Callable[..., Any],
+        name: str | None,
+        declared: Mapping[str, NodeInput],
+        prepare: Prepare | None = None,
+        chooses_gpu: bool = False,
+    ) -> None:
         function = getattr(function, "py_func", function)
         if not isinstance(function, types.FunctionType):
             raise PluginError(f"{function!r} is not a Python function; expected a function of (node, pod)")

@@ -242,18 +242,33 @@ class NodeFilter(NodePlugin):
 
 @overload
 def node_score(
-    function: Callable[..., Any], *, weight: float = 1, name: str | None = None, prepare: Prepare | None = None,
-    chooses_gpu: bool = False, **inputs: NodeInput,
-) -> NodeScore: ...  # fmt: skip
+    function: Callable[..., Any],
+    *,
+    weight: float = 1,
+    name: str | None = None,
+    prepare: Prepare | None = None,
+    chooses_gpu: bool = False,
+    **inputs: NodeInput,
+) -> NodeScore: ...
 @overload
 def node_score(
-    function: None = None, *, weight: float = 1, name: str | None = None, prepare: Prepare | None = None,
-    chooses_gpu: bool = False, **inputs: NodeInput,
-) -> Callable[[Callable[..., Any]], NodeScore]: ...  # fmt: skip
+    function: None = None,
+    *,
+    weight: float = 1,
+    name: str | None = None,
+    prepare: Prepare | None = None,
+    chooses_gpu: bool = False,
+    **inputs: NodeInput,
+) -> Callable[[Callable[..., Any]], NodeScore]: ...
 def node_score(
-    function: Callable[..., Any] | None = None, *, weight: float = 1, name: str | None = None,
-    prepare: Prepare | None = None, chooses_gpu: bool = False, **inputs: NodeInput,
-) -> Any:  # fmt: skip
+    function: Callable[..., Any] | None = None,
+    *,
+    weight: float = 1,
+    name: str | None = None,
+    prepare: Prepare | None = None,
+    chooses_gpu: bool = False,
+    **inputs: NodeInput,
+) -> Any:
     """Decorator that turns a function of one node and one pod into a compiled score plugin.
 
     The function returns a number. Higher is better, and scores are neither rounded nor normalized. It is compiled by

@@ -11,9 +11,12 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 
 # Metric type -> the field that describes the metric.
 SOURCES: Final = {
-    "Resource": "resource", "ContainerResource": "containerResource", "Pods": "pods", "Object": "object",
+    "Resource": "resource",
+    "ContainerResource": "containerResource",
+    "Pods": "pods",
+    "Object": "object",
     "External": "external",
-}  # fmt: skip
+}
 # The earlier versions keep what they have no fields for in annotations with this prefix.
 _PREFIX: Final = "autoscaling.alpha.kubernetes.io/"
 # The amounts of a metric in order of precedence, with their target types.

@@ -98,9 +98,13 @@ def adopt(
     nodes = node_table(ExtendedResources(dump).nodes())
     resolved = pipeline.resolve_pods(dump, nodes, simulated=True)
     workloads = converted = adopt_workloads(
-        dump, resolved, job_duration, job_deadlines, earlier.workloads if earlier else (),
+        dump,
+        resolved,
+        job_duration,
+        job_deadlines,
+        earlier.workloads if earlier else (),
         lambda share: progress(0.15 + 0.5 * share),
-    )  # fmt: skip
+    )
     # The simulated controllers create the pods that are missing.
     pods = [pod for pod in resolved if pod.controller is None]
     namespaces = adopt_quotas(dump)

@@ -115,9 +115,13 @@ class _PoolReader:
         self._report_ignored(pool)
         try:
             converted = NodePool(
-                name=pool.name, instance_types=types, zones=zones, label_choices=choices or None,
-                labels={key: value for key, value in labels.items() if key not in choices}, **_settings(pool),
-            )  # fmt: skip
+                name=pool.name,
+                instance_types=types,
+                zones=zones,
+                label_choices=choices or None,
+                labels={key: value for key, value in labels.items() if key not in choices},
+                **_settings(pool),
+            )
             self._assign(members, converted.groups(types), list(choices))
             return self._with_bounds(converted, pool, types, [row for row in rows if row not in self.group_of_row])
         except InputError as error:

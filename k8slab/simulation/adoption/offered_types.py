@@ -81,9 +81,12 @@ def node_type(cluster: Cluster, row: int, nodes: Mapping[str, ApiObject]) -> Ins
         capacity |= {name: value for name, value in node.status.quantities("capacity").items() if name in amounts}
     price = amounts[CPU] / 1000 * _CORE_PRICE + amounts[MEMORY] / 2**30 * _GIB_PRICE + _gpus(amounts) * _GPU_PRICE
     return InstanceType(
-        name=labels.get(TYPE_LABEL, ""), resources=resources, price_per_hour=round(price, 4), labels=labels,
+        name=labels.get(TYPE_LABEL, ""),
+        resources=resources,
+        price_per_hour=round(price, 4),
+        labels=labels,
         capacity=capacity or None,
-    )  # fmt: skip
+    )
 
 
 def _types_of_nodes(cluster: Cluster, nodes: Mapping[str, ApiObject]) -> dict[str, InstanceType]:

@@ -64,9 +64,13 @@ class AdoptedWorkload(NamedTuple):
 
 
 def adopt_workloads(
-    dump: Dump, pods: list[ApiObject], job_duration: Distribution | Duration, job_deadlines: bool,
-    earlier: Iterable[AdoptedWorkload], progress: Callable[[float], None],
-) -> list[AdoptedWorkload]:  # fmt: skip
+    dump: Dump,
+    pods: list[ApiObject],
+    job_duration: Distribution | Duration,
+    job_deadlines: bool,
+    earlier: Iterable[AdoptedWorkload],
+    progress: Callable[[float], None],
+) -> list[AdoptedWorkload]:
     """Return a workload for each controller that creates pods. `pods` is the result of `resolve_pods`.
 
     A workload is named NAMESPACE/NAME, or NAMESPACE/NAME.KIND if a controller of another kind has taken that name.

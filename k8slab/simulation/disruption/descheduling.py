@@ -141,6 +141,12 @@ class Descheduler:
         strategies = [Strategy(name, rows, low, high, self.number_of_nodes, self.deviation) for name in self.strategies]
         limits = EvictionLimits(self.max_per_node, self.max_per_namespace, self.max_total)
         return DeschedulerLoop(
-            world.state, world.sink, world.policy, evictor, running, strategies, period_ns=duration_ns(self.period),
+            world.state,
+            world.sink,
+            world.policy,
+            evictor,
+            running,
+            strategies,
+            period_ns=duration_ns(self.period),
             limits=limits,
-        )  # fmt: skip
+        )

@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
 
-
 @dataclass(frozen=True, eq=False)
 class Detection:
     """One detector's suspicions, matched against the actual outages.
@@ -68,9 +67,12 @@ class Detection:
         delay_stats = {
             f"delay_{name}_s": float(statistic(delay)) if detected else np.nan
             for name, statistic in (
-                ("mean", np.mean), ("median", np.median), ("p95", lambda d: np.percentile(d, 95)), ("max", np.max)
+                ("mean", np.mean),
+                ("median", np.median),
+                ("p95", lambda d: np.percentile(d, 95)),
+                ("max", np.max),
             )
-        }  # fmt: skip
+        }
         return {
             "outages": outages,
             "found": detected,

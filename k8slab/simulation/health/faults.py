@@ -572,10 +572,21 @@ class PodHangs(Fault):
 KINDS: Final[dict[str, type[Fault]]] = {
     fault.kind: fault
     for fault in (
-        NodeFailures, GroupFailures, RackFailures, ZoneFailures, CorrelatedFailures, ListedFailures, FlappingHeartbeats,
-        SlowNodes, LostHeartbeats, LateHeartbeats, PodCrashes, PodHangs, OomKills,
+        NodeFailures,
+        GroupFailures,
+        RackFailures,
+        ZoneFailures,
+        CorrelatedFailures,
+        ListedFailures,
+        FlappingHeartbeats,
+        SlowNodes,
+        LostHeartbeats,
+        LateHeartbeats,
+        PodCrashes,
+        PodHangs,
+        OomKills,
     )
-}  # fmt: skip
+}
 
 
 def _expand_groups(groups: Sequence[Ints], index: Ints, start: Ints, duration: Ints, effect: int) -> FaultTimes:
@@ -600,5 +611,3 @@ def _neighborhoods(groups: Sequence[Ints], failed: Ints) -> tuple[Ints, Ints, An
 
 def _rate(probability: float, every_ns: int) -> float:
     return -math.log1p(-probability) / every_ns
-
-

@@ -223,9 +223,15 @@ def build_preemption(world: World) -> None:
 
 def _enable_preemption(world: World, evictor: Evictor, budgets: DisruptionBudgets) -> None:
     preemptor = Preemptor(
-        world.state, world.policy, evictor, budgets, world.sink, seed=world.streams.seed,
-        namespace_of=lambda name: world.workloads.spec(world.workloads.owner(name)).namespace, compiled=True,
-    )  # fmt: skip
+        world.state,
+        world.policy,
+        evictor,
+        budgets,
+        world.sink,
+        seed=world.streams.seed,
+        namespace_of=lambda name: world.workloads.spec(world.workloads.owner(name)).namespace,
+        compiled=True,
+    )
     world.scheduler.preempt, world.scheduler.may_ever_help = preemptor.preempt, preemptor.may_ever_help
 
 
@@ -246,19 +252,32 @@ class _HealthControllers:
         state, sink = world.state, world.sink
         budgets = budgets_of(world, [budget.budget() for budget in settings.budgets])
         self.evictor = Evictor(
-            state, sink, budgets=budgets, grace_ns=duration_ns(settings.pod_grace),
-            retry_ns=duration_ns(settings.drain_retry), daemons=self._daemons,
-        )  # fmt: skip
+            state,
+            sink,
+            budgets=budgets,
+            grace_ns=duration_ns(settings.pod_grace),
+            retry_ns=duration_ns(settings.drain_retry),
+            daemons=self._daemons,
+        )
         self.restarts = PodRestarts(
-            state, sink, policy_of=self._policies, move_after=settings.move_after, move=self.evictor.delete,
+            state,
+            sink,
+            policy_of=self._policies,
+            move_after=settings.move_after,
+            move=self.evictor.delete,
             restarted=lambda rows: monitor.restarted(rows),
-        )  # fmt: skip
+        )
         self._startup_ns: dict[int, int] = {}
         self._probes = self._register_probes(settings.probes)
         self.prober = PodProber(
-            state, sink, self.restarts, self._probes_of, self._startup_of,
-            lambda rows, ready_ns: monitor.report(rows, ready_ns), world.kubelets.down,
-        )  # fmt: skip
+            state,
+            sink,
+            self.restarts,
+            self._probes_of,
+            self._startup_of,
+            lambda rows, ready_ns: monitor.report(rows, ready_ns),
+            world.kubelets.down,
+        )
         slow = slow and bool(self._probes)
         self._slow: dict[int, float] = {}
         self.node_faults = NodeFaults(drawn, world.kubelets, self.evictor, self._slowed if slow else None)
@@ -266,9 +285,13 @@ class _HealthControllers:
             settings.node_eviction_rate, settings.secondary_node_eviction_rate, settings.large_cluster_size
         )
         lifecycle = NodeLifecycleController(
-            state, sink, self.evictor, rates=rates, unhealthy_zone_threshold=settings.unhealthy_zone_threshold,
+            state,
+            sink,
+            self.evictor,
+            rates=rates,
+            unhealthy_zone_threshold=settings.unhealthy_zone_threshold,
             daemons=self._daemons,
-        )  # fmt: skip
+        )
         monitor = NodeHealthMonitor(
             state,
             timelines.suspicion_feed,
@@ -325,17 +348,31 @@ class _HealthControllers:
             self.prober.fall_ill(rows, now_ns, now_ns + duration_ns)
 
         return SkippableContainerFaults(
-            fault.name, self._world.state, delays, hang, fixed=True, reason="hang", exit_code=0,
-            down=self._world.kubelets.down, has_effect=lambda row: self._probes_of(row) is not None, emit=emit,
-        )  # fmt: skip
+            fault.name,
+            self._world.state,
+            delays,
+            hang,
+            fixed=True,
+            reason="hang",
+            exit_code=0,
+            down=self._world.kubelets.down,
+            has_effect=lambda row: self._probes_of(row) is not None,
+            emit=emit,
+        )
 
     def _exit_controller(
         self, fault: Fault, delays: CrashTimes | OomTimes, reason: str, exit_code: int
     ) -> ContainerFaults:
         return ContainerFaults(
-            fault.name, self._world.state, delays, self.on_container_exit, fixed=isinstance(delays, CrashTimes),
-            reason=reason, exit_code=exit_code, down=self._world.kubelets.down,
-        )  # fmt: skip
+            fault.name,
+            self._world.state,
+            delays,
+            self.on_container_exit,
+            fixed=isinstance(delays, CrashTimes),
+            reason=reason,
+            exit_code=exit_code,
+            down=self._world.kubelets.down,
+        )
 
     def _nodes(self, rows: Ints) -> Ints:
         return self._world.state.pod_node[rows].astype(np.int64)
@@ -352,9 +389,7 @@ class _HealthControllers:
 
     def _policies(self, rows: Ints) -> list[str]:
         workloads, owners = self._world.workloads, self._world.state.pod_owner[rows].tolist()
-        return [
-            _JOB_POLICY if owner >= 0 and workloads.spec(owner).kind == "Job" else "Always" for owner in owners
-        ]
+        return [_JOB_POLICY if owner >= 0 and workloads.spec(owner).kind == "Job" else "Always" for owner in owners]
 
     def _cordoned(self, row: int) -> bool:
         taints = self._world.state.node_taints(row)

@@ -67,9 +67,16 @@ def build_job_scheduler(
     sources.register(table, np.flatnonzero(sources.state.pod_owner >= 0), 0)
     sources.kubelets.is_stalled = partial(_has_peer_on_down_node, sources, table)
     return JobScheduler(
-        sources.state, placer, sink, policy=policy, queue=queue.policy, table=table, weights=queue.weights,
-        register=partial(sources.register, table), capacity_only=capacity_only,
-    )  # fmt: skip
+        sources.state,
+        placer,
+        sink,
+        policy=policy,
+        queue=queue.policy,
+        table=table,
+        weights=queue.weights,
+        register=partial(sources.register, table),
+        capacity_only=capacity_only,
+    )
 
 
 def _has_peer_on_down_node(sources: JobSources, table: JobTable, rows: Ints) -> Mask:

@@ -80,8 +80,10 @@ def _expanded(part: Part) -> Workload:
 
     min_count = np.where(is_elastic, low[of_row], pods.arrays.get(MIN_COUNT, np.nan))
     return replace(
-        pods, requests=np.where(is_elastic[:, None], shares[of_row], pods.requests),
+        pods,
+        requests=np.where(is_elastic[:, None], shares[of_row], pods.requests),
         labels={**pods.labels, GANG: Codes.of(gangs.tolist()).take(rows)},
-        arrival_ns=per_job(np.minimum, part.arrival_ns), duration_ns=per_job(np.maximum, part.duration_ns),
+        arrival_ns=per_job(np.minimum, part.arrival_ns),
+        duration_ns=per_job(np.maximum, part.duration_ns),
         arrays={**pods.arrays, MIN_COUNT: min_count, NOMINAL_PODS: nominal[of_row]},
-    )  # fmt: skip
+    )

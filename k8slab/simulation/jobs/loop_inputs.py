@@ -64,10 +64,24 @@ class LoopInputs:
         mode, order, scan_order, reorders = _initial_order(self._parts)
         tenant_end = np.cumsum(np.bincount(table.tenant[jobs], minlength=len(table.tenants)))
         self._jobs = LoopJobs(
-            job_of, world.kubelets.lifetime(all_rows), members, first, size, table.estimate_ns, table.tenant,
-            table.topology, shape.astype(np.int64), table.total, bits, _ranks(order), scan_order, _ranks(scan_order),
-            tenant_end, mode, reorders,
-        )  # fmt: skip
+            job_of,
+            world.kubelets.lifetime(all_rows),
+            members,
+            first,
+            size,
+            table.estimate_ns,
+            table.tenant,
+            table.topology,
+            shape.astype(np.int64),
+            table.total,
+            bits,
+            _ranks(order),
+            scan_order,
+            _ranks(scan_order),
+            tenant_end,
+            mode,
+            reorders,
+        )
 
     def waiting_jobs(self) -> Ints | None:
         """Return the waiting jobs, or None unless the loop handles each of them and all their pods wait."""
@@ -93,19 +107,33 @@ class LoopInputs:
         stop_nodes = self._world.kubelets.down(keys[0].nodes)
         stop_nodes[list(watched_nodes)] = True
         conditions = Conditions(
-            *self._world.arrivals.ahead(NEVER), self._stop_pods(bound, stop_nodes), stop_nodes,
-            self._scheduler.may_wait_for_nodes(), self._singles[self._scheduler.may_preempt(self._singles)],
-            state.pod_priority.astype(np.int32), np.cumsum([0, *map(len, bounds)]), share_capacity(state),
+            *self._world.arrivals.ahead(NEVER),
+            self._stop_pods(bound, stop_nodes),
+            stop_nodes,
+            self._scheduler.may_wait_for_nodes(),
+            self._singles[self._scheduler.may_preempt(self._singles)],
+            state.pod_priority.astype(np.int32),
+            np.cumsum([0, *map(len, bounds)]),
+            share_capacity(state),
             self._scheduler.tenant_weights(),
-        )  # fmt: skip
+        )
         # A call stops after the time at which it reaches the limit, and each pod has at most three events.
         size, free = max_events + 3 * pods, model.free()
         events = EventBuffer(_ints(size), np.zeros(size, dtype=np.int8), _ints(size), _ints(size))
         future, loop_state_ = FreeCapacity(*map(np.copy, free)), self._new_state(conditions, bound, running)
         return Loop(
-            jobs, conditions, loop_state_, model.needs, free, future, model.drained(), keys[0].nodes, domains, running,
+            jobs,
+            conditions,
+            loop_state_,
+            model.needs,
+            free,
+            future,
+            model.drained(),
+            keys[0].nodes,
+            domains,
+            running,
             events,
-        )  # fmt: skip
+        )
 
     def _stop_pods(self, bound: Ints, stop_nodes: Mask) -> Mask:
         state, kubelets, job_of = self._world.state, self._world.kubelets, self._jobs.job_of
@@ -126,11 +154,22 @@ class LoopInputs:
         count, pods, resources = len(jobs.rank), state.pod_count, len(conditions.capacity)
         used = tracker.used[: len(conditions.weight)].copy()
         new = LoopState(
-            _ints(loop_state.COUNTERS), _ints(count), np.zeros(count, dtype=np.bool_), _ints(2, pods), _ints(2, count),
-            _ints(2 << count.bit_length(), resources + 2), _ints(count), _ints(resources), _ints(pods), used,
-            (used / conditions.capacity).max(axis=1) / conditions.weight, _ints(2, pods), _ints(pods), _ints(0),
+            _ints(loop_state.COUNTERS),
+            _ints(count),
+            np.zeros(count, dtype=np.bool_),
+            _ints(2, pods),
+            _ints(2, count),
+            _ints(2 << count.bit_length(), resources + 2),
+            _ints(count),
+            _ints(resources),
+            _ints(pods),
+            used,
+            (used / conditions.capacity).max(axis=1) / conditions.weight,
+            _ints(2, pods),
+            _ints(pods),
+            _ints(0),
             *_ints(4, len(jobs.shape_bit)),
-        )  # fmt: skip
+        )
         np.add.at(new.arrived, jobs.job_of[np.intersect1d(self.staggered, state.pending_rows())], 1)
         due_ns = self._world.kubelets.due_ns(bound)
         order = np.argsort(due_ns, kind="stable")
@@ -154,9 +193,17 @@ class LoopInputs:
         single = index._replace(amount=index.amount[:, :, :1].copy())
         scans = index.amount.shape[2] >= SCAN_CLASSES_PER_NODE * len(view.node_rows)
         return Placing(
-            index, view.node_rows, position, column, *view.tie_break, scans, single, scratch_for(single),
-            scratch_for(index), *_ints(5, state.node_count),
-        )  # fmt: skip
+            index,
+            view.node_rows,
+            position,
+            column,
+            *view.tie_break,
+            scans,
+            single,
+            scratch_for(single),
+            scratch_for(index),
+            *_ints(5, state.node_count),
+        )
 
 
 def _initial_order(parts: QueueParts) -> tuple[int, Ints, Ints, bool]:

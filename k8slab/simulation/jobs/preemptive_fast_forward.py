@@ -50,8 +50,12 @@ class PreemptiveFastForwarder:
         self._loaded: _Loaded | None = None
         self._version = -1
         self.covers: tuple[ControllerPort, ...] = (
-            world.arrivals, world.kubelets, world.workloads, scheduler, self._progress,
-        )  # fmt: skip
+            world.arrivals,
+            world.kubelets,
+            world.workloads,
+            scheduler,
+            self._progress,
+        )
 
     def fast_forward(
         self,
@@ -110,18 +114,28 @@ class PreemptiveFastForwarder:
         loop.state.counts[loop_state.QUEUED] = len(jobs)
         loop.state.arrived[:] = np.bincount(table.job_of[pending], minlength=count)
         checkpoints, preemption = progress.checkpoints, self._scheduler.parts.queue.preemption or "restart"
-        work = Work._make([
-            *(getattr(progress, name) for name in Work._fields[: Work._fields.index("saved_ns")]),
-            np.zeros(count, dtype=np.int64), np.full(count, NEVER), table.submit_ns, table.duration_ns,
-            table.total @ milli_units(table.resources) / MILLI_PER_GPU,
-            -1 if checkpoints.interval_ns is None else checkpoints.interval_ns, *checkpoints.costs_ns,
-            checkpoints.saves_on(preemption),
-        ])  # fmt: skip
+        work = Work._make(
+            [
+                *(getattr(progress, name) for name in Work._fields[: Work._fields.index("saved_ns")]),
+                np.zeros(count, dtype=np.int64),
+                np.full(count, NEVER),
+                table.submit_ns,
+                table.duration_ns,
+                table.total @ milli_units(table.resources) / MILLI_PER_GPU,
+                -1 if checkpoints.interval_ns is None else checkpoints.interval_ns,
+                *checkpoints.costs_ns,
+                checkpoints.saves_on(preemption),
+            ]
+        )
         shapes = len(loop.jobs.shape_bit)
-        empty = backlog.Backlog._make([
-            *_zeros(backlog.COUNTERS, count, count, count + 1, count, shapes, shapes),
-            np.zeros((count, len(self._programs[0].results))), np.zeros(count), np.zeros(1),
-        ])  # fmt: skip
+        empty = backlog.Backlog._make(
+            [
+                *_zeros(backlog.COUNTERS, count, count, count + 1, count, shapes, shapes),
+                np.zeros((count, len(self._programs[0].results))),
+                np.zeros(count),
+                np.zeros(1),
+            ]
+        )
         queue = Queue(*self._programs, empty, *_zeros(count, count, state.pod_count, *[len(state.schema)] * 2))
         return loop, inputs.new_placing(view, loop.running), queue, work
 

@@ -33,8 +33,11 @@ _DERIVED: Final[dict[str, Callable[..., Any]]] = {
 }
 # The meaning of operators on booleans.
 _LOGICAL: Final = {
-    "invert": "logical_not", "bitwise_and": "logical_and", "bitwise_or": "logical_or", "add": "logical_or",
-}  # fmt: skip
+    "invert": "logical_not",
+    "bitwise_and": "logical_and",
+    "bitwise_or": "logical_or",
+    "add": "logical_or",
+}
 
 
 class _Recorder:

@@ -146,10 +146,12 @@ class Kueue:
             `imputed_resources` of each workload, which its hash omits.
         """
         return {
-            "name": self.name, "sha256": hashlib.sha256(repr(self.config).encode()).hexdigest(),
-            "eviction_delay_ns": self.eviction_delay_ns, "local_queues": dict(self.local_queues),
+            "name": self.name,
+            "sha256": hashlib.sha256(repr(self.config).encode()).hexdigest(),
+            "eviction_delay_ns": self.eviction_delay_ns,
+            "local_queues": dict(self.local_queues),
             "imputed_resources": [list(getattr(getattr(one, "pods", one), "imputed_resources", ())) for one in parts],
-        }  # fmt: skip
+        }
 
     def __repr__(self) -> str:
         queues, flavors = len(self.config.cluster_queues), len(self.config.flavors)

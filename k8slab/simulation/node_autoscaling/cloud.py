@@ -271,10 +271,16 @@ class Cloud:
             lease.joined_ns, lease.node_row = joined_ns, row
             self._lease_by_node[row] = lease
             self._world.sink.emit(
-                "node_scaling", time_ns=joined_ns, autoscaler=self.name, action="joined",
-                group=self.groups[lease.group].name, nodes=1, pods=0, node_row=row,
+                "node_scaling",
+                time_ns=joined_ns,
+                autoscaler=self.name,
+                action="joined",
+                group=self.groups[lease.group].name,
+                nodes=1,
+                pods=0,
+                node_row=row,
                 reason=f"booted for {(joined_ns - lease.launched_ns) / 1e9:.1f} s",
-            )  # fmt: skip
+            )
         return rows
 
     def _node_columns(self, numbers: tuple[int, ...]) -> tuple[Ints, Codes[Taints], dict[str, Codes[str]]]:
@@ -306,9 +312,19 @@ def _managed_group(group: NodeGroup, world: World) -> ManagedGroup:
         for key, span in (("unneeded_time", group.unneeded_time), ("unready_time", group.unready_time))
     )
     return ManagedGroup(
-        group.name, template, group.min_size, group.max_size, instance_type.price_per_hour, instance_type.name,
-        instance_type.limit, group.all_or_nothing, gpu, group.utilization_threshold, unneeded_ns, unready_ns,
-    )  # fmt: skip
+        group.name,
+        template,
+        group.min_size,
+        group.max_size,
+        instance_type.price_per_hour,
+        instance_type.name,
+        instance_type.limit,
+        group.all_or_nothing,
+        gpu,
+        group.utilization_threshold,
+        unneeded_ns,
+        unready_ns,
+    )
 
 
 def _overhead(group: NodeGroup, world: World) -> Ints:

@@ -263,21 +263,33 @@ class ClusterAutoscaler:
         cloud = Cloud(world, groups)
         evictor, budgets = ensure_evictor(world)
         classifier = DrainClassifier(
-            world.state, lambda rows: daemon_pods(world, rows), bare_block=not self.evict_bare_pods,
-            protected=budgets.protects, expendable_below=self.expendable_pods_priority_cutoff,
+            world.state,
+            lambda rows: daemon_pods(world, rows),
+            bare_block=not self.evict_bare_pods,
+            protected=budgets.protects,
+            expendable_below=self.expendable_pods_priority_cutoff,
             custom_block=self.skip_nodes_with_custom_controller_pods,
-            storage_block=self.skip_nodes_with_local_storage, system_block=self.skip_nodes_with_system_pods,
+            storage_block=self.skip_nodes_with_local_storage,
+            system_block=self.skip_nodes_with_system_pods,
             system_timeout_ns=duration_ns(self.blocking_system_pod_timeout),
-        )  # fmt: skip
+        )
         world.calendar.add(cloud)
         if isinstance(world.calendar.fast_forwarder, FastForwarder):
             world.calendar.fast_forwarder.add_cloud(cloud)
         world.parts.cloud = cloud
         controller: ClusterAutoscalerLoop = ClusterAutoscalerLoop(
-            world.state, cloud, world.sink, world.policy, unschedulable=lambda: world.scheduler.waiting_rows,
-            expander=self._build_expander(cloud, world, lambda: controller.nodes), classifier=classifier,
-            evictor=evictor, budgets=budgets, config=self.config(), name=self.name,
-        )  # fmt: skip
+            world.state,
+            cloud,
+            world.sink,
+            world.policy,
+            unschedulable=lambda: world.scheduler.waiting_rows,
+            expander=self._build_expander(cloud, world, lambda: controller.nodes),
+            classifier=classifier,
+            evictor=evictor,
+            budgets=budgets,
+            config=self.config(),
+            name=self.name,
+        )
         return controller
 
     def _parse_priorities(self) -> dict[int, tuple[str, ...]]:

@@ -299,11 +299,16 @@ def _to_cells(entry: InstanceType) -> dict[str, Any]:
     taints = entry.taints if isinstance(entry.taints, str) else ",".join(entry.taints)
     return {
         **entry.resources,
-        "instance_type": entry.name, "family": entry.family, "price_per_hour": entry.price_per_hour,
-        "boot": boot if isinstance(boot, str) else f"{boot}s", "boot_sigma": sigma,
-        "launch_failure": entry.launch_failure, "limit": "" if entry.limit is None else entry.limit,
-        "labels": ",".join(f"{key}={value}" for key, value in entry.labels.items()), "taints": taints,
-    }  # fmt: skip
+        "instance_type": entry.name,
+        "family": entry.family,
+        "price_per_hour": entry.price_per_hour,
+        "boot": boot if isinstance(boot, str) else f"{boot}s",
+        "boot_sigma": sigma,
+        "launch_failure": entry.launch_failure,
+        "limit": "" if entry.limit is None else entry.limit,
+        "labels": ",".join(f"{key}={value}" for key, value in entry.labels.items()),
+        "taints": taints,
+    }
 
 
 def _from_toml(text: str, source: str) -> Iterator[InstanceType]:

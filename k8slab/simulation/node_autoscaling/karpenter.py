@@ -272,10 +272,15 @@ class NodePool:
                 share, rest = divmod(self.initial.get(instance_type.name, 0) * is_first, len(self.zones) or 1)
                 groups.append(
                     NodeGroup(
-                        name=name, instance_type=instance_type, max_size=MAX_GROUP_SIZE,
-                        initial=share + (number < rest), labels=labels, taints=self.taints, zone=zone,
+                        name=name,
+                        instance_type=instance_type,
+                        max_size=MAX_GROUP_SIZE,
+                        initial=share + (number < rest),
+                        labels=labels,
+                        taints=self.taints,
+                        zone=zone,
                     )
-                )  # fmt: skip
+                )
         return tuple(groups)
 
     def _counted(self, instance_type: InstanceType, schema: ResourceSchema) -> Ints:
@@ -313,11 +318,16 @@ class NodePool:
         grace = self.termination_grace_period
         consolidate_after_ns = _duration_or_never(self, "consolidate_after", 0) if self.replicas is None else NEVER
         return PoolConfig(
-            self.name, limits, tuple(entry.rule() for entry in self.budgets if isinstance(entry, NodeBudget)),
-            self.consolidation_policy, consolidate_after_ns,
-            _duration_or_never(self, "expire_after", 1), NEVER if grace is None else duration_ns(grace),
-            float(self.balanced_k), self.replicas,
-        )  # fmt: skip
+            self.name,
+            limits,
+            tuple(entry.rule() for entry in self.budgets if isinstance(entry, NodeBudget)),
+            self.consolidation_policy,
+            consolidate_after_ns,
+            _duration_or_never(self, "expire_after", 1),
+            NEVER if grace is None else duration_ns(grace),
+            float(self.balanced_k),
+            self.replicas,
+        )
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -441,10 +451,16 @@ class Karpenter:
             raise InputError(f"{self}: batch_idle={self.batch_idle!r} is above batch_max={self.batch_max!r}")
         ages = {name: duration_ns(age, f"{self}: node_ages, {name}") for name, age in (self.node_ages or {}).items()}
         return KarpenterConfig(
-            idle_ns=ns["batch_idle"], max_ns=ns["batch_max"], poll_ns=ns["poll"], validation_ns=ns["validation"],
-            registration_ns=ns["registration"], spot_to_spot=self.spot_to_spot,
-            respect_preferences=self.preference_policy == "Respect", starts=self._start_date(), node_ages_ns=ages,
-        )  # fmt: skip
+            idle_ns=ns["batch_idle"],
+            max_ns=ns["batch_max"],
+            poll_ns=ns["poll"],
+            validation_ns=ns["validation"],
+            registration_ns=ns["registration"],
+            spot_to_spot=self.spot_to_spot,
+            respect_preferences=self.preference_policy == "Respect",
+            starts=self._start_date(),
+            node_ages_ns=ages,
+        )
 
     def _start_date(self) -> datetime:
         try:
@@ -475,9 +491,11 @@ class Karpenter:
         cloud = Cloud(world, self.groups)
         evictor, pdbs = ensure_evictor(world)
         pods = DisruptionClassifier(
-            world.state, lambda rows: daemon_pods(world, rows), lambda rows: pods_of_kind(world, "StatefulSet", rows),
+            world.state,
+            lambda rows: daemon_pods(world, rows),
+            lambda rows: pods_of_kind(world, "StatefulSet", rows),
             bare_block=not self.evict_bare_pods,
-        )  # fmt: skip
+        )
         world.calendar.add(cloud)
         if isinstance(world.calendar.fast_forwarder, FastForwarder):
             world.calendar.fast_forwarder.add_cloud(cloud)
@@ -487,10 +505,20 @@ class Karpenter:
         capacity = [pools[k]._counted(self.groups[g].instance_type, schema) for g, k in enumerate(pool_of)]
         offered = {name for group in self.groups for name in group.instance_type.resources}
         return KarpenterLoop(
-            world.state, cloud, world.sink, world.policy, unschedulable=_unschedulable_pods(world),
-            pools=[pool.rules(schema, offered) for pool in pools], pool_of=pool_of, capacity=np.stack(capacity),
-            pods=pods, evictor=evictor, budgets=pdbs, config=self.config(), name=self.name,
-        )  # fmt: skip
+            world.state,
+            cloud,
+            world.sink,
+            world.policy,
+            unschedulable=_unschedulable_pods(world),
+            pools=[pool.rules(schema, offered) for pool in pools],
+            pool_of=pool_of,
+            capacity=np.stack(capacity),
+            pods=pods,
+            evictor=evictor,
+            budgets=pdbs,
+            config=self.config(),
+            name=self.name,
+        )
 
 
 def _unschedulable_pods(world: World) -> Callable[[], Ints]:

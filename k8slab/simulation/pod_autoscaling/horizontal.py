@@ -118,8 +118,12 @@ class Metric:
         (target_key,) = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
         resource = self.resource if self.kind in ("Resource", "ContainerResource") else ""
         return MetricSpec(
-            self.kind, _TARGET_TYPES[target_key], self._target(target_key, resource), resource, self.container or None,
-            self.name
+            self.kind,
+            _TARGET_TYPES[target_key],
+            self._target(target_key, resource),
+            resource,
+            self.container or None,
+            self.name,
         )
 
     def _target(self, target_key: str, resource: str) -> int:
@@ -441,11 +445,16 @@ class ThresholdAutoscaler:
     def config(self) -> AutoScalingConfig:
         """Return the settings as an `AutoScalingConfig`."""
         return AutoScalingConfig(
-            self.name, self.deployment, "", min_replicas=self.min_replicas, max_replicas=self.max_replicas,
-            target_cpu_utilization=self.target_cpu, target_memory_utilization=self.target_memory,
+            self.name,
+            self.deployment,
+            "",
+            min_replicas=self.min_replicas,
+            max_replicas=self.max_replicas,
+            target_cpu_utilization=self.target_cpu,
+            target_memory_utilization=self.target_memory,
             scale_up_cooldown=duration_ns(self.scale_up_cooldown) / SECOND_NS,
             scale_down_cooldown=duration_ns(self.scale_down_cooldown) / SECOND_NS,
-        )  # fmt: skip
+        )
 
     def build(self, world: World) -> ControllerPort:
         """Build a controller for this autoscaler alone.
@@ -517,9 +526,17 @@ def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World,
     )
     world.parts.scaling.append(record)
     return HorizontalScaler(
-        world.state, world.workloads, metrics_of(world, sources), world.sink, workloads, config=flags.config(),
-        period_ns=period_ns, on_sync=record.record_horizontal, on_rollback=record.roll_back, name=name,
-    )  # fmt: skip
+        world.state,
+        world.workloads,
+        metrics_of(world, sources),
+        world.sink,
+        workloads,
+        config=flags.config(),
+        period_ns=period_ns,
+        on_sync=record.record_horizontal,
+        on_rollback=record.roll_back,
+        name=name,
+    )
 
 
 def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, name: str) -> ControllerPort:
@@ -527,19 +544,30 @@ def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, n
         _check_deployment(scaler, world)
     period_ns = duration_ns(autoscalers[0].period)
     targets = [
-        (MetricSpec("Resource", "Utilization", round(scaler.target_cpu), "cpu"),
-         MetricSpec("Resource", "Utilization", round(scaler.target_memory), "memory"))
+        (
+            MetricSpec("Resource", "Utilization", round(scaler.target_cpu), "cpu"),
+            MetricSpec("Resource", "Utilization", round(scaler.target_memory), "memory"),
+        )
         for scaler in autoscalers
-    ]  # fmt: skip
+    ]
     record = ScalingRecord(
-        [scaler.name for scaler in autoscalers], [scaler.deployment for scaler in autoscalers], targets, world.until_ns,
-        period_ns
+        [scaler.name for scaler in autoscalers],
+        [scaler.deployment for scaler in autoscalers],
+        targets,
+        world.until_ns,
+        period_ns,
     )
     world.parts.scaling.append(record)
     return ThresholdScaler(
-        world.state, world.workloads, metrics_of(world, {}), world.sink,
-        [scaler.config() for scaler in autoscalers], period_ns=period_ns, on_sync=record.record_threshold, name=name,
-    )  # fmt: skip
+        world.state,
+        world.workloads,
+        metrics_of(world, {}),
+        world.sink,
+        [scaler.config() for scaler in autoscalers],
+        period_ns=period_ns,
+        on_sync=record.record_threshold,
+        name=name,
+    )
 
 
 def _check_deployment(scaler: HorizontalAutoscaler | ThresholdAutoscaler, world: World) -> None:

@@ -146,9 +146,14 @@ class SimulatedMetrics:
 
         taken_ns = np.empty(len(pod_rows), dtype=np.int64)
         sample_times(
-            pod_rows, self._state.pod_node, self._state.pod_runs_ns, self._kubelets.nodes_down, at_ns, RESOLUTION_NS,
+            pod_rows,
+            self._state.pod_node,
+            self._state.pod_runs_ns,
+            self._kubelets.nodes_down,
+            at_ns,
+            RESOLUTION_NS,
             taken_ns,
-        )  # fmt: skip
+        )
         return taken_ns
 
 
@@ -156,6 +161,10 @@ def metrics_of(world: World, sources: Mapping[str, MetricSource]) -> SimulatedMe
     """Return the metrics APIs of a run, with these custom metrics."""
     workloads = world.workloads
     return SimulatedMetrics(
-        world.state, world.usage, world.kubelets, sources, lambda: workloads.names,
+        world.state,
+        world.usage,
+        world.kubelets,
+        sources,
+        lambda: workloads.names,
         lambda: world.parts.lives is not None and world.parts.lives.any_faults,
-    )  # fmt: skip
+    )

@@ -86,9 +86,12 @@ class VerticalAutoscaler:
         if self.deployment not in names:
             raise UnknownName("deployment", self.deployment, names, f"In {self}.")
         return SizedWorkload(
-            self.deployment, workloads.owner(self.deployment), self.update_mode, self._amounts("min_allowed", 0),
+            self.deployment,
+            workloads.owner(self.deployment),
+            self.update_mode,
+            self._amounts("min_allowed", 0),
             self._amounts("max_allowed", _LARGEST),
-        )  # fmt: skip
+        )
 
     def _amounts(self, key: str, default: int) -> tuple[int, int]:
         quantities = getattr(self, key)

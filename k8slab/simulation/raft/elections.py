@@ -270,9 +270,18 @@ def run_elections(
     ended, served = np.empty(trials), np.empty(trials)
     term, candidacies, leaders = (np.empty(trials, dtype=np.int64) for _ in range(3))
     dropped = kernels.run_elections(
-        setup.model(), 0 if crash else -1, _UNTIL[until], float(horizon), np.uint64(seed), 0,
-        ended, term, served, candidacies, leaders,
-    )  # fmt: skip
+        setup.model(),
+        0 if crash else -1,
+        _UNTIL[until],
+        float(horizon),
+        np.uint64(seed),
+        0,
+        ended,
+        term,
+        served,
+        candidacies,
+        leaders,
+    )
     assert dropped == 0, f"the message buffer overflowed: {dropped} messages were dropped"
     return Elections(setup, seed, ended, term, served, candidacies, leaders)
 
@@ -324,9 +333,15 @@ def after_crash(
     if jitter is None:
         jitter = {5.0: 5.0, 1.0: 3.0}.get(timeout[1] - timeout[0], 0.0)
     setup = ElectionSetup(
-        members=5, dead=1, timeout=timeout, log_rank=(0, 0, 1, 2, 3), candidate_disk=3.0, voter_disk=3.0, jitter=jitter,
+        members=5,
+        dead=1,
+        timeout=timeout,
+        log_rank=(0, 0, 1, 2, 3),
+        candidate_disk=3.0,
+        voter_disk=3.0,
+        jitter=jitter,
         election_entry=False,
-    )  # fmt: skip
+    )
     return run_elections(setup, trials=trials, seed=seed, until="heard", crash=True, horizon=horizon)
 
 

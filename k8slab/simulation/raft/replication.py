@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     import pandas as pd
 
 
-
 @dataclass(frozen=True)
 class ReplicationSetup:
     """A cluster with a stable leader and closed-loop clients. All times are in milliseconds.
@@ -94,11 +93,21 @@ class ReplicationSetup:
     def model(self) -> kernels.ReplicationModel:
         """Return this setup as input for the compiled replication kernel."""
         return kernels.ReplicationModel(
-            self.members, self.clients, float(self.delay[0]), float(self.delay[1]), float(self.loss),
-            float(self.client_delay), float(self.disk[0]), float(self.disk[1]), float(self.request_cpu),
-            float(self.message_cpu), float(self.entry_cpu), float(self.heartbeat), self.max_inflight,
+            self.members,
+            self.clients,
+            float(self.delay[0]),
+            float(self.delay[1]),
+            float(self.loss),
+            float(self.client_delay),
+            float(self.disk[0]),
+            float(self.disk[1]),
+            float(self.request_cpu),
+            float(self.message_cpu),
+            float(self.entry_cpu),
+            float(self.heartbeat),
+            self.max_inflight,
             self.parallel_write,
-        )  # fmt: skip
+        )
 
 
 @dataclass(frozen=True, eq=False)
@@ -249,7 +258,15 @@ def log_cabin(
         The latency and completion time of each write.
     """
     setup = ReplicationSetup(
-        members, clients, delay=(0.11, 0.15), client_delay=0.215, disk=(0.22, 0.28), request_cpu=0.034,
-        message_cpu=0.002, entry_cpu=0.00125, heartbeat=75.0, parallel_write=parallel_write,
-    )  # fmt: skip
+        members,
+        clients,
+        delay=(0.11, 0.15),
+        client_delay=0.215,
+        disk=(0.22, 0.28),
+        request_cpu=0.034,
+        message_cpu=0.002,
+        entry_cpu=0.00125,
+        heartbeat=75.0,
+        parallel_write=parallel_write,
+    )
     return run_replication(setup, writes=writes, seed=seed)

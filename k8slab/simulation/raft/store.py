@@ -300,10 +300,16 @@ class StoreRun:
         low, high = store.ns_range("network")
         # With no member down, the old leader or the quorum has just recovered, so all timers start fresh.
         setup = ElectionSetup(
-            members=store.members, dead=dead, timeout=(timeout_ms, 2 * timeout_ms),
-            heartbeat=store.ns("heartbeat") / _MS, delay=(low / _MS, high / _MS), candidate_disk=disk, voter_disk=disk,
-            pre_vote=True, check_quorum=True,
-        )  # fmt: skip
+            members=store.members,
+            dead=dead,
+            timeout=(timeout_ms, 2 * timeout_ms),
+            heartbeat=store.ns("heartbeat") / _MS,
+            delay=(low / _MS, high / _MS),
+            candidate_disk=disk,
+            voter_disk=disk,
+            pre_vote=True,
+            check_quorum=True,
+        )
         seed = int(self._faults.integers(2**63))
         times = run_elections(setup, trials=256, seed=seed, until="heard", crash=dead > 0).time
         samples = [float(time) for time in times[np.isfinite(times)]]

@@ -108,8 +108,11 @@ class LabMember:
         hard_state, log = self.store.load()
         snapshot = self.store.snapshot
         self.raft = Raft(
-            self.name, snapshot.membership if snapshot is not None else (), config=self.config, log=log,
-            hard_state=hard_state
+            self.name,
+            snapshot.membership if snapshot is not None else (),
+            config=self.config,
+            log=log,
+            hard_state=hard_state,
         )
         self.machine = KeyValueMachine(sessions=self.sessions)
         self.membership = self.raft.tracker.membership

@@ -67,8 +67,13 @@ PlacerFactory = Callable[[Policy, ClusterState, int], PlacerPort]
 
 
 def new_world(
-    cluster: Cluster, parts: Sequence[Part], policy: Policy, seed: int, until_ns: int,
-    placer: PlacerFactory | None = None, queue: QueueSettings = DEFAULT_QUEUE,
+    cluster: Cluster,
+    parts: Sequence[Part],
+    policy: Policy,
+    seed: int,
+    until_ns: int,
+    placer: PlacerFactory | None = None,
+    queue: QueueSettings = DEFAULT_QUEUE,
 ) -> World:
     """Return a run at time 0, before any arrivals and without faults or autoscalers.
 
@@ -118,9 +123,22 @@ def new_world(
             state, clock, arrivals, kubelets, workloads, scheduler, pod_placer, force=force, successors=successors
         )
     return World(
-        cluster, policy, until_ns, state, clock, streams, sink, calendar, kubelets, workloads, scheduler, usage,
-        arrivals, jobs, parts,
-    )  # fmt: skip
+        cluster,
+        policy,
+        until_ns,
+        state,
+        clock,
+        streams,
+        sink,
+        calendar,
+        kubelets,
+        workloads,
+        scheduler,
+        usage,
+        arrivals,
+        jobs,
+        parts,
+    )
 
 
 def may_need_filters(part: Part) -> bool:
@@ -240,10 +258,16 @@ class _BarePods:
 
     def _new_rows(self, pods: Workload, startup_ns: int) -> Ints:
         return self._state.add_pods(
-            pods.names, pods.with_schema(self._state.schema).requests, namespaces=pods.namespaces,
-            tolerations=pods.tolerations, priority=pods.priority, labels=pods.labels, specs=pods.specs,
-            startup_ns=startup_ns, arrived=False,
-        )  # fmt: skip
+            pods.names,
+            pods.with_schema(self._state.schema).requests,
+            namespaces=pods.namespaces,
+            tolerations=pods.tolerations,
+            priority=pods.priority,
+            labels=pods.labels,
+            specs=pods.specs,
+            startup_ns=startup_ns,
+            arrived=False,
+        )
 
     def _draw_stream(self, stream: PodStream) -> tuple[Workload, Ints, Ints]:
         if stream.name in self._names:
@@ -348,7 +372,11 @@ def workload_spec(part: Deployment | StatefulSet | Job | DaemonSet, schema: Reso
         return replace(spec, kind="StatefulSet", replicas=part.replicas, parallel=part.parallel)
     if isinstance(part, Job):
         return replace(
-            spec, kind="Job", replicas=part.parallelism, completions=part.completions,
-            backoff_limit=part.backoff_limit, start_ns=duration_ns(part.at),
-        )  # fmt: skip
+            spec,
+            kind="Job",
+            replicas=part.parallelism,
+            completions=part.completions,
+            backoff_limit=part.backoff_limit,
+            start_ns=duration_ns(part.at),
+        )
     return spec

@@ -187,10 +187,17 @@ class FastForwarder:
             prepared, successors = (jobs and jobs.prepare(rows, scheduler.waiting_rows, ends.row)) or _NO_JOBS
             pods = self._pod_columns(rows, allow_pending, prepared, successors)
             interval = FastForwardInput(
-                before_ns, at, pods, ends, np.arange(len(rows), len(rows) + scheduler.waiting), scheduler.sequence,
-                scheduler.retry_rules(self._blocked_nodes(watched_nodes)), self._join_columns(joining),
-                scans or NO_SCANS, successors,
-            )  # fmt: skip
+                before_ns,
+                at,
+                pods,
+                ends,
+                np.arange(len(rows), len(rows) + scheduler.waiting),
+                scheduler.sequence,
+                scheduler.retry_rules(self._blocked_nodes(watched_nodes)),
+                self._join_columns(joining),
+                scans or NO_SCANS,
+                successors,
+            )
             stop_ns = self._simulate(interval, [item.template for item in joining], prepared)
         for item in lookahead:
             item.roll_back(stop_ns)
@@ -312,8 +319,12 @@ class FastForwarder:
         if len(pending) or len(waiting):
             has_affinity = np.zeros(len(pending), dtype=np.bool_)
             waiting = UnschedulablePods(
-                pods.row[pending], pods.sequence[pending], pods.failures[pending], pods.since_ns[pending],
-                ~has_affinity, has_affinity
+                pods.row[pending],
+                pods.sequence[pending],
+                pods.failures[pending],
+                pods.since_ns[pending],
+                ~has_affinity,
+                has_affinity,
             )
         self._scheduler.apply_fast_forward(
             waiting, result.sequence, result.attempts, result.failed_ns, pods.row[result.failed]

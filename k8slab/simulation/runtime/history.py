@@ -81,9 +81,7 @@ class History:
     resizes     : resizes of bound workload pods, in time order
     """
 
-    def __init__(
-        self, state: ClusterState, until_ns: int, node_states: npt.NDArray[np.int8], resizes: Resizes
-    ) -> None:
+    def __init__(self, state: ClusterState, until_ns: int, node_states: npt.NDArray[np.int8], resizes: Resizes) -> None:
         self.state = state
         self._initial_states = node_states
         self._resizes = resizes

@@ -165,11 +165,15 @@ def _updated(spec: WorkloadSpec, update: WorkloadUpdate, workloads: WorkloadCont
         request[schema.index(name)] = amount(name, quantity)
     tolerations = spec.tolerations if update.tolerations is None else tuple(map(parse_toleration, update.tolerations))
     new = replace(
-        spec, request=request, labels=labels, tolerations=tolerations, spec=_pod_spec(spec, update, labels),
+        spec,
+        request=request,
+        labels=labels,
+        tolerations=tolerations,
+        spec=_pod_spec(spec, update, labels),
         priority=spec.priority if update.priority is None else update.priority,
         startup_ns=spec.startup_ns if update.startup is None else duration_ns(update.startup),
         strategy=_strategy(spec.strategy, update),
-    )  # fmt: skip
+    )
     check_update(spec, new)
     return new
 
@@ -264,8 +268,17 @@ class Updater:
             self.replaced.append((update.workload, previous, status))
         if update.replicas is not None and update.replicas != workloads.replicas(owner):
             self._sink.emit(
-                "scaling", time_ns=now_ns, autoscaler=self.name, workload=update.workload,
-                replicas=workloads.replicas(owner), desired=update.replicas, proposed=update.replicas, metric="",
-                utilization_percent=math.nan, able="SucceededRescale", active="", limited="",
-            )  # fmt: skip
+                "scaling",
+                time_ns=now_ns,
+                autoscaler=self.name,
+                workload=update.workload,
+                replicas=workloads.replicas(owner),
+                desired=update.replicas,
+                proposed=update.replicas,
+                metric="",
+                utilization_percent=math.nan,
+                able="SucceededRescale",
+                active="",
+                limited="",
+            )
             workloads.scale(owner, update.replicas)

@@ -247,9 +247,18 @@ class PodUsage:
         for index, r in enumerate(resources):
             pod_load = self._load_per_pod(now_ns) if r == self._cpu else np.zeros(0, dtype=np.int64)
             pod_usage(
-                pod_rows, r, state.pod_request, self._declared.view, self._share.view, owner, pod_load,
-                state.pod_runs_ns, state.pod_ready_ns, now_ns, used[index],
-            )  # fmt: skip
+                pod_rows,
+                r,
+                state.pod_request,
+                self._declared.view,
+                self._share.view,
+                owner,
+                pod_load,
+                state.pod_runs_ns,
+                state.pod_ready_ns,
+                now_ns,
+                used[index],
+            )
         return used
 
     def sources(
@@ -259,10 +268,21 @@ class PodUsage:
         state = self._state
         cpu = list(resources).index(self._cpu) if self._cpu in resources else -1
         return UsageSources(
-            owners, np.array(resources, dtype=np.int64), cpu, self._curve, self._spans, self._samples, self._load_of,
-            np.empty(len(self._load_of), dtype=np.int64), self._declared.view, self._share.view, state.pod_node,
-            state.pod_runs_ns, down, interval_ns,
-        )  # fmt: skip
+            owners,
+            np.array(resources, dtype=np.int64),
+            cpu,
+            self._curve,
+            self._spans,
+            self._samples,
+            self._load_of,
+            np.empty(len(self._load_of), dtype=np.int64),
+            self._declared.view,
+            self._share.view,
+            state.pod_node,
+            state.pod_runs_ns,
+            down,
+            interval_ns,
+        )
 
     def _load_per_pod(self, now_ns: int) -> Ints:
         """Return int64[owners]: the load per ready pod in mCPU, or -1 for a workload without a load."""

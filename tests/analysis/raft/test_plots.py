@@ -138,8 +138,11 @@ def test_published_curves_match_the_thesis():
     curve = raft.published_curve("9.10", "f=2")
     assert isinstance(curve, pd.DataFrame)
     assert curve.loc[curve["share"] == 0.5, "time_ms"].item() == pytest.approx(598.5, abs=0.2)
-    assert all(raft.published_curve(figure, name)["time_ms"].is_monotonic_increasing
-               for figure, names in raft.PUBLISHED.items() for name in names)
+    assert all(
+        raft.published_curve(figure, name)["time_ms"].is_monotonic_increasing
+        for figure, names in raft.PUBLISHED.items()
+        for name in names
+    )
     with pytest.raises(UnknownName, match="did you mean '150-300'"):
         raft.published_curve("16", "150-30")
     with pytest.raises(UnknownName, match="figure"):

@@ -133,22 +133,26 @@ def test_reporters_run_once_and_see_earlier_results():
     ("method", "result", "message"),
     [
         ("frames", None, "it returned NoneType; expected a dict"),
-        *(("frames", {name: TABLE}, f"k8slab already uses the frame name '{name}'")
-          for name in ("pods", "jobs", "commits", "summary", "keys")),
+        *(
+            ("frames", {name: TABLE}, f"k8slab already uses the frame name '{name}'")
+            for name in ("pods", "jobs", "commits", "summary", "keys")
+        ),
         ("frames", {"../x": TABLE}, "a frame is named '../x'; expected lowercase"),
         ("frames", {"x": TABLE["x"]}, "'x' has type Series; expected a pandas.DataFrame"),
         ("frames", {"x": lambda: 1 / 0}, "ZeroDivisionError"),
         ("frames", {"x": pd.DataFrame([[1]])}, "expected distinct strings"),
         ("frames", {"x": pd.DataFrame({"at": pd.to_timedelta([1])})}, "column 'at' of 'x' holds timedelta"),
-        *(("metrics", {name: (1, "s")}, f"k8slab already uses the metric name '{name}'")
-          for name in ("pods_arrived", "cost")),
+        *(
+            ("metrics", {name: (1, "s")}, f"k8slab already uses the metric name '{name}'")
+            for name in ("pods_arrived", "cost")
+        ),
         ("metrics", {"x": 1.5}, "the metric 'x' is 1.5; expected a number and its unit"),
         ("metrics", {"x": ("1", "s")}, "expected a number and its unit"),
         ("sections", Section("x"), "expected a list of k8slab.Section"),
         ("sections", [Section("x", "", [print])], "plots={description"),
         ("sections", [Section("x", plots={"y": lambda ax: ax.absent})], "AttributeError"),
     ],
-)  # fmt: skip
+)
 def test_invalid_result_names_the_reporter_and_saves_nothing(method, result, message, tmp_path):
     run = run_with(reporter(**{method: lambda run: result}))
     for _ in range(2):

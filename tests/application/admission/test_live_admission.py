@@ -183,9 +183,14 @@ def test_new_leader_charges_existing_pods():
     class Ruled(Trio):
         def start(self, name):
             self.members[name] = KubernetesOrchestrator(
-                name, peers=("a", "b", "c"), network=self.network, clock=self.clock, health=self.health,
-                store=self.stores[name], namespaces=[CPU_3],
-            )  # fmt: skip
+                name,
+                peers=("a", "b", "c"),
+                network=self.network,
+                clock=self.clock,
+                health=self.health,
+                store=self.stores[name],
+                namespaces=[CPU_3],
+            )
 
     trio = Ruled()
     for number in range(2):

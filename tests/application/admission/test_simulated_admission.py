@@ -122,8 +122,9 @@ def test_daemon_sets_respect_quota():
 
 
 def test_limit_ranges_apply_defaults_and_reject_violations():
-    limits = Namespace(limits=[LimitRange(default_request={"cpu": "250m"}, max={"memory": "2Gi"}, default={
-        "memory": "2Gi"})])  # fmt: skip
+    limits = Namespace(
+        limits=[LimitRange(default_request={"cpu": "250m"}, max={"memory": "2Gi"}, default={"memory": "2Gi"})]
+    )
     parts = [
         Deployment("light", {"memory": "1Gi"}, replicas=2),
         Deployment("heavy", {"cpu": "1", "memory": "3Gi"}, replicas=2),
@@ -132,9 +133,7 @@ def test_limit_ranges_apply_defaults_and_reject_violations():
     pods = run.frames.pods
     assert pods["workload"].tolist() == ["light", "light"]
     assert pods["cpu_milli"].tolist() == [250, 250]
-    assert rejections(run) == [
-        "heavy: a request of 3,221,225,472 memory; the maximum is 2,147,483,648"
-    ]
+    assert rejections(run) == ["heavy: a request of 3,221,225,472 memory; the maximum is 2,147,483,648"]
 
 
 def test_daemon_set_skips_nodes_smaller_than_default_request():
@@ -214,40 +213,70 @@ def test_quota_is_never_exceeded(pods, cpu_milli, seed):
 @pytest.mark.parametrize(
     ("make", "error", "message"),
     [
-        (lambda: Namespace(quotas=[Quota(hard={"pods": "many"})]), InputError,
-         "namespace 'default': quota 'quota', pods"),
+        (
+            lambda: Namespace(quotas=[Quota(hard={"pods": "many"})]),
+            InputError,
+            "namespace 'default': quota 'quota', pods",
+        ),
         (lambda: Namespace(quotas=[Quota(hard={"pods": -1})]), InputError, "pods: -1 is negative"),
         (lambda: Namespace(quotas=[Quota(hard={}, scopes=["BestEfort"])]), InputError, "did you mean 'BestEffort'"),
         (lambda: Namespace(quotas=[Quota(hard={}), Quota(hard={})]), InputError, "two quotas are named 'quota'"),
-        (lambda: Namespace(limits=[LimitRange(min={"cpu": 2}, max={"cpu": 1})]), InputError,
-         "min cpu 2 is above max 1"),
-        (lambda: Namespace(limits=[LimitRange(default={"cpu": 2}, max={"cpu": "500m"})]), InputError,
-         "default cpu 2 is above max 0.5"),
+        (
+            lambda: Namespace(limits=[LimitRange(min={"cpu": 2}, max={"cpu": 1})]),
+            InputError,
+            "min cpu 2 is above max 1",
+        ),
+        (
+            lambda: Namespace(limits=[LimitRange(default={"cpu": 2}, max={"cpu": "500m"})]),
+            InputError,
+            "default cpu 2 is above max 0.5",
+        ),
         (lambda: Namespace(limits=[LimitRange(min={"cpus": 1})]), InputError, "resource 'cpus'; did you mean 'cpu'"),
         (lambda: Namespace(limits=[LimitRange(type="Pod", default={"cpu": 1})]), InputError, "cannot have defaults"),
-        (lambda: Namespace(limits=[LimitRange(max_limit_request_ratio={"cpu": "0.5"})]), InputError,
-         "max_limit_request_ratio of cpu is 0.5; expected 1 or more"),
-        (lambda: Quota(hard=["pods"]), InputError,
-         r"quota 'quota': hard: \['pods'\]; expected a mapping such as {'requests.cpu': '10', 'pods': 50}"),
+        (
+            lambda: Namespace(limits=[LimitRange(max_limit_request_ratio={"cpu": "0.5"})]),
+            InputError,
+            "max_limit_request_ratio of cpu is 0.5; expected 1 or more",
+        ),
+        (
+            lambda: Quota(hard=["pods"]),
+            InputError,
+            r"quota 'quota': hard: \['pods'\]; expected a mapping such as {'requests.cpu': '10', 'pods': 50}",
+        ),
         (lambda: Quota(hard={3: 1}), InputError, "hard: 3=1; expected a string key"),
         (lambda: LimitRange(min=3), InputError, "limit range: min: 3; expected a mapping"),
         (lambda: Namespace(name=None), InputError, "name: None; expected a string"),
-        (lambda: Namespace(quotas=[{"hard": {}}]), InputError,
-         "quotas contains {'hard': {}}; expected a list of Quotas"),
-        (lambda: Namespace(limits=[Quota(hard={})]), InputError,
-         "limits contains a Quota; expected a list of LimitRanges"),
+        (
+            lambda: Namespace(quotas=[{"hard": {}}]),
+            InputError,
+            "quotas contains {'hard': {}}; expected a list of Quotas",
+        ),
+        (
+            lambda: Namespace(limits=[Quota(hard={})]),
+            InputError,
+            "limits contains a Quota; expected a list of LimitRanges",
+        ),
         (lambda: simulated(Deployment("a", ONE), "team"), InputError, "namespaces contains 'team'; expected a list of"),
-        (lambda: simulated(Deployment("a", ONE), priority_classes=["x"]), InputError,
-         r"priority_classes: \['x'\]; expected a mapping of names to values"),
+        (
+            lambda: simulated(Deployment("a", ONE), priority_classes=["x"]),
+            InputError,
+            r"priority_classes: \['x'\]; expected a mapping of names to values",
+        ),
         (lambda: Namespace(limits=[LimitRange(type="Pot")]), InputError, "did you mean 'Pod'"),
         (lambda: Namespace(quotas=Quota(hard={"pods": 1})), InputError, "quotas: a single Quota; expected a list"),
-        (lambda: Namespace(quotas=[Quota(hard={"pods": 1}, scopes="BestEffort")]), InputError,
-         "scopes: 'BestEffort'; expected a list"),
+        (
+            lambda: Namespace(quotas=[Quota(hard={"pods": 1}, scopes="BestEffort")]),
+            InputError,
+            "scopes: 'BestEffort'; expected a list",
+        ),
         (lambda: simulated(Deployment("a", ONE), Namespace(), Namespace()), InputError, "two namespaces are named"),
-        (lambda: simulated(Deployment("a", ONE), Namespace(), priority_classes={"x": 2**40}), InputError,
-         "priority class 'x': value=1099511627776; expected an integer from -2147483648 to 2147483647"),
+        (
+            lambda: simulated(Deployment("a", ONE), Namespace(), priority_classes={"x": 2**40}),
+            InputError,
+            "priority class 'x': value=1099511627776; expected an integer from -2147483648 to 2147483647",
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_admission_arguments_raise(make, error, message):
     with pytest.raises(error, match=message):
         make()

@@ -128,9 +128,14 @@ def test_custom_detector_learns_heartbeat_interval():
     nodes.save_node(Node("n", "n", NodeState.READY))
     health = ReportedHealth()
     monitor = HealthMonitor(
-        pods, nodes, None, failed.append, health=health, clock=clock,
+        pods,
+        nodes,
+        None,
+        failed.append,
+        health=health,
+        clock=clock,
         detector=PhiAccrual(threshold=8, expected_ns=60 * SECOND_NS, min_deviation_ns=SECOND_NS),
-    )  # fmt: skip
+    )
     for _ in range(20):
         health.report_heartbeat("n")
         monitor.check_node_health()

@@ -105,8 +105,11 @@ def test_crash_loop_backoff_doubles(made, clock):
         advance(made, clock, 50)
     rows = made.controller_rows("healing")
     assert [row["detail"] for row in rows] == [
-        "", "CrashLoopBackOff, 10 s", "CrashLoopBackOff, 20 s", "CrashLoopBackOff, 40 s",
-    ]  # fmt: skip
+        "",
+        "CrashLoopBackOff, 10 s",
+        "CrashLoopBackOff, 20 s",
+        "CrashLoopBackOff, 40 s",
+    ]
     restarted = made.get_pod_status("web-0")
     assert (restarted.node_id, restarted.restart_count) == (host, 4)
     assert restarted.last_restart == from_ns(clock.now() - 5 * S)

@@ -47,10 +47,14 @@ def snapshot_of(request, allowed, free, is_open):
     wide = np.zeros((kinds, nodes + 2), dtype=np.bool_)
     wide[:, :nodes] = np.array(allowed, dtype=np.bool_).reshape(kinds, nodes)
     return SnapshotArrays(
-        np.array(free, dtype=np.int64).reshape(nodes, 3), np.array(is_open, dtype=np.bool_), wide,
-        np.array(request, dtype=np.int64).reshape(-1, 3), np.zeros(kinds, dtype=np.int64), np.full(nodes, -1),
+        np.array(free, dtype=np.int64).reshape(nodes, 3),
+        np.array(is_open, dtype=np.bool_),
+        wide,
+        np.array(request, dtype=np.int64).reshape(-1, 3),
+        np.zeros(kinds, dtype=np.int64),
+        np.full(nodes, -1),
         np.zeros(nodes, dtype=np.bool_),
-    )  # fmt: skip
+    )
 
 
 def naive_first_fit(classes, request, allowed, free, is_open, coming, on_template, rooms):
@@ -145,9 +149,16 @@ def test_sequential_drains_match_reference_and_restore_snapshot(case, random, da
     for _ in range(2):
         goes = np.empty(len(nodes), dtype=np.bool_)
         simulate_drains(
-            np.array(nodes, dtype=np.int64), begins, *codes, np.flatnonzero(shut), kept, guards, np.array(left[:2]),
-            snapshot, goes,
-        )  # fmt: skip
+            np.array(nodes, dtype=np.int64),
+            begins,
+            *codes,
+            np.flatnonzero(shut),
+            kept,
+            guards,
+            np.array(left[:2]),
+            snapshot,
+            goes,
+        )
         assert goes.tolist() == naive_drains(
             nodes, tried, where, moves, classes, request, allowed, left_free, takes, budget_of, left
         )

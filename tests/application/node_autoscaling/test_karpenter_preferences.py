@@ -38,9 +38,10 @@ def spec_of(app, rules, wishes):
 
     def others(given, kind):
         return [
-            (one.weight, PodTerm(KEYS[one.domain], meant(one.target), ("default",
-                ))) for one in given if one.kind == kind
-        ]  # fmt: skip
+            (one.weight, PodTerm(KEYS[one.domain], meant(one.target), ("default",)))
+            for one in given
+            if one.kind == kind
+        ]
 
     def even(given, *, hard):
         return [SpreadConstraint(KEYS[one.domain], 1, hard, meant(app)) for one in given if one.kind == "spread"]
@@ -69,10 +70,14 @@ class FakeProvider:
         self.groups = tuple(
             ManagedGroup(name, template(name, cores, zone, (SLOW,) if slow else ()), 0, MANY, float(price), name)
             for name, (cores,), zone, price, slow in zip(
-                [f"option-{g}" for g in range(len(problem.allocatable))], problem.allocatable, problem.option_zone,
-                problem.price, problem.option_soft_tainted, strict=True,
+                [f"option-{g}" for g in range(len(problem.allocatable))],
+                problem.allocatable,
+                problem.option_zone,
+                problem.price,
+                problem.option_soft_tainted,
+                strict=True,
             )
-        )  # fmt: skip
+        )
 
     def group_of(self):
         return np.full(self._state.node_count, -1, dtype=np.int32)
@@ -97,16 +102,20 @@ def make_simulator_parts(problem, coming=(), *, wishes=True):
     states = [NODE_STATES.index(NodeState.READY if problem.is_open[n] else NodeState.CORDONED) for n in nodes]
     names = [f"node-{n}" for n in nodes]
     state.add_nodes(
-        names, np.array([[problem.free[n][0] + held[n], 0, MANY] for n in nodes]).reshape(-1, 3).T, states=states,
+        names,
+        np.array([[problem.free[n][0] + held[n], 0, MANY] for n in nodes]).reshape(-1, 3).T,
+        states=states,
         labels={ZONE: Codes.of(str(problem.zone[n]) for n in nodes), HOSTNAME: Codes.of(names)},
         taints=Codes.of((SLOW,) if problem.soft_tainted[n] else () for n in nodes),
-    )  # fmt: skip
+    )
     said = zip(problem.app, problem.required, problem.preferred, strict=True)
     state.add_pods(
-        [f"pod-{pod}" for pod in pods], [[problem.request[pod][0], 0, 1] for pod in pods],
-        labels={"app": Codes.of(map(str, problem.app))}, specs=Codes.of(spec_of(*one) for one in said),
+        [f"pod-{pod}" for pod in pods],
+        [[problem.request[pod][0], 0, 1] for pod in pods],
+        labels={"app": Codes.of(map(str, problem.app))},
+        specs=Codes.of(spec_of(*one) for one in said),
         tolerations=Codes.of((SLOWLY,) if easy else () for easy in problem.tolerates_soft_taint),
-    )  # fmt: skip
+    )
     there = [pod for pod in pods if problem.current_node[pod] >= 0]
     state.bind(there, [problem.current_node[pod] for pod in there], force=True)
     provider, tries = FakeProvider(problem, state, list(coming)), filters_only(policy("kube-default"), scoring=False)
@@ -116,11 +125,20 @@ def make_simulator_parts(problem, coming=(), *, wishes=True):
     offerings = Offerings.from_provider(provider, problem.pool)
     limits = np.array([[left, 0, MANY * MANY] for (left,) in problem.remaining])
     np.add.at(limits[:, 0], offerings.pool, provider.upcoming() * offerings.capacity[:, 0])
-    return state, fits, SchedulingSimulator(
-        state, provider, SortedNodeIndex(state, provider, fits), fits,
-        [PoolConfig(str(k), row, ()) for k, row in enumerate(limits)], offerings,
-        lambda: np.zeros(state.node_count, dtype=np.bool_), tries,
-    )  # fmt: skip
+    return (
+        state,
+        fits,
+        SchedulingSimulator(
+            state,
+            provider,
+            SortedNodeIndex(state, provider, fits),
+            fits,
+            [PoolConfig(str(k), row, ()) for k, row in enumerate(limits)],
+            offerings,
+            lambda: np.zeros(state.node_count, dtype=np.bool_),
+            tries,
+        ),
+    )
 
 
 def cluster(pods, options, nodes=(), coming=(), limits=(MANY, MANY), slow=((), ()), easy=()):
@@ -135,20 +153,29 @@ def cluster(pods, options, nodes=(), coming=(), limits=(MANY, MANY), slow=((), (
     asked = [options[g] for g in coming]
     remaining = [limit - sum(size for _, size, _, pool in asked if pool == k) for k, limit in enumerate(limits)]
     return Problem(
-        pod_role=[MOVING if node >= 0 else PENDING for node in home], pod_class=list(range(len(pods))),
-        request=[[pod[0]] for pod in pods], allowed=[every] * len(pods),
+        pod_role=[MOVING if node >= 0 else PENDING for node in home],
+        pod_class=list(range(len(pods))),
+        request=[[pod[0]] for pod in pods],
+        allowed=[every] * len(pods),
         free=[[size] for size in (*left, *(one[1] for one in asked))],
-        is_open=[is_open for *_, is_open in nodes] + [True] * len(coming), ready=len(nodes),
-        on_option=[[True] * len(options)] * len(pods), allocatable=[[one[1]] for one in options],
-        capacity=[[one[1]] for one in options], pool=[one[3] for one in options],
+        is_open=[is_open for *_, is_open in nodes] + [True] * len(coming),
+        ready=len(nodes),
+        on_option=[[True] * len(options)] * len(pods),
+        allocatable=[[one[1]] for one in options],
+        capacity=[[one[1]] for one in options],
+        pool=[one[3] for one in options],
         remaining=[[one] for one in remaining],
-        app=[pod[1] for pod in pods], required=[pod[2] for pod in pods], preferred=[pod[3] for pod in pods],
-        current_node=home, zone=[one[0] for one in (*nodes, *asked)], option_zone=[one[0] for one in options],
+        app=[pod[1] for pod in pods],
+        required=[pod[2] for pod in pods],
+        preferred=[pod[3] for pod in pods],
+        current_node=home,
+        zone=[one[0] for one in (*nodes, *asked)],
+        option_zone=[one[0] for one in options],
         price=[one[2] for one in options],
         soft_tainted=[*(n in slow[0] for n in range(len(nodes))), *(one[3] in slow[1] for one in asked)],
         option_soft_tainted=[one[3] in slow[1] for one in options],
         tolerates_soft_taint=[pod in easy for pod in range(len(pods))],
-    )  # fmt: skip
+    )
 
 
 @st.composite

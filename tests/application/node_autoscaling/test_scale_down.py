@@ -103,10 +103,16 @@ def random_simulation(seed):
         replace(GROUP, name="kept", initial=1, max_size=1, labels={SCALE_DOWN_DISABLED: "true"}),
     ]
     autoscaler = ClusterAutoscaler(
-        groups=groups, evict_bare_pods=True, unneeded_time="1m", unready_time="2m", delay_after_add="1m",
-        scale_down_unready_enabled=bool(seed % 3), ignore_daemonsets_utilization=bool(seed % 2),
-        max_scale_down_parallelism=100, max_drain_parallelism=100,
-    )  # fmt: skip
+        groups=groups,
+        evict_bare_pods=True,
+        unneeded_time="1m",
+        unready_time="2m",
+        delay_after_add="1m",
+        scale_down_unready_enabled=bool(seed % 3),
+        ignore_daemonsets_utilization=bool(seed % 2),
+        max_scale_down_parallelism=100,
+        max_drain_parallelism=100,
+    )
     shapes = k8slab.Workload.from_frame({"pod": list("xyz"), "cpu": [0.5, 1, 1.5], "memory": ["6Gi", "1Gi", "2Gi"]})
     parts = [PodStream("batch", shapes, Poisson("15s"), Exponential("5m")), DaemonSet("agent", {"cpu": "500m"})]
     outage = ListedFailures(events=[{"at": int(rng.integers(60)), "duration": "20m", "node": "a-0"}])

@@ -133,9 +133,14 @@ class Harness:
         names = [one.name for one in self.scaler.autoscalers]
         conditions = [{k: (c.status, c.reason) for k, c in self.scaler.conditions(n).items()} for n in names]
         return (
-            list(self.scale.wanted), verdict.proposal.tolist(), verdict.usage.tolist(), verdict.utilization.tolist(),
-            verdict.desired.tolist(), conditions, verdict.steady.tolist(),
-        )  # fmt: skip
+            list(self.scale.wanted),
+            verdict.proposal.tolist(),
+            verdict.usage.tolist(),
+            verdict.utilization.tolist(),
+            verdict.desired.tolist(),
+            conditions,
+            verdict.steady.tolist(),
+        )
 
 
 # -- compiled against scalar ---------------------------------------------------------
@@ -147,16 +152,20 @@ METRICS = st.one_of(
     st.builds(lambda t: MetricSpec("ContainerResource", "Utilization", t, "cpu", "app"), st.integers(1, 150)),
     st.builds(lambda t: MetricSpec("Pods", "AverageValue", t, name="hits"), st.integers(1, 900)),
     st.builds(
-        MetricSpec, st.sampled_from(["Object", "External"]), st.sampled_from(["Value", "AverageValue"]),
+        MetricSpec,
+        st.sampled_from(["Object", "External"]),
+        st.sampled_from(["Value", "AverageValue"]),
         st.integers(1, 9000),
     ),
     st.just(MetricSpec("Weather")),
     st.just(MetricSpec("Resource", "Utilization", 50, "example.com/none")),
-)  # fmt: skip
+)
 RULES = st.one_of(
     st.none(),
     st.builds(
-        ScalingRules, st.one_of(st.none(), st.integers(0, 90)), st.sampled_from([None, "Max", "Min", "Disabled"]),
+        ScalingRules,
+        st.one_of(st.none(), st.integers(0, 90)),
+        st.sampled_from([None, "Max", "Min", "Disabled"]),
         st.one_of(
             st.none(),
             st.lists(
@@ -166,7 +175,7 @@ RULES = st.one_of(
         ),
         st.sampled_from([None, 0.0, 0.3]),
     ),
-)  # fmt: skip
+)
 
 
 @st.composite
@@ -174,9 +183,11 @@ def autoscalers(draw):
     behavior = draw(st.booleans())
     least = draw(st.integers(0, 3))
     return HorizontalPodAutoscaler(
-        max(1, least + draw(st.integers(0, 12))), least, tuple(draw(st.lists(METRICS, min_size=1, max_size=3))),
+        max(1, least + draw(st.integers(0, 12))),
+        least,
+        tuple(draw(st.lists(METRICS, min_size=1, max_size=3))),
         with_defaults(draw(RULES), draw(RULES), 60) if behavior else None,
-    )  # fmt: skip
+    )
 
 
 ACTIONS = st.lists(

@@ -71,8 +71,10 @@ def test_recreate_mode_lowers_oversized_requests():
     assert (pods["cpu_milli"] < 1000).all()
     assert (pods["memory_bytes"] < 4 * 2**30).all()
     assert set(run.frames.right_sizing["action"]) == {"evict"}
-    assert run.frames.utilization["cpu_requested_percent"].iloc[-1] < run.frames.utilization[
-        "cpu_requested_percent"].iloc[0] / 3  # fmt: skip
+    assert (
+        run.frames.utilization["cpu_requested_percent"].iloc[-1]
+        < run.frames.utilization["cpu_requested_percent"].iloc[0] / 3
+    )
 
 
 @pytest.mark.long
@@ -294,15 +296,21 @@ def test_resizing_class_representative_does_not_corrupt_score_index():
     ("make", "error", "message"),
     [
         (lambda: VerticalAutoscaler("web", "recreat"), UnknownName, "'recreat'; did you mean 'recreate'"),
-        (lambda: VerticalAutoscaler("web", min_allowed={"cpu": 2}, max_allowed={"cpu": 1}), InputError,
-         "is above max_allowed"),
+        (
+            lambda: VerticalAutoscaler("web", min_allowed={"cpu": 2}, max_allowed={"cpu": 1}),
+            InputError,
+            "is above max_allowed",
+        ),
         (lambda: VerticalAutoscaler("web", min_allowed={"cpu": -1}), InputError, "expected 0 or more for each"),
         (lambda: VerticalAutoscaler("web", min_allowed=2), InputError, "min_allowed: 2; expected a mapping"),
         (lambda: VerticalAutoscaler("web", min_allowed={"gpu": 2}), UnknownName, "unknown resource 'gpu'"),
-        (lambda: simulated(name="x", until="1m").counterfactual(autoscalers=[VerticalAutoscaler("wep")]), UnknownName,
-         "unknown deployment 'wep'; did you mean 'web'"),
+        (
+            lambda: simulated(name="x", until="1m").counterfactual(autoscalers=[VerticalAutoscaler("wep")]),
+            UnknownName,
+            "unknown deployment 'wep'; did you mean 'web'",
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_vertical_autoscaler_arguments_raise(make, error, message):
     with pytest.raises(error, match=message):
         make()

@@ -35,10 +35,16 @@ def save_nodes(live: KubernetesOrchestrator, cores: list[int], zones: list[str])
         name, memory = f"node-{number}", count * 4 * GIB
         live.nodes.save_node(
             Node(
-                name, name, NodeState.READY, cpu_capacity=count, memory_capacity=memory, cpu_allocatable=count,
-                memory_allocatable=memory, labels={ZONE: zone},
+                name,
+                name,
+                NodeState.READY,
+                cpu_capacity=count,
+                memory_capacity=memory,
+                cpu_allocatable=count,
+                memory_allocatable=memory,
+                labels={ZONE: zone},
             )
-        )  # fmt: skip
+        )
 
 
 def live_nodes(live: KubernetesOrchestrator) -> dict[str, str]:

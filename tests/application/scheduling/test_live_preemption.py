@@ -149,13 +149,17 @@ def test_live_preemption_matches_simulation(orchestrator, clock):
     nodes = orchestrator.nodes.list_nodes()
     cluster = Cluster.of(
         [node.node_id for node in nodes],
-        [[1000 * round(node.cpu_allocatable) for node in nodes],
-         [2**20 * round(node.memory_allocatable) for node in nodes], [110] * len(nodes)],
-    )  # fmt: skip
+        [
+            [1000 * round(node.cpu_allocatable) for node in nodes],
+            [2**20 * round(node.memory_allocatable) for node in nodes],
+            [110] * len(nodes),
+        ],
+    )
     workload = Workload.of(
-        [name for name, _, _ in rows], [[1000 * cpu, 2**30, 1] for _, cpu, _ in rows],
+        [name for name, _, _ in rows],
+        [[1000 * cpu, 2**30, 1] for _, cpu, _ in rows],
         priority=[priority for *_, priority in rows],
-    ).with_times([10**9 * t for t in at], [10**13] * len(rows))  # fmt: skip
+    ).with_times([10**9 * t for t in at], [10**13] * len(rows))
     policy = orchestrator.scheduler.policy.with_ties("lowest")
     run = Simulation(cluster, workload, policy=policy).run("15m")
     orchestrator.scheduler._service = PlacementService(policy, orchestrator.pods.state)
@@ -182,9 +186,14 @@ def test_new_leader_continues_preemption(monkeypatch):
     class Preempting(Trio):
         def start(self, name):
             self.members[name] = KubernetesOrchestrator(
-                name, peers=("a", "b", "c"), network=self.network, clock=self.clock, health=self.health,
-                store=self.stores[name], policy="kube-default",
-            )  # fmt: skip
+                name,
+                peers=("a", "b", "c"),
+                network=self.network,
+                clock=self.clock,
+                health=self.health,
+                store=self.stores[name],
+                policy="kube-default",
+            )
 
     trio = Preempting()
     for number, priority in enumerate((3, 1, 2)):

@@ -150,9 +150,11 @@ def test_skipping_victim_searches_does_not_change_results(seed, monkeypatch):
     )
     requests = np.stack([rng.choice([200, 500, 900, 1800], 80), np.full(80, 100), np.ones(80, int)], axis=1)
     pods = Workload.of(
-        [f"p{i}" for i in range(80)], requests, priority=rng.integers(0, 1 + seed % 3, 80),
+        [f"p{i}" for i in range(80)],
+        requests,
+        priority=rng.integers(0, 1 + seed % 3, 80),
         tolerations=Codes.of([((Toleration("own", "Exists"),) if own else ()) for own in rng.integers(0, 2, 80)]),
-    ).with_times(rng.integers(0, 3600, 80) * S, rng.integers(60, 4000, 80) * S)  # fmt: skip
+    ).with_times(rng.integers(0, 3600, 80) * S, rng.integers(60, 4000, 80) * S)
     found, searches, search = [], [0], Preemptor._search
 
     def counted(*given):

@@ -512,9 +512,7 @@ REQUESTING = PodInfo("p", requests={"cpu": 1000, "pods": 1})
 WITH_PORT = PodInfo("p", spec=PodSpec(ports=(HostPort(80),)))
 NEAR = PodInfo("p", spec=PodSpec(affinity=(PodTerm(ZONE, WEB, ("default",)),)))
 FAR = PodInfo("p", spec=PodSpec(anti_affinity=(PodTerm(ZONE, WEB, ("default",)),)))
-FAR_TWICE = PodInfo(
-    "p", spec=PodSpec(anti_affinity=(PodTerm(ZONE, WEB, ("default",)), PodTerm(ZONE, (), ("shop",))))
-)  # fmt: skip
+FAR_TWICE = PodInfo("p", spec=PodSpec(anti_affinity=(PodTerm(ZONE, WEB, ("default",)), PodTerm(ZONE, (), ("shop",)))))
 ANYWHERE = PodInfo("p", spec=PodSpec(affinity=(PodTerm(ZONE, WEB, (), ()),)))
 SPREAD = PodInfo("p", spec=PodSpec(spread=(SpreadConstraint(ZONE, 1, True, WEB),)))
 HONOR = PodInfo("p", spec=PodSpec(spread=(SpreadConstraint(ZONE, 1, True, WEB, honor_taints=True),)))
@@ -734,8 +732,10 @@ def test_frame_and_html_show_sub_queue_and_reason():
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda q: q.requeue_unschedulable(q.pop(), ()),
-         "pod 'default/p': no rejecting plugin is named; use requeue_error()"),
+        (
+            lambda q: q.requeue_unschedulable(q.pop(), ()),
+            "pod 'default/p': no rejecting plugin is named; use requeue_error()",
+        ),
         (lambda q: q.requeue_unschedulable(q.pop(), "NodeName"), "rejected_by is the string 'NodeName'; expected a"),
         (lambda q: q.requeue_unschedulable(q.pop(), FIT, "Quota"), "pending is the string 'Quota'"),
         (lambda q: q.move_on(PodAdded(P)), "PodAdded of pod 'default/p': it is not bound; use add()"),
@@ -746,7 +746,7 @@ def test_frame_and_html_show_sub_queue_and_reason():
         (lambda q: Backoff(2, 1), "Backoff: max_ns is 1; expected 0 or at least initial_ns (2)"),
         (lambda q: SchedulingQueue(VirtualClock(), leftover_ns=-1), "leftover_ns is -1; expected 0 or more"),
     ],
-)  # fmt: skip
+)
 def test_invalid_queue_arguments_raise(make, message):
     queue, _ = queue_at()
     queue.add(P)

@@ -99,9 +99,17 @@ def test_every_attribute_of_a_controller_is_restored_or_known_to_be_derived(busy
         live = orchestrator._services.live
         health = live.health
         controllers = (
-            live.workloads, live.evictor, live.budgets, live.rows, health.monitor, health.lifecycle, health.prober,
-            health.restarts, orchestrator.healer, orchestrator.autoscaler,
-        )  # fmt: skip
+            live.workloads,
+            live.evictor,
+            live.budgets,
+            live.rows,
+            health.monitor,
+            health.lifecycle,
+            health.prober,
+            health.restarts,
+            orchestrator.healer,
+            orchestrator.autoscaler,
+        )
         data = dict | list | tuple | set | int | np.ndarray
         return {
             name: plain(value)
@@ -114,22 +122,47 @@ def test_every_attribute_of_a_controller_is_restored_or_known_to_be_derived(busy
     original, restored = attributes(leader), attributes(member)
     assert {name.partition(".")[2] for name in original if original[name] != restored[name]} <= {
         # A new leader finds the pods of each Deployment, and of each budget, in the state.
-        "_pods", "_members", "_dirty", "_seen", "_journal_start", "_specs", "_revisions", "_requeue_ns",
-        "_rollouts", "_is_protected", "_protected_by", "_matched_count", "_status_cache", "_checked_version",
+        "_pods",
+        "_members",
+        "_dirty",
+        "_seen",
+        "_journal_start",
+        "_specs",
+        "_revisions",
+        "_requeue_ns",
+        "_rollouts",
+        "_is_protected",
+        "_protected_by",
+        "_matched_count",
+        "_status_cache",
+        "_checked_version",
         # These are restored with other sequence numbers, which only break ties.
-        "_sequence", "_deadlines", "_due", "_plan", "_queues",
+        "_sequence",
+        "_deadlines",
+        "_due",
+        "_plan",
+        "_queues",
         # These lose their entries for nodes without pods.
-        "_saved_readiness", "_timers",
-    }  # fmt: skip
+        "_saved_readiness",
+        "_timers",
+    }
 
 
 def test_every_column_and_every_field_of_a_rollout_is_stored():
     state = ClusterState()
     stored = {id(column) for column in state._stored_columns().values()}
     assert {name for name, value in vars(state).items() if id(value) not in stored} == {
-        "schema", "lock", "_clock", "journal", "_objects", "_lowest_priority", "_devices",
-        "_plain_specs", "_promises", "_bound",
-    }  # fmt: skip
+        "schema",
+        "lock",
+        "_clock",
+        "journal",
+        "_objects",
+        "_lowest_priority",
+        "_devices",
+        "_plain_specs",
+        "_promises",
+        "_bound",
+    }
     assert [field.name for field in fields(Rollout)] == [field.name for field in fields(RolloutProgress)]
 
 

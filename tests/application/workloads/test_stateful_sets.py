@@ -64,9 +64,10 @@ def test_drained_pods_are_recreated_by_name_one_at_a_time():
     on = first.frames.pods.query("node == @node")["pod"].tolist()
     assert len(on) >= 2
     health = Health(
-        drains=[Drain(node=node, at="30m")], pod_grace="10s",
+        drains=[Drain(node=node, at="30m")],
+        pod_grace="10s",
         budgets=[DisruptionBudget(name="db", workload="db", max_unavailable=1)],
-    )  # fmt: skip
+    )
     run = simulated(db, health=health)
     pods = run.frames.pods
     again = pods[pods["pod"].duplicated()]
@@ -106,11 +107,12 @@ def test_counterfactual_compares_each_pod_of_a_reused_name():
 
 def test_scenario_stateful_sets_are_deterministic_and_validated():
     table = {
-        "cluster": {"nodes": 3}, "until": "30m",
+        "cluster": {"nodes": 3},
+        "until": "30m",
         "statefulset": [{"name": "db", "replicas": 3, "requests": ONE, "startup": "10s"}],
         "fault": [{"kind": "pod-crash", "mtbf": "10m"}],
         "budget": [{"name": "b", "workload": "db", "min_available": 2}],
-    }  # fmt: skip
+    }
     one, two = (build_scenario(table).simulation.run("30m") for _ in range(2))
     assert one.frames.pods.equals(two.frames.pods)
     assert one.metrics["restarts"][0] > 0

@@ -95,22 +95,30 @@ def test_bound_devices_survive_save_and_load(tmp_path):
 @pytest.mark.parametrize(
     ("annotations", "message"),
     [
-        ({"gpu_milli": "1100", "gpu_count": "1"},
-         r"Pod default/p: metadata\.annotations\.alibabacloud\.com/gpu-milli is '1100'; expected an integer from"),
+        (
+            {"gpu_milli": "1100", "gpu_count": "1"},
+            r"Pod default/p: metadata\.annotations\.alibabacloud\.com/gpu-milli is '1100'; expected an integer from",
+        ),
         ({"gpu_milli": "half"}, r"gpu-milli is 'half'; expected an integer from 0 to 1,000"),
-        ({"gpu_milli": "500", "gpu_count": "2"},
-         r"gpu-milli is '500'; expected 1000, because .* 2 GPUs takes whole devices"),
+        (
+            {"gpu_milli": "500", "gpu_count": "2"},
+            r"gpu-milli is '500'; expected 1000, because .* 2 GPUs takes whole devices",
+        ),
         ({"gpu_milli": "500", "gpu_count": "-1"}, r"gpu-count is '-1'; expected an integer from 0 to 63"),
         ({"gpu_count": "1"}, r"gpu-milli is None; expected milli-GPU per device, 1 to 1000"),
         ({"gpu_count": "1", "gpu_mem": "1024Mi"}, r"GPU memory in alibabacloud\.com/gpu-mem is not modeled"),
-        ({"gpu_milli": "500", "gpu_index": "first"}, r'gpu-index is \'first\'; expected GPU indices separated by -'),
-        ({"gpu_milli": "1000", "gpu_count": "2", "gpu_index": "1-1"},
-         r"gpu-index is '1-1'; expected distinct GPU indices"),
+        ({"gpu_milli": "500", "gpu_index": "first"}, r"gpu-index is \'first\'; expected GPU indices separated by -"),
+        (
+            {"gpu_milli": "1000", "gpu_count": "2", "gpu_index": "1-1"},
+            r"gpu-index is '1-1'; expected distinct GPU indices",
+        ),
         ({"gpu_milli": "500", "gpu_card_model": 4}, r"gpu-card-model is 4; expected a string"),
-        ({"gpu_milli": "500", "gpu_index": "2"},
-         r"Pod default/p: its annotations assign GPU 2, but Node n has 2, from 0 to 1"),
+        (
+            {"gpu_milli": "500", "gpu_index": "2"},
+            r"Pod default/p: its annotations assign GPU 2, but Node n has 2, from 0 to 1",
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_gpu_annotation_error_names_object_and_field(annotations, message):
     with pytest.raises(InputError, match=message):
         Cluster.from_kubernetes(dump(shared_node(), annotated("p", "n", **annotations)))

@@ -219,9 +219,10 @@ def test_multi_document_yaml_is_read(tmp_path):
     yaml = pytest.importorskip("yaml")
     path = tmp_path / "dump.yaml"
     path.write_text(yaml.safe_dump_all([dump(node("a")), pod("p", "a"), None]))
-    assert Cluster.from_kubernetes(path).content_hash() == Cluster.from_kubernetes(
-        dump(node("a"), pod("p", "a"))
-    ).content_hash()  # fmt: skip
+    assert (
+        Cluster.from_kubernetes(path).content_hash()
+        == Cluster.from_kubernetes(dump(node("a"), pod("p", "a"))).content_hash()
+    )
     path.write_text("kind: [")
     with pytest.raises(InputError, match=r"dump\.yaml: not YAML"):
         Cluster.from_kubernetes(path)
@@ -350,37 +351,59 @@ CPU_OF_MAIN = ("spec", "containers", 0, "resources", "requests", "cpu")
 @pytest.mark.parametrize(
     ("made", "message"),
     [
-        (changed(pod("p", "a"), CPU_OF_MAIN, "1x"),
-         "Pod default/p: spec.containers[0].resources.requests.cpu: '1x' is not a quantity; expected"),
-        (changed(pod("p", "a"), CPU_OF_MAIN, "-1"),
-         "Pod default/p: spec.containers[0].resources.requests.cpu is '-1'; expected 0 or more"),
-        (changed(pod("p", "a"), CPU_OF_MAIN, "9E"),
-         "Pod default/p: 9,000,000,000,000,000,000,000 of cpu; expected less than 2^63"),
-        (changed(pod("p", "a"), CPU_OF_MAIN[:-1], ["1"]),
-         "Pod default/p: spec.containers[0].resources.requests is a list; expected an object"),
-        (changed(pod("p", "a"), CPU_OF_MAIN[:-2], "big"),
-         "Pod default/p: spec.containers[0].resources is a string; expected an object"),
+        (
+            changed(pod("p", "a"), CPU_OF_MAIN, "1x"),
+            "Pod default/p: spec.containers[0].resources.requests.cpu: '1x' is not a quantity; expected",
+        ),
+        (
+            changed(pod("p", "a"), CPU_OF_MAIN, "-1"),
+            "Pod default/p: spec.containers[0].resources.requests.cpu is '-1'; expected 0 or more",
+        ),
+        (
+            changed(pod("p", "a"), CPU_OF_MAIN, "9E"),
+            "Pod default/p: 9,000,000,000,000,000,000,000 of cpu; expected less than 2^63",
+        ),
+        (
+            changed(pod("p", "a"), CPU_OF_MAIN[:-1], ["1"]),
+            "Pod default/p: spec.containers[0].resources.requests is a list; expected an object",
+        ),
+        (
+            changed(pod("p", "a"), CPU_OF_MAIN[:-2], "big"),
+            "Pod default/p: spec.containers[0].resources is a string; expected an object",
+        ),
         (changed(pod("p", "a"), ("spec", "containers"), {}), "Pod default/p: spec.containers is {}; expected a list"),
-        (changed(pod("p", "a"), ("spec", "containers", 0), 3),
-         "Pod default/p: spec.containers[0] is 3; expected an object"),
-        (changed(pod("p", "a"), ("spec", "priority"), "high"),
-         "Pod default/p: spec.priority is 'high'; expected a 32-bit integer"),
+        (
+            changed(pod("p", "a"), ("spec", "containers", 0), 3),
+            "Pod default/p: spec.containers[0] is 3; expected an object",
+        ),
+        (
+            changed(pod("p", "a"), ("spec", "priority"), "high"),
+            "Pod default/p: spec.priority is 'high'; expected a 32-bit integer",
+        ),
         (changed(pod("p", "a"), ("spec",), "x"), "Pod default/p: spec is a string; expected an object"),
         (changed(pod("p", "a"), ("metadata",), "x"), "Pod number 1 of the dump: metadata is a string; expected an"),
         (changed(node("b"), ("spec", "unschedulable"), "no"), "Node b: spec.unschedulable is 'no'; expected true or"),
-        (changed(pod("p", "a"), ("spec", "tolerations"), [{"operator": "Is"}]),
-         "Pod default/p: spec.tolerations[0].operator is 'Is'; expected one of Equal, Exists"),
-        (changed(pod("p", "a"), ("metadata", "name"), 5),
-         "Pod number 1 of the dump: metadata.name is 5; expected a name"),
-        (changed(node("b"), ("status", "allocatable", "memory"), "8Gb"),
-         "Node b: status.allocatable.memory: '8Gb' is not a quantity"),
-        (changed(node("b"), ("spec", "taints"), [{"key": "k", "effect": "Never"}]),
-         "Node b: spec.taints[0].effect is 'Never'; expected one of NoSchedule"),
+        (
+            changed(pod("p", "a"), ("spec", "tolerations"), [{"operator": "Is"}]),
+            "Pod default/p: spec.tolerations[0].operator is 'Is'; expected one of Equal, Exists",
+        ),
+        (
+            changed(pod("p", "a"), ("metadata", "name"), 5),
+            "Pod number 1 of the dump: metadata.name is 5; expected a name",
+        ),
+        (
+            changed(node("b"), ("status", "allocatable", "memory"), "8Gb"),
+            "Node b: status.allocatable.memory: '8Gb' is not a quantity",
+        ),
+        (
+            changed(node("b"), ("spec", "taints"), [{"key": "k", "effect": "Never"}]),
+            "Node b: spec.taints[0].effect is 'Never'; expected one of NoSchedule",
+        ),
         (changed(node("b"), ("metadata", "labels"), "x"), "Node b: metadata.labels is a string; expected an object"),
         (node("a"), "Node a appears twice"),
         (3, "List.items[1] is int; expected an object"),
     ],
-)  # fmt: skip
+)
 def test_invalid_object_error_names_the_field(made, message):
     with pytest.raises(InputError) as caught:
         Cluster.from_kubernetes(dump(node("a"), made))
@@ -398,10 +421,12 @@ def test_invalid_object_error_names_the_field(made, message):
         ({"kind": "List", "items": {}}, "List.items is dict; expected a list"),
         ({"kind": "List", "items": []}, "no nodes in it (it is empty)"),
         (dump(pod("p")), "no nodes in it (1 Pod)"),
-        ({"kind": "NodeList", "items": [], "metadata": {"continue": "x", "remainingItemCount": 7}},
-         "NodeList is one page, 7 objects are on the next; expected the whole list"),
+        (
+            {"kind": "NodeList", "items": [], "metadata": {"continue": "x", "remainingItemCount": 7}},
+            "NodeList is one page, 7 objects are on the next; expected the whole list",
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_dump_is_rejected_with_the_cause(source, message):
     with pytest.raises(InputError) as caught:
         Cluster.from_kubernetes(source)

@@ -222,8 +222,9 @@ def test_limit_range_defaults_or_rejects_new_pods_of_its_namespace(limit, resour
     limits = make("LimitRange", "limits", {"limits": [{"type": "Container", **limit}]})
     elsewhere = make("Pod", "p", {"containers": [{}]}, {"namespace": "other"})
     manifest = controller(template={"containers": [{"resources": resources}]})
-    cluster, workload = read_inputs([*NODES, limits, running("old", owner=("Job", "j"), containers=[{}])],
-                                    [elsewhere, manifest])  # fmt: skip
+    cluster, workload = read_inputs(
+        [*NODES, limits, running("old", owner=("Job", "j"), containers=[{}])], [elsewhere, manifest]
+    )
     assert workload.requests[:, 0].tolist() == [0, *cpu_milli]
     assert counts(workload) == ({} if cpu_milli else {"rejected": 1})
     assert cluster.bound.requests[0, 0] == 0
@@ -297,12 +298,17 @@ def paths_in(value, path=()):
 @pytest.mark.parametrize("wrong", [{"env": [{"value": "hunter2"}]}, [{"value": "hunter2"}], [["hunter2"]], 7, None])
 def test_wrong_type_in_any_field_neither_crashes_nor_exposes_values(wrong):
     spec = pod_spec(tolerations=[{"key": "k"}], nodeSelector={HOST: "a"}, volumes=[{}], runtimeClassName="r")
-    text = json.dumps([
-        node("a"), running("web-abc-x"), {**controller(template=spec, replicas=2), "apiVersion": "apps/v1"},
-        controller("DaemonSet", "d"), make("PodDisruptionBudget", "b", {"minAvailable": 1}, {"namespace": "n"}),
-        make("LimitRange", "l", {"limits": [{"type": "Container", "max": {"cpu": 2}}]}),
-        make("RuntimeClass", "r", overhead={"podFixed": {"cpu": 1}}),
-    ])  # fmt: skip
+    text = json.dumps(
+        [
+            node("a"),
+            running("web-abc-x"),
+            {**controller(template=spec, replicas=2), "apiVersion": "apps/v1"},
+            controller("DaemonSet", "d"),
+            make("PodDisruptionBudget", "b", {"minAvailable": 1}, {"namespace": "n"}),
+            make("LimitRange", "l", {"limits": [{"type": "Container", "max": {"cpu": 2}}]}),
+            make("RuntimeClass", "r", overhead={"podFixed": {"cpu": 1}}),
+        ]
+    )
     for *parents, last in paths_in(json.loads(text)):
         parent = objects = json.loads(text)
         for key in parents:

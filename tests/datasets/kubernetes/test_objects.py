@@ -138,11 +138,19 @@ def test_topology_spread_merges_match_label_keys_into_the_selector():
     version = {"key": "v", "operator": "In", "values": ["1"]}
     constraints = [
         SPREAD,
-        {**SPREAD, "whenUnsatisfiable": "ScheduleAnyway", "maxSkew": 3, "minDomains": 4, "labelSelector": None,
-         "nodeAffinityPolicy": "Ignore", "nodeTaintsPolicy": "Honor", "matchLabelKeys": ["v"]},
+        {
+            **SPREAD,
+            "whenUnsatisfiable": "ScheduleAnyway",
+            "maxSkew": 3,
+            "minDomains": 4,
+            "labelSelector": None,
+            "nodeAffinityPolicy": "Ignore",
+            "nodeTaintsPolicy": "Honor",
+            "matchLabelKeys": ["v"],
+        },
         {**SPREAD, "matchLabelKeys": ["v", "not-there"]},
         {**SPREAD, "labelSelector": {"matchExpressions": [version]}, "matchLabelKeys": ["v"]},
-    ]  # fmt: skip
+    ]
     made = pod("p", topologySpreadConstraints=constraints)
     made["metadata"]["labels"] = {"v": "1"}
     folded = SpreadConstraint("zone", 1, True, (Requirement("v", "In", ("1",)),))
@@ -292,10 +300,16 @@ def test_status_resources_count_for_sidecars_but_not_other_init_containers():
     assert adjustments(pod("p", "a", status={"containerStatuses": empty}), bound=True)[0]["cpu"] == 3000
 
 
-@pytest.mark.parametrize(("resource", "quantity", "amount"), [
-    ("memory", "16Ei", 2**63 - 1), ("memory", "8Ei", 2**63 - 1), ("memory", "7Ei", 7 * 2**60),
-    ("memory", str(2**63 - 1), 2**63 - 1), ("example.com/x", "9E", 9 * 10**18),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("resource", "quantity", "amount"),
+    [
+        ("memory", "16Ei", 2**63 - 1),
+        ("memory", "8Ei", 2**63 - 1),
+        ("memory", "7Ei", 7 * 2**60),
+        ("memory", str(2**63 - 1), 2**63 - 1),
+        ("example.com/x", "9E", 9 * 10**18),
+    ],
+)
 def test_huge_amounts_saturate_at_int64(resource, quantity, amount):
     made = node("a", status={"allocatable": {"pods": "1", resource: quantity}})
     cluster = Cluster.from_kubernetes(dump(made))
@@ -433,45 +447,63 @@ NODE_TERM_PATH = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuri
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
-        (with_match_expression(operator="Near"),
-            f"{EXPRESSION_PATH}.operator is 'Near'; expected one of In, NotIn, Exists, DoesNotExist"),
+        (
+            with_match_expression(operator="Near"),
+            f"{EXPRESSION_PATH}.operator is 'Near'; expected one of In, NotIn, Exists, DoesNotExist",
+        ),
         (with_match_expression(operator=None), f"{EXPRESSION_PATH}.operator is None; expected"),
         (with_match_expression(key=5), f"{EXPRESSION_PATH}.key is 5; expected a string"),
         (with_match_expression(values="v"), f"{EXPRESSION_PATH}.values is a string; expected a list"),
         (with_match_expression(values=[True]), f"{EXPRESSION_PATH}.values[0] is True; expected a string"),
         (with_match_expression(values=[]), f"{EXPRESSION_PATH}.values is []; expected at least one value for In"),
-        (with_match_expression(operator="Exists"),
-            f"{EXPRESSION_PATH}.values is a list; expected no values for Exists"),
+        (
+            with_match_expression(operator="Exists"),
+            f"{EXPRESSION_PATH}.values is a list; expected no values for Exists",
+        ),
         (with_pod_affinity(labelSelector=[]), f"{POD_AFFINITY_PATH}.labelSelector is []; expected an object"),
-        (with_pod_affinity(labelSelector={"matchLabels": {"k": 1}}),
-            f"{POD_AFFINITY_PATH}.labelSelector.matchLabels.k is 1; expected a string"),
-        (with_pod_affinity(namespaceSelector="x"),
-            f"{POD_AFFINITY_PATH}.namespaceSelector is a string; expected an object"),
+        (
+            with_pod_affinity(labelSelector={"matchLabels": {"k": 1}}),
+            f"{POD_AFFINITY_PATH}.labelSelector.matchLabels.k is 1; expected a string",
+        ),
+        (
+            with_pod_affinity(namespaceSelector="x"),
+            f"{POD_AFFINITY_PATH}.namespaceSelector is a string; expected an object",
+        ),
         (with_pod_affinity(namespaces="x"), f"{POD_AFFINITY_PATH}.namespaces is a string; expected a list"),
         (with_pod_affinity(namespaces=[1]), f"{POD_AFFINITY_PATH}.namespaces[0] is 1; expected a string"),
         (with_pod_affinity(topologyKey=None), f"{POD_AFFINITY_PATH}.topologyKey is None; expected a string"),
         (with_pod_affinity(topologyKey=""), f"{POD_AFFINITY_PATH}.topologyKey is ''; expected a string"),
-        ({"affinity": {"nodeAffinity": {REQUIRED: TERMS}}},
-            f"{NODE_TERM_PATH}.matchExpressions[0].values[0] is 1; expected a"),
+        (
+            {"affinity": {"nodeAffinity": {REQUIRED: TERMS}}},
+            f"{NODE_TERM_PATH}.matchExpressions[0].values[0] is 1; expected a",
+        ),
         (with_node_preference(-1), f"{PREFERENCE_PATH}.weight is -1; expected an integer from 0 to 100"),
         (with_node_preference(101), f"{PREFERENCE_PATH}.weight is 101; expected"),
         (with_node_preference(1.5), f"{PREFERENCE_PATH}.weight is 1.5; expected"),
         (with_node_preference(True), f"{PREFERENCE_PATH}.weight is True; expected"),
         (with_node_preference(1, preference=[]), f"{PREFERENCE_PATH}.preference is []; expected an object"),
-        (affinity("podAntiAffinity", PREFERRED, {"weight": -5, "podAffinityTerm": {"topologyKey": "z"}}),
-         "spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight is -5; expected"),
-        (affinity("podAffinity", PREFERRED, {"weight": 5}),
-         "preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.topologyKey is None; expected a string"),
-        (with_spread(whenUnsatisfiable=None),
-            f"{SPREAD_PATH}.whenUnsatisfiable is None; expected one of DoNotSchedule, Sched"),
+        (
+            affinity("podAntiAffinity", PREFERRED, {"weight": -5, "podAffinityTerm": {"topologyKey": "z"}}),
+            "spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight is -5; expected",
+        ),
+        (
+            affinity("podAffinity", PREFERRED, {"weight": 5}),
+            "preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.topologyKey is None; expected a string",
+        ),
+        (
+            with_spread(whenUnsatisfiable=None),
+            f"{SPREAD_PATH}.whenUnsatisfiable is None; expected one of DoNotSchedule, Sched",
+        ),
         (with_spread(whenUnsatisfiable="Never"), f"{SPREAD_PATH}.whenUnsatisfiable is 'Never'; expected one of"),
         (with_spread(maxSkew=0), f"{SPREAD_PATH}.maxSkew is 0; expected an integer from 1"),
         (with_spread(maxSkew=None), f"{SPREAD_PATH}.maxSkew is None; expected"),
         (with_spread(minDomains=0), f"{SPREAD_PATH}.minDomains is 0; expected an integer from 1"),
         (with_spread(topologyKey=None), f"{SPREAD_PATH}.topologyKey is None; expected a string"),
         (with_spread(topologyKey=""), f"{SPREAD_PATH}.topologyKey is ''; expected a string"),
-        (with_spread(nodeTaintsPolicy="Maybe"),
-            f"{SPREAD_PATH}.nodeTaintsPolicy is 'Maybe'; expected one of Honor, Ignore"),
+        (
+            with_spread(nodeTaintsPolicy="Maybe"),
+            f"{SPREAD_PATH}.nodeTaintsPolicy is 'Maybe'; expected one of Honor, Ignore",
+        ),
         (with_spread(matchLabelKeys="v"), f"{SPREAD_PATH}.matchLabelKeys is a string; expected a list"),
         ({"topologySpreadConstraints": {}}, "spec.topologySpreadConstraints is {}; expected a list"),
         (with_port_spec(hostPort="80"), f"{PORT_PATH}.hostPort is '80'; expected an integer from 0 to 65,535"),
@@ -486,11 +518,13 @@ NODE_TERM_PATH = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuri
         ({"nodeSelector": "disk"}, "spec.nodeSelector is a string; expected an object"),
         ({"affinity": []}, "spec.affinity is []; expected an object"),
         ({"schedulingGates": [{}]}, "spec.schedulingGates[0].name is None; expected a string"),
-        ({"preemptionPolicy": "Maybe"},
-         "spec.preemptionPolicy is 'Maybe'; expected one of PreemptLowerPriority, Never"),
+        (
+            {"preemptionPolicy": "Maybe"},
+            "spec.preemptionPolicy is 'Maybe'; expected one of PreemptLowerPriority, Never",
+        ),
         ({"nodeName": 5}, "spec.nodeName is 5; expected a string"),
     ],
-)  # fmt: skip
+)
 def test_invalid_pod_spec_error_names_the_field(spec, message):
     with pytest.raises(InputError) as caught:
         Workload.from_kubernetes(dump(pod("web", namespace="shop", **spec)), "given")
@@ -506,22 +540,34 @@ TIME_ERROR = "expected a time such as 2026-01-31T12:00:00Z, from 1678 to 2262"
 @pytest.mark.parametrize(
     ("made", "message"),
     [
-        (changed(pod("p"), START_TIME_PATH, "yesterday"),
-            f"Pod default/p: status.startTime is 'yesterday'; {TIME_ERROR}"),
-        (changed(pod("p"), START_TIME_PATH, "2026-13-01T00:00:00Z"),
-            "status.startTime is '2026-13-01T00:00:00Z'; expected"),
-        (changed(pod("p"), START_TIME_PATH, "2026-01-01T00:00:00"),
-            "status.startTime is '2026-01-01T00:00:00'; expected"),
-        (changed(pod("p"), START_TIME_PATH, "0001-01-01T00:00:00Z"),
-            "status.startTime is '0001-01-01T00:00:00Z'; expected"),
+        (
+            changed(pod("p"), START_TIME_PATH, "yesterday"),
+            f"Pod default/p: status.startTime is 'yesterday'; {TIME_ERROR}",
+        ),
+        (
+            changed(pod("p"), START_TIME_PATH, "2026-13-01T00:00:00Z"),
+            "status.startTime is '2026-13-01T00:00:00Z'; expected",
+        ),
+        (
+            changed(pod("p"), START_TIME_PATH, "2026-01-01T00:00:00"),
+            "status.startTime is '2026-01-01T00:00:00'; expected",
+        ),
+        (
+            changed(pod("p"), START_TIME_PATH, "0001-01-01T00:00:00Z"),
+            "status.startTime is '0001-01-01T00:00:00Z'; expected",
+        ),
         (changed(pod("p"), START_TIME_PATH, 5), "status.startTime is 5; expected"),
         (changed(pod("p"), ("status", "conditions"), "x"), "Pod default/p: status.conditions is a string"),
-        (changed(pod("p"), OWNER_PATH, [{"controller": "yes"}]),
-            "ownerReferences[0].controller is 'yes'; expected true or"),
-        (changed(pod("p"), OWNER_PATH, [{"controller": True, "kind": "Job", "name": "j"}]),
-         "Pod default/p: metadata.ownerReferences[0].apiVersion is None; expected a string"),
+        (
+            changed(pod("p"), OWNER_PATH, [{"controller": "yes"}]),
+            "ownerReferences[0].controller is 'yes'; expected true or",
+        ),
+        (
+            changed(pod("p"), OWNER_PATH, [{"controller": True, "kind": "Job", "name": "j"}]),
+            "Pod default/p: metadata.ownerReferences[0].apiVersion is None; expected a string",
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_pod_status_or_metadata_error_names_the_field(made, message):
     with pytest.raises(InputError) as caught:
         Workload.from_kubernetes(dump(made), "given")
@@ -531,29 +577,47 @@ def test_invalid_pod_status_or_metadata_error_names_the_field(made, message):
 @pytest.mark.parametrize(
     ("made", "message"),
     [
-        (changed(node("b"), ("status", "images"), [{"names": ["a"], "sizeBytes": -1}]),
-         "Node b: status.images[0].sizeBytes is -1; expected an integer from 0"),
+        (
+            changed(node("b"), ("status", "images"), [{"names": ["a"], "sizeBytes": -1}]),
+            "Node b: status.images[0].sizeBytes is -1; expected an integer from 0",
+        ),
         (changed(node("b"), ("status", "images"), [{"names": "a"}]), "Node b: status.images[0].names is a string"),
-        (api_object("Service", "s", {"selector": ["app"]}),
-            "Service shop/s: spec.selector is a list; expected an object"),
-        (api_object("Service", "s", {"selector": {"app": 1}}),
-            "Service shop/s: spec.selector.app is 1; expected a string"),
-        (api_object("ReplicationController", "r", {"selector": {"app": None}}),
-         "ReplicationController shop/r: spec.selector.app is None; expected a string"),
-        (api_object("ReplicaSet", "r", {"selector": {"matchLabels": 1}}),
-         "ReplicaSet shop/r: spec.selector.matchLabels is 1; expected an object"),
-        (api_object("StatefulSet", "s", {"selector": {"matchExpressions": [{"key": "k", "operator": "Gt"}]}}),
-         "StatefulSet shop/s: spec.selector.matchExpressions[0].operator is 'Gt'; expected one of In"),
-        (api_object("PodDisruptionBudget", "b", status={"disruptionsAllowed": "1"}),
-         "PodDisruptionBudget shop/b: status.disruptionsAllowed is '1'; expected an integer"),
-        (api_object("PodDisruptionBudget", "b", status={"disruptedPods": []}),
-         "PodDisruptionBudget shop/b: status.disruptedPods is []; expected an object"),
-        (api_object("PodDisruptionBudget", "b", {"selector": "x"}),
-         "PodDisruptionBudget shop/b: spec.selector is a string; expected an object"),
+        (
+            api_object("Service", "s", {"selector": ["app"]}),
+            "Service shop/s: spec.selector is a list; expected an object",
+        ),
+        (
+            api_object("Service", "s", {"selector": {"app": 1}}),
+            "Service shop/s: spec.selector.app is 1; expected a string",
+        ),
+        (
+            api_object("ReplicationController", "r", {"selector": {"app": None}}),
+            "ReplicationController shop/r: spec.selector.app is None; expected a string",
+        ),
+        (
+            api_object("ReplicaSet", "r", {"selector": {"matchLabels": 1}}),
+            "ReplicaSet shop/r: spec.selector.matchLabels is 1; expected an object",
+        ),
+        (
+            api_object("StatefulSet", "s", {"selector": {"matchExpressions": [{"key": "k", "operator": "Gt"}]}}),
+            "StatefulSet shop/s: spec.selector.matchExpressions[0].operator is 'Gt'; expected one of In",
+        ),
+        (
+            api_object("PodDisruptionBudget", "b", status={"disruptionsAllowed": "1"}),
+            "PodDisruptionBudget shop/b: status.disruptionsAllowed is '1'; expected an integer",
+        ),
+        (
+            api_object("PodDisruptionBudget", "b", status={"disruptedPods": []}),
+            "PodDisruptionBudget shop/b: status.disruptedPods is []; expected an object",
+        ),
+        (
+            api_object("PodDisruptionBudget", "b", {"selector": "x"}),
+            "PodDisruptionBudget shop/b: spec.selector is a string; expected an object",
+        ),
         (changed(OBJECTS[0], ("metadata", "labels"), []), "Namespace shop: metadata.labels is []; expected an object"),
         (api_object("Service", None), "Service number 1 of the dump: metadata.name is None; expected a name"),
     ],
-)  # fmt: skip
+)
 def test_invalid_api_object_error_names_the_field(made, message):
     with pytest.raises(InputError) as caught:
         Cluster.from_kubernetes(dump(node("a"), made))
@@ -709,7 +773,7 @@ def test_unwritable_objects_file_raises_output_error(tmp_path):
         ("started_ns", "noon", "row 1 (pod 'b'): started_ns is 'noon'; expected whole nanoseconds since 1970"),
         ("started_ns", str(2**63), "started_ns is '9223372036854775808'; expected whole"),
     ],
-)  # fmt: skip
+)
 def test_invalid_pod_cell_error_names_row_and_column(column, cell, message):
     frame = {"pod": ["a", "b"], "cpu_milli": [1, 2], "memory_bytes": [1, 2], column: [None, cell]}
     with pytest.raises(InputError) as caught:

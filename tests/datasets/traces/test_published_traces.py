@@ -93,8 +93,10 @@ def test_training_steps_are_not_ignored_silently():
 def test_sacct_has_binary_units_and_time_limits():
     jobs = load_trace(SAMPLES / "sacct_with_pending.txt").jobs
     assert jobs[["job", "estimate_s", "memory_bytes"]].values.tolist() == [
-        ["501", 86_400, 2**38], ["502", 1800, 2**36], ["503_1", 600, 4000 * 2**20],
-    ]  # fmt: skip
+        ["501", 86_400, 2**38],
+        ["502", 1800, 2**36],
+        ["503_1", 600, 4000 * 2**20],
+    ]
 
 
 @pytest.mark.parametrize(
@@ -230,7 +232,7 @@ def test_other_columns_become_arrays_and_labels():
 
 
 def test_sacct_free_text_may_contain_the_separator():
-    text = 'JobID|Constraints|Submit|JobName|Elapsed|NCPUS\n1|a|b|2024-03-01T08:00:00|x|00:01:00|4\n'
+    text = "JobID|Constraints|Submit|JobName|Elapsed|NCPUS\n1|a|b|2024-03-01T08:00:00|x|00:01:00|4\n"
     jobs = load_trace(named(text + '2||2024-03-01T08:00:00|y|"z"|3|00:02:00|8\n')).jobs
     assert jobs[["duration_s", "cpu_milli", "JobName"]].values.tolist() == [[60, 4000, "x"], [120, 8000, 'y|"z"|3']]
     with pytest.raises(InputError, match="line 3: the row has 7 cells"):

@@ -67,9 +67,12 @@ def test_pods_request_the_gpu_resource_of_the_nodes(resource):
 
 @pytest.mark.long
 @given(
-    st.lists(st.integers(1, 8), min_size=1, max_size=5), st.integers(0, 30), st.integers(1000, 300_000),
-    st.integers(2**30, 2**41), st.integers(1, 5),
-)  # fmt: skip
+    st.lists(st.integers(1, 8), min_size=1, max_size=5),
+    st.integers(0, 30),
+    st.integers(1000, 300_000),
+    st.integers(2**30, 2**41),
+    st.integers(1, 5),
+)
 def test_split_keeps_the_totals_and_fits_whenever_single_units_do(sizes, gpus, cpu_milli, memory, recorded):
     cluster = nodes(*sizes)
     pods = one_job(gpus=gpus, cpu_milli=cpu_milli, memory_bytes=memory, nodes=recorded).workload(cluster)

@@ -45,8 +45,10 @@ def test_swf_keeps_zero_run_times_fractions_and_estimates_and_sorts_stably(load)
     header = "; MaxNodes: 4\n; MaxProcs: 64\n; Acknowledge: A. Donor\n"
     trace = load(header + swf_line(3, 12.5, 0, 1) + swf_line(1, 10, 0.25, 20, 90) + swf_line(2, 12.5, 7, 2))
     assert trace.jobs[["job", "submit_s", "duration_s", "line"]].values.tolist() == [
-        ["1", 0, 0.25, 5], ["3", 2.5, 0, 4], ["2", 2.5, 7, 6],
-    ]  # fmt: skip
+        ["1", 0, 0.25, 5],
+        ["3", 2.5, 0, 4],
+        ["2", 2.5, 7, 6],
+    ]
     assert (trace.processors, trace.origin_s, trace.card.notices) == (64, 10, ())
     assert "A. Donor" in trace.card.citation
     pods = trace.workload()
@@ -99,8 +101,10 @@ def test_invalid_swf_line_is_located(load, line, message):
 def test_dlrm_imputes_times_outside_the_window(load):
     trace = load(DLRM + "a,HN,x,12,1,25,1.5,-1,,,40\nb,CN,y,2,0,1,8,-1,10,15,\nc,CN,y,2,0,1,8,-1,20,25,30\n")
     assert trace.jobs[["submit_s", "duration_s", "imputed"]].values.tolist() == [
-        [0, 40, True], [10, np.inf, True], [20, 5, False],
-    ]  # fmt: skip
+        [0, 40, True],
+        [10, np.inf, True],
+        [20, 5, False],
+    ]
     pods = trace.workload()
     assert pods.requests[0].tolist() == [12_000, 3 * 2**29, 1, 1000]
     assert pods.duration_ns[1] == NEVER
@@ -148,8 +152,9 @@ def test_opendc_times_are_milliseconds_or_dates(tmp_path, as_dates):
     pd.DataFrame(tasks).to_parquet(tmp_path / "tasks.parquet")
     jobs = load_trace(tmp_path / "tasks.parquet").jobs
     assert jobs[["job", "submit_s", "duration_s", "memory_bytes"]].values.tolist() == [
-        ["5", 0, 0, 1e8], ["4", 1.1, 1.5, 1e8],
-    ]  # fmt: skip
+        ["5", 0, 0, 1e8],
+        ["4", 1.1, 1.5, 1e8],
+    ]
 
 
 def batsim(*jobs):

@@ -37,8 +37,9 @@ def named(text):
 def test_usual_headings_and_units_need_no_mapping(text):
     jobs = load_trace(named(text)).jobs
     assert jobs[["job", "submit_s", "duration_s", "cpu_milli", "memory_bytes"]].values.tolist() == [
-        ["007", 0, 90, 1500, 2**31], ["b", 60.5, 30, 4000, 2**29],
-    ]  # fmt: skip
+        ["007", 0, 90, 1500, 2**31],
+        ["b", 60.5, 30, 4000, 2**29],
+    ]
 
 
 def test_mapping_names_columns_and_units_and_reports_the_rest():
@@ -47,8 +48,9 @@ def test_mapping_names_columns_and_units_and_reports_the_rest():
     with pytest.warns(InputWarning) as caught:
         trace = load_trace(frame, columns=columns, units={"submit": "us", "duration": "h", "cpu": "percent"})
     assert trace.jobs[["submit_s", "duration_s", "cpu_milli", "pods"]].values.tolist() == [
-        [0, 3600, 2500, 2], [2, 7200, 2500, 2],
-    ]  # fmt: skip
+        [0, 3600, 2500, 2],
+        [2, 7200, 2500, 2],
+    ]
     assert "skipped 1 job without a run time (first in row 2)" in str(caught[0].message)
     assert "skipped 1 column: color" in str(caught[1].message)
 
@@ -107,8 +109,9 @@ def test_gang_settings_without_a_gang_are_rejected():
 def test_workload_table_is_a_trace_with_one_job_per_gang():
     trace = load_trace(named(GANGS))
     assert trace.jobs[["job", "submit_s", "pods", "tenant"]].values.tolist() == [
-        ["train", 0, 3, "a"], ["solo", 2.5, 1, "b"],
-    ]  # fmt: skip
+        ["train", 0, 3, "a"],
+        ["solo", 2.5, 1, "b"],
+    ]
     assert list(trace.workload().names) == ["train-0", "train-1", "train-2", "solo"]
     assert list(trace.cleaned().workload().names) == ["train-0", "train-1", "train-2"]
 

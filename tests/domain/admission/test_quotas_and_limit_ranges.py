@@ -159,8 +159,11 @@ def test_usage_of_services_and_claims():
     assert usage_of(Service("LoadBalancer", 3), 0)["services.nodeports"] == 3
     assert usage_of(Service("LoadBalancer", 3, node_ports=0), 0)["services.nodeports"] == 0
     assert usage_of(Service("NodePort", 2), 0) == {
-        "count/services": 1, "services": 1, "services.loadbalancers": 0, "services.nodeports": 2,
-    }  # fmt: skip
+        "count/services": 1,
+        "services": 1,
+        "services.loadbalancers": 0,
+        "services.nodeports": 2,
+    }
     assert usage_of(Service("ClusterIP", 2), 0)["services.nodeports"] == 0
     gold = usage_of(PersistentVolumeClaim(5, "gold"), 0)
     assert gold["requests.storage"] == gold["gold.storageclass.storage.k8s.io/requests.storage"] == 5
@@ -180,10 +183,21 @@ def test_missing_resources_lists_containers_without_tracked_requests():
 
 def test_matching_resources_depend_on_object_kind():
     names = {
-        "pods", "count/pods", "limits.memory", "hugepages-2Mi", "requests.hugepages-2Mi", "requests.example.com/gpu",
-        "example.com/gpu", "services", "services.nodeports", "count/services", "persistentvolumeclaims",
-        "requests.storage", "gold.storageclass.storage.k8s.io/requests.storage", "count/secrets",
-    }  # fmt: skip
+        "pods",
+        "count/pods",
+        "limits.memory",
+        "hugepages-2Mi",
+        "requests.hugepages-2Mi",
+        "requests.example.com/gpu",
+        "example.com/gpu",
+        "services",
+        "services.nodeports",
+        "count/services",
+        "persistentvolumeclaims",
+        "requests.storage",
+        "gold.storageclass.storage.k8s.io/requests.storage",
+        "count/secrets",
+    }
     claims = {name for name in names if "persistentvolume" in name or name.endswith("requests.storage")}
     services = {name for name in names if "services" in name}
     others = {"example.com/gpu", "count/secrets"}
@@ -426,8 +440,10 @@ def test_limit_range_applies_only_to_creation_of_non_terminating_pods():
     assert filled.containers[0].requests == {"cpu": 2}
     assert wrong == ["a limit of 8 cpu; the maximum is 4"]
     for operation, subresource, checked in [
-        ("Update", "", bare), ("Create", "status", bare), ("Create", "", replace(bare, deleted_ns=0)),
-    ]:  # fmt: skip
+        ("Update", "", bare),
+        ("Create", "status", bare),
+        ("Create", "", replace(bare, deleted_ns=0)),
+    ]:
         assert admit_pod(checked, [rule], operation, subresource) == (checked, [])
 
 

@@ -54,8 +54,11 @@ def test_value_must_be_integer_or_percentage(value):
 def test_integer_min_available_counts_matching_pods():
     status = status_of(WEB, pods(3))
     assert (status.disruptions_allowed, status.current_healthy, status.desired_healthy, status.expected_pods) == (
-        1, 3, 2, 3,
-    )  # fmt: skip
+        1,
+        3,
+        2,
+        3,
+    )
     assert status_of(WEB, []).disruptions_allowed == 0
 
 

@@ -15,11 +15,15 @@ def decisions(seed):
     for name in "abcd":
         flavors = pick([("x",), ("x", "y")])
         queues[name] = ClusterQueue(
-            name, pick(["one", "one", "two"]), (ResourceGroup(("cpu",), flavors),),
+            name,
+            pick(["one", "one", "two"]),
+            (ResourceGroup(("cpu",), flavors),),
             tuple(Quota(flavor, "cpu", pick([2, 6]), pick([None, 3]), pick([None, 1])) for flavor in flavors),
-            is_strict=random.random() < 0.3, within_queue=pick(["Never", "LowerPriority", "LowerOrNewerEqualPriority"]),
-            reclaim=pick(["Never", "LowerPriority", "Any"]), stops_at_preemption=pick([False, True]),
-        )  # fmt: skip
+            is_strict=random.random() < 0.3,
+            within_queue=pick(["Never", "LowerPriority", "LowerOrNewerEqualPriority"]),
+            reclaim=pick(["Never", "LowerPriority", "Any"]),
+            stops_at_preemption=pick([False, True]),
+        )
     config = KueueConfig({"x": Flavor(), "y": Flavor()}, {}, queues, {}, {}, pick([(), FAIR_STRATEGIES]))
     kueue, unfinished = scheduler.KueueScheduler(config, pick([0, 2])), []
     for now in range(80):

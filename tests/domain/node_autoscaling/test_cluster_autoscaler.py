@@ -457,9 +457,11 @@ def test_atomic_group_is_deleted_entirely_or_not_at_all():
 
 
 @given(
-    st.lists(st.integers(1, 9), max_size=4), st.lists(st.integers(1, 9), max_size=4),
-    st.integers(0, 12), st.integers(0, 12),
-)  # fmt: skip
+    st.lists(st.integers(1, 9), max_size=4),
+    st.lists(st.integers(1, 9), max_size=4),
+    st.integers(0, 12),
+    st.integers(0, 12),
+)
 def test_single_nodes_never_exceed_the_budget(empty, drain, parallel, draining):
     groups = [
         [nodes(f"{kind}{row}", count) for row, count in enumerate(side)] for kind, side in (("e", empty), ("d", drain))

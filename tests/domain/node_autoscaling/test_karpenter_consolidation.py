@@ -197,15 +197,19 @@ def test_preferences_are_relaxed_in_upstream_order():
 
     spread = tuple(SpreadConstraint(key, 1, hard, ()) for key, hard in [("s1", False), ("rule", True), ("s2", False)])
     spec = PodSpec(
-        near_preferred=((1, near("near 1")), (9, near("near 9"))), far_preferred=((50, near("far 50")),),
-        node_preferred=((2, node("node 2")), (7, node("node 7")), (8, NodeTerm())), spread=spread,
-    )  # fmt: skip
+        near_preferred=((1, near("near 1")), (9, near("near 9"))),
+        far_preferred=((50, near("far 50")),),
+        node_preferred=((2, node("node 2")), (7, node("node 7")), (8, NodeTerm())),
+        spread=spread,
+    )
     steps = [
-        [*(term.topology_key for one in variant.specs for term in (*one.affinity, *one.anti_affinity)),
-         *(one.topology_key for one in variant.specs[0].spread if one.hard),
-         *(rule.key for term in variant.terms for rule in term.expressions)]
+        [
+            *(term.topology_key for one in variant.specs for term in (*one.affinity, *one.anti_affinity)),
+            *(one.topology_key for one in variant.specs[0].spread if one.hard),
+            *(rule.key for term in variant.terms for rule in term.expressions),
+        ]
         for variant in relaxations(spec, RelaxationPolicy(preferences=True, taints=False))
-    ]  # fmt: skip
+    ]
     assert steps == [
         ["far 50", "near 9", "near 1", "s1", "rule", "s2"],
         ["far 50", "near 1", "s1", "rule", "s2"],

@@ -93,7 +93,7 @@ def cpu(matched, used, current, target, config=CONFIG):
         ({"ready": "False", "start_ns": -200 * S, "ready_since_ns": -191 * S}, MetricSample(1), "cpu", "unready"),
         ({"ready": "False", "start_ns": -200 * S, "ready_since_ns": -190 * S}, MetricSample(1), "cpu", "ready"),
     ],
-)  # fmt: skip
+)
 def test_pod_belongs_to_exactly_one_group(change, sample, resource, group):
     groups = group_pods([pod("p", **change)], {"p": sample} if sample else {}, resource, READINESS, 0)
     assert groups.ready_count == (group == "ready")
@@ -300,8 +300,11 @@ def test_last_expired_recommendation_slot_is_reused():
 
 @given(
     st.lists(st.tuples(st.integers(0, 50), st.integers(-600, 0)), max_size=6),
-    st.integers(0, 50), st.integers(0, 50), st.integers(0, 600), st.integers(0, 600),
-)  # fmt: skip
+    st.integers(0, 50),
+    st.integers(0, 50),
+    st.integers(0, 600),
+    st.integers(0, 600),
+)
 def test_stabilized_replicas_lie_between_current_and_desired(past, current, desired, up, down):
     found = stabilize_with_behavior(log(*past), current, desired, up * S, down * S, 0)
     assert min(current, desired) <= found.replicas <= max(current, desired)

@@ -110,8 +110,10 @@ def test_a_joint_change_swaps_members_and_makes_an_outgoing_voter_a_learner():
     request = MembershipChange((Change("voter", "d"), Change("learner", "a"), Change("remove", "b")))
     joint, fresh = Membership.of("abc").after(request)
     assert (sorted(joint.voters), sorted(joint.outgoing), sorted(joint.learners_next)) == (
-        ["c", "d"], ["a", "b", "c"], ["a"],
-    )  # fmt: skip
+        ["c", "d"],
+        ["a", "b", "c"],
+        ["a"],
+    )
     assert (joint.learners, joint.auto_leave, fresh) == (frozenset(), True, {"d"})
     left, _ = joint.after(MembershipChange(()))
     assert left == Membership.of("cd", learners="a")

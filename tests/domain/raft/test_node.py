@@ -48,11 +48,16 @@ class Network:
         self.messages, self.rejected = deque(), []
         self.nodes = {
             name: RaftNode(
-                name, members, cluster=cluster, store=(stores or {}).get(name, MemoryLogStore()), transport=self,
-                machine=Machine(), config=RaftConfig(**config),
+                name,
+                members,
+                cluster=cluster,
+                store=(stores or {}).get(name, MemoryLogStore()),
+                transport=self,
+                machine=Machine(),
+                config=RaftConfig(**config),
             )
             for name in members
-        }  # fmt: skip
+        }
 
     def send(self, envelope):
         self.messages.append(envelope)

@@ -34,9 +34,12 @@ def dump(*, with_workload=True):
     return [
         *(node(name, metadata={"name": name, "labels": {"pool": name}}) for name in ("spot", "fixed")),
         *(kueue_object("ResourceFlavor", name, nodeLabels={"pool": name}) for name in ("spot", "fixed")),
-        *team("a", group(spot=2, fixed=1), preemption={"reclaimWithinCohort": "Any"}), *team("b", group(spot=1)),
-        old, running, *[workload] * with_workload,
-    ]  # fmt: skip
+        *team("a", group(spot=2, fixed=1), preemption={"reclaimWithinCohort": "Any"}),
+        *team("b", group(spot=1)),
+        old,
+        running,
+        *[workload] * with_workload,
+    ]
 
 
 def decisions(answer):

@@ -13,10 +13,16 @@ from k8slab.policies.trial_placement import SeparateDrains, drain_by_policy
 from k8slab.simulation.adoption import workloads
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
-LIMITS = {"kind": "LimitRange", "metadata": {"name": "small", "namespace": "team-0"},
-          "spec": {"limits": [{"type": "Container", "max": {"cpu": "10m"}}]}}  # fmt: skip
-HPA = {"kind": "HorizontalPodAutoscaler", "metadata": {"name": "app-1", "namespace": "team-1"},
-       "spec": {"scaleTargetRef": {"kind": "Deployment", "name": "app-1"}, "maxReplicas": 3}}  # fmt: skip
+LIMITS = {
+    "kind": "LimitRange",
+    "metadata": {"name": "small", "namespace": "team-0"},
+    "spec": {"limits": [{"type": "Container", "max": {"cpu": "10m"}}]},
+}
+HPA = {
+    "kind": "HorizontalPodAutoscaler",
+    "metadata": {"name": "app-1", "namespace": "team-1"},
+    "spec": {"scaleTargetRef": {"kind": "Deployment", "name": "app-1"}, "maxReplicas": 3},
+}
 
 
 def tables(answer):
@@ -38,13 +44,16 @@ def test_separate_drains_equal_drains_on_new_snapshots():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("change", "converted"), [
-    ({"restart": "app-0"}, {"team-0/app-0"}),
-    ({"cordon": "node-0"}, set()),
-    ({"add_nodes": 1}, {"kube-system/cni", "kube-system/logs", "kube-system/metrics"}),
-    ({"apply": [HPA]}, {"team-1/app-1"}),
-    ({"apply": [LIMITS], "restart": "app-0"}, None),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("change", "converted"),
+    [
+        ({"restart": "app-0"}, {"team-0/app-0"}),
+        ({"cordon": "node-0"}, set()),
+        ({"add_nodes": 1}, {"kube-system/cni", "kube-system/logs", "kube-system/metrics"}),
+        ({"apply": [HPA]}, {"team-1/app-1"}),
+        ({"apply": [LIMITS], "restart": "app-0"}, None),
+    ],
+)
 def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, converted):
     names, convert, adopt = [], workloads._Converter.convert, questions._adopt
 
@@ -64,18 +73,32 @@ def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, c
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("limits", [
-    [(indexed_placer, "_FEW_CLASSES", 0), (indexed_placer, "_BATCH_COST", 1), (indexed_placer, "_POD_COST", 0)],
-    [(indexed_placer, "_FEW_CLASSES", 0), (indexed_placer, "_MAX_CLASSES", 0), (resident_scan, "_COPIED_PER_POD", 0)],
-    [(resident_scan, "_MAX_COUNTS", 0)],
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "limits",
+    [
+        [(indexed_placer, "_FEW_CLASSES", 0), (indexed_placer, "_BATCH_COST", 1), (indexed_placer, "_POD_COST", 0)],
+        [
+            (indexed_placer, "_FEW_CLASSES", 0),
+            (indexed_placer, "_MAX_CLASSES", 0),
+            (resident_scan, "_COPIED_PER_POD", 0),
+        ],
+        [(resident_scan, "_MAX_COUNTS", 0)],
+    ],
+)
 def test_size_limits_of_the_compiled_tables_do_not_change_placements(monkeypatch, limits):
     def placements():
         jobs = [
-            sim.Job(kind, {"cpu": "100m"}, labels={"app": kind}, completions=60, parallelism=4,
-                    durations=sim.Exponential("2m"), spec=constraint(kind, kind))
+            sim.Job(
+                kind,
+                {"cpu": "100m"},
+                labels={"app": kind},
+                completions=60,
+                parallelism=4,
+                durations=sim.Exponential("2m"),
+                spec=constraint(kind, kind),
+            )
             for kind in ("soft-spread", "hard-spread", "soft-anti")
-        ]  # fmt: skip
+        ]
         run = k8slab.Simulation.from_kubernetes(dump(15), workload=jobs).run("1h", progress=False)
         assert run.metrics["pods_placed"][0] >= 180
         return run.frames.pods[["pod", "node", "bound_s"]].to_csv(), run.placement_paths

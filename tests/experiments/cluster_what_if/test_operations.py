@@ -31,10 +31,11 @@ def test_no_execute_taint_evicts_regardless_of_budgets_once_tolerations_expire()
         return pod_spec(tolerations=[{"key": "repair", "operator": "Exists", "effect": "NoExecute", **toleration}])
 
     cluster = what_if(
-        *running("Deployment", "web", ["a"]), budget("web", minAvailable=1),
+        *running("Deployment", "web", ["a"]),
+        budget("web", minAvailable=1),
         *running("Deployment", "stays", ["a"], tolerating()),
         live_pod("late", "a", tolerating(tolerationSeconds=90_000)),
-    )  # fmt: skip
+    )
     assert not len(cluster.taint("a", "repair=now:NoSchedule").pods)
     answer = cluster.taint("a", "repair=now:NoExecute")
     assert answer.pods[["pod", "outcome", "reason"]].to_numpy().tolist() == [
@@ -159,9 +160,10 @@ def test_restart_without_room_for_a_surge_pod_is_stuck(uid):
 
 def test_restart_names_one_workload_that_is_not_paused():
     cluster = what_if(
-        *running("Deployment", "web", ["a"]), *running("Deployment", "web", ["a"], namespace="shop"),
+        *running("Deployment", "web", ["a"]),
+        *running("Deployment", "web", ["a"], namespace="shop"),
         *running("Deployment", "held", ["b"], paused=True),
-    )  # fmt: skip
+    )
     for name, error, message in (
         ("web", InputError, "use one of default/web, shop/web"),
         ("sts/web", UnknownName, "sts/web"),

@@ -48,8 +48,9 @@ def test_drain_moves_what_fits_and_explains_the_rest():
     assert (set(answer.moved["to_node"]), answer.ok) == ({"b1"}, False)
     assert answer.workloads.to_numpy().tolist() == [["default/web", 5, 4, "complete", 0]]
     assert answer.nodes[["status", "before_cpu_milli", "after_cpu_milli"]].to_numpy().tolist() == [
-        ["drained", 4000, 0], ["ready", 2000, 4000],
-    ]  # fmt: skip
+        ["drained", 4000, 0],
+        ["ready", 2000, 4000],
+    ]
 
 
 @pytest.mark.long
@@ -83,15 +84,20 @@ def test_zone_loss_ignores_budgets_and_respects_tolerations():
         return pod_spec(tolerations=[{"key": "node.kubernetes.io/unreachable", "operator": "Exists", **toleration}])
 
     objects = [
-        *NODES, *running("Deployment", "web", ["a1"]), budget("web", minAvailable=1),
+        *NODES,
+        *running("Deployment", "web", ["a1"]),
+        budget("web", minAvailable=1),
         *running("StatefulSet", "db", ["a1"]),
         *running("Deployment", "forever", ["a1"], tolerating(effect="NoExecute")),
         *running("Deployment", "slow", ["a1"], tolerating(effect="NoExecute", tolerationSeconds=7200)),
-    ]  # fmt: skip
+    ]
     answer = k8slab.ClusterWhatIf(objects).lose_zone("a")
     assert outcomes(answer) == {
-        "web-5d9-0": "moved", "db-0": "terminating", "forever-5d9-0": "unreachable", "slow-5d9-0": "moved",
-    }  # fmt: skip
+        "web-5d9-0": "moved",
+        "db-0": "terminating",
+        "forever-5d9-0": "unreachable",
+        "slow-5d9-0": "moved",
+    }
     assert 7200 < answer.settled_s < 7300
     assert "No pod of default/db and default/forever runs afterward." in answer.text
 
@@ -159,8 +165,9 @@ def test_applied_manifest_rolls_out_preempts_and_leaves_pods_pending():
     ]
     urgent = cluster.apply(manifest("Deployment", "urgent", pod_spec("4", priority=10)))
     assert urgent.pods[["workload", "outcome"]].to_numpy().tolist() == [
-        ["default/web", "pending"], ["default/urgent", "scheduled"],
-    ]  # fmt: skip
+        ["default/web", "pending"],
+        ["default/urgent", "scheduled"],
+    ]
     assert urgent.pending["reason"].iloc[0].startswith("preempted; 0/2 nodes")
 
 

@@ -87,22 +87,39 @@ def test_comparison_applies_the_tolerance_of_each_kind(expected, actual, kind, s
 
 def test_pod_without_container_metrics_counts_as_missing():
     pods = [
-        {"name": name, "phase": "Running", "ready": "True", "ready_since": None, "start": -900, "deleted": False,
-         "containers": [{"name": "c", "requests": {"cpu": 1000}}], "init_containers": []}
+        {
+            "name": name,
+            "phase": "Running",
+            "ready": "True",
+            "ready_since": None,
+            "start": -900,
+            "deleted": False,
+            "containers": [{"name": "c", "requests": {"cpu": 1000}}],
+            "init_containers": [],
+        }
         for name in ("a", "b")
-    ]  # fmt: skip
+    ]
     rows = [
         {"pod": "a", "ts": 0, "window": 60, "containers": {"c": {"cpu": 900}}},
         {"pod": "b", "ts": 0, "window": 60, "containers": {}},
     ]
     asked = {
-        "kind": "resource_utilization", "current_replicas": 2, "resource": "cpu", "container": None,
-        "target_utilization": 30, "tolerance": {"down": 0.1, "up": 0.1}, "cpu_initialization_s": 300,
-        "initial_readiness_delay_s": 30, "pods": pods, "metrics": rows,
-    }  # fmt: skip
+        "kind": "resource_utilization",
+        "current_replicas": 2,
+        "resource": "cpu",
+        "container": None,
+        "target_utilization": 30,
+        "tolerance": {"down": 0.1, "up": 0.1},
+        "cpu_initialization_s": 300,
+        "initial_readiness_delay_s": 30,
+        "pods": pods,
+        "metrics": rows,
+    }
     assert KINDS["resource_utilization"](asked) == {
-        "replicas": 3, "utilization_percent": 90, "raw_average_milli": 900,
-    }  # fmt: skip
+        "replicas": 3,
+        "utilization_percent": 90,
+        "raw_average_milli": 900,
+    }
 
 
 def test_queue_returns_tried_items_and_keeps_retries():
@@ -135,9 +152,12 @@ def test_invalid_expander_priorities_prefer_no_group():
 
 def test_deletion_budget_combines_ranges_of_one_group():
     case = {
-        "kind": "deletion_budget", "max_scale_down_parallelism": 10, "max_drain_parallelism": 1,
-        "atomic_target_sizes": {"slice": 4}, "empty": [["slice", 0, 2], ["web", 1, 3], ["slice", 3, 5], ["web", 3, 4]],
-    }  # fmt: skip
+        "kind": "deletion_budget",
+        "max_scale_down_parallelism": 10,
+        "max_drain_parallelism": 1,
+        "atomic_target_sizes": {"slice": 4},
+        "empty": [["slice", 0, 2], ["web", 1, 3], ["slice", 3, 5], ["web", 3, 4]],
+    }
     assert KINDS[case["kind"]](fill_defaults(case))["empty"] == [["slice", 0, 2], ["slice", 3, 5], ["web", 1, 4]]
 
 
@@ -150,11 +170,15 @@ def test_uncomputable_budget_allows_no_disruptions():
 
 def test_zone_with_only_excluded_nodes_keeps_its_initial_eviction_rate():
     nodes = [
-        {"name": "a", "zone": "y", "ready": "True"}, {"name": "b", "zone": "z", "ready": "Unknown", "excluded": True},
-    ]  # fmt: skip
+        {"name": "a", "zone": "y", "ready": "True"},
+        {"name": "b", "zone": "z", "ready": "Unknown", "excluded": True},
+    ]
     asked = {
-        "kind": "zone_disruption", "unhealthy_zone_threshold": 0.55, "nodes_before": nodes, "nodes_after": nodes,
-    }  # fmt: skip
+        "kind": "zone_disruption",
+        "unhealthy_zone_threshold": 0.55,
+        "nodes_before": nodes,
+        "nodes_after": nodes,
+    }
     states = {"y": "Normal"}
     found = {"zone_states_before": states, "zone_states_after": states, "evicts": True}
     assert KINDS["zone_disruption"](asked) == found
@@ -163,9 +187,13 @@ def test_zone_with_only_excluded_nodes_keeps_its_initial_eviction_rate():
 @pytest.mark.parametrize(("heartbeat_after", "changed"), [(None, True), (3600, False)])
 def test_late_heartbeat_prevents_unknown_status(heartbeat_after, changed):
     asked = {
-        "kind": "node_status", "grace_s": 40, "startup_grace_s": 60, "created": -3600, "then_advance_s": 3600,
+        "kind": "node_status",
+        "grace_s": 40,
+        "startup_grace_s": 60,
+        "created": -3600,
+        "then_advance_s": 3600,
         "heartbeat_after": heartbeat_after,
-    }  # fmt: skip
+    }
     assert check_case({"id": "x-1", "input": asked, "expect": {"changed": changed}}).passed
 
 
@@ -183,42 +211,89 @@ def test_simultaneous_events_are_applied_in_order():
 @pytest.mark.parametrize(
     ("given", "expect"),
     [
-        ({"kind": "status", "min_available": 1, "pods": [{"name": "p", "ready": True}, {"name": "q", "ready": True}]},
-         {"disruptions_allowed": 1, "current_healthy": 2, "desired_healthy": 1, "expected_pods": 2}),
-        ({"kind": "eviction", "pod": {"phase": "Running"},
-          "budget": {"disruptions_allowed": 0, "current_healthy": 1, "desired_healthy": 1, "selector": "matching"}},
-         {"outcome": "deleted"}),
+        (
+            {
+                "kind": "status",
+                "min_available": 1,
+                "pods": [{"name": "p", "ready": True}, {"name": "q", "ready": True}],
+            },
+            {"disruptions_allowed": 1, "current_healthy": 2, "desired_healthy": 1, "expected_pods": 2},
+        ),
+        (
+            {
+                "kind": "eviction",
+                "pod": {"phase": "Running"},
+                "budget": {
+                    "disruptions_allowed": 0,
+                    "current_healthy": 1,
+                    "desired_healthy": 1,
+                    "selector": "matching",
+                },
+            },
+            {"outcome": "deleted"},
+        ),
         ({"kind": "admission", "object": {"type": "Pod", "containers": []}}, {"admitted": True, "used_after": {}}),
-        ({"kind": "deletion_budget", "max_scale_down_parallelism": 10, "max_drain_parallelism": 1,
-          "drain": [["ng", 0, 2]]}, {"empty": [], "drain": [["ng", 0, 1]]}),
+        (
+            {
+                "kind": "deletion_budget",
+                "max_scale_down_parallelism": 10,
+                "max_drain_parallelism": 1,
+                "drain": [["ng", 0, 2]],
+            },
+            {"empty": [], "drain": [["ng", 0, 1]]},
+        ),
         ({"kind": "limiter", "thresholds": [{"max_nodes": 1}], "operations": ["allow", "deny"]}, {"node_count": 1}),
-        ({"kind": "expander", "expander": "price", "node_price": {"a": None, "b": 2.0}, "pod_price": {},
-          "options": [{"group": "a", "node_cpu_milli": 4000}, {"group": "b", "node_cpu_milli": 4000}]},
-         {"best": ["b"]}),
+        (
+            {
+                "kind": "expander",
+                "expander": "price",
+                "node_price": {"a": None, "b": 2.0},
+                "pod_price": {},
+                "options": [{"group": "a", "node_cpu_milli": 4000}, {"group": "b", "node_cpu_milli": 4000}],
+            },
+            {"best": ["b"]},
+        ),
         ({"kind": "lists", "op": "max", "a": {"cpu": "1"}}, {"result": {"cpu": "1"}}),
-        ({"kind": "external_value", "current_replicas": 3, "target_value_milli": 5, "values_milli": []},
-         {"error": "no_metrics_returned"}),
+        (
+            {"kind": "external_value", "current_replicas": 3, "target_value_milli": 5, "values_milli": []},
+            {"error": "no_metrics_returned"},
+        ),
     ],
-)  # fmt: skip
+)
 def test_omitted_input_fields_are_unset(given, expect):
     assert check_case({"id": "x-1", "input": given, "expect": expect}).passed
 
 
 def test_probe_warning_counts_as_success():
     asked = {
-        "kind": "probe", "probe": "readiness", "success_threshold": 1, "failure_threshold": 1,
+        "kind": "probe",
+        "probe": "readiness",
+        "success_threshold": 1,
+        "failure_threshold": 1,
         "steps": [{"probe_returns": "Warning"}, {"probe_returns": "Unknown"}, {"probe_returns": "Warning"}],
-    }  # fmt: skip
+    }
     assert KINDS["probe"](asked)["states"] == ["Success", "Failure", "Success"]
 
 
 def reconcile(*metrics):
     pod = {"name": "p", "ready": "True", "start": -900, "containers": [{"name": "c", "requests": {"cpu": 1000}}]}
-    return KINDS["reconcile"](fill_defaults({
-        "kind": "reconcile", "spec_replicas": 1, "status_replicas": 1, "min": 1, "max": 5, "metrics": metrics,
-        "pods": [pod], "cpu_initialization_s": 300, "initial_readiness_delay_s": 30, "external_values_milli": [9],
-        "resource_metrics": [{"pod": "p", "ts": 0, "window": 60, "containers": {"c": {"cpu": 500}}}],
-    }))  # fmt: skip
+    return KINDS["reconcile"](
+        fill_defaults(
+            {
+                "kind": "reconcile",
+                "spec_replicas": 1,
+                "status_replicas": 1,
+                "min": 1,
+                "max": 5,
+                "metrics": metrics,
+                "pods": [pod],
+                "cpu_initialization_s": 300,
+                "initial_readiness_delay_s": 30,
+                "external_values_milli": [9],
+                "resource_metrics": [{"pod": "p", "ts": 0, "window": 60, "containers": {"c": {"cpu": 500}}}],
+            }
+        )
+    )
 
 
 def test_metric_without_a_target_deactivates_scaling():
@@ -250,8 +325,9 @@ def test_case_category_is_the_file_stem(tmp_path):
     case = {**RESTART, "expect": {"restart": False}}
     path.write_text(f"{json.dumps(case)}\n\n{json.dumps({**case, 'id': 'r-2'})}\n")
     assert [(case.category, case.id) for case in SUITE.cases([path])] == [
-        ("few_cases", "r-1"), ("few_cases", "r-2"),
-    ]  # fmt: skip
+        ("few_cases", "r-1"),
+        ("few_cases", "r-2"),
+    ]
 
 
 @pytest.mark.parametrize(

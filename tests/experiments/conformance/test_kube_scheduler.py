@@ -167,16 +167,25 @@ def test_all_case_file_formats_are_read(tmp_path: Path) -> None:
     assert [found.id for found in result.results] == list("123456")
     assert list(result.files) == ["a.jsonl", "b.jsonl.gz", "c.json", "d.json.gz"]
     places = [where for where, _ in records(case_files([tmp_path]))]
-    assert places == ["a.jsonl, line 1", "a.jsonl, line 3", "b.jsonl.gz, line 1", "c.json, item 0", "c.json, item 1",
-                      "d.json.gz"]  # fmt: skip
+    assert places == [
+        "a.jsonl, line 1",
+        "a.jsonl, line 3",
+        "b.jsonl.gz, line 1",
+        "c.json, item 0",
+        "c.json, item 1",
+        "d.json.gz",
+    ]
 
 
 @pytest.mark.parametrize(
     ("name", "content", "message"),
     [
         ("a.jsonl", b'{"id": "1"\n', r"a\.jsonl, line 1: not JSON"),
-        ("a.jsonl", b'{"id": "1", "terms": [], "expect": 0}\n\n[]',
-         r"a\.jsonl, line 3: found list; expected an object"),
+        (
+            "a.jsonl",
+            b'{"id": "1", "terms": [], "expect": 0}\n\n[]',
+            r"a\.jsonl, line 3: found list; expected an object",
+        ),
         ("a.jsonl", b'{"id": "1"}\n', r"a\.jsonl, line 1: no 'expect' in it"),
         ("a.jsonl", b"\xff\xfe\n", r"a\.jsonl: the content is binary or damaged"),
         ("a.json", b"[1]", r"a\.json, item 0: found int; expected an object"),
@@ -185,9 +194,7 @@ def test_all_case_file_formats_are_read(tmp_path: Path) -> None:
         ("a.txt", b"", "is not a case file; expected a name ending in"),
     ],
 )
-def test_invalid_case_error_names_file_and_line(
-    name: str, content: bytes, message: str, tmp_path: Path
-) -> None:
+def test_invalid_case_error_names_file_and_line(name: str, content: bytes, message: str, tmp_path: Path) -> None:
     (tmp_path / name).write_bytes(content)
     with pytest.raises(InputError, match=message):
         run_sums(write(tmp_path / "good.jsonl", sums(1)), tmp_path / name)
@@ -269,10 +276,21 @@ NODES = items(
     node("n3", "b", cpu="500m"),
     node("n4", "b", cpu="6"),
 )
-SPREAD = {"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway",
-          "labelSelector": {"matchLabels": {"app": "web"}}}  # fmt: skip
-ONLY_N4 = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [
-    {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n4", "gone"]}]}]}}}  # fmt: skip
+SPREAD = {
+    "topologyKey": ZONE,
+    "maxSkew": 1,
+    "whenUnsatisfiable": "ScheduleAnyway",
+    "labelSelector": {"matchLabels": {"app": "web"}},
+}
+ONLY_N4 = {
+    "nodeAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": {
+            "nodeSelectorTerms": [
+                {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n4", "gone"]}]}
+            ]
+        }
+    }
+}
 BASE: Json = {"nodes": NODES, "pods": items(pod("old", "1", "n1"), pod("low", "3", "n4"))}
 SCENARIOS: dict[str, Json] = {
     "scores": {"category": "mixed", "pod": pod("new", "1", topologySpreadConstraints=[SPREAD])},
@@ -403,7 +421,7 @@ def change(path: str, value: Any) -> Callable[[Json], None]:
         ("sequence", "steps/0/sumTotals", 1, "steps/0/sumTotals"),
         ("sequence", "steps/2", ..., "steps"),
     ],
-)  # fmt: skip
+)
 def test_altered_expectation_fails(name: str, path: str, value: Any, told: str) -> None:
     scenario = recorded(name)
     change(path, value)(scenario["expect"])

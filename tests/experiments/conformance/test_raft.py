@@ -125,15 +125,31 @@ DUPLICATE_VOTER = {"voters": [1, 1, 2], "outgoing": [], "learners": [], "learner
     "case",
     [
         {"id": "quorum/twice", "op": "committed", "voters": [1, 1, 2], "outgoing": [], "acked": {"1": 5}, "expect": 0},
-        {"id": "quorum/vote", "op": "vote", "voters": [1, 1, 2], "outgoing": [], "votes": {"1": True},
-         "expect": "pending"},
-        {"id": "confchange/more", "op": "equivalent", "a": DUPLICATE_VOTER, "b": {**DUPLICATE_VOTER, "voters": [1, 2]},
-            "expect": False},
-        {"id": "confchange/same", "op": "equivalent", "a": DUPLICATE_VOTER, "b": {**DUPLICATE_VOTER, "voters": [1, 2,
-            1]}, "expect": True},
+        {
+            "id": "quorum/vote",
+            "op": "vote",
+            "voters": [1, 1, 2],
+            "outgoing": [],
+            "votes": {"1": True},
+            "expect": "pending",
+        },
+        {
+            "id": "confchange/more",
+            "op": "equivalent",
+            "a": DUPLICATE_VOTER,
+            "b": {**DUPLICATE_VOTER, "voters": [1, 2]},
+            "expect": False,
+        },
+        {
+            "id": "confchange/same",
+            "op": "equivalent",
+            "a": DUPLICATE_VOTER,
+            "b": {**DUPLICATE_VOTER, "voters": [1, 2, 1]},
+            "expect": True,
+        },
     ],
     ids=lambda case: case["id"],
-)  # fmt: skip
+)
 def test_duplicate_voter_votes_once_but_changes_the_configuration(case):
     assert check_case(case).passed
 
@@ -195,21 +211,58 @@ def test_log_can_be_compacted_before_apply_is_acknowledged():
         ({"id": "statistical/nonconflict/c", **CONFLICT, "expect": 0.233, "tolerance": 0.02}, True),
         ({"id": "statistical/nonconflict/d", **CONFLICT, "expect": "at most 20% of the rounds"}, False),
         ({"id": "statistical/nonconflict/e", **CONFLICT, "role": "follower", "expect": "at least 0.2"}, True),
-        ({"id": "statistical/split/u", "setup": {"cluster": 5, "failed": 1, "one_way": [0.1, 0.2]}, "expect": 0.16,
-          "tolerance_abs": 0.02}, True),
-        ({"id": "statistical/variable/u", "setup": {"cluster": 5, "failed": 2, "one_way": "U(0.1, 0.2)"},
-          "expect": 0.395, "tolerance_abs": 0.02}, True),
-        ({"id": "statistical/split/v", "setup": {"cluster": 5, "failed": 1, "one_way": {"uniform": [0.1, 0.2]}},
-          "expect": 0.25, "tolerance_abs": 0.02}, False),
-        ({"id": "statistical/paper/x", "setup": WIDE_AREA_SETUP, "expect": {"mean": 468.6}, "range_p999": [None, 1500]},
-            True),
-        ({"id": "statistical/paper/y", "setup": WIDE_AREA_SETUP, "expect": {"mean": 468.6}, "range_p999": [1500, None]},
-            False),
-        ({"id": "statistical/paper/z", "setup": WIDE_AREA_SETUP, "expect": {"mean": 600.0}, "tolerance_mean": 0.05},
-            False),
+        (
+            {
+                "id": "statistical/split/u",
+                "setup": {"cluster": 5, "failed": 1, "one_way": [0.1, 0.2]},
+                "expect": 0.16,
+                "tolerance_abs": 0.02,
+            },
+            True,
+        ),
+        (
+            {
+                "id": "statistical/variable/u",
+                "setup": {"cluster": 5, "failed": 2, "one_way": "U(0.1, 0.2)"},
+                "expect": 0.395,
+                "tolerance_abs": 0.02,
+            },
+            True,
+        ),
+        (
+            {
+                "id": "statistical/split/v",
+                "setup": {"cluster": 5, "failed": 1, "one_way": {"uniform": [0.1, 0.2]}},
+                "expect": 0.25,
+                "tolerance_abs": 0.02,
+            },
+            False,
+        ),
+        (
+            {
+                "id": "statistical/paper/x",
+                "setup": WIDE_AREA_SETUP,
+                "expect": {"mean": 468.6},
+                "range_p999": [None, 1500],
+            },
+            True,
+        ),
+        (
+            {
+                "id": "statistical/paper/y",
+                "setup": WIDE_AREA_SETUP,
+                "expect": {"mean": 468.6},
+                "range_p999": [1500, None],
+            },
+            False,
+        ),
+        (
+            {"id": "statistical/paper/z", "setup": WIDE_AREA_SETUP, "expect": {"mean": 600.0}, "tolerance_mean": 0.05},
+            False,
+        ),
     ],
     ids=lambda value: value["id"] if isinstance(value, dict) else "",
-)  # fmt: skip
+)
 def test_statistical_cases_pass_or_fail_as_expected(case, passes):
     outcome = check_case(case)
     assert (outcome.passed, bool(outcome.differences)) == (passes, not passes)
@@ -281,9 +334,15 @@ def test_perturbed_schedules_run_to_completion():
 def test_restored_leader_sends_no_append_after_snapshot_is_acknowledged():
     follower = {"match": 0, "next": 8, "state": "snapshot", "pending_snapshot": 7}
     state = encode_state(Raft(name(1), [name(1), name(2)])) | {
-        "role": "leader", "lead": 1, "term": 2, "log_base": [7, 2], "commit": 7, "applied": 7, "stable": 7,
+        "role": "leader",
+        "lead": 1,
+        "term": 2,
+        "log_base": [7, 2],
+        "commit": 7,
+        "applied": 7,
+        "stable": 7,
         "progress": {"1": {"match": 7, "next": 8, "state": "replicate"}, "2": follower},
-    }  # fmt: skip
+    }
     raft = decode_state(state, {"election_tick": 10, "heartbeat_tick": 1})
     deliver(raft, {"type": "append_resp", "from": 2, "to": 1, "term": 2, "index": 7})
     assert raft.tracker.progress[name(2)].state == "replicate"

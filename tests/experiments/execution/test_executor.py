@@ -123,9 +123,13 @@ except KeyboardInterrupt:
 def test_ctrl_c_stops_workers_silently(after_s, tmp_path):
     (tmp_path / "mine.py").write_text(INTERRUPTED_SCRIPT)
     run = subprocess.Popen(
-        [sys.executable, tmp_path / "mine.py"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-        start_new_session=True, preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),
-    )  # fmt: skip
+        [sys.executable, tmp_path / "mine.py"],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),
+    )
     assert run.stdout.readline() == "begins\n"
     time.sleep(after_s)
     # Like a terminal, signal the whole process group.

@@ -284,9 +284,11 @@ def test_figures_show_the_results(folder, tmp_path):
 @pytest.mark.long
 def test_report_is_self_contained_and_states_the_result(folder, tmp_path):
     result = small(folder, tmp_path / "out")
-    text = small(folder, tmp_path / "out", published=publish(result, tmp_path / "same")).to_html(
-        tmp_path / "report.html"
-    ).read_text()
+    text = (
+        small(folder, tmp_path / "out", published=publish(result, tmp_path / "same"))
+        .to_html(tmp_path / "report.html")
+        .read_text()
+    )
     assert "Reproduction of “Beware of Fragmentation”" in text
     assert "match to the last digit" in text
     assert text.count("<img") == 5

@@ -189,9 +189,7 @@ def test_rounding_matches_printf():
 
 NODES = "sn,cpu_milli,memory_mib,gpu,model\nn-0,8000,32768,1,V100M16\nn-1,32000,131072,2,T4\n"
 PODS = (
-    "name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec\n"
-    "p-0,6000,12288,1,460,\n"
-    "p-1,12000,16384,2,1000,V100M16|T4\n"
+    "name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec\np-0,6000,12288,1,460,\np-1,12000,16384,2,1000,V100M16|T4\n"
 )
 
 
@@ -205,12 +203,24 @@ def folder(tmp_path):
 @pytest.mark.parametrize(
     ("file", "old", "new", "message"),
     [
-        ("pod_list_default", "V100M16|T4", "V100M16|T5",
-         r"default\.csv, line 3 \(pod 'p-1'\): gpu_spec is 'V100M16\|T5', but no node has the model 'T5'"),
-        ("pod_list_default", "2,1000", "2,500",
-         r"3 \(pod 'p-1'\): gpu_milli is 500; expected 1000: a pod with several GPUs takes them whole"),
-        ("pod_list_default", "1,460", "1,1460",
-         r"2 \(pod 'p-0'\): gpu_milli is 1460; expected milli-GPU per device, 1000"),
+        (
+            "pod_list_default",
+            "V100M16|T4",
+            "V100M16|T5",
+            r"default\.csv, line 3 \(pod 'p-1'\): gpu_spec is 'V100M16\|T5', but no node has the model 'T5'",
+        ),
+        (
+            "pod_list_default",
+            "2,1000",
+            "2,500",
+            r"3 \(pod 'p-1'\): gpu_milli is 500; expected 1000: a pod with several GPUs takes them whole",
+        ),
+        (
+            "pod_list_default",
+            "1,460",
+            "1,1460",
+            r"2 \(pod 'p-0'\): gpu_milli is 1460; expected milli-GPU per device, 1000",
+        ),
         ("pod_list_default", "1,460", "1,0", r"2 \(pod 'p-0'\): num_gpu is 1; expected 0, or milli-GPU per device"),
         ("pod_list_default", "num_gpu", "gpus", r"default\.csv: no column 'num_gpu'; the nearest is"),
         ("node_list_gpu_node", "1,V100M16", "0,", r"node\.csv, line 2 \(node 'n-0'\): gpu is 0; expected 1 or more"),
@@ -218,7 +228,7 @@ def folder(tmp_path):
         ("node_list_gpu_node", "2,T4", "64,T4", r"node\.csv, line 3 \(node 'n-1'\): gpu is 64; expected 63 or less"),
         ("node_list_gpu_node", "model", "kind", r"gpu_node\.csv: no column 'model'"),
     ],
-)  # fmt: skip
+)
 def test_invalid_cell_error_names_file_line_and_column(folder, file, old, new, message):
     path = folder / f"openb_{file}.csv"
     path.write_text(path.read_text().replace(old, new, 1))

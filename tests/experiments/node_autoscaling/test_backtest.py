@@ -53,18 +53,32 @@ def test_interrupted_backtest_compares_only_common_seeds():
     ("costs", "waits", "told"),
     [
         ((2, 3), (60, 60), "a has the lowest cost, 2.00; no other has a shorter 95th percentile pending time."),
-        ((2, 3), (60, 5), "a has the lowest cost, 2.00; the 95th percentile pending time is 60 s with it, and 5 s "
-                          "with b, which costs 3.00."),
-        ((2, 2, 2), (5, 5, 5), "a, b and c have the lowest cost, 2.00; no other has a shorter 95th percentile "
-                               "pending time."),
-        ((2, 2, 3), (60, 5, 5), "a and b have the lowest cost, 2.00; the 95th percentile pending time is shortest "
-                                "with b."),
-        ((2, 2, 3, 3), (60, 9, 5, 5), "a and b have the lowest cost, 2.00; the 95th percentile pending time is 9 s "
-                                      "with b, and 5 s with c and d, which cost 3.00."),
+        (
+            (2, 3),
+            (60, 5),
+            "a has the lowest cost, 2.00; the 95th percentile pending time is 60 s with it, and 5 s "
+            "with b, which costs 3.00.",
+        ),
+        (
+            (2, 2, 2),
+            (5, 5, 5),
+            "a, b and c have the lowest cost, 2.00; no other has a shorter 95th percentile pending time.",
+        ),
+        (
+            (2, 2, 3),
+            (60, 5, 5),
+            "a and b have the lowest cost, 2.00; the 95th percentile pending time is shortest with b.",
+        ),
+        (
+            (2, 2, 3, 3),
+            (60, 9, 5, 5),
+            "a and b have the lowest cost, 2.00; the 95th percentile pending time is 9 s "
+            "with b, and 5 s with c and d, which cost 3.00.",
+        ),
         ((2, 3), (np.nan, np.nan), "a has the lowest cost, 2.00."),
         ((2, 2), (np.nan, np.nan), "a and b have the lowest cost, 2.00."),
     ],
-)  # fmt: skip
+)
 def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
     rows = [
         {"autoscaler": name, "seed": 0, **dict.fromkeys(METRICS, 0.0), "cost": cost, "pending_p95": wait}
@@ -132,7 +146,7 @@ def test_pod_autoscaler_variant_keeps_the_node_autoscaler():
         ({"until": None}, "a backtest of a Simulation needs a duration; pass until"),
         ({"slo": "soon"}, "slo"),
     ],
-)  # fmt: skip
+)
 def test_invalid_arguments_are_rejected(given, message):
     arguments = {"autoscalers": [ClusterAutoscaler(groups=SMALL)], "until": "1h", "progress": False, **given}
     with pytest.raises(InputError, match=message):

@@ -83,11 +83,14 @@ def test_cluster_autoscaler_flags_let_a_node_go(settings, flag):
 @pytest.mark.parametrize(
     ("settings", "evictions"),
     [
-        ({}, 2), ({"namespace": "kube-system"}, 2), ({"annotations": {SAFE: "false"}}, 2), ({"volume": MEMORY}, 0),
+        ({}, 2),
+        ({"namespace": "kube-system"}, 2),
+        ({"annotations": {SAFE: "false"}}, 2),
+        ({"volume": MEMORY}, 0),
         ({"volume": DISK, "annotations": {SAFE: "true"}}, 0),
         ({"volume": DISK, "annotations": {f"{SAFE}-local-volumes": "tmp"}}, 0),
     ],
-)  # fmt: skip
+)
 def test_descheduler_has_its_own_protections(settings, evictions):
     objects = [node("a"), node("b"), *(pod(f"p{number}", **settings) for number in range(6))]
     run = k8slab.Simulation.from_kubernetes(objects, autoscalers=[Descheduler()]).run("6m", progress=False)

@@ -138,21 +138,29 @@ def test_every_blocking_reason_is_reported():
 
 def test_annotations_and_volumes_in_a_dump_block_removal():
     def node(name, **notes):
-        return {"kind": "Node", "metadata": {"name": name, "annotations": notes},
-                "status": {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "9"}}}  # fmt: skip
+        return {
+            "kind": "Node",
+            "metadata": {"name": name, "annotations": notes},
+            "status": {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "9"}},
+        }
 
     def pod(name, on, volume=None, **notes):
         owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u", "controller": True}
-        return {"kind": "Pod", "metadata": {"name": name, "annotations": notes, "ownerReferences": [owner]},
-                "spec": {"nodeName": on, "containers": [{"name": "c"}], "volumes": [volume] if volume else []},
-                "status": {"phase": "Running"}}  # fmt: skip
+        return {
+            "kind": "Pod",
+            "metadata": {"name": name, "annotations": notes, "ownerReferences": [owner]},
+            "spec": {"nodeName": on, "containers": [{"name": "c"}], "volumes": [volume] if volume else []},
+            "status": {"phase": "Running"},
+        }
 
     items = [
-        node("kept", **{SCALE_DOWN_DISABLED: "true"}), *map(node, ("disk", "memory", "cost")),
-        pod("a", "kept"), pod("b", "disk", {"name": "v", "emptyDir": {}}),
+        node("kept", **{SCALE_DOWN_DISABLED: "true"}),
+        *map(node, ("disk", "memory", "cost")),
+        pod("a", "kept"),
+        pod("b", "disk", {"name": "v", "emptyDir": {}}),
         pod("c", "memory", {"name": "v", "emptyDir": {"medium": "Memory"}}),
         pod("d", "cost", **{DELETION_COST: "-5", DO_NOT_DISRUPT: "true"}),
-    ]  # fmt: skip
+    ]
     cluster = k8slab.Cluster.from_kubernetes({"kind": "List", "items": items})
     found = k8slab.removable_nodes(cluster, progress=False).frame.set_index("node")
     assert found["held_by"].to_dict() == {"kept": "node", "disk": "local storage", "memory": "", "cost": "pod"}

@@ -39,9 +39,7 @@ class _HeterogeneousCluster(SimulatedCluster):
 
 def object_leaders(runs, setup):
     """Yield the number of leaders that the object-based core elects in each run, with ticks of 2 ms."""
-    config = RaftConfig(
-        election_ticks=75, heartbeat_ticks=25, pre_vote=setup.pre_vote, check_quorum=setup.check_quorum
-    )
+    config = RaftConfig(election_ticks=75, heartbeat_ticks=25, pre_vote=setup.pre_vote, check_quorum=setup.check_quorum)
     names = tuple(f"n{number}" for number in range(setup.members))
     loss = np.broadcast_to(setup.loss, (setup.members, setup.members))
     rates = setup.clock_rate or (1.0,) * setup.members

@@ -30,7 +30,9 @@ PARTS = [
 @pytest.fixture(scope="module")
 def run():
     return Simulation(
-        CLUSTER, PARTS, seed=5,
+        CLUSTER,
+        PARTS,
+        seed=5,
         autoscalers=[HorizontalAutoscaler("web", 2, 9)],
         faults=[NodeFailures(mtbf="3h", repair="10m")],
         health=Health(
@@ -38,7 +40,7 @@ def run():
             drains=[Drain(node="node-2", at="20m", uncordon="10m")],
         ),
         namespaces=[Namespace(quotas=[Quota(hard={"pods": 400})])],
-    ).run("1h")  # fmt: skip
+    ).run("1h")
 
 
 @pytest.fixture(scope="module")
@@ -70,11 +72,23 @@ def test_differences_are_paired_by_seed(run, found):
     assert (rows["pairs"] == 3).all()
     metric = "cpu_requested_mean"
     alone = [
-        [Simulation(CLUSTER, PARTS, policy=policy, seed=seed, autoscalers=run.simulation.autoscalers,
-                    faults=run.simulation.faults, health=run.simulation.health,
-                    namespaces=run.simulation.namespaces).run("1h").metrics[metric][0] for seed in (5, 6, 7)]
+        [
+            Simulation(
+                CLUSTER,
+                PARTS,
+                policy=policy,
+                seed=seed,
+                autoscalers=run.simulation.autoscalers,
+                faults=run.simulation.faults,
+                health=run.simulation.health,
+                namespaces=run.simulation.namespaces,
+            )
+            .run("1h")
+            .metrics[metric][0]
+            for seed in (5, 6, 7)
+        ]
         for policy in ("kube-default", "most-allocated")
-    ]  # fmt: skip
+    ]
     gaps = np.array(alone[1]) - np.array(alone[0])
     expected = bootstrap_mean(gaps)
     assert rows.loc[metric, ["base", "other"]].tolist() == [np.mean(alone[0]), np.mean(alone[1])]

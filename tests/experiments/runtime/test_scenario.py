@@ -123,16 +123,22 @@ def test_paths_are_relative_to_the_scenario(tmp_path):
         ("requests = { cpu = 1,", "requests = { cpu = -1,", "Job 'train': requests, cpu=-1 is negative"),
         ("requests = { cpu = 1,", "requests = { cpus = 1,", "unknown resource 'cpus'; did you mean 'cpu'?"),
         ('["dedicated=web:NoSchedule"]', '["dedicated=web:NoShedule"]', "tolerations, 'dedicated=web:NoShedule'; "),
-        ('["dedicated=web:NoSchedule"]', "[{ key = 1 }]",
-         "Deployment 'web': tolerations, {'key': 1}; expected strings"),
+        (
+            '["dedicated=web:NoSchedule"]',
+            "[{ key = 1 }]",
+            "Deployment 'web': tolerations, {'key': 1}; expected strings",
+        ),
         ("replicas = 2", 'replicas = 2\npriority = "high"', "Deployment 'web': priority='high'; expected an integer"),
         ("replicas = 2", 'replicas = 2\nlabels = "app"', "Deployment 'web': labels is a string; expected a mapping"),
         ("replicas = 2", "replicas = 2\nlabels = { app = 1 }", "Deployment 'web': label app=1; expected a string"),
         ("replicas = 2", "replicas = 2\nnamespace = 3", "Deployment 'web': namespace=3; expected a string"),
         ('load = { cpu = "2"', 'load = { cpu = "-2"', "load: cpu='-2' is negative"),
         ('name = "train"', 'name = "agent"', "scenario.toml: two workloads are named 'agent'"),
-        ('kind = "diurnal", every = "1m", swing = 0.8', 'kind = "replay"',
-         "arrivals: expected exactly one of the keys file and swf"),
+        (
+            'kind = "diurnal", every = "1m", swing = 0.8',
+            'kind = "replay"',
+            "arrivals: expected exactly one of the keys file and swf",
+        ),
     ],
 )
 def test_error_names_file_key_and_value(tmp_path, before, after, message):
@@ -148,7 +154,9 @@ def test_error_names_file_key_and_value(tmp_path, before, after, message):
         assert str(path) in str(caught.value)
 
 
-FAULTY = SCENARIO + """
+FAULTY = (
+    SCENARIO
+    + """
 [[fault]]
 kind = "node"
 mtbf = "20m"
@@ -184,6 +192,7 @@ node = "node-0"
 at = "10m"
 uncordon = "5m"
 """
+)
 
 
 def test_faults_and_health_are_loaded_and_simulated(tmp_path):
@@ -225,7 +234,7 @@ def test_faults_and_health_are_loaded_and_simulated(tmp_path):
         ("period_seconds = 5", "period = 5", "[health.probes.web-0], liveness: unknown key 'period'; did you mean"),
         ("period_seconds = 5", "period_seconds = 0", "expected a period of 1 s or more"),
     ],
-)  # fmt: skip
+)
 def test_fault_or_health_error_names_file_key_and_value(tmp_path, before, after, message):
     assert before in FAULTY
     path = write_scenario(tmp_path, FAULTY.replace(before, after, 1))
@@ -235,7 +244,9 @@ def test_fault_or_health_error_names_file_key_and_value(tmp_path, before, after,
     assert str(path) in str(caught.value)
 
 
-AUTOSCALED = SCENARIO + """
+AUTOSCALED = (
+    SCENARIO
+    + """
 [[autoscaler]]
 kind = "horizontal"
 deployment = "web-0"
@@ -243,6 +254,7 @@ min_replicas = 2
 max_replicas = 4
 metrics = [{ utilization = 60 }]
 """
+)
 
 
 @pytest.mark.parametrize(
@@ -251,8 +263,11 @@ metrics = [{ utilization = 60 }]
         ("max_replicas = 4", "max_replicas = 1", "autoscaler 'web-0': min_replicas=2 is above max_replicas=1"),
         ("min_replicas = 2", "min_replicas = -2", "autoscaler 'web-0': min_replicas=-2; expected an integer"),
         ("utilization = 60", "utilisation = 60", "unknown key 'utilisation'; did you mean 'utilization'?"),
-        ("utilization = 60", 'average = "-5"',
-         "autoscaler 'web-0': Resource metric: target is -5,000; expected a value above 0"),
+        (
+            "utilization = 60",
+            'average = "-5"',
+            "autoscaler 'web-0': Resource metric: target is -5,000; expected a value above 0",
+        ),
         ('"web-0"', '"web-8"', "unknown deployment 'web-8'; did you mean 'web-"),
     ],
 )
@@ -270,8 +285,11 @@ def test_pod_autoscaler_error_names_file_and_cause(tmp_path, before, after, mess
     [
         ('instance_type = "general-4"', 'instance_typ = "general-4"', "unknown key 'instance_typ'; did you mean"),
         ('instance_type = "general-4", ', "", "group 'web': instance_type is missing"),
-        ("taints = []", "taints = [{ key = 1 }]",
-         "node group 'web': invalid taint {'key': 1}; expected key=value:Effect"),
+        (
+            "taints = []",
+            "taints = [{ key = 1 }]",
+            "node group 'web': invalid taint {'key': 1}; expected key=value:Effect",
+        ),
         ("groups = [{", "groups = {", "expected a list of NodeGroups or mappings of their arguments"),
         ('catalogue = "types.csv"', "catalogue = 3", "catalogue=3; expected an InstanceCatalogue or a file path"),
         ('"price, least-nodes"', '"price, least-node"', "unknown expander 'least-node'; did you mean 'least-nodes'?"),
@@ -280,13 +298,16 @@ def test_pod_autoscaler_error_names_file_and_cause(tmp_path, before, after, mess
 def test_node_autoscaler_error_names_file_and_cause(tmp_path, before, after, message):
     # The catalog path is relative to the scenario. Expanders are chained as in cluster-autoscaler's flag.
     (tmp_path / "types.csv").write_text("instance_type,price_per_hour,cpu,memory\ngeneral-4,0.2,4,16Gi\n")
-    text = SCENARIO + """
+    text = (
+        SCENARIO
+        + """
 [[autoscaler]]
 kind = "cluster"
 expander = "price, least-nodes"
 catalogue = "types.csv"
 groups = [{ name = "web", instance_type = "general-4", taints = [] }]
 """
+    )
     assert load_scenario(write_scenario(tmp_path, text)).simulation.autoscalers[0].expander == ("price", "least-nodes")
     wrong = text.replace(before, after, 1)
     wrong = wrong.replace("taints = [] }]", "taints = [] }") if "groups = {" in wrong else wrong
@@ -343,7 +364,7 @@ def test_empty_or_missing_scenario_is_rejected(tmp_path):
         load_scenario(tmp_path / "missing.toml")
 
 
-LIMITS = '''limits = [{ default_request = { cpu = "250m" }, default = { memory = "2Gi" }, max = { memory = "2Gi" } }]'''
+LIMITS = """limits = [{ default_request = { cpu = "250m" }, default = { memory = "2Gi" }, max = { memory = "2Gi" } }]"""
 NAMESPACED = """
 until = "30m"
 
@@ -395,8 +416,11 @@ def test_namespace_quotas_and_limits_are_enforced(tmp_path):
         ("max =", "maxx =", "[[namespace]] 'team', limits 1: unknown key 'maxx'; did you mean 'max'?"),
         ('"requests.cpu"', '"request.cpu"', "unknown quota resource 'request.cpu'; did you mean 'requests.cpu'?"),
         ('["urgent"]', '["urgnt"]', "unknown priority class 'urgnt'; did you mean 'urgent'?"),
-        ("urgent = 1000", "urgent = 1.5",
-         "[priority_classes]: priority class 'urgent': value=1.5; expected an integer"),
+        (
+            "urgent = 1000",
+            "urgent = 1.5",
+            "[priority_classes]: priority class 'urgent': value=1.5; expected an integer",
+        ),
         ('cpu" = "2.2"', 'cpu" = "-2"', "namespace 'team': quota 'all', requests.cpu: '-2' is negative"),
         ("[[namespace]]", "[namespace]", "namespace is not a list of tables; expected [[namespace]]"),
         (LIMITS, 'limits = { cpu = "250m" }', "[[namespace]] 'team', limits: an object is not a list of tables"),

@@ -254,8 +254,10 @@ def test_simulation_runs_outside_the_main_thread():
     ("make", "message"),
     [
         (lambda: Simulation(NODES, parts()).run("-5m"), "until: '-5m' is negative"),
-        (lambda: Simulation(NODES, parts()).run("soon"),
-         "until: 'soon' is not a duration; expected a number of seconds"),
+        (
+            lambda: Simulation(NODES, parts()).run("soon"),
+            "until: 'soon' is not a duration; expected a number of seconds",
+        ),
         (lambda: Simulation("nodes.csv", parts()), "cluster has type str; expected a k8slab.Cluster"),
         (lambda: Simulation(NODES, [3]), "workload contains an item of type int; expected one of Workload, PodStream"),
         (lambda: Simulation(NODES, parts(), policy="kube-defualt"), "did you mean 'kube-default'"),
@@ -278,8 +280,10 @@ def test_simulation_runs_outside_the_main_thread():
         (lambda: Deployment("web", {}, replicas=-1), "Deployment 'web': replicas=-1; expected an integer, 0 or more"),
         (lambda: Job("j", {}, completions=0), "Job 'j': completions=0; expected an integer, 1 or more"),
         (lambda: PodStream("s", SHAPE.take([]), Poisson("1s"), "1s"), "pods is an empty workload"),
-        (lambda: Simulation(NODES, parts()).run("1m").save("x", suffix=".xlsx"),
-         "suffix='.xlsx'; expected one of .csv"),
+        (
+            lambda: Simulation(NODES, parts()).run("1m").save("x", suffix=".xlsx"),
+            "suffix='.xlsx'; expected one of .csv",
+        ),
         (lambda: Workload.of(["a"], [[1, 1, 1]], arrival_ns=[-5]), "pod 'a': arrival_ns is -5; expected 0 or more"),
     ],
 )
@@ -295,9 +299,11 @@ def test_invalid_arguments_are_rejected_with_the_cause(make, message):
 @pytest.mark.parametrize(
     ("process", "mean"),
     [
-        (Poisson("10s"), 8640), (Diurnal("10s", swing=1.0), 8640), (Bursts("20s", "2s", "50m", "10m"), 10_800),
+        (Poisson("10s"), 8640),
+        (Diurnal("10s", swing=1.0), 8640),
+        (Bursts("20s", "2s", "50m", "10m"), 10_800),
     ],
-)  # fmt: skip
+)
 def test_arrivals_are_sorted_and_have_the_expected_rate(process, mean):
     day = 86_400 * SECOND_NS
     counts = []
@@ -320,10 +326,15 @@ def test_diurnal_arrivals_peak_at_the_configured_time():
 @pytest.mark.parametrize(
     ("distribution", "mean_s"),
     [
-        (Fixed("2s"), 2.0), (Exponential(2), 2.0), (Weibull("2s", 0.7), 2.0), (Weibull("2s", 3), 2.0),
-        (LogNormal("2s", 0.5), 2 * np.exp(0.125)), (Uniform("1s", "3s"), 2.0), (Empirical(("1s", 3)), 2.0),
+        (Fixed("2s"), 2.0),
+        (Exponential(2), 2.0),
+        (Weibull("2s", 0.7), 2.0),
+        (Weibull("2s", 3), 2.0),
+        (LogNormal("2s", 0.5), 2 * np.exp(0.125)),
+        (Uniform("1s", "3s"), 2.0),
+        (Empirical(("1s", 3)), 2.0),
     ],
-)  # fmt: skip
+)
 def test_distributions_have_the_expected_mean(distribution, mean_s):
     drawn = distribution.draw(20_000, np.random.default_rng(1))
     assert drawn.dtype == np.int64
@@ -352,8 +363,12 @@ def test_swf_jobs_are_read_and_invalid_lines_are_rejected(tmp_path):
 
     log = tmp_path / "log.swf"
     fields = "-1 -1 -1 -1 -1 -1"
-    lines = ("; a header", f" 1 10 5 60 20 -1 1024 20 -1 -1 1 7 {fields}", f" 2 12.5 0 -1 1 -1 -1 1 -1 -1 0 7 {fields}",
-             f" 3 40 0 9 1 -1 -1 1 -1 2048 1 8 {fields}")  # fmt: skip
+    lines = (
+        "; a header",
+        f" 1 10 5 60 20 -1 1024 20 -1 -1 1 7 {fields}",
+        f" 2 12.5 0 -1 1 -1 -1 1 -1 -1 0 7 {fields}",
+        f" 3 40 0 9 1 -1 -1 1 -1 2048 1 8 {fields}",
+    )
     log.write_text("\n".join(lines))
     with pytest.warns(UserWarning, match="skipped 1 job without run time"):
         jobs = datasets.swf(log, cores_per_pod=16)

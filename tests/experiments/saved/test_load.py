@@ -90,8 +90,10 @@ def test_current_placement_and_departures_are_restored(inputs, tmp_path):
         original.save(tmp_path)
         loaded = k8slab.load(tmp_path)
         assert (loaded.answer(), loaded.manifest(), loaded.current) == (
-            original.answer(), original.manifest(), original.current
-        )  # fmt: skip
+            original.answer(),
+            original.manifest(),
+            original.current,
+        )
 
 
 def preempting():
@@ -181,15 +183,17 @@ def test_sweep_has_the_same_frames_and_text(tmp_path):
 
 
 def test_frames_survive_csv_exactly():
-    frame = pd.DataFrame({
-        "text": ["NA", "", "=1", "a\nb,\"c\""],
-        "optional": pd.Series([None, "", "12", "'-x"], dtype=object),
-        "category": pd.Categorical(["b", None, "a", "b"], ["b", "a", "unused"]),
-        "float": [0.1 + 0.2, np.nan, -np.inf, 5e-324],
-        "int": [2**63 - 1, -1, 0, 1],
-        "nullable": pd.array([1, None, 2**62 + 1, 4], dtype="Int64"),
-        "bool": [True, False, True, True],
-    })  # fmt: skip
+    frame = pd.DataFrame(
+        {
+            "text": ["NA", "", "=1", 'a\nb,"c"'],
+            "optional": pd.Series([None, "", "12", "'-x"], dtype=object),
+            "category": pd.Categorical(["b", None, "a", "b"], ["b", "a", "unused"]),
+            "float": [0.1 + 0.2, np.nan, -np.inf, 5e-324],
+            "int": [2**63 - 1, -1, 0, 1],
+            "nullable": pd.array([1, None, 2**62 + 1, 4], dtype="Int64"),
+            "bool": [True, False, True, True],
+        }
+    )
     for part in (frame, frame.iloc[:0], frame[["optional"]]):
         columns = json.loads(json.dumps(describe_columns(part)))
         pd.testing.assert_frame_equal(decode_frame(csv_bytes(part), "a.csv", columns), part, check_exact=True)

@@ -205,9 +205,7 @@ def test_victims_count_as_allocated_until_preempted() -> None:
 
 @pytest.mark.parametrize("workers", [1, 5])
 def test_result_does_not_depend_on_the_worker_count(comparison: Comparison, workers: int) -> None:
-    again = compare(
-        comparison.cluster, comparison.workload, POLICIES, range(8), workers=workers, progress=False
-    )
+    again = compare(comparison.cluster, comparison.workload, POLICIES, range(8), workers=workers, progress=False)
     assert again.content_hash() == comparison.content_hash()
     assert again.frame.to_csv() == comparison.frame.to_csv()
     assert again.curves.to_csv() == comparison.curves.to_csv()
@@ -225,8 +223,14 @@ def test_rerun_reproduces_identical_files(comparison: Comparison, tmp_path: Path
         result.save(tmp_path / folder)
     written = sorted(path.name for path in (tmp_path / "first").iterdir())
     assert written == [
-        "curves.csv", "differences.csv", "inputs.zip", "manifest.json", "result.json", "runs.csv", "summary.csv",
-    ]  # fmt: skip
+        "curves.csv",
+        "differences.csv",
+        "inputs.zip",
+        "manifest.json",
+        "result.json",
+        "runs.csv",
+        "summary.csv",
+    ]
     for name in written:
         assert (tmp_path / "again" / name).read_bytes() == (tmp_path / "first" / name).read_bytes(), name
 
@@ -306,9 +310,7 @@ def test_invalid_plugin_in_a_manifest_is_rejected(point: str, plugin: dict[str, 
         manifests.policies({"policies": [entry]})
 
 
-def test_numpy_scalars_become_plain_numbers_in_the_manifest(
-    cluster: k8slab.Cluster, workload: k8slab.Workload
-) -> None:
+def test_numpy_scalars_become_plain_numbers_in_the_manifest(cluster: k8slab.Cluster, workload: k8slab.Workload) -> None:
     policies = [
         k8slab.policy("best-fit", resources={"cpu": np.int64(2)}).with_weight("BestFit", weight)
         for weight in (np.int64(3), np.float64(0.5))
@@ -460,8 +462,14 @@ def _comparison_with_means(means: Mapping[str, float], noise: float) -> Comparis
     """Return a comparison whose allocations are replaced by the given means plus noise."""
     rng = np.random.default_rng(2)
     cluster, workload = k8slab.Cluster.synthetic(3), k8slab.Workload.synthetic(30)
-    base = compare(cluster, workload, [k8slab.policy("best-fit").renamed(name) for name in means], range(10),
-                   baseline=list(means)[-1], progress=False)
+    base = compare(
+        cluster,
+        workload,
+        [k8slab.policy("best-fit").renamed(name) for name in means],
+        range(10),
+        baseline=list(means)[-1],
+        progress=False,
+    )
     frame = base.frame.copy()
     share = frame["policy"].map(means) + rng.normal(0.0, noise, len(frame))
     frame[f"{base.dominant}_allocated_percent"] = share
@@ -514,7 +522,11 @@ def test_names_are_escaped(cluster: k8slab.Cluster, workload: k8slab.Workload) -
 def test_save_writes_all_files_or_raises_output_error(comparison: Comparison, tmp_path: Path) -> None:
     written = comparison.save(tmp_path / "deep" / "down")
     assert [path.name for path in written] == [
-        "runs.csv", "curves.csv", "summary.csv", "differences.csv", "manifest.json"
+        "runs.csv",
+        "curves.csv",
+        "summary.csv",
+        "differences.csv",
+        "manifest.json",
     ]
     pd.testing.assert_frame_equal(pd.read_csv(written[0]), comparison.frame, check_dtype=False)
     (tmp_path / "file").write_text("")
@@ -576,8 +588,11 @@ def test_custom_metric_appears_in_all_results(cluster: k8slab.Cluster, workload:
     [
         ({"placed": lambda placement: 1.0}, InputError, "metric 'placed' has the name of a built-in column"),
         ({"path": lambda placement: 1.0}, InputError, "metric 'path' has the name of a built-in column"),
-        ({"mine": lambda placement: np.nan}, PluginError,
-         "metric 'mine' of first-fit with seed 0 is nan; expected a finite"),
+        (
+            {"mine": lambda placement: np.nan},
+            PluginError,
+            "metric 'mine' of first-fit with seed 0 is nan; expected a finite",
+        ),
         ({"mine": lambda placement: 1 / 0}, PluginError, "metric 'mine' of first-fit with seed 0 failed: ZeroDivision"),
     ],
 )

@@ -43,8 +43,11 @@ def test_reordering_keeps_attributes_and_pods_with_their_nodes(order):
     frame["foreign:cpu_milli"] = frame["array:watts"] = np.arange(9)
     cluster = replace(
         k8slab.Cluster.from_frame(frame),
-        bound=PODS.take([0, 1]), bound_node=np.array([0, 5]), nominated=PODS.take([2]), nominated_node=np.array([7]),
-    )  # fmt: skip
+        bound=PODS.take([0, 1]),
+        bound_node=np.array([0, 5]),
+        nominated=PODS.take([2]),
+        nominated_node=np.array([7]),
+    )
     ordered = order_nodes(cluster, order, seed=1)
     assert ordered.to_frame().sort_values("node").to_csv(index=False) == cluster.to_frame().to_csv(index=False)
     rows = [*ordered.bound_node.tolist(), *ordered.nominated_node.tolist()]

@@ -206,8 +206,11 @@ def test_empty_workload_gives_an_empty_placement():
         ({"order": [0, 0, 2]}, InputError, "1 missing, starting with row 1"),
         ({"order": [1, 2, 3]}, InputError, "1 missing, starting with row 0"),
         ({"order": [0.0, 1.0, 2.0]}, InputError, "got float64 of shape"),
-        ({"path": "trie"}, InputError,
-         "path='trie' is not valid: expected one of 'tree', 'groups', 'scan', 'stepwise'"),
+        (
+            {"path": "trie"},
+            InputError,
+            "path='trie' is not valid: expected one of 'tree', 'groups', 'scan', 'stepwise'",
+        ),
     ],
 )
 def test_invalid_arguments_are_rejected(options, error, message):
@@ -400,14 +403,23 @@ def test_explain_reproduces_random_decisions():
 def test_rejection_names_the_first_filter_and_all_its_reasons():
     gpu, both = (Taint("dedicated", "gpu"),), (Taint("soft", "", "PreferNoSchedule"), Taint("a", "x"), Taint("b", "y"))
     cluster = cluster_of(
-        (10, 10, 1), (10, 10, 0), (100, 100, 9), (100, 100, 9), (1, 1, 9),
-        taints=Codes.of([(), (), gpu, both, gpu]), states=[0, 0, 0, 0, 3],
-    )  # fmt: skip
+        (10, 10, 1),
+        (10, 10, 0),
+        (100, 100, 9),
+        (100, 100, 9),
+        (1, 1, 9),
+        taints=Codes.of([(), (), gpu, both, gpu]),
+        states=[0, 0, 0, 0, 3],
+    )
     placement = schedule(cluster, workload_of((20, 20)))
     result = placement.explain(0)
     assert result.frame["refused_by"].tolist() == [
-        "NodeResourcesFit", "NodeResourcesFit", "TaintToleration", "TaintToleration", "NodeUnschedulable",
-    ]  # fmt: skip
+        "NodeResourcesFit",
+        "NodeResourcesFit",
+        "TaintToleration",
+        "TaintToleration",
+        "NodeUnschedulable",
+    ]
     assert result.frame["reason"].tolist() == [
         "Insufficient cpu, Insufficient memory",
         "Too many pods, Insufficient cpu, Insufficient memory",
@@ -448,8 +460,9 @@ def preempting_placement() -> k8slab.Placement:
     """
     ran = workload_of((900, 1), priority=[-2]).take(np.array([0]))
     cluster = cluster_of((1000, 9, 9), (1000, 9, 9), bound=ran, bound_node=[0])
-    work = Workload.of(["meek", "hog", "boss", "vast"], [[c, 1, 1] for c in (900, 800, 300, 5000)],
-                       priority=[0, 3, 3, 9])
+    work = Workload.of(
+        ["meek", "hog", "boss", "vast"], [[c, 1, 1] for c in (900, 800, 300, 5000)], priority=[0, 3, 3, 9]
+    )
     return schedule(cluster, work, k8slab.policy("kube-default").with_ties("lowest"))
 
 
@@ -710,10 +723,13 @@ def test_hostname_label_is_implicit_except_in_dumps():
     apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     containers = [{"name": "db", "resources": {"requests": {"cpu": "1"}}}]
     pods = [
-        {"kind": "Pod", "metadata": {"name": f"db-{k}", "labels": {"app": "db"}},
-         "spec": {"affinity": apart, "containers": containers}}
+        {
+            "kind": "Pod",
+            "metadata": {"name": f"db-{k}", "labels": {"app": "db"}},
+            "spec": {"affinity": apart, "containers": containers},
+        }
         for k in range(4)
-    ]  # fmt: skip
+    ]
     workload, cluster = Workload.from_kubernetes({"kind": "List", "items": pods}), Cluster.synthetic(3)
     placement = schedule(cluster, workload)
     assert sorted(placement.node_rows) == [-1, 0, 1, 2]

@@ -26,8 +26,11 @@ def test_schedule_command_gives_reasons_and_warns_of_gangs(tmp_path, monkeypatch
     result = CliRunner().invoke(app, ["schedule", "--cluster", "nodes.csv", "--workload", "pods.csv"])
     assert "Placing 3 pods of gangs one by one" in result.stderr
     assert pd.read_csv(io.StringIO(result.stdout), keep_default_na=False)["reason"].tolist() == [
-        "", "", "0/2 nodes are available: 2 Insufficient cpu.", "0/2 nodes are available: 2 Insufficient memory.",
-    ]  # fmt: skip
+        "",
+        "",
+        "0/2 nodes are available: 2 Insufficient cpu.",
+        "0/2 nodes are available: 2 Insufficient memory.",
+    ]
 
 
 def test_comparison_and_variants_warn_of_gangs():

@@ -81,70 +81,106 @@ def summarize(found: SmallestChange) -> list[tuple[list[tuple[str, str]], list[s
         (
             [node("a"), node("b")],
             pod("p", nodeSelector={"disk": "ssd"}),
-            "node selector", "disk=ssd", ["a", "b"], "its node selector did not require disk=ssd",
+            "node selector",
+            "disk=ssd",
+            ["a", "b"],
+            "its node selector did not require disk=ssd",
         ),
         (
             [node("a", "z1"), node("b")],
             pod("p", affinity=in_zone("z2")),
-            "node affinity", "required", ["a", "b"], "it had no required node affinity",
+            "node affinity",
+            "required",
+            ["a", "b"],
+            "it had no required node affinity",
         ),
         ([node("a"), node("b")], pod("p", on="c"), "node name", "c", ["a", "b"], "its nodeName were not c"),
         (
             [node("a", taints=[GPU]), node("b", taints=[GPU, SPOT])],
             pod("p"),
-            "taint", "{dedicated: gpu}", ["a"], "it tolerated {dedicated: gpu}",
+            "taint",
+            "{dedicated: gpu}",
+            ["a"],
+            "it tolerated {dedicated: gpu}",
         ),
         (
             [node("a", unschedulable=True)],
             pod("p"),
-            "taint", "{node.kubernetes.io/unschedulable: }", ["a"],
+            "taint",
+            "{node.kubernetes.io/unschedulable: }",
+            ["a"],
             "the node was uncordoned or it tolerated {node.kubernetes.io/unschedulable: }",
         ),
         (
             [node("a"), node("b", cpu="1500m"), pod("q", "a", "1")],
             pod("p", cpu="2"),
-            "request", "cpu", ["a", "b"], "it requested 500m less cpu (a larger change is needed on 1 of them)",
+            "request",
+            "cpu",
+            ["a", "b"],
+            "it requested 500m less cpu (a larger change is needed on 1 of them)",
         ),
-        ([node("a", pods=1), pod("q", "a"), pod("r", "a")], pod("p"), "pods", "pods", ["a"],
-         "the node allowed 2 more pods"),
+        (
+            [node("a", pods=1), pod("q", "a"), pod("r", "a")],
+            pod("p"),
+            "pods",
+            "pods",
+            ["a"],
+            "the node allowed 2 more pods",
+        ),
         (
             [node("a"), pod("q", "a", port=80)],
             pod("p", port=80),
-            "host port", "80/TCP", ["a"], "it did not request host port 80/TCP",
+            "host port",
+            "80/TCP",
+            ["a"],
+            "it did not request host port 80/TCP",
         ),
         (
             [node("a", "z1"), node("b", "z2", cpu="0"), pod("q", "a")],
             pod("p", cpu="1", topologySpreadConstraints=[spread(nodeAffinityPolicy="Ignore")]),
-            "spread", f"{ZONE}, max skew 1", ["a"],
+            "spread",
+            f"{ZONE}, max skew 1",
+            ["a"],
             f"its spread over {ZONE} were soft (ScheduleAnyway)",
         ),
         (
             [node("a", "z1"), node("b")],
             pod("p", affinity=near(term("db", ZONE))),
-            "affinity", f"pods of app=db over {ZONE}", ["a", "b"], f"it had no affinity to pods of app=db over {ZONE}",
+            "affinity",
+            f"pods of app=db over {ZONE}",
+            ["a", "b"],
+            f"it had no affinity to pods of app=db over {ZONE}",
         ),
         (
             [node("a", "z1"), node("b", "z1"), pod("q", "a", app="db")],
             pod("p", affinity=far(term("db", ZONE))),
-            "anti-affinity", f"pods of app=db over {ZONE}", ["a", "b"],
+            "anti-affinity",
+            f"pods of app=db over {ZONE}",
+            ["a", "b"],
             f"it had no anti-affinity to pods of app=db over {ZONE}",
         ),
         (
-            [node("a", "z1"), node("b", "z1"), *(pod(f"q{i}", "a", app="db", affinity=far(term("web", ZONE)))
-                                                 for i in range(5))],
+            [
+                node("a", "z1"),
+                node("b", "z1"),
+                *(pod(f"q{i}", "a", app="db", affinity=far(term("web", ZONE))) for i in range(5)),
+            ],
             pod("p"),
             "existing anti-affinity",
-            f"default/q0, default/q1, default/q2 and 2 more pods to pods of app=web over {ZONE}", ["a", "b"],
-            "default/q0, default/q1, default/q2 and 2 more pods had no anti-affinity to pods of app=web "
-            f"over {ZONE}",
+            f"default/q0, default/q1, default/q2 and 2 more pods to pods of app=web over {ZONE}",
+            ["a", "b"],
+            f"default/q0, default/q1, default/q2 and 2 more pods had no anti-affinity to pods of app=web over {ZONE}",
         ),
         (
             [node("a"), node("b")],
             pod("p", schedulingGates=[{"name": "quota"}, {"name": "image"}]),
-            "scheduling gates", "[quota image]", ["a", "b"], "its scheduling gates [quota image] were removed",
+            "scheduling gates",
+            "[quota image]",
+            ["a", "b"],
+            "its scheduling gates [quota image] were removed",
         ),
     ],
-)  # fmt: skip
+)
 def test_single_blocking_constraint_is_found(
     objects: list[Json], asked: Json, kind: str, what: str, nodes: list[str], words: str
 ) -> None:
@@ -164,9 +200,13 @@ def test_constraints_added_by_the_profile_are_found() -> None:
     default = PodTopologySpread(defaults=(SpreadConstraint(ZONE, 1, True, None),))
     spreading = replace(base, filters=tuple(default if f.name == default.name else f for f in base.filters))
     objects = [node("a", "z1"), node("b", "z2", cpu="0"), pod("q", "a"), service("web")]
-    assert summarize(find_changes(objects, pod("p", cpu="1"), spreading)) == [
-        ([("request", "cpu")], ["b"]), ([("default spread", f"{ZONE}, max skew 1")], ["a"]),
-    ][::-1]  # fmt: skip
+    assert (
+        summarize(find_changes(objects, pod("p", cpu="1"), spreading))
+        == [
+            ([("request", "cpu")], ["b"]),
+            ([("default spread", f"{ZONE}, max skew 1")], ["a"]),
+        ][::-1]
+    )
     # The default does not apply to a pod with its own spread constraint.
     own = pod("p", cpu="1", topologySpreadConstraints=[spread(HOSTNAME, 5)])
     assert summarize(find_changes(objects, own, spreading)) == [([], ["a"])]
@@ -197,10 +237,12 @@ def test_custom_filter_sees_the_reduced_request() -> None:
 
 def test_relaxing_existing_anti_affinity_keeps_other_pods_constraints() -> None:
     objects = [
-        node("a", "z1", cpu="3"), node("b", cpu="0"),
-        pod("q", "a", "1", affinity=far(term("web", ZONE))), pod("r", "a", "1"),
+        node("a", "z1", cpu="3"),
+        node("b", cpu="0"),
+        pod("q", "a", "1", affinity=far(term("web", ZONE))),
+        pod("r", "a", "1"),
         pod("s", "b", affinity=far(term("web", HOSTNAME))),
-    ]  # fmt: skip
+    ]
     (change,) = find_changes(objects, pod("p", cpu="1")).changes
     assert [item.what for item in change.constraints] == [f"default/q to pods of app=web over {ZONE}"]
     assert change.nodes == ("a",)
@@ -211,9 +253,12 @@ def test_relaxing_existing_anti_affinity_keeps_other_pods_constraints() -> None:
 
 def test_minimal_changes_are_sorted_by_nodes_gained() -> None:
     objects = [
-        node("a", taints=[GPU]), node("b", taints=[GPU]), node("c", cpu="500m"), node("d", taints=[SPOT, GPU]),
+        node("a", taints=[GPU]),
+        node("b", taints=[GPU]),
+        node("c", cpu="500m"),
+        node("d", taints=[SPOT, GPU]),
         node("e", cpu="900m"),
-    ]  # fmt: skip
+    ]
     found = find_changes([*objects, node("f", taints=[SPOT], cpu="0")], pod("p", cpu="1"))
     assert summarize(found) == [([("taint", "{dedicated: gpu}")], ["a", "b"]), ([("request", "cpu")], ["c", "e"])]
     assert found.text == (
@@ -221,8 +266,16 @@ def test_minimal_changes_are_sorted_by_nodes_gained() -> None:
         "or on 2 nodes (e, c) if it requested 100m less cpu (a larger change is needed on 1 of them)."
     )
     second = found.frame.iloc[1].to_dict()
-    assert second == {"change": 1, "constraint": "request", "what": "cpu", "cut": 100, "unit": "milli",
-                     "best_node": "e", "enough_on": 1, "nodes": 2}  # fmt: skip
+    assert second == {
+        "change": 1,
+        "constraint": "request",
+        "what": "cpu",
+        "cut": 100,
+        "unit": "milli",
+        "best_node": "e",
+        "enough_on": 1,
+        "nodes": 2,
+    }
     assert found.size == 1
     assert found.complete
 
@@ -230,8 +283,10 @@ def test_minimal_changes_are_sorted_by_nodes_gained() -> None:
 def test_mutual_anti_affinity_needs_both_directions_relaxed() -> None:
     apart = far(term("web", HOSTNAME))
     objects = [node("a"), node("b"), pod("q", "a", affinity=apart), pod("r", "b", affinity=apart)]
-    kinds = [("anti-affinity", f"pods of app=web over {HOSTNAME}"),
-             ("existing anti-affinity", f"default/q and default/r to pods of app=web over {HOSTNAME}")]  # fmt: skip
+    kinds = [
+        ("anti-affinity", f"pods of app=web over {HOSTNAME}"),
+        ("existing anti-affinity", f"default/q and default/r to pods of app=web over {HOSTNAME}"),
+    ]
     assert summarize(find_changes(objects, pod("p", affinity=apart))) == [(kinds, ["a", "b"])]
 
 
@@ -248,9 +303,13 @@ def test_requests_are_reduced_for_the_node_with_most_capacity() -> None:
 def test_tolerating_a_taint_changes_spread_counts() -> None:
     # z1 has one matching pod, on a. z2 has two on a tainted node, which count only if the taint is tolerated.
     objects = [
-        node("a", "z1"), node("b", "z2", cpu="0"), node("c", "z2", cpu="0", taints=[GPU]),
-        pod("q", "a"), pod("r", "c"), pod("s", "c"),
-    ]  # fmt: skip
+        node("a", "z1"),
+        node("b", "z2", cpu="0"),
+        node("c", "z2", cpu="0", taints=[GPU]),
+        pod("q", "a"),
+        pod("r", "c"),
+        pod("s", "c"),
+    ]
     asked = pod("p", cpu="1", topologySpreadConstraints=[spread(nodeTaintsPolicy="Honor")])
     changes = summarize(find_changes(objects, asked))
     assert ([("taint", "{dedicated: gpu}")], ["a"]) in changes
@@ -301,8 +360,10 @@ def test_truncated_search_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     apps = [term(f"db{number}", HOSTNAME) for number in range(3)]
     found = find_changes([node("a")], pod("p", affinity=near(*apps)))
     assert (found.size, found.complete) == (-1, False)
-    assert found.text == ("No change of up to 4 constraints was found that would let default/p run. "
-                          "The search stopped after 3 combinations, so other changes may exist.")  # fmt: skip
+    assert found.text == (
+        "No change of up to 4 constraints was found that would let default/p run. "
+        "The search stopped after 3 combinations, so other changes may exist."
+    )
 
 
 def test_cluster_without_nodes_is_reported() -> None:
@@ -338,8 +399,11 @@ def test_search_uses_the_current_snapshot_without_changing_it() -> None:
     found = smallest_change_on(policy, snapshot, 1)
     (change,) = found.changes
     assert [item.kind for item in change.constraints] == [
-        "host port", "request", "anti-affinity", "existing anti-affinity"
-    ]  # fmt: skip
+        "host port",
+        "request",
+        "anti-affinity",
+        "existing anti-affinity",
+    ]
     assert change.cuts == {"cpu": 1000}
     assert change.constraints[-1].what.startswith("default/w0 to ")
     assert np.array_equal(before, snapshot.nodes.requested)
@@ -390,11 +454,17 @@ def random_pending_pod(draw: st.DrawFn) -> Json:
     spec["affinity"] |= far(*draw(TERMS)) if draw(st.booleans()) else {}
     policies = st.sampled_from(["Honor", "Ignore"])
     constraints = [
-        spread(key, draw(st.sampled_from([1, 1, 2])), draw(st.sampled_from(["web", "web", "db"])),
-               nodeAffinityPolicy=draw(policies), nodeTaintsPolicy=draw(policies),
-               minDomains=draw(st.sampled_from([1, 1, 2, 3])))
-        for key in KEYS if draw(st.booleans())
-    ]  # fmt: skip
+        spread(
+            key,
+            draw(st.sampled_from([1, 1, 2])),
+            draw(st.sampled_from(["web", "web", "db"])),
+            nodeAffinityPolicy=draw(policies),
+            nodeTaintsPolicy=draw(policies),
+            minDomains=draw(st.sampled_from([1, 1, 2, 3])),
+        )
+        for key in KEYS
+        if draw(st.booleans())
+    ]
     if constraints:
         spec["topologySpreadConstraints"] = constraints
     if draw(st.integers(0, 5)) == 0:
@@ -425,9 +495,12 @@ def scenarios(draw: st.DrawFn) -> tuple[Json, Json]:
         spec = {"affinity": far(*terms)} if terms else {}
         nominated.append(pod("w", "", cpu, draw(st.sampled_from(APPS)), port, nominated=where, **spec))
     scenario = {
-        "nodes": {"items": nodes}, "pods": {"items": draw(random_bound_pods(nodes))}, "services": {"items": services},
-        "nominatedPods": {"items": nominated}, "pluginConfig": config,
-    }  # fmt: skip
+        "nodes": {"items": nodes},
+        "pods": {"items": draw(random_bound_pods(nodes))},
+        "services": {"items": services},
+        "nominatedPods": {"items": nominated},
+        "pluginConfig": config,
+    }
     return scenario, draw(random_pending_pod())
 
 

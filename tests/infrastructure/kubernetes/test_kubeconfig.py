@@ -85,11 +85,13 @@ def test_failed_credential_plugin_is_an_error_without_its_output(plugin, message
 @pytest.mark.parametrize(
     ("cluster", "expected"),
     [
-        (SERVER, None), ({"server": "http://localhost:8001"}, None), ({"server": "https://api.invalid"}, PROXY),
+        (SERVER, None),
+        ({"server": "http://localhost:8001"}, None),
+        ({"server": "https://api.invalid"}, PROXY),
         ({"server": "https://exempt.invalid"}, None),
         ({"server": "https://exempt.invalid", "proxy-url": "socks5://127.0.0.1:1"}, "socks5://127.0.0.1:1"),
     ],
-)  # fmt: skip
+)
 def test_proxy_is_chosen_as_by_kubectl(cluster, expected, tmp_path, monkeypatch):
     for name, value in {"http_proxy": PROXY, "https_proxy": PROXY, "no_proxy": "exempt.invalid"}.items():
         monkeypatch.setenv(name, value)

@@ -40,14 +40,28 @@ def test_values_keep_their_contents_and_types(value):
 @pytest.mark.parametrize(
     "value",
     [
-        {1, 2}, range(1, 3), Counter("aab"), frozenset({"a"}), deque([1], maxlen=3),
-        array("q", [1, 2]), Fraction(1, 3), timedelta(-1, 2, 3),
-        np.int32(4), np.float64(0.5), np.True_, np.str_("a"), np.arange(6).reshape(2, 3).T, np.zeros((0, 3), np.int8),
-        np.array(["ab", "c"]), np.array([None, (1, 2)], dtype=object), ["ref", 0], "\udc80",
+        {1, 2},
+        range(1, 3),
+        Counter("aab"),
+        frozenset({"a"}),
+        deque([1], maxlen=3),
+        array("q", [1, 2]),
+        Fraction(1, 3),
+        timedelta(-1, 2, 3),
+        np.int32(4),
+        np.float64(0.5),
+        np.True_,
+        np.str_("a"),
+        np.arange(6).reshape(2, 3).T,
+        np.zeros((0, 3), np.int8),
+        np.array(["ab", "c"]),
+        np.array([None, (1, 2)], dtype=object),
+        ["ref", 0],
+        "\udc80",
         pod("web", labels={"a": "b"}, created_at=datetime(2020, 1, 1, tzinfo=UTC)),
     ],
     ids=lambda value: type(value).__name__,
-)  # fmt: skip
+)
 def test_other_supported_types_are_copied(value):
     assert repr(round_trip(value)) == repr(value)
 
@@ -94,10 +108,13 @@ def test_unsupported_values_are_rejected_by_type(value):
 @pytest.mark.parametrize(
     "name",
     [
-        "collections:OrderedDict", "k8slab.facade:KubernetesOrchestrator", "k8slab.domain.models:datetime",
-        "k8slab.domain.replicas:replicate", "k8slab.domain.models:Missing",
+        "collections:OrderedDict",
+        "k8slab.facade:KubernetesOrchestrator",
+        "k8slab.domain.models:datetime",
+        "k8slab.domain.replicas:replicate",
+        "k8slab.domain.models:Missing",
     ],
-)  # fmt: skip
+)
 @pytest.mark.parametrize("tag", ["frozen", "record", "object", "enum"])
 def test_only_classes_of_the_state_are_built(tag, name):
     with pytest.raises(InputError, match="not a class of the replicated state"):
@@ -107,12 +124,20 @@ def test_only_classes_of_the_state_are_built(tag, name):
 @pytest.mark.parametrize(
     "text",
     [
-        pickle.dumps([1]), "", "[]", "{}", '["unknown"]', '["ref",0]', '["dict",1]', "[" * 100_000,
-        '["ndarray","|O",[1],"AAAAAAAAAAA="]', '["frozen","k8slab.state.journal:Journal",{}]',
+        pickle.dumps([1]),
+        "",
+        "[]",
+        "{}",
+        '["unknown"]',
+        '["ref",0]',
+        '["dict",1]',
+        "[" * 100_000,
+        '["ndarray","|O",[1],"AAAAAAAAAAA="]',
+        '["frozen","k8slab.state.journal:Journal",{}]',
         '["fraction","1e3",null]',
     ],
     ids=range(11),
-)  # fmt: skip
+)
 def test_malformed_data_is_an_input_error(text):
     with pytest.raises(InputError, match="not in k8slab's Raft format"):
         decode(text)

@@ -40,9 +40,14 @@ def test_shadow_time_is_the_first_time_at_which_any_packing_exists(seed):
         return np.zeros(size, dtype=np.int64)
 
     needs = capacity.PodNeeds(
-        np.concatenate([gang, held]), zeros(count + 6), zeros(count + 6), allowed[None], zeros(NODES), zeros(count),
+        np.concatenate([gang, held]),
+        zeros(count + 6),
+        zeros(count + 6),
+        allowed[None],
+        zeros(NODES),
+        zeros(count),
         zeros(count, 0),
-    )  # fmt: skip
+    )
     state = capacity.FreeCapacity(free.copy(), zeros(NODES, 0), free.sum(axis=0))
     pods, domains = np.arange(count), capacity.Domains(np.arange(NODES), np.array([0, NODES]))
     fits_now = capacity.first_domain(state, needs, pods, needed, domains, 0) == 0

@@ -58,20 +58,29 @@ def arrays(problem, price=None):
     allowed = np.array(problem.allowed, dtype=np.bool_).reshape(classes, len(problem.free))
     count, options = len(problem.free), len(problem.allocatable)
     pods = ClaimPods(
-        np.array(problem.pod_role, dtype=np.int8), np.array(problem.pod_class, dtype=np.int32),
-        whole(problem.request, classes, resources), np.arange(len(problem.pod_class)),
-    )  # fmt: skip
+        np.array(problem.pod_role, dtype=np.int8),
+        np.array(problem.pod_class, dtype=np.int32),
+        whole(problem.request, classes, resources),
+        np.arange(len(problem.pod_class)),
+    )
     nodes = ClaimNodes(
-        np.arange(count), problem.ready, np.arange(count - problem.ready), np.array(problem.is_open, dtype=np.bool_),
-        whole(problem.free, count, resources), np.ascontiguousarray(allowed[:, : problem.ready]),
-        np.ascontiguousarray(allowed[:, problem.ready :]), np.zeros(classes, dtype=np.int64),
-    )  # fmt: skip
+        np.arange(count),
+        problem.ready,
+        np.arange(count - problem.ready),
+        np.array(problem.is_open, dtype=np.bool_),
+        whole(problem.free, count, resources),
+        np.ascontiguousarray(allowed[:, : problem.ready]),
+        np.ascontiguousarray(allowed[:, problem.ready :]),
+        np.zeros(classes, dtype=np.int64),
+    )
     choice = LaunchOptions(
         np.array(problem.on_option, dtype=np.bool_).reshape(classes, options),
-        whole(problem.allocatable, options, resources), whole(problem.capacity, options, resources),
-        whole(problem.pool, options), np.array(price if price is not None else [0.0] * options, dtype=np.float64),
+        whole(problem.allocatable, options, resources),
+        whole(problem.capacity, options, resources),
+        whole(problem.pool, options),
+        np.array(price if price is not None else [0.0] * options, dtype=np.float64),
         whole(problem.remaining, len(problem.remaining), resources),
-    )  # fmt: skip
+    )
     return pods, nodes, choice
 
 
@@ -84,9 +93,7 @@ def test_schedule_matches_reference(problem, strict, most, with_starts):
     target = np.full(pods, -1, dtype=np.int64)
     left = np.zeros((most + 1, len(problem.allocatable)), dtype=np.bool_)
     used, count = np.zeros((most + 1, len(problem.request[0])), dtype=np.int64), np.zeros(most + 1, dtype=np.int64)
-    found = node_claims.schedule(
-        np.arange(pods), strict, *given_, most, target, left, used, count
-    )  # fmt: skip
+    found = node_claims.schedule(np.arange(pods), strict, *given_, most, target, left, used, count)
     expected = simulate_scheduling(problem, range(pods), strict=strict, max_claims=most)
     if isinstance(expected, str):
         assert found == FAILED[expected]
@@ -143,11 +150,18 @@ def test_find_consolidatable_matches_reference(problem, data):
     head = np.cumsum([0, *map(len, by_node)])
     base = np.array([pod for pod in range(pods) if home[pod] < 0], dtype=np.int64)
     found = node_claims.find_consolidatable(
-        0, np.array(nodes, dtype=np.int64), np.array(price, dtype=np.float64),
-        np.array(option, dtype=np.int64), head,
-        np.array([pod for mine in by_node for pod in data.draw(st.permutations(mine))], dtype=np.int64), base, *given_,
-        outcome, target, left,
-    )  # fmt: skip
+        0,
+        np.array(nodes, dtype=np.int64),
+        np.array(price, dtype=np.float64),
+        np.array(option, dtype=np.int64),
+        head,
+        np.array([pod for mine in by_node for pod in data.draw(st.permutations(mine))], dtype=np.int64),
+        base,
+        *given_,
+        outcome,
+        target,
+        left,
+    )
     assert outcome[: len(outcomes)].tolist() == outcomes
     assert (outcome[len(outcomes) :] == node_claims.UNTRIED).all()
     assert found == (len(nodes) if expected is None else len(outcomes) - 1)
@@ -169,10 +183,19 @@ def release_pool_limit(problem, option):
 def test_reference_narrows_claim_options_as_pods_are_added():
     """Pods of 3, 3 and 2 on options of 4 and 8: the first opens a claim, the second narrows it, the third fits."""
     problem = Problem(
-        pod_role=[0, 0, 0], pod_class=[0, 0, 1], request=[[3], [2]], allowed=[[], []], free=[], is_open=[], ready=0,
-        on_option=[[True, True], [True, True]], allocatable=[[4], [8]], capacity=[[4], [8]], pool=[0, 0],
+        pod_role=[0, 0, 0],
+        pod_class=[0, 0, 1],
+        request=[[3], [2]],
+        allowed=[[], []],
+        free=[],
+        is_open=[],
+        ready=0,
+        on_option=[[True, True], [True, True]],
+        allocatable=[[4], [8]],
+        capacity=[[4], [8]],
+        pool=[0, 0],
         remaining=[[100]],
-    )  # fmt: skip
+    )
     where, opened = simulate_scheduling(problem, range(3))
     assert where == {}
     assert [(claim.options, claim.pods) for claim in opened] == [([1], [0, 1, 2])]

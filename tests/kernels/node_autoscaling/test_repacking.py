@@ -32,8 +32,7 @@ def naive_drains(nodes, where, classes, request, allowed, free, is_open):
         for pod in [p for p in range(len(classes)) if where[p] == node]:
             c = classes[pod]
             found = [
-                n for n, has in enumerate(left)
-                if n != node and is_open[n] and allowed[c][n] and fits(request[c], has)
+                n for n, has in enumerate(left) if n != node and is_open[n] and allowed[c][n] and fits(request[c], has)
             ]
             if not found:
                 failed = pod
@@ -72,9 +71,17 @@ def test_simulate_each_drain_matches_reference(case, random):
     head, following = linked_pods(where, len(free), len(classes))
     target, stuck = np.full(len(classes), -1, dtype=np.int64), np.empty(len(nodes), dtype=np.int64)
     simulate_each_drain(
-        np.array(nodes, dtype=np.int64), head, following, np.array(classes, dtype=np.int32), asked, may, room,
-        np.array(is_open, dtype=np.bool_), target, stuck,
-    )  # fmt: skip
+        np.array(nodes, dtype=np.int64),
+        head,
+        following,
+        np.array(classes, dtype=np.int32),
+        asked,
+        may,
+        room,
+        np.array(is_open, dtype=np.bool_),
+        target,
+        stuck,
+    )
     assert room.tolist() == free
     assert (target.tolist(), stuck.tolist()) == naive_drains(nodes, where, classes, request, allowed, free, is_open)
 
@@ -98,9 +105,15 @@ def test_pack_new_matches_estimator(given_groups, limit, pods_a_node):
     counts = np.array([groups[n].count for n in order], dtype=np.int64)
     placed, taken = np.zeros(len(groups), dtype=np.int64), np.zeros(3, dtype=np.int64)
     used = pack_new(
-        np.array(order, dtype=np.int32), counts, request, np.ones(len(groups), dtype=np.bool_),
-        np.array([1000, 1000, pods_a_node]), limit or int(counts.sum()) + len(groups), placed, taken,
-    )  # fmt: skip
+        np.array(order, dtype=np.int32),
+        counts,
+        request,
+        np.ones(len(groups), dtype=np.bool_),
+        np.array([1000, 1000, pods_a_node]),
+        limit or int(counts.sum()) + len(groups),
+        placed,
+        taken,
+    )
     assert used == found.nodes
     scheduled = [(n, k) for n, k in zip(order, placed.tolist(), strict=True) if k]
     assert scheduled == list(found.scheduled)
@@ -111,19 +124,27 @@ def test_class_rejected_by_template_leaves_empty_node_for_next_class():
     request = np.array([[5, 5, 1], [1, 1, 1]], dtype=np.int64)
     placed, taken = np.zeros(2, dtype=np.int64), np.zeros(3, dtype=np.int64)
     used = pack_new(
-        np.array([0, 1], dtype=np.int32), np.array([3, 3]), request, np.array([False, True]), np.array([2, 9, 9]), 5,
-        placed, taken,
-    )  # fmt: skip
+        np.array([0, 1], dtype=np.int32),
+        np.array([3, 3]),
+        request,
+        np.array([False, True]),
+        np.array([2, 9, 9]),
+        5,
+        placed,
+        taken,
+    )
     assert (used, placed.tolist(), taken.tolist()) == (2, [0, 3], [3, 3, 3])
 
 
 # -- scale-down eligibility ----------------------------------------------------------------
 
 NODE = st.tuples(
-    st.booleans(), st.integers(0, 3), st.integers(-1, 1),
+    st.booleans(),
+    st.integers(0, 3),
+    st.integers(-1, 1),
     st.lists(st.integers(0, 4), min_size=3, max_size=3),
     st.lists(st.tuples(st.integers(0, 3), st.integers(0, 2)), min_size=3, max_size=3),
-)  # fmt: skip
+)
 
 
 def naive_share(has, used, left_out):

@@ -119,9 +119,11 @@ def _pick(rows, first, c, best, counts, rank):
 
 @settings(max_examples=examples(60))
 @given(
-    dtype=st.sampled_from(["u1", "u2", "u4"]), held=st.sampled_from([None, "u1", "u2"]), seed=st.integers(0, 2**32),
+    dtype=st.sampled_from(["u1", "u2", "u4"]),
+    held=st.sampled_from([None, "u1", "u2"]),
+    seed=st.integers(0, 2**32),
     values=st.integers(1, 4),
-)  # fmt: skip
+)
 def test_pick_tied_finds_sibling_by_rank(dtype, held, seed, values):
     draw = np.random.default_rng(seed)
     rows = (draw.integers(0, values, (12, LANES)) + np.iinfo(dtype).max - values).astype(dtype)

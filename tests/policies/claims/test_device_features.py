@@ -52,11 +52,15 @@ def taint_rule(effect="NoSchedule", **selector):
 @pytest.mark.parametrize(
     ("effect", "toleration", "expected"),
     [
-        ("NoSchedule", None, 0), ("NoExecute", None, 0), ("None", None, 1), ("NoSchedule", {"key": "hot"}, 0),
-        ("NoSchedule", {"key": "hot", "value": "1"}, 1), ("NoExecute", {"operator": "Exists"}, 1),
+        ("NoSchedule", None, 0),
+        ("NoExecute", None, 0),
+        ("None", None, 1),
+        ("NoSchedule", {"key": "hot"}, 0),
+        ("NoSchedule", {"key": "hot", "value": "1"}, 1),
+        ("NoExecute", {"operator": "Exists"}, 1),
         ("NoExecute", {"operator": "Exists", "effect": "NoSchedule"}, 0),
     ],
-)  # fmt: skip
+)
 def test_tainted_device_needs_a_toleration(effect, toleration, expected):
     device = {**make.device("gpu"), "taints": [{"key": "hot", "value": "1", "effect": effect}]}
     assert fitting(on_a(device), {**make.request(), "tolerations": [toleration] if toleration else []}) == expected
@@ -71,9 +75,11 @@ def test_taint_rule_taints_the_devices_that_it_selects(selector, expected):
 
 def test_eviction_for_a_device_taint_is_reported():
     objects = [
-        make.resource_slice("a", 1, on="a"), make.allocated_claim("c", "a", ["gpu-0"], "a", "p"),
-        make.pod("p", claims=["c"], on="a"), taint_rule("NoExecute"),
-    ]  # fmt: skip
+        make.resource_slice("a", 1, on="a"),
+        make.allocated_claim("c", "a", ["gpu-0"], "a", "p"),
+        make.pod("p", claims=["c"], on="a"),
+        taint_rule("NoExecute"),
+    ]
     with pytest.warns(InputWarning, match="evicts 1 running pod for a NoExecute taint.*default/p"):
         k8slab.Cluster.from_kubernetes([*BASE, *objects])
 
@@ -96,9 +102,18 @@ def test_slice_can_select_nodes_per_device():
 
 @pytest.mark.parametrize(
     ("policy", "memory", "expected"),
-    [(0, "10Gi", 4), (0, None, 1), (0, "41Gi", 0), (1, None, 5), (1, "9Gi", 2), (1, "17Gi", 0), (2, "1Gi", 10),
-     (2, "5Gi", 4), (2, "29Gi", 0)],
-)  # fmt: skip
+    [
+        (0, "10Gi", 4),
+        (0, None, 1),
+        (0, "41Gi", 0),
+        (1, None, 5),
+        (1, "9Gi", 2),
+        (1, "17Gi", 0),
+        (2, "1Gi", 10),
+        (2, "5Gi", 4),
+        (2, "29Gi", 0),
+    ],
+)
 def test_shares_are_rounded_up_by_the_request_policy(policy, memory, expected):
     assert fitting(on_a(shared("gpu", POLICIES[policy])), part_of(memory) if memory else make.request()) == expected
 
@@ -136,8 +151,11 @@ def test_node_with_a_device_plugin_serves_the_resource_without_devices():
     plugin = make.node("plugin")
     plugin["status"]["allocatable"][RESOURCE] = "2"
     assert sorted(place(plugin, make.resource_slice("a", 1, on="a"), *extended_pods(4)), key=str) == [
-        None, "a", "plugin", "plugin",
-    ]  # fmt: skip
+        None,
+        "a",
+        "plugin",
+        "plugin",
+    ]
 
 
 def test_running_pod_keeps_the_claim_of_its_extended_resource_and_can_move():
@@ -187,11 +205,13 @@ def test_new_fields_change_the_hashed_text_only_if_they_are_set():
 @pytest.mark.parametrize(
     ("expression", "expected"),
     [
-        ("'gpu.example.com' in device.attributes", True), ("'gpu.example.com' in device.capacity", False),
+        ("'gpu.example.com' in device.attributes", True),
+        ("'gpu.example.com' in device.capacity", False),
         ("'model' in device.attributes['other'] || 'other' in device.attributes", False),
-        ("device.attributes['gpu.example.com'] == {}", False), ("device.allowMultipleAllocations", False),
+        ("device.attributes['gpu.example.com'] == {}", False),
+        ("device.allowMultipleAllocations", False),
     ],
-)  # fmt: skip
+)
 def test_selector_sees_the_domains_of_attributes_that_it_does_not_name(expression, expected):
     device = Device("gpu", (Attribute("gpu.example.com/uuid", "string", "1"),))
     assert selects_device(expression, "gpu.example.com", device) is expected

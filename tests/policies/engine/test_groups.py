@@ -212,6 +212,7 @@ def test_properties_catch_each_mutant(mutant: Mutant) -> None:
 
 # -- examples ------------------------------------------------------------------------
 
+
 def nodes_of(count: int, **allocatable: str) -> list[dict[str, Any]]:
     return [node(f"n{i}", "abc"[i % 3], **allocatable) for i in range(count)]
 

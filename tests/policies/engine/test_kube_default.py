@@ -119,7 +119,10 @@ def test_successive_preemptions_see_earlier_placements() -> None:
     decisions = scanned(KUBE, *inputs_of(nodes, *waiting))
     assert decisions.node_rows.tolist() == [-1, 0, -1, 1, -1]
     assert [(e.row, e.bound, e.node_row, e.by) for e in decisions.evictions] == [
-        (0, True, 0, 1), (1, True, 1, 3), (0, False, 1, 3)]  # fmt: skip
+        (0, True, 0, 1),
+        (1, True, 1, 3),
+        (0, False, 1, 3),
+    ]
 
 
 def test_tree_is_updated_after_preemption() -> None:

@@ -325,9 +325,7 @@ def test_result_does_not_depend_on_search_cache_size(monkeypatch: pytest.MonkeyP
         ({"priority": 9}, {"preemptionPolicy": "Never"}, None),
     ],
 )
-def test_failed_preemption_clears_nomination(
-    runs: Object, spec: Object, node: str | None
-) -> None:
+def test_failed_preemption_clears_nomination(runs: Object, spec: Object, node: str | None) -> None:
     promised = {**pod_of("big", cpu="4", **{"priority": 5, **spec}), "status": {"nominatedNodeName": "n0"}}
     items = [node_of("n0"), pod_of("old", "n0", cpu="2", **runs), promised, pod_of("small")]
     dump = {"kind": "List", "items": items}

@@ -37,15 +37,24 @@ SPECS = [
 
 @pytest.mark.parametrize("added", [None, (NodeTerm(expressions=IN_ZONE),)])
 def test_tables_match_plugins_for_each_pod(added):
-    cluster = k8slab.Cluster.from_frame({
-        "node": ["n0", "n1", "n2", "n3"], "cpu": [4] * 4, "memory": ["8Gi"] * 4, "label:zone": list("abab"),
-        "taints": ["", "", "team=x:NoSchedule", "team=x:PreferNoSchedule"],
-    })  # fmt: skip
+    cluster = k8slab.Cluster.from_frame(
+        {
+            "node": ["n0", "n1", "n2", "n3"],
+            "cpu": [4] * 4,
+            "memory": ["8Gi"] * 4,
+            "label:zone": list("abab"),
+            "taints": ["", "", "team=x:NoSchedule", "team=x:PreferNoSchedule"],
+        }
+    )
     count = 2 * len(SPECS)
-    workload = k8slab.Workload.from_frame({
-        "pod": [f"p{i}" for i in range(count)], "cpu": [1] * count, "memory": ["1Gi"] * count,
-        "tolerations": [""] * len(SPECS) + ["team=x"] * len(SPECS),
-    })  # fmt: skip
+    workload = k8slab.Workload.from_frame(
+        {
+            "pod": [f"p{i}" for i in range(count)],
+            "cpu": [1] * count,
+            "memory": ["1Gi"] * count,
+            "tolerations": [""] * len(SPECS) + ["team=x"] * len(SPECS),
+        }
+    )
     nodes, pods = build_columns(cluster, workload)
     policy = k8slab.policy("kube-default")
     affinity = plugins.NodeAffinity(added_required=added)

@@ -60,8 +60,11 @@ POLICIES = ("kube-default", "most-allocated", "best-fit", "worst-fit")
 @given(st.lists(PODS, min_size=1, max_size=25), st.sampled_from(POLICIES), st.sampled_from([1, 30 * SECOND_NS]))
 def test_simulation_is_identical_with_both_placers(rows, name, scale):
     rows = [(at * scale, lasting * scale, *others) for at, lasting, *others in rows]
-    parts = [trace(rows), Deployment("web", {"cpu": "150m"}, replicas=2),
-             Job("job", {"cpu": "200m"}, completions=4, parallelism=2, durations=7e-9)]  # fmt: skip
+    parts = [
+        trace(rows),
+        Deployment("web", {"cpu": "150m"}, replicas=2),
+        Job("job", {"cpu": "200m"}, completions=4, parallelism=2, durations=7e-9),
+    ]
     states = []
     for maker in (IndexedPlacer, Placer):
         make = lambda p, s, seed, maker=maker: maker(p, s, seed=seed)  # noqa: E731
@@ -145,9 +148,12 @@ CONSTRAINED_SPECS = (
 A_WEB = (100, None, "web", "default", ())
 SPOT, SLOW = Taint("spot", effect="PreferNoSchedule"), Taint("slow", effect="PreferNoSchedule")
 ANY_POD = st.tuples(
-    st.sampled_from([0, 100, 300, 700]), st.sampled_from(CONSTRAINED_SPECS), st.sampled_from(["", "web", "db"]),
-    st.sampled_from(["default", "other"]), st.sampled_from([(), (Toleration("spot", "Exists"),)]),
-)  # fmt: skip
+    st.sampled_from([0, 100, 300, 700]),
+    st.sampled_from(CONSTRAINED_SPECS),
+    st.sampled_from(["", "web", "db"]),
+    st.sampled_from(["default", "other"]),
+    st.sampled_from([(), (Toleration("spot", "Exists"),)]),
+)
 HISTORY = st.one_of(
     st.tuples(st.just("place"), st.lists(ANY_POD, min_size=1, max_size=3)),
     # Bound externally, so the IndexedPlacer has not seen them.
@@ -163,10 +169,17 @@ HISTORY = st.one_of(
 def add_pods(state: ClusterState, first: int, pods: list[Any]) -> np.ndarray:
     """Add pods from (cpu, spec, app, namespace, tolerations) and return their rows."""
     rows = [
-        pod(state, f"p{first + k}", cpu, specs=Codes.of([spec]), labels={"app": Codes.of([app or None])},
-            namespaces=Codes.of([namespace]), tolerations=Codes.of([tolerations]))
+        pod(
+            state,
+            f"p{first + k}",
+            cpu,
+            specs=Codes.of([spec]),
+            labels={"app": Codes.of([app or None])},
+            namespaces=Codes.of([namespace]),
+            tolerations=Codes.of([tolerations]),
+        )
         for k, (cpu, spec, app, namespace, tolerations) in enumerate(pods)
-    ]  # fmt: skip
+    ]
     return np.concatenate(rows)
 
 
@@ -238,9 +251,9 @@ def test_soft_spread_needs_no_fallback_placer(history, by_default, seed):
         own[app] = PodSpec(spread=(SpreadConstraint(ZONE, 1, False, selector), by_host))
     if by_default:
         own = {}
-        state.set_objects(ApiObjects(services=tuple(
-            Service("default", app, (Requirement("app", "In", (app,)),)) for app in "ab"
-        )))  # fmt: skip
+        state.set_objects(
+            ApiObjects(services=tuple(Service("default", app, (Requirement("app", "In", (app,)),)) for app in "ab"))
+        )
     rule = policy("kube-default")
     indexed = IndexedPlacer(rule, state, seed=seed)
     for pods, gone in history:
@@ -274,8 +287,14 @@ def test_nominated_pods_reserve_capacity_without_fallback_placer(rounds, spread,
     indexed = IndexedPlacer(rule, state, seed=seed)
     for pods in rounds:
         for cpu, priority, node, spec in pods:
-            new = pod(state, f"p{state.pod_count}", cpu, priority=priority, specs=Codes.of([spec]),
-                      labels={"app": Codes.of(["a" if cpu % 200 else None])})  # fmt: skip
+            new = pod(
+                state,
+                f"p{state.pod_count}",
+                cpu,
+                priority=priority,
+                specs=Codes.of([spec]),
+                labels={"app": Codes.of(["a" if cpu % 200 else None])},
+            )
             state.nominate(new, node)
         rows = rng.permutation(state.pending_rows())[:4]
         expected = Placer(rule, state, seed=seed).place(rows)
@@ -353,9 +372,15 @@ def test_fast_forward_retries_pending_pods_on_completion():
         actual.events.at_ns.tolist(), actual.events.event_type.tolist(), actual.events.pod.tolist(), strict=True
     )
     assert list(happened) == [
-        (1, ADDED, a), (1, BOUND, a), (2, ADDED, b), (3, ADDED, c), (3, BOUND, c), (13, ENDED, c),
-        (51, ENDED, a), (51, BOUND, b),
-    ]  # fmt: skip
+        (1, ADDED, a),
+        (1, BOUND, a),
+        (2, ADDED, b),
+        (3, ADDED, c),
+        (3, BOUND, c),
+        (13, ENDED, c),
+        (51, ENDED, a),
+        (51, BOUND, b),
+    ]
     assert (actual.queue.tolist(), actual.attempts, actual.failed_ns.tolist(), actual.failed.tolist()) == (
         [],
         5,
@@ -382,9 +407,13 @@ def test_fast_forward_opens_joined_nodes_and_drops_later_ones():
         actual.events.at_ns.tolist(), actual.events.event_type.tolist(), actual.events.node.tolist(), strict=True
     )
     assert list(happened) == [
-        (1, ADDED, -1), (1, BOUND, actual.events.node[1]), (2, ADDED, -1), (3, JOINED, there), (5, JOINED, there + 1),
+        (1, ADDED, -1),
+        (1, BOUND, actual.events.node[1]),
+        (2, ADDED, -1),
+        (3, JOINED, there),
+        (5, JOINED, there + 1),
         (5, BOUND, there + 1),
-    ]  # fmt: skip
+    ]
     assert (actual.before_ns, indexed._built.rows.tolist()[-2:]) == (6, [there, there + 1])
     assert not indexed._built.index.allowed[len(indexed._built.rows) :].any()
 

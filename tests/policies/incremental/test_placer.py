@@ -255,9 +255,11 @@ def test_equal_unschedulable_pods_are_evaluated_once_until_a_pod_is_placed(monke
     state = ClusterState()
     state.add_nodes(["n"], [[4000], [4000], [9]], labels={HOSTNAME: Codes.of(["n"])})
     pods = state.add_pods(
-        [f"p{k}" for k in range(5)], [[500, 0, 1]] * 5, labels={"app": Codes.of(["web", "web", "db", "web", "web"])},
+        [f"p{k}" for k in range(5)],
+        [[500, 0, 1]] * 5,
+        labels={"app": Codes.of(["web", "web", "db", "web", "web"])},
         specs=Codes.of([near, near, None, near, near]),
-    )  # fmt: skip
+    )
     judge, asked = Policy.judge, []
     monkeypatch.setattr(Policy, "judge", lambda self, _, pod, **more: asked.append(pod) or judge(self, _, pod, **more))
     assert Placer(policy("kube-default"), state).place(pods).tolist() == [-1, -1, 0, 0, 0]

@@ -86,17 +86,21 @@ class RandomCluster:
         size = {"cpu": self.pick([4000, 16000]), "memory": 2**34, "pods": 6, GPU: self.pick([0, 2000, 4000])}
         labels = {ZONE: self.pick("abc"), HOSTNAME: name, MODEL_LABELS[0]: self.pick(["T4", "V100"])}
         self.state.add_nodes(
-            [name], SCHEMA.vector(size)[:, None], labels={key: Codes.of([value]) for key, value in labels.items()},
+            [name],
+            SCHEMA.vector(size)[:, None],
+            labels={key: Codes.of([value]) for key, value in labels.items()},
             taints=Codes.of([self.pick([(), (), (Taint("spot", "", "PreferNoSchedule"),)])]),
-        )  # fmt: skip
+        )
 
     def add_pod(self, kind) -> int:
         cpu, gpu, spec, app = kind
         return self.state.add_pods(
-            [f"p{self.state.pod_count}"], SCHEMA.vector({"cpu": cpu, "memory": 2**28, "pods": 1, GPU: gpu})[None],
+            [f"p{self.state.pod_count}"],
+            SCHEMA.vector({"cpu": cpu, "memory": 2**28, "pods": 1, GPU: gpu})[None],
             labels={"app": Codes.of([app]), SPEC_LABEL: Codes.of(["T4" if gpu == 700 else None])},
-            specs=Codes.of([spec]), arrived=False,
-        ).item()  # fmt: skip
+            specs=Codes.of([spec]),
+            arrived=False,
+        ).item()
 
     def arrive(self) -> np.ndarray:
         rows = np.array([self.future.pop() for _ in range(self.pick([1, 1, 2, 4]))])
@@ -224,9 +228,14 @@ def test_simulated_usage_and_time_reach_plugins_in_the_scan(monkeypatch):
 
     constraint = {"topologyKey": ZONE, "maxSkew": 2, "whenUnsatisfiable": "DoNotSchedule"}
     job = sim.Job(
-        "web", {"cpu": "1"}, labels={"app": "web"}, completions=400, parallelism=30, durations=sim.Exponential("1m"),
+        "web",
+        {"cpu": "1"},
+        labels={"app": "web"},
+        completions=400,
+        parallelism=30,
+        durations=sim.Exponential("1m"),
         spec={"topologySpreadConstraints": [{**constraint, "labelSelector": {"matchLabels": {"app": "web"}}}]},
-    )  # fmt: skip
+    )
     rule = policy("kube-default").with_score(least_used, 100)
     simulation = k8slab.Simulation(k8slab.Cluster.synthetic(12), job, policy=rule)
     monkeypatch.setattr(scan_cache, "SHORT_RUN", 0)

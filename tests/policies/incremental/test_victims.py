@@ -60,14 +60,22 @@ class RandomCluster:
     def add_pods(self, count: int) -> None:
         """Add pending pods with few distinct priorities."""
         rng, first = self.rng, self.state.pod_count
-        requests = np.stack([rng.choice([0, 500, 700, 2500], count), rng.choice([0, 1000, 3000], count),
-                             np.ones(count, dtype=np.int64)], axis=1)  # fmt: skip
+        requests = np.stack(
+            [
+                rng.choice([0, 500, 700, 2500], count),
+                rng.choice([0, 1000, 3000], count),
+                np.ones(count, dtype=np.int64),
+            ],
+            axis=1,
+        )
         self.state.add_pods(
-            [f"p{first + k}" for k in range(count)], requests, priority=rng.integers(0, 4, count),
+            [f"p{first + k}" for k in range(count)],
+            requests,
+            priority=rng.integers(0, 4, count),
             tolerations=Codes.of([(Toleration("own", "Exists"),) if own else () for own in rng.random(count) < 0.5]),
             labels={"app": Codes.of([["a", "b", None][one] for one in rng.integers(0, 3, count)])},
             specs=Codes.of([self.specs[one] for one in rng.integers(0, len(self.specs), count)]),
-        )  # fmt: skip
+        )
 
     def mutate(self) -> None:
         """Apply one random mutation."""
@@ -187,9 +195,7 @@ def test_policy_fallback_is_used_only_if_victim_affects_constraints(monkeypatch,
     (waits,) = state.add_pods(["vip"], [[1000, 0, 1]], priority=5, specs=Codes.of([APART])).tolist()
     search, calls = DefaultPreemption.preempt, []
     monkeypatch.setattr(DefaultPreemption, "preempt", lambda *given: calls.append(1) or search(*given))
-    preemptor = Preemptor(
-        state, KUBE, Evictor(state, EventLog()), DisruptionBudgets(state), EventLog(), compiled=True
-    )
+    preemptor = Preemptor(state, KUBE, Evictor(state, EventLog()), DisruptionBudgets(state), EventLog(), compiled=True)
     assert search_victims(preemptor, state, waits, 0) == (0, [0])
     assert len(calls) == asked
 

@@ -27,11 +27,14 @@ def stranded(nodes, pods, model, cpu, memory, free):
     largest = [max(pod[r] for pod in pods) for r in (0, 1)]
     demand, sharing = sum(pod[2] for pod in pods), [pod[2] for pod in pods if pod[2] < 1]
     able = [
-        pod[2] for pod in pods
+        pod[2]
+        for pod in pods
         if (not pod[3] or model in pod[3])
-        and all(round(31 * math.sqrt(pod[r] / largest[r])) <= 31 * math.sqrt(left / largest[r]) + 1e-9
-                for r, left in enumerate((cpu, memory)))
-    ]  # fmt: skip
+        and all(
+            round(31 * math.sqrt(pod[r] / largest[r])) <= 31 * math.sqrt(left / largest[r]) + 1e-9
+            for r, left in enumerate((cpu, memory))
+        )
+    ]
     load = sum(pod[2] / max(sum(n for m, n in nodes if m in pod[3]), 1) for pod in pods if model in pod[3])
     idle, usable = free.count(1.0), 0.0
     weight = max(sum(pod[2] <= 1 for pod in pods), sum(math.sqrt(pod[2]) for pod in pods if pod[2] > 1))

@@ -52,8 +52,10 @@ def test_indexes_find_exactly_the_matches(seed):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_budgets_cover_their_pods_whether_these_come_singly_or_together(seed):
     rng, state = np.random.default_rng(seed), ClusterState()
-    selectors = [selector and tuple(rule for rule in selector if rule.key != NAMESPACE)
-                 for selector in (random_selector(rng) for _ in range(10))]  # fmt: skip
+    selectors = [
+        selector and tuple(rule for rule in selector if rule.key != NAMESPACE)
+        for selector in (random_selector(rng) for _ in range(10))
+    ]
     listed = [Budget(f"b{k}", BudgetSpec(), "ab"[k % 2], selector) for k, selector in enumerate(selectors)]
     singly, together = DisruptionBudgets(state, listed), DisruptionBudgets(state, listed)
     for row in range(30):

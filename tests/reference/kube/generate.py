@@ -265,9 +265,12 @@ class ScenarioBuilder:
 
     def owner(self) -> Json:
         version, kind = self.pick(
-            ("v1", "ReplicationController"), ("apps/v1", "ReplicaSet"), ("apps/v1", "StatefulSet"), ("batch/v1", "Job"),
+            ("v1", "ReplicationController"),
+            ("apps/v1", "ReplicaSet"),
+            ("apps/v1", "StatefulSet"),
+            ("batch/v1", "Job"),
             ("apps/v1beta1", "ReplicaSet"),
-        )  # fmt: skip
+        )
         return {"apiVersion": version, "kind": kind, "name": self.pick("o1", "o2"), "controller": self.chance(80)}
 
     # -- rules -----------------------------------------------------------------
@@ -396,8 +399,11 @@ class ScenarioBuilder:
         """Return services and the controllers that own pods."""
         lists: Json = {}
         for kind, plain in (
-            ("services", True), ("replicationControllers", True), ("replicaSets", False), ("statefulSets", False),
-        ):  # fmt: skip
+            ("services", True),
+            ("replicationControllers", True),
+            ("replicaSets", False),
+            ("statefulSets", False),
+        ):
             lists[kind] = []
             for name in self.sample(("o1", "o2"), 2):
                 selector = self.plain_selector() if plain else self.label_selector()

@@ -45,13 +45,17 @@ def autoscaler(kind="Deployment", current=None, **spec):
     cpu = {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 50}}
     observed = [{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": current}}}]
     return {
-        "apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "metadata": {"name": "web"},
+        "apiVersion": "autoscaling/v2",
+        "kind": "HorizontalPodAutoscaler",
+        "metadata": {"name": "web"},
         "spec": {
-            "scaleTargetRef": {"kind": kind, "name": "web"}, "maxReplicas": 10,
-            "metrics": [{"type": "Resource", "resource": cpu}], **spec,
+            "scaleTargetRef": {"kind": kind, "name": "web"},
+            "maxReplicas": 10,
+            "metrics": [{"type": "Resource", "resource": cpu}],
+            **spec,
         },
         "status": {"currentMetrics": observed if current else None},
-    }  # fmt: skip
+    }
 
 
 def node_pool(*requirements, **disruption):
@@ -61,9 +65,11 @@ def node_pool(*requirements, **disruption):
 
 def test_undisturbed_dump_keeps_its_pods_and_creates_none():
     objects = [
-        *NODES, *running("Deployment", "web", ["a1", "b1"]), *running("StatefulSet", "db", ["a1", "b2"]),
+        *NODES,
+        *running("Deployment", "web", ["a1", "b1"]),
+        *running("StatefulSet", "db", ["a1", "b2"]),
         *running("DaemonSet", "agent", ["a1", "b1", "b2"], pod_spec("100m")),
-    ]  # fmt: skip
+    ]
     run = simulate(objects)
     listed = {
         f"default/{item['metadata']['name']}": item["spec"]["nodeName"] for item in objects if item["kind"] == "Pod"

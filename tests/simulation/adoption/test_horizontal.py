@@ -37,12 +37,16 @@ def test_dump_scales_as_in_kubernetes(name, replicas):
 def test_object_metrics_of_one_name_are_told_apart_by_their_object():
     def entries(role, **amounts):
         return [
-            {"type": "Object", "object": {
-                "metric": {"name": "hits"}, "describedObject": {"kind": "Service", "name": name},
-                role: {"value": value},
-            }}
+            {
+                "type": "Object",
+                "object": {
+                    "metric": {"name": "hits"},
+                    "describedObject": {"kind": "Service", "name": name},
+                    role: {"value": value},
+                },
+            }
             for name, value in amounts.items()
-        ]  # fmt: skip
+        ]
 
     status = {"currentMetrics": entries("current", big="1k", small="10")}
     assert set(desired(with_autoscaler("v2", {"metrics": entries("target", big="1k", small="10")}, status))) == {2}

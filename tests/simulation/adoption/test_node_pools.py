@@ -67,10 +67,15 @@ def machine(name, cpu, memory, **more):
     return InstanceType(name=name, resources={"cpu": cpu, "memory": memory, **more}, price_per_hour=1)
 
 
-MACHINES = InstanceCatalogue([
-    machine("t3.small", "1930m", "1.7Gi"), machine("c5.2xlarge", "7910m", "14Gi"), machine("m7i-flex.large", 2, "7Gi"),
-    machine("r6g.xlarge", "3920m", "29Gi"), machine("g4dn.xlarge", 4, "15Gi", **{"nvidia.com/gpu": 1}),
-])  # fmt: skip
+MACHINES = InstanceCatalogue(
+    [
+        machine("t3.small", "1930m", "1.7Gi"),
+        machine("c5.2xlarge", "7910m", "14Gi"),
+        machine("m7i-flex.large", 2, "7Gi"),
+        machine("r6g.xlarge", "3920m", "29Gi"),
+        machine("g4dn.xlarge", 4, "15Gi", **{"nvidia.com/gpu": 1}),
+    ]
+)
 SIZES = InstanceCatalogue([machine("Standard_D4s_v5", 4, "16Gi"), machine("Standard_F8s", 8, "16Gi")])
 
 
@@ -118,10 +123,13 @@ def test_pods_can_select_derived_labels_and_are_warned_of_others():
 @pytest.mark.parametrize(
     ("requirement", "launched"),
     [
-        (rule("team", "In", "a", "b"), 2), (rule("team", "In", "a", "c"), 1), (rule("team", "Exists"), 2),
-        (rule("team", "NotIn", "a"), 1), (rule("team", "DoesNotExist"), 0),
+        (rule("team", "In", "a", "b"), 2),
+        (rule("team", "In", "a", "c"), 1),
+        (rule("team", "Exists"), 2),
+        (rule("team", "NotIn", "a"), 1),
+        (rule("team", "DoesNotExist"), 0),
     ],
-)  # fmt: skip
+)
 def test_each_value_of_an_own_label_gets_its_own_node(requirement, launched):
     teams = [manifest("Deployment", name, pod_spec(nodeSelector={"team": name})) for name in "ab"]
     assert counts(simulate([sample(), pool(requirement), *teams])) == (launched, 0, 2 - launched)
@@ -184,11 +192,13 @@ def test_empty_list_of_budgets_sets_no_limit(budgets, rounds):
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ({"replicas": -1}, "replicas"), ({"replicas": 1, "limits": {"cpu": 4}}, "can limit only nodes"),
-        ({"label_choices": {"team": []}}, "is empty"), ({"label_choices": ["team"]}, "label_choices"),
+        ({"replicas": -1}, "replicas"),
+        ({"replicas": 1, "limits": {"cpu": 4}}, "can limit only nodes"),
+        ({"label_choices": {"team": []}}, "is empty"),
+        ({"label_choices": ["team"]}, "label_choices"),
         ({"limits": {"nodes": 1, "pods": 1}}, "both nodes and pods"),
     ],
-)  # fmt: skip
+)
 def test_invalid_pool_is_rejected(arguments, message):
     with pytest.raises(InputError, match=message):
         NodePool(**arguments)

@@ -183,9 +183,7 @@ def test_bin_packing_scheduler_undoes_remove_duplicates():
 
 def test_low_utilization_moves_pods_to_empty_nodes_once():
     bound = k8slab.Workload.of([f"p{k}" for k in range(6)], [[1000, 2**30, 1]] * 6)
-    cluster = k8slab.Cluster.of(
-        ["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]], bound=bound, bound_node=[0] * 6
-    )
+    cluster = k8slab.Cluster.of(["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]], bound=bound, bound_node=[0] * 6)
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"})
     run = simulate(app, cluster, policy="least-allocated", evict_bare_pods=True)
     assert run.metrics["pods_descheduled"][0] == 2
@@ -199,17 +197,16 @@ def test_pods_violating_spread_move_to_other_zone():
     spread = SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),))
     specs = Codes.constant(PodSpec(spread=(spread,)), 4)
     labels = {"app": Codes.constant("web", 4)}
-    bound = k8slab.Workload.of(
-        [f"p{k}" for k in range(4)], [[1000, 2**30, 1]] * 4, specs=specs, labels=labels
-    )
+    bound = k8slab.Workload.of([f"p{k}" for k in range(4)], [[1000, 2**30, 1]] * 4, specs=specs, labels=labels)
     cluster = k8slab.Cluster.of(
-        ["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]], bound=bound, bound_node=[0] * 4,
+        ["a", "b"],
+        [[8000, 8000], [2**34] * 2, [20, 20]],
+        bound=bound,
+        bound_node=[0] * 4,
         labels={ZONE: Codes.of(["x", "y"])},
-    )  # fmt: skip
-    app = Deployment("app", {"cpu": "100m", "memory": "1Mi"})
-    run = simulate(
-        app, cluster, strategies=["RemovePodsViolatingTopologySpreadConstraint"], evict_bare_pods=True
     )
+    app = Deployment("app", {"cpu": "100m", "memory": "1Mi"})
+    run = simulate(app, cluster, strategies=["RemovePodsViolatingTopologySpreadConstraint"], evict_bare_pods=True)
     assert run.frames.descheduled["target"].tolist() == ["b", "b"]
     assert run.metrics["pods_moved_back"][0] == 0
 
@@ -217,13 +214,18 @@ def test_pods_violating_spread_move_to_other_zone():
 def test_pod_violating_spread_stays_if_only_own_zone_has_capacity():
     spread = PodSpec(spread=(SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),)),))
     bound = k8slab.Workload.of(
-        ["p0", "p1", "p2", "full"], [[1000, 2**30, 1]] * 3 + [[8000, 1, 1]],
-        specs=Codes.of([spread, spread, spread, None]), labels={"app": Codes.of(["web", "web", "web", None])},
-    )  # fmt: skip
+        ["p0", "p1", "p2", "full"],
+        [[1000, 2**30, 1]] * 3 + [[8000, 1, 1]],
+        specs=Codes.of([spread, spread, spread, None]),
+        labels={"app": Codes.of(["web", "web", "web", None])},
+    )
     cluster = k8slab.Cluster.of(
-        ["a", "empty", "b"], [[8000] * 3, [2**34] * 3, [20] * 3], bound=bound, bound_node=[0, 0, 0, 2],
+        ["a", "empty", "b"],
+        [[8000] * 3, [2**34] * 3, [20] * 3],
+        bound=bound,
+        bound_node=[0, 0, 0, 2],
         labels={ZONE: Codes.of(["x", "x", "y"])},
-    )  # fmt: skip
+    )
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"})
     run = simulate(app, cluster, strategies=["RemovePodsViolatingTopologySpreadConstraint"], evict_bare_pods=True)
     assert "pods_descheduled" not in run.metrics
@@ -234,14 +236,19 @@ def count_spread_evictions(pods, spec, **columns):
     web = PodSpec(spread=(SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),)),), **spec)
     count = sum(pods)
     bound = k8slab.Workload.of(
-        [f"p{k}" for k in range(count)], [[1000, 2**30, 1]] * count, specs=Codes.constant(web, count),
+        [f"p{k}" for k in range(count)],
+        [[1000, 2**30, 1]] * count,
+        specs=Codes.constant(web, count),
         labels={"app": Codes.constant("web", count)},
-    )  # fmt: skip
+    )
     cluster = k8slab.Cluster.of(
-        ["x", "y", "z"], [[8000] * 3, [2**34] * 3, [20] * 3], bound=bound,
+        ["x", "y", "z"],
+        [[8000] * 3, [2**34] * 3, [20] * 3],
+        bound=bound,
         bound_node=[node for node, here in enumerate(pods) for _ in range(here)],
-        labels={ZONE: Codes.of(["x", "y", "z"]), "pool": Codes.of(["web", "web", "gpu"])}, **columns,
-    )  # fmt: skip
+        labels={ZONE: Codes.of(["x", "y", "z"]), "pool": Codes.of(["web", "web", "gpu"])},
+        **columns,
+    )
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"}, replicas=0)
     by_zone = ["RemovePodsViolatingTopologySpreadConstraint"]
     run = simulate(app, cluster, "6m", strategies=by_zone, evict_bare_pods=True)
@@ -271,13 +278,18 @@ def test_spread_prefers_evicting_pods_without_node_affinity(spec, goes):
     """Inter-pod affinity and anti-affinity do not affect the order."""
     spread = (SpreadConstraint(ZONE, 1, True, (Requirement("app", "In", ("web",)),)),)
     bound = k8slab.Workload.of(
-        ["first", "second"], [[1000, 2**30, 1]] * 2, specs=Codes.of([PodSpec(spread=spread, **given)
-        for given in ({}, spec)]), labels={"app": Codes.constant("web", 2)},
-    )  # fmt: skip
+        ["first", "second"],
+        [[1000, 2**30, 1]] * 2,
+        specs=Codes.of([PodSpec(spread=spread, **given) for given in ({}, spec)]),
+        labels={"app": Codes.constant("web", 2)},
+    )
     cluster = k8slab.Cluster.of(
-        ["a", "b"], [[8000] * 2, [2**34] * 2, [20] * 2], bound=bound, bound_node=[0, 0],
+        ["a", "b"],
+        [[8000] * 2, [2**34] * 2, [20] * 2],
+        bound=bound,
+        bound_node=[0, 0],
         labels={ZONE: Codes.of(["x", "y"])},
-    )  # fmt: skip
+    )
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"}, replicas=0)
     by_zone = ["RemovePodsViolatingTopologySpreadConstraint"]
     run = simulate(app, cluster, "6m", strategies=by_zone, evict_bare_pods=True)
@@ -293,12 +305,8 @@ def test_duplicates_stay_on_their_only_feasible_node():
 
 
 def test_best_effort_pod_is_evicted_first():
-    bound = k8slab.Workload.of(
-        ["asks", "asks-too", "nothing"], [[4000, 2**30, 1], [4000, 2**30, 1], [0, 0, 1]]
-    )
-    cluster = k8slab.Cluster.of(
-        ["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]], bound=bound, bound_node=[0] * 3
-    )
+    bound = k8slab.Workload.of(["asks", "asks-too", "nothing"], [[4000, 2**30, 1], [4000, 2**30, 1], [0, 0, 1]])
+    cluster = k8slab.Cluster.of(["a", "b"], [[8000, 8000], [2**34] * 2, [20, 20]], bound=bound, bound_node=[0] * 3)
     app = Deployment("app", {"cpu": "100m", "memory": "1Mi"})
     run = simulate(app, cluster, evict_bare_pods=True, max_total=1, until="6m")
     assert run.frames.descheduling["pod"].tolist() == ["nothing"]
@@ -351,9 +359,11 @@ def test_no_pod_is_evicted_from_failed_node():
 def test_spread_ignores_terminating_pods():
     cluster = uniform_cluster(4, **{f"label:{ZONE}": ["x", "x", "y", "y"]})
     rule = {
-        "maxSkew": 1, "topologyKey": ZONE, "whenUnsatisfiable": "DoNotSchedule",
+        "maxSkew": 1,
+        "topologyKey": ZONE,
+        "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": {"matchLabels": {"app": "web"}},
-    }  # fmt: skip
+    }
     web = Deployment("web", {"cpu": 2}, replicas=6, labels={"app": "web"}, spec={"topologySpreadConstraints": [rule]})
     dies = [ListedFailures(events=[{"node": "n0", "at": "1m", "duration": "2h"}])]
     by_zone = ["RemovePodsViolatingTopologySpreadConstraint"]
@@ -369,11 +379,13 @@ def test_burstable_pods_are_evicted_before_guaranteed():
     asked = {"requests": {"cpu": "3", "memory": "1Gi"}}
     pods = [
         {
-            "kind": "Pod", "metadata": {"name": qos.lower()}, "status": {"phase": "Running", "qosClass": qos},
+            "kind": "Pod",
+            "metadata": {"name": qos.lower()},
+            "status": {"phase": "Running", "qosClass": qos},
             "spec": {"nodeName": "a", "containers": [{"name": "c", "resources": asked}]},
         }
         for qos in ("Guaranteed", "Burstable")
-    ]  # fmt: skip
+    ]
     cluster = k8slab.Cluster.from_kubernetes({"kind": "List", "items": [*nodes, *pods]})
     run = simulate(Deployment("web", {}, replicas=0), cluster, "6m", evict_bare_pods=True, **CPU_ONLY)
     assert run.frames.descheduling["pod"].tolist() == ["default/burstable"]

@@ -127,9 +127,12 @@ def test_removed_node_has_no_further_faults():
         "crunch", {"cpu": "1", "memory": "1Gi"}, completions=20, parallelism=20, durations="30m"
     )
     run = k8slab.Simulation(
-        cluster_of([GROUP]), jobs, autoscalers=[ClusterAutoscaler(groups=[GROUP])],
-        faults=[NodeFailures(mtbf="1h", repair="5m")], seed=1,
-    ).run("12h")  # fmt: skip
+        cluster_of([GROUP]),
+        jobs,
+        autoscalers=[ClusterAutoscaler(groups=[GROUP])],
+        faults=[NodeFailures(mtbf="1h", repair="5m")],
+        seed=1,
+    ).run("12h")
     intervals, faults = run.frames.node_intervals.set_index("node"), run.frames.faults
     assert (intervals["end"] == "removed").sum() == 4
     assert len(faults) == run.metrics["faults_told"][0] < run._world.sink.count("faults")

@@ -161,8 +161,8 @@ def test_a_late_heartbeat_arrives_within_its_delay():
     offset = np.concatenate([beats.arrivals(row) % (10 * SECOND_NS) for row in range(4)])
     late = offset > 0
     assert late.mean() == pytest.approx(0.1, abs=0.01)
-    assert (offset[late].min() >= 2 * SECOND_NS)
-    assert (offset[late].max() <= 4 * SECOND_NS)
+    assert offset[late].min() >= 2 * SECOND_NS
+    assert offset[late].max() <= 4 * SECOND_NS
 
 
 def test_flapping_loses_the_expected_share_of_heartbeats():

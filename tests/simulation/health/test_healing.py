@@ -611,26 +611,37 @@ def test_invalid_health_settings_are_rejected(make, message):
         ([NodeFailures(mtbf="1d")] * 2, None, InputError, "two faults are named 'node'"),
         ([], Health(drains=[Drain(node="nod-1", at=0)]), UnknownName, "unknown node 'nod-1'; did you mean 'node-1'"),
         (
-            [], Health(budgets=[DisruptionBudget(name="b", workload="wep", min_available=1)]), UnknownName,
+            [],
+            Health(budgets=[DisruptionBudget(name="b", workload="wep", min_available=1)]),
+            UnknownName,
             "unknown workload 'wep'; did you mean 'web'",
         ),
         ([], Health(probes={"wab": Probes()}), UnknownName, "unknown workload 'wab'; did you mean 'web'"),
         (
-            [], Health(probes={"web": Probes(startup=Probe(ProbeKind.STARTUP, period_seconds=1))}), InputError,
+            [],
+            Health(probes={"web": Probes(startup=Probe(ProbeKind.STARTUP, period_seconds=1))}),
+            InputError,
             "the startup probe kills every container after 2 s, but the application responds only after 20 s",
         ),
     ],
-)  # fmt: skip
+)
 def test_invalid_references_are_rejected_before_the_run(faults, health, error, message):
     world = new_world(cluster(), [WEB, AGENT], as_policy("least-allocated"), 0, HOUR)
     with pytest.raises(error, match=message):
         build_health(world, faults, health)
 
 
-@pytest.mark.parametrize("parts", [
-    [Deployment("web", SMALL, tolerations=["maint:NoExecute@60"])],
-    [PodStream("batch", Workload.of(["a"], [[1000, 2**30, 1]], tolerations=BRIEF_TOLERATION), Poisson("10m"), "1h")],
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "parts",
+    [
+        [Deployment("web", SMALL, tolerations=["maint:NoExecute@60"])],
+        [
+            PodStream(
+                "batch", Workload.of(["a"], [[1000, 2**30, 1]], tolerations=BRIEF_TOLERATION), Poisson("10m"), "1h"
+            )
+        ],
+    ],
+)
 def test_pods_stay_on_tainted_node_for_toleration_seconds(parts):
     room = np.array([[40_000], [2**40], [500]], dtype=np.int64)
     nodes = Cluster.of(["node-0"], room, taints=Codes.of([(Taint("maint", "", "NoExecute"),)]))

@@ -40,10 +40,14 @@ def scenario(features, seed):
     machine = sim.InstanceType(name="m8", resources=resources, price_per_hour=1, boot="40s")
     groups = [sim.NodeGroup(name=zone, instance_type=machine, zone=zone, initial=2, max_size=4) for zone in "ab"]
     settings = {
-        "cluster": sim.cluster_of(groups), "queue": QUEUES[random.choice(BUILT_IN)], "seed": seed, "faults": [],
+        "cluster": sim.cluster_of(groups),
+        "queue": QUEUES[random.choice(BUILT_IN)],
+        "seed": seed,
+        "faults": [],
         "policy": policy(random.choice(["kube-default", "most-allocated"])).with_ties("random"),
-        "until": random.choice(["40m", "40m", "completion"]), "tenant_weights": {"t1": 2},
-    }  # fmt: skip
+        "until": random.choice(["40m", "40m", "completion"]),
+        "tenant_weights": {"t1": 2},
+    }
     for item in jobs:
         item["submit"] *= 2
         if "kueue" in features:  # small and long jobs borrow quota, and are then preempted

@@ -70,8 +70,9 @@ def test_preempting_one_pod_requeues_its_gang_once(queue):
     workload = trace(job("gang", 0, 100, 4, pods=2), job("urgent", 10, 5, 4, priority=9))
     result = run(nodes(4, 4), workload, queue=queue)
     assert result.frames.jobs[["start_s", "end_s", "requeues", "lost_cpu_s"]].to_numpy().tolist() == [
-        [0, 115, 1, 80], [10, 15, 0, 0],
-    ]  # fmt: skip
+        [0, 115, 1, 80],
+        [10, 15, 0, 0],
+    ]
 
 
 def autoscalers():
@@ -107,9 +108,13 @@ def manifests(api_version, group_spec, metadata=None, pod_spec=None, kind="PodGr
     template = {"metadata": metadata or {}, "spec": {"containers": [container], **(pod_spec or {})}}
     return [
         {"apiVersion": api_version, "kind": kind, "metadata": {"name": "train"}, "spec": group_spec},
-        {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "w"},
-         "spec": {"parallelism": 4, "template": template}},
-    ]  # fmt: skip
+        {
+            "apiVersion": "batch/v1",
+            "kind": "Job",
+            "metadata": {"name": "w"},
+            "spec": {"parallelism": 4, "template": template},
+        },
+    ]
 
 
 GANG_OF_3 = {"gang": {"minCount": 3}}
@@ -117,7 +122,9 @@ LINK = {"schedulingGroup": {"podGroupName": "train"}}
 POD_GROUPS = {
     "kubernetes": manifests("scheduling.k8s.io/v1beta1", {"schedulingPolicy": GANG_OF_3}, pod_spec=LINK),
     "kubernetes-1.35": manifests(
-        "scheduling.k8s.io/v1alpha1", {"podGroups": [{"name": "w", "policy": GANG_OF_3}]}, kind="Workload",
+        "scheduling.k8s.io/v1alpha1",
+        {"podGroups": [{"name": "w", "policy": GANG_OF_3}]},
+        kind="Workload",
         pod_spec={"workloadRef": {"name": "train", "podGroup": "w"}},
     ),
     "scheduler-plugins": manifests(
@@ -126,7 +133,7 @@ POD_GROUPS = {
     "volcano": manifests(
         "scheduling.volcano.sh/v1beta1", {"minMember": 3}, {"annotations": {"scheduling.k8s.io/group-name": "train"}}
     ),
-}  # fmt: skip
+}
 
 
 def placed(cluster, objects):

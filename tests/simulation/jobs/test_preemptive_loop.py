@@ -41,10 +41,13 @@ def check_equal_runs(seed):
         item |= {"priority": int(rng.integers(3)), "topology": ZONE if rng.random() < 0.1 else None}
     outages = [{"node": "n0", "at": 125, "duration": 400}, {"node": "n2", "at": 700, "duration": 20}]
     settings = {
-        "queue": QUEUES[seed % len(QUEUES)], "checkpoints": CHECKPOINTS[rng.integers(4)], "seed": seed,
+        "queue": QUEUES[seed % len(QUEUES)],
+        "checkpoints": CHECKPOINTS[rng.integers(4)],
+        "seed": seed,
         "policy": policy(rng.choice(["kube-default", "most-allocated"])).with_ties("random"),
-        "faults": [ListedFailures(events=outages)] * (rng.random() < 0.4), "until": (500, None, None)[rng.integers(3)],
-    }  # fmt: skip
+        "faults": [ListedFailures(events=outages)] * (rng.random() < 0.4),
+        "until": (500, None, None)[rng.integers(3)],
+    }
     inputs = nodes(8, 6, 8, 8, zones="aabb", gpus=4), trace(*jobs)
     compiled, stepwise = run(*inputs, **settings), run_stepwise(*inputs, **settings)
     assert "fast-forward" in [use.path for use in compiled.placement_paths]

@@ -57,9 +57,12 @@ def test_replacement_pod_of_a_job_workload_continues_from_the_checkpoint():
 
 def test_gang_preempts_lower_priorities_only_and_only_if_it_then_fits():
     jobs = trace(
-        job("low", 0, 100, 4), job("lowest", 0, 100, 2, 2, priority=-1), job("peer", 0, 50, 4, priority=5),
-        job("too-wide", 10, 10, 4, 3, priority=5), job("high", 20, 10, 2, 2, priority=5),
-    )  # fmt: skip
+        job("low", 0, 100, 4),
+        job("lowest", 0, 100, 2, 2, priority=-1),
+        job("peer", 0, 50, 4, priority=5),
+        job("too-wide", 10, 10, 4, 3, priority=5),
+        job("high", 20, 10, 2, 2, priority=5),
+    )
     result = run(nodes(4, 4, 4), jobs, queue="priority", policy="best-fit")
     assert segments(result, "lowest") == [[0, 20, 2, "stop"], [30, 50, 2, "stop"], [60, 160, 2, "completion"]]
     assert segments(result, "low")[0] == [0, 50, 1, "stop"]

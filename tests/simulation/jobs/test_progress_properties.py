@@ -70,11 +70,15 @@ def test_work_done_equals_work_required(seed, case):
     events = [{"node": cluster.names[node], "at": start, "duration": end - start} for node, start, end in outages]
     interval = [None, 0, 45][seed // 2 % 3]
     result = run(
-        cluster, trace(*jobs).with_arrays(**elastic), queue=queue, seed=seed, speed=lambda job: speed(job.size),
+        cluster,
+        trace(*jobs).with_arrays(**elastic),
+        queue=queue,
+        seed=seed,
+        speed=lambda job: speed(job.size),
         checkpoints=Checkpoints(interval, RESTART_S, START_S),
         faults=[sim.ListedFailures(events=events) if events else sim.PodCrashes(mtbf="2h")],
         autoscalers=[sim.ClusterAutoscaler(groups=[GROUP], evict_bare_pods=True)] * (disturbance == "autoscaler"),
-    )  # fmt: skip
+    )
     frame = result.frames.jobs
     assert set(frame["status"]) == {"completed"}
     assert frame["requeues"].any()

@@ -102,11 +102,17 @@ def test_gangs_stay_whole_under_faults_and_minimum_counts(seed, queue):
 @pytest.mark.parametrize(("seed", "queue"), list(enumerate(["fcfs", "easy", "kubernetes"])))
 def test_batches_and_shapes_do_not_change_a_pass(seed, queue, monkeypatch):
     rng = np.random.default_rng(seed)
-    jobs = pd.DataFrame({
-        "submit": rng.choice([0, 100], 150), "duration": rng.choice([50, 100, 300], 150), "memory": "1Gi",
-        "cpu": rng.choice([1, 2, 7], 150, p=[0.5, 0.45, 0.05]), "tenant": rng.choice(list("abc"), 150),
-        "max_per_node": rng.choice([np.nan, 2], 150), "pods": rng.choice([1, 2], 150, p=[0.97, 0.03]),
-    })  # fmt: skip
+    jobs = pd.DataFrame(
+        {
+            "submit": rng.choice([0, 100], 150),
+            "duration": rng.choice([50, 100, 300], 150),
+            "memory": "1Gi",
+            "cpu": rng.choice([1, 2, 7], 150, p=[0.5, 0.45, 0.05]),
+            "tenant": rng.choice(list("abc"), 150),
+            "max_per_node": rng.choice([np.nan, 2], 150),
+            "pods": rng.choice([1, 2], 150, p=[0.97, 0.03]),
+        }
+    )
     inputs = nodes(*[8] * 12), load_trace(jobs).workload()
     fast = run(*inputs, queue=queue).world
     monkeypatch.setattr(scheduling_pass, "_BATCH_FACTOR", len(jobs))

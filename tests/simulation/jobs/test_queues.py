@@ -189,11 +189,17 @@ def test_jobs_behind_nominated_pods_fail_in_batches(monkeypatch):
 
     rng, place = np.random.default_rng(0), PlacementService.place
     node = k8slab.Cluster.from_frame({"node": ["pool"], "cpu": [32], "memory": ["1Ti"]})
-    workload = k8slab.Workload.from_frame({
-        "pod": [f"p{n}" for n in range(120)], "cpu": rng.choice([1, 2, 8], 120), "memory": "1Gi",
-        "namespace": rng.choice([*"abc"], 120), "priority": rng.integers(3, size=120),
-        "arrival_s": np.arange(120) * 3, "duration_s": rng.integers(60, 200, 120),
-    })  # fmt: skip
+    workload = k8slab.Workload.from_frame(
+        {
+            "pod": [f"p{n}" for n in range(120)],
+            "cpu": rng.choice([1, 2, 8], 120),
+            "memory": "1Gi",
+            "namespace": rng.choice([*"abc"], 120),
+            "priority": rng.integers(3, size=120),
+            "arrival_s": np.arange(120) * 3,
+            "duration_s": rng.integers(60, 200, 120),
+        }
+    )
     calls, result = run()
     monkeypatch.setattr(SchedulingPass, "_without_leading_failures", lambda _, jobs: jobs)
     single_calls, expected = run()

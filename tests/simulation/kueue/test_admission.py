@@ -160,12 +160,23 @@ def test_simulation_with_kueue_can_be_pickled():
 @pytest.mark.parametrize("seed", range(4))
 def test_running_gangs_stay_within_the_quota_despite_faults(seed):
     rng = np.random.default_rng(seed)
-    table = pd.DataFrame({
-        "pod": [f"p{n}" for n in range(80)], "gang": [f"g{n // 2}" for n in range(80)], "cpu": 1, "memory": 0,
-        **{key: rng.choice(values, 40).repeat(2) for key, values in (
-            ("namespace", ["a", "b"]), ("arrival_s", 2000), ("duration_s", [0, 90, 700]), ("priority", 3),
-        )},
-    })  # fmt: skip
+    table = pd.DataFrame(
+        {
+            "pod": [f"p{n}" for n in range(80)],
+            "gang": [f"g{n // 2}" for n in range(80)],
+            "cpu": 1,
+            "memory": 0,
+            **{
+                key: rng.choice(values, 40).repeat(2)
+                for key, values in (
+                    ("namespace", ["a", "b"]),
+                    ("arrival_s", 2000),
+                    ("duration_s", [0, 90, 700]),
+                    ("priority", 3),
+                )
+            },
+        }
+    )
     cluster = k8slab.Cluster.from_frame({"node": list("wxyz"), "cpu": [3] * 4, "memory": ["1Gi"] * 4})
     faults = [sim.ListedFailures(events=[{"node": "w", "at": 500, "duration": 900}])]
     result = run(two_teams(), k8slab.Workload.from_frame(table), cluster, delay=seed * 10, faults=faults)

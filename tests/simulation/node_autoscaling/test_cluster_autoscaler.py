@@ -147,8 +147,10 @@ def test_node_can_become_unneeded_when_its_group_grows_above_minimum():
     run = simulate(groups, pods, until="30m", evict_bare_pods=True, new_pod_delay="1m")
     # The home node had capacity for "app" throughout.
     assert steps(run, "time_ns", "action", "group")[:3] == [
-        (1060 * S, "scale-up", "web"), (1150 * S, "joined", "web"), (1680 * S, "scale-down", "web"),
-    ]  # fmt: skip
+        (1060 * S, "scale-up", "web"),
+        (1150 * S, "joined", "web"),
+        (1680 * S, "scale-down", "web"),
+    ]
 
 
 @pytest.mark.parametrize("scoring", [False, True])
@@ -160,8 +162,9 @@ def test_empty_node_is_removed_before_node_whose_pods_would_move_there(scoring):
     run = simulate(groups, pods, until="20m", evict_bare_pods=True, scoring=scoring)
     # web-0 is unneeded from 10 s, because its pod fits on web-1. web-1 is unneeded from 100 s.
     assert steps(run, "time_ns", "action", "node") == [
-        (710 * S, "scale-down-empty", "web-1"), (715 * S, "removed", "web-1"),
-    ]  # fmt: skip
+        (710 * S, "scale-down-empty", "web-1"),
+        (715 * S, "removed", "web-1"),
+    ]
 
 
 @pytest.mark.parametrize("scoring", [False, True])
@@ -171,7 +174,8 @@ def test_expendable_pods_do_not_block_scale_down(scoring):
     app = Job("app", {"cpu": 3}, at="5m", durations="1h")
     run = simulate(groups, [spare, app], "25m", scoring=scoring)
     assert steps(run, "action", "node") == [("scale-down-empty", f"web-{n}") for n in range(3)] + [
-        ("removed", f"web-{n}") for n in range(3)]  # fmt: skip
+        ("removed", f"web-{n}") for n in range(3)
+    ]
     # The expendable pods are recreated, but trigger no scale-up.
     assert run.frames.pods["node"].isna().sum() == 3
 
@@ -313,9 +317,7 @@ def test_random_expander_is_deterministic_for_a_seed():
 
 
 def test_launch_failure_backs_off_the_group():
-    never = InstanceType(
-        name="rare", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.1, launch_failure=1.0
-    )
+    never = InstanceType(name="rare", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.1, launch_failure=1.0)
     groups = [
         NodeGroup(name="home", instance_type=FOUR, initial=1, max_size=1),
         NodeGroup(name="rare", instance_type=never, max_size=5),
@@ -335,9 +337,11 @@ def test_successful_launch_resets_backoff():
     queue = Metric(kind="External", name="jobs", average=1, source=lambda now_ns: 3 + now_ns / (600 * S))
     growing = HorizontalAutoscaler("app", 3, 80, [queue])
     run = k8slab.Simulation(
-        cluster_of(groups), Deployment("app", ONE_CORE, replicas=3),
-        autoscalers=[growing, ClusterAutoscaler(groups=groups)], seed=2,
-    ).run("6h")  # fmt: skip
+        cluster_of(groups),
+        Deployment("app", ONE_CORE, replicas=3),
+        autoscalers=[growing, ClusterAutoscaler(groups=groups)],
+        seed=2,
+    ).run("6h")
     expected, spans = 300, []
     for action, reason in steps(run, "action", "reason"):
         if action == "joined":
@@ -358,12 +362,15 @@ def test_launch_fails_after_max_provision_time():
     ]
     run = simulate(groups, Deployment("app", ONE_CORE, replicas=6), until="20m")
     assert [(at // S, action) for at, action in steps(run, "time_ns", "action")] == [
-        (10, "scale-up"), (920, "scale-up-failed"),
-    ]  # fmt: skip
+        (10, "scale-up"),
+        (920, "scale-up-failed"),
+    ]
     interval = run.frames.node_intervals.iloc[1]
     assert (interval["launched_s"], interval["ended_s"], interval["end"]) == (
-        10.0, 920.0, "the node did not register in time",
-    )  # fmt: skip
+        10.0,
+        920.0,
+        "the node did not register in time",
+    )
 
 
 def test_group_backoff_doubles_and_resets():
@@ -473,16 +480,24 @@ def test_planned_removal_consumes_disruption_budget(scoring):
     run = simulate(groups, web, until="40m", health=one, scoring=scoring)
     # The second is tried again at 910 s, and must be unneeded for ten minutes from then on.
     assert steps(run, "time_ns", "action") == [
-        (620 * S, "scale-down"), (655 * S, "removed"), (1520 * S, "scale-down"), (1560 * S, "removed"),
-    ]  # fmt: skip
+        (620 * S, "scale-down"),
+        (655 * S, "removed"),
+        (1520 * S, "scale-down"),
+        (1560 * S, "removed"),
+    ]
 
 
 def test_budget_allows_eviction_of_late_system_pods():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=2)]
     dns = k8slab.Workload.from_frame(
-        {"pod": ["dns-0", "dns-1"], "cpu": ["500m"] * 2, "memory": ["1Gi"] * 2, "namespace": ["kube-system"] * 2,
-         "arrival_ns": [120 * S] * 2}
-    )  # fmt: skip
+        {
+            "pod": ["dns-0", "dns-1"],
+            "cpu": ["500m"] * 2,
+            "memory": ["1Gi"] * 2,
+            "namespace": ["kube-system"] * 2,
+            "arrival_ns": [120 * S] * 2,
+        }
+    )
     held = Health(budgets=[DisruptionBudget(name="dns", labels={}, namespace="kube-system", min_available=1)])
     for health, left in ((held, 1), (None, 2)):
         run = simulate(groups, dns, until="20m", health=health, evict_bare_pods=True)
@@ -490,17 +505,23 @@ def test_budget_allows_eviction_of_late_system_pods():
 
 
 SMALL_AND_LARGE = [
-    NodeGroup(name="small", instance_type=FOUR, initial=2), NodeGroup(name="large", instance_type=EIGHT, initial=1),
-]  # fmt: skip
+    NodeGroup(name="small", instance_type=FOUR, initial=2),
+    NodeGroup(name="large", instance_type=EIGHT, initial=1),
+]
 
 
 def pods_of(*given):
     """Build pods from (name, cores, arrival_s, duration_s). The first pod's memory fits only on a large node."""
     names, cores, arrive, last = zip(*given, strict=True)
     return k8slab.Workload.from_frame(
-        {"pod": names, "cpu": cores, "memory": ["20Gi"] + ["1Gi"] * (len(given) - 1),
-         "arrival_ns": [at * S for at in arrive], "duration_ns": [last_s * S if last_s else NEVER for last_s in last]}
-    )  # fmt: skip
+        {
+            "pod": names,
+            "cpu": cores,
+            "memory": ["20Gi"] + ["1Gi"] * (len(given) - 1),
+            "arrival_ns": [at * S for at in arrive],
+            "duration_ns": [last_s * S if last_s else NEVER for last_s in last],
+        }
+    )
 
 
 @pytest.mark.parametrize("scoring", [False, True])
@@ -511,8 +532,9 @@ def test_capacity_for_evicted_pod_is_reserved(scoring):
     options = {"evict_bare_pods": True, "max_drain_parallelism": 2, "scoring": scoring}
     run = simulate(SMALL_AND_LARGE, pods, "15m", **options)
     assert steps(run, "time_ns", "action", "node") == [
-        (620 * S, "scale-down", "small-1"), (655 * S, "removed", "small-1"),
-    ]  # fmt: skip
+        (620 * S, "scale-down", "small-1"),
+        (655 * S, "removed", "small-1"),
+    ]
 
 
 @pytest.mark.parametrize("scoring", [False, True])
@@ -521,8 +543,10 @@ def test_evicted_pod_that_lost_its_capacity_triggers_early_scale_up(scoring):
     pods = pods_of(("base", 3, 0, 0), ("a", 1, 0, 0), ("late", 4.5, 622, 0))
     run = simulate(groups, pods, "15m", evict_bare_pods=True, scoring=scoring)
     assert steps(run, "time_ns", "action", "nodes")[:3] == [
-        (620 * S, "scale-down", 1), (630 * S, "scale-up", 1), (655 * S, "removed", 1),
-    ]  # fmt: skip
+        (620 * S, "scale-down", 1),
+        (630 * S, "scale-up", 1),
+        (655 * S, "removed", 1),
+    ]
     assert run.metrics["nodes_launched"][0] == 1
 
 
@@ -610,9 +634,11 @@ def test_hostname_anti_affinity_adds_one_node_per_pod_in_one_scale_up():
     web = (Requirement("app", "In", ("web",)),)
     apart = PodSpec(anti_affinity=(PodTerm(HOSTNAME, web, ("default",)),))
     pods = k8slab.Workload.of(
-        [f"web-{n}" for n in range(4)], [[500, 2**30, 1]] * 4, labels={"app": Codes.constant("web", 4)},
+        [f"web-{n}" for n in range(4)],
+        [[500, 2**30, 1]] * 4,
+        labels={"app": Codes.constant("web", 4)},
         specs=Codes.constant(apart, 4),
-    )  # fmt: skip
+    )
     run = simulate([NodeGroup(name="a", instance_type=FOUR, initial=1, max_size=9)], pods)
     assert steps(run, "action", "nodes")[0] == ("scale-up", 3)
     assert run.frames.pods["node"].nunique() == 4
@@ -642,11 +668,20 @@ def test_min_boot_times_match_earliest_joins():
 @pytest.mark.long
 def test_pod_stream_scales_up_and_down_deterministically():
     groups = [
-        NodeGroup(name="web", instance_type=InstanceType(
-            name="x", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot=Uniform("30s", "5m"),
-            launch_failure=0.1,
-        ), min_size=1, initial=2, max_size=20),
-    ]  # fmt: skip
+        NodeGroup(
+            name="web",
+            instance_type=InstanceType(
+                name="x",
+                resources={"cpu": 4, "memory": "16Gi"},
+                price_per_hour=0.2,
+                boot=Uniform("30s", "5m"),
+                launch_failure=0.1,
+            ),
+            min_size=1,
+            initial=2,
+            max_size=20,
+        ),
+    ]
     shapes = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": ["500m", 2], "memory": ["1Gi", "2Gi"]})
     stream = PodStream("batch", shapes, Poisson("20s"), Exponential("10m"))
     runs = [simulate(groups, stream, until="6h", evict_bare_pods=True, seed=3) for _ in range(2)]
@@ -676,11 +711,15 @@ def test_fast_forwarded_joins_and_scans_match_stepped_run(monkeypatch, every, le
     ]
     groups = [
         NodeGroup(
-            name=kind.name, instance_type=kind, min_size=least, initial=max(least, 1), max_size=15,
+            name=kind.name,
+            instance_type=kind,
+            min_size=least,
+            initial=max(least, 1),
+            max_size=15,
             labels={kind.name: "yes"},
         )
         for kind in kinds
-    ]  # fmt: skip
+    ]
     shapes = k8slab.Workload.from_frame({"pod": list("abc"), "cpu": ["900m", 2, 5], "memory": ["1Gi", "2Gi", "3Gi"]})
     stream = PodStream("batch", shapes, Poisson(every), Exponential("6m"))
     found, joined, scan_counts = [], Counter(), []
@@ -715,27 +754,42 @@ def test_fast_forwarded_joins_and_scans_match_stepped_run(monkeypatch, every, le
         ({"utilization_threshold": 1.5}, InputError, "utilization_threshold=1.5; expected a number from 0 to 1"),
         ({"max_nodes_total": -1}, InputError, "max_nodes_total=-1; expected an integer"),
         ({"groups": []}, InputError, "no node groups"),
-        ({"groups": NodeGroup(name="web", instance_type=FOUR)}, InputError,
-         "groups: a single NodeGroup; expected a list of NodeGroups"),
-        ({"expander": "priority", "priorities": {1: "spot-.*"}}, InputError,
-         "priority 1: 'spot-.*'; expected a list of regular expressions"),
-        ({"expander": "priority", "priorities": {1: [3]}}, InputError,
-         "priority 1 contains 3; expected a list of regular"),
+        (
+            {"groups": NodeGroup(name="web", instance_type=FOUR)},
+            InputError,
+            "groups: a single NodeGroup; expected a list of NodeGroups",
+        ),
+        (
+            {"expander": "priority", "priorities": {1: "spot-.*"}},
+            InputError,
+            "priority 1: 'spot-.*'; expected a list of regular expressions",
+        ),
+        (
+            {"expander": "priority", "priorities": {1: [3]}},
+            InputError,
+            "priority 1 contains 3; expected a list of regular",
+        ),
         ({"expander": "priority", "priorities": {"--1": ["a"]}}, InputError, "'--1'; expected an integer"),
         ({"expander": "priority", "priorities": ["spot"]}, InputError, r"priorities: \['spot'\]; expected a mapping"),
         ({"expander": None}, InputError, "expander: None; expected a list of names from least-waste, "),
         ({"expander": []}, InputError, "expander is empty; expected names from least-waste, "),
         ({"expendable_pods_priority_cutoff": "low"}, InputError, "cutoff is 'low'; expected an integer"),
-        ({"scale_down": "off"}, InputError,
-         "autoscaler 'cluster-autoscaler': scale_down: 'off'; expected True or False"),
+        (
+            {"scale_down": "off"},
+            InputError,
+            "autoscaler 'cluster-autoscaler': scale_down: 'off'; expected True or False",
+        ),
         ({"name": 3}, InputError, "name: 3; expected a string"),
         ({"max_unready_percent": "45%"}, InputError, "max_unready_percent='45%'; expected a number from 0 to 100"),
         ({"ok_unready": -1}, InputError, "ok_unready=-1; expected an integer"),
         ({"groups": [{"name": "a", "instance_type": "general-3"}]}, InputError, "did you mean .general-"),
-        ({"groups": [{"name": "a", "instance_type": "general-4", "min_size": 3, "max_size": 2}]}, InputError,
-         "group 'a': .*min_size=3 is above max_size=2"),
+        (
+            {"groups": [{"name": "a", "instance_type": "general-4", "min_size": 3, "max_size": 2}]},
+            InputError,
+            "group 'a': .*min_size=3 is above max_size=2",
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_autoscaler_options_are_rejected(given, error, message):
     with pytest.raises(error, match=message):
         ClusterAutoscaler(**{"groups": [NodeGroup(name="web", instance_type=FOUR)], **given})
@@ -772,9 +826,12 @@ def test_unhealthy_cluster_halts_autoscaler_at_next_scan_during_pod_stream():
     dark = ListedFailures(events=[{"node": f"web-{k}", "at": "5m", "duration": "15m"} for k in range(4, 8)])
     shapes = k8slab.Workload.from_frame({"pod": ["a"], "cpu": ["10m"], "memory": ["1Mi"]})
     run = k8slab.Simulation(
-        cluster_of(groups), PodStream("batch", shapes, Poisson("1s"), Exponential("5s")), faults=[dark],
-        autoscalers=[ClusterAutoscaler(groups=groups, scan_interval="30s")], health=Health(node_eviction_rate=0),
-    ).run("10m")  # fmt: skip
+        cluster_of(groups),
+        PodStream("batch", shapes, Poisson("1s"), Exponential("5s")),
+        faults=[dark],
+        autoscalers=[ClusterAutoscaler(groups=groups, scan_interval="30s")],
+        health=Health(node_eviction_rate=0),
+    ).run("10m")
     assert run.frames.health["time_ns"].max() == 350 * S
     assert steps(run, "action", "time_ns") == [("halt", 360 * S)]
 
@@ -783,9 +840,9 @@ def test_halt_resets_unneeded_time():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=8)]
     dark = ListedFailures(events=[{"node": f"web-{k}", "at": "5m", "duration": "15m"} for k in range(5)])
     app = Deployment("app", ONE_CORE, replicas=9)
-    run = k8slab.Simulation(
-        cluster_of(groups), app, autoscalers=[ClusterAutoscaler(groups=groups)], faults=[dark]
-    ).run("40m")
+    run = k8slab.Simulation(cluster_of(groups), app, autoscalers=[ClusterAutoscaler(groups=groups)], faults=[dark]).run(
+        "40m"
+    )
     (halt, _), (resume, back_ns), (first, gone_ns) = steps(run, "action", "time_ns")[:3]
     assert (halt, resume, first[:10]) == ("halt", "resume", "scale-down")
     assert gone_ns - back_ns > 600 * S
@@ -795,9 +852,11 @@ def test_required_unneeded_time_depends_on_current_readiness():
     groups = [NodeGroup(name="web", instance_type=FOUR, initial=4)]
     faults = [ListedFailures(events=[{"node": f"web-{k}", "at": "5m", "duration": f"{4 + 6 * k}m"} for k in (0, 1)])]
     run = k8slab.Simulation(
-        cluster_of(groups), Deployment("app", ONE_CORE, replicas=0), autoscalers=[ClusterAutoscaler(groups=groups)],
+        cluster_of(groups),
+        Deployment("app", ONE_CORE, replicas=0),
+        autoscalers=[ClusterAutoscaler(groups=groups)],
         faults=faults,
-    ).run("1h")  # fmt: skip
+    ).run("1h")
     began = run.frames.node_scaling.query("action == 'scale-down-empty'").set_index("node")["time_ns"] // S
     # All nodes are unneeded from 10 s. web-0 recovers in time. web-1 recovers at 15 minutes and is removed immediately.
     assert began.to_dict() == {"web-0": 620, "web-1": 900, "web-2": 620, "web-3": 620}
@@ -823,8 +882,11 @@ def test_removed_failed_node_is_no_longer_shown_as_unreachable():
     # The drain fails because no kubelet terminates the pods. The node then counts as empty and is removed after 20
     # minutes.
     assert steps(run, "action", "node") == [
-        ("scale-down", "web-0"), ("scale-down-failed", "web-0"), ("scale-down-empty", "web-0"), ("removed", "web-0"),
-    ]  # fmt: skip
+        ("scale-down", "web-0"),
+        ("scale-down-failed", "web-0"),
+        ("scale-down-empty", "web-0"),
+        ("removed", "web-0"),
+    ]
     assert run.metrics["unavailable_mean"][0] < 1.0
     (held,) = [patch for patch in run.plot.failures().patches if patch.get_label() == "marked unreachable"]
     assert held.get_data().values.tolist() == [0, 1, 0]
@@ -863,9 +925,10 @@ def test_mean_count_averages_over_bins():
 def test_scenario_configures_cluster_autoscaler():
     groups = [{"name": "web", "instance_type": "general-4", "initial": 1}]
     flags = {
-        "scale_down_unready_enabled": False, "ignore_daemonsets_utilization": True,
+        "scale_down_unready_enabled": False,
+        "ignore_daemonsets_utilization": True,
         "ignore_mirror_pods_utilization": True,
-    }  # fmt: skip
+    }
     scenario = build_scenario(
         {
             "cluster": {"groups": groups},

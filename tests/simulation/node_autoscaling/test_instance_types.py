@@ -52,9 +52,15 @@ def test_csv_and_toml_load_the_same_type(tmp_path):
 
 def test_saved_catalog_round_trips(tmp_path):
     odd = InstanceType(
-        name="odd", resources={"cpu": 4, "memory": 2**33}, price_per_hour=0.5, labels={"disk": "ssd", "spot": ""},
-        taints=["gpu:NoSchedule", "a=b:NoExecute"], boot=90, launch_failure=0.25, limit=3,
-    )  # fmt: skip
+        name="odd",
+        resources={"cpu": 4, "memory": 2**33},
+        price_per_hour=0.5,
+        labels={"disk": "ssd", "spot": ""},
+        taints=["gpu:NoSchedule", "a=b:NoExecute"],
+        boot=90,
+        launch_failure=0.25,
+        limit=3,
+    )
     types = [*InstanceCatalogue.example().values(), odd]
     file = tmp_path / "types.csv"
     InstanceCatalogue(types).save(file)
@@ -172,10 +178,13 @@ def test_invalid_node_group_is_rejected(given, message):
         (lambda: cluster_of(NodeGroup(name="g", instance_type=SMALL)), InputError, "groups: a single NodeGroup"),
         (lambda: InstanceCatalogue(["small"]), InputError, "types contains 'small'; expected a list of InstanceTypes"),
         (lambda: InstanceCatalogue.load(None), InputError, "cannot read the catalogue None: expected a file path"),
-        (lambda: InstanceCatalogue([SMALL]).save("/no/such/folder/types.csv"), OutputError,
-         "cannot write the catalogue to '/no/such/folder/types.csv': No such file or directory"),
+        (
+            lambda: InstanceCatalogue([SMALL]).save("/no/such/folder/types.csv"),
+            OutputError,
+            "cannot write the catalogue to '/no/such/folder/types.csv': No such file or directory",
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_instance_type_or_catalog_is_rejected(make, error, message):
     with pytest.raises(error, match=message):
         make()

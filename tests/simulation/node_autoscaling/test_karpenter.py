@@ -52,9 +52,10 @@ def simulate(pools, parts, until="30m", health=None, seed=0, faults=(), policy="
     pools = [pools] if isinstance(pools, dict) else pools
     pools = [
         NodePool(**{"instance_types": [TWO, FOUR, EIGHT], "initial": {"two": 1}, **pool})
-        if isinstance(pool, dict) else pool
+        if isinstance(pool, dict)
+        else pool
         for pool in pools
-    ]  # fmt: skip
+    ]
     autoscaler = Karpenter(node_pools=pools, **options)
     cluster = cluster_of(autoscaler.groups)
     run = k8slab.Simulation(
@@ -142,11 +143,15 @@ def test_a_batch_gets_the_cheapest_type_that_holds_all_its_pods():
 
 def test_batch_stays_open_while_pods_arrive_up_to_ten_seconds():
     pods = k8slab.Workload.from_frame(
-        {"pod": [f"p{n}" for n in range(60)], "cpu": ["500m"] * 60, "memory": ["1Gi"] * 60,
-         "arrival_ns": [n * S // 2 for n in range(60)]}
-    )  # fmt: skip
+        {
+            "pod": [f"p{n}" for n in range(60)],
+            "cpu": ["500m"] * 60,
+            "memory": ["1Gi"] * 60,
+            "arrival_ns": [n * S // 2 for n in range(60)],
+        }
+    )
     run = simulate({"budgets": ()}, pods, until="90s")
-    ups = sorted({at for at, in steps(run, "time_ns", actions=["scale-up"])})
+    ups = sorted({at for (at,) in steps(run, "time_ns", actions=["scale-up"])})
     # The first unschedulable pod arrives at 2 s, followed by one every 0.5 s until 29.5 s.
     assert ups == [12 * S, 22 * S, 30_500_000_000]
 
@@ -186,10 +191,11 @@ def test_launch_failure_falls_back_to_next_cheapest_type():
     pool = {"instance_types": [TWO, rare, EIGHT], "budgets": ()}
     run = simulate(pool, Deployment("app", {"cpu": "3", "memory": "1Gi"}, replicas=1), until="3m")
     assert steps(run, "time_ns", "action", "group", actions=["scale-up", "scale-up-failed"]) == [
-        (S, "scale-up-failed", "default.rare"), (S, "scale-up", "default.eight"),
-    ]  # fmt: skip
+        (S, "scale-up-failed", "default.rare"),
+        (S, "scale-up", "default.eight"),
+    ]
     alone = simulate({**pool, "instance_types": [TWO, rare]}, Deployment("app", {"cpu": "3", "memory": "1Gi"}), "11m")
-    failed = [at // S for at, in steps(alone, "time_ns", actions=["scale-up-failed"])]
+    failed = [at // S for (at,) in steps(alone, "time_ns", actions=["scale-up-failed"])]
     # The type is not retried for three minutes, however often the pod is considered.
     assert failed == [1, 181, 361, 541] or all(b - a >= 180 for a, b in pairwise(failed))
     assert 2 <= len(failed) <= 4
@@ -199,14 +205,14 @@ def test_types_at_their_limit_are_skipped():
     few = kind(4, 0.2, limit=1)
     pool = {"instance_types": [TWO, few, EIGHT], "budgets": ()}
     run = simulate(pool, Deployment("app", {"cpu": "3", "memory": "1Gi"}, replicas=3), until="5m")
-    launched = [group for group, in steps(run, "group", actions=["scale-up"])]
+    launched = [group for (group,) in steps(run, "group", actions=["scale-up"])]
     assert sorted(launched) in (["default.eight", "default.eight"], ["default.eight", "default.four"])
 
 
 def test_daemon_sets_count_as_overhead_and_must_fit():
     agent = DaemonSet("agent", {"cpu": "500m", "memory": "100Mi"})
     run = simulate({"initial": {"four": 1}}, [agent, Deployment("app", {"cpu": "4", "memory": "1Gi"})], until="5m")
-    assert [group for group, in steps(run, "group", actions=["scale-up"])] == ["default.eight"]
+    assert [group for (group,) in steps(run, "group", actions=["scale-up"])] == ["default.eight"]
     big = DaemonSet("big", {"cpu": "3", "memory": "1Gi"})
     with pytest.raises(InputError, match=r"'default.two': instance type 'two' is too small for DaemonSet 'big'"):
         simulate({}, [big])
@@ -235,7 +241,7 @@ def test_empty_node_is_deleted_after_validation():
     # Its pods run from 31 s to 331 s. The next poll is at 340 s, and validation follows 15 s later.
     assert decisions(run, "time_ns", "method", "reason", "decision", "node") == [
         (355 * S, "emptiness", "Empty", "delete", "default.eight-0"),
-    ]  # fmt: skip
+    ]
     assert run.frames.node_intervals["ended_s"].tolist() == [1200.0, 355.0]
 
 
@@ -244,7 +250,7 @@ def test_consolidate_after_counts_from_the_last_pod():
     stays = Deployment("stays", ONE_CORE, replicas=2)
     pool = {"consolidation_policy": "WhenEmpty", "consolidate_after": "2m"}
     run = simulate(pool, [stays, job], until="20m")
-    assert [at // S for at, in decisions(run, "time_ns")] == [460 + 15]
+    assert [at // S for (at,) in decisions(run, "time_ns")] == [460 + 15]
     never = simulate({"consolidate_after": "Never"}, [stays, job], until="20m")
     assert decisions(never, "time_ns") == []
 
@@ -258,7 +264,7 @@ def oversized_pool(**pool):
 
 def test_consolidation_replaces_or_removes_underutilized_nodes():
     run = simulate(*oversized_pool(), until="1h")
-    methods = {method for method, in decisions(run, "method")}
+    methods = {method for (method,) in decisions(run, "method")}
     assert methods & {"multi-node consolidation", "single-node consolidation"}
     left = run.frames.node_intervals.query("end == 'still there'")
     assert left["instance_type"].tolist() == ["four"]
@@ -298,8 +304,13 @@ def test_when_empty_and_balanced_policies_restrict_consolidation():
     pool, parts = oversized_pool(consolidation_policy="Balanced")
     assert len(decisions(simulate(pool, parts, until="1h"), "method"))
     # Four pods run on an 8-core node at 0.39. The smaller type saves too little to justify the disruption.
-    pool = {"initial": {"eight": 1}, "budgets": UNLIMITED_BUDGET, "consolidation_policy": "Balanced", "balanced_k": 0.5,
-            "instance_types": [kind(8, 0.39), kind(4, 0.36)]}  # fmt: skip
+    pool = {
+        "initial": {"eight": 1},
+        "budgets": UNLIMITED_BUDGET,
+        "consolidation_policy": "Balanced",
+        "balanced_k": 0.5,
+        "instance_types": [kind(8, 0.39), kind(4, 0.36)],
+    }
     kept = simulate(pool, Deployment("web", ONE_CORE, replicas=4), until="20m")
     assert decisions(kept, "method") == []
     assert kept.frames.disruptions["detail"].str.contains("Balanced: score").any()
@@ -314,7 +325,7 @@ def test_node_budgets_block_consolidation_by_schedule_and_reason():
     shut = NodeBudget(nodes="0", schedule="0 * * * *", duration="30m")
     pool, parts = oversized_pool(budgets=[shut, *UNLIMITED_BUDGET])
     later = simulate(pool, parts, until="50m")
-    assert min(at for at, in decisions(later, "time_ns")) >= 30 * 60 * S
+    assert min(at for (at,) in decisions(later, "time_ns")) >= 30 * 60 * S
     only_empty = NodeBudget(nodes="0", reasons=["Underutilized"])
     pool, parts = oversized_pool(budgets=[only_empty, *UNLIMITED_BUDGET])
     assert decisions(simulate(pool, parts, until="30m"), "method") == []
@@ -348,7 +359,7 @@ def test_capacity_is_reserved_for_pods_recreated_after_termination(kind):
     pods = k8slab.Workload.from_frame(four) if kind is None else kind("db", ONE_CORE, replicas=4)
     run = simulate({"instance_types": [TWO, FOUR], "initial": {"four": 4}, "budgets": ()}, pods, until="5m")
     # Three nodes are removed. The last one is not replaced by a smaller one while their pods are moving to it.
-    assert [method for method, in decisions(run, "method")] == ["multi-node consolidation"] * 3
+    assert [method for (method,) in decisions(run, "method")] == ["multi-node consolidation"] * 3
     assert run.metrics["nodes_launched"][0] == 0
 
 
@@ -389,7 +400,7 @@ def test_nodes_are_reconsidered_when_budgeted_pods_become_ready():
     web = Deployment("web", ONE_CORE, replicas=2, startup="6m")
     run = simulate({"initial": {"eight": 2}, "budgets": UNLIMITED_BUDGET}, web, until="10m", health=one)
     # The only event is that the pods become ready at 360 s. Validation takes another 15 s.
-    assert min(at for at, in decisions(run, "time_ns")) == 375 * S
+    assert min(at for (at,) in decisions(run, "time_ns")) == 375 * S
 
 
 def test_do_not_disrupt_protects_pods_and_nodes():
@@ -398,7 +409,7 @@ def test_do_not_disrupt_protects_pods_and_nodes():
     )
     pool = {"initial": {"eight": 2}, "budgets": UNLIMITED_BUDGET}
     run = simulate(pool, pods, policy="first-fit")
-    gone = {node for node, in decisions(run, "node")}
+    gone = {node for (node,) in decisions(run, "node")}
     home = run.frames.pods.set_index("pod").loc["a", "node"]
     assert home not in gone
     assert run.frames.disruptions.query("node == @home")["detail"].str.contains("do-not-disrupt: a").any()
@@ -440,10 +451,12 @@ def test_blocked_node_is_removed_after_termination_grace_period():
     ("budgets", "launched"),
     # Pods that can never be evicted, or have two budgets, get no new capacity. Others get it once, and it is kept.
     [
-        ([{"max_unavailable": 0}], 0), ([{"min_available": "100%"}], 0), ([{"min_available": 1}] * 2, 0),
+        ([{"max_unavailable": 0}], 0),
+        ([{"min_available": "100%"}], 0),
+        ([{"min_available": 1}] * 2, 0),
         ([{"min_available": 4}], 2),
     ],
-)  # fmt: skip
+)
 def test_blocked_drain_launches_no_duplicate_nodes(budgets, launched):
     held = Health(budgets=[DisruptionBudget(name=f"{n}", workload="web", **one) for n, one in enumerate(budgets)])
     pool = {"instance_types": [TWO], "expire_after": "10m", "initial": {"two": 2}, "budgets": ()}
@@ -464,7 +477,7 @@ def test_node_is_kept_if_replacement_never_registers():
     pool, parts = oversized_pool(instance_types=[kind(4, 0.2, boot="1h"), EIGHT])
     run = simulate(pool, parts, until="40m", registration="5m")
     assert ("failed", "its replacement did not register in time") in decisions(run, "decision", "detail")
-    assert run.metrics["pods_evicted"][0] == 0 or "delete" in {d for d, in decisions(run, "decision")}
+    assert run.metrics["pods_evicted"][0] == 0 or "delete" in {d for (d,) in decisions(run, "decision")}
     assert not [t for t in run._world.state.node_taints(0) if t.key == "karpenter.sh/disrupted"] or (
         run.frames.disruptions["decision"].iloc[-1] == "replace"
     )
@@ -475,8 +488,12 @@ def test_launch_is_retried_after_registration_timeout():
     run = simulate({"instance_types": [slow]}, Deployment("web", ONE_CORE, replicas=3), "12m", registration="5m")
     ups = steps(run, "time_ns", "action", actions=["scale-up", "scale-up-failed"])
     assert [(at // S, what) for at, what in ups] == [
-        (1, "scale-up"), (310, "scale-up-failed"), (311, "scale-up"), (620, "scale-up-failed"), (621, "scale-up"),
-    ]  # fmt: skip
+        (1, "scale-up"),
+        (310, "scale-up-failed"),
+        (311, "scale-up"),
+        (620, "scale-up-failed"),
+        (621, "scale-up"),
+    ]
 
 
 # -- inter-pod constraints ---------------------------------------------------------------------------------------
@@ -556,7 +573,7 @@ def test_pod_stream_scales_up_and_down_deterministically():
     assert first.frames.node_intervals.equals(again.frames.node_intervals)
     assert first.frames.disruptions.equals(again.frames.disruptions)
     assert first.metrics["nodes_removed"][0] > 3
-    assert {"emptiness"} <= {method for method, in decisions(first, "method")}
+    assert {"emptiness"} <= {method for (method,) in decisions(first, "method")}
     assert first.frames.node_scaling["reason"].str.contains("cheapest that can be had of").any()
 
 
@@ -575,9 +592,14 @@ def test_fast_forward_matches_stepped_run(seed, batch, poll, boot):
         with pytest.MonkeyPatch.context() as patch:
             steps = count_steps(patch, fast_forward=fast_forward)
             run = simulate_stream(
-                seed, "30m", every="9s", extra=[slow_to_come], expire_after="22m", consolidate_after="1m",
+                seed,
+                "30m",
+                every="9s",
+                extra=[slow_to_come],
+                expire_after="22m",
+                consolidate_after="1m",
                 karpenter={"batch_idle": batch[0], "batch_max": batch[1], "poll": poll},
-            )  # fmt: skip
+            )
         tables = ("pods", "node_intervals", "node_scaling", "disruptions", "events", "healing")
         frames.append([len(steps), *(getattr(run.frames, name).to_csv() for name in tables)])
     assert frames[0][0] < 0.8 * frames[1][0]
@@ -622,8 +644,11 @@ def test_karpenter_works_with_node_failures():
 @pytest.mark.parametrize(
     ("given", "error", "message"),
     [
-        ({"consolidation_policy": "WhenUnderutilized"}, UnknownName,
-         "unknown consolidation policy 'WhenUnderutilized'; did you mean 'WhenEmptyOrUnderutilized'"),
+        (
+            {"consolidation_policy": "WhenUnderutilized"},
+            UnknownName,
+            "unknown consolidation policy 'WhenUnderutilized'; did you mean 'WhenEmptyOrUnderutilized'",
+        ),
         ({"consolidate_after": "soon"}, InputError, "node pool 'default': consolidate_after"),
         ({"expire_after": 0}, InputError, "node pool 'default': expire_after"),
         ({"weight": 101}, InputError, "weight=101; expected an integer from 0 to 100"),
@@ -631,12 +656,21 @@ def test_karpenter_works_with_node_failures():
         ({"balanced_k": 3}, InputError, "balanced_k=3 requires consolidation_policy='Balanced'"),
         ({"limits": {"cpu": -1}}, InputError, "limits, cpu"),
         ({"budgets": [{"nodes": "1O%"}]}, InputError, "node pool 'default': budget of '1O%' nodes"),
-        ({"budgets": [{"nodes": "1", "schedule": "@dayly", "duration": "1h"}]}, InputError,
-         "schedule '@dayly': found 1 fields; expected five"),
-        ({"budgets": [{"nodes": "1", "schedule": "0 25 * * *", "duration": "1h"}]}, InputError,
-         "hour: '25' is reversed or out of range"),
-        ({"budgets": [{"nodes": "1", "schedule": "@daily"}]}, InputError,
-         "expected both schedule and duration, or neither"),
+        (
+            {"budgets": [{"nodes": "1", "schedule": "@dayly", "duration": "1h"}]},
+            InputError,
+            "schedule '@dayly': found 1 fields; expected five",
+        ),
+        (
+            {"budgets": [{"nodes": "1", "schedule": "0 25 * * *", "duration": "1h"}]},
+            InputError,
+            "hour: '25' is reversed or out of range",
+        ),
+        (
+            {"budgets": [{"nodes": "1", "schedule": "@daily"}]},
+            InputError,
+            "expected both schedule and duration, or neither",
+        ),
         ({"budgets": [{"reasons": ["Emtpy"]}]}, UnknownName, "unknown reason 'Emtpy'; did you mean 'Empty'"),
         ({"budgets": [{"node": "1"}]}, UnknownName, "unknown key 'node'; did you mean 'nodes'"),
         ({"budgets": ["10%"]}, InputError, "budgets contains '10%'; expected a NodeBudget or a mapping"),
@@ -651,7 +685,7 @@ def test_karpenter_works_with_node_failures():
         ({"initial": {"general-4": "2"}}, InputError, "initial, general-4 is '2'; expected an integer from 0"),
         ({"limits": ["cpu"]}, InputError, r"limits: \['cpu'\]; expected a mapping"),
     ],
-)  # fmt: skip
+)
 def test_invalid_node_pool_is_rejected(given, error, message):
     with pytest.raises(error, match=message):
         NodePool(**given)
@@ -666,17 +700,23 @@ def test_invalid_node_pool_is_rejected(given, error, message):
         ({"node_pools": [{"nam": "a"}]}, UnknownName, "unknown key 'nam'; did you mean 'name'"),
         ({"node_pools": ["default"]}, InputError, "node_pools contains 'default'; expected a NodePool"),
         ({"node_pools": [{"instance_types": ["general-3"]}]}, InputError, "did you mean .general-"),
-        ({"node_pools": [{"initial": {"general-5": 1}}]}, InputError,
-         "node pool 'default': .*unknown instance type 'general-5'"),
-        ({"node_pools": [{"taints": 3}]}, InputError,
-         'taints: 3; expected a list of strings such as "key=value:NoSchedule"'),
+        (
+            {"node_pools": [{"initial": {"general-5": 1}}]},
+            InputError,
+            "node pool 'default': .*unknown instance type 'general-5'",
+        ),
+        (
+            {"node_pools": [{"taints": 3}]},
+            InputError,
+            'taints: 3; expected a list of strings such as "key=value:NoSchedule"',
+        ),
         ({"evict_bare_pods": "no"}, InputError, "evict_bare_pods: 'no'; expected True or False"),
         ({"batch_idle": "20s"}, InputError, "batch_idle='20s' is above batch_max='10s'"),
         ({"poll": 0}, InputError, "poll"),
         ({"preference_policy": "ignore"}, UnknownName, "preference policy 'ignore'; did you mean 'Ignore'"),
         ({"starts": "monday"}, InputError, "starts='monday'; expected a date such as"),
     ],
-)  # fmt: skip
+)
 def test_invalid_karpenter_options_are_rejected(given, error, message):
     with pytest.raises(error, match=message):
         Karpenter(**given)
@@ -688,8 +728,14 @@ def test_limit_on_unknown_resource_is_rejected():
 
 
 def test_scenario_configures_karpenter():
-    pools = [{"name": "general", "instance_types": ["general-4", "general-8"], "initial": {"general-4": 1},
-              "budgets": [{"nodes": "20%", "schedule": "@daily", "duration": "8h"}]}]  # fmt: skip
+    pools = [
+        {
+            "name": "general",
+            "instance_types": ["general-4", "general-8"],
+            "initial": {"general-4": 1},
+            "budgets": [{"nodes": "20%", "schedule": "@daily", "duration": "8h"}],
+        }
+    ]
     table = {
         "cluster": {"node_pools": pools},
         "deployment": [{"name": "app", "requests": {"cpu": "1", "memory": "1Gi"}, "replicas": 9}],

@@ -185,10 +185,14 @@ def test_autoscalers_with_equal_flags_share_a_controller():
         (lambda: HorizontalAutoscaler("web", -1), "min_replicas=-1; expected an integer, 0 or more"),
         (lambda: HorizontalAutoscaler("web", 0, 2), "min_replicas=0 needs an Object or External metric"),
         (lambda: HorizontalAutoscaler("web", metrics=[]), "autoscaler 'web': metrics is empty; expected at least one"),
-        (lambda: HorizontalAutoscaler("web", metrics=[{"kind": "Resorce", "utilization": 5}]),
-         "autoscaler 'web': unknown metric kind 'Resorce'; did you mean 'Resource'"),
-        (lambda: HorizontalAutoscaler("web", metrics=[{"utilisation": 5}]),
-         "unknown key 'utilisation'; did you mean 'utilization'"),
+        (
+            lambda: HorizontalAutoscaler("web", metrics=[{"kind": "Resorce", "utilization": 5}]),
+            "autoscaler 'web': unknown metric kind 'Resorce'; did you mean 'Resource'",
+        ),
+        (
+            lambda: HorizontalAutoscaler("web", metrics=[{"utilisation": 5}]),
+            "unknown key 'utilisation'; did you mean 'utilization'",
+        ),
         (lambda: Metric(), "Resource metric: got no target; expected exactly one of utilization, average"),
         (lambda: Metric(kind="Pods", name="x", source=1, value=5), "Pods metric: got value=5; expected exactly one of"),
         (lambda: Metric(kind="Pods", average=5), "name='', source=None; both are required"),
@@ -198,10 +202,14 @@ def test_autoscalers_with_equal_flags_share_a_controller():
         (lambda: HorizontalAutoscaler("web", scale_up={"window": "2h"}), "window='2h'; expected 0s to 1h"),
         (lambda: HorizontalAutoscaler("web", scale_up={"window": "1.5s"}), "expected whole seconds"),
         (lambda: HorizontalAutoscaler("web", scale_up={"tolerance": -1}), "tolerance=-1; expected a fraction"),
-        (lambda: HorizontalAutoscaler("web", scale_up={"policies": [Policy(type="Pod", value=1, period=9)]}),
-         "unknown scaling policy type 'Pod'; did you mean 'Pods'"),
-        (lambda: HorizontalAutoscaler("web", scale_up={"policies": [{"type": "Pods", "value": 1, "period": "1h"}]}),
-         "period='1h'; expected 1s to 30m"),
+        (
+            lambda: HorizontalAutoscaler("web", scale_up={"policies": [Policy(type="Pod", value=1, period=9)]}),
+            "unknown scaling policy type 'Pod'; did you mean 'Pods'",
+        ),
+        (
+            lambda: HorizontalAutoscaler("web", scale_up={"policies": [{"type": "Pods", "value": 1, "period": "1h"}]}),
+            "period='1h'; expected 1s to 30m",
+        ),
         (lambda: HorizontalAutoscaler("web", scale_up={"policies": [{"type": "Pods"}]}), "policies: .*missing"),
         (lambda: HorizontalAutoscaler("web", scale_up=3), "scale_up: 3; expected a ScalingBehavior or a mapping"),
         (lambda: AutoscalerFlags(period="-15s"), "flags, period: '-15s' is negative"),
@@ -210,10 +218,14 @@ def test_autoscalers_with_equal_flags_share_a_controller():
         (lambda: ThresholdAutoscaler("web", target_cpu="70"), "target_cpu='70'; expected a percentage above 0"),
         (lambda: ThresholdAutoscaler(3), "deployment: 3; expected a string"),
         (lambda: AutoscalerFlags(tolerance="0.1"), "flags: tolerance='0.1'; expected a fraction"),
-        (lambda: HorizontalAutoscaler("web", metrics=Metric(utilization=5)),
-         "metrics: a single Metric; expected a list"),
-        (lambda: HorizontalAutoscaler("web", scale_up={"policies": [{"type": "Pods", "value": "1", "period": 9}]}),
-         "policy Pods: value is '1'; expected an integer"),
+        (
+            lambda: HorizontalAutoscaler("web", metrics=Metric(utilization=5)),
+            "metrics: a single Metric; expected a list",
+        ),
+        (
+            lambda: HorizontalAutoscaler("web", scale_up={"policies": [{"type": "Pods", "value": "1", "period": 9}]}),
+            "policy Pods: value is '1'; expected an integer",
+        ),
         (lambda: run([HorizontalAutoscaler("web", scale_up={"policies": []})]), "policies=.*; expected at least one"),
         (lambda: Metric(utilization=float("nan")), "utilization=nan; expected a whole percentage"),
         (lambda: Series(1, swing=2), "series: swing=2; expected a number from 0 to 1"),
@@ -223,7 +235,7 @@ def test_autoscalers_with_equal_flags_share_a_controller():
         (lambda: run(["web"]), "autoscalers contains an item of type str; expected HorizontalAutoscaler, .* or"),
         (lambda: run(HorizontalAutoscaler("web")), "autoscalers: a single HorizontalAutoscaler; expected a list"),
     ],
-)  # fmt: skip
+)
 def test_invalid_autoscaler_options_are_rejected(make, message):
     with pytest.raises(InputError, match=message):
         make()
@@ -247,7 +259,10 @@ def test_scenario_configures_horizontal_autoscaler():
         **SCENARIO,
         "autoscaler": [
             {
-                "kind": "horizontal", "deployment": "web", "min_replicas": 2, "max_replicas": 8,
+                "kind": "horizontal",
+                "deployment": "web",
+                "min_replicas": 2,
+                "max_replicas": 8,
                 "metrics": [
                     {"utilization": 50},
                     {"kind": "External", "name": "queue", "average": "30", "source": {"mean": 60, "swing": 0.5}},
@@ -256,14 +271,16 @@ def test_scenario_configures_horizontal_autoscaler():
                 "flags": {"period": "30s"},
             }
         ],
-    }  # fmt: skip
+    }
     (autoscaler,) = build_scenario(table).simulation.autoscalers
     assert autoscaler == HorizontalAutoscaler(
-        "web", 2, 8,
+        "web",
+        2,
+        8,
         [Metric(utilization=50), Metric(kind="External", name="queue", average="30", source=Series(60, swing=0.5))],
         scale_down=ScalingBehavior(window="1m", policies=[Policy(type="Pods", value=1, period="60s")]),
         flags=AutoscalerFlags(period="30s"),
-    )  # fmt: skip
+    )
     for change, message in (
         ({"min_replicas": 9}, r"scenario, \[\[autoscaler\]\] 1: .*min_replicas=9 is above max_replicas=8"),
         ({"kind": "horizonal"}, "unknown kind 'horizonal'; did you mean 'horizontal'"),

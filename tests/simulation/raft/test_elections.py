@@ -104,9 +104,10 @@ SPLIT_VOTES = {
 
 
 @pytest.mark.parametrize(
-    "size", [size if size in ((3, 1), (5, 1)) else pytest.param(size, marks=pytest.mark.long) for size in SPLIT_VOTES],
+    "size",
+    [size if size in ((3, 1), (5, 1)) else pytest.param(size, marks=pytest.mark.long) for size in SPLIT_VOTES],
     ids=str,
-)  # fmt: skip
+)
 def test_split_vote_rate_matches_formula(size):
     for delay, percent in zip(DELAYS, SPLIT_VOTES[size], strict=True):
         assert 100 * split_probability(*size, delay) == pytest.approx(percent, abs=0.006)

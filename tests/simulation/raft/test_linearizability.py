@@ -146,8 +146,15 @@ def register_history(*rows):
         (False, [(1, "write", 1, None, 0, 1), (2, "cas", (1, 2), True, 2, 9), (3, "cas", (1, 3), True, 2, 9)]),
         (True, [(1, "write", 1, None, 0, 1), (2, "cas", (1, 2), True, 2, 9), (3, "cas", (1, 3), False, 2, 9)]),
         # The second write of 5 changes nothing at first, but explains the read if it is done after the 6.
-        (True, [(1, "write", 5, None, 0, 1), (1, "write", 5, None, 2, 10), (2, "write", 6, None, 3, 9),
-                (3, "read", None, 5, 11, 12)]),
+        (
+            True,
+            [
+                (1, "write", 5, None, 0, 1),
+                (1, "write", 5, None, 2, 10),
+                (2, "write", 6, None, 3, 9),
+                (3, "read", None, 5, 11, 12),
+            ],
+        ),
         # A write that never returned may take effect late, or not at all.
         (True, [(1, "write", 1, None, 0, None), (2, "read", None, (), 5, 6), (2, "read", None, 1, 7, 8)]),
         (False, [(1, "write", 1, None, 5, None), (2, "read", None, 1, 1, 2)]),

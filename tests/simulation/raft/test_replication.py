@@ -97,9 +97,7 @@ SETUPS = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.long] * (name != "loss")) for name in SETUPS]
-)
+@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.long] * (name != "loss")) for name in SETUPS])
 def test_compiled_model_matches_core_distribution(name):
     """Two-sample Kolmogorov-Smirnov over writes far enough apart to be independent."""
     setup = SETUPS[name]
@@ -154,10 +152,14 @@ def test_scaling_trends_match_thesis_figure():
 
 
 @given(
-    seed=st.integers(0, 2**63), members=st.integers(1, 7), clients=st.integers(1, 20),
-    loss=st.sampled_from([0.0, 0.1, 0.5]), disk=st.sampled_from([(0.1, 0.1), (0.0, 4.0)]),
-    max_inflight=st.sampled_from([1, 2, 256]), parallel_write=st.booleans(),
-)  # fmt: skip
+    seed=st.integers(0, 2**63),
+    members=st.integers(1, 7),
+    clients=st.integers(1, 20),
+    loss=st.sampled_from([0.0, 0.1, 0.5]),
+    disk=st.sampled_from([(0.1, 0.1), (0.0, 4.0)]),
+    max_inflight=st.sampled_from([1, 2, 256]),
+    parallel_write=st.booleans(),
+)
 @settings(max_examples=examples(40))
 def test_runs_are_deterministic_and_answer_in_order(seed, clients, **parts):
     setup = ReplicationSetup(clients=clients, **parts)

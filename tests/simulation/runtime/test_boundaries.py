@@ -47,9 +47,12 @@ def some(rng, options):
 def random_nodes(rng):
     """Return a cluster and zero or one node autoscalers."""
     machine = sim.InstanceType(
-        name="m", resources=ALLOCATABLE, price_per_hour=rng.choice([0, 1]), boot=rng.choice([0, 20]),
+        name="m",
+        resources=ALLOCATABLE,
+        price_per_hour=rng.choice([0, 1]),
+        boot=rng.choice([0, 20]),
         launch_failure=rng.choice([0, 0, 0, 1]),
-    )  # fmt: skip
+    )
     initial = rng.choice([0, 0, 1])
     group = sim.NodeGroup(name="g", instance_type=machine, zone="a", initial=initial)
     pool = sim.NodePool(
@@ -78,9 +81,13 @@ def random_workloads(rng):
     common = {"tolerations": rng.choice([(), (), ("*:NoExecute@0",)]), "priority": rng.choice([0, 10])}
     pods = Workload.of(["p"], [[500, 2**28, 1]])
     web = sim.Deployment(
-        "web", rng.choice([SMALL, SMALL, {}, {"cpu": 64}]), replicas=rng.choice([0, 1, 3]), labels={"app": "web"},
-        spec=rng.choice(SPECS), **common,
-    )  # fmt: skip
+        "web",
+        rng.choice([SMALL, SMALL, {}, {"cpu": 64}]),
+        replicas=rng.choice([0, 1, 3]),
+        labels={"app": "web"},
+        spec=rng.choice(SPECS),
+        **common,
+    )
     others = [
         sim.StatefulSet("db", SMALL, replicas=rng.choice([0, 2]), **common),
         sim.Job("job", SMALL, completions=2, durations=rng.choice([0, 10]), at=rng.choice([0, 100])),

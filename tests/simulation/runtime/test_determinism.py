@@ -32,11 +32,21 @@ from k8slab.simulation.runtime.engine import new_world
 
 CLUSTER = Cluster.synthetic(nodes=12, zones=3, seed=0)
 PARTS = [
-    PodStream("batch", Workload.synthetic(pods=20, classes=3, cluster=CLUSTER, seed=0), Poisson("20s"),
-              Exponential("10m"), usage=Usage(memory=1.0, spread=0.3)),
-    Deployment("web", {"cpu": "500m", "memory": "512Mi"}, replicas=6, startup="20s",
-               load=Load("3", swing=0.6, period="1h", peak="20m")),
-]  # fmt: skip
+    PodStream(
+        "batch",
+        Workload.synthetic(pods=20, classes=3, cluster=CLUSTER, seed=0),
+        Poisson("20s"),
+        Exponential("10m"),
+        usage=Usage(memory=1.0, spread=0.3),
+    ),
+    Deployment(
+        "web",
+        {"cpu": "500m", "memory": "512Mi"},
+        replicas=6,
+        startup="20s",
+        load=Load("3", swing=0.6, period="1h", peak="20m"),
+    ),
+]
 FAULTS = [
     NodeFailures(mtbf="2h", repair="10m"), ZoneFailures(mtbf="8h", repair="15m"), FlappingHeartbeats(mtbf="6h"),
     LostHeartbeats(probability=0.01), LateHeartbeats(probability=0.01), SlowNodes(mtbf="6h"),

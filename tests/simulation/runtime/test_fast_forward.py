@@ -165,14 +165,22 @@ def test_calendar_reads_watches_under_standard_and_released_names(pods, pending,
 @pytest.mark.parametrize("seed", range(examples(4)))
 def test_fast_forward_matches_stepped_run_under_faults(seed):
     parts = [
-        PodStream("batch", Workload.of(["s"], [[100, 100, 1]]), Poisson("30s"), Exponential("3m"),
-                  usage=Usage(memory=1, spread=0.5)),
+        PodStream(
+            "batch",
+            Workload.of(["s"], [[100, 100, 1]]),
+            Poisson("30s"),
+            Exponential("3m"),
+            usage=Usage(memory=1, spread=0.5),
+        ),
         Deployment("web", {"cpu": "100m", "memory": "100"}, replicas=4, startup="10s"),
-    ]  # fmt: skip
+    ]
     faults = [
-        NodeFailures(mtbf="40m", repair="5m"), PodCrashes(mtbf="30m"), OomKills(limit_factor=1.0),
-        FlappingHeartbeats(mtbf="2h"), PodHangs(mtbf="20m", duration="2m"),
-    ]  # fmt: skip
+        NodeFailures(mtbf="40m", repair="5m"),
+        PodCrashes(mtbf="30m"),
+        OomKills(limit_factor=1.0),
+        FlappingHeartbeats(mtbf="2h"),
+        PodHangs(mtbf="20m", duration="2m"),
+    ]
     health = Health(probes={"web": Probes(liveness=Probe(ProbeKind.LIVENESS))})
     found = []
     for fast_forward in (True, False):
@@ -299,8 +307,12 @@ def test_find_runs_groups_adjacent_events_of_equal_time_and_type(told, in_order)
 def test_play_matches_individual_mutations():
     played, called = pending_state(), pending_state()
     play(played, (3, "BOUND", 0, 0), (5, "BOUND", 2, 0), (5, "FINISHED", 0, 0), (6, "BOUND", 1, 0))
-    for step in (lambda: called.bind(0, 0), lambda: called.bind(2, 0), lambda: called.finish(0),
-                 lambda: called.bind(1, 0)):  # fmt: skip
+    for step in (
+        lambda: called.bind(0, 0),
+        lambda: called.bind(2, 0),
+        lambda: called.finish(0),
+        lambda: called.bind(1, 0),
+    ):
         step()
     for name in ("pod_phase", "pod_node", "pod_last_node", "requested"):
         assert getattr(played, name).tolist() == getattr(called, name).tolist()

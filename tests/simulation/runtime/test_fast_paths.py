@@ -28,11 +28,14 @@ from k8slab.simulation.node_autoscaling.cloud import Cloud
 
 KINDS = [
     sim.InstanceType(
-        name=f"x{cpu}", resources={"cpu": cpu, "memory": "16Gi"}, price_per_hour=cpu, boot=sim.Uniform(20, 90),
+        name=f"x{cpu}",
+        resources={"cpu": cpu, "memory": "16Gi"},
+        price_per_hour=cpu,
+        boot=sim.Uniform(20, 90),
         launch_failure=0.03,
     )
     for cpu in (4, 6)
-]  # fmt: skip
+]
 FAULTS = [
     sim.NodeFailures(mtbf="2h", repair="8m"), sim.ZoneFailures(mtbf="3h", repair="8m"), sim.SlowNodes(mtbf="3h"),
     sim.FlappingHeartbeats(mtbf="4h"), sim.LostHeartbeats(probability=0.02), sim.PodCrashes(mtbf="1h"),
@@ -61,13 +64,19 @@ def random_node_autoscaler(random: Random) -> sim.ClusterAutoscaler | sim.Karpen
     # Scans are deferred only without soft taints. A copy of the generator leaves the other draws unchanged.
     soft_taints = Random(copy(random).random()).choice([0, 0, 1, 10])
     return sim.ClusterAutoscaler(
-        groups=groups, evict_bare_pods=random.random() < 0.8, expander=random.choice(["least-waste", "price"]),
-        unneeded_time=random.choice(["2m", "2m", 0]), delay_after_add=random.choice(["2m", "2m", "15s", 0]),
-        max_drain_parallelism=3, ignore_daemonsets_utilization=random.random() < 0.2,
-        scan_interval=random.choice(["10s", "7s", "30s"]), ok_unready=random.choice([1, 3]),
-        new_pod_delay=random.choice([0, 0, "20s"]), max_node_provision_time=random.choice(["15m", "70s"]),
+        groups=groups,
+        evict_bare_pods=random.random() < 0.8,
+        expander=random.choice(["least-waste", "price"]),
+        unneeded_time=random.choice(["2m", "2m", 0]),
+        delay_after_add=random.choice(["2m", "2m", "15s", 0]),
+        max_drain_parallelism=3,
+        ignore_daemonsets_utilization=random.random() < 0.2,
+        scan_interval=random.choice(["10s", "7s", "30s"]),
+        ok_unready=random.choice([1, 3]),
+        new_pod_delay=random.choice([0, 0, "20s"]),
+        max_node_provision_time=random.choice(["15m", "70s"]),
         max_bulk_soft_taint_count=soft_taints,
-    )  # fmt: skip
+    )
 
 
 def random_simulation(seed: int) -> Simulation:
@@ -145,10 +154,11 @@ def test_a_growing_cluster_with_faults_does_not_stop_for_each_join_and_scan(monk
     groups = [sim.NodeGroup(name="a", instance_type=KINDS[1], zone="a", initial=3, max_size=100)]
     shapes = Workload.from_frame({"pod": ["a"], "cpu": ["100m"], "memory": ["100Mi"]})
     growing = Simulation(
-        sim.cluster_of(groups), sim.PodStream("batch", shapes, sim.Poisson("1s"), sim.Exponential("1d")),
+        sim.cluster_of(groups),
+        sim.PodStream("batch", shapes, sim.Poisson("1s"), sim.Exponential("1d")),
         autoscalers=[sim.ClusterAutoscaler(groups=groups, max_bulk_soft_taint_count=0)],
         faults=[sim.NodeFailures(mtbf="3h", repair="2m")],
-    )  # fmt: skip
+    )
     stops, join, scan = Counter(), Cloud.run_once, ClusterAutoscaler._scan
     monkeypatch.setattr(Cloud, "run_once", lambda *args: stops.update(joins=1) or join(*args))
     monkeypatch.setattr(ClusterAutoscaler, "_scan", lambda *args: stops.update(scans=1) or scan(*args))
@@ -168,10 +178,14 @@ def test_scans_with_soft_taints_and_gpus_are_skipped_while_nothing_changes(seed,
     groups = [sim.NodeGroup(name="a", instance_type=kind, initial=2, max_size=random.choice([3, 8]))]
     shapes = Workload.from_frame({"pod": [*"ab"], "cpu": [1, 2], "memory": ["1Gi"] * 2, "gpu": [1, 2]})
     scaler = sim.ClusterAutoscaler(
-        groups=groups, scan_interval="3s", unneeded_time="2m", delay_after_add=random.choice([0, "3m"]),
-        new_pod_delay=random.choice([0, "45s"]), max_node_provision_time=random.choice(["15m", "60s"]),
+        groups=groups,
+        scan_interval="3s",
+        unneeded_time="2m",
+        delay_after_add=random.choice([0, "3m"]),
+        new_pod_delay=random.choice([0, "45s"]),
+        max_node_provision_time=random.choice(["15m", "60s"]),
         evict_bare_pods=seed % 3 == 0,
-    )  # fmt: skip
+    )
     pods = sim.PodStream("batch", shapes, sim.Poisson("2m"), sim.Exponential("6m"))
     simulation = Simulation(sim.cluster_of(groups), pods, queue="easy", autoscalers=[scaler], seed=seed)
     scans, scan = [], ClusterAutoscaler._scan

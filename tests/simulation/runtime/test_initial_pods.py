@@ -119,9 +119,14 @@ def test_backtest_moves_initial_pods_to_new_nodes():
 
 def test_backtest_reports_pods_that_were_never_scheduled():
     few = replace(GROUP, max_size=2)
-    found = backtest(Simulation(dumped_cluster(), NEW), [ClusterAutoscaler(groups=[few])], seeds=[0], until="1h",
-                     workers=1,
-                     progress=False)  # fmt: skip
+    found = backtest(
+        Simulation(dumped_cluster(), NEW),
+        [ClusterAutoscaler(groups=[few])],
+        seeds=[0],
+        until="1h",
+        workers=1,
+        progress=False,
+    )
     assert found.answer().endswith("With cluster-autoscaler, 4.0 pods were never scheduled.")
 
 

@@ -62,8 +62,11 @@ class SimulationMachine(RuleBasedStateMachine):
             self.world.kubelets.stop(np.array([pod]), self.now_ns)
             self.state.restart(pod, self.now_ns + 10 * SECOND_NS)
         else:
-            {"evict": self.state.unbind, "remove": self.state.remove_pods,
-             "fail": lambda row: self.state.finish(row, 3)}[how](pod)  # fmt: skip
+            {
+                "evict": self.state.unbind,
+                "remove": self.state.remove_pods,
+                "fail": lambda row: self.state.finish(row, 3),
+            }[how](pod)
 
     @rule(replicas=st.integers(0, 6))
     def scale_deployment(self, replicas):

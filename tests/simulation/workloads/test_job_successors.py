@@ -26,14 +26,20 @@ def random_simulation(seed):
         sim.Job(
             f"job{number}",
             {"cpu": random.choice([1, 2, 3]), "memory": "1Gi", "gpu": random.choice([0, frame["gpu"] // 2])},
-            namespace=random.choice(["default", "other"]), labels=random.choice([{}, {"app": f"app{number % 2}"}]),
-            tolerations=random.choice([(), ("dedicated:NoSchedule",)]), priority=random.choice(priorities),
-            completions=random.choice([1, 20, 120]), parallelism=random.choice([1, 4, 12]), backoff_limit=50,
-            at=random.choice([0, "5m"]), durations=random.choice(DURATIONS), startup=random.choice([0, "5s"]),
+            namespace=random.choice(["default", "other"]),
+            labels=random.choice([{}, {"app": f"app{number % 2}"}]),
+            tolerations=random.choice([(), ("dedicated:NoSchedule",)]),
+            priority=random.choice(priorities),
+            completions=random.choice([1, 20, 120]),
+            parallelism=random.choice([1, 4, 12]),
+            backoff_limit=50,
+            at=random.choice([0, "5m"]),
+            durations=random.choice(DURATIONS),
+            startup=random.choice([0, "5s"]),
             usage=sim.Usage(spread=random.choice([0, 0.3])),
         )
         for number in range(random.choice([1, 3, 6]))
-    ]  # fmt: skip
+    ]
     shapes = Workload.from_frame({"pod": ["a", "b"], "cpu": [1, 2], "memory": "1Gi"})
     web = sim.Deployment("web", {"cpu": "500m"}, replicas=2, load=sim.Load("2", swing=0.8, period="30m"))
     parts += random.choice([[], [sim.PodStream("batch", shapes, sim.Poisson("30s"), sim.Exponential("2m"))]])

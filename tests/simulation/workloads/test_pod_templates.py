@@ -57,9 +57,7 @@ def test_deployment_gets_default_soft_zone_spread():
 
 
 def test_autoscaled_pods_respect_anti_affinity():
-    web = Deployment(
-        "web", ONE, replicas=3, labels={"app": "web"}, load=Load("3"), spec={"affinity": APART}
-    )
+    web = Deployment("web", ONE, replicas=3, labels={"app": "web"}, load=Load("3"), spec={"affinity": APART})
     found = pods_of(web, autoscalers=[HorizontalAutoscaler("web", 3, 8)], until="1h")
     assert (sorted(found[0]), found[1]) == (["n0", "n1", "n2", "n3", "n4", "n5"], 2)
 
@@ -131,7 +129,5 @@ def test_invalid_template_spec_is_rejected(spec, message):
 
 
 def test_daemon_set_rejects_spec():
-    with pytest.raises(
-        InputError, match=r"DaemonSet 'agent': spec is not supported, .* runs on every node; remove it"
-    ):
+    with pytest.raises(InputError, match=r"DaemonSet 'agent': spec is not supported, .* runs on every node; remove it"):
         DaemonSet("agent", ONE, spec={"nodeSelector": {"disc": "ssd"}})

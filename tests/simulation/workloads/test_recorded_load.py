@@ -36,11 +36,18 @@ def response(*series):
 @pytest.mark.parametrize(
     "index",
     [
-        TIMES, TIMES.as_unit("s"), TIMES.tz_localize("Asia/Tokyo"), TIMES.to_period(), TIMES - TIMES[0],
-        TIMES.astype(str), [0, 60, 120], range(0, 180, 60), START_S + np.array([0.5, 60.5, 120.5]),
+        TIMES,
+        TIMES.as_unit("s"),
+        TIMES.tz_localize("Asia/Tokyo"),
+        TIMES.to_period(),
+        TIMES - TIMES[0],
+        TIMES.astype(str),
+        [0, 60, 120],
+        range(0, 180, 60),
+        START_S + np.array([0.5, 60.5, 120.5]),
     ],
     ids=range(9),
-)  # fmt: skip
+)
 def test_first_sample_is_at_time_zero_for_every_kind_of_index(index):
     load = RecordedLoad(pd.Series([1, 2.5, 0], index=index))
     times_ns = np.array([0, MINUTE_NS - 1, MINUTE_NS, 2 * MINUTE_NS, 99 * MINUTE_NS])

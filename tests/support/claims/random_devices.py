@@ -10,9 +10,10 @@ RESOURCE = "example.com/gpu"
 PODS_PER_NODE = 5
 TAINTS = [{"key": key, "value": "1", "effect": effect} for key, effect in (("hot", "NoSchedule"), ("old", "NoExecute"))]
 POLICIES = [
-    {}, {"default": "8Gi", "validValues": ["8Gi", "16Gi"]},
+    {},
+    {"default": "8Gi", "validValues": ["8Gi", "16Gi"]},
     {"default": "4Gi", "validRange": {"min": "4Gi", "max": "28Gi", "step": "6Gi"}},
-]  # fmt: skip
+]
 
 
 def partition(name, memory, gpu="gpu-0", **attributes):

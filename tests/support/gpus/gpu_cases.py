@@ -14,7 +14,8 @@ SHAPES = st.tuples(
 ).map(lambda drawn: (drawn[0], *drawn[1], drawn[2] if drawn[1][1] else ""))
 NODES = st.lists(
     st.tuples(st.sampled_from([8000, 40_000, 128_000]), st.integers(0, 8), st.integers(1, 8), st.integers(0, 1)),
-    min_size=1, max_size=6,
+    min_size=1,
+    max_size=6,
 )
 CASES = st.tuples(
     NODES,

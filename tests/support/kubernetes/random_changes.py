@@ -9,21 +9,31 @@ from dataclasses import dataclass, field
 
 HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 PRIORITY_CLASS = {
-    "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 1000
-}  # fmt: skip
+    "apiVersion": "scheduling.k8s.io/v1",
+    "kind": "PriorityClass",
+    "metadata": {"name": "high"},
+    "value": 1000,
+}
 TAINT = {"key": "maintenance", "effect": "NoExecute"}
 STRATEGIES = {
     "Deployment": [
-        {}, {}, {"type": "Recreate"},
-        *({"rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}}
-          for surge, unavailable in ((1, 0), (0, 1), (1, 1), ("100%", 0), ("50%", "50%"))),
+        {},
+        {},
+        {"type": "Recreate"},
+        *(
+            {"rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}}
+            for surge, unavailable in ((1, 0), (0, 1), (1, 1), ("100%", 0), ("50%", "50%"))
+        ),
     ],
     "StatefulSet": [{}, {}, {}, {"type": "OnDelete"}, {"rollingUpdate": {"partition": 1}}],
     "DaemonSet": [
-        {}, {}, {"type": "OnDelete"},
-        {"rollingUpdate": {"maxUnavailable": 2}}, {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}},
+        {},
+        {},
+        {"type": "OnDelete"},
+        {"rollingUpdate": {"maxUnavailable": 2}},
+        {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}},
     ],
-}  # fmt: skip
+}
 
 
 @dataclass
@@ -139,9 +149,11 @@ def random_case(seed):
 
 def add_change(rng, case, main, nodes):
     steps = rng.choice(
-        ["apply"] * 7 + ["restart"] * 2 + ["drain"] * 3
+        ["apply"] * 7
+        + ["restart"] * 2
+        + ["drain"] * 3
         + ["new", "taint", "add", "cordon apply", "add drain", "apply drain", "add apply"]
-    ).split()  # fmt: skip
+    ).split()
     some = rng.sample(nodes, rng.randint(1, min(2, len(nodes) - 1)))
     if "apply" in steps or ("restart" in steps and main["spec"].get("paused")):  # kubectl restarts no paused Deployment
         case.change["apply"] = [edited(rng, main, "3")]

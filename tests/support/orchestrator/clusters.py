@@ -60,9 +60,11 @@ def deployment(name, cpu="250m", limits=None, pod=None, **spec):
     container = {"name": "main", "image": "nginx:1.27", "resources": {"requests": {"cpu": cpu}, "limits": limits or {}}}
     template = {"metadata": {"labels": {"app": name}}, "spec": {"containers": [container], **(pod or {})}}
     return {
-        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": name},
         "spec": {"selector": {"matchLabels": {"app": name}}, "template": template, **spec},
-    }  # fmt: skip
+    }
 
 
 def node(name, extended=None, **labels):

@@ -55,9 +55,13 @@ class Trio:
 
     def start(self, name):
         self.members[name] = KubernetesOrchestrator(
-            name, peers=NAMES, network=self.network, clock=self.clock, store=self.stores[name],
+            name,
+            peers=NAMES,
+            network=self.network,
+            clock=self.clock,
+            store=self.stores[name],
             **{"health": self.health, **self.options},
-        )  # fmt: skip
+        )
 
     def kill(self, name):
         self.network.leave(name)

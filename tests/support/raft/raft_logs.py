@@ -38,9 +38,12 @@ def trio_in(folder, snapshot_every):
     with ExitStack() as stack:
         stores = iter([stack.enter_context(SqliteLogStore(folder / f"{name}.db")) for name in NAMES])
         yield Trio(
-            EncodingNetwork(), store=lambda: next(stores), snapshot_every=snapshot_every, policy="kube-default",
+            EncodingNetwork(),
+            store=lambda: next(stores),
+            snapshot_every=snapshot_every,
+            policy="kube-default",
             namespaces=[Namespace(name="default", quotas=[Quota(hard={"pods": 50})])],
-        )  # fmt: skip
+        )
 
 
 def use_basic_features(trio):

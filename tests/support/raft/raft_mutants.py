@@ -80,9 +80,7 @@ MUTANTS = [
         "if can_vote:",
     ),
     Mutant("an election without a new term", "core", "self._reset(self.term + 1)", "self._reset(self.term)"),
-    Mutant(
-        "half of the members is a majority", "quorum", "return size // 2 + 1", "return (size + 1) // 2"
-    ),
+    Mutant("half of the members is a majority", "quorum", "return size // 2 + 1", "return (size + 1) // 2"),
     Mutant(
         "a joint membership commits with the new half alone",
         "tracker",

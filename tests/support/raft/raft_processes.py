@@ -44,8 +44,12 @@ class ProcessCluster:
             with (self.folder / f"{name}.log").open("a") as log:
                 self.processes[name] = subprocess.Popen(
                     [sys.executable, "-m", __name__, arguments],
-                    cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True,
-                )  # fmt: skip
+                    cwd=ROOT,
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=log,
+                    text=True,
+                )
 
     def kill(self, *names):
         """Send SIGKILL. Return the answers that the members had printed but that were not read yet."""

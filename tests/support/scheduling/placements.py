@@ -31,7 +31,9 @@ def small_placement() -> Any:
             "topology.kubernetes.io/zone": Codes.of(["west", "east", "west", None]),
             "disk": Codes.of(["ssd", "ssd", "hdd", "hdd"]),
         },
-        foreign=foreign, bound=bound, bound_node=[0],
+        foreign=foreign,
+        bound=bound,
+        bound_node=[0],
     )
     workload = Workload.of(
         ["a", "b", "c", "d"],

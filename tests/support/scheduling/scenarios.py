@@ -238,14 +238,19 @@ FIT = st.fixed_dictionaries(
                     st.sampled_from(["cpu", "memory", "example.com/gpu"]), min_size=1, max_size=3, unique=True
                 ).map(lambda names: [{"name": name, "weight": 1 + len(name) % 3} for name in names]),
                 "requestedToCapacityRatio": st.just(
-                    {"shape": [{"utilization": 0, "score": 0}, {"utilization": 60, "score": 10},
-                               {"utilization": 100, "score": 3}]}
+                    {
+                        "shape": [
+                            {"utilization": 0, "score": 0},
+                            {"utilization": 60, "score": 10},
+                            {"utilization": 100, "score": 3},
+                        ]
+                    }
                 ),
             }
         ),
         "ignoredResources": rarely(st.just(["example.com/gpu"]), []),
     }
-)  # fmt: skip
+)
 BALANCED = st.permutations(["cpu", "memory", "example.com/gpu"]).map(
     lambda names: {"resources": [{"name": name, "weight": 1} for name in names]}
 )

@@ -75,9 +75,14 @@ class FastForwardMostFree(MostFree):
         ] * 4
         refused = np.array(run.refused, dtype=np.int64).reshape(-1, 2)
         return FastForwardResult(
-            EventBuffer(events[0], events[1].astype(np.int8), events[2], events[3]), before_ns,
-            np.array(run.queue, dtype=np.int64), run.sequence, run.tried, refused[:, 0], refused[:, 1],
-        )  # fmt: skip
+            EventBuffer(events[0], events[1].astype(np.int8), events[2], events[3]),
+            before_ns,
+            np.array(run.queue, dtype=np.int64),
+            run.sequence,
+            run.tried,
+            refused[:, 0],
+            refused[:, 1],
+        )
 
     def mark_synced(self) -> None:
         """Do nothing: the state is read on every call."""
@@ -87,9 +92,14 @@ class _IntervalRun:
     def __init__(self, placer: FastForwardMostFree, interval: FastForwardInput) -> None:
         self._decide, self._requests = placer._decide, placer._state.pod_request
         self._interval, self._free = interval, placer._free()
-        self._ends = list(zip(interval.completions.at_ns.tolist(), interval.completions.row.tolist(),
-                              interval.completions.node.tolist(),
-                              strict=True))  # fmt: skip
+        self._ends = list(
+            zip(
+                interval.completions.at_ns.tolist(),
+                interval.completions.row.tolist(),
+                interval.completions.node.tolist(),
+                strict=True,
+            )
+        )
         self._arrivals = list(enumerate(interval.at_ns.tolist()))
         self.queue, self.sequence, self.tried, self.bound = interval.queue.tolist(), interval.sequence, 0, 0
         self.events: list[tuple[int, int, int, int]] = []

@@ -65,8 +65,9 @@ def large(spec: Json) -> tuple[Any, Any]:
     for number in range(5_000):
         taints = [{"key": "team", "value": f"t{number % 50}", "effect": "NoSchedule"}]
         nodes.append(node(f"n{number}", f"z{number % 3}", "3", taints=taints))
-        pods += [pod(f"e{number}-{i}", f"n{number}", "900m", APPS[i], affinity=far(term("x", HOSTNAME)))
-                 for i in range(2)]  # fmt: skip
+        pods += [
+            pod(f"e{number}-{i}", f"n{number}", "900m", APPS[i], affinity=far(term("x", HOSTNAME))) for i in range(2)
+        ]
     return inputs([*nodes, *pods], pod("p", cpu="1", **spec))
 
 
@@ -76,15 +77,18 @@ LARGE_CASES = [
     # The label, the two terms, and one of the taints.
     (
         {"nodeSelector": {"disk": "ssd"}, "affinity": {**near(term("x", ZONE)), **far(term("web", HOSTNAME))}},
-        4, 50, True,
+        4,
+        50,
+        True,
     ),
     # Among nodes with the same taint, the zones hold 33, 34 and 33 pods.
     ({"topologySpreadConstraints": [spread(nodeTaintsPolicy="Honor")]}, 1, 50, True),
     # Taint, zone and spread. The 50 taints affect the spread counts, so the search is incomplete.
     (
-        {"nodeSelector": {ZONE: "z9"},
-         "topologySpreadConstraints": [spread(nodeTaintsPolicy="Honor", minDomains=9)]},
-        3, 5, False,
+        {"nodeSelector": {ZONE: "z9"}, "topologySpreadConstraints": [spread(nodeTaintsPolicy="Honor", minDomains=9)]},
+        3,
+        5,
+        False,
     ),
-]  # fmt: skip
+]
 LARGE_IDS = ["plain", "affinity", "spread", "interaction"]

@@ -235,10 +235,12 @@ def pollux(key, policy="tiresias"):
     work_s = [len(tables(kind, 1)[0]) * EPOCH_S for kind in kinds]
     pods = gangs(rows["submit_s"], work_s, rows["gpus"].to_numpy(), **sizes)
     jobs = jobs_of(
-        gpu_nodes([4] * 16), pods, queue=QueuePolicy(allocate=allocate, every=ROUND_S),
+        gpu_nodes([4] * 16),
+        pods,
+        queue=QueuePolicy(allocate=allocate, every=ROUND_S),
         checkpoints=Checkpoints(restart_cost=30, start_cost=30),
         speed=partial(training_speed, kinds=kinds, tables=tables),
-    )  # fmt: skip
+    )
     return jobs["jct_s"].to_numpy() == rows[f"{policy}_jct_s"].to_numpy()
 
 

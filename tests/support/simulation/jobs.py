@@ -22,8 +22,13 @@ def nodes(*cores, zones=None, gpus=0, gib=1000):
 
 def job(name, submit=0, run=100, cores=1, pods=1, **more):
     """Describe a job. `cores` is a number, or a list with one entry per pod."""
-    return {"name": name, "submit": submit, "run": run, "cores": cores if isinstance(cores, list) else [cores] * pods,
-            **more}  # fmt: skip
+    return {
+        "name": name,
+        "submit": submit,
+        "run": run,
+        "cores": cores if isinstance(cores, list) else [cores] * pods,
+        **more,
+    }
 
 
 def trace(*jobs):
@@ -57,10 +62,17 @@ def random_jobs(rng, count=60, *, gpus=False):
     for number in range(count):
         width, run = int(rng.choice([1, 2, 4, 6])), int(rng.integers(0, 12)) * 10
         cores = [width] * int(rng.choice([1, 1, 2, 3, 5])) + [1] * int(rng.random() < 0.3)
-        jobs.append(job(
-            f"j{number}", int(rng.integers(0, 60)) * 10, run, cores, estimate=run + int(rng.integers(0, 4)) * 20,
-            tenant=f"t{rng.integers(3)}", gpu_milli=int(rng.choice([0, 300, 700, 1000, 2000])) if gpus else 0,
-        ))  # fmt: skip
+        jobs.append(
+            job(
+                f"j{number}",
+                int(rng.integers(0, 60)) * 10,
+                run,
+                cores,
+                estimate=run + int(rng.integers(0, 4)) * 20,
+                tenant=f"t{rng.integers(3)}",
+                gpu_milli=int(rng.choice([0, 300, 700, 1000, 2000])) if gpus else 0,
+            )
+        )
     return jobs
 
 

@@ -12,10 +12,20 @@ from k8slab.state import ClusterState
 
 
 def columns(state: ClusterState) -> dict[str, list[Any]]:
-    names = ("pod_alive", "pod_phase", "pod_node", "pod_last_node", "pod_started", "pod_runs_ns", "pod_ready_ns",
-             "requested")  # fmt: skip
-    return {**{name: getattr(state, name).tolist() for name in names},
-            **{name: column.tolist() for name, column in state.journal.columns().items()}}  # fmt: skip
+    names = (
+        "pod_alive",
+        "pod_phase",
+        "pod_node",
+        "pod_last_node",
+        "pod_started",
+        "pod_runs_ns",
+        "pod_ready_ns",
+        "requested",
+    )
+    return {
+        **{name: getattr(state, name).tolist() for name in names},
+        **{name: column.tolist() for name, column in state.journal.columns().items()},
+    }
 
 
 def trace(rows: list[tuple[int, int, int, int]]) -> Workload:

@@ -153,7 +153,14 @@ class Karpenter:
         )
         reasons = KeepReasons()
         self._disruption = DisruptionPlanner(
-            simulator, self._finder, pods, provider, pools, offerings, self._unplaced, reasons,
+            simulator,
+            self._finder,
+            pods,
+            provider,
+            pools,
+            offerings,
+            self._unplaced,
+            reasons,
             spot_to_spot=config.spot_to_spot,
         )
         static = np.array([pool.replicas is not None for pool in pools], dtype=np.bool_)[offerings.pool]
@@ -179,9 +186,11 @@ class Karpenter:
             return now_ns
         closes_ns, terminates_ns = self._window.closes_ns, self._termination.next_ns()
         return min(
-            self._loop.next_ns, self._next_retry_ns(), NEVER if closes_ns is None else closes_ns,
+            self._loop.next_ns,
+            self._next_retry_ns(),
+            NEVER if closes_ns is None else closes_ns,
             NEVER if terminates_ns is None else terminates_ns,
-        )  # fmt: skip
+        )
 
     def _next_retry_ns(self) -> int:
         """Return when to open a batch even if no new pod arrives.
@@ -212,10 +221,11 @@ class Karpenter:
         times = np.array([opened_ns, window.last_ns], dtype=np.int64)
         self._batches = BatchingWindow(config.idle_ns, config.max_ns, config.retry_ns, times)
         ends = (
-            self._loop.next_ns, self._termination.next_ns() or NEVER,
+            self._loop.next_ns,
+            self._termination.next_ns() or NEVER,
             self._provider.next_failure_ns(config.registration_ns),
             self._next_retry_ns() if self._has_draining_pods else NEVER,
-        )  # fmt: skip
+        )
         next_ns = NEVER if due_ns is None else due_ns
         return ScanSchedule(next_ns, 0, min(ends), NO_SCANS.threshold, NO_SCANS.resources, self._batches)
 

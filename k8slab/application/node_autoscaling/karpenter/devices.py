@@ -22,9 +22,13 @@ class SimulatedDevices:
     """Applies GPU filters to existing nodes, launching nodes and node claims. Without filters, every pod fits."""
 
     def __init__(
-        self, filters: Sequence[Filter], nodes: NodeColumns, launching: Sequence[NodeTemplate],
-        instance_types: NodeColumns, pods: PodColumns,
-    ) -> None:  # fmt: skip
+        self,
+        filters: Sequence[Filter],
+        nodes: NodeColumns,
+        launching: Sequence[NodeTemplate],
+        instance_types: NodeColumns,
+        pods: PodColumns,
+    ) -> None:
         self._filters = filters
         self._instance_types = instance_types
         self._pods = pods

@@ -238,9 +238,7 @@ class DisruptionPlanner:
             if offerings.spot[groups].all() and (claimed & offerings.spot).any():
                 # As upstream, only spot replaces spot if a spot option fits, and this is decided before prices.
                 claimed = claimed & offerings.spot
-            options = cheaper_options(
-                claimed, offerings.price, offerings.kind, offerings.kind[groups], nodes.price
-            )
+            options = cheaper_options(claimed, offerings.price, offerings.kind, offerings.kind[groups], nodes.price)
             options, reason = spot_options(
                 options, offerings.price, offerings.spot, offerings.spot[groups], spot_to_spot=self._spot_to_spot
             )

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.inter_pod import InterPodTables
 
 
-
 class ConstraintTables(NamedTuple):
     """The arguments of the `node_claims_inter_pod` kernel that depend only on the simulation input."""
 
@@ -71,17 +70,25 @@ def build_inter_pod_tables(
     related = InterPodEncoder(policy, snapshot, np.arange(len(pods.columns)))
     relations = related.tables()
     hosts = TopologyHosts(
-        of_node, np.arange(first, first + len(empty)), np.arange(first + len(empty), first + len(spare)), domain,
-        np.argsort(offerings.price, kind="stable"), _host_contributions(snapshot),
-    )  # fmt: skip
+        of_node,
+        np.arange(first, first + len(empty)),
+        np.arange(first + len(empty), first + len(spare)),
+        domain,
+        np.argsort(offerings.price, kind="stable"),
+        _host_contributions(snapshot),
+    )
     steps = _encode_steps(snapshot, template_columns(options, nodes.schema), related.keys(), kind, pods, first)
     counts = _encode_counts(snapshot, related, len(relations.rows))
     return ConstraintTables(steps, hosts, relations, counts), snapshot.nodes
 
 
 def _encode_steps(
-    snapshot: SchedulingSnapshot, options: NodeColumns, key: Ints, kind: npt.NDArray[np.int32], pods: PodPreferences,
-    first: int
+    snapshot: SchedulingSnapshot,
+    options: NodeColumns,
+    key: Ints,
+    kind: npt.NDArray[np.int32],
+    pods: PodPreferences,
+    first: int,
 ) -> RelaxationSteps:
     """Encode the relaxation steps. `key` is int64[2, .], and `first` is the first empty host."""
     from k8slab.kernels.node_autoscaling.node_claims_inter_pod import RelaxationSteps
@@ -97,13 +104,19 @@ def _encode_steps(
     base_variant = len(variants) + np.arange(pods.count)
     variants += range(pods.count)
     return RelaxationSteps(
-        kind, np.array(step), np.array(variant), np.ascontiguousarray(key[:, variants].T), base_variant,
-        np.array([pods.is_retryable(item) for item in range(pods.count)], dtype=np.bool_), np.array(label),
+        kind,
+        np.array(step),
+        np.array(variant),
+        np.ascontiguousarray(key[:, variants].T),
+        base_variant,
+        np.array([pods.is_retryable(item) for item in range(pods.count)], dtype=np.bool_),
+        np.array(label),
         # Empty hosts always match: their labels and taints are checked per option.
-        np.array([matching_nodes(item,
-            snapshot.nodes) | (np.arange(len(snapshot.nodes)) >= first) for item in requirements]),
+        np.array(
+            [matching_nodes(item, snapshot.nodes) | (np.arange(len(snapshot.nodes)) >= first) for item in requirements]
+        ),
         np.array([matching_nodes(item, options) for item in requirements]),
-    )  # fmt: skip
+    )
 
 
 def _encode_counts(snapshot: SchedulingSnapshot, encoder: InterPodEncoder, rows: int) -> TopologyCounts:

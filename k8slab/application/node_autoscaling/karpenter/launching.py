@@ -25,8 +25,12 @@ class Launcher:
     """
 
     def __init__(
-        self, node_index: SortedNodeIndex, provider: NodeProviderPort, offerings: Offerings,
-        static: Mask, registration_ns: int = REGISTRATION_NS
+        self,
+        node_index: SortedNodeIndex,
+        provider: NodeProviderPort,
+        offerings: Offerings,
+        static: Mask,
+        registration_ns: int = REGISTRATION_NS,
     ) -> None:
         self._node_index = node_index
         self._provider = provider

@@ -74,9 +74,14 @@ class RelationalSimulator:
     """
 
     def __init__(
-        self, policy: Policy, state: ClusterStatePort, provider: NodeProviderPort, offerings: Offerings, *,
+        self,
+        policy: Policy,
+        state: ClusterStatePort,
+        provider: NodeProviderPort,
+        offerings: Offerings,
+        *,
         relaxation: RelaxationPolicy,
-    ) -> None:  # fmt: skip
+    ) -> None:
         # Static filters and capacity are checked per option, because a claim has several.
         by_option = (NodeResourcesFit, GpuDeviceFit)
         self._gpu_filters = gpu_filters(policy) if tracks_devices(policy) else []
@@ -92,8 +97,14 @@ class RelationalSimulator:
         self._encoding: _Encoding | None = None
 
     def run(
-        self, inputs: SimulationInput, queue: Ints, marked: Mask, closed: Sequence[int], *, strict: bool,
-        max_claims: int
+        self,
+        inputs: SimulationInput,
+        queue: Ints,
+        marked: Mask,
+        closed: Sequence[int],
+        *,
+        strict: bool,
+        max_claims: int,
     ) -> tuple[int, Ints, Mask]:
         """Return the claim count or a failure code, the targets and the options of each claim.
 
@@ -147,9 +158,16 @@ class RelationalSimulator:
         target = np.full(len(inputs.rows), -1, dtype=np.int64)
         claim_options = np.zeros(len(inputs.options.pool), dtype=np.bool_)
         result = schedule_with_constraints(
-            queue, np.array(closed, dtype=np.int64), inputs.pods, inputs.nodes._replace(is_open=is_open),
-            inputs.options, *encoding.tables, *encoding.volumes.masks(with_volumes), target, claim_options,
-        )  # fmt: skip
+            queue,
+            np.array(closed, dtype=np.int64),
+            inputs.pods,
+            inputs.nodes._replace(is_open=is_open),
+            inputs.options,
+            *encoding.tables,
+            *encoding.volumes.masks(with_volumes),
+            target,
+            claim_options,
+        )
         if claiming:
             hosts = encoding.tables.hosts
             host_of = np.append(hosts.of_node, [hosts.new[hosts.domain[claim_options.argmax()]], -1])
@@ -167,9 +185,16 @@ class RelationalSimulator:
         templates = [group.template for group in groups]
         domains = _topology_domains(templates, self._offerings, nodes, pods.columns)
         tables, hosts = build_inter_pod_tables(
-            self._policy, without_nodes(nodes, marked), upcoming, inputs.nodes.row, templates, domains, self._offerings,
-            kind, pods,
-        )  # fmt: skip
+            self._policy,
+            without_nodes(nodes, marked),
+            upcoming,
+            inputs.nodes.row,
+            templates,
+            domains,
+            self._offerings,
+            kind,
+            pods,
+        )
         is_fixed = len(pods.columns) == pods.count or np.array_equal(
             domains[0], _topology_domains(templates, self._offerings, nodes, all_pods)[0]
         )
@@ -200,10 +225,17 @@ class _SimulationState:
     """The state of one simulation: existing nodes, upcoming nodes, claims and empty nodes in each domain."""
 
     def __init__(
-        self, policy: Policy, nodes: NodeColumns, pods: PodPreferences, offerings: Offerings,
-        provider: NodeProviderPort, inputs: SimulationInput, queue: Ints, closed: Sequence[int],
+        self,
+        policy: Policy,
+        nodes: NodeColumns,
+        pods: PodPreferences,
+        offerings: Offerings,
+        provider: NodeProviderPort,
+        inputs: SimulationInput,
+        queue: Ints,
+        closed: Sequence[int],
         gpu_filters: Sequence[Filter],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._policy = policy
         self._without_claims = [item for item in policy.filters if type(item) not in CLAIM_FILTERS]
         self._nodes = nodes
@@ -359,9 +391,10 @@ class _SimulationState:
         claims, domains = len(self._claims), len(self._spare)
         first = len(self._nodes) + len(self._upcoming)
         spare = [
-            with_node_name(template, f"spare-{domain}-{k}") for k in range(1 + min(max(claims, 1), 32))
+            with_node_name(template, f"spare-{domain}-{k}")
+            for k in range(1 + min(max(claims, 1), 32))
             for domain, template in enumerate(self._spare)
-        ]  # fmt: skip
+        ]
         columns = with_templates(self._nodes, [*self._upcoming, *self._claims, *spare])
         self._snapshot = self._policy.snapshot(columns, self._pods.columns)
         # As in the simulation input, upcoming nodes follow all node rows of the state.

@@ -20,9 +20,14 @@ class DecisionRecorder:
     """Writes to the event sink. A reason for a node or a pod is written again only when it changes."""
 
     def __init__(
-        self, name: str, state: ClusterStatePort, sink: EventSinkPort, provider: NodeProviderPort, offerings: Offerings,
+        self,
+        name: str,
+        state: ClusterStatePort,
+        sink: EventSinkPort,
+        provider: NodeProviderPort,
+        offerings: Offerings,
         reasons: KeepReasons,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._name = name
         self._state = state
         self._sink = sink
@@ -58,9 +63,16 @@ class DecisionRecorder:
 
     def _emit_scaling(self, action: str, option: int, pods: int, node: int, reason: str, now_ns: int) -> None:
         self._sink.emit(
-            "node_scaling", time_ns=now_ns, autoscaler=self._name, action=action,
-            group=self._provider.groups[option].name, nodes=1, pods=pods, node_row=node, reason=reason,
-        )  # fmt: skip
+            "node_scaling",
+            time_ns=now_ns,
+            autoscaler=self._name,
+            action=action,
+            group=self._provider.groups[option].name,
+            nodes=1,
+            pods=pods,
+            node_row=node,
+            reason=reason,
+        )
 
     # -- disruptions --------------------------------------------------------------------------------
 
@@ -88,10 +100,20 @@ class DecisionRecorder:
         cost = np.full(self._state.node_count, np.nan)
         cost[candidates.rows] = candidates.cost
         self._sink.emit(
-            "disruptions", time_ns=now_ns, autoscaler=self._name, command=-1, method="", reason="", decision="keep",
-            node_row=rows, price_per_hour=prices, disruption_cost=cost[rows], savings_per_hour=0.0, replacement="",
+            "disruptions",
+            time_ns=now_ns,
+            autoscaler=self._name,
+            command=-1,
+            method="",
+            reason="",
+            decision="keep",
+            node_row=rows,
+            price_per_hour=prices,
+            disruption_cost=cost[rows],
+            savings_per_hour=0.0,
+            replacement="",
             detail=details,
-        )  # fmt: skip
+        )
 
     def _emit_scale_down(self, nodes: Candidates, reason: str, now_ns: int) -> None:
         groups = self._provider.group_of()
@@ -100,16 +122,34 @@ class DecisionRecorder:
             self._emit_scaling(action, int(groups[node]), pods, node, reason, now_ns)
 
     def _emit_disruption(
-        self, number: int, method: str, reason: str, decision: str, nodes: Candidates, savings: float, types: str,
-        detail: str, now_ns: int,
-    ) -> None:  # fmt: skip
+        self,
+        number: int,
+        method: str,
+        reason: str,
+        decision: str,
+        nodes: Candidates,
+        savings: float,
+        types: str,
+        detail: str,
+        now_ns: int,
+    ) -> None:
         for row in nodes.rows.tolist():
             self._reasons.forget(row)
         self._sink.emit(
-            "disruptions", time_ns=now_ns, autoscaler=self._name, command=number, method=method, reason=reason,
-            decision=decision, node_row=nodes.rows, price_per_hour=nodes.price, disruption_cost=nodes.cost,
-            savings_per_hour=savings, replacement=types, detail=detail,
-        )  # fmt: skip
+            "disruptions",
+            time_ns=now_ns,
+            autoscaler=self._name,
+            command=number,
+            method=method,
+            reason=reason,
+            decision=decision,
+            node_row=nodes.rows,
+            price_per_hour=nodes.price,
+            disruption_cost=nodes.cost,
+            savings_per_hour=savings,
+            replacement=types,
+            detail=detail,
+        )
 
     # -- pods ---------------------------------------------------------------------------------------
 
@@ -119,6 +159,11 @@ class DecisionRecorder:
         if new:
             self._reported.update(dict.fromkeys(new, reason))
             self._sink.emit(
-                "events", time_ns=now_ns, controller=self._name, event="FailedScheduling",
-                pod_row=np.array(new, dtype=np.int64), node_row=-1, detail=reason,
-            )  # fmt: skip
+                "events",
+                time_ns=now_ns,
+                controller=self._name,
+                event="FailedScheduling",
+                pod_row=np.array(new, dtype=np.int64),
+                node_row=-1,
+                detail=reason,
+            )

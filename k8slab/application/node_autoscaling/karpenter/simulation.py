@@ -121,8 +121,12 @@ class SchedulingSimulator:
         self._offerings = offerings
         empty = np.zeros((0, 0), dtype=np.bool_)
         self._options = LaunchOptions(
-            empty, offerings.available, offerings.capacity, offerings.pool, offerings.price,
-            np.zeros((0, 0), dtype=np.int64)
+            empty,
+            offerings.available,
+            offerings.capacity,
+            offerings.pool,
+            offerings.price,
+            np.zeros((0, 0), dtype=np.int64),
         )
         self._marked = marked
         self._cached_nodes: tuple[tuple[object, ...], ClaimNodes, LaunchOptions] | None = None
@@ -154,9 +158,13 @@ class SchedulingSimulator:
         classes = feasibility.class_of(pods)
         # A disruption scan builds several inputs from the same nodes.
         key = (
-            self._state.version, node_index.feasibility_version, len(feasibility.request),
-            self._provider.upcoming().tobytes(), usable.tobytes(), self._marked().tobytes(),
-        )  # fmt: skip
+            self._state.version,
+            node_index.feasibility_version,
+            len(feasibility.request),
+            self._provider.upcoming().tobytes(),
+            usable.tobytes(),
+            self._marked().tobytes(),
+        )
         if self._cached_nodes is None or self._cached_nodes[0] != key:
             self._cached_nodes = key, *self._build_nodes(usable)
         _, nodes, options = self._cached_nodes
@@ -177,9 +185,15 @@ class SchedulingSimulator:
             [(feasibility.is_open() & ~self._marked())[existing], np.ones(len(upcoming), dtype=np.bool_)]
         )
         nodes = ClaimNodes(
-            np.concatenate([existing, np.arange(last, last + len(upcoming))]), len(existing), upcoming, is_open,
-            node_index.free, feasibility.matrix(), feasibility.on_template, node_index.start,
-        )  # fmt: skip
+            np.concatenate([existing, np.arange(last, last + len(upcoming))]),
+            len(existing),
+            upcoming,
+            is_open,
+            node_index.free,
+            feasibility.matrix(),
+            feasibility.on_template,
+            node_index.start,
+        )
         return nodes, self._options._replace(on_option=feasibility.on_template & usable, remaining=self._remaining())
 
     def _class_ranks(self) -> Ints:
@@ -245,9 +259,17 @@ class SchedulingSimulator:
         claim_options = np.zeros((max_claims + 1, len(inputs.options.pool)), dtype=np.bool_)
         used = np.zeros((max_claims + 1, self.request.shape[1]), dtype=np.int64)
         claims = kernels.node_claims.schedule(
-            queue, strict, inputs.pods, inputs.nodes._replace(is_open=is_open), inputs.options, max_claims, target,
-            claim_options, used, np.zeros(max_claims + 1, dtype=np.int64),
-        )  # fmt: skip
+            queue,
+            strict,
+            inputs.pods,
+            inputs.nodes._replace(is_open=is_open),
+            inputs.options,
+            max_claims,
+            target,
+            claim_options,
+            used,
+            np.zeros(max_claims + 1, dtype=np.int64),
+        )
         return None if claims < 0 else self._build_result(inputs, queue, target, claim_options[:claims])
 
     def _run_relational(
@@ -280,9 +302,20 @@ class SchedulingSimulator:
         if inputs.relational:
             return self._find_with_plugins(inputs, search, begin)
         result: int = kernels.node_claims.find_consolidatable(
-            begin, search.nodes, search.price, search.option, search.head, search.pods, search.base, inputs.pods,
-            inputs.nodes, inputs.options, search.outcome, search.target, search.claim_options,
-        )  # fmt: skip
+            begin,
+            search.nodes,
+            search.price,
+            search.option,
+            search.head,
+            search.pods,
+            search.base,
+            inputs.pods,
+            inputs.nodes,
+            inputs.options,
+            search.outcome,
+            search.target,
+            search.claim_options,
+        )
         return result
 
     def _find_with_plugins(self, inputs: SimulationInput, search: SingleNodeSearch, begin: int) -> int:
@@ -332,8 +365,13 @@ class SingleNodeSearch:
         head = np.bincount(node_index + 1, minlength=len(node_rows) + 1).cumsum()
         base = int(head[0])
         return cls(
-            inputs.position[node_rows], price, option, head - base, np.arange(base, len(node_index)),
+            inputs.position[node_rows],
+            price,
+            option,
+            head - base,
+            np.arange(base, len(node_index)),
             inputs.pods.sort_key[:base].argsort(),
-            np.zeros(len(node_rows), dtype=np.int8), np.full(len(node_index), -1, dtype=np.int64),
+            np.zeros(len(node_rows), dtype=np.int8),
+            np.full(len(node_index), -1, dtype=np.int64),
             np.zeros((2, len(inputs.options.pool)), dtype=np.bool_),
-        )  # fmt: skip
+        )

@@ -37,13 +37,20 @@ _RAY_SUBMITTER: Final = {
 
 def _ray(cluster: str, *others: Entry) -> Entry:
     workers = {
-        "each": f"{cluster}.workerGroupSpecs", "name": "groupName", "template": "template", "replicas": "replicas|0",
-        "atLeast": "minReplicas", "atMost": "maxReplicas", "times": "numOfHosts", "suspend": "suspend",
-    }  # fmt: skip
+        "each": f"{cluster}.workerGroupSpecs",
+        "name": "groupName",
+        "template": "template",
+        "replicas": "replicas|0",
+        "atLeast": "minReplicas",
+        "atMost": "maxReplicas",
+        "times": "numOfHosts",
+        "suspend": "suspend",
+    }
     sidecar = {
-        "if": f"{cluster}.enableInTreeAutoscaling", "container": _RAY_AUTOSCALER,
+        "if": f"{cluster}.enableInTreeAutoscaling",
+        "container": _RAY_AUTOSCALER,
         "resources": f"{cluster}.autoscalerOptions.resources",
-    }  # fmt: skip
+    }
     head = {"name": "head", "template": f"{cluster}.headGroupSpec.template", "sidecar": sidecar}
     return {"nameLabel": "ray.io/cluster", "suspend": "spec.suspend", "pods": [head, workers, *others]}
 
@@ -127,7 +134,11 @@ WORKLOAD_KINDS: Final[Mapping[str, Entry]] = {
         "nameLabel": "volcano.sh/job-name",
         "pods": [{"each": "spec.tasks", "name": "name", "template": "template", "replicas": "replicas|0"}],
         "notModeled": [
-            "spec.networkTopology", "spec.priorityClassName", "spec.queue", "spec.volumes", "partitionPolicy",
+            "spec.networkTopology",
+            "spec.priorityClassName",
+            "spec.queue",
+            "spec.volumes",
+            "partitionPolicy",
         ],
     },
     # Common companions of workloads that create no pods.

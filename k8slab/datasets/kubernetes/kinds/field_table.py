@@ -392,9 +392,7 @@ SCHEMAS: Final = {
     "CSINode": _object(
         _fields(drivers=_fields("name topologyKeys", irrelevant="nodeID", allocatable=_fields("count")))
     ),
-    "CSIStorageCapacity": _without_spec(
-        _fields("capacity maximumVolumeSize storageClassName", nodeTopology=_SELECTOR)
-    ),
+    "CSIStorageCapacity": _without_spec(_fields("capacity maximumVolumeSize storageClassName", nodeTopology=_SELECTOR)),
     "VolumeAttachment": _object(
         _fields("attacher nodeName", source=_fields("persistentVolumeName", irrelevant="inlineVolumeSpec"))
     ),

@@ -60,8 +60,13 @@ def canonical(value: Any, field: str = "spec") -> Any:
         default = _pull_policy(value) if key == "imagePullPolicy" else _DEFAULTS_BY_PARENT.get((field, key))
         # An empty selector selects everything, and a missing one nothing.
         if (form == {} and key in ("labelSelector", "namespaceSelector")) or form not in (
-            None, "", [], {}, default, _DEFAULTS.get(key),
-        ):  # fmt: skip
+            None,
+            "",
+            [],
+            {},
+            default,
+            _DEFAULTS.get(key),
+        ):
             fields["serviceAccountName" if key == "serviceAccount" else str(key)] = form
     return fields
 

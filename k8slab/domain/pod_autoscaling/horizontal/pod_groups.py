@@ -104,7 +104,5 @@ def _pod_level_request(pod: ScaledPod, resource: str) -> int:
 
 def _container_request(pod: str, container: str, requests: Mapping[str, int], resource: str) -> int:
     if resource not in requests:
-        raise MetricUnavailable(
-            "missing_request", f"container {container!r} of pod {pod!r} has no {resource} request"
-        )
+        raise MetricUnavailable("missing_request", f"container {container!r} of pod {pod!r} has no {resource} request")
     return requests[resource]

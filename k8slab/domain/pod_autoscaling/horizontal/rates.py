@@ -51,8 +51,14 @@ def clamp(
 
 
 def limit_rate(
-    current: int, desired: int, min_replicas: int, max_replicas: int, behavior: Behavior, up_events: ScaleEvents,
-    down_events: ScaleEvents, now_ns: int
+    current: int,
+    desired: int,
+    min_replicas: int,
+    max_replicas: int,
+    behavior: Behavior,
+    up_events: ScaleEvents,
+    down_events: ScaleEvents,
+    now_ns: int,
 ) -> Limited:
     """Limit an HPA with spec.behavior to its replica bounds and to the policies of the scaling direction."""
     if desired > current:

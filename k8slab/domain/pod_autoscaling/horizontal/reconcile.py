@@ -200,13 +200,26 @@ def _proposal(
     resource = "" if metric.type == "Pods" else metric.resource
     if metric.target_type == "Utilization" and metric.type != "Pods":
         return utilization_proposal(
-            target.pods, reading, target.spec_replicas, resource, metric.target, config, now_ns,
-            container=metric.container, tolerance=tolerance,
-        )  # fmt: skip
+            target.pods,
+            reading,
+            target.spec_replicas,
+            resource,
+            metric.target,
+            config,
+            now_ns,
+            container=metric.container,
+            tolerance=tolerance,
+        )
     return average_proposal(
-        target.pods, reading, target.spec_replicas, metric.target, config, now_ns,
-        resource=resource, tolerance=tolerance,
-    )  # fmt: skip
+        target.pods,
+        reading,
+        target.spec_replicas,
+        metric.target,
+        config,
+        now_ns,
+        resource=resource,
+        tolerance=tolerance,
+    )
 
 
 def _normalize(
@@ -234,19 +247,31 @@ def _stabilize_and_limit(
     if behavior is None:
         stabilized = stabilize(log, proposed, config.downscale_stabilization_ns, now_ns)
         return stabilized, clamp(
-            spec, stabilized.replicas, hpa.min_replicas, hpa.max_replicas,
-            config.scale_up_limit_factor, config.scale_up_limit_minimum,
-        )  # fmt: skip
+            spec,
+            stabilized.replicas,
+            hpa.min_replicas,
+            hpa.max_replicas,
+            config.scale_up_limit_factor,
+            config.scale_up_limit_minimum,
+        )
     stabilized = stabilize_with_behavior(
-        log, spec, proposed,
+        log,
+        spec,
+        proposed,
         (behavior.scale_up.stabilization_window_seconds or 0) * SECOND_NS,
         (behavior.scale_down.stabilization_window_seconds or 0) * SECOND_NS,
         now_ns,
-    )  # fmt: skip
+    )
     return stabilized, limit_rate(
-        spec, stabilized.replicas, hpa.min_replicas, hpa.max_replicas,
-        behavior, memory.up_events, memory.down_events, now_ns,
-    )  # fmt: skip
+        spec,
+        stabilized.replicas,
+        hpa.min_replicas,
+        hpa.max_replicas,
+        behavior,
+        memory.up_events,
+        memory.down_events,
+        now_ns,
+    )
 
 
 def _inactive(decision: HpaDecision, reason: str) -> HpaDecision:

@@ -215,8 +215,12 @@ def event_kinds(event: Event) -> EventKinds:
 
 
 _PLAIN_KINDS: Final[Mapping[type, str]] = {
-    NodeAdded: NODE_ADD, NodeDeleted: NODE_DELETE, PodAdded: POD_ADD, PodDeleted: POD_DELETE, ForcedRetry: FORCED,
-}  # fmt: skip
+    NodeAdded: NODE_ADD,
+    NodeDeleted: NODE_DELETE,
+    PodAdded: POD_ADD,
+    PodDeleted: POD_DELETE,
+    ForcedRetry: FORCED,
+}
 
 
 def _node_changes(before: NodeInfo, after: NodeInfo) -> EventKinds:

@@ -106,7 +106,8 @@ def in_tree_hints(
         "NodeAffinity": (_on(affinity, NODE_ADD, NODE_LABEL),),
         "NodePorts": (_on(_always, NODE_ADD), _on(_ports_freed, POD_DELETE)),
         "NodeResourcesFit": (
-            _on(_node_may_fit, NODE_ADD, NODE_ALLOCATABLE), _on(_capacity_freed, POD_DELETE, POD_SCALE_DOWN),
+            _on(_node_may_fit, NODE_ADD, NODE_ALLOCATABLE),
+            _on(_capacity_freed, POD_DELETE, POD_SCALE_DOWN),
         ),
         "PodTopologySpread": (
             _on(spread, NODE_ADD, NODE_DELETE, NODE_LABEL, NODE_TAINT, POD_ADD, POD_LABEL, POD_TOLERATION, POD_DELETE),
@@ -115,7 +116,7 @@ def in_tree_hints(
         # This plugin gates a preemptor until its victims' deletions are sent, so it must be registered for deletions.
         # The plugin that rejected the pod decides which deletions help.
         "DefaultPreemption": (_on(_never, POD_DELETE),),
-    }  # fmt: skip
+    }
 
 
 def _on(function: HintFunction, *kinds: str) -> Registration:

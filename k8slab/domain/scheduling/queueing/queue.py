@@ -199,9 +199,11 @@ class PodQueue:
         self._entries: dict[str, _Entry] = {}
         self._active, self._backing_off, self._error_backoff, self._unschedulable = _Heap(), _Heap(), _Heap(), _Heap()
         self._heaps: dict[SubQueue, _Heap] = {
-            "active": self._active, "backoff": self._backing_off, "error": self._error_backoff,
+            "active": self._active,
+            "backoff": self._backing_off,
+            "error": self._error_backoff,
             "unschedulable": self._unschedulable,
-        }  # fmt: skip
+        }
         # Unschedulable and gated pods by rejecting plugin, and the gating plugin of each gated pod.
         self._rejected: dict[str, dict[str, _Entry]] = {}
         self._gated: dict[str, str] = {}
@@ -586,9 +588,16 @@ class PodQueue:
 
     def _status(self, entry: _Entry) -> QueuedPodInfo:
         return QueuedPodInfo(
-            entry.pod, entry.place, entry.since_ns, entry.attempts, entry.unschedulable, entry.errors,
-            tuple(sorted(entry.rejected_by | entry.pending)), tuple(sorted(entry.pending)), self._next_try_ns(entry),
-        )  # fmt: skip
+            entry.pod,
+            entry.place,
+            entry.since_ns,
+            entry.attempts,
+            entry.unschedulable,
+            entry.errors,
+            tuple(sorted(entry.rejected_by | entry.pending)),
+            tuple(sorted(entry.pending)),
+            self._next_try_ns(entry),
+        )
 
 
 def _plugin_names(plugins: Iterable[str], argument: str) -> frozenset[str]:

@@ -155,9 +155,15 @@ def _log(rows: list[Json]) -> RecommendationLog:
 def _resource_utilization(case: Json) -> Json:
     samples = _resource_samples(case["metrics"], case["resource"], case["container"])
     proposal = utilization_proposal(
-        _pods(case), samples, case["current_replicas"], case["resource"], case["target_utilization"],
-        _config(case), 0, container=case["container"],
-    )  # fmt: skip
+        _pods(case),
+        samples,
+        case["current_replicas"],
+        case["resource"],
+        case["target_utilization"],
+        _config(case),
+        0,
+        container=case["container"],
+    )
     return {
         "replicas": proposal.replicas,
         "utilization_percent": proposal.utilization,
@@ -222,9 +228,13 @@ def _pod_request(case: Json) -> Json:
 
 def _clamp_without_behavior(case: Json) -> Json:
     limited = clamp(
-        case["current"], case["desired"], case["min"], case["max"],
-        case["scale_up_limit_factor"], case["scale_up_limit_minimum"],
-    )  # fmt: skip
+        case["current"],
+        case["desired"],
+        case["min"],
+        case["max"],
+        case["scale_up_limit_factor"],
+        case["scale_up_limit_minimum"],
+    )
     return {"replicas": limited.replicas, "reason": limited.reason}
 
 
@@ -241,17 +251,27 @@ def _stabilize_without_behavior(case: Json) -> Json:
 
 def _stabilize_with_behavior(case: Json) -> Json:
     found = stabilize_with_behavior(
-        _log(case["recommendations"]), case["current"], case["desired"],
-        ns(case["up_window_s"]), ns(case["down_window_s"]), 0,
-    )  # fmt: skip
+        _log(case["recommendations"]),
+        case["current"],
+        case["desired"],
+        ns(case["up_window_s"]),
+        ns(case["down_window_s"]),
+        0,
+    )
     return {"replicas": found.replicas, "log": [past.replicas for past in found.log]}
 
 
 def _rate_limit(case: Json) -> Json:
     limited = limit_rate(
-        case["current"], case["desired"], case["min"], case["max"], _behavior(case),
-        _events(case["up_events"]), _events(case["down_events"]), 0,
-    )  # fmt: skip
+        case["current"],
+        case["desired"],
+        case["min"],
+        case["max"],
+        _behavior(case),
+        _events(case["up_events"]),
+        _events(case["down_events"]),
+        0,
+    )
     return {"replicas": limited.replicas, "reason": limited.reason}
 
 

@@ -118,9 +118,7 @@ def _equivalent(case: Case) -> bool:
 
 def _unchecked(conf: Json) -> Membership:
     """Decode a membership without validating it."""
-    voters, outgoing, learners, learners_next = (
-        frozenset(map(name, conf[key])) for key in _MEMBERS
-    )
+    voters, outgoing, learners, learners_next = (frozenset(map(name, conf[key])) for key in _MEMBERS)
     return Membership(voters, outgoing, learners, learners_next, conf["auto_leave"])
 
 
