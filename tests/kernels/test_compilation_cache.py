@@ -159,8 +159,10 @@ def test_damaged_cache_file_costs_one_recompile(cache_folder, suffix, damage):
 
 
 def test_code_for_another_signature_is_never_run(cache_folder):
-    doubled(21), doubled(0.25)
-    for_int, for_float = sorted(cache_folder.rglob("*.nbc"))
+    doubled(21)
+    (for_int,) = cache_folder.rglob("*.nbc")
+    doubled(0.25)
+    (for_float,) = set(cache_folder.rglob("*.nbc")) - {for_int}
     for_float.write_bytes(for_int.read_bytes())
     assert doubled(0.25) == (0.5, False)
 
