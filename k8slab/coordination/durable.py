@@ -156,7 +156,7 @@ class DurableCoordinator(Coordinator):
 
     def _on_loaded(self, since: int, undone: bool) -> None:
         record = self._state.record(since)
-        added, removed, updated = (record.pod[record.verb == event] for event in (_ADDED, _REMOVED, _UPDATED))
+        added, removed, updated = (record.pod[record.event_type == event] for event in (_ADDED, _REMOVED, _UPDATED))
         if undone:
             self._live.workloads.track_all()
         elif len(added) or len(removed):

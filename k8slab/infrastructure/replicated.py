@@ -40,8 +40,8 @@ def _replicated_method(mutation: str) -> Callable[..., Any]:
     return decide
 
 
-for _verb in STATE_MUTATIONS:
-    setattr(ReplicatedState, _verb, _replicated_method(_verb))
+for _mutation in STATE_MUTATIONS:
+    setattr(ReplicatedState, _mutation, _replicated_method(_mutation))
 
 
 class ReplicatedPods(InMemoryPodRepository):

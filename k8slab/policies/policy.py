@@ -86,7 +86,6 @@ class Policy:
 
     # -- profiles: see routing.RoutedPolicy ------------------------------------
 
-    evaluate_snapshot = alias_of("judge")
     may_overcommit = alias_of("may_overfill")
 
     @property
@@ -484,7 +483,7 @@ class Policy:
         PluginError
             If a user plugin fails or returns invalid values.
         """
-        return self.judge(self.snapshot(nodes, pods), pod, seed=seed, ties=ties)
+        return self.evaluate_snapshot(self.snapshot(nodes, pods), pod, seed=seed, ties=ties)
 
     def snapshot(self, nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
         """Build the view of the cluster that `evaluate_snapshot` and `preempt` work on.
@@ -520,7 +519,9 @@ class Policy:
         score = self.for_pod(snapshot.pods, pod)._gpu_chooser()
         return -1 if score is None else score.choose_gpu(snapshot, pod, node, requested)
 
-    def judge(self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
+    def evaluate_snapshot(
+        self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None
+    ) -> Evaluation:
         """Evaluate one pod like `evaluate`, but on an existing snapshot.
 
         Parameters
@@ -543,6 +544,10 @@ class Policy:
         PluginError
             If a user plugin fails or returns invalid values.
         """
+        return self.judge(snapshot, pod, seed=seed, ties=ties)
+
+    def judge(self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
+        """Implement `evaluate_snapshot`, under the released name that subclasses override."""
         decision = Decision.on(snapshot, pod)
         gate = SchedulingGates().holds(decision.spec)
         filtered = FilterResult.compute(self.filters, decision)

@@ -163,16 +163,17 @@ class DefaultPreemption:
         -------
         Preemption
         """
-        problem = _ineligibility_reason(snapshot, pod, judged)
+        evaluation = judged  # the parameter keeps its released name
+        problem = _ineligibility_reason(snapshot, pod, evaluation)
         if problem:
             return Preemption(STATUS[UNSCHEDULABLE], f"preemption: {problem}", eligible=False)
-        potential = [int(row) for row in np.flatnonzero(judged.code == UNSCHEDULABLE)]
+        potential = [int(row) for row in np.flatnonzero(evaluation.code == UNSCHEDULABLE)]
         candidates: dict[int, Candidate] = {}
         failures: dict[int, NoCandidate] = {}
         required = min(max(len(potential) * self.candidate_percent // 100, self.candidates), len(potential))
         start = draw(len(potential)) if len(potential) > required else 0
         for row in (*potential[start:], *potential[:start]):
-            outcome = _DryRun(filters, snapshot, pod, judged.active, row).run()
+            outcome = _DryRun(filters, snapshot, pod, evaluation.active, row).run()
             if isinstance(outcome, NoCandidate):
                 failures[row] = outcome
                 continue
@@ -184,7 +185,7 @@ class DefaultPreemption:
         if not candidates:
             return Preemption(
                 STATUS[UNSCHEDULABLE],
-                f"preemption: {_no_candidates_message(judged, failures)}",
+                f"preemption: {_no_candidates_message(evaluation, failures)}",
                 refused=failures or None,
             )
         min_cost = min(candidate.costs() for candidate in candidates.values())

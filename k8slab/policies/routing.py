@@ -101,7 +101,7 @@ class RoutedPolicy(Policy):
         return self if self.sampling is None else self.map_profiles(lambda profile: profile.for_nodes(nodes))
 
     def judge(self, snapshot: SchedulingSnapshot, pod: int, *, seed: int = 0, ties: Ties | None = None) -> Evaluation:
-        return self.for_pod(snapshot.pods, pod).judge(snapshot, pod, seed=seed, ties=ties or self.ties)
+        return self.for_pod(snapshot.pods, pod).evaluate_snapshot(snapshot, pod, seed=seed, ties=ties or self.ties)
 
     def preempt(
         self, snapshot: SchedulingSnapshot, pod: int, judged: Evaluation, *, seed: int = 0, ties: Ties | None = None

@@ -123,7 +123,7 @@ class _Packing:
 
     def _place(self, pod: int, candidates: slice) -> bool:
         """Place a pod on the best feasible node among these rows, and return whether there is one."""
-        self._evaluation = evaluation = self._policy.judge(self._snapshot, pod)
+        self._evaluation = evaluation = self._policy.evaluate_snapshot(self._snapshot, pod)
         feasible: Mask = evaluation.feasible[candidates]
         if not feasible.any():
             return False
@@ -174,7 +174,7 @@ class SeparateDrains:
 def _place_in_order(policy: Policy, snapshot: SchedulingSnapshot, first: int) -> tuple[list[int], Evaluation | None]:
     targets: list[int] = []
     for pod in range(first, len(snapshot.pods)):
-        evaluation = policy.judge(snapshot, pod)
+        evaluation = policy.evaluate_snapshot(snapshot, pod)
         if evaluation.chosen < 0:
             return targets, evaluation
         snapshot.assume(pod, evaluation.chosen)

@@ -42,8 +42,8 @@ class ClaimTracker:
         if self._version == state.version:
             return
         record, self._version = state.record(self._version), state.version
-        moves = _MOVES_POD[record.verb] & (record.node >= 0)
-        self._add_changes(state, record.pod[moves], np.where(record.verb == _BOUND, record.node, -1)[moves])
+        moves = _MOVES_POD[record.event_type] & (record.node >= 0)
+        self._add_changes(state, record.pod[moves], np.where(record.event_type == _BOUND, record.node, -1)[moves])
 
     def ledger(self, state: StateQueries, matcher: DeviceMatcher) -> ClaimLedger:
         """Return a copy of the current ledger."""

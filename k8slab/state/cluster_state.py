@@ -21,10 +21,10 @@ from k8slab.state.journal import Journal
 from k8slab.state.node_mutations import NodeMutations
 from k8slab.state.pod_mutations import PodMutations
 
-# The kernel's code for each event type that `play` supports.
+# The kernel's code for each event type that `apply_events` supports.
 _KERNEL_CODES: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3, "UNBOUND": 4}
-_KERNEL_CODE_BY_EVENT: Final = np.array([_KERNEL_CODES.get(verb, -1) for verb in EVENT_TYPES], dtype=np.int8)
-_JOURNAL_VALUES: Final = np.array([SUCCEEDED if verb == "FINISHED" else 0 for verb in EVENT_TYPES])
+_KERNEL_CODE_BY_EVENT: Final = np.array([_KERNEL_CODES.get(name, -1) for name in EVENT_TYPES], dtype=np.int8)
+_JOURNAL_VALUES: Final = np.array([SUCCEEDED if name == "FINISHED" else 0 for name in EVENT_TYPES])
 
 
 class ClusterState(NodeMutations, PodMutations):
@@ -134,7 +134,7 @@ class ClusterState(NodeMutations, PodMutations):
             )
             if invalid >= 0:
                 raise StateConflict(
-                    f"cannot play {EVENT_TYPES[verbs[invalid]]} of pod row {pod_rows[invalid]} on node row "
+                    f"cannot apply {EVENT_TYPES[verbs[invalid]]} of pod row {pod_rows[invalid]} on node row "
                     f"{node_rows[invalid]} at "
                     f"{at_ns[invalid]:,} ns (event {invalid:,}): the pod is not pending, does not exist, or does not "
                     "fit on the node"
@@ -220,7 +220,7 @@ class ClusterState(NodeMutations, PodMutations):
             for name, column in self._stored_columns().items():
                 column.restore(stored[name])
             self._objects, self._lowest_priority = stored["objects"], stored["lowest_priority"]
-            self._promises, self._claims = bool((self.pod_nominated >= 0).any()), None
+            self._was_nominated, self._claims = bool((self.pod_nominated >= 0).any()), None
             self._reset_indexes(Journal.from_export(stored["journal"]))
 
     def _stored_columns(self) -> dict[str, Any]:

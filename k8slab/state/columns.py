@@ -74,7 +74,7 @@ class StateColumns:
         self._pod_leaving = Column(np.int8)
         self._pod_started = Column(np.int64, fill=NOT_STARTED)
         self._pod_nominated = Column(np.int32, fill=-1)
-        self._promises = False
+        self._was_nominated = False
         self._devices = DeviceLedger(self.schema)
         self._pod_owner = Column(np.int32, fill=-1)
         self._pod_startup = Column(np.int64)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     import pandas as pd
 
 _MAX_CACHED_CHANGES: Final = 256
-_EVENT_CODES: Final = {verb: code for code, verb in enumerate(EVENT_TYPES)}
+_EVENT_CODES: Final = {name: code for code, name in enumerate(EVENT_TYPES)}
 Rows = int | Ints
 _FIELDS: Final = (
     ("time_ns", np.int64),

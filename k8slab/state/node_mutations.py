@@ -53,8 +53,8 @@ class NodeMutations(StateQueries):
         images : Codes, optional
             The container images on each node. By default none.
         there : bool, default True
-            Whether the nodes join now. If False, only their rows are reserved, and nothing is journaled until `play`
-            adds them.
+            Whether the nodes join now. If False, only their rows are reserved, and nothing is journaled until
+            `apply_events` adds them.
 
         Returns
         -------

@@ -50,7 +50,7 @@ class SeenPods:
     def estimate(self, state: Any) -> PodColumns | None:
         """Return the pods of the current estimate, or None if there are none."""
         for change in self.journal.changes(self._version):
-            if change.verb == "POD_ADDED":
+            if change.event_type == "POD_ADDED":
                 self._add(state, change.pod_rows)
         self._version = self.journal.entries
         if self._estimate is None and self._included[0]:

@@ -239,7 +239,7 @@ class PodMutations(ResourceAccounting):
                     "expected an unbound pending pod"
                 )
             if len(pods):
-                self._promises = True
+                self._was_nominated = True
                 self.pod_nominated[pods] = nodes
                 self._log("NOMINATED", pod_rows=pods, node_rows=nodes)
 

@@ -131,17 +131,21 @@ class JobOutcomes:
         state = self.world.state
         if not state.pod_count:
             return np.zeros(0)
-        verb, pod, node, time_ns = state.record(0)
-        is_cut = (verb == _UNBOUND) | (verb == _REMOVED) | ((verb == _FINISHED) & (state.pod_phase[pod] != SUCCEEDED))
-        is_cut = (is_cut & (node >= 0)) | (verb == _RESTARTED)
+        event_type, pod, node, time_ns = state.record(0)
+        is_cut = (
+            (event_type == _UNBOUND)
+            | (event_type == _REMOVED)
+            | ((event_type == _FINISHED) & (state.pod_phase[pod] != SUCCEEDED))
+        )
+        is_cut = (is_cut & (node >= 0)) | (event_type == _RESTARTED)
         if not is_cut.any():
             return np.zeros(state.pod_count)
         # Within one pod's entries, each cut directly follows the start that it ends.
-        entries = np.flatnonzero((is_cut | (verb == _BOUND)) & np.isin(pod, pod[is_cut]))
+        entries = np.flatnonzero((is_cut | (event_type == _BOUND)) & np.isin(pod, pod[is_cut]))
         entries = entries[np.argsort(pod[entries], kind="stable")]
         (cuts,) = is_cut[entries].nonzero()
         starts, ends, value = entries[cuts - 1], entries[cuts], state.journal.columns(copy=False)["value"]
-        began_ns = np.where(verb[starts] == _RESTARTED, value[starts], time_ns[starts])
+        began_ns = np.where(event_type[starts] == _RESTARTED, value[starts], time_ns[starts])
         lost_s = np.maximum(time_ns[ends] - began_ns, 0) / SECOND_NS
         return np.bincount(pod[ends], weights=lost_s, minlength=state.pod_count).astype(np.float64)
 
@@ -197,23 +201,23 @@ class JobOutcomes:
     @property
     def _run_without_gaps(self) -> bool:
         """Whether each job's pods start together and only once, so that a job waits only before its start."""
-        table, verbs = self.table, self.world.state.journal.columns(copy=False)["verb"]
+        table, event_types = self.table, self.world.state.journal.columns(copy=False)["verb"]
         is_whole = (table.size[: table.count] == table.min_count[: table.count]).all()
         is_bare = (self.world.state.pod_owner[table.members[: table.member_count]] < 0).all()
-        return bool(is_whole and is_bare and not ((verbs == _UNBOUND) | (verbs == _REMOVED)).any())
+        return bool(is_whole and is_bare and not ((event_types == _UNBOUND) | (event_types == _REMOVED)).any())
 
     def tenant_usage(self, edges_ns: Ints) -> Floats:
         """Return float64[T, B, R]: the mean requests of each tenant's running pods in each bin between the edges."""
         state, table = self.world.state, self.table
-        verb, pod, node, time_ns = state.record(0)
-        (entries,) = (np.isin(verb, [_BOUND, _UNBOUND, _FINISHED, _REMOVED]) & (node >= 0)).nonzero()
+        event_type, pod, node, time_ns = state.record(0)
+        (entries,) = (np.isin(event_type, [_BOUND, _UNBOUND, _FINISHED, _REMOVED]) & (node >= 0)).nonzero()
         entries = entries[(table.jobs_of(pod[entries]) >= 0) & (time_ns[entries] < edges_ns[-1])]
         at_ns = np.maximum(time_ns[entries], edges_ns[0])
         bins, tenants = len(edges_ns) - 1, len(table.tenants)
         position = np.searchsorted(edges_ns, at_ns, side="right") - 1
         cell = table.tenant[table.job_of[pod[entries]]] * bins + position
         fraction_before = (at_ns - edges_ns[position]) / np.diff(edges_ns)[position]
-        sign = np.where(verb[entries] == _BOUND, 1.0, -1.0)
+        sign = np.where(event_type[entries] == _BOUND, 1.0, -1.0)
         usage = np.zeros((tenants, bins, len(state.schema)))
         for resource in range(len(state.schema)):
             change = sign * state.pod_request[pod[entries], resource]

@@ -57,7 +57,7 @@ def _replacements(world: World, pods: Any, times: Any) -> tuple[np.ndarray, np.n
     """Return two int64[n] arrays: the replacement pod and its node, or -1 if there is none yet."""
     state = world.state
     journal = state.journal.columns()
-    added, bound = (journal["verb"] == EVENT_TYPES.index(verb) for verb in ("POD_ADDED", "BOUND"))
+    added, bound = (journal["verb"] == EVENT_TYPES.index(event_type) for event_type in ("POD_ADDED", "BOUND"))
     bindings: dict[int, list[tuple[int, int]]] = {}
     columns = (journal[name][bound] for name in ("time_ns", "pod_row", "node_row"))
     for at, pod, node in zip(*columns, strict=True):

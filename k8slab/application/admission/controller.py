@@ -207,7 +207,7 @@ class AdmissionController:
         """Return when each pod began to terminate, earliest first."""
         version, times = self._checkpoint[0], dict(self._checkpoint[1])
         for change in self._state.changes(version):
-            for row in change.pod_rows.tolist() if change.verb == "LEAVING" else ():
+            for row in change.pod_rows.tolist() if change.event_type == "LEAVING" else ():
                 times.pop(row, None)
                 if change.value:
                     times[row] = change.time_ns
@@ -316,9 +316,9 @@ class AdmissionController:
     def _catch_up(self) -> None:
         """Read the journal, and release the quota of finished and removed pods."""
         for change in self._state.changes(self._seen):
-            if change.verb == "LEAVING":
+            if change.event_type == "LEAVING":
                 self._track_terminating(change)
-            if change.verb not in ("FINISHED", "POD_REMOVED"):
+            if change.event_type not in ("FINISHED", "POD_REMOVED"):
                 continue
             for row in change.pod_rows.tolist():
                 self._terminating.pop(row, None)
@@ -326,7 +326,7 @@ class AdmissionController:
                 if charge is not None:
                     self._quota_freed = True
                     self._charge(*charge, release=True)
-                    if change.verb == "FINISHED":
+                    if change.event_type == "FINISHED":
                         self._hold(row, charge[0], replace(charge[1], phase=_ENDED[change.value]))
         self._seen = self._state.version
 

@@ -189,7 +189,7 @@ class CachePlacer:
         return replace(nodes, objects=replace(nodes.objects, budgets=self._cache.budgets()))
 
     def _diagnose(self, snapshot: SchedulingSnapshot, pod: int) -> Diagnosis:
-        evaluation, is_nominated = self._policy.judge(snapshot, pod), snapshot.nominated_node(pod) >= 0
+        evaluation, is_nominated = self._policy.evaluate_snapshot(snapshot, pod), snapshot.nominated_node(pod) >= 0
         if evaluation.chosen >= 0:
             return Diagnosis("")
         if not self.preempts:
@@ -215,7 +215,8 @@ class CachePlacer:
         if len(placed) < len(pods):
             snapshot = self._policy.snapshot(state.node_columns(), state.pod_columns(rows))
             snapshot.assume_all(placed, chosen[placed])
-            text = f"only {len(placed)} can be placed: {self._policy.judge(snapshot, int(chosen.argmin())).message()}"
+            evaluation = self._policy.evaluate_snapshot(snapshot, int(chosen.argmin()))
+            text = f"only {len(placed)} can be placed: {evaluation.message()}"
         return f"{text} {'preemption: gangs do not preempt.' if self.preempts else _NO_PREEMPTION}"
 
 

@@ -8,6 +8,7 @@ import numpy as np
 
 from k8slab.application.custom_controllers.context import Call
 from k8slab.application.custom_controllers.view import is_cordoned
+from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import InputError
 from k8slab.limits import REPLICAS
 from k8slab.units import counted
@@ -101,7 +102,7 @@ class ClusterActions:
         node_row = int(parts.state.pod_node[row])
         if node_row < 0:
             raise InputError(f"cannot evict pod {pod!r}: it is not bound to a node. Check its .node first.")
-        if parts.state.pod_leaving[row]:
+        if is_terminating(parts.state, row):
             return True
         rows = np.array([row], dtype=np.int64)
         admitted = bool(parts.evictor.evict(rows, self._reason(reason), self._call.now_ns)[0])

@@ -69,9 +69,9 @@ class EventWatcher:
         state = self._state
         if self._watches and state.version != self._seen:
             # The columnar check avoids an object per entry after a fast-forward interval.
-            if self._is_watched[state.record(self._seen).verb].any():
+            if self._is_watched[state.record(self._seen).event_type].any():
                 for change in state.changes(self._seen):
-                    if change.verb in self._types:
+                    if change.event_type in self._types:
                         self._events += self._events_of(change)
             self._seen = state.version
         return bool(self._events)
@@ -87,11 +87,11 @@ class EventWatcher:
         self._events, self._seen = [], self._state.version
 
     def _events_of(self, change: Change) -> Iterator[ClusterEvent]:
-        state, kind, time_s = self._state, _EVENT_OF_TYPE[change.verb], change.time_ns / SECOND_NS
-        if change.verb == "NODE_STATE":
+        state, kind, time_s = self._state, _EVENT_OF_TYPE[change.event_type], change.time_ns / SECOND_NS
+        if change.event_type == "NODE_STATE":
             kind = _EVENT_OF_STATE.get(NODE_STATES[change.value], "node_not_ready")
         # A LEAVING entry of 0 marks the end of a termination.
-        if kind not in self._watches or (change.verb == "LEAVING" and not change.value):
+        if kind not in self._watches or (change.event_type == "LEAVING" and not change.value):
             return
         for pod, named_node in zip(change.pod_rows.tolist(), change.node_rows.tolist(), strict=True):
             node = named_node if named_node >= 0 or kind == "pod_created" else int(state.pod_last_node[pod])

@@ -15,6 +15,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, Codes32, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import NODES
 from k8slab.units import counted
@@ -181,7 +182,7 @@ class NodeManager:
         state, (controller, deadline_ns) = self._state, self._removals[node_row]
         rows = state.pods_on(node_row)
         rows = rows[~self._daemons(rows)]
-        if not state.pod_leaving[rows].all():
+        if not is_terminating(state, rows).all():
             # Restart the drain in case another component canceled it.
             if not self._evictor.draining(node_row):
                 self._evictor.drain(node_row, controller, now_ns)

@@ -16,6 +16,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import UnknownName
 
@@ -85,7 +86,7 @@ class ClusterView:
         parts = self._call.parts()
         state, owner = parts.state, parts.owner(name)
         spec, rows = parts.workloads.spec(owner), parts.workloads.pods(owner)
-        rows = rows[state.pod_alive[rows] & ~_IS_FINISHED[state.pod_phase[rows]] & (state.pod_leaving[rows] == 0)]
+        rows = rows[state.pod_alive[rows] & ~_IS_FINISHED[state.pod_phase[rows]] & ~is_terminating(state, rows)]
         used, sampled = self._usage(parts, rows)
         cpu, memory = used[:, sampled].sum(axis=1).tolist() if sampled.any() else (None, None)
         cpu_request, memory_request = parts.workloads.request(owner)[_resources(state)].tolist()
@@ -257,7 +258,7 @@ class ClusterView:
     def _pods(self, parts: Components, rows: Ints) -> list[PodStatus]:
         state, workloads = parts.state, parts.workloads.names
         columns, (used, sampled) = state.pod_columns(rows), self._usage(parts, rows)
-        terminating = state.pod_leaving[rows] != 0
+        terminating = is_terminating(state, rows)
         ready = (state.pod_ready_ns[rows] <= self._call.now_ns) & ~terminating
         requests, usage = columns.requests[:, _resources(state)].tolist(), used.T.tolist()
         pods = []

@@ -27,6 +27,7 @@ from k8slab.domain.disruption.budgets import (
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.ports import ClusterStatePort, ScalePort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
 from k8slab.domain.selectors import NAMESPACE, SelectorIndex, in_namespaces
 from k8slab.errors import InputError
@@ -197,7 +198,7 @@ class DisruptionBudgets:
             return np.zeros(len(pod_rows), dtype=np.bool_)
         ready = (self._state.pod_ready_ns[pod_rows] <= now_ns).tolist()
         blocked = [self._blocks_eviction(row, is_ready) for row, is_ready in zip(pod_rows.tolist(), ready, strict=True)]
-        return np.asarray(np.array(blocked, dtype=np.bool_) & (self._state.pod_leaving[pod_rows] == 0))
+        return np.asarray(np.array(blocked, dtype=np.bool_) & ~is_terminating(self._state, pod_rows))
 
     def _blocks_eviction(self, pod_row: int, is_ready: bool) -> bool:
         specs = [self.budgets[number].spec for number in self._protected_by.get(pod_row, ())]
@@ -229,7 +230,7 @@ class DisruptionBudgets:
         rows = self.members(number)
         ready_ns = state.pod_ready_ns[rows]
         ready = ready_ns <= now_ns
-        terminating = state.pod_leaving[rows] != 0
+        terminating = is_terminating(state, rows)
         controllers, scales = self._controllers(rows)
         disrupted = self._disrupted[number]
         # Names are needed only to look up recorded evictions. Without any, thousands of pods share cached values.
@@ -252,7 +253,7 @@ class DisruptionBudgets:
             str(pod_row),
             _PHASE_NAMES[int(state.pod_phase[pod_row])],
             bool(state.pod_ready_ns[pod_row] <= now_ns),
-            bool(state.pod_leaving[pod_row]),
+            bool(is_terminating(state, pod_row)),
         )
         result = admit_eviction(pod, statuses, now_ns)
         if len(matching) == 1 and result.status is not None:

@@ -30,6 +30,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.disruption_labels import GUARANTEED, QOS
 from k8slab.domain.pod_spec import PLAIN, PodSpec, SpreadConstraint
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.domain.selectors import selector_mask
 from k8slab.policies.plugins.node_affinity import matching_nodes
@@ -163,7 +164,7 @@ class Descheduler:
     def _rows(self) -> Ints:
         """Return the pods on ready nodes, excluding terminating pods."""
         state, rows = self._state, self._running.rows()
-        return np.asarray(rows[self._ready()[state.pod_node[rows]] & (state.pod_leaving[rows] == 0)])
+        return np.asarray(rows[self._ready()[state.pod_node[rows]] & ~is_terminating(state, rows)])
 
     def _evictable(self) -> Ints:
         rows = self._rows()
@@ -287,7 +288,7 @@ class Descheduler:
         namespace = state.pod_columns(np.array([pod])).namespaces[0] or ""
         if _at_limit(evicted.namespaces[namespace], limits.per_namespace):
             return False
-        if state.pod_leaving[pod] or not self._evictor.evict(np.array([pod]), strategy, now_ns)[0]:
+        if is_terminating(state, pod) or not self._evictor.evict(np.array([pod]), strategy, now_ns)[0]:
             return False
         evicted.nodes[node] += 1
         evicted.namespaces[namespace] += 1

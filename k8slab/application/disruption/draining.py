@@ -39,8 +39,8 @@ class NodeDrainer:
         """Replicate the drains, so that any leader continues those that another member began."""
         self.rows.join(intents)
         self.budgets.prunes = False
-        for verb in ("evict", "run_once"):
-            setattr(self.evictor, verb, partial(self._as_command, getattr(self.evictor, verb)))
+        for method in ("evict", "run_once"):
+            setattr(self.evictor, method, partial(self._as_command, getattr(self.evictor, method)))
         replicate(self.evictor, "evictor", intents, *Evictor.EVENT_TYPES)
         keep_in_snapshots(intents, *self.stored_parts())
         intents.keep("UnreachableNodes", self.evictor.unreachable, self.evictor.restore_unreachable)

@@ -18,6 +18,7 @@ from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE, no_sc
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 from k8slab.units import counted
@@ -102,7 +103,7 @@ class Evictor:
         """Terminate pods without checking budgets, as taints do. Skip pods that are already terminating."""
         state = self._state
         rows = np.asarray(pod_rows, dtype=np.int64)
-        rows = rows[state.pod_alive[rows] & (state.pod_leaving[rows] == 0) & (state.pod_node[rows] >= 0)]
+        rows = rows[state.pod_alive[rows] & ~is_terminating(state, rows) & (state.pod_node[rows] >= 0)]
         if len(rows):
             self._emit("evict", reason, rows, "", now_ns)
             self._begin_termination(rows, now_ns, self.grace_ns if grace_ns is None else grace_ns)
@@ -113,7 +114,7 @@ class Evictor:
         None of them becomes pending again, because their controllers have already created any replacements.
         """
         state = self._state
-        rows = np.flatnonzero((state.pod_leaving != 0) & (state.pod_node >= 0))
+        rows = np.flatnonzero(is_terminating(state) & (state.pod_node >= 0))
         if len(rows):
             self._adopted = rows
             self._schedule_finish(rows, now_ns + self.grace_ns)
@@ -124,7 +125,7 @@ class Evictor:
 
     def preempt(self, pod_rows: Ints, reason: str, now_ns: int) -> None:
         """Terminate these pods gracefully to free capacity for a pod of higher priority."""
-        rows = pod_rows[self._state.pod_leaving[pod_rows] == 0]
+        rows = pod_rows[~is_terminating(self._state, pod_rows)]
         if len(rows):
             self._emit("preempt", reason, rows, "", now_ns)
             self._begin_termination(rows, now_ns, self.grace_ns, PREEMPTED)
@@ -191,7 +192,7 @@ class Evictor:
         if node_row in self._drains:
             return True
         rows = self._state.pods_on(node_row)
-        return bool((self._state.pod_leaving[rows] != 0).any())
+        return bool(is_terminating(self._state, rows).any())
 
     def lose(self, node_row: int) -> None:
         """Record that this node's kubelet is unreachable."""
@@ -259,7 +260,7 @@ class Evictor:
             expired += heapq.heappop(self._deadlines)[2].tolist()
         if expired:
             rows = np.array([*dict.fromkeys(expired)], dtype=np.int64)
-            rows = rows[self._state.pod_leaving[rows] != 0]  # the pods of a gang are requeued before their deadline
+            rows = rows[is_terminating(self._state, rows)]  # the pods of a gang are requeued before their deadline
             if self._unreachable:
                 rows = rows[~self._on_unreachable_node(rows)]
             self._finish(rows)
@@ -306,7 +307,7 @@ class Evictor:
 
     def _finish_terminating(self, node_row: int) -> None:
         rows = self._state.pods_on(node_row)
-        self._finish(rows[self._state.pod_leaving[rows] != 0])
+        self._finish(rows[is_terminating(self._state, rows)])
 
     def _finish(self, rows: Ints) -> None:
         """Finish termination: remove workload pods and adopted pods, and make bare pods pending."""

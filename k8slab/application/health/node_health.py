@@ -38,6 +38,7 @@ class NodeHealthMonitor:
     watches_pods = False
     watches_nodes = False
     # Suspicions are local to the member that receives heartbeats; only the resulting changes are replicated.
+    # Raft logs store the name of the method, so it cannot change.
     EVENT_TYPES: Final = ("judge",)
 
     def __init__(

@@ -33,6 +33,7 @@ from k8slab.domain.health.node_lifecycle.zones import (
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, EventSinkPort, Record
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError
 
@@ -46,7 +47,7 @@ UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
 NOT_READY: Final = NODE_STATES.index(NodeState.NOT_READY)
 _READY: Final = {UNKNOWN: "Unknown", NOT_READY: "False"}
 _ADDED, _REMOVED, _UPDATED, _BOUND = (
-    EVENT_TYPES.index(verb) for verb in ("NODE_ADDED", "NODE_REMOVED", "NODE_UPDATED", "BOUND")
+    EVENT_TYPES.index(event_type) for event_type in ("NODE_ADDED", "NODE_REMOVED", "NODE_UPDATED", "BOUND")
 )
 
 
@@ -300,8 +301,8 @@ class NodeLifecycleController:
 
     def _may_change_zones(self, record: Record) -> bool:
         """Return whether added or removed nodes may have changed a zone's state."""
-        event_types = record.verb.tobytes()
-        added = record.node[record.verb == _ADDED].tolist() if _ADDED in event_types else ()
+        event_types = record.event_type.tobytes()
+        added = record.node[record.event_type == _ADDED].tolist() if _ADDED in event_types else ()
         return _REMOVED in event_types or any(
             self._ready(row) != "True" or self.watches_node(self._state.node_labels(row), ()) for row in added
         )
@@ -410,16 +411,16 @@ class NodeLifecycleController:
 
     def _affected_nodes(self, record: Record) -> list[int]:
         """Return the nodes whose NoExecute taints changed, or that have some and got pods."""
-        event_types = record.verb.tobytes()
+        event_types = record.event_type.tobytes()
         found: set[int] = set()
         if _ADDED in event_types or _UPDATED in event_types:
             found.update(
                 row
-                for row in {*record.node[(record.verb == _ADDED) | (record.verb == _UPDATED)].tolist()}
+                for row in {*record.node[(record.event_type == _ADDED) | (record.event_type == _UPDATED)].tolist()}
                 if self._state.node_alive[row] and _no_execute(self._taints(row)) != self._evicting.get(row, ())
             )
         if self._evicting and not self._evicting.keys().isdisjoint(record.node.tolist()):
-            found.update(self._evicting.keys() & record.node[record.verb == _BOUND].tolist())
+            found.update(self._evicting.keys() & record.node[record.event_type == _BOUND].tolist())
         return sorted(found)
 
     def _update_timers(self, row: int, now_ns: int) -> None:
@@ -432,7 +433,7 @@ class NodeLifecycleController:
         self._evicting[row] = taints
         state = self._state
         pods = state.pods_on(row)
-        pods = pods[state.pod_leaving[pods] == 0]
+        pods = pods[~is_terminating(state, pods)]
         # A pod that was unbound and bound again gets a new timer.
         bound_ns = dict(zip(pods.tolist(), state.pod_started[pods].tolist(), strict=True))
         before = {pod: timer for pod, timer in before.items() if bound_ns.get(pod, now_ns) <= timer.created_ns}

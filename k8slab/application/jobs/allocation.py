@@ -21,6 +21,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, PluginError
 from k8slab.units import counted, duration_ns, format_duration
@@ -129,7 +130,7 @@ class Allocator:
         if period_ns and self._round_ns == NEVER:
             self._round_ns = -(-max(now_ns, self._last_ns + 1) // period_ns) * period_ns
         if not period_ns or now_ns >= min(self._round_ns, self._asked_ns):
-            ending = {job for job, pods in progress.running.items() if state.pod_leaving[pods].any()}
+            ending = {job for job, pods in progress.running.items() if is_terminating(state, pods).any()}
             self._allocate(np.fromiter({*progress.running, *self._parts.tracker.waiting} - ending, np.int64), now_ns)
             progress.update_timed_speeds(now_ns)
             self._last_ns = now_ns

@@ -13,6 +13,7 @@ from k8slab.application.jobs.scheduling_pass import QueueParts, SchedulingPass
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import PluginError
 
 
@@ -73,7 +74,7 @@ class PreemptivePass(SchedulingPass):
         The last in the queue comes first, and jobs for which the total capacity does not suffice precede all others.
         """
         state, running, least = self._parts.state, self._progress.running, self._parts.tracker.least
-        staying = (job for job, pods in running.items() if not state.pod_leaving[pods].any())
+        staying = (job for job, pods in running.items() if not is_terminating(state, pods).any())
         held = {job: state.pod_request[running[job]].sum(axis=0) for job in staying}
         left, fits = (self._free.total + sum(held.values())).tolist(), {}
         for job in jobs:

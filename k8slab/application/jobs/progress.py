@@ -17,6 +17,7 @@ from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import Change, ClusterStatePort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import InputError
 from k8slab.units import duration_ns
 
@@ -248,7 +249,7 @@ class JobProgress:
         self.grow()
         nodes: set[int] = set()
         for change in changes:
-            if change.verb in _POD_EVENTS:
+            if change.event_type in _POD_EVENTS:
                 nodes.update(change.node_rows.tolist(), self._state.pod_node[change.pod_rows].tolist())
                 self._apply(change, now_ns)
         changed, self._changed = self._changed, {}
@@ -334,18 +335,18 @@ class JobProgress:
         return self._table.pods_of(job) if self._table.nominal.item(job) else self.running[job]
 
     def _apply(self, change: Change, now_ns: int) -> None:
-        verb, owners = change.verb, self._state.pod_owner[change.pod_rows].tolist()
-        fails = verb == "POD_REMOVED" or (verb == "FINISHED" and change.value != _SUCCEEDED)
+        event_type, owners = change.event_type, self._state.pod_owner[change.pod_rows].tolist()
+        fails = event_type == "POD_REMOVED" or (event_type == "FINISHED" and change.value != _SUCCEEDED)
         jobs = self._table.jobs_of(change.pod_rows).tolist()
         for pod, job, owner in zip(change.pod_rows.tolist(), jobs, owners, strict=True):
             if job < 0:
                 continue
             self._changed[job] = None
             # A workload replaces its pod as soon as it terminates.
-            is_replaced = owner >= 0 and (fails or (verb == "LEAVING" and change.value != 0))
-            if (fails or is_replaced or verb in ("UNBOUND", "RESTARTED")) and pod in self.running.get(job, ()):
+            is_replaced = owner >= 0 and (fails or (event_type == "LEAVING" and change.value != 0))
+            if (fails or is_replaced or event_type in ("UNBOUND", "RESTARTED")) and pod in self.running.get(job, ()):
                 self._interrupt(job, now_ns, saves=False)
-                if verb == "UNBOUND" and self._requeued_ns.get(job) != now_ns:
+                if event_type == "UNBOUND" and self._requeued_ns.get(job) != now_ns:
                     self.requeues[job] += 1
                     self._requeued_ns[job] = now_ns
                 if is_replaced:
@@ -370,7 +371,7 @@ class JobProgress:
     def _read_pods(self, job: int, now_ns: int) -> None:
         """Update a job from the pods that are now bound."""
         state, pods, before = self._state, self._table.pods_of(job), self.running.get(job)
-        pods = pods[(state.pod_node[pods] >= 0) & ((state.pod_leaving[pods] == 0) | (state.pod_owner[pods] < 0))]
+        pods = pods[(state.pod_node[pods] >= 0) & (~is_terminating(state, pods) | (state.pod_owner[pods] < 0))]
         if before is not None:
             self.settle(job, now_ns)
             if self._table.nominal[job] and len(pods) > len(before) and self.resume_ns[job] < NEVER:

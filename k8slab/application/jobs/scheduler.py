@@ -215,7 +215,7 @@ class JobScheduler(SchedulingController):
 
     def _skip_own_bindings(self) -> None:
         """Spare a round of the calendar: bindings cannot matter to an empty queue of other pods."""
-        if all(change.verb == "BOUND" for change in self._state.changes(self._seen_version)):
+        if all(change.event_type == "BOUND" for change in self._state.changes(self._seen_version)):
             self._seen_version = self._state.version
 
     def _needs_node(self, rows: Ints) -> Mask:
@@ -227,22 +227,28 @@ class JobScheduler(SchedulingController):
         for change in changes:
             self._update_model(change)
             self._tracker.apply(change)
-            self._needs_pass |= change.verb in _PASS_EVENTS or (change.verb == "BOUND" and self._has_peer_constraints)
+            self._needs_pass |= change.event_type in _PASS_EVENTS or (
+                change.event_type == "BOUND" and self._has_peer_constraints
+            )
 
     def _update_model(self, change: Change) -> None:
         rows = change.pod_rows
-        if change.verb == "POD_ADDED" and len(unknown := rows[self._table.jobs_of(rows) < 0]):
+        if change.event_type == "POD_ADDED" and len(unknown := rows[self._table.jobs_of(rows) < 0]):
             added = self._register(unknown, change.time_ns)
             self._model.add_pods(added)
             self._has_peer_constraints |= not self._state.plain(added).all()
-        elif change.verb == "POD_UPDATED":
+        elif change.event_type == "POD_UPDATED":
             self._model.add_pods(rows[self._table.jobs_of(rows) >= 0])
-        elif change.verb in _NODE_EVENTS:
+        elif change.event_type in _NODE_EVENTS:
             self._model.nodes_changed()
-        if change.verb in _USAGE_EVENTS and (self._table.jobs_of(rows) < 0).any():
+        if change.event_type in _USAGE_EVENTS and (self._table.jobs_of(rows) < 0).any():
             self._model.other_pods_changed()
         # Only a new peak counts as growth. Otherwise the replacement of failed nodes could block the queue for good.
-        if change.verb == "NODE_ADDED" and self._grow_deadlines and (self._capacity() > self._peak_capacity).any():
+        if (
+            change.event_type == "NODE_ADDED"
+            and self._grow_deadlines
+            and (self._capacity() > self._peak_capacity).any()
+        ):
             self._peak_capacity = np.maximum(self._capacity(), self._peak_capacity)
             for job, deadline_ns in self._grow_deadlines.items():
                 if deadline_ns > change.time_ns:

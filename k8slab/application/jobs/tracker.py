@@ -12,6 +12,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import EVENT_TYPES, Change, ClusterStatePort, Record
+from k8slab.domain.ports.state import is_terminating
 
 _PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
@@ -66,12 +67,12 @@ class JobTracker:
 
     def apply(self, change: Change) -> None:
         """Update the jobs of the pods that a journal entry names."""
-        if change.verb not in _POD_EVENTS:
+        if change.event_type not in _POD_EVENTS:
             return
         table = self._table
         jobs = table.jobs_of(change.pod_rows)
         pods, jobs = change.pod_rows[jobs >= 0], jobs[jobs >= 0].tolist()
-        if change.verb in ("POD_ADDED", "UNBOUND"):
+        if change.event_type in ("POD_ADDED", "UNBOUND"):
             self.new_rows.append(pods[[job not in self.held for job in jobs]] if self.held and jobs else pods)
             self.least, self.is_extra = with_room(self.least, table.count), with_room(self.is_extra, table.count)
             self.used = with_room(self.used, len(table.tenants))
@@ -79,11 +80,11 @@ class JobTracker:
         for pod, job in zip(pods.tolist(), jobs, strict=True):
             if is_loss and pod in self.running and pod not in self._terminating and table.size[job] > 1:
                 self._broken[job] = None
-            if change.verb == "LEAVING" and is_loss:
+            if change.event_type == "LEAVING" and is_loss:
                 self._terminating.add(pod)
-            if change.verb in ("BOUND", "RESTARTED"):
-                self._record_start(pod, job, change.time_ns if change.verb == "BOUND" else change.value)
-            elif change.verb in _RELEASES and self.running.pop(pod, None) is not None:
+            if change.event_type in ("BOUND", "RESTARTED"):
+                self._record_start(pod, job, change.time_ns if change.event_type == "BOUND" else change.value)
+            elif change.event_type in _RELEASES and self.running.pop(pod, None) is not None:
                 self.used[table.tenant[job]] -= self._charged.pop(pod)
                 self._terminating.discard(pod)
         for job in dict.fromkeys(jobs):
@@ -91,7 +92,7 @@ class JobTracker:
 
     def apply_interval(self, events: Record) -> set[int]:
         """Apply the net effect of a fast-forward interval, and return the jobs that started in it."""
-        added, bound = (events.verb == EVENT_TYPES.index(verb) for verb in ("POD_ADDED", "BOUND"))
+        added, bound = (events.event_type == EVENT_TYPES.index(event_type) for event_type in ("POD_ADDED", "BOUND"))
         jobs, tenant = self._table.job_of[events.pod], self._table.tenant
         last = np.empty(self._state.pod_count, dtype=np.int64)
         last[events.pod] = positions = np.arange(len(jobs))
@@ -142,12 +143,12 @@ class JobTracker:
         if len(pods) == 1 and self._table.min_count.item(job) == 1:  # most jobs, and NumPy is slow for one pod
             pod = pods.item(0)
             is_pending = state.pod_node.item(pod) < 0 and state.pod_phase.item(pod) == _PENDING
-            if is_pending and state.pod_alive.item(pod) and not state.pod_leaving.item(pod):
+            if is_pending and state.pod_alive.item(pod) and not is_terminating(state, pod):
                 self.waiting[job] = WaitingJob(pods.copy(), 1, False, -1)
                 self.is_extra[job], self.least[job] = False, state.pod_request[pod]
             return
         phase, nodes = state.pod_phase[pods], state.pod_node[pods]
-        stays = state.pod_leaving[pods] == 0
+        stays = ~is_terminating(state, pods)
         pending = pods[state.pod_alive[pods] & (phase == _PENDING) & (nodes < 0) & stays]
         if not len(pending):
             return
@@ -177,21 +178,21 @@ class JobTracker:
             lost = np.count_nonzero(was_removed | (state.pod_phase[pods] == _FAILED))
             bound = pods[state.pod_node[pods] >= 0]
             if state.pod_owner[pods[0]] >= 0:
-                state.unbind(bound[state.pod_leaving[bound] == 0])
+                state.unbind(bound[~is_terminating(state, bound)])
                 continue
             if lost and len(pods) - lost < self._table.min_count[job]:
                 is_pending = state.pod_alive[pods] & (state.pod_phase[pods] == _PENDING)
                 state.finish(np.union1d(bound, pods[is_pending]), _FAILED)
             else:
                 state.unbind(bound)
-            state.set_leaving(bound[state.pod_leaving[bound] != 0], 0)
+            state.set_leaving(bound[is_terminating(state, bound)], 0)
         return bool(broken)
 
 
 def _is_loss(change: Change) -> bool:
     """Return whether an entry stops running pods before they are done."""
-    if change.verb == "FINISHED":
+    if change.event_type == "FINISHED":
         return change.value == _FAILED
-    if change.verb == "LEAVING":
+    if change.event_type == "LEAVING":
         return change.value != 0
-    return change.verb in ("UNBOUND", "POD_REMOVED", "RESTARTED")
+    return change.event_type in ("UNBOUND", "POD_REMOVED", "RESTARTED")

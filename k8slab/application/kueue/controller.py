@@ -15,8 +15,9 @@ from k8slab.domain.kueue.quota import Flavors, PodSet, Workload
 from k8slab.domain.kueue.scheduler import Event, KueueScheduler
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.ports.state import is_terminating
 
-_VERBS: Final = ("POD_ADDED", "FINISHED", "POD_REMOVED")
+_POD_EVENTS: Final = ("POD_ADDED", "FINISHED", "POD_REMOVED")
 
 
 class Template(NamedTuple):
@@ -145,9 +146,9 @@ class KueueController:
 
     def _read_journal(self) -> Iterator[tuple[bool, int, int]]:
         for change in self._state.changes(self._seen):
-            if change.verb in _VERBS:
+            if change.event_type in _POD_EVENTS:
                 jobs = self._table.jobs_of(change.pod_rows).tolist()
-                yield from zip(repeat(change.verb == "POD_ADDED"), change.pod_rows.tolist(), jobs)
+                yield from zip(repeat(change.event_type == "POD_ADDED"), change.pod_rows.tolist(), jobs)
 
     def _shape(self, pods: Ints) -> tuple[tuple[PodSet, ...], list[str]]:
         """Return the pod sets of a job in the order of their first pods, and the pod set of each pod by row."""
@@ -179,7 +180,7 @@ class KueueController:
         if progress is not None:
             progress.sync(now_ns)
         # The evictor completes the eviction of terminating pods.
-        state.unbind(bound := pods[(state.pod_node[pods] >= 0) & (state.pod_leaving[pods] == 0)])
+        state.unbind(bound := pods[(state.pod_node[pods] >= 0) & ~is_terminating(state, pods)])
         if len(bound) and (state.pod_node[pods] < 0).all():
             self.stopped.append(job)
             if progress is not None:

@@ -92,7 +92,7 @@ class ClusterSnapshot:
         if self._version == state.version and self._is_initialized:
             return None
         record = self._read_journal()
-        event_types = set(record.verb.tobytes())
+        event_types = set(record.event_type.tobytes())
         if event_types <= _CONTAINER_EVENTS and self._is_initialized:
             return record.node[:0]
         nodes = record.places(state.pod_node) if _POD_UPDATED in event_types else record.node
@@ -115,14 +115,14 @@ class ClusterSnapshot:
         record = self._read_journal()
         self._grow()
         self._future_nodes = (
-            record.node[record.verb == _NODE_ADDED] if _NODE_ADDED in record.verb.tobytes() else _NO_PODS[0]
+            record.node[record.event_type == _NODE_ADDED] if _NODE_ADDED in record.event_type.tobytes() else _NO_PODS[0]
         )
-        for first, stop in pairwise([0, *record.at_ns.searchsorted(times_ns).tolist(), len(record.verb)]):
+        for first, stop in pairwise([0, *record.at_ns.searchsorted(times_ns).tolist(), len(record.event_type)]):
             if first == stop:
                 yield None
                 continue
             part = record.part(first, stop)
-            if joined := part.verb.tobytes().count(_NODE_ADDED):
+            if joined := part.event_type.tobytes().count(_NODE_ADDED):
                 self._read_nodes(self._future_nodes[:joined], 0)
                 self._future_nodes = self._future_nodes[joined:]
             self._pods.apply_events(part, self._free)

@@ -113,11 +113,11 @@ class FeasibilityCache:
 
     def apply_events(self, record: Record) -> None:
         """Apply journal events, which can change the labels and taints of nodes and the classes of pods."""
-        event_types = record.verb.tobytes()
+        event_types = record.event_type.tobytes()
         if _NODE_UPDATED in event_types:
-            self._stale.update(record.node[record.verb == _NODE_UPDATED].tolist())
+            self._stale.update(record.node[record.event_type == _NODE_UPDATED].tolist())
         if _POD_UPDATED in event_types:
-            self._classify(record.pod[(record.verb == _POD_UPDATED) & (record.pod < self._pod_count)])
+            self._classify(record.pod[(record.event_type == _POD_UPDATED) & (record.pod < self._pod_count)])
 
     def on_node(self) -> Mask:
         """Return which nodes each class may use, bool[C, N], ignoring free capacity and node state."""

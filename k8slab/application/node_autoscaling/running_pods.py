@@ -15,6 +15,7 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import Ignore
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE, SAFE_TO_EVICT, SCRATCH_STORAGE
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
+from k8slab.domain.ports.state import is_terminating
 
 DrainStatuses = npt.NDArray[np.int8]
 
@@ -85,7 +86,7 @@ class DrainClassifier:
     def statuses(self, rows: Ints) -> DrainStatuses:
         """Return the drain status of these pods, int8[n]. A terminating pod has the status STAYS."""
         statuses = self.base_statuses(rows)
-        statuses[self._state.pod_leaving[rows].nonzero()] = STAYS
+        statuses[is_terminating(self._state, rows).nonzero()] = STAYS
         return statuses
 
     def base_statuses(self, rows: Ints) -> DrainStatuses:
@@ -105,7 +106,7 @@ class DrainClassifier:
         A terminating pod with a controller has a replacement, which is counted instead. A bare pod is requeued itself.
         A StatefulSet creates the replacement later, and upstream reserves no capacity for it.
         """
-        replaced = (self._state.pod_leaving[rows] != 0) & (self._state.pod_owner[rows] >= 0)
+        replaced = is_terminating(self._state, rows) & (self._state.pod_owner[rows] >= 0)
         return np.asarray((self.base_statuses(rows) != STAYS) & ~replaced)
 
     @property
@@ -160,8 +161,8 @@ class RunningPods(DrainClassifier):
 
     def apply_events(self, record: Record) -> None:
         """Apply journal events."""
-        self._bound.append(record.pod[record.verb == EVENT_TYPES.index("BOUND")])
-        self._any_unbound = self._any_unbound or EVENT_TYPES.index("UNBOUND") in record.verb
+        self._bound.append(record.pod[record.event_type == EVENT_TYPES.index("BOUND")])
+        self._any_unbound = self._any_unbound or EVENT_TYPES.index("UNBOUND") in record.event_type
 
     def rows(self) -> Ints:
         """Return the rows of the bound pods in binding order."""

@@ -17,6 +17,7 @@ from k8slab.domain.models import POD_PHASES, AutoScalingConfig, PodPhase, Scalin
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 from k8slab.domain.pod_autoscaling.threshold import threshold_step
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, MetricsPort, ScalePort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY
 
 PERIOD_NS: Final = 15 * SECOND_NS
@@ -122,7 +123,7 @@ class ThresholdScaler:
         # Exclude the pods of workloads that are not autoscaled.
         targeted = scaler[owners] >= 0
         rows, scaler = rows[targeted], scaler[owners][targeted]
-        running = state.pod_alive[rows] & (state.pod_leaving[rows] == 0) & (state.pod_phase[rows] == _RUNNING)
+        running = state.pod_alive[rows] & ~is_terminating(state, rows) & (state.pod_phase[rows] == _RUNNING)
         ready = np.bincount(scaler[running & (state.pod_ready_ns[rows] <= now_ns)], minlength=count)
         utilization = np.full((2, count), np.nan)
         resources = [state.schema.index(CPU), state.schema.index(MEMORY)]

@@ -18,6 +18,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, UsagePort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import NotEnoughCapacity
 
@@ -202,7 +203,7 @@ class VerticalAutoscaler:
         if workload.mode == "initial" or not len(rows):
             return
         # Upstream's updater ignores pending pods.
-        rows = rows[(state.pod_leaving[rows] == 0) & (state.pod_node[rows] >= 0)]
+        rows = rows[~is_terminating(state, rows) & (state.pod_node[rows] >= 0)]
         requested = state.pod_request[rows][:, self._resources]
         outdated = needs_update(requested, target, lower, upper, now_ns - state.pod_started[rows])
         outdated |= self._quick_oom[rows] & (requested != target).any(axis=1)

@@ -238,9 +238,9 @@ class LeaderPart:
 
     def __init__(self, part: StoredPartPort, commands: CommandLog) -> None:
         self._part, self._commands = part, commands
-        self._verb = f"store {part.kind}"
+        self._command_name = f"store {part.kind}"
         self._committed: Mapping[str, Any] = {}
-        commands.register(self._verb, self._apply)
+        commands.register(self._command_name, self._apply)
         commands.keep(part.kind, lambda: self._committed, self._restore)
 
     def publish(self) -> None:
@@ -249,7 +249,7 @@ class LeaderPart:
         changed = {name: value for name, value in values.items() if value != self._committed.get(name)}
         changed |= dict.fromkeys(sorted(self._committed.keys() - values.keys()))
         if changed:
-            self._commands.decide(self._verb, changed)
+            self._commands.decide(self._command_name, changed)
 
     def revert(self) -> None:
         """Drop the changes that were not committed."""

@@ -13,6 +13,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort, EventSinkPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.domain.scheduling.queueing.backoff import WINDOW_NS
 from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS, UNSCHEDULABLE_FLUSH_NS
@@ -256,14 +257,14 @@ class SchedulingController:
     # -- selecting pods --------------------------------------------------------------
 
     def _can_ignore(self, changes: Iterable[Change], now_ns: int) -> bool:
-        event_types = {change.verb for change in changes}
+        event_types = {change.event_type for change in changes}
         if not len(self._unschedulable):
             return event_types.isdisjoint(_PENDING_EVENTS)
         return event_types <= OF_CONTAINERS and now_ns < self._leftover_ns()
 
     def _newly_pending(self, changes: Sequence[Change]) -> Ints:
         """Return the pods that have become pending since the last run."""
-        batches = [self._initial_rows, *(change.pod_rows for change in changes if change.verb in _PENDING_EVENTS)]
+        batches = [self._initial_rows, *(change.pod_rows for change in changes if change.event_type in _PENDING_EVENTS)]
         self._initial_rows = _NO_ROWS
         rows = np.concatenate(batches) if len(batches) > 1 else batches[0]
         return self._still_pending(rows) if len(rows) else rows
@@ -277,7 +278,7 @@ class SchedulingController:
     def _needs_node(self, rows: Ints) -> Mask:
         state = self._state
         pending = state.pod_alive[rows] & (state.pod_phase[rows] == _PENDING) & (state.pod_node[rows] < 0)
-        return np.asarray(pending & (state.pod_leaving[rows] == 0))
+        return np.asarray(pending & ~is_terminating(state, rows))
 
     def _prune_queue(self) -> None:
         if len(self._unschedulable):
@@ -298,7 +299,7 @@ class SchedulingController:
         Return them, or None if there are none, and which of them may fit, or None if all may.
         """
         queue, changed = self._unschedulable, self._changed_nodes(changes)
-        released = any(change.verb == "NOMINATED" and -1 in change.node_rows.tolist() for change in changes)
+        released = any(change.event_type == "NOMINATED" and -1 in change.node_rows.tolist() for change in changes)
         has_timeouts = now_ns >= self._leftover_ns()
         if len(changed) or released:
             self._unschedulable = UnschedulablePods()
@@ -326,16 +327,18 @@ class SchedulingController:
     def _changed_nodes(self, changes: Iterable[Change]) -> Ints:
         """Return the nodes that were added or changed, or on which a pod released resources or was updated."""
         node_rows = [
-            change.node_rows for change in changes if change.verb in _RELEASE_EVENTS or change.verb in _NODE_EVENTS
+            change.node_rows
+            for change in changes
+            if change.event_type in _RELEASE_EVENTS or change.event_type in _NODE_EVENTS
         ]
-        updated = [change.pod_rows for change in changes if change.verb == "POD_UPDATED"]
+        updated = [change.pod_rows for change in changes if change.event_type == "POD_UPDATED"]
         node_rows += [self._state.pod_node[rows].astype(np.int64) for rows in updated]
         return np.array([*{node for nodes in node_rows for node in nodes.tolist()} - {-1}], dtype=np.int64)
 
     def _anti_affinity_left(self, changes: Iterable[Change]) -> bool:
         """Return whether a pod with anti-affinity has left, which can open nodes other than its own."""
         departed = np.concatenate(
-            [_NO_ROWS, *(change.pod_rows for change in changes if change.verb in _RELEASE_EVENTS)]
+            [_NO_ROWS, *(change.pod_rows for change in changes if change.event_type in _RELEASE_EVENTS)]
         )
         # Most pods have no inter-pod constraints, and this check is cheap.
         departed = departed[~self._state.plain(departed)]
@@ -459,7 +462,7 @@ def _timed_out(queue: UnschedulablePods, now_ns: int) -> Mask:
 
 
 def _changes_topology(changes: Iterable[Change]) -> bool:
-    return any(change.verb in _TOPOLOGY_EVENTS for change in changes)
+    return any(change.event_type in _TOPOLOGY_EVENTS for change in changes)
 
 
 def _needs_peers(spec: PodSpec | None) -> bool:

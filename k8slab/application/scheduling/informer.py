@@ -108,9 +108,9 @@ class Informer:
 
     def _track_nominations(self, unread: Sequence[Change]) -> None:
         for change in unread:
-            if change.verb == "NOMINATED":
+            if change.event_type == "NOMINATED":
                 self.nominated.update(zip(change.pod_rows.tolist(), change.node_rows.tolist(), strict=True))
-            elif change.verb in _CLEARS_NOMINATION and self.nominated:
+            elif change.event_type in _CLEARS_NOMINATION and self.nominated:
                 for row in change.pod_rows.tolist():
                     self.nominated.pop(row, None)
 

@@ -222,7 +222,7 @@ class PodScheduler:
         with self._ledger.lock:
             snapshot = self._snapshot(pod, self._ledger.pods.get_pod(pod.pod_id))
             snapshot.search_start = self._search_start
-            return self._effective_policy.judge(snapshot, 0, seed=self._seed).message()
+            return self._effective_policy.evaluate_snapshot(snapshot, 0, seed=self._seed).message()
 
     def schedule_pending(self) -> int:
         """Try to place every stored pending pod, highest priority first.

@@ -17,6 +17,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, Codes32, PodColumns, Taints
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
 from k8slab.policies import Policy
 from k8slab.policies.engine.compiled import allowed_nodes
@@ -201,7 +202,7 @@ class Preemptor:
             for pod, node in zip(nominees.pods.rows.tolist(), nominees.node_rows.tolist(), strict=True):
                 node_pods = state.pods_on(node)
                 self._nominations[pod] = _Nomination(
-                    node_pods[state.pod_leaving[node_pods] != 0], self._node_status(node)
+                    node_pods[is_terminating(state, node_pods)], self._node_status(node)
                 )
 
     def prepare_compaction(self, rows: RowMap) -> None:
@@ -293,7 +294,7 @@ class Preemptor:
         columns = self._state.node_columns()
         nodes = replace(columns, objects=replace(columns.objects, budgets=budgets))
         snapshot = profile.snapshot(nodes, pod)
-        evaluation = profile.judge(snapshot, 0, seed=self._seed)
+        evaluation = profile.evaluate_snapshot(snapshot, 0, seed=self._seed)
         if evaluation.chosen >= 0:
             return None
         chances = None if compiled_search is None else compiled_search.candidate_nodes(snapshot, evaluation)

@@ -229,7 +229,7 @@ class QueuedScheduler:
         """Return the policy's evaluation of a pod, and the row of the chosen node or -1."""
         shared = self._shared_for(pod)
         shared.snapshot.search_start = self._search_start
-        evaluation = self._policy.judge(shared.snapshot, shared.indices[pod.row], seed=self._seed)
+        evaluation = self._policy.evaluate_snapshot(shared.snapshot, shared.indices[pod.row], seed=self._seed)
         self._search_start = evaluation.next_start
         return evaluation, evaluation.chosen
 
@@ -299,7 +299,7 @@ class QueuedScheduler:
         single = self._state.pod_columns(np.array([pod.row]))
         spec = replace(pod.spec, nominated_to=pod.nominated)
         snapshot = self._policy.snapshot(self._state.node_columns(), replace(single, specs=Codes.of([spec])))
-        evaluation = self._policy.judge(snapshot, 0, seed=self._seed)
+        evaluation = self._policy.evaluate_snapshot(snapshot, 0, seed=self._seed)
         return self._policy.preempt(snapshot, 0, evaluation, seed=self._seed), snapshot
 
     def _preempt(

@@ -25,6 +25,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
 from k8slab.errors import InputError, StateConflict
 from k8slab.limits import REPLICAS
@@ -213,7 +214,7 @@ class WorkloadController(WorkloadPods):
     def _status(self, owner: int, rows: Ints, now_ns: int) -> RolloutStatus:
         spec, rollout = self._specs[owner], self._rollouts.get(owner)
         state, updated = self._state, self.is_updated(owner, rows)
-        active = state.pod_leaving[rows] == 0
+        active = ~is_terminating(state, rows)
         masks = (
             updated & active,
             ~updated,
@@ -327,14 +328,14 @@ class WorkloadController(WorkloadPods):
     def _read_journal(self) -> None:
         owner_of = self._state.pod_owner
         for change in self._state.changes(self._seen):
-            if change.verb in _END_EVENTS:
+            if change.event_type in _END_EVENTS:
                 owners = owner_of[change.pod_rows].tolist()
                 if max(owners, default=-1) >= 0:
                     self._dirty.update(owner for owner in owners if owner >= 0)
                     self.jobs.count_ends(change, owners)
-            elif change.verb in _NODE_EVENTS:
+            elif change.event_type in _NODE_EVENTS:
                 self._dirty.update(self.daemon_sets.owners)
-            elif (self.stateful_sets.ordinals or self._rollouts) and change.verb in _READINESS_EVENTS:
+            elif (self.stateful_sets.ordinals or self._rollouts) and change.event_type in _READINESS_EVENTS:
                 self._dirty.update(
                     owner
                     for owner in set(owner_of[change.pod_rows].tolist())

@@ -14,6 +14,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import Change
+from k8slab.domain.ports.state import is_terminating
 from k8slab.units import counted
 
 _SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
@@ -91,7 +92,7 @@ class Jobs(Reconciler):
         rows = workloads.pods(owner)
         if progress.streak or progress.waiting or workloads.gate is not None:
             return None
-        if not 0 < len(rows) == self.desired(owner) or np.count_nonzero(self._state.pod_leaving[rows]):
+        if not 0 < len(rows) == self.desired(owner) or np.count_nonzero(is_terminating(self._state, rows)):
             return None
         return workloads.spec(owner).completions - progress.succeeded - progress.failed_indexes - len(rows)
 
@@ -101,19 +102,19 @@ class Jobs(Reconciler):
 
     def count_ends(self, change: Change, owners: Sequence[int]) -> None:
         """Count succeeded and failed pods. A terminating pod counts as failed, however it ends."""
-        if change.verb not in ("FINISHED", "LEAVING"):
+        if change.event_type not in ("FINISHED", "LEAVING"):
             return
         for owner, row in zip(owners, change.pod_rows.tolist(), strict=True):
             if owner < 0 or self._workloads.spec(owner).kind != "Job":
                 continue
-            if change.verb == "FINISHED" and self._state.pod_leaving[row]:
+            if change.event_type == "FINISHED" and is_terminating(self._state, row):
                 continue
             progress = self._progress[owner]
-            if change.verb == "FINISHED" and change.value == _SUCCEEDED:
+            if change.event_type == "FINISHED" and change.value == _SUCCEEDED:
                 progress.succeeded, progress.streak = progress.succeeded + 1, 0
             else:
                 progress.streak, progress.failed_ns = progress.streak + 1, self._failed_at_ns(row, change)
-                self._count_failure(owner, row, is_disruption=change.verb == "LEAVING")
+                self._count_failure(owner, row, is_disruption=change.event_type == "LEAVING")
 
     def _count_failure(self, owner: int, row: int, *, is_disruption: bool) -> None:
         spec, progress = self._workloads.spec(owner), self._progress[owner]
@@ -137,6 +138,6 @@ class Jobs(Reconciler):
 
     def _failed_at_ns(self, row: int, change: Change) -> int:
         """Return the time at which a pod failed. For an unready terminating pod, that is when it became unready."""
-        if change.verb == "FINISHED" or self._state.pod_ready_ns[row] <= change.time_ns:
+        if change.event_type == "FINISHED" or self._state.pod_ready_ns[row] <= change.time_ns:
             return change.time_ns
         return min(int(self._state.pod_unready_ns[row]), change.time_ns)

@@ -22,6 +22,7 @@ from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, deletion_cost
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import UnknownName
 
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
@@ -177,7 +178,7 @@ class WorkloadPods:
         if np.count_nonzero(live) < len(rows):
             self._pods[owner] = rows[live].tolist()
             self._removed.append(rows[~live])
-        return np.asarray(rows[live & (state.pod_leaving[rows] == 0)])
+        return np.asarray(rows[live & ~is_terminating(state, rows)])
 
     def unfinished(self, rows: Ints) -> Ints:
         """Return those of the pods that have neither succeeded nor failed."""

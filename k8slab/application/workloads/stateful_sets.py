@@ -13,6 +13,7 @@ import numpy as np
 from k8slab.application.workloads.pods import Reconciler, WorkloadPods
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
+from k8slab.domain.ports.state import is_terminating
 
 
 class Member(NamedTuple):
@@ -124,7 +125,7 @@ class StatefulSets(Reconciler):
         workloads.active(owner)
         rows = workloads.pods(owner)
         ordinals = self.ordinals[owner] = {row: self.ordinals[owner][row] for row in rows.tolist()}
-        available_ns, terminating = workloads.available_ns(owner, rows), self._state.pod_leaving[rows] != 0
+        available_ns, terminating = workloads.available_ns(owner, rows), is_terminating(self._state, rows)
         members = map(Member, ordinals, available_ns.tolist(), terminating.tolist(), workloads.is_updated(owner, rows))
         return dict(zip(ordinals.values(), members, strict=True))
 

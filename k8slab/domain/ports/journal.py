@@ -28,7 +28,7 @@ class Change(NamedTuple):
     time_ns : int
         The time of the mutation, in nanoseconds.
     verb : str
-        The event type, one of `EVENT_TYPES`.
+        The released name of `event_type`.
     pod_rows : int64[n]
         The affected pods; -1 if the event has no pod.
     node_rows : int64[n]
@@ -46,6 +46,11 @@ class Change(NamedTuple):
     value: int
     devices: Ints | None = None
 
+    @property
+    def event_type(self) -> str:
+        """The event type, one of `EVENT_TYPES`."""
+        return self.verb
+
 
 class Record(NamedTuple):
     """Journal events in columnar form, one row per event, for readers that process thousands at once.
@@ -53,7 +58,7 @@ class Record(NamedTuple):
     Attributes
     ----------
     verb : int8[K]
-        The event types, as indices into `EVENT_TYPES`.
+        The released name of `event_type`.
     pod : int64[K]
         The pod rows; -1 if the event has no pod.
     node : int64[K]
@@ -66,6 +71,11 @@ class Record(NamedTuple):
     pod: Ints
     node: Ints
     at_ns: Ints
+
+    @property
+    def event_type(self) -> npt.NDArray[np.int8]:
+        """int8[K]: the event types, as indices into `EVENT_TYPES`."""
+        return self.verb
 
     def part(self, first: int, stop: int) -> Record:
         """Return a range of rows.

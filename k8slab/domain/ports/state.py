@@ -274,3 +274,12 @@ class ClusterStatePort(StateReadPort, StateJournalPort, NodeWritePort, PodWriteP
 
     `k8slab.state.ClusterState` documents the parameters and errors of each member.
     """
+
+
+def is_terminating(
+    state: StateReadPort, pod_rows: int | Ints | list[int] | slice = slice(None)
+) -> npt.NDArray[np.bool_]:
+    """Return whether each of these pods, or of all pods, is terminating."""
+    # The port keeps its released name for this column, because users' adapters implement it.
+    terminating: npt.NDArray[np.bool_] = state.pod_leaving[pod_rows] != 0
+    return terminating

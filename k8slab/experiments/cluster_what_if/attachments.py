@@ -48,9 +48,9 @@ class Attachments:
         state = self._state
         bound: list[int] = []
         for change in state.changes(self._seen):
-            if change.verb == "BOUND":
+            if change.event_type == "BOUND":
                 bound += self._track(change.pod_rows)
-            elif change.verb in ("UNBOUND", "FINISHED", "POD_REMOVED"):
+            elif change.event_type in ("UNBOUND", "FINISHED", "POD_REMOVED"):
                 for row in change.pod_rows.tolist():
                     self.waiting.pop(row, None)
                     for claim in self._claims.pop(row, ()):

@@ -119,8 +119,8 @@ class Change:
         if self.taint:
             steps.append(f"change the taints of {_listed(list(self.taint), 'node')}")
         if self.drain:
-            verb = "drain and uncordon" if self.uncordon else "drain"
-            steps.append(f"{verb} {_listed(self.drain, 'node')}{' one by one' if self.one_by_one else ''}")
+            action = "drain and uncordon" if self.uncordon else "drain"
+            steps.append(f"{action} {_listed(self.drain, 'node')}{' one by one' if self.one_by_one else ''}")
         if self.lose_zone:
             steps.append(f"lose {'zone' if len(self.lose_zone) == 1 else 'zones'} {joined(self.lose_zone)}")
         return ", ".join(steps)

@@ -14,6 +14,7 @@ from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
 from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.ports.state import is_terminating
 from k8slab.experiments.cluster_what_if.steady_state import SteadyState, evicting_nodes
 from k8slab.simulation.disruption.evictor import ensure_evictor
 
@@ -74,7 +75,7 @@ def pods_of(steady: SteadyState) -> dict[str, Pod]:
     status[np.isin(rows, [row for drain in drains for row in drain.remaining])] = BLOCKED
     status[steady.world.kubelets.down(nodes) & ~node_bound] = UNREACHABLE
     status[steady.is_pending(rows)] = PENDING
-    status[state.pod_leaving[rows] != 0] = TERMINATING
+    status[is_terminating(state, rows)] = TERMINATING
     node_names, names = [*state.node_names, ""], workloads.names
     pods = {}
     for index, (row, owner) in enumerate(zip(rows.tolist(), state.pod_owner[rows].tolist(), strict=True)):
@@ -211,7 +212,7 @@ class Comparison:
         """Yield the evicted pods that kubectl waits for in vain, because their node was unreachable in the dump."""
         state, names = self._after.world.state, self._after.world.workloads.names
         rows = state.pods_on(np.setdiff1d(self._after.drained, self._after.lost))
-        rows = rows[(state.pod_leaving[rows] != 0) & ~is_node_bound(state.pod_specs(rows))]
+        rows = rows[is_terminating(state, rows) & ~is_node_bound(state.pod_specs(rows))]
         for row, owner in zip(rows.tolist(), state.pod_owner[rows].tolist(), strict=True):
             node = state.node_name(int(state.pod_node[row]))
             yield Outcome(state.pod_name(row), names[owner] if owner >= 0 else "", BLOCKED, node, reason=_NO_KUBELET)

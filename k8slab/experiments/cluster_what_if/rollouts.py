@@ -12,6 +12,7 @@ import pandas as pd
 from k8slab.application.workloads.rollouts import COMPLETE, HELD, STUCK
 from k8slab.application.workloads.spec import Strategy, WorkloadSpec
 from k8slab.domain.arrays import Ints
+from k8slab.domain.ports.state import is_terminating
 from k8slab.experiments.cluster_what_if.steady_state import SteadyState
 from k8slab.units import counted, joined
 
@@ -89,14 +90,14 @@ def _why_stuck(steady: SteadyState, owner: int, active: Ints) -> str:
     spec, rows = workloads.spec(owner), workloads.pods(owner)
     pending = active[steady.is_pending(active)]
     new_pending = pending[workloads.is_updated(owner, pending)]
-    unready = rows[(state.pod_ready_ns[rows] > now_ns) | (state.pod_leaving[rows] != 0)]
+    unready = rows[(state.pod_ready_ns[rows] > now_ns) | is_terminating(state, rows)]
     if len(new_pending):
         cause = f"a new pod stays Pending ({steady.pending_reasons(new_pending[:1].tolist())[0].rstrip('.')})"
     elif workloads.rejection(owner):
         cause = f"new pods are refused ({workloads.rejection(owner).rstrip('.')})"
     elif len(unready):
         row = int(unready[0])
-        problem = "stays Terminating" if state.pod_leaving[row] else "is not ready"
+        problem = "stays Terminating" if is_terminating(state, row) else "is not ready"
         cause = f"pod {state.pod_name(row)} {'stays Pending' if row in pending else problem}"
     else:
         cause = "a pod is missing"

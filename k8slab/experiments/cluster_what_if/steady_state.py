@@ -96,7 +96,7 @@ class SteadyState:
                 profile = self.world.policy.for_pod(pods, index)
                 if id(profile) not in snapshots:
                     snapshots[id(profile)] = profile.snapshot(nodes, pods)
-                messages[key] = profile.judge(snapshots[id(profile)], index).message()
+                messages[key] = profile.evaluate_snapshot(snapshots[id(profile)], index).message()
             reasons.append(messages[key])
         return reasons
 

@@ -90,7 +90,7 @@ class KubeScheduler:
                     raise InputError(f"{where}: missing or invalid {key!r}; expected a recorded scheduling scenario")
             yield Case(scenario["category"], scenario["id"], scenario, where)
 
-    def judge(self, case: Case) -> Outcome:
+    def run_case(self, case: Case) -> Outcome:
         """Compute a scenario's `expect` and compare."""
         expected, error = case.given["expect"], ""
         computed: Json = {}
@@ -169,7 +169,7 @@ def _one_pod(cluster: Cluster, workload: Workload, policy: Policy, scenario: Map
 
     nodes, pods = build_columns(cluster, workload)
     snapshot = policy.snapshot(nodes, pods)
-    evaluation = policy.judge(snapshot, 0)
+    evaluation = policy.evaluate_snapshot(snapshot, 0)
     if evaluation.gate:
         return {"preEnqueue": {"gated": True, "plugin": SchedulingGates.name, "reasons": [evaluation.gate]}}
     result: Json = {"preEnqueue": {"gated": False}} if scenario["category"] == "gates" else {}

@@ -48,7 +48,7 @@ class KueueSuite:
             name = str(record["id"])
             yield Case(name.rpartition("-")[0] or self.name, name, record, where)
 
-    def judge(self, case: Case) -> Outcome:
+    def run_case(self, case: Case) -> Outcome:
         """Simulate a case, and compare the logs as multisets."""
         actual = simulate(case.given)
         if "log" not in case.given or "pending" not in case.given:

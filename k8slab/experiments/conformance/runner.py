@@ -117,7 +117,7 @@ class Suite(Protocol):
     def cases(self, paths: Iterable[Path]) -> Iterator[Case]:
         """Yield the cases in these files, in order. Raises InputError, with file and line, for invalid ones."""
 
-    def judge(self, case: Case) -> Outcome:
+    def run_case(self, case: Case) -> Outcome:
         """Compute a case and compare it with the recording. Any exception fails the case."""
 
 
@@ -318,7 +318,7 @@ def conform(
 
 def _run_case(selected: Suite, case: Case) -> Outcome:
     try:
-        return selected.judge(case)
+        return selected.run_case(case)
     except KeyboardInterrupt:  # k8slab's own Interrupted is an Exception, too
         raise
     except Exception as error:

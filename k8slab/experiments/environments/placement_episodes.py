@@ -76,11 +76,11 @@ class Episodes:
         run, observer = self._run(k), self.task.observer
         snapshot, entries = run.snapshot, {key: self._initial[key] for key in ("request", "action_mask")}
         for pod in range(self.position[k], self.length):
-            evaluation = self._filters.judge(snapshot, pod)
+            evaluation = self._filters.evaluate_snapshot(snapshot, pod)
             if evaluation.chosen >= 0:
                 # A feasible nominated node takes precedence over any score.
                 nominated = np.arange(len(snapshot.nodes)) == evaluation.chosen
-                mask = nominated if evaluation.promised else evaluation.feasible
+                mask = nominated if evaluation.nominated else evaluation.feasible
                 entries = {"request": observer.request(snapshot, pod), "action_mask": mask}
                 self._next_starts[k] = evaluation.next_start
                 break
@@ -99,7 +99,7 @@ class Episodes:
     def baseline_action(self, k: int) -> int:
         """Return the node that the policy's scores choose; 0 if the episode is over."""
         run, pod = self._run(k), self.position.item(k)
-        return run.policy.judge(run.snapshot, pod, seed=run.seed).chosen if pod < self.length else 0
+        return run.policy.evaluate_snapshot(run.snapshot, pod, seed=run.seed).chosen if pod < self.length else 0
 
     def result(self, k: int) -> Placement:
         """Return the placement of an episode that is over."""

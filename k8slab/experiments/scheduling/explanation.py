@@ -103,7 +103,7 @@ class Explanation:
 
         snapshot = placement.snapshot(number)
         profile = placement.effective_policy.for_pod(snapshot.pods, row)
-        evaluation = profile.judge(snapshot, row, seed=placement.seed, ties=placement.ties)
+        evaluation = profile.evaluate_snapshot(snapshot, row, seed=placement.seed, ties=placement.ties)
         preemption = _replay_preemption(placement, snapshot, row, evaluation)
         eviction = find_eviction(placement, row)
         names = placement.cluster.names
@@ -128,7 +128,7 @@ class Explanation:
             victims=tuple(victim.name for victim in preemption.victims) if preemption else (),
             preemption=preemption.message if preemption else "",
             gone_for=None if eviction is None else placement.workload.names[int(placement.arrival[eviction.by])],
-            promised=evaluation.promised,
+            promised=evaluation.nominated,
             _change=lambda: smallest_change_on(profile, placement.snapshot(number), row),
         )
 
@@ -156,7 +156,7 @@ class Explanation:
 
     @property
     def _lead_text(self) -> str:
-        if self.promised:
+        if self.nominated:
             return " That node was its nominated node."
         if self.tied > 1:
             return f" {self.tied:,} nodes tied for the highest score; the tie-breaking rule decided."

@@ -489,7 +489,9 @@ class Placement(PlacementOutput):
             The filter results and scores for every node.
         """
         chosen = self.effective_policy if policy is None else self._effective(policy)
-        return chosen.judge(self.snapshot(arrival, chosen), int(self.arrival[arrival]), seed=self.seed, ties=self.ties)
+        return chosen.evaluate_snapshot(
+            self.snapshot(arrival, chosen), int(self.arrival[arrival]), seed=self.seed, ties=self.ties
+        )
 
     def replay(self, numbers: Iterable[int]) -> Iterator[Evaluation]:
         """Replay several decisions, each on the cluster state at its arrival.
@@ -519,7 +521,9 @@ class Placement(PlacementOutput):
             previous = number
             snapshot = replayer.before(number)
             snapshot.search_start = self._search_start(number)
-            yield self.effective_policy.judge(snapshot, int(self.arrival[number]), seed=self.seed, ties=self.ties)
+            yield self.effective_policy.evaluate_snapshot(
+                snapshot, int(self.arrival[number]), seed=self.seed, ties=self.ties
+            )
 
     @cached_property
     def first_rows(self) -> Ints:

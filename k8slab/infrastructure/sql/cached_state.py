@@ -51,7 +51,7 @@ class CachedState(ClusterState):
         self.bind(rows[joins], status.node[joins], devices=None if devices is None else devices[joins], force=True)
         for column, wanted, mutate in (
             (self.pod_phase, status.phase, self.set_phase),
-            (self.pod_leaving, status.terminating, self.set_leaving),
+            (self.pod_terminating, status.terminating, self.set_terminating),
         ):
             differs = column[rows] != wanted
             for code in np.unique(wanted[differs]).tolist():

@@ -54,7 +54,7 @@ class StoredEntities(EntityView):
         if state.version != self._seen:
             record = state.record(self._seen)
             self.changed_pods.update(state.pod_name(row) for row in set(record.pod.tolist()) if row >= 0)
-            self._collect_nodes(record.node[_IS_NODE_EVENT[record.verb]].tolist())
+            self._collect_nodes(record.node[_IS_NODE_EVENT[record.event_type]].tolist())
             self._seen = state.version
         if claims != self._seen_claims:
             self._collect_nodes(claims.keys() | self._seen_claims.keys())
@@ -105,7 +105,7 @@ class StoredEntities(EntityView):
             last_node=state.node_name(last_node) if last_node >= 0 else "",
             nominated_node=state.node_name(nominated) if nominated >= 0 else "",
             owner=state.pod_owner.item(row),
-            terminating=state.pod_leaving.item(row),
+            terminating=state.pod_terminating.item(row),
             started_ns=state.pod_started.item(row),
             runs_ns=state.pod_runs_ns.item(row),
             ready_ns=state.pod_ready_ns.item(row),

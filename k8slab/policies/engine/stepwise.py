@@ -81,7 +81,7 @@ class PlacementRun:
         """Evaluate the next pod, preempt for it if necessary and allowed, and charge it to its node."""
         if self.starts is not None:
             self.starts[pod] = self.snapshot.search_start
-        evaluation = self.policy.judge(self.snapshot, pod, seed=self.seed, ties=self.ties)
+        evaluation = self.policy.evaluate_snapshot(self.snapshot, pod, seed=self.seed, ties=self.ties)
         self.snapshot.search_start = evaluation.next_start
         node_row = evaluation.chosen
         if node_row < 0 and self._may_preempt(pod):
@@ -144,7 +144,7 @@ class PlacementRun:
             self.catch_up(pod)
             self.apply_departures(pod)
             # The stepwise evaluation identifies the plugin and the node.
-            node = self.policy.judge(self.snapshot, pod, seed=self.seed, ties=self.ties).chosen
+            node = self.policy.evaluate_snapshot(self.snapshot, pod, seed=self.seed, ties=self.ties).chosen
             if node >= 0 and self.snapshot.devices is not None:
                 self.snapshot.devices.choice(pod, node)
             name = self.snapshot.pods.names[pod]

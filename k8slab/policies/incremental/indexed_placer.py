@@ -477,16 +477,16 @@ class IndexedPlacer:
     def _sync(self) -> None:
         changes = self._state.changes(self._synced_version)
         self._synced_version += len(changes)
-        event_types = {change.verb for change in changes}
+        event_types = {change.event_type for change in changes}
         if "POD_UPDATED" in event_types:
             self._invalidate_pods(
-                np.concatenate([change.pod_rows for change in changes if change.verb == "POD_UPDATED"])
+                np.concatenate([change.pod_rows for change in changes if change.event_type == "POD_UPDATED"])
             )
         self._has_nominations |= "NOMINATED" in event_types
         if self._table is None:
             return
         touched, self._stale = (
-            self._stale | _changed_nodes(entry for entry in changes if entry.verb not in OF_CONTAINERS),
+            self._stale | _changed_nodes(entry for entry in changes if entry.event_type not in OF_CONTAINERS),
             set(),
         )
         in_sync = event_types.isdisjoint(_NODE_EVENTS) or self._sync_nodes(changes)
@@ -503,10 +503,10 @@ class IndexedPlacer:
 
     def _sync_nodes(self, changes: Sequence[Change]) -> bool:
         """Apply node additions, removals and updates. Return False if a rebuild is needed."""
-        added = _as_rows(_changed_nodes(change for change in changes if change.verb == "NODE_ADDED"))
+        added = _as_rows(_changed_nodes(change for change in changes if change.event_type == "NODE_ADDED"))
         if len(added) and not self._add(added, self._state.allocatable.T[added]):
             return False
-        changed = _as_rows(_changed_nodes(change for change in changes if change.verb in _NODE_EVENTS))
+        changed = _as_rows(_changed_nodes(change for change in changes if change.event_type in _NODE_EVENTS))
         if self._plugins is not None:
             self._plugins.read_nodes(self._built.index, self._built.position[changed], changed)
         return self._sync_static(changed) and self._sync_allocatable(changed)

@@ -11,6 +11,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, PodColumns
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.selectors import selector_mask
 from k8slab.policies.engine.compiled import group_equal_rows
 
@@ -66,7 +67,7 @@ class MatchCounts:
             pods = np.flatnonzero(state.pod_node >= 0)
         else:
             record = state.record(self._synced_version)
-            updated = np.unique(record.pod[record.verb == _POD_UPDATED])
+            updated = np.unique(record.pod[record.event_type == _POD_UPDATED])
             if len(updated):
                 self._move(updated, np.full(len(updated), -1))
                 self._classify(updated)
@@ -74,7 +75,7 @@ class MatchCounts:
         self._synced_version = version
         matches_any = np.asarray(self._matches.any(axis=1))
         pods = np.unique(pods[matches_any[self._label_class_of[pods]]])
-        self._move(pods, np.where(state.pod_leaving[pods] == 0, state.pod_node[pods], -1))
+        self._move(pods, np.where(~is_terminating(state, pods), state.pod_node[pods], -1))
 
     def _move(self, pods: Ints, nodes: Ints) -> None:
         """Count these pods on these nodes instead of their previous ones; -1 for no node."""

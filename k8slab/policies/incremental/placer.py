@@ -106,7 +106,7 @@ class Placer:
         with self._state.lock:
             if self._assumed:
                 record = self._state.record(self._synced_version)
-                for pod in record.pod[_ENDS_ASSUMPTION[record.verb]].tolist():
+                for pod in record.pod[_ENDS_ASSUMPTION[record.event_type]].tolist():
                     self._assumed.pop(pod, None)
             self._synced_version = self._state.version
 

@@ -109,9 +109,9 @@ class ResidentScan(DeviceScan):
         if state.version == self.version:
             return self._sync_estimate(nodes)
         record = state.record(self.version)
-        if np.count_nonzero(_IS_NODE_EVENT[record.verb]):
+        if np.count_nonzero(_IS_NODE_EVENT[record.event_type]):
             return False
-        touched = self._recount(record.pod, set(record.pod[_CHANGES_CLASS[record.verb]].tolist()))
+        touched = self._recount(record.pod, set(record.pod[_CHANGES_CLASS[record.event_type]].tolist()))
         if touched is None:
             return False
         # A pod that returned to its node may hold other devices there.

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.preemption import DeviceSearch, DryRunCache, NodeRecords, SearchScratch
 
 _PREEMPTED: Final = LEAVING.index("preempted")
-_NODE_EVENTS: Final = {code for code, verb in enumerate(EVENT_TYPES) if verb.startswith("NODE_")}
+_NODE_EVENTS: Final = {code for code, event_type in enumerate(EVENT_TYPES) if event_type.startswith("NODE_")}
 _POD_UPDATED: Final = EVENT_TYPES.index("POD_UPDATED")
 # The minimum number of nodes or pods that can be added before the arrays are rebuilt.
 _RESERVE: Final = 64
@@ -259,7 +259,7 @@ class VictimFinder:
         (version, pod_count), self._specs_seen = self._specs_seen, (self._state.version, self._state.pod_count)
         if self._specs_seen == (version, pod_count):
             return
-        event_types = {*self._state.record(version).verb.tobytes()}
+        event_types = {*self._state.record(version).event_type.tobytes()}
         if pod_count == self._state.pod_count and _POD_UPDATED not in event_types and not event_types & _NODE_EVENTS:
             return
         specs = self._state.pod_columns(np.zeros(0, dtype=np.int64)).specs.values
@@ -280,7 +280,7 @@ class VictimFinder:
         if self._synced_version == state.version:
             return
         record = state.record(max(self._synced_version, 0))
-        event_types = {*record.verb.tobytes()}
+        event_types = {*record.event_type.tobytes()}
         if (
             self._synced_version < 0
             or state.pod_count > len(self._linked_to)

@@ -10,6 +10,7 @@ from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.domain.arrays import Ints
+from k8slab.domain.ports.state import is_terminating
 from k8slab.simulation.runtime.world import World
 
 
@@ -25,7 +26,7 @@ def ensure_evictor(world: World) -> tuple[Evictor, DisruptionBudgets]:
 
 def adopt_terminating_pods(world: World) -> None:
     """Schedule the removal of pods that are already terminating when the run begins."""
-    if world.state.pod_leaving.any():
+    if is_terminating(world.state).any():
         ensure_evictor(world)[0].take_over(world.clock.now())
 
 

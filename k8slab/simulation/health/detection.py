@@ -236,7 +236,7 @@ def _next_ready(world: World, journal: Mapping[str, npt.NDArray[np.int64]], pods
 def _last_start(journal: Mapping[str, npt.NDArray[np.int64]], pods: Ints, at_ns: Ints) -> Ints:
     from k8slab.state import EVENT_TYPES
 
-    bound, restarted = (journal["verb"] == EVENT_TYPES.index(verb) for verb in ("BOUND", "RESTARTED"))
+    bound, restarted = (journal["verb"] == EVENT_TYPES.index(event_type) for event_type in ("BOUND", "RESTARTED"))
     rows = np.concatenate([journal["pod_row"][bound], journal["pod_row"][restarted]])
     times = np.concatenate([journal["time_ns"][bound], journal["value"][restarted]])
     order = np.lexsort((times, rows))

@@ -63,7 +63,7 @@ class Dependencies:
     def run_once(self, now_ns: int) -> None:
         released: list[int] = []
         for change in self._state.changes(self._seen):
-            if change.verb == "FINISHED" and change.value == SUCCEEDED:
+            if change.event_type == "FINISHED" and change.value == SUCCEEDED:
                 for row in change.pod_rows.tolist():
                     released += self._count_success(self._job_of.get(row, ""))
         if released:

@@ -147,7 +147,7 @@ class QueueFastForwarder:
         at_ns, pods, nodes = (column[:count] for column in (loop.events.at_ns, loop.events.pod, loop.events.node))
         event_type = loop.events.event_type[:count]
         world.kubelets.take_before(at_ns.item(-1) + 1)
-        world.state.play(at_ns, _EVENT_CODES.take(event_type), pods, nodes)
+        world.state.apply_events(at_ns, _EVENT_CODES.take(event_type), pods, nodes)
         world.clock.sleep_until(at_ns.item(-1))
         (bound,) = (event_type == BOUND).nonzero()
         world.kubelets.skip_journal()

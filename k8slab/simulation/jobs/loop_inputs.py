@@ -14,6 +14,7 @@ from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.scheduling_pass import QueueParts
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
+from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import PluginError
 from k8slab.kernels.jobs import loop_state
 from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, RunningPods
@@ -142,7 +143,7 @@ class LoopInputs:
         stops = np.ones(state.pod_count, dtype=np.bool_)
         stops[: len(job_of)] = ~np.append(self.handled, False)[job_of]
         stops[self.staggered[np.isin(job_of[self.staggered], job_of[started])]] = True
-        stops |= (state.pod_leaving != 0) | (kubelets.at_risk() & (state.pod_node < 0))
+        stops |= is_terminating(state) | (kubelets.at_risk() & (state.pod_node < 0))
         if stop_nodes.any():
             jobs, is_watched = self._parts.table.jobs_of(bound), stop_nodes[state.pod_node[bound]]
             stops[bound[np.isin(jobs, jobs[is_watched])]] = True

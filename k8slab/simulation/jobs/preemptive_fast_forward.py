@@ -17,6 +17,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.ports import ControllerPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.runtime.fast_paths import PREEMPTIVE_LOOP
 from k8slab.errors import PluginError
 from k8slab.kernels.jobs import backlog, loop_state, preemptive_loop
@@ -99,7 +100,7 @@ class PreemptiveFastForwarder:
 
     def _load(self) -> _Loaded | None:
         state, table, progress, inputs = self._world.state, self._scheduler.parts.table, self._progress, self._inputs
-        if inputs is None or not self._scheduler.can_fast_forward() or state.pod_leaving.any():
+        if inputs is None or not self._scheduler.can_fast_forward() or is_terminating(state).any():
             return None
         waiting, pending = inputs.waiting_jobs(), state.pending_rows()
         if waiting is None or not inputs.handled.all() or (table.jobs_of(pending) < 0).any():
@@ -152,7 +153,7 @@ class PreemptiveFastForwarder:
         events, used = loop.events, slice(counts[loop_state.EVENTS])
         pods, nodes, event_type = events.pod[used], events.node[used], events.event_type[used]
         if len(pods):
-            world.state.play(events.at_ns[used], _EVENT_CODES.take(event_type), pods, nodes)
+            world.state.apply_events(events.at_ns[used], _EVENT_CODES.take(event_type), pods, nodes)
             if placing.scans:
                 rescore(placing.position[np.unique(nodes[nodes >= 0])], placing.scores)
         world.clock.sleep_until(counts.item(loop_state.NOW))

@@ -11,6 +11,7 @@ from k8slab.application.jobs.table import JobTable, gang_keys
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.arrays import Ints
 from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL
+from k8slab.domain.ports.state import is_terminating
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.state.cluster_state import ClusterState
 from k8slab.state.columns import FAILED
@@ -81,7 +82,7 @@ class JobSources:
     def _join(self, table: JobTable, job: int, rows: Ints) -> None:
         """Add pods to a gang, each in place of a lost one if there is any."""
         state, members = self.state, table.pods_of(job)
-        is_lost = ~state.pod_alive[members] | (state.pod_phase[members] == FAILED) | (state.pod_leaving[members] != 0)
+        is_lost = ~state.pod_alive[members] | (state.pod_phase[members] == FAILED) | is_terminating(state, members)
         kept = np.delete(members, np.flatnonzero(is_lost)[: len(rows)])
         pods = state.pod_columns(np.concatenate([kept, rows]))
         table.set_pods(job, pods)

@@ -385,7 +385,7 @@ def random_schedule(seed: int, members: int = 0, *, churn: bool = True) -> Sched
     Returns
     -------
     Schedule
-        The schedule, for `RaftLab.play`.
+        The schedule, for `RaftLab.run_schedule`.
     """
     rng = RandomStream(seed, "schedule")
     count = members or rng.pick((1, 3, 3, 3, 4, 5, 5))

@@ -50,7 +50,7 @@ class InvariantChecker:
 
     def __init__(self) -> None:
         self._leaders: dict[int, str] = {}
-        self._promised: dict[str, int] = {}
+        self._acknowledged_term: dict[str, int] = {}
         self._votes: dict[tuple[str, int], str] = {}
         # (index, term) -> term of the entry before it, and its data.
         self._entries: dict[tuple[int, int], tuple[int, Any]] = {}
@@ -61,7 +61,7 @@ class InvariantChecker:
 
     def on_start(self, raft: Raft) -> None:
         """Check a member at startup. Its term must not be below any term that it has acknowledged."""
-        acked_term = self._promised.get(raft.member_id, 0)
+        acked_term = self._acknowledged_term.get(raft.member_id, 0)
         text = f"{raft.member_id} sent an acknowledgment in term {acked_term} but restarted in term {raft.term}"
         self._check("monotonic", raft.term >= acked_term, text)
         log = raft.log
@@ -104,7 +104,7 @@ class InvariantChecker:
         """Check that the vote or entries that an outgoing message acknowledges are durable."""
         if message.reject or message.kind not in ("vote_resp", "append_resp"):
             return
-        self._promised[message.source] = max(message.term, self._promised.get(message.source, 0))
+        self._acknowledged_term[message.source] = max(message.term, self._acknowledged_term.get(message.source, 0))
         if message.kind == "vote_resp":
             self._check_vote(message, store)
         else:

@@ -63,7 +63,7 @@ from k8slab.state import EVENT_TYPES, ClusterState
 
 # The journal event type for each event code of the kernel.
 _EVENT_TYPES: Final = ("POD_ADDED", "BOUND", "FINISHED", "NODE_ADDED")
-_EVENT_CODES: Final = np.array([EVENT_TYPES.index(verb) for verb in _EVENT_TYPES], dtype=np.int8)
+_EVENT_CODES: Final = np.array([EVENT_TYPES.index(event_type) for event_type in _EVENT_TYPES], dtype=np.int8)
 # Maximum arrivals per interval, so that progress callbacks run regularly.
 MAX_ARRIVALS: Final = 4096
 # A failed attempt costs almost as much as a time step. After a series of failures, one attempt is skipped for every
@@ -308,7 +308,9 @@ class FastForwarder:
         jobs, created = self._successors if len(interval.successors.end) else None, 0
         if jobs is not None:
             created = jobs.create(prepared, pods.row[len(pods.row) - len(prepared.owner) :], events)
-        self._state.play(events.at_ns, _EVENT_CODES.take(events.event_type), events.pod, events.node, force=self._force)
+        self._state.apply_events(
+            events.at_ns, _EVENT_CODES.take(events.event_type), events.pod, events.node, force=self._force
+        )
         self._clock.sleep_until(events.at_ns.item(-1))
         self._placer.mark_synced()
         if BOUND in event_types:

@@ -17,7 +17,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
 from k8slab.state import EVENT_TYPES, ClusterState
 
-_EVENT_CODES: Final = {verb: code for code, verb in enumerate(EVENT_TYPES)}
+_EVENT_CODES: Final = {event_type: code for code, event_type in enumerate(EVENT_TYPES)}
 _READY: Final = NODE_STATES.index(NodeState.READY)
 
 

@@ -13,7 +13,7 @@ from k8slab.state import EVENT_TYPES
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
-_EVENT_CODES: Final = {verb: code for code, verb in enumerate(EVENT_TYPES)}
+_EVENT_CODES: Final = {event_type: code for code, event_type in enumerate(EVENT_TYPES)}
 _BEGINS: Final = ("BOUND", "RESTARTED", "READY")
 _ENDS: Final = ("UNBOUND", "FINISHED", "POD_REMOVED", "LEAVING")
 

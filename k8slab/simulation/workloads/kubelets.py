@@ -258,11 +258,11 @@ class Kubelets:
 
     def _catch_up(self) -> None:
         for change in self._state.changes(self._seen):
-            if change.verb == "BOUND":
+            if change.event_type == "BOUND":
                 self._start(change.pod_rows, change.time_ns)
-            elif change.verb == "RESTARTED":
+            elif change.event_type == "RESTARTED":
                 self._start(change.pod_rows, change.value)
-            elif change.verb in ("UNBOUND", "FINISHED", "POD_REMOVED"):
+            elif change.event_type in ("UNBOUND", "FINISHED", "POD_REMOVED"):
                 self._grow()
                 self._timers.cancel(change.pod_rows)
         self._seen = self._state.version

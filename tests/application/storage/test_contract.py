@@ -160,7 +160,7 @@ def test_every_column_and_every_field_of_a_rollout_is_stored():
         "_lowest_priority",
         "_devices",
         "_plain_specs",
-        "_promises",
+        "_was_nominated",
         "_bound",
     }
     assert [field.name for field in fields(Rollout)] == [field.name for field in fields(RolloutProgress)]

@@ -26,7 +26,7 @@ SUITE = ControllersSuite()
 
 def check_case(given):
     """Return the outcome of a case given as a dict."""
-    return SUITE.judge(Case("few_cases", given["id"], given))
+    return SUITE.run_case(Case("few_cases", given["id"], given))
 
 
 @pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded cases are not part of the project")

@@ -88,7 +88,7 @@ class SumSuite:
                 raise InputError(f"{where}: no 'expect' in it")
             yield Case(given.get("category", "plain"), given["id"], given, where)
 
-    def judge(self, case: Case) -> Outcome:
+    def run_case(self, case: Case) -> Outcome:
         if case.given["terms"] == "Ctrl-C":
             raise KeyboardInterrupt
         got, wanted = sum(case.given["terms"]), case.given["expect"]
@@ -329,7 +329,7 @@ def recorded(name: str) -> Json:
 
 
 def check_scenario(scenario: Json) -> Outcome:
-    return KubeScheduler().judge(Case(scenario["category"], scenario["id"], scenario))
+    return KubeScheduler().run_case(Case(scenario["category"], scenario["id"], scenario))
 
 
 @pytest.mark.parametrize("name", SCENARIOS)

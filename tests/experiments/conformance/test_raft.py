@@ -38,7 +38,7 @@ SUITE = RaftSuite()
 
 def check_case(given):
     """Return the outcome of a case given as a dict."""
-    return SUITE.judge(Case(given["id"].split("/")[0], given["id"], given))
+    return SUITE.run_case(Case(given["id"].split("/")[0], given["id"], given))
 
 
 def recorded_cases(category):
@@ -60,7 +60,7 @@ def test_recorded_cases_pass(category):
 @recorded
 def test_actual_output_is_a_valid_expectation():
     for case in recorded_cases("transition"):
-        outcome = SUITE.judge(case)
+        outcome = SUITE.run_case(case)
         parts = {key: value for key, value in case.given.items() if key not in ("after", "out", "out_persist", "error")}
         assert check_case({**parts, **outcome.actual}).passed, case.id
 
@@ -279,7 +279,7 @@ def test_case_category_is_the_id_prefix(tmp_path):
     file.write_text(json.dumps([given]))
     (case,) = suite("raft").cases([file])
     assert (case.category, case.id) == ("quorum", "quorum/x/1")
-    outcome = SUITE.judge(case)
+    outcome = SUITE.run_case(case)
     assert (outcome.passed, outcome.actual) == (True, "pending")
     assert outcome.compared == outcome.equal == {("everything: functions and rules", "cases"): 1}
 

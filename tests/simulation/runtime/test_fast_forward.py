@@ -326,11 +326,11 @@ def test_play_matches_individual_mutations():
 @pytest.mark.parametrize(
     ("wrong", "message"),
     [
-        ((9, "BOUND", 1, 0), r"cannot play BOUND of pod row 1 on node row 0 at 9 ns \(event 3\)"),
-        ((9, "BOUND", 0, 1), "cannot play BOUND of pod row 0 on node row 1"),
-        ((9, "FINISHED", 1, 0), "cannot play FINISHED of pod row 1 on node row 0"),
-        ((9, "FINISHED", 0, 1), "cannot play FINISHED of pod row 0 on node row 1"),
-        ((9, "POD_ADDED", 1, -1), "cannot play POD_ADDED of pod row 1"),
+        ((9, "BOUND", 1, 0), r"cannot apply BOUND of pod row 1 on node row 0 at 9 ns \(event 3\)"),
+        ((9, "BOUND", 0, 1), "cannot apply BOUND of pod row 0 on node row 1"),
+        ((9, "FINISHED", 1, 0), "cannot apply FINISHED of pod row 1 on node row 0"),
+        ((9, "FINISHED", 0, 1), "cannot apply FINISHED of pod row 0 on node row 1"),
+        ((9, "POD_ADDED", 1, -1), "cannot apply POD_ADDED of pod row 1"),
         ((9, "BOUND", 77, 0), "of pod row 77"),
         ((9, "BOUND", 1, 77), "on node row 77"),
     ],

@@ -101,11 +101,11 @@ class CandidateFinder:
     def apply_events(self, record: Record) -> None:
         """Record the times of pod events and node additions."""
         self._grow()
-        if _NODE_ADDED in record.verb.tobytes():
-            joined = record.verb == _NODE_ADDED
+        if _NODE_ADDED in record.event_type.tobytes():
+            joined = record.event_type == _NODE_ADDED
             self._last_event_ns[record.node[joined]] = self._joined_ns[record.node[joined]] = record.at_ns[joined]
         nodes = record.places(self._state.pod_node)
-        (relevant,) = (_POD_EVENTS.take(record.verb) & (nodes >= 0)).nonzero()
+        (relevant,) = (_POD_EVENTS.take(record.event_type) & (nodes >= 0)).nonzero()
         relevant = relevant[self._pods.base_statuses(record.pod[relevant]) != STAYS]
         np.maximum.at(self._last_event_ns, nodes[relevant], record.at_ns[relevant])
 

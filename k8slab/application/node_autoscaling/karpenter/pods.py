@@ -25,6 +25,7 @@ from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, DO_N
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import eviction_cost
 from k8slab.domain.node_autoscaling.karpenter.do_not_disrupt import protection_ns
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.policies.engine.compiled import group_equal_rows
 
 # Why a pod blocks its node, worded like Karpenter's events.
@@ -108,7 +109,7 @@ class DisruptionClassifier(DrainClassifier):
     def _is_reschedulable(self, rows: Ints) -> npt.NDArray[np.bool_]:
         # Most terminating pods already have a pending or running replacement.
         statuses = self.base_statuses(rows)
-        return np.asarray((statuses == MOVES) & ((self._state.pod_leaving[rows] == 0) | self._recreated_later[rows]))
+        return np.asarray((statuses == MOVES) & (~is_terminating(self._state, rows) | self._recreated_later[rows]))
 
     def node_costs(self) -> NodeDisruptionCosts:
         """Return the current per-node totals. Only nodes with new events are recomputed."""
@@ -135,7 +136,7 @@ class DisruptionClassifier(DrainClassifier):
     def blocking_statuses(self, rows: Ints) -> DrainStatuses:
         """Return `statuses`, but with UNSAFE for node-bound pods that have do-not-disrupt."""
         statuses = self.statuses(rows)
-        statuses[self._node_bound_blockers[rows] & (self._state.pod_leaving[rows] == 0)] = UNSAFE
+        statuses[self._node_bound_blockers[rows] & ~is_terminating(self._state, rows)] = UNSAFE
         return statuses
 
     def _classify(self, rows: Ints) -> DrainStatuses:

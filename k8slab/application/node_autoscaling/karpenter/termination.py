@@ -18,6 +18,7 @@ from k8slab.application.node_autoscaling.running_pods import STAYS
 from k8slab.domain.columns import NEVER, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.state import is_terminating
 
 TAINT: Final = Taint("karpenter.sh/disrupted")
 POLL_NS: Final = 5 * SECOND_NS
@@ -101,7 +102,7 @@ class NodeTerminator:
         rows = state.pods_on(entry.node)
         statuses = self._pods.statuses(rows)
         # Terminating pods delay the removal. DaemonSet pods are deleted with the node.
-        remaining = rows[(statuses != STAYS) | (state.pod_leaving[rows] != 0)]
+        remaining = rows[(statuses != STAYS) | is_terminating(state, rows)]
         entry.evicted_ns = min(entry.evicted_ns, now_ns) if (statuses == STAYS).all() else NEVER
         if not len(remaining) or now_ns - entry.evicted_ns > self._evictor.grace_ns + STUCK_NS:
             self._evictor.forget(entry.node)

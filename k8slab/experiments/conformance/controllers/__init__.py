@@ -60,7 +60,7 @@ class ControllersSuite:
                     raise InputError(f'{where}: case {record["id"]!r} has no "input" with a "kind", or no "expect"')
                 yield Case(path.name.partition(".")[0], record["id"], record, where)
 
-    def judge(self, case: Case) -> Outcome:
+    def run_case(self, case: Case) -> Outcome:
         """Run a case through its rule and compare. A case of an unsupported kind fails."""
         kind = case.given["input"]["kind"]
         if kind not in KINDS:

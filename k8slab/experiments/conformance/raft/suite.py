@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from k8slab.errors import InputError
 from k8slab.experiments.conformance.raft import cluster, components, member, paper, statistical
-from k8slab.experiments.conformance.raft.outcome import CaseResult as Judged
+from k8slab.experiments.conformance.raft.outcome import CaseResult as CheckResult
 from k8slab.experiments.conformance.raft.outcome import Tier
 from k8slab.experiments.conformance.runner import Case, Difference, Outcome, records
 
-_CHECKS: Final[dict[str, Callable[[dict[str, Any]], Judged]]] = {
+_CHECKS: Final[dict[str, Callable[[dict[str, Any]], CheckResult]]] = {
     "quorum": components.check_quorum_case,
     "confchange": components.check_confchange,
     "log": components.check_log,
@@ -59,7 +59,7 @@ class RaftSuite:
                 raise InputError(f"{where}: id is {record.get('id')!r}; expected CATEGORY/NAME with one of {known}")
             yield Case(category, record["id"], record, where)
 
-    def judge(self, case: Case) -> Outcome:
+    def run_case(self, case: Case) -> Outcome:
         """Run one case against the core."""
         result = _CHECKS[case.category](dict(case.given))
         mismatches = tuple(Difference(text, "", "") for text in result.differences if not result.passed)
