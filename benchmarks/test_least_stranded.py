@@ -1,4 +1,4 @@
-"""`least-stranded` against `fgd`, with paired seeds. `pytest -s` prints the figures of docs/gpus.md."""
+"""`least-stranded` against `fgd`, with paired seeds. `pytest -s` prints the figures of docs/guides/gpus.md."""
 
 from __future__ import annotations
 

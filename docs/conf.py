@@ -19,7 +19,7 @@ import k8slab
 DOCS = Path(__file__).parent
 GENERATED = DOCS / "_generated"
 # The first link in each table row of these pages is a child of the page.
-SECTIONS = ("index", "start", "guides", "examples", "internals")
+SECTIONS = ("index", "start", "guides", "examples", "reference", "internals")
 API_MODULES = (
     "k8slab", "k8slab.datasets", "k8slab.simulation", "k8slab.raft", "k8slab.analysis", "k8slab.policies.plugins",
     "k8slab.application", "k8slab.infrastructure", "k8slab.domain.ports", "k8slab.errors",
@@ -99,13 +99,13 @@ def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
     """Point the links to notebooks at their copies, and give each section page a table of contents."""
     if page.startswith("_generated/"):
         return
-    text = source[0].replace("](../notebooks/", "](_generated/")
+    text = re.sub(r"\]\(((?:\.\./)*)\.\./notebooks/", r"](\1_generated/", source[0])
     if page in SECTIONS:
         children = re.findall(r"^\| \[[^]]+\]\(([\w/-]+)\.(?:md|ipynb)\)", text, re.MULTILINE)
         text += "\n".join(["", "```{toctree}", ":hidden:", *children, "```", ""])
-    elif page == "api":
+    elif page == "reference/api":
         title, introduction, rest = text.split("\n\n", 2)
-        children = [f"_generated/{module}" for module in (*API_MODULES, "results")]
+        children = [f"/_generated/{module}" for module in (*API_MODULES, "results")]
         text = "\n\n".join([title, introduction, "\n".join(["```{toctree}", ":maxdepth: 1", *children, "```"]), rest])
     source[0] = text
 

@@ -1,4 +1,4 @@
-"""Gymnasium environments. Importing this module registers them; docs/environments.md describes them.
+"""Gymnasium environments. Importing this module registers them; docs/guides/environments.md describes them.
 
     import gymnasium
     import k8slab.envs

@@ -1,7 +1,7 @@
 """Upper limits on the size of input.
 
 The limits are far above real use. They turn a mistyped count or a malformed file into an
-immediate error instead of a process that runs out of memory. docs/limits.md lists them.
+immediate error instead of a process that runs out of memory. docs/reference/limits.md lists them.
 """
 
 from __future__ import annotations

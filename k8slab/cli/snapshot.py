@@ -60,7 +60,7 @@ def snapshot_command(
     if summary.forbidden:
         warn(
             f"RBAC forbids listing these kinds, so the snapshot lacks them: {', '.join(summary.forbidden)}. "
-            "docs/kubernetes.md has the role that a snapshot needs."
+            "docs/guides/kubernetes.md has the role that a snapshot needs."
         )
     counts = ", ".join(f"{count:,} {kind}" for kind, count in summary.counts.items() if count)
     print_message(f"Wrote {out} from {api.server} (Kubernetes {version}): {counts or 'no objects'}")

@@ -301,7 +301,7 @@ class Cluster:
         """Read a cluster from a CSV or Parquet table with the columns of `from_frame`.
 
         The separator, encoding and header row are detected, and headings such as "Memory (GiB)" are understood; see
-        docs/tables.md. Skipped rows and columns are listed in `notices` and issued as `InputWarning`.
+        docs/reference/tables.md. Skipped rows and columns are listed in `notices` and issued as `InputWarning`.
 
         Parameters
         ----------
@@ -326,7 +326,7 @@ class Cluster:
         """Read nodes and their bound and nominated pods, as printed by `kubectl get nodes,pods -A -o json`.
 
         Namespaces, Services, controllers, PodDisruptionBudgets, PriorityClasses, and storage and device objects (see
-        docs/volumes.md) are used too. To read a cluster together with a workload, use `k8slab.read_inputs`.
+        docs/guides/volumes.md) are used too. To read a cluster together with a workload, use `k8slab.read_inputs`.
 
         Parameters
         ----------

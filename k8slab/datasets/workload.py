@@ -328,7 +328,7 @@ class Workload:
         """Read a workload from a CSV or Parquet table with the columns of `from_frame`.
 
         The separator, encoding and header row are detected, and headings such as "Memory (GiB)" are understood; see
-        docs/tables.md. Skipped rows and columns are listed in `notices` and issued as `InputWarning`.
+        docs/reference/tables.md. Skipped rows and columns are listed in `notices` and issued as `InputWarning`.
 
         Parameters
         ----------

@@ -150,7 +150,7 @@ def test_limit_is_inclusive(count):
 
 
 def test_every_limit_is_documented():
-    page = (ROOT / "docs" / "limits.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference" / "limits.md").read_text(encoding="utf-8")
     for limit in vars(limits).values():
         if isinstance(limit, limits.Limit):
             assert f"| {limit.unit} | {limit.maximum:,} |" in page

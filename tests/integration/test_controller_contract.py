@@ -263,7 +263,9 @@ def test_restarts_are_watched_in_an_orchestrator():
 
 
 def test_the_manual_runs_as_written():
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/controllers.md").read_text(encoding="utf-8"), re.DOTALL)
+    blocks = re.findall(
+        r"```python\n(.*?)```", (ROOT / "docs/guides/controllers.md").read_text(encoding="utf-8"), re.DOTALL
+    )
     names = {"__name__": "manual"}
     for block in blocks:
         exec(block, names)

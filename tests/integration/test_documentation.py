@@ -1,6 +1,6 @@
 """Run the examples in README.md and docs/, and check links and reference tables against the code.
 
-The conventions for code blocks are in docs/contributing.md.
+The conventions for code blocks are in docs/internals/contributing.md.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from k8slab.simulation.workloads.arrivals import ARRIVALS
 from tests.support.documentation import ADAPTERS_PAGE, FENCE, Block, blocks, read, run_examples, write_files
 from tests.support.paths import ROOT
 
-PAGES = ["README.md", *sorted(f"docs/{file.name}" for file in ROOT.glob("docs/*.md"))]
+PAGES = ["README.md", *sorted(file.relative_to(ROOT).as_posix() for file in ROOT.glob("docs/**/*.md"))]
 
 
 def pages_with(language: str) -> list[str]:
@@ -91,14 +91,14 @@ def test_section_pages_list_every_page_and_notebook_once():
         return re.findall(r"^\| \[[^]]+\]\(([^)]+)\)", read(page), re.MULTILINE)
 
     assert listed("README.md") == [f"docs/{page}" for page in listed("docs/index.md")]
-    sections = ("index", "start", "guides", "examples", "internals")
+    sections = ("index", "start", "guides", "examples", "reference", "internals")
     found = [file for section in sections for file in listed(f"docs/{section}.md")]
     notebooks = [f"../notebooks/{file.name}" for file in ROOT.glob("notebooks/*.ipynb")]
     assert sorted(["index.md", *found]) == sorted([*(page.removeprefix("docs/") for page in PAGES[1:]), *notebooks])
 
 
 def test_api_page_lists_every_public_name():
-    listed = {span.removeprefix("k8slab.") for span in code_spans(read("docs/api.md"))}
+    listed = {span.removeprefix("k8slab.") for span in code_spans(read("docs/reference/api.md"))}
     assert set(k8slab.__all__) - listed == {"__version__"}
 
 
@@ -133,6 +133,6 @@ def scenario_keys() -> dict[str, set[str]]:
 
 
 def test_scenario_reference_lists_every_key():
-    text = sections("docs/scenarios.md")
+    text = sections("docs/reference/scenarios.md")
     missing = {section: keys - code_spans(text[section]) for section, keys in scenario_keys().items()}
     assert {section: keys for section, keys in missing.items() if keys} == {}

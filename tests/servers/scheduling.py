@@ -5,7 +5,7 @@ import re
 from tests.servers.processes import wait_until
 from tests.support.paths import ROOT
 
-PAGE = (ROOT / "docs" / "kubernetes.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "guides" / "kubernetes.md").read_text(encoding="utf-8")
 
 
 def documented(name):

@@ -1,4 +1,4 @@
-"""Run the examples of docs/adapters.md against real servers, one section at a time."""
+"""Run the examples of docs/guides/adapters.md against real servers, one section at a time."""
 
 import re
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from tests.support.paths import ROOT
 
 # Its examples need servers, so tests/servers/test_adapters_page.py runs them.
-ADAPTERS_PAGE = "docs/adapters.md"
+ADAPTERS_PAGE = "docs/guides/adapters.md"
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 FILE_NAME = re.compile(r"# ([\w-]+\.\w+)\n")
 

@@ -73,7 +73,8 @@ class LeaseElection:
         except StoreError as error:
             if not isinstance(error, StoreUnavailable) and not (self.term or self._holder):
                 raise StoreError(
-                    f"cannot use the {self._key}: {error}. Check --lease-namespace and the roles in docs/kubernetes.md."
+                    f"cannot use the {self._key}: {error}. Check --lease-namespace and the roles "
+                    "in docs/guides/kubernetes.md."
                 ) from None
             _LOG.warning("Cannot acquire or renew the %s; retrying: %s", self._key, error)
             return getattr(error, "retry_after_s", 0.0)

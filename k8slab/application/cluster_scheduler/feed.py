@@ -107,7 +107,7 @@ class Feed:
             return _UNKNOWN_KIND_DELAY_S
         self._denials = self._denials + 1 if isinstance(error, AccessDenied | UnknownKind) else 0
         if self._denials >= _MAX_DENIALS and not self._has_watched:
-            message = f"{error}. docs/kubernetes.md has the roles that the scheduler needs."
+            message = f"{error}. docs/guides/kubernetes.md has the roles that the scheduler needs."
             if not self._is_optional:
                 raise AccessDenied(message) from None
             if self._denials == _MAX_DENIALS:

@@ -42,7 +42,7 @@ def write_snapshot(
         if summary.forbidden and not summary.counts:
             raise AccessDenied(
                 f"RBAC forbids listing every kind: {', '.join(summary.forbidden)}. "
-                "docs/kubernetes.md has the role that a snapshot needs."
+                "docs/guides/kubernetes.md has the role that a snapshot needs."
             )
         recorded = {SNAPSHOT_FORMAT: SNAPSHOT_VERSION, **annotations, FORBIDDEN_KINDS: ",".join(summary.forbidden)}
         file.write(f'\n], "metadata": {json.dumps({"annotations": recorded})}}}\n')

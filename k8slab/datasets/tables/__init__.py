@@ -1,1 +1,1 @@
-"""Tables of nodes, pods and instance types: CSV, Parquet and data frames. See docs/tables.md."""
+"""Tables of nodes, pods and instance types: CSV, Parquet and data frames. See docs/reference/tables.md."""

@@ -143,7 +143,7 @@ class ChangeAnswer(Answer):
     ----------
     pods : pandas.DataFrame
         One row per affected or pending pod: pod, workload, outcome, from_node, to_node, replacement and reason.
-        docs/what-if.md explains the outcomes.
+        docs/guides/what-if.md explains the outcomes.
     workloads : pandas.DataFrame
         One row per affected workload: workload, running_before, running_after, rollout ("complete", "held" or
         "stuck"), and running_old, the running pods that have an earlier template.

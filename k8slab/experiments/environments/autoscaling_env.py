@@ -122,7 +122,7 @@ class _Proposals:
 class AutoscalingEnv(SimulatedEnvironment):
     """An agent sets the replicas of a Deployment at a fixed period, in place of an autoscaler.
 
-    docs/environments.md describes the observations and the default reward.
+    docs/guides/environments.md describes the observations and the default reward.
 
     Parameters
     ----------

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 class PlacementEnv(Environment):
     """An agent chooses the node of each pod, as the scores of a policy do in `schedule`.
 
-    docs/environments.md describes the observations and the default reward.
+    docs/guides/environments.md describes the observations and the default reward.
 
     Parameters
     ----------

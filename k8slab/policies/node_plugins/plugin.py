@@ -283,7 +283,7 @@ def node_score(
       `pod.expected_s`, and the names of the workload's arrays.
 
     Further arguments of the function are parameters: numbers or arrays. They need defaults, unless `prepare` returns
-    them, and the plugin's `with_parameters` changes them without recompiling. See docs/node-plugins.md.
+    them, and the plugin's `with_parameters` changes them without recompiling. See docs/guides/node-plugins.md.
 
     Parameters
     ----------

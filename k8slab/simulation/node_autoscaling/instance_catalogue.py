@@ -104,7 +104,7 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         - `labels`: key=value pairs, separated by commas
         - `taints`
 
-        CSV files follow the same rules as tables of nodes and pods (docs/tables.md). A TOML file has one
+        CSV files follow the same rules as tables of nodes and pods (docs/reference/tables.md). A TOML file has one
         ``[[instance_type]]`` table per type, whose keys are the arguments of `InstanceType`.
 
         Parameters

@@ -118,7 +118,7 @@ class RaftLab:
         for action in actions:
             self._check_action(action, until_ns)
         ordered = tuple(sorted(actions, key=lambda action: action.at_ns))
-        return self.run_schedule(replace(self.schedule, actions=ordered, faults_until_ns=until_ns))
+        return self.play(replace(self.schedule, actions=ordered, faults_until_ns=until_ns))
 
     def _check_action(self, action: Action, until_ns: int) -> None:
         if action.at_ns < 0:

@@ -25,7 +25,7 @@ from k8slab.simulation import (
 )
 from tests.support.documentation import blocks, read
 
-EXAMPLE = blocks(read("docs/reporters.md"))[0].code
+EXAMPLE = blocks(read("docs/guides/reporters.md"))[0].code
 NODES = k8slab.Cluster.from_frame(pd.DataFrame({"node": ["a", "b"], "cpu": [10, 20], "memory": ["8Gi", "8Gi"]}))
 # Uses 5 cores of node a, or of node b, from 00:30 to 01:30.
 POD = k8slab.Workload.from_frame(
