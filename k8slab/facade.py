@@ -880,7 +880,7 @@ class KubernetesOrchestrator:
         Parameters
         ----------
         entry : dict
-            The entry to append.
+            The entry to append. It may have any keys, and has no effect on the cluster.
 
         Returns
         -------
@@ -890,7 +890,7 @@ class KubernetesOrchestrator:
         Raises
         ------
         InputError
-            If there are peers and the entry has the key "intent", which is reserved for replicated commands.
+            If the entry is nested more than 100 levels deep, or has a value that the log store or network cannot carry.
         NotCommitted
             If the commit was not confirmed in time. The entry may still be committed.
         """

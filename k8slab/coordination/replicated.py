@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from k8slab.application.raft.commands import COMMAND_KEY, CommandLog, LeaderPart
+from k8slab.application.raft.commands import CommandLog, LeaderPart
 from k8slab.application.raft.consensus_manager import ELECTION_TICKS, ConsensusManager
 from k8slab.application.storage.deployments import Deployments, autoscalers
 from k8slab.application.storage.healing import StoredHealing
@@ -82,8 +82,6 @@ class ReplicatedCoordinator(Coordinator):
         self._healing.record(detector, probes, move_after)
 
     def append_log_entry(self, entry: dict[str, Any]) -> bool:
-        if COMMAND_KEY in entry:
-            raise InputError(f"the entry key {COMMAND_KEY!r} is reserved for replicated commands; use another key")
         commands = self.commands
         return commands.commit_entry(entry) if commands.has_remote_peers else super().append_log_entry(entry)
 

@@ -11,6 +11,7 @@ from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure.raft.sqlite_log_store import FORMAT_VERSION
 from tests.support.orchestrator.orchestrators import pod
 from tests.support.paths import ROOT
+from tests.support.raft.marker_logs import ENTRIES
 from tests.support.raft.raft_logs import continue_after_failures, summary, trio_in
 
 
@@ -44,3 +45,18 @@ def test_failures_in_progress_end_as_in_the_release_that_stored_them(tmp_path, v
     assert continue_after_failures(tmp_path) == json.loads((tmp_path / "expected.json").read_text())
     with closing(sqlite3.connect(tmp_path / "a.db")) as database:
         assert database.execute("PRAGMA user_version").fetchone() == (FORMAT_VERSION,)
+
+
+@pytest.mark.parametrize("release", ["b49626d", "3e35c30f"])
+def test_logs_whose_entries_have_marker_keys_open_whole(tmp_path, release):
+    shutil.copytree(ROOT / f"tests/compat/raft_logs/markers-{release}", tmp_path, dirs_exist_ok=True)
+    scheduled = json.loads((tmp_path / "scheduled.json").read_text())
+    with trio_in(tmp_path, snapshot_every=10_000) as trio:
+        assert trio.leader().schedule_pod(pod("new"))
+        trio.run(1)
+        for member in trio.members.values():
+            assert [one[0] for one in summary(member)["pods"]] == [*scheduled, "new"]
+            entries = [entry for entry in member.get_raft_state().log if "by" not in entry]
+            for entry in entries:
+                del entry["term"], entry["index"]
+            assert entries == ENTRIES

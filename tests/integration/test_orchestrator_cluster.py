@@ -183,8 +183,6 @@ def test_user_entries_are_replicated_but_not_executed():
     trio = Trio()
     leader = trio.leader()
     assert leader.append_log_entry({"op": "note", "text": "hello"})
-    with pytest.raises(InputError, match="'intent' is reserved for replicated commands"):
-        leader.append_log_entry({"intent": "remove_pods"})
     trio.run(1)
     for member in trio.members.values():
         assert [entry["text"] for entry in member.get_raft_state().log if entry.get("op") == "note"] == ["hello"]

@@ -6,8 +6,9 @@ import itertools
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from k8slab.application.raft.entries import COMMAND_KEY, Command
 from k8slab.domain.models import ConsensusRole
 from k8slab.domain.ports import TimePort
 from k8slab.domain.ports.storage import StoredPartPort
@@ -16,12 +17,14 @@ from k8slab.domain.raft.errors import IncompatibleLog, NotCommitted, NotLeader
 if TYPE_CHECKING:
     from k8slab.application.raft.consensus_manager import ConsensusManager
 
-# The key that marks a log entry as a replicated command.
-COMMAND_KEY: Final = "intent"
-# The key that marks a snapshot, which replaces all earlier commands.
-_SNAPSHOT_KEY: Final = "image"
 # The version of the parts in a snapshot. Those of format 1 have no version.
 SNAPSHOT_FORMAT: Final = 2
+
+
+class _Restore(NamedTuple):
+    """A snapshot that waits to be restored. It replaces all earlier commands."""
+
+    snapshot: dict[str, Any]
 
 
 class CommandLog:
@@ -42,7 +45,7 @@ class CommandLog:
         self._header = {"resources": resources} if resources else {}
         self._handlers: dict[str, Callable[..., Any]] = {}
         self._parts: dict[str, tuple[Callable[[], Any], Callable[[Any], object]]] = {}
-        self._committed: deque[dict[str, Any]] = deque()
+        self._committed: deque[Command | _Restore] = deque()
         self._outcomes: dict[tuple[str, int], tuple[Any, Exception | None]] = {}
         self._serials = itertools.count(1)
         self._at_ns: int | None = None
@@ -91,14 +94,9 @@ class CommandLog:
             if self._at_ns is not None:  # Nested in a command that is being applied.
                 return self._handlers[verb](*arguments, **named)
             request_id = (self._consensus.member_id, next(self._serials))
-            command = {
-                COMMAND_KEY: verb,
-                "arguments": arguments,
-                "named": named,
-                "at_ns": self._clock.now(),
-                "by": request_id,
-                **self._header,
-            }
+            command = Command(
+                intent=verb, arguments=arguments, named=named, at_ns=self._clock.now(), by=request_id, **self._header
+            )
             # An earlier member with this ID may have used the same serial numbers. Its commands are all applied.
             self._outcomes.clear()
             self._consensus.propose_and_wait(command, self._leader_term, self._wait_s)
@@ -165,13 +163,14 @@ class CommandLog:
     # -- applying ------------------------------------------------------------------------
 
     def committed(self, entry: dict[str, Any]) -> None:
-        """Queue a committed entry for the next `catch_up`."""
-        self._committed.append(entry)
+        """Queue a committed command for the next `catch_up`. The entries of callers do not affect the state."""
+        if isinstance(entry, Command):
+            self._committed.append(entry)
 
     def restored(self, snapshot: dict[str, Any]) -> None:
         """Queue a snapshot, which supersedes all earlier entries, whether applied or not."""
         self._committed.clear()
-        self._committed.append({_SNAPSHOT_KEY: snapshot})
+        self._committed.append(_Restore(snapshot))
 
     def catch_up(self) -> None:
         """Apply all committed entries in order, then compact the log if a snapshot is due."""
@@ -181,17 +180,15 @@ class CommandLog:
             while self._committed:
                 self._check_compatible(self._committed[0])
                 entry = self._committed.popleft()
-                if COMMAND_KEY in entry:
+                if isinstance(entry, Command):
                     self._apply_command(entry)
-                elif _SNAPSHOT_KEY in entry:
-                    self._restore_snapshot(entry[_SNAPSHOT_KEY])
+                else:
+                    self._restore_snapshot(entry.snapshot)
             self._consensus.compact(self._take_snapshot, background=self.has_remote_peers)
 
-    def _check_compatible(self, entry: dict[str, Any]) -> None:
+    def _check_compatible(self, entry: Command | _Restore) -> None:
         """Raise IncompatibleLog for an entry that this member cannot apply. Skipping it would give another state."""
-        if COMMAND_KEY not in entry and _SNAPSHOT_KEY not in entry:
-            return
-        content = entry if COMMAND_KEY in entry else entry[_SNAPSHOT_KEY]
+        content = entry if isinstance(entry, Command) else entry.snapshot
         if content.get("format", 1) > SNAPSHOT_FORMAT:
             raise IncompatibleLog(f"the snapshot has format {content['format']}, from a later release. Upgrade k8slab")
         if content.get("resources") != self._header.get("resources"):
@@ -219,7 +216,7 @@ class CommandLog:
         finally:
             self._at_ns = None
 
-    def _apply_command(self, command: dict[str, Any]) -> None:
+    def _apply_command(self, command: Command) -> None:
         self._at_ns = command["at_ns"]
         outcome, error = None, None
         try:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from copy import deepcopy
 from typing import Any, Final, TypeVar
 
 from k8slab._aliases import alias_of
+from k8slab.application.raft.entries import from_stored, to_stored
 from k8slab.application.raft.group_commit import GroupCommit, Proposal
 from k8slab.application.raft.snapshots import Snapshotter
 from k8slab.application.runtime.background import BackgroundLoop
@@ -98,7 +99,7 @@ class _CallbackStateMachine:
 
     def apply(self, entry: Entry) -> None:
         if self._apply is not None and entry.data is not None:
-            self._apply(deepcopy(entry.data))
+            self._apply(from_stored(deepcopy(entry.data)))
 
     def read(self, context: Any) -> None:
         """Do nothing: the manager issues no ReadIndex requests."""
@@ -106,6 +107,13 @@ class _CallbackStateMachine:
     def restore(self, snapshot: Snapshot) -> None:
         if self._restore is not None:
             self._restore(deepcopy(snapshot.data))
+
+
+def _listed(entry: Entry) -> dict[str, Any]:
+    """Return a copy of an entry for `RaftState.log`."""
+    content = from_stored(deepcopy(entry.data))
+    fields = content if isinstance(content, Mapping) else {"entry": content}
+    return {"term": entry.term, "index": entry.index, **fields}
 
 
 class ConsensusManager:
@@ -210,8 +218,8 @@ class ConsensusManager:
         Returns
         -------
         RaftState
-            The state. Its log has a copy of each entry in order, with "term" and "index" added. Compacted entries are
-            omitted.
+            The state. Its log has a copy of each entry in order, with "term" and "index" added unless the entry has
+            those keys itself. Compacted entries are omitted.
         """
         with self._lock:
             raft = self._raft
@@ -222,11 +230,7 @@ class ConsensusManager:
                 voted_for=raft.vote or None,
                 commit_index=raft.log.committed,
                 last_applied=raft.log.applied,
-                log=[
-                    {"term": entry.term, "index": entry.index, **deepcopy(entry.data or {})}
-                    for entry in raft.log.entries
-                    if entry.data is not None  # Skip no-op entries.
-                ],
+                log=[_listed(entry) for entry in raft.log.entries if entry.data is not None],  # None is a no-op
                 votes_received={member for member, granted in raft.tracker.votes.items() if granted},
                 election_timeout=ELECTION_TIMEOUT_S,
                 last_heartbeat_time=from_ns(self._heartbeat_ns),
@@ -300,7 +304,7 @@ class ConsensusManager:
             Whether the index was applied in time. If leadership was lost, a different entry may have been applied
             there.
         """
-        proposal = Proposal(self._copy(entry), term)
+        proposal = Proposal(self._copy(to_stored(entry)), term)
         check_entry_sizes(self._raft.config, (proposal.data,))
         self._proposals.queued.append(proposal)
         self._run_locked(lambda: None)
@@ -322,7 +326,7 @@ class ConsensusManager:
             True if the entry is in the leader's log, and False if this member is not the leader. The entry is committed
             when `commit_index` reaches it: at once in a single-member cluster, and otherwise once a majority has it.
         """
-        return self._run_locked(lambda: self._node.propose(self._copy(entry)))
+        return self._run_locked(lambda: self._node.propose(self._copy(to_stored(entry))))
 
     def send_heartbeats(self) -> None:
         """Send heartbeats if leader. Followers that respond receive any missing entries."""
