@@ -1,22 +1,15 @@
-"""Run the command line on small files as users write them. input_cases/cases.json holds the expected results.
+"""Commands on files as operators have them.
 
-Keys of "expected":
-
-pods, placed  rows of the placement, and rows that have a node
-nodes         node by pod name, "" for none
-per_node      number of pods on each node that has any
-totals        sum of a placement column
-summary       values in the summary of `simulate --json`
-says          words on stderr of a successful run; "a|b" means either
-refused       words in the error of a run with exit status 2
-any_of        several expectations, of which one must hold
+tests/recorded/inputs/cases-3/cases.json gives the arguments and the expected result of each folder. Words are matched
+without regard to case, and "a|b" means either.
 """
+
+from __future__ import annotations
 
 import csv
 import io
 import json
 import shutil
-from collections import Counter
 
 import pytest
 from typer.testing import CliRunner
@@ -24,45 +17,54 @@ from typer.testing import CliRunner
 from k8slab.cli import app
 from tests.support.paths import ROOT
 
-FOLDER = ROOT / "tests" / "cli" / "input_cases"
-CASES = json.loads((FOLDER / "cases.json").read_text(encoding="utf-8"))
+FOLDER = ROOT / "tests/recorded/inputs/cases-3"
+CASES = {case["id"]: case for case in json.loads((FOLDER / "cases.json").read_text(encoding="utf-8"))}
 
 
-def observe(expected, result):
-    """Return what a run produced, under the keys of one expectation."""
-    errors = " ".join(result.stderr.lower().split())
+def missing_words(words, text):
+    text = " ".join(text.lower().split())
+    return [f"no {word!r}" for word in words if not any(option in text for option in word.lower().split("|"))]
 
-    def present(key):
-        return [word for word in expected.get(key, ()) if any(one in errors for one in word.lower().split("|"))]
 
-    if result.exit_code == 2 and not result.stdout.strip():
-        return {"refused": present("refused")}
-    assert result.exit_code == 0, result.stderr
-    if "summary" in expected:
-        summary = json.loads(result.stdout)["summary"]
-        found = {"summary": {key: summary[key]["value"] for key in expected["summary"]}}
-    elif "refused" in expected:
-        return {}
-    else:
-        rows = list(csv.DictReader(io.StringIO(result.stdout)))
-        nodes = {row["pod"].rpartition("/")[2]: row["node"] for row in rows}
-        used = Counter(row["node"] for row in rows if row["node"])
-        found = {
-            "pods": len(rows),
-            "placed": used.total(),
-            "per_node": dict(used),
-            "nodes": {pod: nodes.get(pod) for pod in expected.get("nodes", ())},
-            "totals": {column: sum(int(row[column]) for row in rows) for column in expected.get("totals", ())},
-        }
-    return {key: present(key) if key == "says" else found[key] for key in expected}
+def at_path(value, path):
+    for key in path.split("."):
+        value = value[key]
+    return value
+
+
+def observed(key, wanted, stdout):
+    """Return what the output says, in the form of an expected value."""
+    if key == "json":
+        return {path: at_path(json.loads(stdout), path) for path in wanted}
+    if key == "summary":
+        return {name: json.loads(stdout)["summary"][name]["value"] for name in wanted}
+    assert key == "placed"
+    return sum(bool(row["node"]) for row in csv.DictReader(io.StringIO(stdout)))
+
+
+def problems(expected, result):
+    """Return how the result of a command differs from what is expected."""
+    if "any_of" in expected:
+        each = [problems(option, result) for option in expected["any_of"]]
+        return each[0] if all(each) else []
+    status = 2 if "refused" in expected else expected.get("exit", 0)
+    if result.exit_code != status:
+        return [f"exit status {result.exit_code}, expected {status}"]
+    found = []
+    for key, wanted in expected.items():
+        if key == "stdout":
+            found += missing_words(wanted, result.stdout)
+        elif key == "refused":
+            found += missing_words(wanted, result.stderr)
+        elif key != "exit" and (value := observed(key, wanted, result.stdout)) != wanted:
+            found.append(f"{key} is {value}, expected {wanted}")
+    return found
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("always::UserWarning")
-@pytest.mark.parametrize("case", CASES, ids=[case["id"] for case in CASES])
-def test_input_case(case, tmp_path, monkeypatch):
-    monkeypatch.chdir(shutil.copytree(FOLDER / case["id"], tmp_path / "case"))
-    result = CliRunner().invoke(app, case["args"], catch_exceptions=False)
-    accepted = case["expected"].get("any_of", [case["expected"]])
-    pairs = [(observe(expected, result), expected) for expected in accepted]
-    assert any(found == expected for found, expected in pairs), (case["why"], pairs, result.stderr)
+@pytest.mark.filterwarnings("default::k8slab.errors.InputWarning")
+@pytest.mark.parametrize("name", sorted(path.name for path in FOLDER.iterdir() if path.is_dir()))
+def test_command_gives_the_expected_result(name, tmp_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(FOLDER / name, tmp_path / "case"))
+    result = CliRunner().invoke(app, CASES[name]["args"], catch_exceptions=False)
+    assert problems(CASES[name]["expected"], result) == [], result.output
