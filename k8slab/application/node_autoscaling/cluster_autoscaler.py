@@ -279,7 +279,9 @@ class ClusterAutoscaler:
 
     def _scan_inputs(self) -> tuple[object, ...]:
         """Return all that a scan reads, apart from the state and timers."""
-        return self._unschedulable().tobytes(), self._provider.upcoming().tobytes(), self._deletion.deleting_nodes()
+        provider = self._provider
+        pending, upcoming = self._unschedulable().tobytes(), provider.upcoming().tobytes()
+        return pending, upcoming, provider.groups, self._deletion.deleting_nodes()
 
     def run_once(self, now_ns: int) -> None:
         self._catch_up()

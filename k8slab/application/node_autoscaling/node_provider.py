@@ -78,7 +78,10 @@ class NodeProviderPort(Protocol):
 
     @property
     def groups(self) -> tuple[ManagedGroup, ...]:
-        """The node groups. Other methods identify a group by its index in this tuple."""
+        """The node groups. Other methods identify a group by its index in this tuple.
+
+        The tuple is the same object until the DaemonSet overhead of a template changes.
+        """
 
     def group_of(self) -> Codes32:
         """Return the group of each node row, int32[N], or -1 for a node in no group."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import Final
 
 import numpy as np
@@ -77,6 +78,11 @@ class ScaleUpPlan:
 _NO_PLAN: Final = ScaleUpPlan(-1, 0, _NO_PODS, NO_RESERVATIONS, _NO_PODS, is_final=True)
 
 
+def _available_capacity(groups: tuple[ManagedGroup, ...]) -> Ints:
+    """Return the free capacity of an empty node of each group, int64[G, R]."""
+    return np.array([group.template.available for group in groups], dtype=np.int64)
+
+
 class ScaleUpPlanner:
     """Plans one scale-up. `expander` chooses among the expansion options, or returns None."""
 
@@ -105,7 +111,11 @@ class ScaleUpPlanner:
         self._resource_rows = [state.schema.index(name) for name in (CPU, MEMORY, PODS)]
         self._node_shapes = [self._node_shape(group) for group in provider.groups]
         self._shapes: dict[int, PodShape] = {}
-        self._available: Ints = np.array([group.template.available for group in provider.groups], dtype=np.int64)
+        self._available_of = lru_cache(maxsize=1)(_available_capacity)
+
+    @property
+    def _available(self) -> Ints:
+        return self._available_of(self._provider.groups)
 
     def plan(self, pod_rows: Ints, now_ns: int, unready: Sequence[bool]) -> ScaleUpPlan:
         """Plan a scale-up for these pending pods, without changing the state.

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache, reduce
+from operator import is_
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -96,10 +97,12 @@ class Cloud:
         self._world = world
         self._state = world.state
         self.node_groups = groups
-        self.groups = tuple(_managed_group(group, world) for group in groups)
+        self._daemon_sets = _daemon_sets(world)
+        self._has_daemons = bool(self._daemon_sets)
+        for group in groups:
+            _check_daemon_sets_fit(group, world)
+        self._groups = tuple(_managed_group(group, world) for group in groups)
         allocatable = np.stack([group.template.allocatable for group in self.groups], axis=1)
-        owners = range(len(world.workloads.names))
-        self._has_daemons = any(world.workloads.spec(owner).kind == "DaemonSet" for owner in owners)
         self._has_devices = [bool(row.any()) for row in device_capacity(world.state.schema.names, allocatable)]
         # Nodes usually join alone or in small sets, so the same keys recur.
         self._cached_columns = lru_cache(maxsize=256)(self._node_columns)
@@ -142,6 +145,17 @@ class Cloud:
             self._lease_by_node[lease.node_row] = lease
 
     # -- NodeProviderPort -----------------------------------------------------------------
+
+    @property
+    def groups(self) -> tuple[ManagedGroup, ...]:
+        """The node groups. After an update of a DaemonSet, this is a new tuple whose templates have its requests."""
+        if self._has_daemons and not all(map(is_, current := _daemon_sets(self._world), self._daemon_sets)):
+            self._daemon_sets = current
+            self._groups = tuple(
+                replace(managed, template=replace(managed.template, overhead=_overhead(group, self._world)))
+                for managed, group in zip(self._groups, self.node_groups, strict=True)
+            )
+        return self._groups
 
     def group_of(self) -> Codes32:
         """Return the group of each node row, int32[N], or -1 for a node in no group."""
@@ -301,7 +315,7 @@ class Cloud:
 
 
 def _managed_group(group: NodeGroup, world: World) -> ManagedGroup:
-    """Convert a group for the autoscalers. Raises InputError if its nodes cannot fit a required DaemonSet."""
+    """Convert a group for the autoscalers."""
     instance_type, schema = group.instance_type, world.state.schema
     template = NodeTemplate(
         group.name, instance_type.vector(schema), _overhead(group, world), group.node_labels(), group.node_taints()
@@ -327,27 +341,40 @@ def _managed_group(group: NodeGroup, world: World) -> ManagedGroup:
     )
 
 
-def _overhead(group: NodeGroup, world: World) -> Ints:
-    """Return the DaemonSet requests on each node, int64[R], including the defaults of their LimitRanges."""
-    workloads, schema, taints = world.workloads, world.state.schema, group.node_taints()
+def _daemon_sets(world: World) -> list[WorkloadSpec]:
+    return [world.workloads.spec(owner) for owner in world.workloads.daemon_sets.owners]
+
+
+def _daemon_sets_on(group: NodeGroup, world: World) -> list[WorkloadSpec]:
+    """Return the DaemonSets that run on the nodes of a group."""
+    taints = group.node_taints()
+    labels = {key: Codes.constant(value, 1) for key, value in group.node_labels().items()}
+    return [spec for spec in _daemon_sets(world) if spec.covers(taints) and spec.selects_nodes(labels, Names([""]))[0]]
+
+
+def _check_daemon_sets_fit(group: NodeGroup, world: World) -> None:
+    """Raise InputError if the nodes of a group are too small for their DaemonSets."""
+    schema = world.state.schema
     allocatable = group.instance_type.vector(schema)
     total: Ints = np.zeros(len(schema), dtype=np.int64)
-    admitted = np.zeros_like(total)
-    labels = {key: Codes.constant(value, 1) for key, value in group.node_labels().items()}
-    for owner, name in enumerate(workloads.names):
-        spec = workloads.spec(owner)
-        if spec.kind != "DaemonSet" or not spec.covers(taints) or not spec.selects_nodes(labels, Names([""]))[0]:
-            continue
+    for spec in _daemon_sets_on(group, world):
         total = total + spec.request
-        admitted += _admitted_request(spec, workloads.gate)
         for row in np.flatnonzero((total > allocatable) & (spec.request > 0))[:1].tolist():
             resource = schema.names[row]
             raise InputError(
-                f"{group}: {group.instance_type} is too small for DaemonSet {name!r}: DaemonSets request "
+                f"{group}: {group.instance_type} is too small for DaemonSet {spec.name!r}: DaemonSets request "
                 f"{format_amount(resource, int(total[row]))} {resource} in total, but only "
                 f"{format_amount(resource, int(allocatable[row]))} is allocatable. Use a larger instance type."
             )
-    # A type that the defaults make too small offers no capacity, so the autoscaler chooses another.
+
+
+def _overhead(group: NodeGroup, world: World) -> Ints:
+    """Return the DaemonSet requests on each node, int64[R], including the defaults of their LimitRanges."""
+    allocatable = group.instance_type.vector(world.state.schema)
+    admitted = np.zeros_like(allocatable)
+    for spec in _daemon_sets_on(group, world):
+        admitted += _admitted_request(spec, world.workloads.gate)
+    # A type that the defaults or an update make too small offers no capacity, so the autoscaler chooses another.
     return allocatable if (admitted > allocatable).any() else admitted
 
 

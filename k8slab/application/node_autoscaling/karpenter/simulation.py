@@ -119,6 +119,7 @@ class SchedulingSimulator:
         self._node_index = node_index
         self._feasibility = feasibility
         self._offerings = offerings
+        self._groups = provider.groups
         empty = np.zeros((0, 0), dtype=np.bool_)
         self._options = LaunchOptions(
             empty,
@@ -161,6 +162,7 @@ class SchedulingSimulator:
             self._state.version,
             node_index.feasibility_version,
             len(feasibility.request),
+            self._provider.groups,
             self._provider.upcoming().tobytes(),
             usable.tobytes(),
             self._marked().tobytes(),
@@ -177,6 +179,9 @@ class SchedulingSimulator:
     def _build_nodes(self, usable: Mask) -> tuple[ClaimNodes, LaunchOptions]:
         """Return the parts of the input that do not depend on the pods."""
         state, feasibility, node_index = self._state, self._feasibility, self._node_index
+        if self._groups is not self._provider.groups:  # A DaemonSet has changed.
+            self._groups = self._provider.groups
+            self._offerings.available[:] = [group.template.available for group in self._groups]
         upcoming = np.repeat(np.arange(len(self._provider.groups)), self._provider.upcoming())
         node_index.sync(len(upcoming))
         existing, last = node_index.by_name, state.node_count
