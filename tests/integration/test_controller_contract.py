@@ -270,3 +270,16 @@ def test_the_manual_runs_as_written():
     for block in blocks:
         exec(block, names)
     assert names["healed"].frames.node_scaling["action"].tolist() == ["scale-up", "scale-down", "removed", "joined"]
+
+
+def test_followers_know_the_owners_of_cordons():
+    trio = Trio(snapshot_every=3)
+    leader = trio.leader()
+    script = Script(lambda c, a: (a.cordon("node-1"), a.cordon("node-2")))
+    leader.add_controller(script)
+    drive(leader, lambda: trio.run(5), 70)
+    leader.drain("node-2")
+    follower = next(member for member in trio.members.values() if member is not leader)
+    trio.run(1)
+    cordons = follower._services.live.evictor.cordons
+    assert sorted(cordon.owners for cordon in cordons.values()) == [("Script",), ("Script", "manual")]

@@ -7,7 +7,7 @@ import math
 import numpy as np
 
 from k8slab.application.custom_controllers.context import Call
-from k8slab.application.custom_controllers.view import is_cordoned
+from k8slab.application.disruption.evictor import OPERATOR, is_cordoned
 from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import InputError
 from k8slab.limits import REPLICAS
@@ -124,17 +124,24 @@ class ClusterActions:
         """
         parts = self._call.parts()
         row = parts.node_row(node)
-        if not is_cordoned(parts.state, row):
-            parts.evictor.cordon(row, self._call.now_ns)
+        was_cordoned = is_cordoned(parts.state, row)
+        if self._call.controller not in parts.evictor.cordon_of(row).owners:
+            parts.evictor.cordon(row, self._call.now_ns, self._call.controller)
+        if not was_cordoned:
             self._emit("Cordon", "", node_row=row)
 
-    def uncordon(self, node: str) -> None:
-        """Make a node schedulable again, and cancel any drain or `remove_node`.
+    def uncordon(self, node: str, force: bool = False) -> None:
+        """Undo this controller's `cordon` and `remove_node`.
+
+        The node stays unschedulable while another controller, a `Drain` or the input keeps it cordoned. That is
+        recorded as an UncordonRejected event. An uncordon by hand, between the steps of a run, is always forced.
 
         Parameters
         ----------
         node : str
             The name of the node.
+        force : bool, default False
+            Whether to undo the cordons and drains of all others too, as ``kubectl uncordon`` does.
 
         Raises
         ------
@@ -143,9 +150,12 @@ class ClusterActions:
         """
         parts = self._call.parts()
         row = parts.node_row(node)
-        if is_cordoned(parts.state, row) or parts.nodes.is_removing(row):
-            parts.nodes.cancel_removal(row)
-            parts.evictor.uncordon(row, self._call.now_ns)
+        if not (is_cordoned(parts.state, row) or parts.nodes.is_removing(row)):
+            return
+        parts.nodes.uncordon(row, OPERATOR if force else self._call.controller, self._call.now_ns)
+        if owners := parts.evictor.cordon_of(row).owners:
+            self._emit("UncordonRejected", f"still cordoned by {', '.join(owners)}", node_row=row)
+        else:
             self._emit("Uncordon", "", node_row=row)
 
     def add_node(self, group: str, count: int = 1, reason: str = "") -> int:

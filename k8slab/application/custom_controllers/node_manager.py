@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 import numpy as np
 
-from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.disruption.evictor import OPERATOR, Evictor
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup
 from k8slab.application.node_autoscaling.node_removal import remove_node_with_pods
 from k8slab.application.runtime.calendar import Rank
@@ -155,18 +155,28 @@ class NodeManager:
         self._removals[node_row] = controller, NEVER
         self._next_ns = now_ns
         self._emit(controller, "scale-down", self._group_name(node_row), 1, node_row, reason, now_ns)
-        self._evictor.drain(node_row, reason, now_ns)
+        self._evictor.drain(node_row, reason, now_ns, owner=controller)
 
-    def cancel_removal(self, node_row: int) -> None:
-        """Keep a node, if it is being removed."""
-        if self._removals.pop(node_row, None) is not None:
+    def uncordon(self, node_row: int, controller: str, now_ns: int) -> None:
+        """Undo a controller's cordon and removal of a node. The operator undoes those of all."""
+        remover, _ = self._removals.get(node_row, (None, NEVER))
+        if remover == self.name:  # Earlier releases did not store who started a removal, so anyone may cancel it.
+            controller = OPERATOR
+        if remover is not None and controller in (remover, OPERATOR):
+            del self._removals[node_row]
             taints = tuple(taint for taint in self._state.node_taints(node_row) if taint != REMOVAL_TAINT)
             self._state.update_node(node_row, taints=taints)
+        self._evictor.uncordon(node_row, now_ns, controller)
 
     def take_over(self) -> None:
         """Continue the removals that another Raft leader started."""
         rows = np.flatnonzero(self._state.node_alive).tolist()
-        self._removals = {row: (self.name, NEVER) for row in rows if REMOVAL_TAINT in self._state.node_taints(row)}
+        removing = [row for row in rows if REMOVAL_TAINT in self._state.node_taints(row)]
+        self._removals = {row: (self._remover_of(row), NEVER) for row in removing}
+
+    def _remover_of(self, node_row: int) -> str:
+        draining = self._evictor.cordon_of(node_row).draining
+        return next((owner for owner in draining if owner != OPERATOR), self.name)
 
     def next_ns(self, now_ns: int) -> int | None:
         return self._next_ns if self._removals else None
@@ -185,7 +195,7 @@ class NodeManager:
         if not is_terminating(state, rows).all():
             # Restart the drain in case another component canceled it.
             if not self._evictor.draining(node_row):
-                self._evictor.drain(node_row, controller, now_ns)
+                self._evictor.drain(node_row, controller, now_ns, owner=controller)
             return False
         # Pods on an unreachable node never finish terminating, so wait for one grace period at most.
         deadline_ns = min(deadline_ns, now_ns + self._evictor.grace_ns)

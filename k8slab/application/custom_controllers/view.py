@@ -9,11 +9,11 @@ import numpy as np
 from k8slab.application.custom_controllers.context import Call, Components, checked_name
 from k8slab.application.custom_controllers.events import ClusterEvent
 from k8slab.application.custom_controllers.snapshots import NodeGroupStatus, NodeStatus, PodStatus, WorkloadStatus
+from k8slab.application.disruption.evictor import is_cordoned
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
-from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState
+from k8slab.domain.models import NODE_STATES, POD_PHASES
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.ports.state import is_terminating
@@ -284,12 +284,6 @@ class ClusterView:
                 )
             )
         return pods
-
-
-def is_cordoned(state: ClusterStatePort, node_row: int) -> bool:
-    """Return whether a node is marked unschedulable. An unreachable node has only the taint."""
-    tainted = any(taint.key == UNSCHEDULABLE for taint in state.node_taints(node_row))
-    return tainted or NODE_STATES[state.node_state[node_row]] is NodeState.CORDONED
 
 
 def _node(parts: Components, row: int, group: int) -> NodeStatus:

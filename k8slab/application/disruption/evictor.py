@@ -31,6 +31,34 @@ CORDONED: Final = NODE_STATES.index(NodeState.CORDONED)
 # Codes into LEAVING.
 DELETED: Final = LEAVING.index("deleted")
 PREEMPTED: Final = LEAVING.index("preempted")
+# The owner of the cordons that a user sets by hand, and of those that the cluster already had.
+OPERATOR: Final = "manual"
+
+
+@dataclass(frozen=True)
+class Cordon:
+    """The owners that keep a node cordoned, and those of them that also drain it."""
+
+    owners: tuple[str, ...] = ()
+    draining: tuple[str, ...] = ()
+
+    def with_owner(self, owner: str, *, drains: bool) -> Cordon:
+        """Return the cordon after this owner has cordoned or drained the node too."""
+        draining = (*self.draining, owner) if drains else self.draining
+        return Cordon(tuple(dict.fromkeys((*self.owners, owner))), tuple(dict.fromkeys(draining)))
+
+    def without_owner(self, owner: str) -> Cordon:
+        """Return what remains after this owner has uncordoned the node. The operator overrides all owners."""
+        if owner == OPERATOR:
+            return Cordon()
+        owners = tuple(name for name in self.owners if name != owner)
+        return Cordon(owners, tuple(name for name in self.draining if name != owner))
+
+
+def is_cordoned(state: ClusterStatePort, node_row: int) -> bool:
+    """Return whether a node is marked unschedulable. An unreachable node has only the taint."""
+    tainted = any(taint.key == UNSCHEDULABLE for taint in state.node_taints(node_row))
+    return tainted or state.node_state.item(node_row) == CORDONED
 
 
 @dataclass
@@ -61,6 +89,8 @@ class Evictor:
     immediately. A bare pod is unbound after the grace period and becomes pending. On a node whose kubelet is
     unreachable, workload pods and the pods of any StatefulSet stay terminating until it recovers, and other bare pods
     are unbound immediately.
+
+    Each cordon and drain has an owner, and a node is schedulable again once all its owners have uncordoned it.
     """
 
     name = "evictor"
@@ -95,6 +125,7 @@ class Evictor:
         self._sequence = 0
         self._unreachable: set[int] = set()
         self._drains: dict[int, _Drain] = {}
+        self._cordons: dict[int, Cordon] = {}
         self._adopted: Ints = np.zeros(0, dtype=np.int64)
 
     # -- Requests from other controllers -------------------------------------------------
@@ -151,40 +182,60 @@ class Evictor:
                 self._emit("refuse", reason, single, detail, now_ns, success=False)
         return admitted
 
-    def drain(self, node_row: int, reason: str, now_ns: int, spared: Ints | None = None) -> None:
+    def drain(self, node_row: int, reason: str, now_ns: int, spared: Ints | None = None, owner: str = OPERATOR) -> None:
         """Cordon a node and evict its pods, retrying until all are admitted, as kubectl drain does.
 
-        DaemonSet pods and those in `spared` stay. Does nothing if the node is already being drained.
+        DaemonSet pods and those in `spared` stay. If the node is already being drained, `owner` joins that drain.
         """
-        if node_row in self._drains:
-            return
-        self.cordon(node_row, now_ns)
+        self._add_cordon_owner(node_row, owner, drains=True)
         rows = self._state.pods_on(node_row)
         if self._daemons is not None:
             rows = rows[~self._daemons(rows)]
         if spared is not None:
             rows = rows[~np.isin(rows, spared)]
+        if (drain := self._drains.get(node_row)) is not None:
+            running = rows[self._state.pod_leaving[rows] == 0].tolist()
+            drain.remaining = [*dict.fromkeys([*drain.remaining, *running])]
+            return
         self._drains[node_row] = _Drain(node_row, reason, now_ns, now_ns, rows.tolist())
         self._emit_node("drain", reason, node_row, counted(len(rows), "pod"), now_ns)
 
-    def cordon(self, node_row: int, now_ns: int) -> None:
+    def cordon(self, node_row: int, now_ns: int, owner: str = OPERATOR) -> None:
         """Mark a node unschedulable."""
-        state = self._state
-        self._set_unschedulable_taint(node_row, unschedulable=True)
-        if state.node_state[node_row] == READY:
-            state.set_node_state(node_row, CORDONED)
+        self._add_cordon_owner(node_row, owner, drains=False)
 
-    def uncordon(self, node_row: int, now_ns: int) -> None:
-        """Make a node schedulable again, and stop draining it."""
-        self._drains.pop(node_row, None)
+    def uncordon(self, node_row: int, now_ns: int, owner: str = OPERATOR) -> None:
+        """Undo the cordon and the drain of one owner. Those of other owners remain, unless `owner` is the operator."""
+        remaining = self.cordon_of(node_row).without_owner(owner)
+        if not remaining.draining:
+            self._drains.pop(node_row, None)
+        if remaining.owners:
+            self._cordons[node_row] = remaining
+            detail = f"still cordoned by {', '.join(remaining.owners)}"
+            self._emit_node("uncordon", "", node_row, detail, now_ns, success=False)
+            return
+        self._cordons.pop(node_row, None)
         self._set_unschedulable_taint(node_row, unschedulable=False)
         if self._state.node_state[node_row] == CORDONED:
             self._state.set_node_state(node_row, READY)
         self._emit_node("uncordon", "", node_row, "", now_ns)
 
+    def cordon_of(self, node_row: int) -> Cordon:
+        """Return the owners of a node's cordon. One that was not set through this evictor is the operator's."""
+        if not is_cordoned(self._state, node_row):
+            return Cordon()
+        return self._cordons.get(node_row) or Cordon().with_owner(OPERATOR, drains=node_row in self._drains)
+
+    def _add_cordon_owner(self, node_row: int, owner: str, *, drains: bool) -> None:
+        self._cordons[node_row] = self.cordon_of(node_row).with_owner(owner, drains=drains)
+        self._set_unschedulable_taint(node_row, unschedulable=True)
+        if self._state.node_state[node_row] == READY:
+            self._state.set_node_state(node_row, CORDONED)
+
     def forget(self, node_row: int) -> None:
         """Handle a node's removal: cancel its drain and finish its terminating pods."""
         self._drains.pop(node_row, None)
+        self._cordons.pop(node_row, None)
         self._finish_terminating(node_row)
 
     def draining(self, node_row: int) -> bool:
@@ -220,6 +271,15 @@ class Evictor:
     def restore_drains(self, drains: Iterable[DrainProgress]) -> None:
         """Replace the drains in progress."""
         self._drains = {drain.node_row: drain for drain in drains}
+
+    @property
+    def cordons(self) -> Mapping[int, Cordon]:
+        """The recorded cordons by node row."""
+        return self._cordons
+
+    def restore_cordons(self, cordons: Mapping[int, Cordon]) -> None:
+        """Replace the recorded cordons."""
+        self._cordons = dict(cordons)
 
     def deadlines(self) -> dict[int, list[int]]:
         """Return the coming ends of grace periods by pod row, in order. A pod that was evicted again has several."""
@@ -347,7 +407,9 @@ class Evictor:
             detail=detail,
         )
 
-    def _emit_node(self, action: str, reason: str, node_row: int, detail: str, now_ns: int) -> None:
+    def _emit_node(
+        self, action: str, reason: str, node_row: int, detail: str, now_ns: int, *, success: bool = True
+    ) -> None:
         self._sink.emit(
             "healing",
             time_ns=now_ns,
@@ -355,6 +417,6 @@ class Evictor:
             reason=reason,
             pod_row=-1,
             node_row=node_row,
-            success=True,
+            success=success,
             detail=detail,
         )

@@ -17,6 +17,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 
 TAINT: Final = Taint("ToBeDeletedByClusterAutoscaler")
+_CORDON_OWNER: Final = "cluster-autoscaler"
 _NO_PODS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 
@@ -180,7 +181,8 @@ class NodeDeletion:
             return self._abort(deletion, now_ns)
         if not deletion.started:
             deletion.started = True
-            self._evictor.drain(deletion.node, deletion.reason, now_ns, self._expendable_pods(deletion.node))
+            spared = self._expendable_pods(deletion.node)
+            self._evictor.drain(deletion.node, deletion.reason, now_ns, spared, _CORDON_OWNER)
         deletion.next_ns = now_ns + self._times.poll_ns
         return None
 
@@ -196,5 +198,5 @@ class NodeDeletion:
         taints = tuple(taint for taint in self._state.node_taints(deletion.node) if taint != TAINT)
         self._state.update_node(deletion.node, taints=taints)
         if deletion.started:
-            self._evictor.uncordon(deletion.node, now_ns)
+            self._evictor.uncordon(deletion.node, now_ns, _CORDON_OWNER)
         return DeletionResult(deletion.node, False, deletion.drained, deletion.reason)

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
-from k8slab.application.disruption.evictor import DrainProgress, Evictor
+from k8slab.application.disruption.evictor import Cordon, DrainProgress, Evictor
 from k8slab.application.runtime.controller_rows import ControllerRows
 from k8slab.application.storage.values import AdmittedEvictions, Drain, TableRow, Termination
 from k8slab.domain.models import AutoScalingConfig, SelfHealingEvent
@@ -139,7 +139,7 @@ def budgets(state: StateReadPort, owner: DisruptionBudgets) -> list[Part]:
 
 
 def evictor(state: StateReadPort, owner: Evictor) -> list[Part]:
-    """Return the parts for the drains in progress, by node, and for the grace periods of terminating pods."""
+    """Return the parts for the cordons and drains, by node, and for the grace periods of terminating pods."""
 
     def stored(drain: DrainProgress) -> Drain:
         remaining = _by_pod_name(state, dict.fromkeys(drain.remaining))
@@ -157,6 +157,12 @@ def evictor(state: StateReadPort, owner: Evictor) -> list[Part]:
         found = {row: drain for name, drain in values.items() if (row := state.node_row(name)) >= 0}
         owner.restore_drains(progress(row, drain) for row, drain in found.items())
 
+    def export_cordons() -> dict[str, Cordon]:
+        return {state.node_name(row): cordon for row, cordon in owner.cordons.items() if state.node_alive[row]}
+
+    def restore_cordons(values: Mapping[str, Cordon]) -> None:
+        owner.restore_cordons({row: cordon for name, cordon in values.items() if (row := state.node_row(name)) >= 0})
+
     def export_deadlines() -> dict[int, Termination]:
         return {row: Termination(first, tuple(later)) for row, (first, *later) in owner.deadlines().items()}
 
@@ -164,6 +170,7 @@ def evictor(state: StateReadPort, owner: Evictor) -> list[Part]:
         owner.restore_deadlines({row: (one.deadline_ns, *one.later_ns) for row, one in values.items()})
 
     return [
+        Part("Cordon", Cordon, export_cordons, restore_cordons),
         Part("Drain", Drain, export_drains, restore_drains),
         pod_part("Termination", Termination, state, export_deadlines, restore_deadlines),
     ]

@@ -156,7 +156,7 @@ def run_to_steady_state(
         rows = [*map(state.node_row, nodes)]
         drained += rows
         for row in rows:
-            evictor.drain(row, "maintenance", world.clock.now())
+            evictor.drain(row, "maintenance", world.clock.now(), owner="maintenance")
         if len(drains) == 1 and not uncordon:
             break
         if not _run_until_drained(world, evictor, rows):
@@ -164,7 +164,7 @@ def run_to_steady_state(
             break
         bar.advance()
         for row in rows if uncordon else ():
-            evictor.uncordon(row, world.clock.now())
+            evictor.uncordon(row, world.clock.now(), owner="maintenance")
             _run_until_quiet(world, bar, _POLL_NS)
     evicting = np.union1d(lost_rows, evicting_nodes(world))
     settled = _run_until_quiet(world, bar, quiet_ns + _longest_toleration_ns(world, evicting))

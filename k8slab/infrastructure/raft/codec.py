@@ -44,6 +44,7 @@ STATE_MODULES: Final = (
 # By module, the stored names of its classes. Change the module if a class moves, but never a name or its fields.
 STORED_TYPES: Final = {
     "application.disruption.budgets": "Budget",
+    "application.disruption.evictor": "Cordon",
     "application.health.node_lifecycle": "LifecycleMemory",
     "application.pod_autoscaling.horizontal_scaler": "HpaHistory",
     "application.storage.values": "AdmittedEvictions Deployment Drain FailingProbes Healing KubeletReadiness "

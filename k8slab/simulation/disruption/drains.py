@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.runtime.calendar import Rank
@@ -29,7 +29,8 @@ class Drain:
     at : str or float
         When the drain begins, as a duration from the start of the run such as "2h", or in seconds.
     uncordon : str or float, optional
-        Time from the beginning of the drain until the node is uncordoned. By default it stays cordoned.
+        Time from the beginning of the drain until the node is uncordoned. By default it stays cordoned. This undoes
+        only this drain: a cordon of the input, of another drain or of a controller remains.
     reason : str, default "maintenance"
         Reason recorded in the healing events.
 
@@ -50,6 +51,16 @@ class Drain:
             duration_ns(self.uncordon, f"drain of {self.node!r}, uncordon", least_ns=1)
 
 
+class _Step(NamedTuple):
+    """The start or the end of a drain. At equal times, ends come first."""
+
+    at_ns: int
+    starts: bool
+    node_row: int
+    owner: str
+    reason: str
+
+
 class Drains:
     """Controller that starts each drain, and uncordons its node, at the scheduled times."""
 
@@ -61,26 +72,26 @@ class Drains:
     def __init__(self, drains: Sequence[Drain], evictor: Evictor, state: ClusterStatePort) -> None:
         self._evictor = evictor
         self._state = state
-        self._due: list[tuple[int, int, str | None]] = []
-        for drain in drains:
+        self._due: list[_Step] = []
+        for number, drain in enumerate(drains, 1):
             row = state.node_row(drain.node)
             if row < 0:
                 raise UnknownName("node", drain.node, state.node_names, "In health, drains.")
-            at_ns = duration_ns(drain.at)
-            self._due.append((at_ns, row, drain.reason))
+            start = _Step(duration_ns(drain.at), True, row, f"drain {number} ({drain.reason})", drain.reason)
+            self._due.append(start)
             if drain.uncordon is not None:
-                self._due.append((at_ns + duration_ns(drain.uncordon), row, None))
-        self._due.sort(key=lambda entry: (entry[0], entry[2] is not None, entry[1]))
+                self._due.append(start._replace(at_ns=start.at_ns + duration_ns(drain.uncordon), starts=False))
+        self._due.sort(key=lambda step: (step.at_ns, step.starts, step.node_row))
 
     def next_ns(self, now_ns: int) -> int | None:
-        return self._due[0][0] if self._due else None
+        return self._due[0].at_ns if self._due else None
 
     def run_once(self, now_ns: int) -> None:
-        while self._due and self._due[0][0] <= now_ns:
-            _, row, reason = self._due.pop(0)
-            if not self._state.node_alive[row]:
+        while self._due and self._due[0].at_ns <= now_ns:
+            step = self._due.pop(0)
+            if not self._state.node_alive[step.node_row]:
                 continue
-            if reason is None:
-                self._evictor.uncordon(row, now_ns)
+            if step.starts:
+                self._evictor.drain(step.node_row, step.reason, now_ns, owner=step.owner)
             else:
-                self._evictor.drain(row, reason, now_ns)
+                self._evictor.uncordon(step.node_row, now_ns, step.owner)

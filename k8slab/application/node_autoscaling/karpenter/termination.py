@@ -21,6 +21,7 @@ from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.ports.state import is_terminating
 
 TAINT: Final = Taint("karpenter.sh/disrupted")
+_CORDON_OWNER: Final = "karpenter"
 POLL_NS: Final = 5 * SECOND_NS
 # If pods remain this long after their grace period, the kubelet is presumed dead and the node is removed.
 STUCK_NS: Final = 60 * SECOND_NS
@@ -33,7 +34,6 @@ class _TerminatingNode:
     since_ns: int
     force_ns: int
     next_ns: int
-    drained: bool = False
     # Since when the node has had only terminating and node-bound pods.
     evicted_ns: int = NEVER
 
@@ -110,9 +110,8 @@ class NodeTerminator:
             return True
         if now_ns >= entry.force_ns:
             self._evictor.delete(remaining, entry.reason, now_ns, grace_ns=0)
-        elif not entry.drained and not (statuses > STAYS).any():
-            # The drain starts only when no blocking pod remains.
-            entry.drained = True
-            self._evictor.drain(entry.node, entry.reason, now_ns)
+        elif _CORDON_OWNER not in self._evictor.cordon_of(entry.node).draining and not (statuses > STAYS).any():
+            # The drain starts only when no blocking pod remains, and again if an operator has uncordoned the node.
+            self._evictor.drain(entry.node, entry.reason, now_ns, owner=_CORDON_OWNER)
         entry.next_ns = now_ns + POLL_NS if entry.force_ns <= now_ns else min(now_ns + POLL_NS, entry.force_ns)
         return False
