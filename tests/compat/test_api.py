@@ -6,7 +6,11 @@ import pytest
 
 from tests.compat import surface
 
-FILES = {"f2a8bf1": surface.FILE, "b49626d": surface.FILE.with_name("b49626d") / "surface.json"}
+FILES = {
+    "f2a8bf1": surface.FILE,
+    "b49626d": surface.FILE.with_name("b49626d") / "surface.json",
+    "3e35c30f": surface.FILE.with_name("3e35c30f") / "surface.json",
+}
 
 
 @pytest.fixture(scope="module", params=FILES)

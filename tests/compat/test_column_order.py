@@ -1,0 +1,62 @@
+"""New columns go last, so that programs that select columns by position keep working."""
+
+import csv
+import json
+
+import pytest
+
+import k8slab
+from k8slab.analysis.frames import FRAMES
+from tests.compat import programs_3e35c30f, programs_b49626d
+
+RELEASED_FRAMES = json.loads(programs_3e35c30f.STORED.with_name("surface.json").read_bytes())["frames"]
+
+
+def run():
+    return programs_b49626d.simulation().run("20m", progress=False)
+
+
+def counterfactual():
+    return run().counterfactual(policy="most-allocated", seeds=2)
+
+
+def replay():
+    return k8slab.replay(programs_3e35c30f.jobs(), queues=["fcfs"], kueue=programs_3e35c30f.quotas())
+
+
+def placement():
+    return k8slab.schedule(*programs_b49626d.inputs(), progress=False)
+
+
+def comparison():
+    return k8slab.compare(*programs_b49626d.inputs(), ["first-fit", "best-fit"], seeds=range(3), progress=False)
+
+
+def header(file):
+    with file.open(encoding="utf-8", newline="") as lines:
+        return next(csv.reader(lines))
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize(
+    ("release", "program"),
+    [
+        (programs_3e35c30f, run),
+        pytest.param(programs_3e35c30f, counterfactual, marks=pytest.mark.long),
+        pytest.param(programs_3e35c30f, replay, marks=pytest.mark.long),
+        (programs_b49626d, placement),
+        (programs_b49626d, comparison),
+    ],
+)
+def test_saved_files_begin_with_the_released_columns(release, program, tmp_path):
+    program().save(tmp_path / "result")
+    released = {file.name: header(file) for file in (release.STORED / program.__name__).glob("*.csv")}
+    assert released
+    current = {name: header(tmp_path / "result" / name)[: len(columns)] for name, columns in released.items()}
+    assert current == released
+
+
+@pytest.mark.parametrize("name", RELEASED_FRAMES)
+def test_frames_begin_with_the_released_columns(name):
+    released = [column.partition("|")[0] for column in RELEASED_FRAMES[name]]
+    assert [column.name for column in FRAMES[name]][: len(released)] == released
