@@ -68,14 +68,19 @@ def fresh_copies(controllers: Sequence[Controller]) -> tuple[Controller, ...]:
 
 def describe_controller(controller: object) -> str:
     """Return the class and public attributes of a controller or reporter, as the same text in every process."""
+    arguments = ", ".join(f"{key}={_describe(value)}" for key, value in public_attributes(controller).items())
+    return f"{type(controller).__name__}({arguments})"
+
+
+def public_attributes(controller: object) -> dict[str, Any]:
+    """Return the public attributes of a controller or reporter in alphabetical order, with those of its class."""
     slots = [key for kind in type(controller).__mro__ for key in getattr(kind, "__slots__", ())]
     values = {key: getattr(controller, key) for key in slots if hasattr(controller, key)}
     constants = {
         key: value for key, value in _class_attributes(controller).items() if not hasattr(type(value), "__get__")
     }
     values = {**constants, **values, **getattr(controller, "__dict__", {})}
-    arguments = ", ".join(f"{key}={_describe(values[key])}" for key in sorted(values) if not key.startswith("_"))
-    return f"{type(controller).__name__}({arguments})"
+    return {key: values[key] for key in sorted(values) if not key.startswith("_")}
 
 
 def _class_attributes(controller: object) -> dict[str, Any]:

@@ -24,6 +24,7 @@ from k8slab.experiments.environments.contract import NOT_RUNNING, Environment, R
 from k8slab.experiments.runtime.run import Run
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.simulation.jobs.completion import run_to_completion
+from k8slab.simulation.runtime.assembly import assemble, completion_limits
 from k8slab.simulation.runtime.world import World
 from k8slab.units import duration_ns
 
@@ -120,7 +121,7 @@ class SimulatedEnvironment(Environment):
         self._abandon = weakref.finalize(self, self._handoff.abandon)
         self._simulation = self._with_agent(seed, self._handoff)
         until_ns = self._until_ns
-        self._world = world = self._simulation._build_world(until_ns or next(self._simulation._horizons()))
+        self._world = world = assemble(self._simulation, until_ns or next(completion_limits(self._simulation)))
         self._prepare(world)
         if until_ns is None:
             self._question = self._handoff.start(lambda: run_to_completion(world, lambda at_ns: None))

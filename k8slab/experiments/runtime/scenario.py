@@ -22,7 +22,7 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, K8slabError, UnknownName
 from k8slab.experiments.runtime.scenario_health import FAULTS, check_faults, read_health
-from k8slab.experiments.runtime.simulation import Simulation
+from k8slab.experiments.runtime.simulation import Simulation, continuing_dump
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 from k8slab.limits import PODS
@@ -57,10 +57,11 @@ AUTOSCALERS: Final[dict[str, str]] = {
 }
 
 WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job": Job, "daemonset": DaemonSet}
-_JOB_KEYS: Final = ("queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue")
+# Optional keys that are passed to the argument of `Simulation` with the same name, once `build_scenario` has read them.
+_ARGUMENT_KEYS: Final = ("queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue")
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",
-              "queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue", "update")  # fmt: skip
+              *_ARGUMENT_KEYS, "update")  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -174,7 +175,7 @@ def build_scenario(
         priority_classes=classes,
         seed=settings.get("seed", 0),
         gpu_model=settings.get("gpu_model", "devices"),
-        **{key: settings[key] for key in _JOB_KEYS if key in settings},
+        **{key: settings[key] for key in _ARGUMENT_KEYS if key in settings},
     )
     # Some errors, such as an autoscaler with an unknown deployment, appear only at startup. Add the file name to them.
     reader.checked("", simulation.check)
@@ -182,7 +183,7 @@ def build_scenario(
 
 
 def _continue_dump(adoption: Adoption, cluster: Cluster, parts: list[Any], **settings: Any) -> Simulation:
-    return Simulation._continuing(cluster, parts, **adoption.merged_settings(settings))
+    return continuing_dump(Simulation(cluster, parts, **adoption.merged_settings(settings)))
 
 
 @dataclass(frozen=True)

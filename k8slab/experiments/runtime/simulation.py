@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
 from k8slab.analysis.runtime.reporter import Reporter, checked_reporters
 from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
-from k8slab.application.jobs.speed import Speed, SpeedLike, as_speeds, describe_speed
+from k8slab.application.jobs.speed import Speed, SpeedLike, as_speeds
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.streams import Streams
@@ -20,8 +20,8 @@ from k8slab.experiments.runtime.supervision import Progress, supervised
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.routing import missing_profile_notices
-from k8slab.simulation.jobs.building import check_positive, checked_weights, needs_job_scheduler
-from k8slab.simulation.jobs.load_factor import with_load_factor
+from k8slab.simulation.jobs.building import check_positive, checked_weights
+from k8slab.simulation.runtime.settings import SETTINGS, arguments_of, describe_settings
 from k8slab.simulation.workloads.specs import pods_by_scheduler
 from k8slab.units import counted, duration_ns, format_duration
 
@@ -129,9 +129,7 @@ class Simulation:
     kueue: Kueue | None = None
     reporters: tuple[Reporter, ...] = ()
     updates: tuple[WorkloadUpdate, ...] = ()
-    # Whether `from_kubernetes` created the simulation.
     _continues_dump = False
-    # The manual actions of the stepped run whose result holds this simulation.
     _actions: tuple[ManualActions, ...] = ()
 
     def __init__(
@@ -197,7 +195,8 @@ class Simulation:
         self.load_factor = check_positive(load_factor, "load_factor")
         if not isinstance(checkpoints, Checkpoints | None):
             raise InputError(f'checkpoints is {checkpoints!r}; expected a value such as k8slab.Checkpoints("10m")')
-        self.checkpoints, self.speed = checkpoints, as_speeds(speed)
+        self.checkpoints = checkpoints
+        self.speed = as_speeds(speed)
         if kueue is not None:
             from k8slab.simulation.kueue.settings import as_kueue
 
@@ -253,12 +252,33 @@ class Simulation:
         from k8slab.simulation.adoption.inputs import simulation_arguments
 
         extra = _workload_parts(workload)
-        return cls._continuing(**simulation_arguments(source, extra, job_duration, catalogue, settings))
+        return continuing_dump(cls(**simulation_arguments(source, extra, job_duration, catalogue, settings)))
 
-    @classmethod
-    def _continuing(cls, cluster: Cluster, workload: Sequence[Part], **settings: Any) -> Simulation:
-        simulation = cls(cluster, workload, **settings)
-        simulation._continues_dump = True
+    @property
+    def continues_dump(self) -> bool:
+        """Whether the simulation starts in the state of a cluster dump, as after `from_kubernetes`."""
+        return self._continues_dump
+
+    @property
+    def manual_actions(self) -> tuple[ManualActions, ...]:
+        """The actions of the stepped run that this simulation repeats, each as (time in nanoseconds, actions)."""
+        return self._actions
+
+    def with_manual_actions(self, actions: Sequence[ManualActions]) -> Simulation:
+        """Return a copy that repeats other actions of a stepped run.
+
+        Parameters
+        ----------
+        actions : sequence
+            Entries of `manual_actions`, in order of time. With none, the copy runs without manual actions.
+
+        Returns
+        -------
+        Simulation
+            The new simulation.
+        """
+        simulation = copy(self)
+        simulation._actions = tuple(actions)
         return simulation
 
     def run(self, until: str | int | float | None = "1d", *, progress: Progress = True) -> Run:
@@ -292,16 +312,15 @@ class Simulation:
         InputWarning
             If the run ends before its trace does, or if jobs cannot start.
         """
-        if self._actions:
-            stepped = self.start(until, progress=progress)
-            try:
-                return stepped.finish()
-            except Interrupted as error:
-                error.partial = stepped._result(interrupted=True)
-                raise
+        if self.manual_actions:
+            from k8slab.experiments.runtime.stepping import finish_at_once
+
+            return finish_at_once(self.start(until, progress=progress))
         if until is None or until == "completion":
-            for horizon_ns in self._horizons():
-                run, is_complete = self._simulate(horizon_ns, progress, to_completion=True)
+            from k8slab.simulation.runtime.assembly import completion_limits
+
+            for limit_ns in completion_limits(self):
+                run, is_complete = self._simulate(limit_ns, progress, to_completion=True)
                 if is_complete:
                     break
         else:
@@ -347,28 +366,23 @@ class Simulation:
         <SteppedRun at 11m, until 1h: 3 nodes, 4 pods bound, 0 pending>
         """
         from k8slab.experiments.runtime.stepping import ManualNodeGroups, SteppedRun
+        from k8slab.simulation.runtime.assembly import completion_limits
 
-        inputs, to_completion = self, until is None or until == "completion"
+        inputs = self
+        to_completion = until is None or until == "completion"
         if groups := expect_list(node_groups, "node_groups", "NodeGroups"):
             inputs = copy(self)
             inputs.controllers = (*self.controllers, ManualNodeGroups(groups))
-        until_ns = next(inputs._horizons()) if to_completion else duration_ns(until or 0, "until", least_ns=1)
+        until_ns = next(completion_limits(inputs)) if to_completion else duration_ns(until or 0, "until", least_ns=1)
         return SteppedRun(inputs, until_ns, to_completion=to_completion, progress=progress).advance(0)
-
-    def _horizons(self) -> Iterator[int]:
-        from k8slab.simulation.jobs.completion import horizons
-        from k8slab.simulation.workloads.specs import PodStream
-
-        streams = any(isinstance(part, PodStream) for part in self.parts)
-        draws_ahead = any((streams, self.faults, self.health, self.autoscalers, self.store, self.controllers))
-        return horizons(with_load_factor(self.parts, self.load_factor), draws_ahead=draws_ahead)
 
     def _simulate(self, until_ns: int, progress: Progress, *, to_completion: bool) -> tuple[Run, bool]:
         """Return the run, and False if a run to completion reached `until_ns` first."""
         from k8slab.experiments.runtime.run import Run
         from k8slab.simulation.jobs.completion import earliest_end_ns
+        from k8slab.simulation.runtime.assembly import assemble
 
-        world = self._build_world(until_ns)
+        world = assemble(self, until_ns)
         expected_ns = max(earliest_end_ns(world.workload_parts), 1) if to_completion else until_ns
         started = time.perf_counter()
         try:
@@ -388,7 +402,9 @@ class Simulation:
         InputError
             For any error that `run` would raise at startup, such as two workloads with the same name.
         """
-        self._build_world(1)
+        from k8slab.simulation.runtime.assembly import assemble
+
+        assemble(self, 1)
 
     def replaced(self, **changes: Any) -> Simulation:
         """Return a copy with some arguments replaced.
@@ -403,33 +419,11 @@ class Simulation:
         Simulation
             The new simulation.
         """
-        arguments: dict[str, Any] = {
-            "autoscalers": self.autoscalers,
-            "faults": self.faults,
-            "health": self.health,
-            "store": self.store,
-            "policy": self.policy,
-            "namespaces": self.namespaces,
-            "priority_classes": self.priority_classes,
-            "seed": self.seed,
-            "gpu_model": self.gpu_model,
-            "controllers": self.controllers,
-            "queue": self.queue,
-            "tenant_weights": self.tenant_weights,
-            "load_factor": self.load_factor,
-            "checkpoints": self.checkpoints,
-            "speed": self.speed,
-            "kueue": self.kueue,
-            "reporters": self.reporters,
-            "updates": self.updates,
-        }
-        optional = "kueue", "checkpoints", "speed"
+        optional = [setting.argument for setting in SETTINGS if setting.none_turns_off]
         overrides = {name: value for name, value in changes.items() if value is not None or name in optional}
-        cluster, workload = overrides.pop("cluster", self.cluster), overrides.pop("workload", self.parts)
-        create = Simulation._continuing if self._continues_dump else Simulation
-        simulation = create(cluster, workload, **{**arguments, **overrides})
-        if self._actions:
-            simulation._actions = self._actions
+        simulation = Simulation(**(arguments_of(self) | overrides))
+        simulation._continues_dump = self._continues_dump
+        simulation._actions = self._actions
         return simulation
 
     def manifest(self) -> dict[str, Any]:
@@ -440,58 +434,12 @@ class Simulation:
         dict
             A JSON-compatible description that includes the hash of the cluster, the workloads, the policy and the seed.
         """
-        from k8slab.datasets import Workload
-        from k8slab.experiments import manifest
+        from k8slab.experiments.manifest import versions
 
-        def describe_part(part: Part) -> Any:
-            if isinstance(part, Workload):
-                return {"workload": part.content_hash(), "pods": len(part), "source": part.source}
-            return repr(part)
-
-        return {
-            "versions": manifest.versions(),
-            "cluster": {
-                "sha256": self.cluster.content_hash(),
-                "nodes": len(self.cluster),
-                "source": self.cluster.source,
-            },
-            "parts": [describe_part(part) for part in self.parts],
-            "autoscalers": [repr(item) for item in self.autoscalers],
-            **({"controllers": self._describe_controllers()} if self.controllers else {}),
-            **({"updates": [repr(item) for item in self.updates]} if self.updates else {}),
-            "faults": [repr(item) for item in self.faults],
-            "health": repr(self.health),
-            **({} if self.store is None else {"store": repr(self.store)}),
-            "policy": self.policy.arguments(),
-            "namespaces": [repr(item) for item in self.namespaces],
-            "priority_classes": self.priority_classes,
-            "seed": self.seed,
-            "gpu_model": self.gpu_model,
-            **({"queue": self.queue.describe()} if needs_job_scheduler(self.queue, self.parts) else {}),
-            **({"tenant_weights": dict(self.tenant_weights)} if self.tenant_weights else {}),
-            **({} if self.checkpoints is None else {"checkpoints": repr(self.checkpoints)}),
-            **({"speed": [describe_speed(item) for item in self.speed]} if self.speed else {}),
-            **({} if self.kueue is None else {"kueue": self.kueue.describe(self.parts)}),
-            **({} if self.load_factor == 1 else {"load_factor": self.load_factor}),
-            **({"reporters": self._describe_reporters()} if self.reporters else {}),
-            **({"actions": [[at, *map(str, actions)] for at, actions in self._actions]} if self._actions else {}),
-        }
-
-    def _describe_controllers(self) -> dict[str, str]:
-        from k8slab.application.custom_controllers.protocol import read_settings
-        from k8slab.simulation.custom_controllers import describe_controller
-
-        return {read_settings(item).name: describe_controller(item) for item in self.controllers}
-
-    def _describe_reporters(self) -> list[str]:
-        from k8slab.simulation.custom_controllers import describe_controller
-
-        return [describe_controller(item) for item in self.reporters]
-
-    def _build_world(self, until_ns: int) -> World:
-        from k8slab.simulation.runtime.assembly import assemble
-
-        return assemble(self, until_ns, continues_dump=self._continues_dump)
+        manifest = {"versions": versions(), **describe_settings(self)}
+        if self.manual_actions:
+            manifest["actions"] = [[at_ns, *map(str, actions)] for at_ns, actions in self.manual_actions]
+        return manifest
 
     def __repr__(self) -> str:
         nodes, parts = counted(len(self.cluster), "node"), counted(len(self.parts), "part")
@@ -501,6 +449,13 @@ class Simulation:
         from k8slab.analysis.runtime.input_summary import inputs_html
 
         return inputs_html(self)
+
+
+def continuing_dump(simulation: Simulation) -> Simulation:
+    """Return a copy whose workloads adopt the running pods of its cluster, which was read from a dump."""
+    continuing = copy(simulation)
+    continuing._continues_dump = True
+    return continuing
 
 
 def _advance(world: World, on_step: Callable[[int], None], *, to_completion: bool) -> bool:

@@ -38,6 +38,7 @@ from k8slab.experiments.runtime.supervision import Progress, supervised
 from k8slab.simulation.custom_controllers import MANUAL_NODE_GROUPS, ensure_components, fresh_copies
 from k8slab.simulation.jobs.completion import completion_targets, earliest_end_ns
 from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS, metrics_of
+from k8slab.simulation.runtime.assembly import assemble
 from k8slab.units import counted, duration_ns, format_duration
 
 if TYPE_CHECKING:
@@ -121,22 +122,25 @@ class SteppedRun:
     """
 
     def __init__(self, simulation: Simulation, until_ns: int, *, to_completion: bool, progress: Progress) -> None:
-        self._simulation, self._to_completion, self._progress = simulation, to_completion, progress
+        self._simulation = simulation
+        self._to_completion = to_completion
+        self._progress = progress
         inputs = copy(simulation)
         inputs.controllers = tuple(
             item if isinstance(item, RecordedController) else RecordedController(item)
             for item in fresh_copies(simulation.controllers)
         )
-        self._world = world = inputs._build_world(until_ns)
+        self._world = world = assemble(inputs, until_ns)
         self._recorded: tuple[RecordedController, ...] = tuple(world.controllers.values())
         world.controllers = {item.name: item.controller for item in self._recorded}
         self._targets = completion_targets(world) if to_completion else iter([until_ns])
         self._target_ns: int | None = next(self._targets)
-        self._planned = deque(simulation._actions)
+        self._planned = deque(simulation.manual_actions)
         self._earlier: tuple[ManualActions, ...] = ()
         self._latest: list[Action] = []
         self._latest_frames: tuple[_Position, RunFrames] | None = None
-        self._failure, self._seconds = "", 0.0
+        self._failure = ""
+        self._seconds = 0.0
         sources = {name: source for item in self._recorded for name, source in item.metric_sources.items()}
         self._metrics = metrics_of(world, sources)
         # Until the first action, the evictor stays out of the run, because it would rule out fast paths.
@@ -267,7 +271,8 @@ class SteppedRun:
                 "cannot fork: repeating the run gave different events. Plugins, queue orders and metric sources must "
                 "depend only on their arguments; keep state and random choices in a custom controller."
             )
-        fork._planned, fork._seconds = self._planned.copy(), self._seconds
+        fork._planned = self._planned.copy()
+        fork._seconds = self._seconds
         fork._view.rng.bit_generator.state = self._view.rng.bit_generator.state
         fork._view._since = self._view._since
         return fork
@@ -379,12 +384,12 @@ class SteppedRun:
     def _repeat(self, position: _Position) -> SteppedRun:
         """Return a new run at a position that this one has reached."""
         self._check_intact()
-        inputs = copy(self._simulation)
+        inputs = self._simulation.with_manual_actions(position.earlier)
         try:
             recorded = RecordedController.copies(self._recorded)
         except Exception as error:
             raise StateConflict(f"a controller cannot be copied ({error}); define __deepcopy__") from error
-        inputs.controllers, inputs._actions = recorded, position.earlier
+        inputs.controllers = recorded
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", InputWarning)  # this run has issued them
             run = SteppedRun(inputs, self._world.until_ns, to_completion=self._to_completion, progress=self._progress)
@@ -397,15 +402,23 @@ class SteppedRun:
 
     def _result(self, *, interrupted: bool = False) -> Run:
         simulation = self._simulation
-        if self._earlier != simulation._actions:
-            simulation = copy(simulation)
-            simulation._actions = self._earlier
+        if self._earlier != simulation.manual_actions:
+            simulation = simulation.with_manual_actions(self._earlier)
         return Run(simulation, self._world, self._seconds, interrupted=interrupted, to_completion=self._to_completion)
 
     def _frames(self) -> RunFrames:
         if self._latest_frames is None or self._latest_frames[0] != self._position:
             self._latest_frames = self._position, self._result(interrupted=not self.is_done).frames
         return self._latest_frames[1]
+
+
+def finish_at_once(stepped: SteppedRun) -> Run:
+    """Finish a run for `Simulation.run`, whose `Interrupted` holds a `Run` instead of the stepped run."""
+    try:
+        return stepped.finish()
+    except Interrupted as error:
+        error.partial = stepped._result(interrupted=True)
+        raise
 
 
 class _FramesSoFar(Mapping[str, "pd.DataFrame"]):

@@ -1,71 +1,40 @@
 """Build a run from its inputs: the basic world first, and then each component in order.
 
-To add a feature to simulations, write a `Component` and list it in `COMPONENTS`. Optional features are imported only if
-a run uses them, because loading their kernels takes time.
+To add a feature to simulations, write a `Component` and list it in `COMPONENTS`. Its argument also belongs in
+`RunInputs` and `SETTINGS` (settings.py). Optional features are imported only if a run uses them, because loading their
+kernels takes time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final
 
-from k8slab.application.custom_controllers.protocol import Controller, read_settings
-from k8slab.application.jobs.progress import Checkpoints
-from k8slab.application.jobs.queue_policy import KUBERNETES, QueuePolicy
+from k8slab.application.custom_controllers.protocol import read_settings
+from k8slab.application.jobs.queue_policy import KUBERNETES
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.selection import SelectingQueue, selecting_pass
-from k8slab.application.jobs.speed import Speed
-from k8slab.datasets import Cluster, Workload
+from k8slab.datasets import Workload
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.runtime.fast_paths import FAST_FORWARD
 from k8slab.errors import InputError
-from k8slab.policies import Policy
-from k8slab.policies.feasibility import GpuModel, effective_policy
+from k8slab.policies.feasibility import effective_policy
 from k8slab.simulation.disruption.evictor import adopt_terminating_pods, ensure_evictor
-from k8slab.simulation.health.fault_base import Fault
-from k8slab.simulation.health.specs import Health, build_health, build_preemption
+from k8slab.simulation.health.specs import build_health, build_preemption
 from k8slab.simulation.jobs.building import QueueSettings
+from k8slab.simulation.jobs.completion import horizons
 from k8slab.simulation.jobs.dependencies import Dependencies
 from k8slab.simulation.jobs.elastic import has_size_ranges, with_elastic_pods
 from k8slab.simulation.jobs.load_factor import with_load_factor
 from k8slab.simulation.node_autoscaling.node_labels import launch_labels
 from k8slab.simulation.runtime.engine import may_need_filters, new_world, pod_templates, workload_spec
+from k8slab.simulation.runtime.settings import RunInputs, draws_ahead
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.imported import ImportedWorkload
-from k8slab.simulation.workloads.specs import Job, Part, StatefulSet
-from k8slab.simulation.workloads.updates import Updater, WorkloadUpdate, with_hash_labels
-
-if TYPE_CHECKING:
-    from k8slab.simulation.kueue.settings import Kueue
-    from k8slab.simulation.namespaces import Namespace
-    from k8slab.simulation.raft.store import Store
-
-
-class RunInputs(Protocol):
-    """The validated arguments of `Simulation`."""
-
-    cluster: Cluster
-    parts: tuple[Part, ...]
-    autoscalers: tuple[Any, ...]
-    controllers: tuple[Controller, ...]
-    faults: tuple[Fault, ...]
-    health: Health | None
-    store: Store | None
-    policy: Policy
-    namespaces: tuple[Namespace, ...]
-    priority_classes: dict[str, int]
-    seed: int
-    gpu_model: GpuModel
-    queue: QueuePolicy
-    tenant_weights: Mapping[str, float]
-    load_factor: float
-    checkpoints: Checkpoints | None
-    speed: tuple[Speed, ...]
-    updates: tuple[WorkloadUpdate, ...]
-    kueue: Kueue | None
-
+from k8slab.simulation.workloads.specs import Job, Part, PodStream, StatefulSet
+from k8slab.simulation.workloads.updates import Updater, with_hash_labels
 
 # Adds one feature to a world, if the inputs ask for it. It may use the `world.parts` of earlier components.
 Component = Callable[[World, RunInputs], None]
@@ -97,11 +66,18 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
             world.calendar.fast_forwarder = queue_fast_forwarder(world, KueueFastForwarder)
     elif FAST_FORWARD.unsupported(world.settings):
         world.calendar.fast_forwarder = None
-    if continues_dump:
+    if continues_dump or inputs.continues_dump:
         from k8slab.simulation.adoption.start import continue_dump
 
         continue_dump(world)
     return world
+
+
+def completion_limits(inputs: RunInputs) -> Iterator[int]:
+    """Yield the growing values of `until_ns` with which to assemble a run to completion."""
+    has_streams = any(isinstance(part, PodStream) for part in inputs.parts)
+    parts = with_load_factor(inputs.parts, inputs.load_factor)
+    return horizons(parts, draws_ahead=has_streams or draws_ahead(inputs))
 
 
 def launch_labels_of(inputs: RunInputs) -> dict[str, set[str]]:

@@ -42,6 +42,7 @@ from k8slab.simulation import (
 from k8slab.simulation.health.faults import ListedFailures, NodeFailures
 from k8slab.simulation.health.specs import DisruptionBudget, Drain, Health
 from k8slab.simulation.node_autoscaling.cloud import Cloud
+from k8slab.simulation.runtime.assembly import assemble
 
 FOUR = InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot="90s")
 EIGHT = InstanceType(name="eight", resources={"cpu": 8, "memory": "32Gi"}, price_per_hour=0.5, boot="120s")
@@ -655,9 +656,7 @@ def test_min_boot_times_match_earliest_joins():
     kind = InstanceType(name="x", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1, boot=Uniform(10, 100))
     groups = [NodeGroup(name=name, instance_type=kind, initial=1, max_size=200) for name in "ab"]
     scalers = [ClusterAutoscaler(groups=groups)]
-    world = k8slab.Simulation(cluster_of(groups), Deployment("app", ONE_CORE), autoscalers=scalers)._build_world(
-        200 * S
-    )
+    world = assemble(k8slab.Simulation(cluster_of(groups), Deployment("app", ONE_CORE), autoscalers=scalers), 200 * S)
     cloud = world.parts.cloud
     predicted = cloud.min_boot_times()[:100].tolist()
     leases = [cloud.launch(group, 100, 0) for group in (0, 1)]

@@ -22,6 +22,7 @@ from k8slab.policies.engine.preemption import kernel_supports
 from k8slab.policies.incremental.resident_scan import cannot_keep_scan
 from k8slab.policies.incremental.victims import VictimFinder
 from k8slab.policies.routing import RoutedPolicy
+from k8slab.simulation.runtime.assembly import assemble
 from k8slab.simulation.runtime.engine import _is_capacity_based
 from tests.compat.surface import definitions
 from tests.support.simulation.calendars import controller_named
@@ -175,7 +176,7 @@ def test_new_hpa_field_selects_the_scalar_engine(monkeypatch):
     simulation = Simulation(NODES, sim.Deployment("web", {"cpu": 1}), autoscalers=[sim.HorizontalAutoscaler("web")])
 
     def engine():
-        return type(controller_named(simulation._build_world(1), "horizontal-autoscaler")._engine).__name__
+        return type(controller_named(assemble(simulation, 1), "horizontal-autoscaler")._engine).__name__
 
     assert engine() == "CompiledHpaEngine"
     hpa = sim.HorizontalAutoscaler.hpa

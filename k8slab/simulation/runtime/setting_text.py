@@ -1,0 +1,240 @@
+"""Readable text for the values of settings.
+
+The text of a settings class is derived from its dataclass fields, so a new field needs no entry here. Its unit follows
+from its name (`_ns`, `_s`, `_seconds`, `_milli`, `_bytes`, `_percent`) or from its annotation (`Duration`, `Range`,
+`str | float`, `Quantity`).
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Mapping, Sequence, Set
+from dataclasses import MISSING, Field, fields, is_dataclass
+from enum import Enum
+from functools import partial
+from inspect import isroutine
+from numbers import Integral, Real
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.datasets import Cluster, Workload
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import InputError
+from k8slab.units import amount, counted, format_amount, format_bytes, format_cpu, format_duration
+
+# The most items of one list or type that are shown. The manifest has all of them.
+_MAX_ITEMS: Final = 6
+_MAX_ENTRIES: Final = 20
+# The attributes of a custom object can refer to each other without end.
+_MAX_DEPTH: Final = 6
+_MAX_TEXT_LENGTH: Final = 200
+_UNIT_SUFFIX: Final = re.compile(r"_(ns|s|seconds|milli|bytes|percent)$")
+_DURATION_TYPE: Final = re.compile(r"Duration|Range|str \| float")
+# The keys of durations in untyped tables, such as the events of ListedFailures.
+_DURATION_KEYS: Final = ("at", "duration")
+_SUMMARY_REPR: Final = re.compile(r"\w+\((.*)\)|<\w+:? (.*)>", re.DOTALL)
+_ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
+_ACRONYMS: Final = {"cpu": "CPU", "gpu": "GPU", "gpus": "GPUs", "mtbf": "MTBF"}
+
+
+class Row(NamedTuple):
+    """One row of a table of settings: what it describes, the values that were chosen, and those left at defaults."""
+
+    kind: str
+    text: str
+    defaults: str = ""
+
+
+def object_rows(items: Sequence[object]) -> list[Row]:
+    """Describe settings objects. Only the first few of each type are shown, so that no type hides the rest."""
+    rows = []
+    for kind in dict.fromkeys(type(item).__name__ for item in items):
+        same_type = [item for item in items if type(item).__name__ == kind]
+        listed = same_type if len(same_type) <= _MAX_ITEMS else same_type[: _MAX_ITEMS - 1]
+        for item in listed:
+            rows += _rows(item)
+        if len(same_type) > len(listed):
+            rows.append(Row(kind, f"... and {len(same_type) - len(listed):,} more, listed in the manifest"))
+    return rows
+
+
+def _rows(item: object) -> list[Row]:
+    """Return the row of an object, followed by those of the settings objects that it lists, such as node groups."""
+    kind = type(item).__name__
+    if not _is_settings_object(item):
+        return [Row(kind, value_text(item))]
+    chosen, defaults, nested = [], [], []
+    for field in _shown_fields(item):
+        value = getattr(item, field.name)
+        if _is_default(field, value):
+            defaults.append(_entry(field.name, value, str(field.type)))
+        elif isinstance(value, list | tuple) and value and all(map(_is_settings_object, value)):
+            chosen.append(f"{_label(field.name)}: {len(value):,}, listed below")
+            nested += object_rows(value)
+        else:
+            chosen.append(_entry(field.name, value, str(field.type)))
+    return [Row(kind, "; ".join(chosen) or "default settings", "; ".join(defaults)), *nested]
+
+
+def value_row(label: str, value: object, name: str = "") -> Row:
+    """Describe a value that is no settings object, such as a number or a mapping."""
+    text = value_text(value, name)
+    is_enclosed = isinstance(value, Mapping) and text.startswith("(")
+    return Row(label, text[1:-1] if is_enclosed else text)
+
+
+def custom_text(item: object, attributes: Mapping[str, Any]) -> str:
+    """Describe a custom controller or reporter by its class and its attributes."""
+    return _with_entries(item, [_entry(name, value, depth=1) for name, value in attributes.items()])
+
+
+def value_text(value: object, name: str = "", annotation: str = "", depth: int = 0) -> str:
+    """Describe a value. The `name` and the `annotation` of its field give the unit.
+
+    >>> value_text(90, "pod_grace", "Duration"), value_text({"cpu": 2, "memory": 2**30}, "", "Mapping[str, Quantity]")
+    ('1m 30s', '(cpu: 2 cores, memory: 1 GiB)')
+    """
+    if value is None:
+        return "none"
+    if isinstance(value, bool | np.bool_):
+        return "yes" if value else "no"
+    if isinstance(value, Enum):
+        return value.name.lower().replace("_", " ")
+    if isinstance(value, str | Real):
+        return _scalar_text(value, name, annotation)
+    if isroutine(value) or isinstance(value, partial | type):
+        function_name = getattr(value, "__name__", "")
+        return function_name if function_name.isidentifier() else "a custom function"
+    if depth > _MAX_DEPTH:
+        return "..."
+    if _is_settings_object(value):
+        shown = _shown_fields(value)
+        return _with_entries(value, [_entry(f.name, getattr(value, f.name), str(f.type), depth + 1) for f in shown])
+    if type(value).__module__.startswith("k8slab.") and type(value).__repr__ is not object.__repr__:
+        return _summary(value, name, annotation, depth)
+    if isinstance(value, Mapping | list | tuple | Set | np.ndarray):
+        return _collection_text(value, name, annotation, depth)
+    if type(value).__repr__ is object.__repr__:
+        attributes = getattr(value, "__dict__", {}).items()
+        return _with_entries(value, [_entry(k, v, depth=depth + 1) for k, v in attributes if not k.startswith("_")])
+    return _shortened(_ADDRESS.sub("", str(value)))
+
+
+def _is_settings_object(value: object) -> bool:
+    return is_dataclass(value) and not isinstance(value, type | Cluster | Workload)
+
+
+def _shown_fields(item: Any) -> list[Field[Any]]:
+    """Return the fields that the manifest records, except those that are empty by default."""
+    recorded = [field for field in fields(item) if field.repr]
+    return [field for field in recorded if not _is_unset(field, getattr(item, field.name))]
+
+
+def _is_unset(field: Field[Any], value: object) -> bool:
+    is_empty = value is None or (isinstance(value, str | tuple | list | Mapping) and not value)
+    return is_empty and _is_default(field, value)
+
+
+def _is_default(field: Field[Any], value: object) -> bool:
+    default = field.default if field.default_factory is MISSING else field.default_factory()
+    if isinstance(value, list):
+        value = tuple(value)
+    # Not `==`, which does not give a boolean for arrays.
+    return default is not MISSING and (value is default or repr(value) == repr(default))
+
+
+def _entry(name: str, value: object, annotation: str = "", depth: int = 0) -> str:
+    if name.endswith("_ratio"):
+        annotation = ""  # the ratios of a LimitRange are quantities by resource, but have no unit
+    return f"{_label(name)}: {value_text(value, name, annotation, depth)}"
+
+
+def _label(name: str) -> str:
+    words = _UNIT_SUFFIX.sub("", name).split("_")
+    return " ".join(_ACRONYMS.get(word, word) for word in words)
+
+
+def _with_entries(item: object, entries: Sequence[str]) -> str:
+    kind = type(item).__name__
+    return f"{kind} ({', '.join(entries)})" if entries else kind
+
+
+def _summary(value: object, name: str, annotation: str, depth: int) -> str:
+    """Describe a value of k8slab that is no dataclass. Data, such as a cluster, summarizes itself in its repr."""
+    if isinstance(value, tuple) and hasattr(value, "_asdict"):
+        return _with_entries(value, [_entry(key, item, depth=depth + 1) for key, item in value._asdict().items()])
+    match = _SUMMARY_REPR.fullmatch(repr(value))
+    return repr(value) if match is None else match[1] or match[2] or type(value).__name__
+
+
+def _collection_text(values: Any, name: str, annotation: str, depth: int) -> str:
+    if isinstance(values, np.ndarray):
+        if values.ndim != 1:
+            return counted(values.size, "value")
+    elif isinstance(values, Set):
+        values = sorted(values, key=repr)
+    if not len(values):
+        return "none"
+    if isinstance(values, Mapping):
+        entries = list(values.items())[:_MAX_ENTRIES]
+        texts = [f"{key}: {_mapping_value_text(key, item, annotation, depth)}" for key, item in entries]
+        return f"({_listing(texts, len(values))})"
+    texts = [value_text(item, name, annotation, depth + 1) for item in values[:_MAX_ITEMS]]
+    if "Range" in annotation and len(values) == 2:
+        return " to ".join(texts)
+    return _listing(texts, len(values))
+
+
+def _mapping_value_text(key: object, value: object, annotation: str, depth: int) -> str:
+    if key in _DURATION_KEYS and "Any" in annotation:
+        return value_text(value, "", "Duration", depth + 1)
+    # Only the keys of quantities name a unit. Others, such as tenants, are the user's own words.
+    return value_text(value, str(key) if "Quantity" in annotation else "", annotation, depth + 1)
+
+
+def _listing(texts: Iterable[str], total: int) -> str:
+    shown = list(texts)
+    rest = f" and {total - len(shown):,} more" if total > len(shown) else ""
+    return ", ".join(shown) + rest
+
+
+def _scalar_text(value: Any, name: str, annotation: str) -> str:
+    resource = name.removeprefix("requests.").removeprefix("limits.")
+    if "Quantity" in annotation and resource in ("cpu", "memory", "ephemeral-storage"):
+        try:
+            return format_amount(resource, amount(resource, value))
+        except InputError:  # the run reports it
+            return str(value)
+    if isinstance(value, str):
+        return _shortened(value)
+    if not math.isfinite(value):
+        return str(value)
+    if name.endswith("_ns"):
+        return _duration_text(value / SECOND_NS)
+    if name.endswith(("_s", "_seconds")) or _DURATION_TYPE.search(annotation):
+        return _duration_text(value)
+    if name.endswith("_bytes"):
+        return format_bytes(value)
+    if name.endswith("_milli"):
+        return format_cpu(value) if "cpu" in name else _number_text(value / 1000)
+    if name.endswith("_percent"):
+        return f"{_number_text(value)}\u00a0%"
+    return _number_text(value)
+
+
+def _duration_text(seconds: float) -> str:
+    """Format a duration in the usual units, unless `format_duration` would round it."""
+    resolution_s = 1 if seconds < 86_400 else 60
+    if 0 < seconds < 1 or seconds % resolution_s == 0:
+        return format_duration(round(seconds * SECOND_NS))
+    return f"{_number_text(seconds)}s"
+
+
+def _number_text(value: Any) -> str:
+    return f"{int(value):,}" if isinstance(value, Integral) else f"{float(value):,.10g}"
+
+
+def _shortened(text: str) -> str:
+    return text if len(text) <= _MAX_TEXT_LENGTH else f"{text[:_MAX_TEXT_LENGTH]}..."

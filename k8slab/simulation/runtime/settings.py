@@ -1,0 +1,340 @@
+"""The table of the arguments of `Simulation`.
+
+Copies, manifests, notebook views, reports and methods paragraphs are derived from `SETTINGS`. An argument whose value
+is a dataclass, or a tuple of them, needs only its name and label here. Optional features are imported only if a run
+uses them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
+from dataclasses import dataclass, is_dataclass
+from functools import partial
+from inspect import isroutine
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from k8slab.application.custom_controllers.protocol import read_settings
+from k8slab.application.jobs.queue_policy import QUEUES
+from k8slab.application.jobs.speed import SpeedTable, describe_speed
+from k8slab.datasets import Workload
+from k8slab.domain.notices import Notice
+from k8slab.simulation.jobs.building import needs_job_scheduler
+from k8slab.simulation.runtime.setting_text import Row, custom_text, object_rows, value_row, value_text
+from k8slab.units import counted, joined
+
+if TYPE_CHECKING:
+    from k8slab.application.custom_controllers.protocol import Controller
+    from k8slab.application.jobs.progress import Checkpoints
+    from k8slab.application.jobs.queue_policy import QueuePolicy
+    from k8slab.application.jobs.speed import Speed
+    from k8slab.datasets import Cluster
+    from k8slab.policies import Policy
+    from k8slab.policies.feasibility import GpuModel
+    from k8slab.simulation.health.fault_base import Fault
+    from k8slab.simulation.health.specs import Health
+    from k8slab.simulation.kueue.settings import Kueue
+    from k8slab.simulation.namespaces import Namespace
+    from k8slab.simulation.raft.store import Store
+    from k8slab.simulation.workloads.specs import Part
+    from k8slab.simulation.workloads.updates import WorkloadUpdate
+
+
+class RunInputs(Protocol):
+    """The validated arguments of `Simulation`."""
+
+    cluster: Cluster
+    parts: tuple[Part, ...]
+    autoscalers: tuple[Any, ...]
+    controllers: tuple[Controller, ...]
+    faults: tuple[Fault, ...]
+    health: Health | None
+    store: Store | None
+    policy: Policy
+    namespaces: tuple[Namespace, ...]
+    priority_classes: dict[str, int]
+    seed: int
+    gpu_model: GpuModel
+    queue: QueuePolicy
+    tenant_weights: Mapping[str, float]
+    load_factor: float
+    checkpoints: Checkpoints | None
+    speed: tuple[Speed, ...]
+    updates: tuple[WorkloadUpdate, ...]
+    kueue: Kueue | None
+
+    @property
+    def reporters(self) -> Sequence[object]:
+        """The custom reporters, whose type belongs to a higher layer."""
+
+    @property
+    def continues_dump(self) -> bool:
+        """Whether the workloads adopt the running pods of the cluster."""
+
+
+@dataclass(frozen=True)
+class Setting:
+    """One argument of `Simulation`. Each function is optional.
+
+    name               : the attribute of `Simulation` and the key in the manifest
+    label              : what tables and paragraphs call it
+    is_used            : whether a run uses it; by default, if the value is neither None nor empty
+    manifest           : its JSON value; by default numbers, text and mappings as they are, and the repr of objects
+    rows               : its rows in tables; by default one per dataclass, or else one under `label`
+    phrase             : a noun phrase for methods paragraphs, or "" to omit it; by default `label`. It takes the value
+                         in the manifest, because that is all that a saved result has.
+    always_in_manifest : whether the manifest has it even if it is not used. A new setting must leave this False, so
+                         that the manifests of earlier runs stay the same.
+    none_turns_off     : whether None in `Simulation.replaced` removes it, instead of keeping it
+    pairs_sweeps       : whether a sweep over it compares job metrics in pairs, like a sweep over queues
+    draws_ahead        : whether it can draw random events in advance, up to the time limit of the run
+    has_notices        : whether the value has `notices` on its input, which belong in `Run.notices`
+    """
+
+    name: str
+    label: str
+    is_used: Callable[[RunInputs], bool] | None = None
+    manifest: Callable[[RunInputs], Any] | None = None
+    rows: Callable[[RunInputs], list[Row]] | None = None
+    phrase: Callable[[Any], str] | None = None
+    always_in_manifest: bool = False
+    none_turns_off: bool = False
+    pairs_sweeps: bool = False
+    draws_ahead: bool = False
+    has_notices: bool = False
+
+    @property
+    def argument(self) -> str:
+        """The keyword of `Simulation`."""
+        return "workload" if self.name == "parts" else self.name
+
+    def applies_to(self, inputs: RunInputs) -> bool:
+        """Return whether a run uses the setting."""
+        if self.is_used is not None:
+            return self.is_used(inputs)
+        value = getattr(inputs, self.name)
+        return len(value) > 0 if isinstance(value, Sized) else value is not None
+
+    def manifest_value(self, inputs: RunInputs) -> Any:
+        """Return what the manifest records."""
+        if self.manifest is not None:
+            return self.manifest(inputs)
+        value = getattr(inputs, self.name)
+        if isinstance(value, tuple):
+            return [repr(item) for item in value]
+        if isinstance(value, Mapping):
+            return dict(value)
+        return value if isinstance(value, str | int | float) else repr(value)
+
+    def table_rows(self, inputs: RunInputs) -> list[Row]:
+        """Return the rows for reports and notebooks; none if the setting is not used."""
+        if not self.applies_to(inputs):
+            return []
+        if self.rows is not None:
+            return self.rows(inputs)
+        value = getattr(inputs, self.name)
+        if isinstance(value, tuple):
+            return object_rows(value)
+        if is_dataclass(value):
+            return object_rows([value])
+        return [value_row(self.label, value, self.name)]
+
+    def is_in(self, manifest: Mapping[str, Any]) -> bool:
+        """Return whether the run of a manifest used the setting."""
+        return self.name in manifest and manifest[self.name] not in ([], {}, "None")
+
+    def phrase_in(self, manifest: Mapping[str, Any]) -> str:
+        """Return the phrase for a methods paragraph, or "" if the run of `manifest` did not use the setting."""
+        if not self.is_in(manifest):
+            return ""
+        return self.label if self.phrase is None else self.phrase(manifest[self.name])
+
+
+def _describe_cluster(inputs: RunInputs) -> dict[str, Any]:
+    return {"sha256": inputs.cluster.content_hash(), "nodes": len(inputs.cluster), "source": inputs.cluster.source}
+
+
+def _cluster_rows(inputs: RunInputs) -> list[Row]:
+    origin = inputs.cluster.source.partition("\n")[0] or "user-defined"
+    return [Row("cluster", f"{value_text(inputs.cluster)}; source: {origin}")]
+
+
+def _describe_part(part: Part) -> Any:
+    if isinstance(part, Workload):
+        return {"workload": part.content_hash(), "pods": len(part), "source": part.source}
+    return repr(part)
+
+
+def _describe_controllers(inputs: RunInputs) -> dict[str, str]:
+    from k8slab.simulation.custom_controllers import describe_controller
+
+    return {read_settings(item).name: describe_controller(item) for item in inputs.controllers}
+
+
+def _describe_reporters(inputs: RunInputs) -> list[str]:
+    from k8slab.simulation.custom_controllers import describe_controller
+
+    return [describe_controller(item) for item in inputs.reporters]
+
+
+def _custom_row(kind: str, item: object) -> Row:
+    from k8slab.simulation.custom_controllers import public_attributes
+
+    return Row(kind, custom_text(item, public_attributes(item)))
+
+
+def _controller_rows(inputs: RunInputs) -> list[Row]:
+    return [_custom_row(f"controller {read_settings(item).name}", item) for item in inputs.controllers]
+
+
+def _queue_rows(inputs: RunInputs) -> list[Row]:
+    if inputs.queue in QUEUES.values():
+        return [Row("queue", inputs.queue.name)]
+    return [row._replace(kind="queue") for row in object_rows([inputs.queue])]
+
+
+def _speed_rows(inputs: RunInputs) -> list[Row]:
+    rows = []
+    for speed in inputs.speed:
+        if isinstance(speed, SpeedTable):
+            rows.append(Row("speed", f"a table with {counted(len(speed.speeds), 'row')}, by {joined(speed.keys)}"))
+        elif isroutine(speed) or is_dataclass(speed) or isinstance(speed, partial):
+            rows.append(Row("speed", value_text(speed)))
+        else:
+            rows.append(_custom_row("speed", speed))
+    return rows
+
+
+def _describe_kueue(inputs: RunInputs) -> dict[str, Any]:
+    assert inputs.kueue is not None
+    return inputs.kueue.describe(inputs.parts)
+
+
+def _kueue_rows(inputs: RunInputs) -> list[Row]:
+    kueue = inputs.kueue
+    assert kueue is not None
+    entries = [
+        value_text(kueue),
+        f"fair sharing: {value_text(bool(kueue.config.fair_strategies))}",
+        f"eviction delay: {value_text(kueue.eviction_delay_ns, 'eviction_delay_ns')}",
+    ]
+    if kueue.local_queues:
+        entries.append(f"local queues: {value_text(kueue.local_queues)}")
+    return [Row("Kueue", "; ".join(entries))]
+
+
+def _with_class_names(label: str, recorded: Iterable[str]) -> str:
+    """Return a phrase such as "faults (NodeFailures)" for the reprs in a manifest, without disabled faults."""
+    names = [text.partition("(")[0] for text in recorded if "enabled=False, " not in text]
+    return f"{label} ({', '.join(dict.fromkeys(names))})" if names else ""
+
+
+# In the order of the manifest's keys.
+SETTINGS: Final[tuple[Setting, ...]] = (
+    Setting("cluster", "cluster", is_used=lambda inputs: True, manifest=_describe_cluster, rows=_cluster_rows),
+    Setting(
+        "parts",
+        "workload",
+        manifest=lambda inputs: [_describe_part(part) for part in inputs.parts],
+        always_in_manifest=True,
+    ),
+    Setting(
+        "autoscalers",
+        "autoscalers",
+        phrase=partial(_with_class_names, "autoscalers"),
+        always_in_manifest=True,
+        draws_ahead=True,
+    ),
+    Setting(
+        "controllers",
+        "controllers",
+        manifest=_describe_controllers,
+        rows=_controller_rows,
+        phrase=partial(_with_class_names, "controllers"),
+        draws_ahead=True,
+    ),
+    Setting("updates", "workload updates", phrase=lambda updates: counted(len(updates), "workload update")),
+    Setting("faults", "faults", phrase=partial(_with_class_names, "faults"), always_in_manifest=True, draws_ahead=True),
+    Setting("health", "health settings", always_in_manifest=True, draws_ahead=True),
+    Setting("store", "store", phrase=lambda _: "a replicated store", draws_ahead=True),
+    Setting(
+        "policy",
+        "policy",
+        is_used=lambda inputs: True,
+        manifest=lambda inputs: inputs.policy.arguments(),
+        rows=lambda inputs: [Row("policy", f"{inputs.policy.name}: {inputs.policy.summary}")],
+        phrase=lambda policy: f"the scheduling policy {policy['name']}",
+    ),
+    Setting(
+        "namespaces",
+        "namespaces",
+        phrase=lambda namespaces: f"admission rules in {counted(len(namespaces), 'namespace')}",
+        always_in_manifest=True,
+    ),
+    Setting("priority_classes", "priority classes", always_in_manifest=True),
+    Setting("seed", "seed", rows=lambda inputs: [Row("seed", str(inputs.seed))]),
+    Setting("gpu_model", "GPU model", phrase=lambda model: "" if model == "devices" else f"the {model} GPU model"),
+    Setting(
+        "queue",
+        "queue",
+        is_used=lambda inputs: needs_job_scheduler(inputs.queue, inputs.parts),
+        manifest=lambda inputs: inputs.queue.describe(),
+        rows=_queue_rows,
+        phrase=lambda queue: f"the queue policy {queue['name']}",
+    ),
+    Setting("tenant_weights", "tenant weights"),
+    Setting("checkpoints", "checkpoints", none_turns_off=True, pairs_sweeps=True),
+    Setting(
+        "speed",
+        "speed",
+        manifest=lambda inputs: [describe_speed(item) for item in inputs.speed],
+        rows=_speed_rows,
+        phrase=lambda _: "a model of job speed",
+        none_turns_off=True,
+        pairs_sweeps=True,
+    ),
+    Setting(
+        "kueue",
+        "Kueue",
+        manifest=_describe_kueue,
+        rows=_kueue_rows,
+        phrase=lambda kueue: f"admission by Kueue ({kueue['name']})",
+        none_turns_off=True,
+        pairs_sweeps=True,
+        has_notices=True,
+    ),
+    Setting(
+        "load_factor",
+        "load factor",
+        is_used=lambda inputs: inputs.load_factor != 1,
+        phrase=lambda factor: f"a load factor of {factor:g}",
+    ),
+    Setting(
+        "reporters",
+        "reporters",
+        manifest=_describe_reporters,
+        rows=lambda inputs: [_custom_row("reporter", item) for item in inputs.reporters],
+        phrase=partial(_with_class_names, "reporters"),
+    ),
+)
+
+
+def arguments_of(inputs: RunInputs) -> dict[str, Any]:
+    """Return the arguments that create an equal `Simulation`."""
+    return {setting.argument: getattr(inputs, setting.name) for setting in SETTINGS}
+
+
+def describe_settings(inputs: RunInputs) -> dict[str, Any]:
+    """Return the entries of a manifest."""
+    recorded = [setting for setting in SETTINGS if setting.always_in_manifest or setting.applies_to(inputs)]
+    return {setting.name: setting.manifest_value(inputs) for setting in recorded}
+
+
+def draws_ahead(inputs: RunInputs) -> bool:
+    """Return whether a setting, apart from the workload, can draw random events in advance."""
+    return any(setting.draws_ahead and setting.applies_to(inputs) for setting in SETTINGS)
+
+
+def setting_notices(inputs: RunInputs) -> list[Notice]:
+    """Return the notices of the settings that were read from files."""
+    sources = [setting for setting in SETTINGS if setting.has_notices and setting.applies_to(inputs)]
+    return [notice for setting in sources for notice in getattr(inputs, setting.name).notices]
