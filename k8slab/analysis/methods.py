@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.simulation.runtime.settings import SETTINGS
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
 _CITATION: Final = re.compile(r"^Please cite:?\s+(.*(?:\n[ \t]+.*)*)", re.MULTILINE)
 _MAX_SOURCES: Final = 4
 _MAX_SEEDS_LISTED: Final = 10
+# What a paragraph says outside of the sentence that lists all other settings.
+_MAIN_SETTINGS: Final = ("policy", "queue", "load_factor")
+_INPUTS: Final = ("cluster", "parts", "seed")
 _NODE_ORDERS: Final = {
     "given": "Nodes were listed in the order of the input.",
     "shuffled": "Each seed shuffled the order of the nodes.",
@@ -129,16 +133,15 @@ def placement_methods(placement: Placement) -> str:
 
 def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
     """Describe a simulation. With `against`, it was compared with an alternative."""
-    simulation, manifest = run.simulation, run.manifest()
-    used = [simulation.seed] if against is None else against.seeds
-    settings = [f"the scheduling policy {simulation.policy.name}"]
-    settings += [f"the queue policy {simulation.queue.name}"] if "queue" in manifest else []
-    settings += [f"a load factor of {manifest['load_factor']:g}"] if "load_factor" in manifest else []
-    settings += ["the manual actions listed in the manifest"] if "actions" in manifest else []
+    manifest = run.manifest()
+    used = [run.simulation.seed] if against is None else against.seeds
+    settings = _phrases([manifest], _MAIN_SETTINGS)
+    if "actions" in manifest:
+        settings.append("the manual actions listed in the manifest")
     return paragraph(
         f"We simulated {format_duration(run.until_ns)} of a cluster of {run.nodes_text()} with the discrete-event "
         f"simulator of {software(manifest['versions'])}, using {', '.join(settings)} and {seeds_text(used)}.",
-        _model_sentence(manifest),
+        _model_sentence([manifest]),
         f"We repeated each run, changing {changes_text(against.changes)}." if against and against.changes else "",
         "A pod's wait time is the total time that it was pending. Means of pod counts, node counts and utilization are "
         "weighted by time.",
@@ -167,13 +170,15 @@ def backtest_methods(backtest: Backtest) -> str:
 
 def replay_methods(replay: QueueComparison, about: Mapping[str, Any]) -> str:
     """Describe a replay."""
-    manifest, warmup, jobs = replay.manifest(), replay.warmup_ns, len(next(iter(replay.runs.values())).frames.jobs)
+    manifest = replay.manifest()
+    warmup = replay.warmup_ns
+    jobs = len(next(iter(replay.runs.values())).frames.jobs)
     return paragraph(
         f"We replayed {counted(jobs, 'job')} on {about['nodes']} with the discrete-event simulator of "
         f"{software(manifest['versions'])}, under each queue policy ({joined(replay.runs)}), using the placement "
         f"policy {manifest['policy']['name']}, a load factor of {manifest.get('load_factor', 1):g} and "
         f"{seeds_text(replay.trials.seeds)}.",
-        _model_sentence(manifest),
+        _model_sentence([manifest, *manifest["queues"]]),
         f"The metrics omit the jobs that were submitted in the first {format_duration(warmup)}." if warmup else "",
         analysis_sentences(replay.trials, "queue policies"),
         data_sentences(about["sources"]),
@@ -188,15 +193,16 @@ def analysis_sentences(trials: Trials, compared: str) -> str:
     return statistics_sentences(seeds, compared=compared if len(trials.keys) > 1 else "")
 
 
-def _model_sentence(manifest: Mapping[str, Any]) -> str:
-    """Name the optional parts of a simulation that affect its results."""
-    parts = []
-    for key in ("faults", "autoscalers", "controllers"):
-        names = [text.partition("(")[0] for text in manifest.get(key, ()) if "enabled=False, " not in text]
-        parts += [f"{key} ({', '.join(dict.fromkeys(names))})"] if names else []
-    others = {"checkpoints": "checkpoints", "speed": "a model of job speed", "kueue": "Kueue"}
-    parts += [text for key, text in others.items() if key in manifest]
-    return f"The simulation included {joined(parts)}, with the settings in the manifest." if parts else ""
+def _model_sentence(manifests: Sequence[Mapping[str, Any]]) -> str:
+    """Name the settings in use that the first sentence does not name. Variants have one manifest each."""
+    others = [setting.name for setting in SETTINGS if setting.name not in (*_MAIN_SETTINGS, *_INPUTS)]
+    phrases = _phrases(manifests, others)
+    return f"The simulation included {joined(phrases)}, with the settings in the manifest." if phrases else ""
+
+
+def _phrases(manifests: Sequence[Mapping[str, Any]], names: Sequence[str]) -> list[str]:
+    phrases = [setting.phrase_in(manifest) for setting in SETTINGS if setting.name in names for manifest in manifests]
+    return [phrase for phrase in dict.fromkeys(phrases) if phrase]
 
 
 def _lifecycle(departures: bool) -> str:

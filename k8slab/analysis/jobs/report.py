@@ -11,7 +11,9 @@ import pandas as pd
 
 from k8slab.analysis.jobs import job_plots
 from k8slab.analysis.kueue.reporter import kueue_sections
+from k8slab.analysis.methods import seeds_text
 from k8slab.analysis.page import embed_plot, section
+from k8slab.analysis.runtime.input_summary import InputRow, completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.sections import render_sections
 from k8slab.analysis.trials.plots import TrialPlots
@@ -35,7 +37,8 @@ class ReplayPlots(TrialPlots):
     """
 
     def __init__(self, result: QueueComparison) -> None:
-        self._result, self.cdf = result, result.cdf
+        self._result = result
+        self.cdf = result.cdf
 
 
 def render(comparison: QueueComparison, about: Mapping[str, Any]) -> str:
@@ -55,22 +58,27 @@ def render(comparison: QueueComparison, about: Mapping[str, Any]) -> str:
         "Wait times cover the jobs that started, and JCT and slowdown those that completed. Jain's index is 1 if all "
         "tenants are equal."
     )
-    text += " Values are means over the seeds. Distributions, schedules and shares show the first seed." * (seeds > 1)
+    if seeds > 1:
+        text += " Values are means over the seeds. Distributions, schedules and shares show the first seed."
     table = metric_table(comparison, comparison.trials.metrics)
     sections = [section("Metrics", text, table=table), *differences_sections(comparison, comparison.main_metrics)]
-    sections += [section("Variation over the seeds", figures=means_figures(comparison, ["jct_mean"]))] * (seeds > 1)
-    sections += render_sections(kueue_sections(comparison.kueue_frames)) if comparison.kueue_frames else []
-    sections += _sections(comparison) if len(jobs) else []
+    if seeds > 1:
+        sections.append(section("Variation over the seeds", figures=means_figures(comparison, ["jct_mean"])))
+    if comparison.kueue_frames:
+        sections += render_sections(kueue_sections(comparison.kueue_frames))
+    if len(jobs):
+        sections += _sections(comparison)
     sections += about.get("sections", ())
-    inputs = [("" if at else "trace", line) for at, line in enumerate(source.splitlines())]
-    inputs += [("cluster", manifest["cluster"]["source"].partition("\n")[0] or "user-defined")]
-    inputs += [(key[:-1], text) for key in ("faults", "autoscalers") for text in manifest.get(key, ())]
-    inputs += [("checkpoints", manifest["checkpoints"])] if "checkpoints" in manifest else []
-    inputs += [("speed", text.rpartition(" ")[0]) for text in manifest.get("speed", ())]
-    table = pd.DataFrame([*inputs, ("placement policy", about["policy"])], columns=["input", "description"])
-    sections.append(section("Inputs and settings", table=table, plain=True))
+    sections.append(_inputs(comparison, source, completed_rows(about.get("inputs", ()), manifest)))
     title = f"{', '.join(comparison.runs)} on {source.partition(',')[0]}"
     return page(comparison, title, facts, sections, comparison.notices)
+
+
+def _inputs(comparison: QueueComparison, source: str, settings: Iterable[InputRow]) -> dict[str, Any]:
+    rows = [{"kind": "" if number else "trace", "text": line} for number, line in enumerate(source.splitlines())]
+    rows += [row for row in settings if row["setting"] != "seed"]
+    rows.append({"kind": "seeds", "text": seeds_text(comparison.trials.seeds)})
+    return section("Inputs and settings", table=inputs_table(rows), plain=True)
 
 
 def metric_table(comparison: QueueComparison, metrics: Iterable[str]) -> pd.DataFrame:

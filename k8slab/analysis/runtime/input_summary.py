@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping, Sequence
 from textwrap import shorten
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from k8slab.datasets import Workload
 from k8slab.datasets._parts import html_table
+from k8slab.simulation.runtime.setting_text import Row, value_row
+from k8slab.simulation.runtime.settings import SETTINGS, Setting
+from k8slab.units import counted
 
 if TYPE_CHECKING:
+    import pandas as pd
+
     from k8slab.experiments.runtime.simulation import Simulation
 
-# The maximum number of inputs of one type that are listed individually.
-_MAX_PER_TYPE: Final = 6
+InputRow = dict[str, str]
+_MAX_NOTEBOOK_WIDTH: Final = 400
+# Runs that were saved before release 0.3.0 have rows for these settings only. Replays have none.
+_IN_EARLIER_ROWS: Final = ("parts", "updates", "autoscalers", "faults", "health", "store", "namespaces")
 
 
 class InputSummary(NamedTuple):
@@ -21,12 +29,13 @@ class InputSummary(NamedTuple):
     Attributes
     ----------
     rows : list of dict
-        The `kind` and a `text` for each workload, autoscaler, fault and other setting.
+        The `kind` and a `text` for each workload, autoscaler, fault and other setting. `defaults` lists the fields that
+        have their default values, and `setting` is the key in the manifest.
     sources : list of str
         The origins of the cluster and of the pods.
     """
 
-    rows: list[dict[str, str]]
+    rows: list[InputRow]
     sources: list[str]
 
 
@@ -34,42 +43,59 @@ def summarize_inputs(simulation: Simulation) -> InputSummary:
     """Describe the inputs of a simulation."""
     pods = [getattr(part, "pods", part) for part in simulation.parts]
     sources = [simulation.cluster.source, *(item.source for item in pods if isinstance(item, Workload))]
-    return InputSummary(_input_rows(simulation), [source for source in dict.fromkeys(sources) if source])
+    return InputSummary(input_rows([simulation]), [source for source in dict.fromkeys(sources) if source])
+
+
+def input_rows(variants: Sequence[Simulation]) -> list[InputRow]:
+    """List the settings that some simulations use. Those that they share are listed once."""
+    rows = []
+    for setting in SETTINGS:
+        for distinct in dict.fromkeys(tuple(setting.table_rows(simulation)) for simulation in variants):
+            rows += [_input_row(setting.name, row) for row in distinct]
+    if count := sum(len(step.actions) for step in variants[0].manual_actions):
+        rows.append(_input_row("actions", Row("manual actions", f"{counted(count, 'action')}, listed in the manifest")))
+    return rows
+
+
+def _input_row(setting: str, row: Row) -> InputRow:
+    return {**row._asdict(), "setting": setting}
+
+
+def completed_rows(saved: Sequence[InputRow], manifest: Mapping[str, Any]) -> list[InputRow]:
+    """Return the rows of a result. For one of an earlier release, add the missing settings from its manifest."""
+    if saved and "setting" in saved[0]:
+        return list(saved)
+    rows = [_input_row("", Row(row["kind"], row["text"])) for row in saved]
+    for setting in SETTINGS:
+        if not setting.is_in(manifest) or (saved and setting.name in _IN_EARLIER_ROWS):
+            continue
+        rows += [_input_row(setting.name, row) for row in _manifest_rows(setting, manifest[setting.name])]
+    return rows
+
+
+def _manifest_rows(setting: Setting, recorded: Any) -> list[Row]:
+    if setting.name == "controllers":
+        return [Row(f"controller {name}", text) for name, text in recorded.items()]
+    if setting.name in ("policy", "queue"):
+        return [Row(setting.label, recorded["name"])]
+    items = recorded if isinstance(recorded, list) else [recorded]
+    return [Row(setting.label, item) if isinstance(item, str) else value_row(setting.label, item) for item in items]
+
+
+def inputs_table(rows: Iterable[InputRow]) -> pd.DataFrame:
+    """Return the table "Inputs and settings" of a report."""
+    import pandas as pd
+
+    headings = {"kind": "input", "text": "value", "defaults": "left at the default"}
+    table = pd.DataFrame(list(rows), columns=list(headings)).fillna("")
+    if not table["defaults"].astype(bool).any():
+        table = table.drop(columns="defaults")
+    return table.rename(columns=headings)
 
 
 def inputs_html(simulation: Simulation) -> str:
-    """Return the notebook view of a simulation. Settings that are not in use are omitted."""
-    policy = simulation.policy
-    settings = {
-        "controllers": ", ".join(type(item).__name__ for item in simulation.controllers),
-        "reporters": ", ".join(type(item).__name__ for item in simulation.reporters),
-        "policy": f"{policy.name}: {policy.summary}",
-        "queue": simulation.queue.name,
-        "tenant weights": ", ".join(f"{name} {weight:g}" for name, weight in simulation.tenant_weights.items()),
-        "Kueue": "" if simulation.kueue is None else simulation.kueue.name,
-        "checkpoints": "" if simulation.checkpoints is None else repr(simulation.checkpoints),
-        "speed": ", ".join(getattr(item, "__name__", type(item).__name__) for item in simulation.speed),
-        "load factor": "" if simulation.load_factor == 1 else f"{simulation.load_factor:g}",
-        "seed": str(simulation.seed),
-    }
-    rows = [("cluster", repr(simulation.cluster))]
-    rows += [(row["kind"], shorten(row["text"], 240, placeholder=" ...")) for row in _input_rows(simulation)]
-    rows += [(name, text) for name, text in settings.items() if text]
+    """Return the notebook view of a simulation, without the fields that have their default values."""
+    rows = [
+        (row["kind"], shorten(row["text"], _MAX_NOTEBOOK_WIDTH, placeholder=" ...")) for row in input_rows([simulation])
+    ]
     return html_table("Simulation", rows, 'Start it with .run("1d"), or with .run("completion").')
-
-
-def _input_rows(simulation: Simulation) -> list[dict[str, str]]:
-    """List the simulation's inputs. Only the first few of each type are shown, so that no type hides the rest."""
-    others = [setting for setting in (simulation.health, simulation.store) if setting is not None]
-    workloads = [*simulation.parts, *simulation.updates]
-    parts = [*workloads, *simulation.autoscalers, *simulation.faults, *others, *simulation.namespaces]
-    rows = []
-    for kind in dict.fromkeys(type(part).__name__ for part in parts):
-        same_type = [part for part in parts if type(part).__name__ == kind]
-        listed = same_type if len(same_type) <= _MAX_PER_TYPE else same_type[: _MAX_PER_TYPE - 1]
-        rows += [{"kind": kind, "text": repr(part)} for part in listed]
-        if len(same_type) > len(listed):
-            rows.append(
-                {"kind": kind, "text": f"... and {len(same_type) - len(listed):,} more, listed in the manifest"}
-            )
-    return rows

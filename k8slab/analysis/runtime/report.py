@@ -10,6 +10,7 @@ import pandas as pd
 
 from k8slab.analysis.methods import run_methods
 from k8slab.analysis.page import section, template
+from k8slab.analysis.runtime.input_summary import completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.record import RunRecord, built_in_reporters
 from k8slab.analysis.runtime.reporter import Section
@@ -106,18 +107,18 @@ def _longest_waits(run: RunRecord) -> list[dict[str, Any]]:
 
 
 def _inputs(run: RunRecord, manifest: dict[str, Any]) -> dict[str, Any]:
-    cluster, policy = manifest["cluster"], run.simulation.policy
-    rows = [("cluster", f"{cluster['source'].partition(chr(10))[0] or 'user-defined'}; sha256 {cluster['sha256']}")]
-    rows += [(row["kind"], row["text"]) for row in run.input_summary.rows]
-    for name, description in manifest.get("controllers", {}).items():
-        events = run.frames.events
-        counts = events.loc[events["controller"] == name, "event"].value_counts().sort_index()
-        recorded = ", ".join(f"{count:,} {event}" for event, count in counts.items()) or "none"
-        rows.append((f"controller {name}", f"{description}. Events: {recorded}."))
-    rows += [("reporter", description) for description in manifest.get("reporters", ())]
-    rows += [("queue", run.simulation.queue.name)] if "queue" in manifest else []
-    rows += [("load factor", f"{manifest['load_factor']:g}")] if "load_factor" in manifest else []
-    rows += [("policy", f"{policy.name}: {policy.summary}"), ("seed", str(manifest["seed"]))]
-    rows.append(("versions", ", ".join(f"{name}\u00a0{version}" for name, version in manifest["versions"].items())))
+    rows = [dict(row) for row in completed_rows(run.input_summary.rows, manifest)]
+    controllers = {f"controller {name}": name for name in manifest.get("controllers", ())}
+    for row in rows:
+        if row["kind"] in controllers:
+            row["text"] += f". Events: {_event_counts(run, controllers[row['kind']])}."
+    versions = ", ".join(f"{name}\u00a0{version}" for name, version in manifest["versions"].items())
+    rows.append({"kind": "versions", "text": versions})
     text = "The same inputs and seed reproduce this run exactly."
-    return section("Inputs and settings", text, table=pd.DataFrame(rows, columns=["input", "value"]), plain=True)
+    return section("Inputs and settings", text, table=inputs_table(rows), plain=True)
+
+
+def _event_counts(run: RunRecord, controller: str) -> str:
+    events = run.frames.events
+    counts = events.loc[events["controller"] == controller, "event"].value_counts().sort_index()
+    return ", ".join(f"{count:,} {event}" for event, count in counts.items()) or "none"

@@ -16,6 +16,7 @@ import pandas as pd
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
 from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
 from k8slab.analysis.methods import replay_methods
+from k8slab.analysis.runtime.input_summary import input_rows
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.text import run_heading
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
@@ -35,6 +36,7 @@ from k8slab.experiments.saved.folder import ResultWriter
 from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder
+from k8slab.simulation.runtime.settings import draws_ahead
 from k8slab.units import counted, duration_ns
 
 if TYPE_CHECKING:
@@ -424,7 +426,7 @@ class QueueComparison(TrialResult):
         """What the statistics and the report need to know about the simulation. A saved result keeps it."""
         run = next(iter(self.runs.values()))
         simulation = run.simulation
-        drawn = simulation.faults, simulation.health, simulation.store, simulation.autoscalers, simulation.controllers
+        has_draws = draws_ahead(simulation) or not all(isinstance(part, Workload) for part in simulation.parts)
         # With one node and a fixed trace, only a policy that chooses among GPUs can use the seed.
         no_choice = len(simulation.cluster) == 1 and "GpuDevices" not in simulation.policy.plugin_names
         totals = zip(simulation.cluster.schema.names, simulation.cluster.totals().tolist(), strict=True)
@@ -436,11 +438,12 @@ class QueueComparison(TrialResult):
         return {
             **({"custom_metrics": run.custom_metrics, "sections": sections} if simulation.reporters else {}),
             "gpus": sum(total / (1000 if name == GPU else 1) for name, total in totals if is_gpu(name)),
-            "deterministic": no_choice and not any(drawn) and all(isinstance(p, Workload) for p in simulation.parts),
+            "deterministic": no_choice and not has_draws,
             "nodes": run.nodes_text(),
             "cores": float(simulation.cluster.totals()[0] / 1000),
             "policy": f"{simulation.policy.name}: {simulation.policy.summary}",
             "sources": run.input_summary.sources,
+            "inputs": input_rows([item.simulation for item in self.runs.values()]),
         }
 
     def report(self) -> str:

@@ -17,7 +17,7 @@ def test_simulation_view_lists_inputs_and_escapes_names():
     cluster, web = k8slab.Cluster.synthetic(3), Deployment("web", {"cpu": 1})
     queue = QueuePolicy(lambda job: job.submit_s, name="<b>")
     view = Simulation(cluster, web, autoscalers=[HorizontalAutoscaler("web")], queue=queue, seed=7)._repr_html_()
-    for text in ("3 nodes", "Deployment", "HorizontalAutoscaler", "kube-default", ">&lt;b&gt;<", ">7<"):
+    for text in ("3 nodes", "Deployment", "HorizontalAutoscaler", "kube-default", "name: &lt;b&gt;<", ">7<"):
         assert text in view
     assert "load factor" not in view
 
@@ -25,8 +25,8 @@ def test_simulation_view_lists_inputs_and_escapes_names():
 def test_inputs_include_updates():
     updates = [WorkloadUpdate("web", at="1m", restart=True)]
     simulation = Simulation(k8slab.Cluster.synthetic(3), Deployment("web", {"cpu": 1}), updates=updates)
-    assert "restart=True" in simulation._repr_html_()
-    assert [row["kind"] for row in simulation.run("2m").input_summary.rows] == ["Deployment", "WorkloadUpdate"]
+    assert "restart: yes" in simulation._repr_html_()
+    assert "WorkloadUpdate" in [row["kind"] for row in simulation.run("2m").input_summary.rows]
 
 
 def test_run_on_a_pool_of_gpus_reports_its_gpus_and_its_queue(tmp_path, monkeypatch):

@@ -159,7 +159,7 @@ def test_report_lists_health_settings_and_truncates_workloads(tmp_path):
     health = Health(budgets=[DisruptionBudget(name="web", workload="web-1", min_available=1)])
     report = Simulation(NODES, web, health=health).run("1m").to_html(tmp_path / "report.html")
     table = report.read_text(encoding="utf-8").split("Inputs and settings")[1].split("Manifest")[0]
-    assert "DisruptionBudget(name=" in table
+    assert "<td>DisruptionBudget</td><td>name: web; workload: web-1;" in table
     assert "web-4" in table
     assert "web-5" not in table
     assert "... and 4 more, listed in the manifest" in table
