@@ -19,6 +19,7 @@ from k8slab.application.jobs.progress import Checkpoints
 from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy
 from k8slab.errors import InputError
 from k8slab.simulation.kueue.settings import Kueue
+from k8slab.simulation.runtime.settings import SETTINGS
 
 ERROR: Final = "error"
 RESERVED: Final = ("seed", ERROR)
@@ -38,18 +39,33 @@ def checked_grid(grid: Mapping[str, Iterable[Any]], seeds: int) -> dict[str, dic
 
 
 def queue_parameter(grid: Mapping[str, Mapping[Label, Any]]) -> str | None:
-    """Return the first parameter that compares queue policies, or else Kueue, checkpoints or the speed of jobs."""
-    for name, labeled in grid.items():
-        others = [v for v in labeled.values() if not (isinstance(v, QueuePolicy) or (type(v) is str and v in QUEUES))]
-        is_queue = name == "queue" or len(others) < len(labeled)
-        if len(labeled) > 1 and is_queue and all(callable(v) or (name == "queue" and type(v) is str) for v in others):
-            return name
-    for name, labeled in grid.items():
-        has_type = any(isinstance(value, Kueue | Checkpoints) for value in labeled.values())
-        is_speed = name == "speed" and any(callable(v) or re.search(r"\.py:|\.csv", str(k)) for k, v in labeled.items())
-        if len(labeled) > 1 and (has_type or is_speed or name.partition(".")[0] in ("kueue", "checkpoints")):
-            return name
+    """Return the first parameter that compares queue policies, or else the first for a setting with `pairs_sweeps`."""
+    varied = {name: labeled for name, labeled in grid.items() if len(labeled) > 1}
+    for is_match in (_compares_queues, _compares_job_setting):
+        for name, labeled in varied.items():
+            if is_match(name, labeled):
+                return name
     return None
+
+
+def _compares_queues(name: str, labeled: Mapping[Label, Any]) -> bool:
+    others = [value for value in labeled.values() if not _is_queue(value)]
+    if name == "queue":
+        return all(callable(value) or type(value) is str for value in others)
+    return len(others) < len(labeled) and all(map(callable, others))
+
+
+def _is_queue(value: object) -> bool:
+    return isinstance(value, QueuePolicy) or (type(value) is str and value in QUEUES)
+
+
+def _compares_job_setting(name: str, labeled: Mapping[Label, Any]) -> bool:
+    if any(isinstance(value, Kueue | Checkpoints) for value in labeled.values()):
+        return True
+    if name == "speed":
+        # The function of a sweep may use this common word for something else, so the values decide.
+        return any(callable(value) or re.search(r"\.py:|\.csv", str(label)) for label, value in labeled.items())
+    return any(setting.pairs_sweeps and setting.name == name.partition(".")[0] for setting in SETTINGS)
 
 
 def _labeled_values(name: str, values: Any) -> dict[Label, Any]:
