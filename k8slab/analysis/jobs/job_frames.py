@@ -10,6 +10,8 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.frames import stem_of
+from k8slab.analysis.jobs.contention import contention_notices, unused_speed_notices
+from k8slab.analysis.jobs.order_inputs import order_notices
 from k8slab.analysis.jobs.outcomes import COMPLETED, FAILED, RUNNING, SEGMENT_ENDS, STATUSES, WAITING, JobOutcomes
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.application.jobs.scheduler import JobScheduler
@@ -18,8 +20,10 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import DUE_IN_S
+from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, PODS
 from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.jobs.completion import early_end_notices
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
@@ -42,6 +46,13 @@ class JobReporter(Reporter):
         if not run.reports_jobs:
             return {}
         return job_metrics(run.frames.job_outcomes, run.frames.jobs, 0, run.simulation.tenant_weights)
+
+    def notices(self, run: RunRecord) -> list[Notice]:
+        notices = [] if run.interrupted else early_end_notices(run.world, to_completion=run.to_completion)
+        if run.reports_jobs:
+            is_complete = run.to_completion and not notices
+            notices += run.frames.job_outcomes.notices(to_completion=is_complete)
+        return [*notices, *contention_notices(run), *unused_speed_notices(run), *order_notices(run.world)]
 
 
 def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:

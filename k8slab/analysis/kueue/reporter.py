@@ -14,6 +14,7 @@ from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.analysis.runtime.time_axis import scale_time_axis
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.kueue.preemption import REASONS
+from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.units import format_amount
 
@@ -57,6 +58,9 @@ class KueueReporter(Reporter):
             "jobs_without_quota": (int((jobs["state"] == "pending").sum()), "count"),
             "kueue_preemptions": (int(jobs[list(REASONS)].to_numpy().sum()), "count"),
         }
+
+    def notices(self, run: RunRecord) -> list[Notice]:
+        return [] if run.world.parts.kueue is None else run.kueue_outcomes.notices()
 
     def sections(self, run: RunRecord) -> list[Section]:
         return kueue_sections(run.frames) if "kueue_queues" in run.frames else []

@@ -9,8 +9,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.analysis.jobs.contention import contention_notices, unused_speed_notices
-from k8slab.analysis.jobs.order_inputs import order_notices
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime import reporter as reporting
 from k8slab.analysis.runtime.input_summary import InputSummary, summarize_inputs
@@ -20,8 +18,8 @@ from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.routing import missing_profile_notices
-from k8slab.simulation.jobs.completion import early_end_notices
 from k8slab.simulation.runtime.history import History, Resizes
+from k8slab.simulation.runtime.settings import setting_notices
 from k8slab.simulation.workloads.specs import pods_by_scheduler
 from k8slab.units import counted, duration_ns, format_duration
 
@@ -220,7 +218,8 @@ class RunRecord:
     def frames(self) -> RunFrames:
         """The result tables, such as ``run.frames.pods``."""
         frames = RunFrames({name: frame for item in built_in_reporters() for name, frame in item.frames(self).items()})
-        frames.job_outcomes, frames._complete = JobOutcomes(self.world, self.history), self._run_custom_reporters
+        frames.job_outcomes = JobOutcomes(self.world, self.history)
+        frames._complete = self._run_custom_reporters
         return frames
 
     @property
@@ -329,13 +328,12 @@ class RunRecord:
 
     @cached_property
     def end_notices(self) -> tuple[Notice, ...]:
-        """The entries of `notices` on the course of the run: its early end, jobs that cannot start, and contention."""
-        notices = [] if self.interrupted else early_end_notices(self.world, to_completion=self.to_completion)
-        if self.reports_jobs:
-            notices += self.frames.job_outcomes.notices(to_completion=self.to_completion and not notices)
-        if self.world.parts.kueue is not None:
-            notices += self.kueue_outcomes.notices()
-        return (*notices, *contention_notices(self), *unused_speed_notices(self), *order_notices(self.world))
+        """The entries of `notices` from reporters, such as an early end, jobs that cannot start, and contention."""
+        notices = [notice for item in built_in_reporters() for notice in reporting.notices_of(item, self)]
+        for name, reporter in self._reporters.items():
+            with reporting.blamed_on(name, "notices"):
+                notices += reporting.notices_of(reporter, self)
+        return tuple(notices)
 
     def answer(self) -> str:
         """Summarize the run in a few sentences.
@@ -399,11 +397,11 @@ class RunRecord:
         """The parts of the input that were skipped, changed or are not modeled, each listed once."""
         simulation = self.simulation
         inputs = [simulation.cluster, *simulation.parts, *(getattr(part, "pods", None) for part in simulation.parts)]
-        notices = [notice for source in (*inputs, simulation.kueue) for notice in getattr(source, "notices", ())]
+        notices = [notice for source in inputs for notice in getattr(source, "notices", ())]
+        notices += setting_notices(simulation)
         notices += self.end_notices
-        return tuple(
-            dict.fromkeys([*notices, *missing_profile_notices(simulation.policy, pods_by_scheduler(simulation.parts))])
-        )
+        notices += missing_profile_notices(simulation.policy, pods_by_scheduler(simulation.parts))
+        return tuple(dict.fromkeys(notices))
 
     @cached_property
     def input_summary(self) -> InputSummary:

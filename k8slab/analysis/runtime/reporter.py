@@ -7,10 +7,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import dataclass, field
+from inspect import ismethod
 from numbers import Integral, Real
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.domain.api_parsing import expect_list
+from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, PluginError
 
 if TYPE_CHECKING:
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
 Metrics = dict[str, tuple[float, str]]
 Frames = Mapping[str, "pd.DataFrame | Callable[[], pd.DataFrame]"]
 
-_METHODS: Final = ("frames", "metrics", "sections")
+_METHODS: Final = ("frames", "metrics", "sections", "notices")
 # A frame's name is also an attribute and a file name.
 _NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,99}")
 
@@ -54,10 +56,11 @@ class Section:
 
 
 class Reporter:
-    """Adds frames, metrics and report sections to a finished run. Pass instances to ``Simulation(reporters=...)``.
+    """Adds frames, metrics, report sections and notices to a finished run.
 
-    Override any of the three methods. They are called when their results are first needed, and can read the frames and
-    metrics of the built-in and the earlier reporters. Names consist of lowercase letters, digits and underscores.
+    Pass instances to ``Simulation(reporters=...)``, and override any of the four methods. They are called when their
+    results are first needed, and can read the frames and metrics of the built-in and the earlier reporters. Names
+    consist of lowercase letters, digits and underscores.
 
     Examples
     --------
@@ -116,6 +119,32 @@ class Reporter:
         """
         return []
 
+    def notices(self, run: RunRecord) -> Sequence[Notice | str]:
+        """Return what a reader must know to interpret the run. It is called when the run ends.
+
+        Parameters
+        ----------
+        run : RunRecord
+            The finished run. Its `notices` are not available yet.
+
+        Returns
+        -------
+        sequence of Notice or str
+            Each is issued as an `InputWarning`, and listed in ``run.notices`` and in the report.
+        """
+        return []
+
+
+def notices_of(reporter: Reporter, run: RunRecord) -> list[Notice]:
+    """Call `Reporter.notices`, and check its result."""
+    # A reporter for an earlier release may use this name for its own data.
+    if not ismethod(reporter.notices):
+        return []
+    result = reporter.notices(run)
+    if not isinstance(result, list | tuple) or not all(isinstance(item, Notice | str) for item in result):
+        raise InputError(f"it returned {result!r:.80}; expected a list of messages")
+    return [Notice("reporter", item) if isinstance(item, str) else item for item in result]
+
 
 def checked_reporters(reporters: Iterable[Reporter]) -> tuple[Reporter, ...]:
     """Validate custom reporters and return copies, which later changes to the originals do not affect."""
@@ -125,7 +154,7 @@ def checked_reporters(reporters: Iterable[Reporter]) -> tuple[Reporter, ...]:
             raise InputError(f"reporters[{position}] is a class; expected an instance, as in {item.__name__}()")
         if not isinstance(item, Reporter):
             raise InputError(f"reporters[{position}] has type {type(item).__name__}; expected a k8slab.Reporter")
-        if all(getattr(type(item), name) is getattr(Reporter, name) for name in _METHODS):
+        if all(getattr(type(item), method) is getattr(Reporter, method) for method in _METHODS):
             raise InputError(f"{reporter_name(position, item)} reports nothing; define frames, metrics or sections")
     try:
         return deepcopy(items)

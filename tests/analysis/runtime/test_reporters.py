@@ -231,3 +231,26 @@ def test_node_usage_adds_up_to_the_cluster_under_autoscalers_and_faults():
         total = (usage[column] * usage["cpu_milli"] * usage["present_s"] / 60).groupby(usage["start_s"]).sum()
         expected = (run.frames.utilization[column] * capacity).to_numpy()
         assert total.to_numpy()[capacity > 0] == pytest.approx(expected[capacity > 0], rel=tolerance)
+
+
+class Warner(Reporter):
+    def __init__(self, messages):
+        self.messages = messages
+
+    def notices(self, run):
+        return self.messages
+
+
+def test_notices_of_a_reporter_are_warned_of_and_listed():
+    simulation = Simulation(NODES, Deployment("web", {"cpu": 1}), reporters=[Warner(["The prices are guesses."])])
+    with pytest.warns(k8slab.errors.InputWarning, match="The prices are guesses"):
+        run = simulation.run("1m")
+    assert [notice.message for notice in run.notices] == ["The prices are guesses."]
+    with pytest.raises(PluginError, match=r"failed in notices\(\): .* expected a list of messages"):
+        simulation.replaced(reporters=[Warner("text")]).run("1m")
+
+
+def test_reporter_may_keep_its_own_data_under_the_name_notices():
+    reporter = Warner([])
+    reporter.notices = ["mine"]
+    assert Simulation(NODES, Deployment("web", {"cpu": 1}), reporters=[reporter]).run("1m").notices == ()
