@@ -28,7 +28,7 @@ class Fault:
     Attributes
     ----------
     kind : str
-        Name of the fault type in a scenario's ``[[faults]]`` table.
+        Name of the fault type in a scenario's ``[[fault]]`` table.
     """
 
     kind: ClassVar[str]

@@ -1,7 +1,7 @@
 """Fault specifications: what fails, how often and for how long.
 
 Each fault draws from its own random stream. Durations are strings such as "30d", "10m" or "1.5h", or numbers of
-seconds. `kind` is the fault's name in a scenario's ``[[faults]]`` table, and the fields are that table's keys.
+seconds. `kind` is the fault's name in a scenario's ``[[fault]]`` table, and the fields are that table's keys.
 All parameters are keyword-only, and invalid values raise InputError.
 """
 
