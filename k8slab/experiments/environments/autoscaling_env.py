@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.application.custom_controllers.context import Call
+from k8slab.application.custom_controllers.view import ClusterView
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.runtime.event_log import EventLog
 from k8slab.datasets import Cluster
@@ -23,6 +25,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.environments.contract import Agent, Reward, ask, checked_function, unit_box
 from k8slab.experiments.environments.simulated_env import Handoff, SimulatedEnvironment
 from k8slab.policies.source_code import lambda_safe_hash
+from k8slab.simulation.custom_controllers import ensure_components
 from k8slab.simulation.pod_autoscaling.horizontal import AutoscalerFlags, HorizontalAutoscaler, ThresholdAutoscaler
 from k8slab.simulation.runtime.world import Parts, World
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
@@ -33,7 +36,6 @@ if TYPE_CHECKING:
     from k8slab.application.custom_controllers.actions import ClusterActions
     from k8slab.application.custom_controllers.protocol import Controller
     from k8slab.application.custom_controllers.snapshots import WorkloadStatus
-    from k8slab.application.custom_controllers.view import ClusterView
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.simulation.distributions import Duration
 
@@ -248,6 +250,8 @@ class AutoscalingEnv(SimulatedEnvironment):
         world, web = self._world, self._world.controllers["agent"]._status
         if web is None:
             raise InputError(f"until={self.until!r} leaves no decision, because the store committed none")
+        if question is None:
+            web = self._final_status()
         self._last = observation, mask = question or self._last
         asked, self._proposals.replicas_asked = self._proposals.replicas_asked, None
         self._baseline = min(web.replicas if asked is None else asked, self._actions - 1)
@@ -264,3 +268,9 @@ class AutoscalingEnv(SimulatedEnvironment):
             "unserved_milli": unserved,
         }
         return observation.copy(), mask, -cost * periods / (self._actions - 1), info
+
+    def _final_status(self) -> WorkloadStatus:
+        """Return the Deployment at the end of the episode, which is later than the agent's last view of it."""
+        world = self._world
+        call = Call("agent", world.clock.now(), ensure_components(world, self._simulation.autoscalers))
+        return ClusterView(call, (), self.np_random).workload(self.autoscaler.deployment)

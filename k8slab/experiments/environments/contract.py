@@ -50,6 +50,12 @@ def checked_function(function: _Function, name: str) -> _Function:
     return function
 
 
+def check_render_mode(render_mode: object) -> None:
+    """Raise TypeError for any mode, so that Stable-Baselines3 retries without it."""
+    if render_mode is not None:
+        raise TypeError(f"render_mode={render_mode!r} is not supported; plot the result() of an episode instead")
+
+
 def ask(agent: Agent, observation: Any, mask: Mask) -> int:
     """Return an agent's action. Raises PluginError if the agent fails."""
     try:
@@ -67,9 +73,7 @@ class Environment(gymnasium.Env[Any, Any]):
     """An environment with discrete actions that renders nothing."""
 
     def __init__(self, actions: int, reward: Reward | None, render_mode: None) -> None:
-        if render_mode is not None:
-            # A TypeError, so that Stable-Baselines3 retries without the mode.
-            raise TypeError(f"render_mode={render_mode!r} is not supported; plot the result() of an episode instead")
+        check_render_mode(render_mode)
         self.action_space = spaces.Discrete(actions)
         self._actions = actions
         self._reward = None if reward is None else checked_function(reward, "reward")

@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 from gymnasium import spaces
 
+from k8slab.analysis.jobs import outcomes
 from k8slab.application.jobs.queue_policy import QueueLike, QueuePolicy, as_queue
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.selection import NO_JOB, Candidates, SelectingQueue
 from k8slab.datasets import Cluster, Workload, example_trace
-from k8slab.domain.arrays import Floats, Mask
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import milli_units
 from k8slab.domain.instants import SECOND_NS
@@ -231,12 +232,27 @@ class JobQueueEnv(SimulatedEnvironment):
         jobs, at_ns = table.jobs_of(pods[event_type == _BOUND]), at_ns[event_type == _BOUND]
         np.minimum.at(self._start_ns, jobs[jobs >= 0], at_ns[jobs >= 0])
         waits_ns = np.maximum(np.minimum(self._start_ns, now_ns) - table.submit_ns[: table.count], 0)
+        waits_ns[self._jobs_that_cannot_start(scheduler)] = 0
         # A reset has no reward, so the first step includes the waits before the first decision.
         total_s = 0.0 if self._is_reset else float(waits_ns.sum(dtype=np.float64)) / SECOND_NS
         previous_s, self._waited_s, self._is_reset = self._waited_s, total_s, False
         waited_s, observation = self._waited_s - previous_s, _blank(self.slots) if question is None else question[0]
         info = {"time_s": now_ns / SECOND_NS, "waited_s": waited_s, "waiting": len(scheduler.parts.tracker.waiting)}
         return observation, observation["action_mask"] > 0, -waited_s / 3600, info
+
+    def _jobs_that_cannot_start(self, scheduler: JobScheduler) -> Ints:
+        """Return the jobs that no action can start, as far as that is known yet. They have no wait time."""
+        has_not_started = self._start_ns == NEVER
+        if self._run is not None:
+            statuses = [outcomes.TOO_LARGE, outcomes.INCOMPLETE_GANG, outcomes.REJECTED]
+            if self._run.to_completion:  # in a run of fixed length, the parents may still be running
+                statuses.append(outcomes.BLOCKED)
+            return np.flatnonzero(has_not_started & np.isin(self._run.frames.job_outcomes.status, statuses))
+        parts = scheduler.parts
+        if self._world.has_node_autoscaler or parts.force:
+            return np.zeros(0, dtype=np.int64)
+        too_large = [job for job in parts.tracker.waiting if has_not_started[job] and not parts.model.fits_drained(job)]
+        return np.array(too_large, dtype=np.int64)
 
 
 def _ask_agent(agent: Agent, observation: Any, mask: Mask, baseline: int) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 from gymnasium import spaces
@@ -18,6 +18,7 @@ from k8slab.experiments.environments.contract import (
     Agent,
     Environment,
     Reward,
+    check_render_mode,
     checked_action,
     checked_function,
     episode_seed,
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
     from k8slab.experiments.scheduling.placement import Placement
     from k8slab.policies import Policy
+
+_NO_LIMIT: Final = 2**62
 
 
 class PlacementEnv(Environment):
@@ -141,8 +144,10 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
     ----------
     num_envs : int
         The number of copies. After ``reset(seed=s)``, copy k has the episodes of a single environment with seed s + k.
-    cluster, workload, policy, order, reward
+    cluster, workload, policy, order, reward, render_mode
         As for `PlacementEnv`. A custom reward is called once for each copy.
+    max_episode_steps : int, optional
+        The number of steps after which an episode is truncated, as by Gymnasium's `TimeLimit`.
     """
 
     metadata = {"autoreset_mode": AutoresetMode.NEXT_STEP}  # noqa: RUF012
@@ -156,8 +161,14 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         policy: str | Policy = "kube-default",
         order: str = "shuffled",
         reward: Reward | None = None,
+        render_mode: None = None,
+        max_episode_steps: int | None = None,
     ) -> None:
+        check_render_mode(render_mode)
         self.num_envs = check_integer(num_envs, "num_envs", 1)
+        self._max_steps = _NO_LIMIT
+        if max_episode_steps is not None and max_episode_steps != -1:  # -1 is no limit in gymnasium.make
+            self._max_steps = check_integer(max_episode_steps, "max_episode_steps", 1)
         task = PlacementTask(cluster, workload, policy, order)
         self.cluster, self.workload, self.resources = task.cluster, task.workload, task.observer.resources
         self._episodes = new_episodes(task, self.num_envs)
@@ -166,24 +177,54 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         self.single_action_space = spaces.Discrete(len(task.cluster))
         self.observation_space = batch_space(self.single_observation_space, self.num_envs)
         self.action_space = batch_space(self.single_action_space, self.num_envs)
-        self._rngs: list[np.random.Generator] = []
+        self._rngs: dict[int, np.random.Generator] = {}
+        self._steps = np.zeros(self.num_envs, dtype=np.int64)
         self._has_ended = np.zeros(self.num_envs, dtype=np.bool_)
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        # A pickle of release 0.2.0 has no step limit, and a list of generators.
+        vars(self).update({"_max_steps": _NO_LIMIT, "_steps": np.zeros(attributes["num_envs"], np.int64)} | attributes)
+        if isinstance(attributes["_rngs"], list):
+            self._rngs = dict(enumerate(attributes["_rngs"]))
 
     def reset(
         self, *, seed: int | Sequence[int | None] | None = None, options: dict[str, Any] | None = None
     ) -> tuple[Any, dict[str, Any]]:
-        """Start an episode in each copy. `seed` may also list the seed of each."""
+        """Start an episode in each copy, or in those that ``options={"reset_mask": bool[K]}`` selects.
+
+        `seed` may also list the seed of each copy.
+        """
         count = self.num_envs
         seeds = list(seed) if isinstance(seed, Sequence) else [None if seed is None else seed + k for k in range(count)]
         if len(seeds) != count:
             raise InputError(f"got {len(seeds)} seeds; expected one for each of the {count} copies")
-        old = self._rngs
-        self._rngs = [old[k] if old and own is None else seeding.np_random(own)[0] for k, own in enumerate(seeds)]
-        used = [episode_seed(own, rng, options) for own, rng in zip(seeds, self._rngs, strict=True)]
-        for k, own in enumerate(used):
-            self._episodes.reset(k, own)
-        self._has_ended[:] = False
-        return self._observe(), {"seed": np.array(used), "_seed": np.ones(count, dtype=np.bool_)}
+        options = dict(options or {})
+        selected = self._checked_reset_mask(options.pop("reset_mask", None))
+        used = np.zeros(count, dtype=np.int64)
+        for k in np.flatnonzero(selected).tolist():
+            is_seeded = seeds[k] is None and k in self._rngs
+            rng = self._rngs[k] if is_seeded else seeding.np_random(seeds[k])[0]
+            used[k] = episode_seed(seeds[k], rng, options)
+            self._start_episode(k, used.item(k))
+            self._rngs[k] = rng
+        return self._observe(), {"seed": used, "_seed": selected}
+
+    def _checked_reset_mask(self, mask: Any) -> Mask:
+        if mask is None:
+            return np.ones(self.num_envs, dtype=np.bool_)
+        selected = np.array(mask)
+        if selected.shape != (self.num_envs,) or selected.dtype != np.bool_ or not selected.any():
+            raise InputError(
+                f"reset_mask is {mask!r}; expected {self.num_envs} booleans, of which one or more are True"
+            )
+        if not self._rngs and not selected.all():
+            raise StateConflict("the first reset must start every copy; call reset() without reset_mask")
+        return selected
+
+    def _start_episode(self, k: int, seed: int) -> None:
+        self._episodes.reset(k, seed)
+        self._steps[k] = 0
+        self._has_ended[k] = False
 
     def step(self, actions: Any) -> tuple[Any, Any, Any, Any, dict[str, Any]]:
         """Bind the pod of each copy to a node. If the node is masked, the pod stays unscheduled."""
@@ -191,8 +232,11 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
             raise StateConflict(NOT_RUNNING)
         episodes, stepped = self._episodes, ~self._has_ended
         episodes.step(self._checked(actions))
+        self._steps += 1
         for k in self._has_ended.nonzero()[0].tolist():
-            episodes.reset(k, episode_seed(None, self._rngs[k], None))
+            # A truncated episode has placed one more pod, which does not count.
+            episodes.pods[k] = episodes.nodes[k] = -1
+            self._start_episode(k, episode_seed(None, self._rngs[k], None))
         pods, nodes, observation = episodes.pods.copy(), episodes.nodes.copy(), self._observe()
         info = {"pod": pods, "node": nodes, "invalid_action": (nodes < 0) & (pods >= 0)}
         rewards = episodes.task.gain[pods] * (nodes >= 0)
@@ -200,9 +244,11 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
             for k in stepped.nonzero()[0].tolist():
                 own = {key: value[k] for key, value in observation.items()}
                 rewards[k] = self._reward(own, {key: value.item(k) for key, value in info.items()})
-        self._has_ended = (episodes.position == episodes.length) & stepped
+        terminated = (episodes.position == episodes.length) & stepped
+        truncated = self._steps >= self._max_steps
+        self._has_ended = terminated | truncated
         info |= {"_pod": stepped, "_node": stepped, "_invalid_action": stepped}
-        return observation, rewards, self._has_ended.copy(), np.zeros(self.num_envs, dtype=np.bool_), info
+        return observation, rewards, terminated, truncated, info
 
     def _checked(self, actions: Any) -> Ints:
         given, nodes = np.asarray(actions), len(self.cluster)

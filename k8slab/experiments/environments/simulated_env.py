@@ -141,12 +141,12 @@ class SimulatedEnvironment(Environment):
         self._is_running = False
         if self._question is not None:
             self._question = self._handoff.answer(number)
+        if self._question is None:
+            self._run = Run(self._simulation, self._world, np.nan, to_completion=self._until_ns is None)
         observation, self._mask, reward, info = self._observe(self._question)
         info["invalid_action"] = is_invalid
         reward = reward if self._reward is None else self._reward(observation, info)
-        self._is_running, to_completion = self._question is not None, self._until_ns is None
-        if not self._is_running:
-            self._run = Run(self._simulation, self._world, np.nan, to_completion=to_completion)
+        self._is_running = self._question is not None
         # With faults or autoscalers, a run to completion has a time limit too.
         is_over, at_limit = not self._is_running, self._world.clock.now() >= self._world.until_ns
         return observation, float(reward), is_over and not at_limit, is_over and at_limit, info

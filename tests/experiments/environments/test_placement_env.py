@@ -150,3 +150,22 @@ def test_agent_observes_gpus_that_another_cluster_names_differently():
     other = Cluster.from_frame({"node": [*"ab"], "cpu": 8, "memory": "8Gi", "nvidia.com/gpu": [4, 2]})
     k8slab.schedule(other, Workload.from_frame({"pod": ["p"], "cpu": 1, "memory": "1Gi", "nvidia.com/gpu": 1}), policy)
     assert seen == [(0.25, [1.0, 0.5])]
+
+
+@pytest.mark.parametrize("limit", [3, 6, None])
+def test_vector_environment_truncates_and_resets_some_copies_as_gymnasium_does(limit):
+    arguments = {"cluster": Cluster.synthetic(2), "workload": Workload.synthetic(6), "render_mode": None}
+    modes = ("vector_entry_point", "sync")
+    envs = [gymnasium.make_vec("k8slab/Placement-v0", 3, mode, max_episode_steps=limit, **arguments) for mode in modes]
+    with pytest.raises(StateConflict, match="first reset"):
+        envs[0].reset(options={"reset_mask": np.array([True, False, True])})
+    for env in envs:
+        env.reset(seed=4)
+    for step in range(16):
+        if step in (2, 7):
+            native, standard = (env.reset(options={"reset_mask": np.array([step == 2, True, False])}) for env in envs)
+            assert data_equivalence(native, standard)
+        native, standard = (env.step(np.array([0, 1, step % 2]))[:4] for env in envs)
+        assert data_equivalence(native, standard)
+    with pytest.raises(InputError, match="expected 3 booleans"):
+        envs[0].reset(options={"reset_mask": np.array([0, 1, 2])})

@@ -180,3 +180,27 @@ def test_inexact_autoscaling_baseline_warns(cause):
     with pytest.warns(InputWarning, match="the baseline differs"):
         env.baseline_action()
     env.close()
+
+
+@pytest.mark.parametrize("parents", [None, [None, None, "b", None]])
+def test_jobs_that_can_never_start_do_not_count_as_waiting(parents):
+    table = {"job": [*"abcd"], "submit": [0, 10, 20, 30], "duration": 3630, "gpus": [4, 64, 0, 2], "cpu": 1}
+    trace = k8slab.datasets.load_trace(pd.DataFrame(table).assign(depends_on=parents))
+    cluster, workload = trace.pool(gpus=4)
+    env = make("JobQueue", cluster=cluster, workload=workload, queue="easy")
+    _, rewards, _ = play(env, seed=0)
+    assert sum(rewards) == pytest.approx(-1)  # d waits an hour for a
+    assert env.result().frames.jobs["wait_s"].sum() == 3600
+    if parents is None:  # a job that is too large is not charged and then refunded
+        assert max(rewards) <= 0
+
+
+@pytest.mark.parametrize(("action", "ready", "cost"), [(1, 1, 1 + 10 * 7), (50, 50, 50)])
+def test_last_period_is_measured_after_the_last_action(action, ready, cost):
+    web = sim.Deployment("web", {"cpu": 1}, replicas=8, startup="10s", load=sim.Load(cpu=8))
+    env = make("Autoscaling", workload=web, until="2m50s")
+    env.reset(seed=0)
+    env.step(8)
+    _, reward, _, truncated, info = env.step(action)
+    assert (truncated, info["replicas"], info["ready"]) == (True, action, ready)
+    assert reward == pytest.approx(-cost / 50 * 50 / 60)
