@@ -20,6 +20,13 @@ from k8slab.datasets.kubernetes.kinds.custom import (
     read_entry,
 )
 from k8slab.datasets.kubernetes.kinds.field_checks import check_fields
+from k8slab.datasets.kubernetes.kinds.kind_table import (
+    api_group,
+    configured_component,
+    has_no_effect,
+    is_admission_kind,
+    may_affect_pods,
+)
 from k8slab.datasets.kubernetes.kinds.merging import as_manifest, merge_manifest, merged
 from k8slab.datasets.kubernetes.pods import owner_of, started_ns
 from k8slab.datasets.kubernetes.report import Report
@@ -50,6 +57,7 @@ API_VERSIONS: Final = {
     "DaemonSet": "apps/v1",
     "Job": "batch/v1",
     "HorizontalPodAutoscaler": "autoscaling/v2",
+    "VerticalPodAutoscaler": "autoscaling.k8s.io/v1",
     "PodDisruptionBudget": "policy/v1",
     "PriorityClass": "scheduling.k8s.io/v1",
     "RuntimeClass": "node.k8s.io/v1",
@@ -75,6 +83,7 @@ API_VERSIONS: Final = {
 _EARLIER_VERSIONS: Final = {
     "apps/v1": ("apps/v1beta1", "apps/v1beta2", "extensions/v1beta1"),
     "autoscaling/v2": ("autoscaling/v1", "autoscaling/v2beta1", "autoscaling/v2beta2"),
+    "autoscaling.k8s.io/v1": ("autoscaling.k8s.io/v1beta2",),
     "karpenter.sh/v1": ("karpenter.sh/v1beta1",),
     "node.k8s.io/v1": ("node.k8s.io/v1beta1",),
     "resource.k8s.io/v1": ("resource.k8s.io/v1alpha3", "resource.k8s.io/v1beta1", "resource.k8s.io/v1beta2"),
@@ -89,20 +98,6 @@ _EARLIER_VERSIONS: Final = {
     ),
     "storage.k8s.io/v1": ("storage.k8s.io/v1beta1",),
 }
-# Built-in kinds that create no pods.
-_UNUSED_KINDS: Final = frozenset({
-    "APIService", "ClusterRole", "ClusterRoleBinding", "ConfigMap", "ControllerRevision", "CustomResourceDefinition",
-    "EndpointSlice", "Endpoints", "Event", "Ingress", "IngressClass", "Lease", "NetworkPolicy", "Role", "RoleBinding",
-    "Secret", "ServiceAccount", "ValidatingWebhookConfiguration", "FlowSchema", "PriorityLevelConfiguration",
-    "PodTemplate", "ServiceCIDR", "VolumeAttributesClass", "VolumeSnapshotClass",
-})  # fmt: skip
-_ADMISSION_KINDS: Final = (
-    "MutatingWebhookConfiguration",
-    "MutatingAdmissionPolicy",
-    "MutatingAdmissionPolicyBinding",
-    "ValidatingAdmissionPolicy",
-    "ValidatingAdmissionPolicyBinding",
-)
 # Kueue's objects are kept apart from the others, because its kind Workload also exists in scheduling.k8s.io.
 KUEUE_KINDS: Final = (
     "ResourceFlavor", "Cohort", "ClusterQueue", "LocalQueue", "WorkloadPriorityClass", "Configuration", "Workload",
@@ -148,7 +143,7 @@ class Dump:
         """Return a dump with the same objects and report, which can be changed without changing this one."""
         other = Dump()
         other.others, other.report = self.others.copy(), deepcopy(self.report)
-        other._objects = {kind: dict(objects) for kind, objects in self._objects.items()}
+        other._objects |= {kind: dict(objects) for kind, objects in self._objects.items()}
         other._names, other._numbers = list(self._names), count(next(self._numbers))
         other._snapshot_ns, other._kueue = self._snapshot_ns, dict(self._kueue)
         other._custom_kinds, other._unknown_kinds = self._custom_kinds, self._unknown_kinds
@@ -221,7 +216,7 @@ class Dump:
 
     def of(self, kind: str) -> list[ApiObject]:
         """Return the objects of one kind, in input order."""
-        return list(self._objects[kind].values())
+        return list(self._objects.get(kind, {}).values())
 
     def get(self, kind: str, full_name: str) -> ApiObject | None:
         """Return the object of a kind and a name (namespace/name), if there is one."""
@@ -243,6 +238,8 @@ class Dump:
 
     def _add(self, obj: ApiObject) -> None:
         check_fields(obj, self.report)
+        if obj.kind == "VerticalPodAutoscaler":
+            self.report.add("vertical-autoscaler", obj.full_name)
         self._merge(obj)
 
     def _define_kind(self, definition: ApiObject) -> None:
@@ -258,10 +255,12 @@ class Dump:
         if kueue_object := _as_kueue_object(obj, api_version):
             self._add_kueue_object(kueue_object)
             name = kueue_object.kind
-        elif name in _UNUSED_KINDS or (entry is not None and not entry["pods"]):
+        elif obj.kind == "ConfigMap" and (component := configured_component(obj)):
+            self.report.add("component-settings", f"{obj.metadata.get('name')} ({component})")
+        elif is_admission_kind(obj.kind, api_version):
+            self.report.add("admission-kind" if may_affect_pods(obj, self._modeled_groups()) else "unused-kind", name)
+        elif has_no_effect(obj.kind, api_version) or (entry is not None and not entry["pods"]):
             self.report.add("unused-kind", name)
-        elif name in _ADMISSION_KINDS:
-            self.report.add("admission-kind", name)
         elif entry is None or obj.is_live:  # The pods of a live object are in the dump.
             metadata = obj.content.get("metadata")
             if entry is None and isinstance(metadata, Mapping) and not metadata.get("uid"):
@@ -270,6 +269,11 @@ class Dump:
         elif self._expand(_named(obj), entry):
             return
         self.others[name] += 1
+
+    def _modeled_groups(self) -> set[str]:
+        """Return the API groups of the kinds that are read or expanded."""
+        groups = {"kueue.x-k8s.io", *map(api_group, API_VERSIONS.values())}
+        return groups | {name.partition(".")[2] for name, entry in self._custom_kinds.items() if entry["pods"]}
 
     def _add_kueue_object(self, obj: ApiObject) -> None:
         old = self._kueue.get((obj.kind, obj.full_name))

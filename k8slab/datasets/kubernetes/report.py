@@ -54,7 +54,23 @@ _MESSAGES: Final = {
     "cron-job": ("CronJob", "Evaluated one run of {0}, all at the same time: {1}."),
     "absent-reference": ("workload", "Neither the dump nor the policy has the class or scheduler of {0}: {1}."),
     "new-namespace": ("workload", "Assumed that the namespace of {0} is created, without quotas or defaults: {1}."),
-    "foreign-scheduler": ("workload", "Used the policy instead of the scheduler of {0}: {1}."),
+    "unsimulated-change": ("applied object", "The effect of {0} is not evaluated: {1}."),
+    "component-settings": ("ConfigMap", "Skipped {0} with the settings of a component that acts on pods: {1}."),
+    "other-queue": (
+        "workload", "A queue or a scheduler that is not simulated decides whether and where the pods of {0} run: {1}."
+    ),
+    "webhook-setting": ("workload", "Admission changes the pods of {0} in a way that no running pod shows: {1}."),
+    "pod-security": (
+        "workload", "Unless they are exempt, Pod Security admission rejects the new pods of {0}: {1}."
+    ),
+    "resized": (
+        "workload", "Something changes the requests of the pods of {0}, so new pods differ from the template: {1}."
+    ),
+    "resized-replacement": ("workload", "The new pods of {0} get other requests than their template has: {1}."),
+    "vertical-autoscaler": (
+        "VerticalPodAutoscaler", "Only what-if questions and simulations give new pods the recommendations of {0}, "
+        "and no pod is evicted to resize it: {1}."
+    ),
     "other-scheduler": ("pod", "Skipped {0} of other schedulers: {1}."),
     "rejected": ("pod", "Skipped {0} that the API server would reject: {1}."),
     "gated": ("pod", "Skipped {0} with scheduling gates: {1}."),
@@ -138,6 +154,8 @@ _MAX_DETAILS_BY_CODE: Final = dict.fromkeys(
         "unmodeled-field",
         "unexpanded",
         "refused-manifest",
+        "unsimulated-change",
+        "other-queue",
         "other-scheduler",
         "immovable",
     ),

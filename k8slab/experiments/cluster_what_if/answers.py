@@ -14,7 +14,7 @@ import pandas as pd
 from k8slab.application.workloads.rollouts import STUCK
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
-from k8slab.experiments.cluster_what_if import outcomes
+from k8slab.experiments.cluster_what_if import caveats, outcomes
 from k8slab.experiments.cluster_what_if.kueue import ADMITTED, decisions_table, describe_decisions
 from k8slab.experiments.cluster_what_if.rollouts import as_table, describe_rollouts
 from k8slab.files.output import write_text
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 FORMAT_VERSION: Final = 1
-NO_BUDGETS: Final = Notice("no-budgets", "The dump has no PodDisruptionBudget, so none limits the drain.")
-ONE_ORDER: Final = Notice("one-order", "Only one order of placing the pods was simulated; another seed tries another.")
 _MAX_HTML_ROWS: Final = 20
 _MAX_NAMED: Final = 5
 # Outcome -> the predicate for one pod and for several.
@@ -119,7 +117,7 @@ class Answer(ABC):
 
     def _caveats(self) -> list[str]:
         """Return the sentences that limit the answer."""
-        sentences = [notice.message for notice in self.notices if notice in (NO_BUDGETS, ONE_ORDER)]
+        sentences = [notice.message for notice in caveats.among(self.notices)]
         if self.unevaluated:
             sentences += ["The change is not confirmed as safe.", *map(str, self.unevaluated)]
         return sentences

@@ -63,6 +63,11 @@ class Change:
             raise InputError("uncordon applies between the drains of single nodes; also set one_by_one")
 
     @property
+    def is_empty(self) -> bool:
+        """Whether nothing changes."""
+        return not (self.drain or self.lose_zone or self.edits_objects)
+
+    @property
     def edits_objects(self) -> bool:
         """Whether the change adds or replaces objects."""
         return bool(self.add_nodes) or self._edits_existing_objects

@@ -17,8 +17,9 @@ from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if import argo
-from k8slab.experiments.cluster_what_if.manifest_checks import check_new_pods, refusal
-from k8slab.experiments.cluster_what_if.object_quotas import check_object_quotas
+from k8slab.experiments.cluster_what_if.checks.applied_objects import check_manifest, check_update
+from k8slab.experiments.cluster_what_if.checks.object_quotas import check_object_quotas
+from k8slab.experiments.cluster_what_if.checks.workloads import check_new_pods, refusal
 from k8slab.units import joined
 
 _INT32: Final = 2**31 - 1
@@ -57,6 +58,7 @@ def apply_manifests(dump: Dump, source: Source, namespace: str | None, scheduler
     applied = [obj for kind in API_VERSIONS for obj in dump.of(kind) if obj is not before.get(kind, obj.full_name)]
     pods = []
     for obj in applied:
+        check_update(obj, before, dump.report)
         if obj.kind in _RESTARTABLE and obj.previous is None and (old := before.get(obj.kind, obj.full_name)):
             dump.put(obj := replace(obj, previous=old))  # A dump that was written by hand has no uids.
         if reason := refusal(obj):
@@ -135,6 +137,7 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     is_workload = item.kind in CONTROLLER_KINDS or item.kind not in API_VERSIONS
     content = as_manifest(item.content) if is_workload else dict(item.content)
     content["metadata"] = {**(content.get("metadata") or {}), "namespace": namespace}
+    check_manifest(item, replace(obj, content=content), dump.report)
     is_batch = item.api_version.partition("/")[0] in ("", "batch")
     if QUEUE_LABEL in obj.labels and item.kind == "JobSet" and item.api_version.startswith("jobset.x-k8s.io/"):
         content["spec"] = {**obj.spec.content, "suspend": False}  # Kueue decides.

@@ -123,11 +123,11 @@ class Comparison:
         outcomes += [*self._without_replacement(departed), *self._rejected_pods(), *self._never_deleted()]
         return sorted(outcomes, key=lambda item: (OUTCOMES.index(item.outcome), item.workload, item.pod))
 
-    def placed_rows(self, outcomes: list[Outcome]) -> list[int]:
-        """Return the rows of the pods that run on a node because of the change."""
-        names = {item.replacement or item.pod for item in outcomes if item.to_node}
+    def created_pods(self, outcomes: list[Outcome]) -> list[Pod]:
+        """Return the pods that the change creates or schedules, whether or not they get a node."""
+        names = {item.replacement or item.pod for item in outcomes if item.to_node or item.outcome == PENDING}
         names |= self.pods_after.keys() - self.pods_before.keys()
-        return [pod.row for pod in self.pods_after.values() if pod.node and pod.name in names]
+        return [pod for pod in self.pods_after.values() if pod.name in names]
 
     def _is_affected(self, old: Pod, new: Pod) -> bool:
         if (old.status, new.status) != (RUNNING, RUNNING):

@@ -14,8 +14,10 @@ import numpy as np
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.workloads.pods import MIN_STEP_NS
 from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import PodColumns
 from k8slab.domain.health.node_lifecycle.zones import EvictionRates, zone_key
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.experiments.cluster_what_if.attachments import Attachments
@@ -29,6 +31,7 @@ from k8slab.simulation.health.faults import ListedFailures
 from k8slab.simulation.health.specs import Health
 from k8slab.simulation.runtime.assembly import assemble
 from k8slab.simulation.runtime.world import World
+from k8slab.units import counted
 
 # Longer than any run, so that no Job finishes and no node recovers.
 FOREVER: Final = "30d"
@@ -80,7 +83,8 @@ class SteadyState:
     def pending_reasons(self, rows: Sequence[int]) -> list[str]:
         """Return the scheduler's or the volume's event for each of these pending pods."""
         state = self.world.state
-        nodes, pods = state.node_columns(), state.pod_columns(np.array(rows, dtype=np.int64))
+        nodes = state.node_columns()
+        pods = state.pod_columns(np.array(rows, dtype=np.int64))
         snapshots: dict[int, SchedulingSnapshot] = {}
         messages: dict[object, str] = {}
         reasons = []
@@ -88,17 +92,56 @@ class SteadyState:
             if row in self.unattached:
                 reasons.append(self.unattached[row])
                 continue
-            owner, spec = int(state.pod_owner[row]), pods.specs.codes[index]
-            # The replicas of a Deployment fail for the same reason. Those of a StatefulSet have their own volumes.
-            shared = owner >= 0 and self.world.workloads.spec(owner).kind != "StatefulSet"
-            key = (owner, spec, pods.requests[index].tobytes()) if shared else row
+            key = self._reason_key(row, pods, index)
             if key not in messages:
                 profile = self.world.policy.for_pod(pods, index)
                 if id(profile) not in snapshots:
                     snapshots[id(profile)] = profile.snapshot(nodes, pods)
-                messages[key] = profile.evaluate_snapshot(snapshots[id(profile)], index).message()
+                evaluation = profile.evaluate_snapshot(snapshots[id(profile)], index)
+                is_held_by_gang = evaluation.chosen >= 0 and _label(pods, GANG, index)
+                messages[key] = self._gang_reason(pods, index) if is_held_by_gang else evaluation.message()
             reasons.append(messages[key])
         return reasons
+
+    def _reason_key(self, row: int, pods: PodColumns, index: int) -> object:
+        """Return a value that pods share if they are pending for the same reason."""
+        owner = int(self.world.state.pod_owner[row])
+        # The replicas of a Deployment fail for the same reason. Those of a StatefulSet have their own volumes.
+        if owner < 0 or self.world.workloads.spec(owner).kind == "StatefulSet":
+            return row
+        return owner, pods.specs.codes[index], pods.requests[index].tobytes()
+
+    def _gang_reason(self, pods: PodColumns, index: int) -> str:
+        """Return why a pod that fits by itself is pending: too few pods of its gang exist, or fit together."""
+        state = self.world.state
+        name = _label(pods, GANG, index)
+        alive = np.flatnonzero(state.pod_alive)
+        columns = state.pod_columns(alive)
+        is_member = [
+            _label(columns, GANG, other) == name and columns.namespaces[other] == pods.namespaces[index]
+            for other in range(len(alive))
+        ]
+        members = alive[np.array(is_member, dtype=np.bool_)]
+        needed = int(_label(pods, MIN_COUNT_LABEL, index) or len(members))
+        start = f"Pod group {name} needs a minimum of {counted(needed, 'pod')} at once"
+        if len(members) < needed:
+            return f"{start}, but has only {len(members):,}."
+        waiting = state.pod_columns(members[state.pod_node[members] < 0])
+        profile = self.world.policy.for_pod(pods, index)
+        snapshot = profile.snapshot(state.node_columns(), waiting)
+        for number in range(len(waiting)):
+            evaluation = profile.evaluate_snapshot(snapshot, number)
+            if evaluation.chosen < 0:
+                fitting = len(members) - len(waiting) + number
+                return f"{start}, but there is room for {fitting:,}. For the next one, {evaluation.message()}"
+            snapshot.assume(number, evaluation.chosen)
+        if key := _label(pods, TOPOLOGY_KEY, index):
+            return f"{start}, and they do not fit in one domain of {key}."
+        return f"{start}, and they were not placed together."
+
+
+def _label(pods: PodColumns, key: str, index: int) -> str:
+    return (pods.labels[key][index] or "") if key in pods.labels else ""
 
 
 def run_to_steady_state(

@@ -14,10 +14,12 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.pods import PodReader, node_of
 from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import PLAIN, PodSpec
+from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, with_recommendation, with_running_requests
 
 _PER_POD_LABELS: Final = (POD_NAME_LABEL, POD_INDEX_LABEL, "batch.kubernetes.io/job-completion-index")
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
-_CONTAINER_LISTS: Final = ("containers", "initContainers")
+# The fields that a webhook may add as a whole.
+_ADDED_FIELDS: Final = ("affinity", "topologySpreadConstraints", "runtimeClassName")
 
 
 class NextPod(NamedTuple):
@@ -25,11 +27,13 @@ class NextPod(NamedTuple):
 
     rejection : why admission rejects it; "" if it does not
     injected  : the names of its containers that come from an admission webhook
+    resized   : where its requests come from; "" if from the template
     """
 
     pod: ApiObject
     rejection: str = ""
     injected: tuple[str, ...] = ()
+    resized: str = ""
 
 
 def newest(pods: list[ApiObject]) -> ApiObject | None:
@@ -43,32 +47,61 @@ def created_at(obj: ApiObject) -> str:
 
 
 def next_pod(
-    template: ApiObject, model: ApiObject | None, model_template: ApiObject | None, admission: Admission
+    template: ApiObject,
+    model: ApiObject | None,
+    model_template: ApiObject | None,
+    admission: Admission,
+    autoscaler: ApiObject | None = None,
 ) -> NextPod:
     """Return the next pod of a template.
 
-    `model` is an existing pod of the workload, which shows what admission webhooks add. `model_template` is the
-    template that it was created from, if that is known.
+    model          : an existing pod of the workload, which shows what admission webhooks do
+    model_template : the template that it was created from, if that is known
+    autoscaler     : the VerticalPodAutoscaler of the workload
     """
-    pod, names = template, tuple[str, ...]()
-    if model is not None:
-        injected = _injected(model, model_template, template)
-        names = tuple(container.text("name") for key in _CONTAINER_LISTS for container in injected[key])
-        # The requests of an existing pod may come from a LimitRange that has changed since.
-        is_up_to_date = model.controller is not None or not admission.has_limit_ranges(template.namespace)
-        if is_up_to_date and model_template is template and templates.matches_template(model, template):
-            return NextPod(copy_of(model, template), "", names)
-        pod = _with_additions(template, model, model_template, admission)
-        spec = {key: [item.content for item in (*pod.spec.items(key), *injected[key])] for key in _CONTAINER_LISTS}
-        pod = replace(pod, content={**pod.content, "spec": {**pod.spec.content, **spec}})
-    if model is not None and model_template is template:
+    if model is None:
+        result = _admitted(NextPod(template), admission)
+    else:
+        result = _like_model(template, model, model_template, admission)
+    if autoscaler is None or result.rejection:
+        return result
+    # Webhooks run after the LimitRanger plugin has filled in the defaults.
+    recommended = with_recommendation(result.pod, autoscaler)
+    if recommended is result.pod:
+        return result
+    return result._replace(pod=recommended, resized=f"the recommendation of VerticalPodAutoscaler {autoscaler.name}")
+
+
+def _like_model(
+    template: ApiObject, model: ApiObject, model_template: ApiObject | None, admission: Admission
+) -> NextPod:
+    injected = _injected(model, model_template, template)
+    names = tuple(container.text("name") for key in CONTAINER_LISTS for container in injected[key])
+    has_defaults = admission.has_limit_ranges(template.namespace)
+    # The requests of an existing pod may come from a LimitRange that has changed since.
+    is_up_to_date = model.controller is not None or not has_defaults
+    if is_up_to_date and model_template is template and templates.matches_template(model, template):
+        return NextPod(copy_of(model, template), injected=names)
+    pod = _with_additions(template, model, model_template, admission)
+    resized = ""
+    if model_template is not None:
+        mutated = with_running_requests(pod, model, model_template, has_defaults)
+        resized = "" if mutated is pod else "the requests of its running pods"
+        pod = mutated
+    spec = {key: [item.content for item in (*pod.spec.items(key), *injected[key])] for key in CONTAINER_LISTS}
+    pod = replace(pod, content={**pod.content, "spec": {**pod.spec.content, **spec}})
+    if model_template is template:
         # Default topology spreading needs a ReplicaSet.
         labels: dict[str, str] = {key: model.labels[key] for key in HASH_LABELS if key in model.labels}
         owners = model.metadata.get("ownerReferences") or pod.metadata.get("ownerReferences")
         pod = templates.with_metadata(pod, labels, ownerReferences=owners)
-    if reason := admission.rejection(pod):
-        return NextPod(pod, reason, names)
-    return NextPod(next(admission.admit([pod])), "", names)
+    return _admitted(NextPod(pod, injected=names, resized=resized), admission)
+
+
+def _admitted(next_one: NextPod, admission: Admission) -> NextPod:
+    if reason := admission.rejection(next_one.pod):
+        return next_one._replace(rejection=reason)
+    return next_one._replace(pod=next(admission.admit([next_one.pod])))
 
 
 def _injected(model: ApiObject, model_template: ApiObject | None, template: ApiObject) -> dict[str, list[Fields]]:
@@ -79,19 +112,19 @@ def _injected(model: ApiObject, model_template: ApiObject | None, template: ApiO
         str(key).endswith("inject") and str(value).lower() in ("false", "disabled") for key, value in settings.items()
     )
     if turned_off or not own & _container_names(model):
-        return {key: [] for key in _CONTAINER_LISTS}
+        return {key: [] for key in CONTAINER_LISTS}
     known = own | _container_names(template)
-    return {key: [item for item in model.spec.items(key) if item.text("name") not in known] for key in _CONTAINER_LISTS}
+    return {key: [item for item in model.spec.items(key) if item.text("name") not in known] for key in CONTAINER_LISTS}
 
 
 def _container_names(pod: ApiObject) -> set[str]:
-    return {container.text("name") for key in _CONTAINER_LISTS for container in pod.spec.items(key)}
+    return {container.text("name") for key in CONTAINER_LISTS for container in pod.spec.items(key)}
 
 
 def _with_additions(
     template: ApiObject, model: ApiObject, earlier: ApiObject | None, admission: Admission
 ) -> ApiObject:
-    """Give a template the labels, node selectors, tolerations and default requests that admission gave to a pod."""
+    """Give a template the labels, scheduling constraints and default requests that admission gave to a pod."""
     if earlier is None or earlier.spec.get("runtimeClassName") != template.spec.get("runtimeClassName"):
         return template
 
@@ -99,6 +132,11 @@ def _with_additions(
         return {key: value for key, value in (of_pod or {}).items() if key not in (of_earlier or {})}
 
     spec = dict(template.spec.content)
+    is_daemon = template.controller is not None and template.controller.kind == "DaemonSet"
+    for key in _ADDED_FIELDS:
+        is_own = key == "affinity" and is_daemon  # The controller pins each daemon pod to its node.
+        if model.spec.get(key) and not (earlier.spec.get(key) or template.spec.get(key) or is_own):
+            spec[key] = model.spec.get(key)
     if selector := added(model.spec.pairs("nodeSelector"), earlier.spec.pairs("nodeSelector")):
         spec["nodeSelector"] = {**selector, **(template.spec.pairs("nodeSelector") or {})}
     tolerated = {entry.text("key") for pod in (earlier, template) for entry in pod.spec.items("tolerations")}

@@ -11,6 +11,7 @@ from k8slab.application.workloads.rollouts import Rollout
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS, REVISION_HASH, TEMPLATE_HASH, pods_by_controller
 from k8slab.datasets.kubernetes.pods import PodReader, is_finished
 from k8slab.datasets.kubernetes.replicas import (
@@ -27,6 +28,7 @@ from k8slab.datasets.kubernetes.templates import owner_references, same_template
 from k8slab.domain.resources import PODS, unit_of
 from k8slab.domain.taints import toleration_text
 from k8slab.simulation.adoption.jobs import job_fields
+from k8slab.simulation.adoption.mutations import only_recommends
 from k8slab.simulation.adoption.pod_templates import NextPod, as_workload, constraints_of, copy_of, newest, next_pod
 from k8slab.simulation.adoption.revisions import ROLLING_KINDS, Revision, RevisionFinder, read_strategy
 from k8slab.simulation.distributions import Distribution, Duration
@@ -53,6 +55,7 @@ class AdoptedWorkload(NamedTuple):
     revisions : during a rollout, the revision of each pod by name
     inputs    : everything that it was converted from; objects compare by identity
     injected  : what admission adds to its pods
+    resized   : where the requests of its new pods come from; "" if from the template
     """
 
     controller: ApiObject
@@ -61,6 +64,7 @@ class AdoptedWorkload(NamedTuple):
     revisions: dict[str, str]
     inputs: tuple[object, ...] = ()
     injected: tuple[str, ...] = ()
+    resized: str = ""
 
 
 def adopt_workloads(
@@ -97,6 +101,8 @@ def adopt_workloads(
             item = converter.convert(name, controller, owned, created[controller])._replace(inputs=inputs)
         if item.injected:
             dump.report.add("injected", f"{controller.title} ({', '.join(item.injected)})")
+        if item.resized:
+            dump.report.add("resized", f"{controller.title} ({item.resized})")
         adopted[name] = item
     return list(adopted.values())
 
@@ -116,6 +122,11 @@ class _Converter:
         for item in dump.of("HorizontalPodAutoscaler"):
             target = item.spec.inside("scaleTargetRef")
             self._autoscalers[target.text("kind"), item.namespace, target.text("name")] = item
+        self._vertical_autoscalers = {}
+        for item in dump.of("VerticalPodAutoscaler"):
+            target = item.spec.inside("targetRef")
+            if not only_recommends(item):
+                self._vertical_autoscalers[target.text("kind"), item.namespace, target.text("name")] = item
         shared = [dump.of(kind) for kind in API_VERSIONS if kind not in _LOCAL_KINDS]
         self._shared_inputs = self._now_ns, job_duration, job_deadlines, shared
 
@@ -140,18 +151,19 @@ class _Converter:
             fields["rejection"] = fields["rejection"] or REPLICA_FAILURE
         if controller.kind not in ("StatefulSet", "DaemonSet") and len(unfinished) > 1:
             fields["by_age"] = tuple(pod.full_name for pod in youngest_first(unfinished, self._now_ns))
-        part, injected = self._part(name, controller, owned, fields), tuple(pod.injected)
+        part = self._part(name, controller, owned, fields)
+        adopted = AdoptedWorkload(controller, part, unfinished, {}, injected=pod.injected, resized=pod.resized)
         if not unfinished and (first := self._without_pods(name, controller)) is not None:
-            return AdoptedWorkload(controller, replace(part, earlier=(first,)), [], {}, injected=injected)
+            return adopted._replace(part=replace(part, earlier=(first,)))
         if not is_rollout:
-            return AdoptedWorkload(controller, part, unfinished, {}, injected=injected)
+            return adopted
         old_pods = {item.name: self._next_pod(controller, item, item, [], True) for item in old}
         earlier = tuple(
             replace(part, **_template_fields(pod, self._reader), revision=key) for key, pod in old_pods.items()
         )
         part = replace(part, revision=current.name, earlier=earlier, rollout=_rollout(controller, old, current))
         revisions = {pod.full_name: item.name for item in (*old, current) for pod in item.pods}
-        return AdoptedWorkload(controller, part, unfinished, revisions, injected=injected)
+        return adopted._replace(part=part, revisions=revisions)
 
     def _without_pods(self, name: str, controller: ApiObject) -> ImportedWorkload | None:
         """Return the workload that an applied template replaces, so that a run can first create its pods."""
@@ -177,7 +189,14 @@ class _Converter:
             template = with_metadata(template, {TEMPLATE_HASH: revision.name}, ownerReferences=owners)
         elif is_rollout:
             template = with_metadata(template, {REVISION_HASH: revision.name})
-        return next_pod(template, example, template if model is revision else model.template, self._admission)
+        model_template = template if model is revision else model.template
+        return next_pod(template, example, model_template, self._admission, self._vertical_autoscaler(controller))
+
+    def _vertical_autoscaler(self, controller: ApiObject) -> ApiObject | None:
+        """Return the VerticalPodAutoscaler of a controller, or of the custom object that the controller stands for."""
+        target = controller.metadata.inside("annotations").text(EXPANDED_FROM) or f"{controller.kind}/{controller.name}"
+        kind, _, name = target.partition("/")
+        return self._vertical_autoscalers.get((kind, controller.namespace, name))
 
     def _is_refused(self, controller: ApiObject) -> bool:
         """Return whether something that the dump does not show, such as a webhook, refuses a controller's pods."""

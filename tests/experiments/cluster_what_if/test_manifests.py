@@ -176,10 +176,10 @@ def test_ray_job_has_a_submitter_by_default():
     assert not k8slab.ClusterWhatIf(NODES[:1]).apply(job).ok
 
 
-@pytest.mark.parametrize(("queue", "ok"), [("default", True), ("team", False)])
-def test_gang_in_a_named_queue_is_not_evaluated(queue, ok):
+@pytest.mark.parametrize("queue", ["default", "team", None])
+def test_volcano_job_is_not_evaluated_in_any_queue(queue):
     tasks = [{"name": "worker", "replicas": 1, "template": {"spec": pod_spec()}}]
-    assert what_if().apply(custom("batch.volcano.sh/v1alpha1", "Job", queue=queue, tasks=tasks)).ok == ok
+    assert not what_if().apply(custom("batch.volcano.sh/v1alpha1", "Job", queue=queue, tasks=tasks)).ok
 
 
 SMALL = pod_spec("100m")
@@ -196,7 +196,7 @@ CLASS = {"kind": "PriorityClass", "metadata": {"name": "high"}, "value": 10}
         (custom("argoproj.io/v1alpha1", "Rollout", replicas=3), "unexpanded"),
         (manifest("Deployment", "api", {**SMALL, "nodeselector": {"a": "b"}}), "unknown-field"),
         (manifest("Deployment", "api", {**SMALL, "readinessGates": [{"conditionType": "lb"}]}), "unmodeled-field"),
-        (manifest("Deployment", "api", {**SMALL, "schedulerName": "typo"}), "absent-reference"),
+        (manifest("Deployment", "api", {**SMALL, "runtimeClassName": "typo"}), "absent-reference"),
         (manifest("Deployment", "api", {**SMALL, "priorityClassName": "hihg"}), "absent-reference"),
         (manifest("Deployment", "api", {**SMALL, "volumes": [MISSING_CLAIM]}), "volumes"),
         ({"kind": "Pod", "metadata": {"name": "p"}, "spec": pod_spec("9", nodeName="a")}, "unmodeled-field"),

@@ -142,27 +142,6 @@ WORKLOAD_KINDS: Final[Mapping[str, Entry]] = {
             "partitionPolicy",
         ],
     },
-    # Common companions of workloads that create no pods.
-    **{
-        f"{kind}.{group}": {"pods": []}
-        for group, kinds in {
-            "argoproj.io": "AnalysisTemplate ClusterAnalysisTemplate",
-            "bitnami.com": "SealedSecret",
-            "cert-manager.io": "Certificate ClusterIssuer Issuer",
-            "cilium.io": "CiliumNetworkPolicy CiliumClusterwideNetworkPolicy",
-            "cloud.google.com": "BackendConfig",
-            "elbv2.k8s.aws": "IngressClassParams TargetGroupBinding",
-            "external-secrets.io": "ClusterSecretStore ExternalSecret SecretStore",
-            "gateway.networking.k8s.io": "BackendTLSPolicy GRPCRoute HTTPRoute ReferenceGrant TCPRoute TLSRoute",
-            "monitoring.coreos.com": "AlertmanagerConfig PodMonitor Probe PrometheusRule ScrapeConfig ServiceMonitor",
-            "networking.istio.io": "DestinationRule Gateway ServiceEntry Sidecar VirtualService",
-            "route.openshift.io": "Route",
-            "secrets-store.csi.x-k8s.io": "SecretProviderClass",
-            "security.istio.io": "AuthorizationPolicy PeerAuthentication RequestAuthentication",
-            "traefik.io": "IngressRoute Middleware",
-        }.items()
-        for kind in kinds.split()
-    },
 }
 
 

@@ -41,6 +41,12 @@ def check_fields(obj: ApiObject, report: Report) -> None:
         report.add(code, f"{path.removeprefix('.')} in {title or obj.title}{hint}")
 
 
+def check_spec(obj: ApiObject, schema: Schema, report: Report) -> None:
+    """Report the unknown and unmodeled fields in the spec of a kind that is not in SCHEMAS."""
+    for code, path, hint in _findings(obj.spec.content, schema):
+        report.add(code, f"spec{path} in {obj.title}{hint}")
+
+
 def _findings(value: Any, schema: Schema) -> Iterator[tuple[str, str, str]]:
     """Yield the notice code, the relative path and a hint for each field to report."""
     if isinstance(value, list):

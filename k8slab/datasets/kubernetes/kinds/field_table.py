@@ -52,6 +52,10 @@ def _fields(
     }
 
 
+# For the tables of other modules.
+classify: Final = _fields
+
+
 def _object(spec: Schema, status: Schema | None = None) -> Schema:
     return _fields("apiVersion kind", metadata=_METADATA, spec=spec, status=status)
 
@@ -201,6 +205,16 @@ _DEVICE: Final = _fields(
     taints=_TAINT,
 )
 
+# -- CronJobs ----------------------------------------------------------------------------------------------------------
+
+# What-if evaluates one run. The spec of that Job is checked like any other.
+CRON_JOB_SPEC: Final = _fields(
+    "suspend",
+    irrelevant="schedule timeZone concurrencyPolicy startingDeadlineSeconds successfulJobsHistoryLimit "
+    "failedJobsHistoryLimit",
+    jobTemplate=_fields("spec", metadata=_METADATA),
+)
+
 # -- Autoscalers -------------------------------------------------------------------------------------------------------
 
 _REFERENCE: Final = _fields("kind name", irrelevant="apiVersion")
@@ -213,6 +227,20 @@ _METRIC: Final = _fields(
 )
 _SCALING_RULES: Final = _fields(
     "selectPolicy stabilizationWindowSeconds tolerance", policies=_fields("periodSeconds type value")
+)
+# What shapes the recommendation is irrelevant, because the recommendation is read from the status.
+_VERTICAL_AUTOSCALER: Final = _fields(
+    irrelevant="recommenders",
+    not_modeled="startupBoost",
+    targetRef=_REFERENCE,
+    updatePolicy=_fields("updateMode", irrelevant="minReplicas evictionRequirements evictAfterOOMSeconds"),
+    resourcePolicy=_fields(
+        containerPolicies=_fields(
+            "containerName mode controlledResources controlledValues minAllowed maxAllowed",
+            irrelevant="oomBumpUpRatio oomMinBumpUp memoryAggregationIntervalSeconds memoryAggregationIntervalCount",
+            not_modeled="startupBoost",
+        )
+    ),
 )
 _NODE_POOL: Final = _fields(
     "limits weight replicas",
@@ -341,6 +369,7 @@ SCHEMAS: Final = {
             ),
         )
     ),
+    "VerticalPodAutoscaler": _object(_VERTICAL_AUTOSCALER),
     "PodDisruptionBudget": _object(
         _fields("minAvailable maxUnavailable unhealthyPodEvictionPolicy", selector=_SELECTOR)
     ),

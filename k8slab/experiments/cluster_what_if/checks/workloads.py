@@ -44,10 +44,10 @@ def check_new_pods(pods: list[ApiObject], before: Dump, after: Dump, schedulers:
             name = pod.spec.text(key)
             if not name or name in built_in or after.get(kind, name) or (kind == "scheduler" and name in schedulers):
                 continue
-            if name not in in_use:
+            # Only a workload's own pods show the overhead and the node selector of a RuntimeClass.
+            is_new = (pod.controller or pod).previous is None
+            if name not in in_use or (kind == "RuntimeClass" and is_new):
                 report.add("absent-reference", f"{pod.title} ({kind} {name})")
-            elif kind == "scheduler":
-                report.add("foreign-scheduler", f"{pod.title} ({name})")
     for pod in pods:
         if pod.controller is None and node_of(pod):  # The kubelet may reject it.
             report.add("unmodeled-field", f"spec.nodeName in {pod.title}")

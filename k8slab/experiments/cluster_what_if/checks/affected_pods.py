@@ -1,0 +1,201 @@
+"""Report what acts on the pods that a change creates and is not simulated: queues, other schedulers and admission.
+
+These checks cover the replacements of evicted pods as well as the pods of applied manifests.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Any, Final, NamedTuple
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS
+from k8slab.datasets.kubernetes.pods import scheduler_of
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.datasets.kubernetes.selection import is_scheduled_by
+from k8slab.datasets.kubernetes.templates import same_template, template_pod
+from k8slab.experiments.cluster_what_if.checks.pod_security import ENFORCE_LABEL, violations
+from k8slab.experiments.cluster_what_if.outcomes import Pod
+from k8slab.simulation.adoption.inputs import Adoption
+from k8slab.simulation.adoption.pod_templates import newest
+
+# The labels, annotations and API groups of schedulers that have queues: Volcano, KAI and Run:ai, YuniKorn,
+# Koordinator and Armada. The last alternative covers others.
+_QUEUE_NAME: Final = re.compile(
+    r"(^|\.)(volcano\.sh|kai\.scheduler|run\.ai|runai|yunikorn\.apache\.org|armadaproject\.io)(/|$)"
+    r"|scheduling\.koordinator\.sh/"
+    r"|^ray\.io/(scheduler-name|gang-scheduling-enabled)$"
+    r"|schedul[^/]*/.*queue"
+)
+# Labels and annotations that make a webhook add containers, besides those with "inject" in their key.
+_SIDECAR_KEYS: Final = ("istio.io/rev", "dapr.io/enabled", "gke-gcsfuse/volumes")
+_MESH_SIDECARS: Final = frozenset({"istio-proxy", "linkerd-proxy"})
+_TURNED_OFF: Final = ("false", "disabled", "")
+# The annotations of a namespace from which admission plugins give pods a node selector, or limit their tolerations.
+_NAMESPACE_CONSTRAINTS: Final = (
+    "openshift.io/node-selector",
+    "scheduler.alpha.kubernetes.io/node-selector",
+    "scheduler.alpha.kubernetes.io/defaultTolerations",
+    "scheduler.alpha.kubernetes.io/tolerationsWhitelist",
+)
+
+
+class PodSource(NamedTuple):
+    """Where new pods come from.
+
+    owner    : a controller, or a pod that has none in the dump
+    template : a pod of the controller's template, or that pod itself
+    running  : an existing pod of the controller, which shows what admission does
+    """
+
+    owner: ApiObject
+    template: ApiObject
+    running: ApiObject | None
+
+    @property
+    def earlier_template(self) -> ApiObject:
+        """The template before the change."""
+        if self.owner.previous is None or self.owner.kind == "Pod":
+            return self.template
+        return template_pod(self.owner.previous)
+
+
+def is_queue_name(name: str) -> bool:
+    """Return whether a label, an annotation or an API group belongs to a scheduler with queues, other than Kueue."""
+    return "kueue.x-k8s.io" not in name and _QUEUE_NAME.search(name) is not None
+
+
+def queue_keys(content: Any) -> list[str]:
+    """Return the labels and annotations of such schedulers in an object and in the templates that it holds."""
+    return sorted({key for key in _metadata_keys(content) if is_queue_name(key)})
+
+
+def _metadata_keys(value: Any) -> Iterator[str]:
+    if isinstance(value, list):
+        for item in value:
+            yield from _metadata_keys(item)
+    elif isinstance(value, Mapping):
+        for key, child in value.items():
+            if key in ("labels", "annotations") and isinstance(child, Mapping):
+                yield from map(str, child)
+            else:
+                yield from _metadata_keys(child)
+
+
+class AffectedPodChecks:
+    """Checks the sources of new pods in a changed dump. `schedulers` are the names that the policy serves."""
+
+    def __init__(self, dump: Dump, adoption: Adoption, schedulers: Collection[str]) -> None:
+        self._dump = dump
+        self._workloads = {item.part.name: item for item in adoption.workloads}
+        self._schedulers = schedulers
+        self._checked: set[str] = set()
+        self.report = Report()
+
+    def check_pods(self, pods: Iterable[Pod]) -> None:
+        """Check the source of each of these pods."""
+        for pod in pods:
+            self.check(pod.workload, pod.name)
+
+    def check(self, workload: str, pod: str = "") -> None:
+        """Check the new pods of a workload, or else the pod of that name, which has no simulated controller."""
+        if workload in self._checked:
+            return
+        if (adopted := self._workloads.get(workload)) is not None:
+            self._checked.add(workload)
+            source = PodSource(adopted.controller, template_pod(adopted.controller), newest(adopted.pods))
+            if adopted.resized:
+                self.report.add("resized-replacement", f"{adopted.controller.title} ({adopted.resized})")
+        elif (bare := self._dump.get("Pod", pod)) is not None:
+            source = PodSource(bare, bare, bare if bare.is_live else None)
+        else:
+            return
+        title = source.owner.title
+        if queue := self._queue(source):
+            self.report.add("other-queue", f"{title} ({queue})")
+        if setting := self._webhook_setting(source):
+            self.report.add("webhook-setting", f"{title} ({setting})")
+        if forbidden := self._forbidden_fields(source):
+            self.report.add("pod-security", f"{title} ({forbidden})")
+
+    def _queue(self, source: PodSource) -> str:
+        """Return what shows that a queue or a scheduler which is not simulated decides on the pods, or ""."""
+        pods = [source.template]
+        if source.running is not None and self._shows_admission(source, "schedulerName"):
+            pods.append(source.running)
+        keys = queue_keys([obj.metadata.content for obj in (source.owner, *pods)])
+        others = [scheduler_of(pod) for pod in pods if not is_scheduled_by(pod, self._schedulers, Report())]
+        if keys or others:
+            return ", ".join([*(f"scheduler {name}" for name in others[:1]), *keys])
+        if source.running is not None:
+            return ""
+        namespace = self._dump.get("Namespace", source.owner.namespace)
+        if namespace is not None and (keys := queue_keys(namespace.metadata.content)):
+            return f"{keys[0]} on its namespace"
+        if scheduler := self._assigned_schedulers.get(source.owner.namespace):
+            return f"a webhook gives pods of its namespace to scheduler {scheduler}"
+        return ""
+
+    @staticmethod
+    def _shows_admission(source: PodSource, field: str) -> bool:
+        """Return whether the running pod shows a field of the new pods, because the change leaves that field alone."""
+        return bool(source.template.spec.get(field) == source.earlier_template.spec.get(field))
+
+    @cached_property
+    def _assigned_schedulers(self) -> dict[str, str]:
+        """By namespace, a scheduler that is not simulated, and that running pods have but their template lacks."""
+        assigned = {}
+        for item in self._workloads.values():
+            template = template_pod(item.controller.previous or item.controller)
+            for pod in item.pods[:1]:
+                is_changed = scheduler_of(pod) != scheduler_of(template)
+                if is_changed and not is_scheduled_by(pod, self._schedulers, Report()):
+                    assigned[pod.namespace] = scheduler_of(pod)
+        return assigned
+
+    def _webhook_setting(self, source: PodSource) -> str:
+        """Return a setting that makes admission change the pods in a way that no running pod shows, or ""."""
+        settings = _sidecar_settings(source.template)
+        wanted = [key for key, value in settings.items() if value not in _TURNED_OFF]
+        if source.running is not None:
+            earlier = _sidecar_settings(source.earlier_template)
+            return next((key for key in wanted if earlier.get(key, "") in _TURNED_OFF), "")
+        containers = {item.text("name") for item in source.template.spec.items("containers")}
+        is_injected = not _MESH_SIDECARS.isdisjoint(containers)
+        if wanted and not is_injected:
+            return wanted[0]
+        namespace = self._dump.get("Namespace", source.owner.namespace)
+        if namespace is None:
+            return ""
+        keys = [key for key in _NAMESPACE_CONSTRAINTS if namespace.metadata.inside("annotations").get(key)]
+        if not settings and not is_injected:  # A pod's own setting overrides that of its namespace.
+            keys += [key for key, value in _sidecar_settings(namespace).items() if value not in _TURNED_OFF]
+        return f"{keys[0]} on its namespace" if keys else ""
+
+    def _forbidden_fields(self, source: PodSource) -> str:
+        """Return the level that the namespace enforces and the fields that it forbids, or "" if there are none."""
+        namespace = self._dump.get("Namespace", source.owner.namespace)
+        level = "" if namespace is None else namespace.labels.get(ENFORCE_LABEL, "")
+        if not level:
+            return ""
+        pod = source.template
+        if source.owner.kind == "Pod":
+            is_pruned = pod.is_live
+        else:
+            is_pruned = bool(pod.metadata.inside("annotations").get(TEMPLATE_DIGESTS))
+            # A webhook may complete the security context, as on OpenShift.
+            if source.running is not None and same_template(pod, source.earlier_template):
+                pod = source.running
+        forbidden = violations(pod, level, is_pruned=is_pruned)
+        return f"{level}: {', '.join(forbidden)}" if forbidden else ""
+
+
+def _sidecar_settings(obj: ApiObject) -> dict[str, str]:
+    """Return the labels and annotations that turn the injection of containers on or off, with lowercase values."""
+    settings = {**obj.metadata.inside("annotations").content, **obj.labels}
+    return {
+        str(key): str(value).lower() for key, value in settings.items() if "inject" in str(key) or key in _SIDECAR_KEYS
+    }

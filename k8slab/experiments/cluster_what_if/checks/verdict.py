@@ -1,0 +1,27 @@
+"""Decide which of the notices that a change causes rule out an ok answer: all that are not listed here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from k8slab.domain.notices import Notice
+
+# Notices that only repeat the question or the rows of the answer.
+IN_ANSWER: Final = frozenset({"scaled-down", "unchanged", "rejected", "replaced", "kueue-object"})
+# Notices that describe what the simulation does, or an assumption that the documentation states.
+_DESCRIPTIVE: Final = frozenset({
+    "argo-update", "assumed-namespace", "attach-limits", "autoscaled", "cron-job", "expanded", "finished", "helm-hook",
+    "inactive", "injected", "kueue-defaults", "missing-label", "missing-replicas", "new-namespace", "no-controller",
+    "not-ready", "not-rolled-out", "other-file", "quota", "removed-field", "reset-replicas", "resized-replacement",
+    "resized", "scheduler-alias", "unused-kind", "unused-weight", "vertical-autoscaler",
+})  # fmt: skip
+# Notices about which another check decides: `workloads.check_new_pods` about a class that is not in the dump,
+# and the reader about each object that Kueue's reader passes over.
+_DECIDED_ELSEWHERE: Final = frozenset({"missing-class", "kueue-other"})
+EVALUATED: Final = IN_ANSWER | _DESCRIPTIVE | _DECIDED_ELSEWHERE
+
+
+def unevaluated(notices: Iterable[Notice]) -> list[Notice]:
+    """Return the notices that mean that a part of the change is refused or was not evaluated."""
+    return [notice for notice in notices if notice.code not in EVALUATED]

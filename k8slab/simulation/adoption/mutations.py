@@ -1,0 +1,115 @@
+"""Give new pods the requests that admission gives them: a VerticalPodAutoscaler's, or those of the running pods."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from fractions import Fraction
+from typing import Any, Final
+
+from k8slab.datasets.kubernetes.fields import ApiObject, ExactAmounts, Fields
+from k8slab.datasets.kubernetes.requests import effective_requests
+
+CONTAINER_LISTS: Final = ("containers", "initContainers")
+# The admission controller of the VerticalPodAutoscaler sets this annotation on the pods that it changes.
+_VPA_ANNOTATION: Final = "vpaUpdates"
+
+
+def only_recommends(autoscaler: ApiObject) -> bool:
+    """Return whether a VerticalPodAutoscaler leaves pods alone."""
+    return _is_off(autoscaler.spec.inside("updatePolicy").get("updateMode"))
+
+
+def _is_off(mode: object) -> bool:
+    return mode == "Off" or mode is False  # YAML 1.1 reads an unquoted Off as false.
+
+
+def with_recommendation(pod: ApiObject, autoscaler: ApiObject) -> ApiObject:
+    """Return a pod with the requests that a VerticalPodAutoscaler recommends, or the same pod if it has none for it."""
+    if only_recommends(autoscaler):
+        return pod
+    status = (autoscaler.previous or autoscaler).status
+    recommendations = status.inside("recommendation").items("containerRecommendations")
+    targets = {item.text("containerName"): item.quantities("target") for item in recommendations}
+    listed = autoscaler.spec.inside("resourcePolicy").items("containerPolicies")
+    policies = {item.text("containerName"): item for item in listed}
+    resources = {}
+    for container in pod.spec.items("containers"):
+        name = container.text("name")
+        policy = policies.get(name) or policies.get("*") or Fields(autoscaler, {}, "")
+        if name in targets and not _is_off(policy.get("mode")):
+            resources[name] = _recommended(container.inside("resources"), targets[name], policy)
+    return _with_resources(pod, resources)
+
+
+def _recommended(resources: Fields, target: ExactAmounts, policy: Fields) -> dict[str, Any]:
+    requests = effective_requests(resources)
+    limits = resources.quantities("limits")
+    controlled = ("cpu", "memory") if policy.get("controlledResources") is None else policy.texts("controlledResources")
+    for resource in controlled:
+        if resource not in target:
+            continue
+        amount = target[resource]
+        if resource in limits and policy.text("controlledValues") == "RequestsOnly":
+            amount = min(amount, limits[resource])
+        elif resource in limits:  # The limit keeps its ratio to the request.
+            limits[resource] = amount * (limits[resource] / requests[resource] if requests[resource] else 1)
+        requests[resource] = amount
+    return {"requests": requests, "limits": limits}
+
+
+def with_running_requests(template: ApiObject, running: ApiObject, earlier: ApiObject, has_defaults: bool) -> ApiObject:
+    """Return a template with the requests by which a running pod differs from `earlier`, its own template.
+
+    Returns the same template if there are none.
+
+    has_defaults : a LimitRange fills in the requests that a template lacks, and may have changed since the pod started
+    """
+    has_defaults = has_defaults and not running.metadata.inside("annotations").get(_VPA_ANNOTATION)
+    in_running = _containers(running)
+    in_earlier = _containers(earlier)
+    resources = {}
+    for name, container in _containers(template).items():
+        if name in in_running and name in in_earlier:
+            changed = _mutated(container, in_running[name], in_earlier[name], has_defaults)
+            if changed is not None:
+                resources[name] = changed
+    return _with_resources(template, resources)
+
+
+def _mutated(new: Fields, running: Fields, earlier: Fields, has_defaults: bool) -> dict[str, Any] | None:
+    """Return the resources of a new container, or None if they are those of its template."""
+    written = effective_requests(new.inside("resources"))
+    before = effective_requests(earlier.inside("resources"))
+    # With another image, the pod may come from an older template instead, so the larger request is the safe one.
+    is_of_earlier = running.text("image") == earlier.text("image")
+    requests = dict(written)
+    limits = new.inside("resources").quantities("limits")
+    for resource, actual in effective_requests(running.inside("resources")).items():
+        if actual == before.get(resource) or (resource not in before and has_defaults):
+            continue
+        is_unchanged = written.get(resource) == before.get(resource)
+        exceeds_edit = resource in before and actual > written.get(resource, Fraction())
+        if (is_unchanged and is_of_earlier) or exceeds_edit:
+            requests[resource] = actual
+            limits.pop(resource, None)
+            if (limit := running.inside("resources").quantities("limits").get(resource)) is not None:
+                limits[resource] = limit
+    return None if requests == written else {"requests": requests, "limits": limits}
+
+
+def _containers(pod: ApiObject) -> dict[str, Fields]:
+    return {container.text("name"): container for key in CONTAINER_LISTS for container in pod.spec.items(key)}
+
+
+def _with_resources(pod: ApiObject, resources: Mapping[str, Mapping[str, Any]]) -> ApiObject:
+    """Replace the requests and limits of the containers with these names."""
+    if not resources:
+        return pod
+    spec = dict(pod.spec.content)
+    for key in CONTAINER_LISTS:
+        spec[key] = []
+        for container in pod.spec.items(key):
+            own = container.inside("resources").content
+            spec[key].append({**container.content, "resources": {**own, **resources.get(container.text("name"), {})}})
+    return replace(pod, content={**pod.content, "spec": spec})
