@@ -21,7 +21,7 @@ from k8slab.application.workloads.spec import Kind as Kind
 from k8slab.application.workloads.spec import WorkloadSpec as WorkloadSpec
 from k8slab.application.workloads.stateful_sets import StatefulSets
 from k8slab.domain.api_objects import Controller, Service
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
@@ -150,13 +150,15 @@ class WorkloadController(WorkloadPods):
         A template that the workload had before becomes current again, with its remaining pods. With `restart`, all pods
         are replaced in any case. Raises InputError for a Job, an invalid strategy, or another name, kind or namespace.
         """
-        current, previous = self._with_defaults(self._specs[owner]), self._rollouts.get(owner)
+        current = self._with_defaults(self._specs[owner])
+        previous = self._rollouts.get(owner)
         rollouts.check_update(current, spec)
         if WORKLOAD in current.labels:
             spec = replace(spec, labels={**spec.labels, WORKLOAD: current.labels[WORKLOAD]})
-        spec, templates = self._with_defaults(spec), (*(previous.old if previous else ()), current)
+        spec = self._with_defaults(spec)
+        templates = rollouts.templates_so_far(previous, current)
         known = None if restart else next((t for t in reversed(templates) if rollouts.same_template(t, spec)), None)
-        new = known or rollouts.as_revision(spec, str(1 + (previous.number if previous else 1)))
+        new = known or rollouts.as_revision(spec, str(rollouts.next_number(previous)))
         self._specs[owner] = replace(new, strategy=spec.strategy)
         self._dirty.add(owner)
         if new is not current:
@@ -212,26 +214,28 @@ class WorkloadController(WorkloadPods):
         return self._reconcilers[self._specs[owner].kind].desired(owner)
 
     def _status(self, owner: int, rows: Ints, now_ns: int) -> RolloutStatus:
-        spec, rollout = self._specs[owner], self._rollouts.get(owner)
-        state, updated = self._state, self.is_updated(owner, rows)
+        state = self._state
+        spec = self._specs[owner]
+        rollout = self._rollouts.get(owner)
+        updated = self.is_updated(owner, rows)
         active = ~is_terminating(state, rows)
-        masks = (
-            updated & active,
-            ~updated,
-            ~updated & active & (state.pod_node[rows] >= 0),
-            active & (state.pod_ready_ns[rows] <= now_ns),
-            active & (self.available_ns(owner, rows) <= now_ns),
-        )
-        counts = [int(np.count_nonzero(mask)) for mask in masks]
         if rollout is None or rollout.finished_ns != NEVER:
             phase = rollouts.COMPLETE
         elif not updated.all() and self._reconcilers[spec.kind].holds(owner, rows[~updated]):
             phase = rollouts.HELD
         else:
             phase = rollouts.STUCK if rollout.deadline_exceeded else rollouts.PROGRESSING
-        new, old, running_old, ready, available = counts
-        lowest = ready if rollout is None or rollout.min_ready is None else rollout.min_ready
-        return RolloutStatus(phase, spec.revision, new, old, running_old, ready, available, lowest)
+        ready = _count(active & (state.pod_ready_ns[rows] <= now_ns))
+        return RolloutStatus(
+            state=phase,
+            revision=spec.revision,
+            updated=_count(updated & active),
+            old=_count(~updated),
+            running_old=_count(~updated & active & (state.pod_node[rows] >= 0)),
+            ready=ready,
+            available=_count(active & (self.available_ns(owner, rows) <= now_ns)),
+            min_ready=ready if rollout is None or rollout.min_ready is None else rollout.min_ready,
+        )
 
     def _record_progress(self, owner: int, rollout: Rollout, now_ns: int) -> int:
         """Update the progress of an unfinished rollout, and return the next time at which it can change."""
@@ -350,3 +354,7 @@ class WorkloadController(WorkloadPods):
             self._requeue_ns.pop(owner, None)
         else:
             self._requeue_ns[owner] = again_ns
+
+
+def _count(mask: Mask) -> int:
+    return int(np.count_nonzero(mask))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 import numpy as np
 
@@ -29,17 +30,20 @@ def rolling_step(sizes: Sequence[int], available: Sequence[int], replicas: int, 
     grown = min(replicas, new + max(0, replicas + surge - sum(sizes)))
     if grown != new:
         return [*old, grown]
-    needed = replicas - unavailable
-    budget = sum(old) + available[-1] - needed
+    min_available = replicas - unavailable
+    # New pods that are not available yet do not count, so a broken release cannot take the old pods down.
+    budget = sum(old) + available[-1] - min_available
     if budget <= 0:
         return [*old, new]
     for index, size in enumerate(old):  # Unavailable pods go first, or they would block the rollout.
         removed = min(budget, size - available[index])
-        old[index], budget = size - removed, budget - removed
-    budget = max(0, sum(available) - needed)
+        old[index] -= removed
+        budget -= removed
+    budget = max(0, sum(available) - min_available)
     for index, size in enumerate(old):
         removed = min(budget, size)
-        old[index], budget = size - removed, budget - removed
+        old[index] -= removed
+        budget -= removed
     return [*old, new]
 
 
@@ -51,26 +55,55 @@ def scaled(rollout: Rollout, available: Sequence[int], replicas: int, strategy: 
     """
     sizes = list(rollout.sizes)
     active = [index for index, size in enumerate(sizes) if size]
-    if len(active) <= 1:
-        # A paused Deployment does not create the ReplicaSet of a new template.
-        sizes[active[0] if active else -2 if strategy.paused and len(sizes) > 1 else -1] = replicas
+    if len(active) == 1:
+        sizes[active[0]] = replicas
         return sizes
-    if sizes[-1] == available[-1] == rollout.replicas == replicas:
-        return [*[0] * (len(sizes) - 1), replicas]
+    if not active:
+        # A paused Deployment does not create the ReplicaSet of a new template.
+        latest = -2 if strategy.paused and len(sizes) > 1 else -1
+        sizes[latest] = replicas
+        return sizes
+    is_saturated = sizes[-1] == available[-1] == rollout.replicas == replicas
+    if is_saturated:
+        return _only_current(len(sizes), replicas)
     if strategy.type != "RollingUpdate":
         return sizes
-    allowed = replicas and replicas + strategy.limits("Deployment", replicas)[0]
-    remaining, before = allowed - sum(sizes), rollout.max_replicas or sum(sizes)
+    surge, _ = strategy.limits("Deployment", replicas)
+    allowed = replicas + surge if replicas else 0
+    return _in_proportion(sizes, rollout.max_replicas or sum(sizes), allowed)
+
+
+def _in_proportion(sizes: Sequence[int], allowed_before: int, allowed: int) -> list[int]:
+    """Scale the sizes by allowed / allowed_before, so that they add up to `allowed`."""
+    result = list(sizes)
+    remaining = allowed - sum(sizes)
     direction = 1 if remaining > 0 else -1
+    active = [index for index, size in enumerate(sizes) if size]
     # The largest set comes first. Among equal ones, the newest grows first and the oldest shrinks first.
     active.sort(key=lambda index: (-sizes[index], -direction * index))
     for index in active:
-        if remaining:
-            share = (2 * sizes[index] * allowed + before) // (2 * before) - sizes[index]
-            change = min(share, remaining) if direction > 0 else max(share, remaining)
-            sizes[index], remaining = sizes[index] + change, remaining - change
-    sizes[active[0]] = max(0, sizes[active[0]] + remaining)
-    return sizes
+        if not remaining:
+            break
+        rounded_size = (2 * sizes[index] * allowed + allowed_before) // (2 * allowed_before)
+        share = rounded_size - sizes[index]
+        change = min(share, remaining) if direction > 0 else max(share, remaining)
+        result[index] += change
+        remaining -= change
+    # The largest set takes what the rounding has left over.
+    result[active[0]] = max(0, result[active[0]] + remaining)
+    return result
+
+
+def _only_current(count: int, replicas: int) -> list[int]:
+    """Return the sizes of `count` ReplicaSets of which only the current one has pods."""
+    return [0] * (count - 1) + [replicas]
+
+
+class _PodCounts(NamedTuple):
+    """The numbers of active and of available pods of each ReplicaSet."""
+
+    active: list[int]
+    available: list[int]
 
 
 class Deployments(Reconciler):
@@ -91,34 +124,42 @@ class Deployments(Reconciler):
 
     def _roll_out(self, owner: int, first: Rollout, now_ns: int) -> None:
         """Resize the ReplicaSets until they must wait for a pod, and then create their missing pods."""
-        workloads, rollout = self._workloads, first
-        spec, replicas = workloads.spec(owner), workloads.replicas(owner)
-        strategy, names = spec.strategy, [template.revision for template in (*rollout.old, spec)]
-        max_replicas = replicas + strategy.limits("Deployment", replicas)[0]
-        existing, available = self._delete_surplus(owner, names, rollout.sizes, now_ns)
+        workloads = self._workloads
+        spec = workloads.spec(owner)
+        replicas = workloads.replicas(owner)
+        surge, _ = spec.strategy.limits("Deployment", replicas)
+        names = [template.revision for template in (*first.old, spec)]
+        rollout = first
+        counts = self._delete_surplus(owner, names, rollout.sizes, now_ns)
         while True:
-            if strategy.paused or (rollout.replicas != replicas and any(rollout.sizes)):
-                sizes = scaled(rollout, available, replicas, strategy)
-            elif strategy.type == "Recreate":
-                old_pods_exist = any(rollout.sizes[:-1]) or not workloads.is_updated(owner, workloads.pods(owner)).all()
-                sizes = [*[0] * len(rollout.old), rollout.sizes[-1] if old_pods_exist else replicas]
-            else:
-                sizes = rolling_step(rollout.sizes, available, replicas, strategy)
-            if (tuple(sizes), replicas) == (rollout.sizes, rollout.replicas):
+            sizes = self._next_sizes(owner, rollout, counts.available)
+            if tuple(sizes) == rollout.sizes and replicas == rollout.replicas:
                 break
-            rollout = replace(rollout, sizes=tuple(sizes), replicas=replicas, max_replicas=max_replicas)
-            if any(size < count for size, count in zip(sizes, existing, strict=True)):
-                existing, available = self._delete_surplus(owner, names, sizes, now_ns)
+            rollout = replace(rollout, sizes=tuple(sizes), replicas=replicas, max_replicas=replicas + surge)
+            if any(size < count for size, count in zip(sizes, counts.active, strict=True)):
+                counts = self._delete_surplus(owner, names, sizes, now_ns)
         if rollout is not first:
             workloads.set_rollout(owner, rollout)
-        for old, size, count in zip((*rollout.old, None), rollout.sizes, existing, strict=True):
+        for old, size, count in zip((*rollout.old, None), rollout.sizes, counts.active, strict=True):
             if size > count and (admitted := workloads.admit(owner, size - count, now_ns, old)):
                 workloads.create(owner, admitted, old=old)
 
-    def _delete_surplus(
-        self, owner: int, names: Sequence[str], sizes: Sequence[int], now_ns: int
-    ) -> tuple[list[int], list[int]]:
-        """Shrink the ReplicaSets to their sizes. Return the numbers of active and of available pods of each."""
+    def _next_sizes(self, owner: int, rollout: Rollout, available: Sequence[int]) -> list[int]:
+        """Return the sizes after one sync of the Deployment controller."""
+        workloads = self._workloads
+        strategy = workloads.spec(owner).strategy
+        replicas = workloads.replicas(owner)
+        is_scaling_event = rollout.replicas != replicas and any(rollout.sizes)
+        if strategy.paused or is_scaling_event:
+            return scaled(rollout, available, replicas, strategy)
+        if strategy.type != "Recreate":
+            return rolling_step(rollout.sizes, available, replicas, strategy)
+        # Recreate also waits for old pods that are terminating.
+        old_pods_exist = any(rollout.sizes[:-1]) or not workloads.is_updated(owner, workloads.pods(owner)).all()
+        return _only_current(len(rollout.sizes), rollout.sizes[-1] if old_pods_exist else replicas)
+
+    def _delete_surplus(self, owner: int, names: Sequence[str], sizes: Sequence[int], now_ns: int) -> _PodCounts:
+        """Shrink the ReplicaSets to their sizes, and count their remaining pods."""
         workloads = self._workloads
         active = workloads.active(owner)
         existing = Counter(workloads.revisions(active))
@@ -128,6 +169,7 @@ class Deployments(Reconciler):
             revisions = np.array(workloads.revisions(ordered))
             deleted = np.concatenate([ordered[revisions == name][:count] for name, count in surplus.items()])
             workloads.replace_pods(owner, deleted, now_ns)
-            active, existing = workloads.active(owner), existing - surplus
+            active = workloads.active(owner)
+            existing -= surplus
         available = Counter(workloads.revisions(active[workloads.available_ns(owner, active) <= now_ns]))
-        return [existing[name] for name in names], [available[name] for name in names]
+        return _PodCounts([existing[name] for name in names], [available[name] for name in names])

@@ -6,7 +6,7 @@ from array import array
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -166,8 +166,9 @@ class WorkloadPods:
             return np.asarray(ready_ns)
         waits = (ready_ns < NEVER) & ((rows >= self.existing_pods) | (ready_ns > 0))
         if not wait_ns:
-            wait_ns, waits = MIN_STEP_NS, waits & self.is_updated(owner, rows)
-        return np.asarray(ready_ns + waits * wait_ns)
+            wait_ns = MIN_STEP_NS
+            waits &= self.is_updated(owner, rows)
+        return np.asarray(ready_ns + np.where(waits, wait_ns, 0))
 
     def active(self, owner: int) -> Ints:
         """Return the active pods, and stop tracking finished and deleted pods. Terminating pods stay tracked."""
@@ -192,33 +193,28 @@ class WorkloadPods:
         pods that have been ready for less time, pods with more restarts, and younger pods.
         """
         state = self._state
-        columns = (state.pod_node, state.pod_phase, state.pod_ready_ns, state.pod_restarts)
-        nodes, phases, ready_ns, restarts = (column[rows].tolist() for column in columns)
-        pods_per_node = Counter(nodes)
+        nodes = state.pod_node[rows]
+        ready_ns = state.pod_ready_ns[rows]
+        is_ready = ready_ns <= now_ns
+        pods_per_node = Counter(nodes.tolist())
         costs = ages = [0] * len(rows)
         if isinstance(spec := self._specs[owner], ImportedSpec):  # Otherwise, costs are equal and rows tell the age.
             labels = state.pod_columns(rows).labels.get(DELETION_COST)
             costs = [deletion_cost(labels[index] if labels else None) for index in range(len(rows))]
             positions = {name: position for position, name in enumerate(spec.by_age)}
             ages = [positions.get(state.pod_name(row), -1) for row in rows.tolist()]
-        # Plain lists suffice, because a workload has dozens of pods rather than thousands.
-        keys = [
-            (
-                node >= 0,
-                phase != _PENDING,
-                at <= now_ns,
-                cost,
-                -pods_per_node[node],
-                -at if at <= now_ns else 0,
-                -count,
-                age,
-                -row,
-            )
-            for node, phase, at, cost, count, age, row in zip(
-                nodes, phases, ready_ns, costs, restarts, ages, rows.tolist(), strict=True
-            )
+        keys: list[Any] = [
+            nodes >= 0,
+            state.pod_phase[rows] != _PENDING,
+            is_ready,
+            costs,
+            [-pods_per_node[node] for node in nodes.tolist()],
+            np.where(is_ready, -ready_ns, 0),
+            -state.pod_restarts[rows].astype(np.int64),
+            ages,
+            -rows,
         ]
-        return -np.array([key[-1] for key in sorted(keys)], dtype=np.int64)
+        return rows[np.lexsort(keys[::-1])]  # The last key of lexsort is the primary one.
 
     # -- creating and deleting pods ------------------------------------------------------
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
@@ -10,7 +11,11 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.pod_spec import PodTerm, Selector
 from k8slab.errors import InputError
 
-PROGRESSING, COMPLETE, HELD, STUCK = "progressing", "complete", "held", "stuck"
+# The values of `RolloutStatus.state`, which frames show as text.
+PROGRESSING: Final = "progressing"
+COMPLETE: Final = "complete"
+HELD: Final = "held"
+STUCK: Final = "stuck"
 # The labels in which Kubernetes names a pod's revision. matchLabelKeys copies their values into selectors.
 HASH_LABELS: Final = ("pod-template-hash", "controller-revision-hash")
 # The number of earlier templates without pods that a workload keeps (revisionHistoryLimit).
@@ -87,35 +92,66 @@ def check_update(current: WorkloadSpec, new: WorkloadSpec) -> None:
 
 def start(previous: Rollout | None, replaced: WorkloadSpec, new: WorkloadSpec, replicas: int, now_ns: int) -> Rollout:
     """Return the rollout that begins when the template `new` takes the place of `replaced`."""
-    templates = (*(previous.old if previous else ()), replaced)
+    templates = templates_so_far(previous, replaced)
     if previous is not None and previous.finished_ns == NEVER:
         base = previous
     else:
-        surge, _ = replaced.strategy.limits(replaced.kind, replicas)
-        base = Rollout((), (*[0] * (len(templates) - 1), replicas), replicas, replicas + surge, replaced.revision)
-    sizes = {spec.revision: size for spec, size in zip(templates, base.sizes, strict=False) if new.kind == "Deployment"}
+        base = _completed(templates, replicas)
+    sizes: dict[str, int] = {}
+    if new.kind == "Deployment":
+        sizes = {spec.revision: size for spec, size in zip(templates, base.sizes, strict=False)}
     others = [spec for spec in templates if spec.revision != new.revision]
     recent = others[-_HISTORY_LIMIT:]
+    # The history limit spares templates that still have pods, or that a StatefulSet keeps below its partition.
     old = tuple(spec for spec in others if spec in recent or sizes.get(spec.revision) or spec.revision == base.stable)
     return Rollout(
-        old,
-        tuple(sizes.get(spec.revision, 0) for spec in (*old, new)),
-        base.replicas,
-        base.max_replicas,
-        base.stable,
-        1 + (previous.number if previous else 1),
-        now_ns,
-        now_ns,
+        old=old,
+        sizes=tuple(sizes.get(spec.revision, 0) for spec in (*old, new)),
+        replicas=base.replicas,
+        max_replicas=base.max_replicas,
+        stable=base.stable,
+        number=next_number(previous),
+        started_ns=now_ns,
+        progress_ns=now_ns,
+    )
+
+
+def templates_so_far(rollout: Rollout | None, current: WorkloadSpec) -> tuple[WorkloadSpec, ...]:
+    """Return a workload's templates, oldest first and the current one last."""
+    return (current,) if rollout is None else (*rollout.old, current)
+
+
+def next_number(rollout: Rollout | None) -> int:
+    """Return the number of the revision that follows a workload's latest rollout."""
+    return 2 if rollout is None else rollout.number + 1
+
+
+def _completed(templates: Sequence[WorkloadSpec], replicas: int) -> Rollout:
+    """Return the state of a workload whose pods all have the last of these templates."""
+    current = templates[-1]
+    surge, _ = current.strategy.limits(current.kind, replicas)
+    old_sizes = [0] * (len(templates) - 1)
+    return Rollout(
+        old=(),
+        sizes=(*old_sizes, replicas),
+        replicas=replicas,
+        max_replicas=replicas + surge,
+        stable=current.revision,
     )
 
 
 def with_progress(rollout: Rollout, status: RolloutStatus, desired: int, strategy: Strategy, now_ns: int) -> Rollout:
     """Return the rollout after a reconciliation that ended with this status, or the same object if nothing changed."""
-    counts = status.updated, -status.running_old, status.ready, status.available
-    held = status.state == HELD or strategy.paused
-    progressed = held or not rollout.counts or any(new > old for new, old in zip(counts, rollout.counts, strict=True))
+    # A plain tuple, because it is stored. Fewer old pods are progress, so their count is negated.
+    counts = (status.updated, -status.running_old, status.ready, status.available)
+    is_held = status.state == HELD or strategy.paused
+    if is_held or not rollout.counts:
+        progressed = True  # The deadline does not run while a rollout waits on purpose.
+    else:
+        progressed = any(new > old for new, old in zip(counts, rollout.counts, strict=True))
     exceeded = not progressed and now_ns - rollout.progress_ns >= strategy.deadline_ns
-    finished = not (status.old or any(rollout.sizes[:-1]) or strategy.paused) and status.available >= desired
+    has_old_pods = status.old > 0 or any(rollout.sizes[:-1])
+    finished = not has_old_pods and not strategy.paused and status.available >= desired
     if counts == rollout.counts and exceeded == rollout.deadline_exceeded and not finished:
         return rollout
     return replace(
@@ -140,7 +176,8 @@ def as_revision(spec: WorkloadSpec, revision: str) -> WorkloadSpec:
     def term(item: PodTerm) -> PodTerm:
         return replace(item, selector=renamed(item.selector))
 
-    pod, owner = spec.spec, spec.spec.owner
+    pod = spec.spec
+    owner = pod.owner
     if owner is not None and spec.kind == "Deployment":
         owner = replace(owner, kind="ReplicaSet", name=f"{spec.name.rpartition('/')[2]}-{revision}")
     pod = replace(
@@ -157,8 +194,12 @@ def as_revision(spec: WorkloadSpec, revision: str) -> WorkloadSpec:
 
 def same_template(first: WorkloadSpec, second: WorkloadSpec) -> bool:
     """Return whether two specs create the same pods, apart from the name of their revision."""
-    keys = [
-        (spec.request.tolist(), spec.labels, spec.tolerations, spec.priority, replace(spec.spec, owner=None))
-        for spec in (as_revision(first, ""), as_revision(second, ""))
-    ]
-    return keys[0] == keys[1]
+    first = as_revision(first, "")
+    second = as_revision(second, "")
+    return (
+        first.request.tolist() == second.request.tolist()
+        and first.labels == second.labels
+        and first.tolerations == second.tolerations
+        and first.priority == second.priority
+        and replace(first.spec, owner=None) == replace(second.spec, owner=None)
+    )

@@ -122,7 +122,8 @@ class WorkloadUpdate:
     def __post_init__(self) -> None:
         if not isinstance(self.workload, str) or not self.workload:
             raise InputError(f"WorkloadUpdate: workload={describe(self.workload)}; expected the name of a workload")
-        given, where = self._given(), f"update of {self.workload!r}"
+        given = self._given()
+        where = f"update of {self.workload!r}"
         for key in given.keys() & {"at", "min_ready", "progress_deadline"}:
             duration_ns(given[key], f"{where}: {key}")
         for key in given.keys() & {"restart", "undo", "paused"}:
@@ -158,7 +159,9 @@ def _updated(spec: WorkloadSpec, update: WorkloadUpdate, workloads: WorkloadCont
     for key, kinds in _KINDS.items():
         if getattr(update, key) is not None and spec.kind not in kinds:
             raise InputError(f"{key} applies to a {' or a '.join(kinds)}, not to a {spec.kind}")
-    request, schema, labels = spec.request.copy(), workloads.state.schema, {**spec.labels, **(update.labels or {})}
+    schema = workloads.state.schema
+    labels = {**spec.labels, **(update.labels or {})}
+    request = spec.request.copy()
     for name, quantity in (update.requests or {}).items():
         if name not in schema.names:
             raise UnknownName("resource", name, schema.names, "No node or workload has it.")
@@ -188,10 +191,15 @@ def _pod_spec(spec: WorkloadSpec, update: WorkloadUpdate, labels: Mapping[str, s
 
 
 def _strategy(strategy: Strategy, update: WorkloadUpdate) -> Strategy:
-    values = {key: getattr(update, key) for key in ("max_surge", "max_unavailable", "partition", "paused")}
-    values["type"] = update.strategy
-    for key, duration in (("min_ready_ns", update.min_ready), ("deadline_ns", update.progress_deadline)):
-        values[key] = None if duration is None else duration_ns(duration)
+    values: dict[str, Any] = {
+        "type": update.strategy,
+        "max_surge": update.max_surge,
+        "max_unavailable": update.max_unavailable,
+        "partition": update.partition,
+        "paused": update.paused,
+        "min_ready_ns": None if update.min_ready is None else duration_ns(update.min_ready),
+        "deadline_ns": None if update.progress_deadline is None else duration_ns(update.progress_deadline),
+    }
     return replace(strategy, **{key: value for key, value in values.items() if value is not None})
 
 
@@ -226,7 +234,9 @@ class Updater:
         updates: Sequence[WorkloadUpdate],
         applied: Sequence[WorkloadSpec] = (),
     ) -> None:
-        self._workloads, self._sink, self._applied = workloads, sink, applied
+        self._workloads = workloads
+        self._sink = sink
+        self._applied = applied
         self._due = deque(sorted(updates, key=lambda update: duration_ns(update.at)))
         self.last_ns = duration_ns(self._due[-1].at) if self._due else 0
         self.replaced: list[tuple[str, Rollout, RolloutStatus]] = []
@@ -240,7 +250,9 @@ class Updater:
 
     def next_ns(self, now_ns: int) -> int | None:
         times = [duration_ns(self._due[0].at)] if self._due else []
-        return min([*times, _APPLIED_NS] if self._applied else times, default=None)
+        if self._applied:
+            times.append(_APPLIED_NS)
+        return min(times, default=None)
 
     def run_once(self, now_ns: int) -> None:
         if self._applied and now_ns >= _APPLIED_NS:
@@ -259,7 +271,9 @@ class Updater:
     def _apply(self, update: WorkloadUpdate, now_ns: int) -> None:
         workloads = self._workloads
         owner = workloads.owner(update.workload)
-        spec, previous, status = workloads.spec(owner), workloads.rollout(owner), workloads.status(owner, now_ns)
+        spec = workloads.spec(owner)
+        previous = workloads.rollout(owner)
+        status = workloads.status(owner, now_ns)
         new = _updated(spec, update, workloads)
         started = workloads.update(owner, new, now_ns, restart=update.restart or new.startup_ns != spec.startup_ns)
         if update.undo:
