@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -11,6 +12,7 @@ import numpy as np
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.runtime.calendar import Rank
+from k8slab.application.runtime.labels import GRACE_SECONDS
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import LEAVING
 from k8slab.domain.disruption.budgets import Eviction
@@ -81,14 +83,14 @@ class Evictor:
     """Terminates pods with a grace period, and drains nodes.
 
     budgets  : the budgets that evictions must respect; None admits all evictions
-    grace_ns : termination grace period
+    grace_ns : termination grace period of the pods without a GRACE_SECONDS label
     retry_ns : delay before a drain retries rejected evictions
     daemons  : int64[n] pod rows -> bool[n], the pods that drains skip
 
     A workload's pod is terminating during the grace period and is then removed; the workload replaces it
     immediately. A bare pod is unbound after the grace period and becomes pending. On a node whose kubelet is
     unreachable, workload pods and the pods of any StatefulSet stay terminating until it recovers, and other bare pods
-    are unbound immediately.
+    are unbound immediately. A pod whose own grace period is 0 is gone at once, because no kubelet has to confirm that.
 
     Each cordon and drain has an owner, and a node is schedulable again once all its owners have uncordoned it.
     """
@@ -137,7 +139,16 @@ class Evictor:
         rows = rows[state.pod_alive[rows] & ~is_terminating(state, rows) & (state.pod_node[rows] >= 0)]
         if len(rows):
             self._emit("evict", reason, rows, "", now_ns)
-            self._begin_termination(rows, now_ns, self.grace_ns if grace_ns is None else grace_ns)
+            self._begin_termination(rows, now_ns, grace_ns)
+
+    def terminate(self, pod_rows: Ints, now_ns: int) -> None:
+        """Terminate bound pods that their workload no longer needs. This is not recorded as an eviction."""
+        self._begin_termination(pod_rows, now_ns)
+
+    def grace_periods_ns(self, pod_rows: Ints) -> Ints:
+        """Return int64[n]: the termination grace periods of pods."""
+        own_ns = self._own_grace_ns(pod_rows)
+        return np.where(own_ns < 0, self.grace_ns, own_ns)
 
     def take_over(self, now_ns: int) -> None:
         """Adopt the pods that are already terminating, and remove them one grace period from now.
@@ -159,7 +170,7 @@ class Evictor:
         rows = pod_rows[~is_terminating(self._state, pod_rows)]
         if len(rows):
             self._emit("preempt", reason, rows, "", now_ns)
-            self._begin_termination(rows, now_ns, self.grace_ns, PREEMPTED)
+            self._begin_termination(rows, now_ns, cause=PREEMPTED)
 
     def evict(self, pod_rows: Ints, reason: str, now_ns: int, rejections: dict[int, str] | None = None) -> Mask:
         """Request the eviction of each pod in turn. Return bool[n]: those admitted, which begin to terminate.
@@ -254,6 +265,14 @@ class Evictor:
         self._unreachable.discard(node_row)
         self._finish_terminating(node_row)
 
+    def reconnect(self, node_row: int) -> None:
+        """Record that a kubelet whose pods kept running is reachable again, and finish those past their deadline."""
+        self._unreachable.discard(node_row)
+        in_grace_period = self.deadlines()
+        rows = self._state.pods_on(node_row)
+        rows = rows[is_terminating(self._state, rows)]
+        self._finish(rows[~np.isin(rows, list(in_grace_period))])
+
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the pods that are terminating or waiting to be evicted."""
         self._deadlines = [(at_ns, number, rows.renumber(pods)) for at_ns, number, pods in self._deadlines]
@@ -322,7 +341,7 @@ class Evictor:
             rows = np.array([*dict.fromkeys(expired)], dtype=np.int64)
             rows = rows[is_terminating(self._state, rows)]  # the pods of a gang are requeued before their deadline
             if self._unreachable:
-                rows = rows[~self._on_unreachable_node(rows)]
+                rows = rows[~self._on_unreachable_node(rows) | (self._own_grace_ns(rows) == 0)]
             self._finish(rows)
         for drain in sorted(self._drains.values(), key=lambda item: (item.since_ns, item.node_row)):
             if drain.next_ns <= now_ns:
@@ -342,15 +361,27 @@ class Evictor:
 
     # -- Pod termination -------------------------------------------------------------------
 
-    def _begin_termination(self, rows: Ints, now_ns: int, grace_ns: int, cause: int = DELETED) -> None:
+    def _begin_termination(self, rows: Ints, now_ns: int, grace_ns: int | None = None, cause: int = DELETED) -> None:
+        """Mark pods as terminating. `grace_ns` overrides their grace periods."""
         state = self._state
         if self._unreachable:
             abandoned = self._on_unreachable_node(rows) & (state.pod_owner[rows] < 0) & ~self._is_stateful(rows)
             self._finish(rows[abandoned])
             rows = rows[~abandoned]
-        if len(rows):
-            state.set_leaving(rows, cause)
-            self._schedule_finish(rows, now_ns + grace_ns)
+        if not len(rows):
+            return
+        state.set_leaving(rows, cause)
+        periods_ns = self.grace_periods_ns(rows) if grace_ns is None else np.full(len(rows), grace_ns)
+        for period_ns in sorted(set(periods_ns.tolist())):
+            self._schedule_finish(rows[periods_ns == period_ns], now_ns + period_ns)
+
+    def _own_grace_ns(self, rows: Ints) -> Ints:
+        """Return int64[n]: the grace periods in the pods' labels, or -1."""
+        labels = self._state.pod_columns(rows).labels.get(GRACE_SECONDS)
+        if labels is None:
+            return np.full(len(rows), -1)
+        by_code = [int(text) * SECOND_NS if re.fullmatch("[0-9]{1,9}", text) else -1 for text in labels.values]
+        return np.array([*by_code, -1], dtype=np.int64)[labels.codes]
 
     def _is_stateful(self, rows: Ints) -> Mask:
         """Return which pods name a StatefulSet as their controller. Two pods of one name must never run at once."""

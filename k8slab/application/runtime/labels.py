@@ -8,3 +8,5 @@ from typing import Final
 WORKLOAD: Final = "k8slab.io/workload"
 # The revision of the template that a pod was created from. The first revision of a workload has no label.
 REVISION: Final = "k8slab.io/revision"
+# A pod's terminationGracePeriodSeconds, if it has its own.
+GRACE_SECONDS: Final = "k8slab.io/termination-grace-seconds"
