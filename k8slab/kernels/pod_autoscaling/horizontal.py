@@ -88,6 +88,7 @@ def sync_sampled(now_ns, rows, owners, rules, metrics, pods, sources, counts, me
         rows,
         owners,
         pods.ready_ns,
+        sources.terminating_ns,
         at_ns,
         sources.pod_load,
     )
@@ -112,6 +113,7 @@ def sync_sampled(now_ns, rows, owners, rules, metrics, pods, sources, counts, me
             pod_load,
             sources.runs_ns,
             pods.ready_ns,
+            sources.terminating_ns,
             at_ns,
             pods.used[c],
         )

@@ -109,6 +109,7 @@ class UsageSources(NamedTuple):
     runs_ns   : int64[P]
     down      : bool[d]  unreachable nodes
     interval_ns : int    scrape interval
+    terminating_ns : see `pod_usage`
     """
 
     owner: Ints
@@ -125,6 +126,7 @@ class UsageSources(NamedTuple):
     runs_ns: Ints
     down: Mask
     interval_ns: int
+    terminating_ns: Ints
 
 
 class HpaMetrics(NamedTuple):

@@ -27,7 +27,15 @@ def full_usage(rows, resource, request, declared, share, owner, used):
 
 
 @no_refcount_kernel
-def pod_usage(rows, resource, request, declared, share, owner, pod_load, runs_ns, ready_ns, now_ns, used):
+def _is_serving(p: int, ready_ns: Ints, terminating_ns: Ints, now_ns: int) -> bool:
+    """Return whether a pod gets traffic. A Service drops it as soon as it begins to terminate."""
+    return bool(ready_ns[p] <= now_ns and (p >= terminating_ns.shape[0] or now_ns < terminating_ns[p]))
+
+
+@no_refcount_kernel
+def pod_usage(
+    rows, resource, request, declared, share, owner, pod_load, runs_ns, ready_ns, terminating_ns, now_ns, used
+):
     """Compute the usage of one resource by the given pods.
 
     rows     : int64[n]
@@ -37,7 +45,8 @@ def pod_usage(rows, resource, request, declared, share, owner, pod_load, runs_ns
     owner    : int32[n]          workload of each pod, -1 for none
     pod_load : int64[owners]     usage per ready pod if the workload has a load, otherwise -1
     runs_ns, ready_ns : int64[P]
-    used     : int64[>= n]       output; 0 if no container runs, or if an unready pod's workload has a load
+    terminating_ns : int64[T]    when each pod began to terminate, or NEVER; rows beyond T have not
+    used     : int64[>= n]       output; 0 if no container runs, or if the pod gets no share of its workload's load
     """
     for i in range(rows.shape[0]):
         p = rows[i]
@@ -45,7 +54,7 @@ def pod_usage(rows, resource, request, declared, share, owner, pod_load, runs_ns
         if runs_ns[p] > now_ns:
             used[i] = 0
         elif load >= 0:
-            used[i] = load if ready_ns[p] <= now_ns else 0
+            used[i] = load if _is_serving(p, ready_ns, terminating_ns, now_ns) else 0
         else:
             used[i] = _usage_from_request(p, owner[i], resource, request, declared, share)
 
@@ -63,22 +72,26 @@ def _latest_sample(samples: Ints, start: int, stop: int, now_ns: int) -> np.int6
 
 
 @no_refcount_kernel
-def share_loads(curve, spans, samples, load_of, rows, owners, ready_ns, now_ns, pod_load):
-    """Divide each workload's current load equally among its ready pods.
+def share_loads(curve, spans, samples, load_of, rows, owners, ready_ns, terminating_ns, now_ns, pod_load):
+    """Divide each workload's current load equally among its ready pods that are not terminating.
 
     curve    : float64[4, L]  mean in mCPU, relative amplitude, peak time in ns and period in ns of each load
     spans    : int64[2, L]    start and stop of each load's samples; a load without samples follows its curve
     samples  : int64[2, S]    time in ns, ascending from 0 within a load, and the demand from then on in mCPU
     load_of  : int64[owners]  load of each workload, -1 for none
     rows, owners : int64[n], int32[n]  pods that belong to workloads
-    ready_ns : int64[P]
+    ready_ns, terminating_ns : see `pod_usage`
     pod_load : int64[owners]  output in mCPU; -1 for a workload without a load
     """
     for owner in range(pod_load.shape[0]):
         pod_load[owner] = -1 if load_of[owner] < 0 else 0
     for i in range(rows.shape[0]):
         owner = owners[i]
-        if owner < pod_load.shape[0] and pod_load[owner] >= 0 and ready_ns[rows[i]] <= now_ns:
+        if (
+            owner < pod_load.shape[0]
+            and pod_load[owner] >= 0
+            and _is_serving(rows[i], ready_ns, terminating_ns, now_ns)
+        ):
             pod_load[owner] += 1
     for owner in range(pod_load.shape[0]):
         if pod_load[owner] >= 0:

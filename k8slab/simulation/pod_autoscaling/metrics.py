@@ -119,7 +119,8 @@ class SimulatedMetrics:
     def pods(self, name: str, pod_rows: Ints, now_ns: int) -> tuple[Ints, Ints]:
         at_ns = now_ns - now_ns % RESOLUTION_NS
         (total,) = self.values(name, at_ns)
-        ready = self._state.pod_ready_ns[pod_rows] <= at_ns
+        from_ns, until_ns = self._usage.serving_times(pod_rows)
+        ready = (from_ns <= at_ns) & (at_ns < until_ns)
         per_pod = total // max(int(ready.sum()), 1)
         return np.where(ready, per_pod, 0), self._sample_times(pod_rows, at_ns)
 

@@ -12,7 +12,9 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.ports import ClusterStatePort, ScalePort
+from k8slab.domain.columns import NEVER
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, ScalePort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.kernels.pod_autoscaling.horizontal_columns import UsageSources
@@ -22,6 +24,7 @@ from k8slab.state.tables import Rows2D
 from k8slab.units import Quantity, cpu_milli, duration_ns
 
 _PPM: Final = 1_000_000
+_TERMINATING: Final = EVENT_TYPES.index("LEAVING")
 
 
 @dataclass(frozen=True)
@@ -130,8 +133,8 @@ class PodUsage:
     """The usage of every pod in a run: a fraction of its request, or its share of its Deployment's load.
 
     The fraction applies to the request in the pod template, so resizing a pod does not change its usage. A pod whose
-    containers are not running uses nothing. Only ready pods share a load, and their shares are not capped, as if they
-    had no CPU limit.
+    containers are not running uses nothing. Only ready pods that are not terminating share a load, and their shares
+    are not capped, as if they had no CPU limit.
     """
 
     def __init__(self, state: ClusterStatePort, scale: ScalePort) -> None:
@@ -144,11 +147,43 @@ class PodUsage:
         self._curve = np.zeros((4, 0))
         self._spans = self._samples = np.zeros((2, 0), dtype=np.int64)
         self._load_of = np.full(0, -1, dtype=np.int64)
+        self._terminating_ns = np.where(is_terminating(state), 0, NEVER)
+        self._seen = state.version
 
     def __setstate__(self, attributes: dict[str, Any]) -> None:
         # Older pickles have no recorded loads.
         spans = np.zeros((2, attributes["_curve"].shape[1]), dtype=np.int64)
-        vars(self).update({"_spans": spans, "_samples": np.zeros((2, 0), dtype=np.int64), **attributes})
+        vars(self).update(_spans=spans, _samples=np.zeros((2, 0), dtype=np.int64))
+        # They do not have the times of terminations either, which the journal gives again.
+        vars(self).update(_terminating_ns=np.zeros(0, dtype=np.int64), _seen=0)
+        vars(self).update(attributes)
+
+    def terminating_ns(self) -> Ints:
+        """Return int64[T]: when each pod began to terminate, or NEVER. Rows beyond T have not.
+
+        A sample is read some seconds after it was taken, so it is not enough to know which pods are terminating now.
+        """
+        state = self._state
+        if self._seen == state.version:
+            return self._terminating_ns
+        record = state.record(self._seen)
+        self._seen = state.version
+        (entries,) = (record.event_type == _TERMINATING).nonzero()
+        if len(entries):
+            rows = record.pod[entries]
+            if rows.max() >= len(self._terminating_ns):
+                added = np.full(2 * state.pod_count - len(self._terminating_ns), NEVER)
+                self._terminating_ns = np.concatenate([self._terminating_ns, added])
+            self._terminating_ns[rows] = record.at_ns[entries]
+        return self._terminating_ns
+
+    def serving_times(self, pod_rows: Ints) -> tuple[Ints, Ints]:
+        """Return the times from which and until which the pods of workloads get traffic, each int64[n]."""
+        known = self.terminating_ns()
+        until_ns = np.full(len(pod_rows), NEVER)
+        is_known = pod_rows < len(known)
+        until_ns[is_known] = known[pod_rows[is_known]]
+        return self._state.pod_ready_ns[pod_rows], until_ns
 
     def set_share(self, pod_rows: Ints, usage: Usage, rng: np.random.Generator) -> None:
         """Draw the usage fractions of pods. Pods without a fraction use their full request."""
@@ -256,6 +291,7 @@ class PodUsage:
                 pod_load,
                 state.pod_runs_ns,
                 state.pod_ready_ns,
+                self.terminating_ns(),
                 now_ns,
                 used[index],
             )
@@ -282,6 +318,7 @@ class PodUsage:
             state.pod_runs_ns,
             down,
             interval_ns,
+            self.terminating_ns(),
         )
 
     def _load_per_pod(self, now_ns: int) -> Ints:
@@ -292,5 +329,5 @@ class PodUsage:
         if len(pod_load):
             rows, owners = self._scale.members()
             loads = self._curve, self._spans, self._samples, self._load_of
-            share_loads(*loads, rows, owners, self._state.pod_ready_ns, now_ns, pod_load)
+            share_loads(*loads, rows, owners, self._state.pod_ready_ns, self.terminating_ns(), now_ns, pod_load)
         return pod_load

@@ -19,7 +19,8 @@ HOUR = 3600 * SECOND_NS
 LOADS = [Load("3", swing=0.5, peak="8h"), Load("250m", swing=1), Load(0), Load("7", period="1h")]
 LOADS += [RecordedLoad(pd.Series(np.arange(count) + 0.5, index=np.arange(count) * 3600.0)) for count in (1, 37)]
 TIMES = st.integers(0, 48 * HOUR) | st.integers(0, 48).map(lambda hours: hours * HOUR)
-PODS = st.lists(st.tuples(st.integers(0, 5), st.sampled_from([0, 5 * HOUR, NEVER])), max_size=12)
+CHANGES = st.sampled_from([0, 5 * HOUR, NEVER])
+PODS = st.lists(st.tuples(st.integers(0, 5), CHANGES, CHANGES), max_size=12)
 
 
 @given(PODS, st.lists(st.integers(-1, len(LOADS) - 1), max_size=5), TIMES)
@@ -31,13 +32,16 @@ def test_load_is_shared_evenly_by_ready_pods(pods, load_of, now_ns):
     # Odd rows belong to no workload.
     ready_ns = np.full(2 * len(pods), NEVER)
     rows = np.arange(len(pods)) * 2
-    ready_ns[rows] = [at for _, at in pods]
-    owners = np.array([owner for owner, _ in pods], dtype=np.int32)
+    ready_ns[rows] = [at for _, at, _ in pods]
+    terminating_ns = np.repeat(np.array([end for _, _, end in pods], dtype=np.int64), 2)
+    owners = np.array([owner for owner, _, _ in pods], dtype=np.int32)
     each = np.empty(len(load_of), dtype=np.int64)
     load_rows = np.array(load_of, dtype=np.int64)
-    share_loads(loads.curve, loads.spans, loads.samples, load_rows, rows, owners, ready_ns, now_ns, each)
+    share_loads(
+        loads.curve, loads.spans, loads.samples, load_rows, rows, owners, ready_ns, terminating_ns, now_ns, each
+    )
     for owner, load in enumerate(load_of):
-        ready = sum(at <= now_ns for who, at in pods if who == owner)
+        ready = sum(at <= now_ns < end for who, at, end in pods if who == owner)
         total = int(LOADS[load].at(np.array([now_ns]))[0])
         assert each[owner] == (-1 if load < 0 else total // max(ready, 1))
 
