@@ -151,21 +151,43 @@ class WorkloadController(WorkloadPods):
         are replaced in any case. Raises InputError for a Job, an invalid strategy, or another name, kind or namespace.
         """
         current = self._with_defaults(self._specs[owner])
-        previous = self._rollouts.get(owner)
         rollouts.check_update(current, spec)
         if WORKLOAD in current.labels:
             spec = replace(spec, labels={**spec.labels, WORKLOAD: current.labels[WORKLOAD]})
         spec = self._with_defaults(spec)
-        templates = rollouts.templates_so_far(previous, current)
-        known = None if restart else next((t for t in reversed(templates) if rollouts.same_template(t, spec)), None)
-        new = known or rollouts.as_revision(spec, str(rollouts.next_number(previous)))
+        if restart or not self._is_same_template(current, spec):
+            current = self._discard_draft(owner, current)
+        previous = self._rollouts.get(owner)
+        matches = [item for item in rollouts.templates_so_far(previous, current) if self._is_same_template(item, spec)]
+        is_new = restart or not matches
+        new = rollouts.as_revision(spec, str(rollouts.next_number(previous))) if is_new else matches[-1]
         self._specs[owner] = replace(new, strategy=spec.strategy)
         self._dirty.add(owner)
         if new is not current:
             self._start_rollout(owner, current, now_ns)
         elif spec.strategy != current.strategy and (rollout := self.unfinished_rollout(owner)) is not None:
             self.set_rollout(owner, replace(rollout, counts=()))  # The progress deadline starts again.
+        if (rollout := self.unfinished_rollout(owner)) is not None:
+            if is_new and spec.strategy.paused:
+                self.set_rollout(owner, replace(rollout, number=rollout.number - 1))  # It is a draft.
+            elif not spec.strategy.paused and rollouts.is_draft(rollout, new):
+                self.set_rollout(owner, replace(rollout, number=rollout.number + 1))
         return new is not current
+
+    def _is_same_template(self, first: WorkloadSpec, second: WorkloadSpec) -> bool:
+        # Another startup time stands for another image.
+        return first.startup_ns == second.startup_ns and rollouts.same_template(first, second)
+
+    def _discard_draft(self, owner: int, current: WorkloadSpec) -> WorkloadSpec:
+        """Forget a template that has no ReplicaSet, and return the latest one that has.
+
+        The edits of a paused Deployment thus become one revision.
+        """
+        rollout = self.unfinished_rollout(owner)
+        if rollout is None or not rollouts.is_draft(rollout, current):
+            return current
+        self.set_rollout(owner, replace(rollout, old=rollout.old[:-1], sizes=rollout.sizes[:-1]))
+        return replace(rollout.old[-1], strategy=current.strategy)
 
     def restart(self, owner: int, now_ns: int) -> None:
         """Replace all pods of a workload, as kubectl rollout restart does. Raises StateConflict if it is paused."""

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.application.workloads.pods import Reconciler
-from k8slab.application.workloads.rollouts import Rollout
+from k8slab.application.workloads.rollouts import Rollout, is_draft
 from k8slab.application.workloads.spec import Strategy
 from k8slab.domain.columns import NEVER
 
@@ -47,8 +47,12 @@ def rolling_step(sizes: Sequence[int], available: Sequence[int], replicas: int, 
     return [*old, new]
 
 
-def scaled(rollout: Rollout, available: Sequence[int], replicas: int, strategy: Strategy) -> list[int]:
+def scaled(
+    rollout: Rollout, available: Sequence[int], replicas: int, strategy: Strategy, *, is_draft: bool = False
+) -> list[int]:
     """Return the sizes for a new replica count. During a rolling update, all sets change in proportion to their size.
+
+    `is_draft` means that the current template has no ReplicaSet yet.
 
     >>> scaled(Rollout((), (8, 5), 10, 13), [8, 0], 15, Strategy(max_surge=3))
     [11, 7]
@@ -59,8 +63,7 @@ def scaled(rollout: Rollout, available: Sequence[int], replicas: int, strategy: 
         sizes[active[0]] = replicas
         return sizes
     if not active:
-        # A paused Deployment does not create the ReplicaSet of a new template.
-        latest = -2 if strategy.paused and len(sizes) > 1 else -1
+        latest = -2 if is_draft else -1
         sizes[latest] = replicas
         return sizes
     is_saturated = sizes[-1] == available[-1] == rollout.replicas == replicas
@@ -151,7 +154,7 @@ class Deployments(Reconciler):
         replicas = workloads.replicas(owner)
         is_scaling_event = rollout.replicas != replicas and any(rollout.sizes)
         if strategy.paused or is_scaling_event:
-            return scaled(rollout, available, replicas, strategy)
+            return scaled(rollout, available, replicas, strategy, is_draft=is_draft(rollout, workloads.spec(owner)))
         if strategy.type != "Recreate":
             return rolling_step(rollout.sizes, available, replicas, strategy)
         # Recreate also waits for old pods that are terminating.

@@ -77,6 +77,9 @@ class RestorableWorkloads(WorkloadController):
         self.set_ready_after(owner, startup_ns)
         self.scale(owner, replicas)
 
+    def _is_same_template(self, first: WorkloadSpec, second: WorkloadSpec) -> bool:
+        return same_template(first, second)
+
     def has_template(self, owner: int, spec: WorkloadSpec) -> bool:
         """Return whether `update` would change nothing."""
         current = self._with_defaults(self._specs[owner])

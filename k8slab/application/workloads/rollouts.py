@@ -31,7 +31,7 @@ class Rollout:
     replicas     : the Deployment's replica count when the sizes were last set
     max_replicas : that count plus maxSurge
     stable       : the revision of the last finished rollout, which a StatefulSet keeps below its partition
-    number       : the number of templates that the workload has had
+    number       : the number of revisions that the workload has had; see `is_draft`
     progress_ns  : the time of the last progress
     finished_ns  : the time at which all pods were updated and available, or NEVER
     counts       : the numbers of updated, running old (negated), ready and available pods; progress is a rise in one
@@ -93,9 +93,8 @@ def check_update(current: WorkloadSpec, new: WorkloadSpec) -> None:
 def start(previous: Rollout | None, replaced: WorkloadSpec, new: WorkloadSpec, replicas: int, now_ns: int) -> Rollout:
     """Return the rollout that begins when the template `new` takes the place of `replaced`."""
     templates = templates_so_far(previous, replaced)
-    if previous is not None and previous.finished_ns == NEVER:
-        base = previous
-    else:
+    base = previous
+    if base is None or base.finished_ns != NEVER:
         base = _completed(templates, replicas)
     sizes: dict[str, int] = {}
     if new.kind == "Deployment":
@@ -124,6 +123,14 @@ def templates_so_far(rollout: Rollout | None, current: WorkloadSpec) -> tuple[Wo
 def next_number(rollout: Rollout | None) -> int:
     """Return the number of the revision that follows a workload's latest rollout."""
     return 2 if rollout is None else rollout.number + 1
+
+
+def is_draft(rollout: Rollout, current: WorkloadSpec) -> bool:
+    """Return whether the current template was set during a pause, and so has no ReplicaSet yet.
+
+    Such a template has the name of the next revision, but `rollout.number` does not count it.
+    """
+    return current.revision == str(next_number(rollout))
 
 
 def _completed(templates: Sequence[WorkloadSpec], replicas: int) -> Rollout:
@@ -193,7 +200,7 @@ def as_revision(spec: WorkloadSpec, revision: str) -> WorkloadSpec:
 
 
 def same_template(first: WorkloadSpec, second: WorkloadSpec) -> bool:
-    """Return whether two specs create the same pods, apart from the name of their revision."""
+    """Return whether two specs create the same pods, apart from the name of their revision and their startup time."""
     first = as_revision(first, "")
     second = as_revision(second, "")
     return (

@@ -144,6 +144,9 @@ class _Converter:
         unfinished = [pod for pod in owned if not is_finished(pod)]
         old, current = self._finder.find(controller, unfinished)
         strategy, is_rollout = read_strategy(controller), bool(old) and controller.kind in ROLLING_KINDS
+        is_draft = is_rollout and strategy.paused and not current.pods and current.replica_set is None
+        if is_draft:
+            current.name = str(len(old) + 1)  # See `rollouts.is_draft`.
         model = current if current.pods or not old else max(old, key=lambda item: (bool(item.pods), item.created_at))
         pod = self._next_pod(controller, current, model, created, is_rollout)
         fields = {**_template_fields(pod, self._reader), "strategy": strategy}
@@ -161,7 +164,8 @@ class _Converter:
         earlier = tuple(
             replace(part, **_template_fields(pod, self._reader), revision=key) for key, pod in old_pods.items()
         )
-        part = replace(part, revision=current.name, earlier=earlier, rollout=_rollout(controller, old, current))
+        rollout = _rollout(controller, old, current, number=len(old) if is_draft else len(old) + 1)
+        part = replace(part, revision=current.name, earlier=earlier, rollout=rollout)
         revisions = {pod.full_name: item.name for item in (*old, current) for pod in item.pods}
         return adopted._replace(part=part, revisions=revisions)
 
@@ -234,7 +238,7 @@ class _Converter:
         return max(replicas, sum(not is_finished(pod) and not pod.metadata.get("deletionTimestamp") for pod in pods))
 
 
-def _rollout(controller: ApiObject, old: list[Revision], current: Revision) -> Rollout:
+def _rollout(controller: ApiObject, old: list[Revision], current: Revision, number: int) -> Rollout:
     """Return the state of a rollout, without its templates."""
     live, sizes = controller.previous or controller, [item.size for item in (*old, current)]
     replicas = live.spec.integer("replicas", 0, _INT32, sum(sizes)) if live.is_live else sum(sizes)
@@ -247,7 +251,7 @@ def _rollout(controller: ApiObject, old: list[Revision], current: Revision) -> R
         replicas=replicas,
         max_replicas=replicas + read_strategy(live).limits("Deployment", replicas)[0],
         stable=stable if any(item.name == stable for item in (*old, current)) else old[0].name,
-        number=len(old) + 1,
+        number=number,
     )
 
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.controller import WorkloadController
-from k8slab.application.workloads.rollouts import HASH_LABELS, Rollout, RolloutStatus, check_update
+from k8slab.application.workloads.rollouts import HASH_LABELS, Rollout, RolloutStatus, check_update, is_draft
 from k8slab.application.workloads.spec import Strategy, WorkloadSpec
 from k8slab.datasets.kubernetes.pods import template_spec
 from k8slab.domain.api_parsing import describe
@@ -275,10 +275,10 @@ class Updater:
         previous = workloads.rollout(owner)
         status = workloads.status(owner, now_ns)
         new = _updated(spec, update, workloads)
-        started = workloads.update(owner, new, now_ns, restart=update.restart or new.startup_ns != spec.startup_ns)
+        started = workloads.update(owner, new, now_ns, restart=update.restart)
         if update.undo:
             workloads.rollback(owner, now_ns)
-        if previous is not None and (started or update.undo):
+        if previous is not None and (started or update.undo) and not is_draft(previous, spec):
             self.replaced.append((update.workload, previous, status))
         if update.replicas is not None and update.replicas != workloads.replicas(owner):
             self._sink.emit(

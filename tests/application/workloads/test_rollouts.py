@@ -218,3 +218,45 @@ def test_scenario_update_equals_the_python_one_and_is_saved(tmp_path):
 def test_invalid_update_is_rejected(part, changes, message):
     with pytest.raises(InputError, match=message):
         simulate(part, update(**changes))
+
+
+def running_cpu(*changes):
+    updates = [update(600 * (step + 1), **change) for step, change in enumerate(changes)]
+    pods = simulate(WEB, *updates, until="2h").frames.pods
+    return set(pods.query("outcome == 'running'")["cpu_milli"].tolist())
+
+
+@pytest.mark.parametrize("cpu", ["99m", "100m"])
+def test_update_keeps_the_startup_of_a_broken_release(cpu):
+    broken = update("10m", requests={"cpu": "200m"}, startup="1d")
+    run = simulate(WEB, broken, update("30m", requests={"cpu": cpu}))
+    assert run.frames.rollouts["state"].iloc[-1] == "stuck"
+
+
+EDITS = {"requests": {"cpu": "200m"}}, {"requests": {"cpu": "300m"}}
+
+
+@pytest.mark.parametrize(
+    ("changes", "cpu_milli"),
+    [
+        (({"paused": True}, *EDITS, {"paused": False}), 300),
+        (({"paused": True}, *EDITS, {"paused": False}, {"undo": True}), 100),
+        (({"paused": True, "replicas": 0}, *EDITS, {"replicas": 2}), 100),
+        ((EDITS[0], {"paused": True, "replicas": 0}, EDITS[1], EDITS[0], {"replicas": 2}), 200),
+        ((EDITS[0], {"paused": True}, EDITS[1], EDITS[0], {"paused": False}, {"undo": True}), 100),
+        (({"paused": True}, EDITS[0], {"paused": False}, EDITS[1], {"undo": True}), 200),
+    ],
+)
+def test_edits_of_a_paused_deployment_become_one_revision(changes, cpu_milli):
+    assert running_cpu(*changes) == {cpu_milli}
+
+
+def test_terminating_pods_get_no_share_of_the_load():
+    web = Deployment("web", {"cpu": "1"}, replicas=8, startup="20s", load=Load(cpu=4))
+    run = k8slab.Simulation(CLUSTER, web, updates=[update(601, restart=True)]).start(900, progress=False).advance(600)
+    terminating = 0
+    for _ in range(5):
+        pods = run.advance(15).view.pods()
+        terminating += sum(pod.terminating for pod in pods)
+        assert not any(pod.cpu_usage_milli for pod in pods if pod.terminating)
+    assert terminating
