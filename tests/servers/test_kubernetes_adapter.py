@@ -296,6 +296,7 @@ def test_standby_takes_over_after_the_lease_has_expired(cluster):
         assert leaders_after(0, first, second) == (True, False)
         assert leaders_after(9, first, second) == (True, False)
         assert leaders_after(11, second) == (False, False)
+        cluster.request("PATCH", f"{LEASES}/{SCHEDULER}", {"metadata": {"annotations": {"seen": "yes"}}})
         assert leaders_after(5, second, first) == (False, True)
         second.release()
         assert leaders_after(0, first, second) == (True, False)

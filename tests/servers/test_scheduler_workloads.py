@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from k8slab.application.cluster_scheduler import bindings, loop
+from k8slab.infrastructure.kubernetes.api import KubernetesApi
 from tests.servers.control_plane import ControlPlane
 from tests.servers.fault_proxy import FaultProxy
 from tests.servers.processes import wait_until
@@ -160,6 +161,41 @@ def test_pod_is_placed_again_when_its_volume_takes_too_long(cluster, monkeypatch
         assert wait_for_binding(cluster, "db") == {"db": selected_node(cluster, "data"), "job": None}
 
 
+def test_claim_that_is_given_to_another_node_ends_the_reservation(cluster):
+    cluster.create(pod_manifest("db", volumes=claim(cluster, "data", "cloud")))
+    with running_scheduler(account(cluster)):
+        assert selected_node(cluster, "data") == "a"
+        cluster.request("PATCH", CLAIMS + "data", {"metadata": {"annotations": {SELECTED: "b"}}})
+        wait_for_event(cluster, "db", FAILED, 'provisioning failed for PVC "data"')
+        provision(cluster, "data")
+        assert wait_for_binding(cluster, "db") == {"db": "b"}
+
+
+# -- Objects that k8slab cannot read -----------------------------------------------------
+
+
+@same_as_kube_scheduler
+def test_unreadable_running_pods_are_charged(server, create):
+    for node, annotations in ("a", {"alibabacloud.com/gpu-milli": "0.5"}), ("b", {"ALIYUN_COM_GPU_MEM_IDX": "-1"}):
+        pod = pod_manifest(f"on-{node}", "3", nodeName=node)
+        pod["metadata"]["annotations"] = annotations
+        server.create(pod)
+    let_watches_catch_up()
+    create("large", "3")
+    message = wait_for_event(server, "large", FAILED)
+    create("small")
+    return message, wait_for_binding(server, "small")["large"]
+
+
+def test_unreadable_claim_stops_only_its_own_pod(cluster):
+    with running_scheduler(account(cluster)):
+        cluster.create(pod_manifest("typo", volumes=claim(cluster, "typo", "cloud", "10E")))
+        wait_for_event(cluster, "typo", FAILED, "PersistentVolumeClaim default/typo")
+        volume(cluster, "disk", "local", "b")
+        cluster.create(pod_manifest("db", volumes=claim(cluster, "data", "local")))
+        assert wait_for_binding(cluster, "db") == {"typo": None, "db": "b"}
+
+
 # -- Preemption --------------------------------------------------------------------------
 
 
@@ -308,6 +344,73 @@ def test_gang_pod_that_stays_rejected_is_placed_again(cluster, monkeypatch):
             assert wait_for_event(cluster, "y", FAILED).startswith("Binding rejected")
             cluster.request("DELETE", "/api/v1/nodes/b")
             assert wait_for_event(cluster, "y", FAILED, "partly bound, with 1 pod").endswith("gangs do not preempt.")
+
+
+def create_member(server, name, gang, count, cpu="1", **spec):
+    labels = {"k8slab.io/gang": gang}
+    if count is not None:
+        labels["k8slab.io/gang-min-count"] = str(count)
+    server.create(pod_manifest(name, cpu, labels, **spec))
+
+
+def test_gang_uses_the_nodes_that_a_single_pod_could_use(cluster):
+    cluster.request("PATCH", "/api/v1/nodes/a", {"spec": {"unschedulable": True}})
+    trainer = pod_manifest("trainer", nodeName="b")
+    trainer["spec"]["containers"][0]["resources"]["limits"] = {"nvidia.com/gpu": "2"}  # The node has lost them.
+    cluster.create(trainer)
+    for name in "xy":
+        create_member(cluster, name, "train", 2, "3", tolerations=[{"operator": "Exists"}])
+    with running_scheduler(account(cluster)):
+        assert sorted(wait_for_binding(cluster, "x", "y").values()) == ["a", "b", "b"]
+
+
+def test_retry_runs_after_the_rest_of_its_gang_has_succeeded(cluster):
+    for name, phase in zip("xyz", ["Succeeded", "Succeeded", "Failed"], strict=True):
+        create_member(cluster, name, "train", 3, nodeName="a")
+        cluster.request("PATCH", f"{PODS}{name}/status", {"status": {"phase": phase}})
+    create_member(cluster, "retry", "train", 3)
+    with running_scheduler(account(cluster)):
+        assert wait_for_binding(cluster, "retry")["retry"] == "a"
+
+
+@pytest.mark.parametrize("count", [2, None])
+def test_gang_that_a_crash_has_left_partly_bound_is_finished_first(cluster, count):
+    for name in "older", "other":
+        create_member(cluster, name, "old", 2, "2", priorityClassName="high")
+    create_member(cluster, "x", "train", count, "4", nodeName="a")
+    create_member(cluster, "y", "train", count, "4")
+    with running_scheduler(account(cluster)):
+        wait_for_event(cluster, "older", FAILED)
+        assert wait_for_binding(cluster, "y") == {"older": None, "other": None, "x": "a", "y": "b"}
+
+
+def test_change_to_a_pod_does_not_split_its_gang(cluster):
+    for name in "xy":
+        create_member(cluster, name, "train", 2, "3")
+    with FaultProxy(cluster) as proxy:
+        proxy.fail("/y/binding", None)  # The dry run passes.
+        proxy.fail("/y/binding", 500, times=1000)
+        with running_scheduler(account(cluster, url=proxy.url)):
+            wait_for_event(cluster, "y", FAILED, "may be partly bound")
+            cluster.request("PATCH", PODS + "y", {"metadata": {"annotations": {"seen": "1"}, "labels": {"seen": "1"}}})
+            cluster.create(pod_manifest("rival", "3", priorityClassName="high"))
+            wait_for_event(cluster, "rival", FAILED, "2 Insufficient cpu")
+            proxy.faults = []
+            assert wait_for_binding(cluster, "x", "y") == {"x": "a", "y": "b", "rival": None}
+
+
+def test_pod_that_has_had_a_conflict_is_bound_at_any_version(cluster, monkeypatch):
+    bind = KubernetesApi._bind
+
+    def annotate_and_bind(api, *arguments):
+        cluster.request("PATCH", PODS + "busy", {"metadata": {"annotations": {"seen": str(time.time_ns())}}})
+        bind(api, *arguments)
+
+    monkeypatch.setattr(KubernetesApi, "_bind", annotate_and_bind)
+    cluster.create(pod_manifest("busy"))
+    with running_scheduler(account(cluster)) as scheduler:
+        assert wait_for_binding(cluster, "busy") == {"busy": "a"}
+    assert scheduler.attempts["error"] >= 1
 
 
 # -- GPUs --------------------------------------------------------------------------------

@@ -72,11 +72,14 @@ class Binder:
         self._bind_threads = self._start(self._bindings, _BIND_THREADS)
         self._report_threads = self._start(self._reports, _REPORT_THREADS)
 
-    def bind(self, pod: StoredObject, node: str, done: Done) -> None:
-        """Bind one version of a pod, and record an Event if that succeeds."""
+    def bind(self, pod: StoredObject, node: str, done: Done, *, any_version: bool) -> None:
+        """Bind one version of a pod, or any, and record an Event if that succeeds."""
 
         def request() -> None:
-            self._api.write([Bind(pod.key, pod.version, node)])
+            if any_version:
+                self._api.bind(pod.key, pod.body["metadata"]["uid"], node)
+            else:
+                self._api.write([Bind(pod.key, pod.version, node)])
             note = f"Successfully assigned {pod.key.namespace}/{pod.key.name} to {node}"
             self._record(pod, "Normal", "Scheduled", "Binding", note)
 

@@ -4,6 +4,9 @@ An ordinary pod is bound at once. The pods of a gang, and a pod with unbound cla
 keep their capacity while their volumes are bound and the API server checks the gang's bindings in a dry run. Then all
 of them are bound. If anything fails before that, none is. A binding cannot be undone, so a pod of a gang whose binding
 still fails keeps its capacity, and is sent again.
+
+The pods of a reservation are *held*: they are bound at any version, so that an annotation cannot split a gang. So is a
+pod whose binding has had a conflict, which could otherwise keep changing faster than it is placed.
 """
 
 from __future__ import annotations
@@ -20,12 +23,10 @@ from k8slab.application.cluster_scheduler.queue import PendingQueue
 from k8slab.application.cluster_scheduler.volumes import VolumeChoice, binding_status, volume_patch
 from k8slab.application.scheduling.observer import AttemptResult
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.object_store import ObjectKey, StoreError, StoreUnavailable, VersionConflict
 from k8slab.domain.ports import TimePort
 
 _LOG: Final = logging.getLogger("k8slab")
-_READY: Final = NODE_STATES.index(NodeState.READY)
 # The default bindTimeoutSeconds of kube-scheduler.
 VOLUME_TIMEOUT_NS: Final = 600 * SECOND_NS
 # The default permitWaitingTimeSeconds of the coscheduling plugin.
@@ -86,6 +87,7 @@ class Bindings:
         """Bind assumed pods, all or none, after their unbound claims."""
         choices = [(pod, choice) for pod in pods for choice in volumes.get(pod.stored.key, ())]
         if not (gang or choices):
+            pods[0].is_held = self._queue[pods[0].stored.key].had_conflict
             self._bind(pods[0], started_ns)
             return
         reservation = _Reservation(pods, choices, started_ns, gang)
@@ -118,7 +120,7 @@ class Bindings:
         for key in [key for key, (retry_ns, *_) in self._retries.items() if retry_ns <= now_ns]:
             _, pod, earlier = self._retries.pop(key)
             if self._is_assumed(pod):
-                if self._still_fits(pod):
+                if self._cache.still_fits(key):
                     self._bind(pod, now_ns, earlier)
                 else:
                     self._cache.forget(key)
@@ -161,7 +163,7 @@ class Bindings:
         if reservation.error:
             return reservation.error
         for pod in reservation.pods:
-            if not (self._is_assumed(pod) and self._still_fits(pod)):
+            if not (self._is_assumed(pod) and self._cache.still_fits(pod.stored.key)):
                 return f"pod {pod.stored.key.name} or its node {pod.node} changed before the binding"
         if reservation.volumes:
             self._cache.sync_other_objects()
@@ -178,7 +180,8 @@ class Bindings:
             _LOG.info("Would bind %s/%s to %s", pod.stored.key.namespace, pod.stored.key.name, pod.node)
             self._count("scheduled", started_ns)
         else:
-            self._binder.bind(pod.stored, pod.node, partial(self._finish, pod, started_ns, reservation))
+            done = partial(self._finish, pod, started_ns, reservation)
+            self._binder.bind(pod.stored, pod.node, done, any_version=pod.is_held)
 
     def _finish(
         self, pod: PodEntry, started_ns: int, reservation: _Reservation | None, error: StoreError | None
@@ -189,6 +192,8 @@ class Bindings:
             _LOG.info("Bound %s/%s to %s", key.namespace, key.name, pod.node)
             return
         _LOG.warning("Cannot bind %s/%s to %s: %s", key.namespace, key.name, pod.node, error)
+        if isinstance(error, VersionConflict):
+            self._queue.note_conflict(key)
         if not self._is_assumed(pod):
             return
         now_ns, gang = self._clock.now(), reservation.gang if reservation else ""
@@ -209,11 +214,3 @@ class Bindings:
 
     def _is_assumed(self, pod: PodEntry) -> bool:
         return self._cache.pod(pod.stored.key) is pod and not pod.stored.body["spec"].get("nodeName")
-
-    def _still_fits(self, pod: PodEntry) -> bool:
-        """Return whether an assumed pod's node still exists, accepts pods and is not overcommitted."""
-        if pod.row < 0:
-            return False
-        state = self._cache.state
-        node = state.pod_node[pod.row]
-        return bool(state.node_state[node] == _READY and (state.requested[:, node] <= state.allocatable[:, node]).all())

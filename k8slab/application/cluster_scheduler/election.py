@@ -1,7 +1,8 @@
 """Leader election on a Lease, compatible with client-go.
 
-A candidate takes the Lease after it has seen no change to it for the Lease's duration, measured on its own clock, so
-clocks need not agree. The leader stops acting two thirds of a duration after it began its last successful renewal.
+A candidate takes the Lease after it has seen no change to its spec for the Lease's duration, measured on its own
+clock, so clocks need not agree. The leader stops acting two thirds of a duration after it began its last successful
+renewal.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from k8slab.application.cluster_scheduler.ports import ApiServer
 from k8slab.application.cluster_scheduler.timestamps import micro_time
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.object_store import (
+    Body,
     Create,
     ObjectKey,
     StoredObject,
@@ -48,7 +50,8 @@ class LeaseElection:
         self.error: Exception | None = None
         self._api, self._key, self._identity, self._duration_s, self._clock = api, key, identity, duration_s, clock
         self._leads_until_ns = 0
-        self._observed: tuple[str, int] = ("", 0)  # the Lease's version, and when it was first seen
+        self._observed_spec: Body | None = None
+        self._observed_ns = 0  # when that spec was first seen
         self._holder = ""
 
     def leads(self, term: int) -> bool:
@@ -112,13 +115,15 @@ class LeaseElection:
 
     def _is_held_by_another(self, lease: StoredObject) -> bool:
         spec, now_ns = lease.body.get("spec") or {}, self._clock.now()
-        if lease.version != self._observed[0]:
-            self._observed = lease.version, now_ns
+        # Only the spec shows that the holder is alive. Any tool can change the metadata.
+        if spec != self._observed_spec:
+            self._observed_spec = spec
+            self._observed_ns = now_ns
         holder = spec.get("holderIdentity") or ""
         if holder not in ("", self._identity, self._holder):
             _LOG.info("%s holds the %s. Standing by.", holder, self._key)
         self._holder = holder
-        expires_ns = self._observed[1] + (spec.get("leaseDurationSeconds") or 0) * SECOND_NS
+        expires_ns = self._observed_ns + (spec.get("leaseDurationSeconds") or 0) * SECOND_NS
         return holder not in ("", self._identity) and now_ns < expires_ns
 
     def _claim(self, spec: dict[str, Any], now_ns: int) -> dict[str, Any]:

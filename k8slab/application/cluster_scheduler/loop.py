@@ -68,6 +68,7 @@ class SchedulingLoop:
         self._preemptions = Preemptions(cache, binder, self._bindings, observer, self._report_error)
         self._unlisted = {*cache.kinds, *(["PodDisruptionBudget"] if placer.preempts else [])}
         self._undiagnosed: set[ObjectKey] = set()
+        self._listed_ns = 0  # when the pods of the first list entered the queue
         self.busy_since_ns = self._next_flush_ns = self._started_ns = self._postponed_until_ns = 0
 
     def run(self, source: ObjectSourcePort, keep_running: Callable[[], bool], *, once: bool) -> bool:
@@ -160,11 +161,15 @@ class SchedulingLoop:
     def _sync(self, now_ns: int) -> None:
         changed_pods, may_help = self._cache.sync()
         self._undiagnosed.difference_update(changed_pods)
+        self._listed_ns = self._listed_ns or now_ns
+        is_partly_bound: dict[tuple[str, ...], bool] = {}
         for key in changed_pods:
-            if (pod := self._cache.pending(key)) is not None:
-                self._queue.add(pod.stored, now_ns)
-            else:
+            if (pod := self._cache.pending(key)) is None:
                 self._queue.remove(key)
+                continue
+            if pod.group not in is_partly_bound:
+                is_partly_bound[pod.group] = self._cache.is_partly_bound(key)
+            self._queue.add(pod.stored, now_ns, can_wait=not is_partly_bound[pod.group])
         if may_help:
             self._queue.cluster_changed()
 
@@ -220,14 +225,18 @@ class SchedulingLoop:
         """Place enough pods of a gang, or none. Return its pods if it has started, so that they can go one by one."""
         pods = sorted(self._pending(gang.members), key=lambda pod: self._queue[pod.stored.key].rank)
         peers = [pod for pod in map(self._cache.pod, gang.members) if pod is not None and pod.node]
-        keys, needed = [pod.stored.key for pod in pods], (gang.min_count or len(gang.members)) - len(peers)
+        keys = [pod.stored.key for pod in pods]
+        needed = gang.needed - len(peers)
         if not keys:
             return []
         for key in keys:
             self._queue.take(key)
             self._undiagnosed.discard(key)
-        # Without a minimum count, only a pause shows that all pods have been created.
-        until_ns = 0 if gang.min_count else max(self._queue[key].added_ns for key in keys) + GANG_PAUSE_NS
+        # Without a minimum count, only a pause shows that all pods have been created. If the previous leader has
+        # bound some of them, it has made that pause, and another would give their room to other pods.
+        added_ns = max(self._queue[key].added_ns for key in keys)
+        is_resumed = bool(peers) and added_ns == self._listed_ns
+        until_ns = 0 if gang.min_count or is_resumed else added_ns + GANG_PAUSE_NS
         if any(map(self._bindings.is_reserved, gang.members)):
             until_ns = self._clock.now() + SECOND_NS
         if until_ns > self._started_ns and not gang.problem:

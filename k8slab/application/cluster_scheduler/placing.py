@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from typing import Final, NamedTuple
@@ -13,22 +13,27 @@ from k8slab.application.cluster_scheduler.ports import Cache, PodEntry
 from k8slab.application.jobs.table import _size_keys
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.claims.objects import VolumeClaim
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.columns import NodeColumns
+from k8slab.domain.object_store import ObjectKey
 from k8slab.kernels._numba.background import KernelNotReady, without_compiling
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.engine.preemption import kernel_supports
 from k8slab.policies.feasibility import policy_for_state
 from k8slab.policies.incremental.service import PlacementService
+from k8slab.policies.plugins import BestFit
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import charge_budgets
 from k8slab.policies.snapshot import SchedulingSnapshot, filter_classes
+from k8slab.units import counted
 
 _UNRESERVED: Final = (
     "pod has unbound claims: {}. This scheduler does not allocate or reserve ResourceClaims. Use the default scheduler."
 )
 _NO_CLAIM_YET: Final = 'waiting for ephemeral volume controller to create the persistentvolumeclaim "{}"'
 _NO_NODES: Final = "no nodes available to schedule pods"
+_MAX_NAMED_NODES: Final = 3
 _NO_PREEMPTION: Final = "preemption: this scheduler does not preempt without --preempt."
 
 
@@ -87,11 +92,23 @@ class CachePlacer:
             ledger = claim_ledger(state.node_columns())
             for position, pod in claiming.items():
                 volumes = {key: claim for key, claim, _ in ledger.pod_volumes(pod)}
-                if unreserved := [key for key in ledger.unbound(pod) if key not in volumes]:
+                if problem := self._unreadable_storage(volumes):
+                    obstacles[readable[position]] = problem
+                elif unreserved := [key for key in ledger.unbound(pod) if key not in volumes]:
                     obstacles[readable[position]] = _UNRESERVED.format(", ".join(unreserved))
                 elif absent := [key for key, claim in volumes.items() if claim is not None and claim.is_new]:
                     obstacles[readable[position]] = _NO_CLAIM_YET.format(absent[0].partition("/")[2])
         return obstacles
+
+    def _unreadable_storage(self, claims: Mapping[str, VolumeClaim | None]) -> str:
+        """Return why one of these claims, its volume or its class cannot be read, or ""."""
+        keys = [ObjectKey("PersistentVolumeClaim", *name.split("/", 1)) for name in claims]
+        for claim in filter(None, claims.values()):
+            if claim.volume:
+                keys.append(ObjectKey("PersistentVolume", "", claim.volume))
+            else:
+                keys.append(ObjectKey("StorageClass", "", claim.request.storage_class or ""))
+        return next(filter(None, map(self._cache.unreadable.get, keys)), "")
 
     # -- Placement ---------------------------------------------------------------------
 
@@ -105,18 +122,36 @@ class CachePlacer:
         """Like `place`, but assume none unless `needed` fit. With a key, all share the domain of their bound `peers`.
 
         As in simulations, the largest pod goes first. The given order is tried next, because pod affinity may need it.
+        A policy that spreads can leave gaps that are too small for the later pods, so the last resort is to pack them.
         """
         self._sync()
         largest_first = self._largest_first(pods)
         orders = [largest_first] if list(map(id, largest_first)) == list(map(id, pods)) else [largest_first, pods]
+        tried = []
         for nodes in self._domains(largest_first, needed, topology_key, peers):
+            tried.append(nodes)
             for order in orders:
                 trial = self._try(order, nodes)
                 if np.count_nonzero(trial.nodes >= 0) >= needed:
                     self._assume(trial)
                     return True
                 self._service.forget(_rows(order))
+        for nodes in tried:
+            if self._packing_may_help(pods, needed, nodes):
+                packing = self._policy.map_profiles(lambda one: replace(one, scores=((BestFit(), 1),), sampling=None))
+                trial = self._try_with_numpy(packing, largest_first, nodes)
+                if np.count_nonzero(trial.nodes >= 0) >= needed:
+                    self._assume(trial)
+                    return True
         return False
+
+    def _packing_may_help(self, pods: Sequence[PodEntry], needed: int, mask: Mask | None) -> bool:
+        """Return whether the pods differ in size, and the nodes have enough free capacity in total."""
+        state = self._cache.state
+        requests = state.pod_request[_rows(pods)]
+        free = np.maximum(state.allocatable - state.requested, 0)[:, state.node_alive if mask is None else mask]
+        least = np.sort(requests, axis=0)[:needed].sum(axis=0, dtype=np.float64)
+        return bool((requests != requests[0]).any() and (free.sum(axis=1, dtype=np.float64) >= least).all())
 
     def _largest_first(self, pods: Sequence[PodEntry]) -> list[PodEntry]:
         return [pods[index] for index in np.lexsort(-_size_keys(self._cache.state.pod_columns(_rows(pods))))]
@@ -146,16 +181,21 @@ class CachePlacer:
             domain_of[in_domain] = -1
 
     def _try(self, pods: Sequence[PodEntry], mask: Mask | None = None) -> _Trial:
-        rows, state = _rows(pods), self._cache.state
+        rows = _rows(pods)
         try:
             with self._running_kernels():
                 chosen = self._service.place(rows) if mask is None else self._service.place_within(rows, mask)
                 return _Trial(pods, chosen, self._service.devices(rows[chosen >= 0]) if chosen.max() >= 0 else None)
         except KernelNotReady:
             self._reset()
-        policy, nodes = self._policy.map_profiles(lambda one: replace(one, post_filter=None)), state.node_columns()
+        return self._try_with_numpy(self._policy, pods, mask)
+
+    def _try_with_numpy(self, policy: Policy, pods: Sequence[PodEntry], mask: Mask | None) -> _Trial:
+        state = self._cache.state
+        policy = policy.map_profiles(lambda one: replace(one, post_filter=None))
+        nodes = state.node_columns()
         nodes = nodes if mask is None else replace(nodes, alive=nodes.alive & mask)
-        found = policy.place(nodes, state.pod_columns(rows), seed=self._seed, path="stepwise")
+        found = policy.place(nodes, state.pod_columns(_rows(pods)), seed=self._seed, path="stepwise")
         return _Trial(pods, found.node_rows, None if found.devices is None else found.devices[found.node_rows >= 0])
 
     def _assume(self, trial: _Trial) -> None:
@@ -193,9 +233,11 @@ class CachePlacer:
         if evaluation.chosen >= 0:
             return Diagnosis("")
         if not self.preempts:
-            return Diagnosis(f"{evaluation.message()} {_NO_PREEMPTION}", ends_nomination=is_nominated)
+            return Diagnosis(
+                f"{evaluation.message()}{self._closed_nodes_text()} {_NO_PREEMPTION}", ends_nomination=is_nominated
+            )
         found = self._policy.preempt(snapshot, pod, evaluation, seed=self._seed)
-        message = f"{evaluation.message()} {found.message}".rstrip()
+        message = f"{evaluation.message()}{self._closed_nodes_text()} {found.message}".rstrip()
         if found.node_row < 0:
             return Diagnosis(message, ends_nomination=is_nominated and found.eligible)
         for victim in found.victims:
@@ -217,7 +259,16 @@ class CachePlacer:
             snapshot.assume_all(placed, chosen[placed])
             evaluation = self._policy.evaluate_snapshot(snapshot, int(chosen.argmin()))
             text = f"only {len(placed)} can be placed: {evaluation.message()}"
+        text += self._closed_nodes_text()
         return f"{text} {'preemption: gangs do not preempt.' if self.preempts else _NO_PREEMPTION}"
+
+    def _closed_nodes_text(self) -> str:
+        """Return a sentence on the closed nodes, which the filters report as having too many pods, or ""."""
+        closed = sorted(self._cache.closed_nodes.items())
+        if not closed:
+            return ""
+        named = ", ".join(f"{node} ({key})" for node, key in closed[:_MAX_NAMED_NODES])
+        return f" No pod is placed on {counted(len(closed), 'node')} with an object that cannot be read: {named}."
 
 
 def _rows(pods: Sequence[PodEntry]) -> Ints:

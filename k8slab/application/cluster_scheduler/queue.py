@@ -1,6 +1,7 @@
 """The pending pods of a running cluster, handed out in batches.
 
-The order and the delays are kube-scheduler's. There are no queueing hints: placing a batch again is cheap, so every
+The order and the delays are kube-scheduler's, except that the rest of a partly bound gang goes first.
+There are no queueing hints: placing a batch again is cheap, so every
 relevant change makes all unschedulable pods eligible once their backoff has ended.
 """
 
@@ -9,10 +10,27 @@ from __future__ import annotations
 import heapq
 from dataclasses import dataclass
 from itertools import count
+from typing import NamedTuple
 
 from k8slab.domain.object_store import ObjectKey, StoredObject
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS
+
+
+class Rank(NamedTuple):
+    """The place of a pod in the queue. Lower goes first.
+
+    can_wait : False if its gang is partly bound, as after a crash, and so holds capacity without being able to run
+    """
+
+    can_wait: bool
+    negated_priority: int
+    created: str
+    sequence: int
+
+    def is_as_urgent_as(self, other: Rank) -> bool:
+        """Return whether only their age orders two pods."""
+        return self.can_wait == other.can_wait and self.negated_priority == other.negated_priority
 
 
 @dataclass(slots=True)
@@ -20,11 +38,11 @@ class QueuedPod:
     """A pod's rank and history.
 
     `added_ns` is when it was first seen. `message` is the last reason that was reported for it, at `reported_ns`.
-    The next is computed from `explain_ns` on.
+    The next is computed from `explain_ns` on. `had_conflict` is whether it has changed during a binding.
     """
 
     uid: str
-    rank: tuple[int, str, int]
+    rank: Rank
     added_ns: int
     failures: int = 0
     failed_ns: int = 0
@@ -32,6 +50,7 @@ class QueuedPod:
     message: str = ""
     reported_ns: int = 0
     explain_ns: int = 0
+    had_conflict: bool = False
 
 
 class PendingQueue:
@@ -52,14 +71,16 @@ class PendingQueue:
         """Return the number of active, backing-off, unschedulable and gated pods."""
         return len(self._active), len(self._backoff), len(self._unschedulable), len(self._gated)
 
-    def add(self, pod: StoredObject, now_ns: int) -> None:
+    def add(self, pod: StoredObject, now_ns: int, *, can_wait: bool = True) -> None:
         """Add a new or changed pod. It keeps any backoff."""
         metadata, spec = pod.body["metadata"], pod.body["spec"]
         entry = self._pods.get(pod.key)
         self.remove(pod.key)
         if entry is None or entry.uid != metadata.get("uid", ""):
-            rank = -(spec.get("priority") or 0), metadata.get("creationTimestamp") or "", next(self._sequence)
+            created = metadata.get("creationTimestamp") or ""
+            rank = Rank(can_wait, -(spec.get("priority") or 0), created, next(self._sequence))
             entry = QueuedPod(metadata.get("uid", ""), rank, now_ns)
+        entry.rank = entry.rank._replace(can_wait=can_wait)
         self._pods[pod.key] = entry
         if spec.get("schedulingGates"):
             self._gated.add(pod.key)
@@ -71,6 +92,11 @@ class PendingQueue:
         self._pods.pop(key, None)
         self.take(key)
 
+    def note_conflict(self, key: ObjectKey) -> None:
+        """Record that the binding of a pod had a conflict, if the pod is still known."""
+        if key in self._pods:
+            self._pods[key].had_conflict = True
+
     def take(self, key: ObjectKey) -> None:
         """Pop a pod before its turn."""
         for group in (self._active, self._backoff, self._unschedulable, self._gated):
@@ -80,7 +106,7 @@ class PendingQueue:
         """Take the first active pods, by priority and then by age. With `one_priority`, only those of the highest."""
         keys = heapq.nsmallest(limit, self._active, key=lambda key: self._pods[key].rank)
         if one_priority:
-            keys = [key for key in keys if self._pods[key].rank[0] == self._pods[keys[0]].rank[0]]
+            keys = [key for key in keys if self._pods[key].rank.is_as_urgent_as(self._pods[keys[0]].rank)]
         self._active.difference_update(keys)
         return keys
 

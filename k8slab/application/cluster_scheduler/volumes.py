@@ -78,4 +78,5 @@ def binding_status(cache: Cache, choice: VolumeChoice, pod: PodEntry) -> bool | 
         is_reserved = volume is not None and volume.reserved_for == choice.claim
         return False if is_reserved else f'ClaimRef got reset for pv "{choice.volume}"'
     # A provisioner that fails removes the annotation, so that the scheduler chooses again.
-    return False if claim.selected_node else f'provisioning failed for PVC "{name}"'
+    # Another node's name shows that someone else has chosen since.
+    return False if claim.selected_node == pod.node else f'provisioning failed for PVC "{name}"'

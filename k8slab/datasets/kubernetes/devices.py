@@ -23,6 +23,8 @@ _MEMORY: Final = f"{_PREFIX}gpu-mem"
 _MODEL: Final = f"{_PREFIX}gpu-card-model"
 _INDEX: Final = f"{_PREFIX}gpu-index"
 _MEMORY_INDEX: Final = "ALIYUN_COM_GPU_MEM_IDX"
+# The annotations that say how much of its node's GPUs a pod takes.
+SHARE_ANNOTATIONS: Final = (_COUNT, _MILLI)
 
 
 def node_gpus(node: ApiObject, amounts: Amounts) -> Amounts:

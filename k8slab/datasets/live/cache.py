@@ -3,43 +3,45 @@
 A pod that the scheduler has placed is *assumed* on its node until the next version of the pod arrives. A binding is
 conditional on the version that was placed, so that next version either shows the binding or rules it out for good.
 For the same reason, a patch that the scheduler sends is applied to the cached object until its next version arrives.
+A *held* pod is bound at any version, so its assumption lasts until it is bound, deleted or forgotten.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 
-from k8slab.datasets import _parts
-from k8slab.datasets.kubernetes.columns import node_table, pod_columns
+from k8slab.datasets.kubernetes.columns import pod_columns
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.objects import api_objects
 from k8slab.datasets.kubernetes.pod_groups import group_reference
-from k8slab.datasets.kubernetes.pods import PodReader, is_finished, node_of, nominated_node, scheduler_of
-from k8slab.datasets.live.gangs import Gang, read_gang
+from k8slab.datasets.kubernetes.pods import PodReader, is_finished, is_pending, node_of, nominated_node, scheduler_of
+from k8slab.datasets.live.gangs import Gang, SucceededPods, read_gang
+from k8slab.datasets.live.nodes import NodeRows, NodeStanding
 from k8slab.datasets.live.relevance import CACHED_KINDS, GROUP_KINDS, OBJECT_KINDS, OPTIONAL_KINDS, scheduling_inputs
+from k8slab.datasets.live.unreadable import READ_ERRORS, read_each, readable_part
 from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import NOTHING, ApiObjects, DisruptionBudget
 from k8slab.domain.arrays import Ints
 from k8slab.domain.object_store import Body, ObjectKey, StoredObject
 from k8slab.domain.ports import TimePort
-from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.resources import GPU, ResourceSchema
 from k8slab.errors import InputError
 from k8slab.state.cluster_state import ClusterState
-
-T = TypeVar("T")
 
 _LOG: Final = logging.getLogger("k8slab")
 # The state is compacted after this many changes, and rebuilt after this many node removals, plus one for each object.
 _MIN_CHANGES: Final = 20_000
 _MIN_REMOVED_NODES: Final = 1_000
+# A pod can name its node, so no scheduler has checked its requests. Their sum on a node must stay within int64.
+_MAX_BOUND_REQUEST: Final = 2**53
 
 
 @dataclass(slots=True)
@@ -47,10 +49,12 @@ class CachedPod:
     """An unfinished pod.
 
     node : the node to which it is bound, or on which it is assumed; "" if none
-    row : its row in the state; -1 if it takes no resources and is not ours to place, or is unreadable
+    row : its row in the state; -1 if it takes no resources and is not ours to place, or is ours and unreadable
     problem : why it could not be read, or ""
     group : its namespace and the reference to its pod group; () if it has none
-    is_held : whether an assumption outlasts the new versions that cannot affect scheduling
+    is_held : whether an assumption outlasts new versions of the pod
+    is_stale : whether the pod has changed while it was held, so that its row must be read again afterwards
+    chosen_node : the standing of its node when it was assumed there
     """
 
     stored: StoredObject
@@ -59,6 +63,8 @@ class CachedPod:
     problem: str = ""
     group: tuple[str, ...] = ()
     is_held: bool = False
+    is_stale: bool = False
+    chosen_node: NodeStanding | None = None
 
 
 class _NewResource(Exception):
@@ -102,10 +108,12 @@ class ClusterCache:
         self._objects_changed = False
         self._pods: dict[ObjectKey, CachedPod] = {}
         self._groups: defaultdict[tuple[str, ...], dict[ObjectKey, None]] = defaultdict(dict)
+        self._succeeded = SucceededPods()
+        self._unreadable: dict[ObjectKey, str] = {}
         self._budgets: tuple[DisruptionBudget, ...] | None = None
         # The server's form of each patched object, and the patch.
         self._patches: dict[ObjectKey, tuple[StoredObject, Body]] = {}
-        self._node_rows: dict[str, int] = {}
+        self._nodes = NodeRows(self.state, self._objects["Node"], self._require)
         self._readers = {False: PodReader(), True: PodReader(bound=True)}
 
     # -- Collecting changes ------------------------------------------------------------
@@ -117,12 +125,17 @@ class ClusterCache:
             self._patches[key], stored = patched, stored._replace(body=merged(stored.body, patched[1]))
         previous = self._objects[key.kind].get(key)
         self._objects[key.kind][key] = stored
-        if previous is None or scheduling_inputs(previous) != scheduling_inputs(stored):
+        has_changed = previous is None or scheduling_inputs(previous) != scheduling_inputs(stored)
+        pod = self._pods.get(key)
+        if pod is not None and pod.is_held and _can_be_bound(stored, pod.stored):
+            pod.stored = stored
+            pod.is_stale |= has_changed
+        elif has_changed:
             self._note_change(key)
-        elif (pod := self._pods.get(key)) is not None:
+        elif pod is not None:
             node = node_of(_api_object(stored))
-            keeps_assumption = not node and (self._dry_run or pod.is_held or stored.version == previous.version)
-            if node == pod.node or keeps_assumption:
+            keeps_assumption = not node and (self._dry_run or stored.version == pod.stored.version)
+            if (node == pod.node or keeps_assumption) and not pod.is_stale:
                 pod.stored = stored
             else:
                 self._note_change(key)
@@ -156,6 +169,7 @@ class ClusterCache:
             self.save(self._patches.pop(key)[0])
 
     def _note_change(self, key: ObjectKey) -> None:
+        self._unreadable.pop(key, None)
         if key.kind == "PodDisruptionBudget":
             self._budgets = None
         else:
@@ -184,6 +198,7 @@ class ClusterCache:
             # The state has deleted the pod's own claims with its old row, and has kept the volumes that it assumed.
             self.state.set_objects(NOTHING)
             self._objects_changed = True
+        node_keys = list(dict.fromkeys(node_keys + self._nodes.release(pod_keys)))
         try:
             self._add_pods(new + self._sync_nodes(node_keys, new))
         except _NewResource:
@@ -194,6 +209,7 @@ class ClusterCache:
 
     def _track(self, key: ObjectKey) -> CachedPod | None:
         stored = self._objects["Pod"].get(key)
+        self._succeeded.update(key, stored)
         if stored is None or is_finished(obj := _api_object(stored)):
             return None
         pod = self._pods[key] = CachedPod(stored, node_of(obj))
@@ -207,11 +223,7 @@ class ClusterCache:
         if not self._objects_changed:
             return
         self._objects_changed = False
-        try:
-            objects = self._read(*OBJECT_KINDS)
-        except InputError as error:
-            _LOG.warning("Cannot read an object, so changes to objects other than nodes and pods wait: %s", error)
-            return
+        objects = self._read(*OBJECT_KINDS)
         if objects != self.state.objects:
             self.state.set_objects(objects)
             self.revision += 1
@@ -222,71 +234,99 @@ class ClusterCache:
             self._budgets = self._read("PodDisruptionBudget").budgets
         return self._budgets
 
+    @property
+    def unreadable(self) -> Mapping[ObjectKey, str]:
+        """The objects of other kinds than nodes and pods that were left out, each with the reason."""
+        return self._unreadable
+
+    @property
+    def closed_nodes(self) -> Mapping[str, ObjectKey]:
+        """The nodes that take no further pods, each with the pod or node that cannot be read."""
+        return self._nodes.closed
+
     def _read(self, *kinds: str) -> ApiObjects:
-        return api_objects(Dump.read([item.body for kind in kinds for item in self._objects[kind].values()]))
+        """Read the objects of some kinds, without the invalid ones."""
+        objects = [item for kind in kinds for item in self._objects[kind].values() if item.key not in self._unreadable]
+        try:
+            return _api_objects(objects)
+        except READ_ERRORS:
+            problems = read_each(objects, _api_objects)
+        for stored, problem in problems:
+            _LOG.warning("%s. The object is left out until it changes.", problem)
+            self._unreadable[stored.key] = problem
+        return _api_objects([item for item in objects if item.key not in self._unreadable])
 
     def _sync_nodes(self, keys: list[ObjectKey], new_pods: list[CachedPod]) -> list[CachedPod]:
         """Add, update and remove nodes. Return the earlier pods that need a row because their node has appeared."""
-        nodes = self._objects["Node"]
-        updated = [key for key in keys if key in nodes and key.name in self._node_rows]
-        added = [key for key in keys if key in nodes and key.name not in self._node_rows]
-        unreadable = [key for key in updated if _read_each([key], self._update_node)]
-        self._remove_nodes({key.name for key in keys if key not in nodes} | {key.name for key in unreadable})
-        _read_each(added, self._add_nodes)
-        names, known = {key.name for key in added}, set(map(id, new_pods))
-        return [pod for pod in self._pods.values() if pod.node in names and id(pod) not in known] if names else []
-
-    def _add_nodes(self, keys: list[ObjectKey]) -> None:
-        table = node_table([_api_object(self._objects["Node"][key]) for key in keys])
-        allocatable = _parts.widen(table.allocatable, table.schema, self._require(table.schema))
-        rows = self.state.add_nodes(
-            table.names, allocatable, states=table.states, taints=table.taints, labels=table.labels, images=table.images
-        )
-        self._node_rows.update(zip(table.names, rows.tolist(), strict=True))
-
-    def _update_node(self, keys: list[ObjectKey]) -> None:
-        (key,) = keys
-        table, row = node_table([_api_object(self._objects["Node"][key])]), self._node_rows[key.name]
-        allocatable = _parts.widen(table.allocatable, table.schema, self._require(table.schema))[:, 0]
-        labels = {name: value for name, column in table.labels.items() if (value := column[0]) is not None}
-        images = table.images[0] or ()
-        # A node's images affect the scores of all nodes.
-        self.revision += images != (self.state.node_columns().images[row] or ())
-        self.state.update_node(row, allocatable=allocatable, taints=table.taints[0] or (), labels=labels, images=images)
-        self.state.set_node_state(row, table.states[0])
+        existing = [key for key in keys if key in self._objects["Node"]]
+        added = {key.name for key in existing} - self._nodes.rows.keys()
+        self._remove_nodes({key.name for key in keys if key not in self._objects["Node"]})
+        if self._nodes.write(existing):
+            self.revision += 1  # A node's images affect the scores of all nodes.
+        if not added:
+            return []
+        known = set(map(id, new_pods))
+        return [pod for pod in self._pods.values() if pod.node in added and id(pod) not in known]
 
     def _remove_nodes(self, names: set[str]) -> None:
-        if not (names := names & self._node_rows.keys()):
+        if not (names := names & self._nodes.rows.keys()):
             return
         self._remove_rows([pod for pod in self._pods.values() if pod.node in names])
         for name in names:
-            row = self._node_rows.pop(name)
-            self.state.nominate(np.flatnonzero(self.state.pod_nominated == row), -1)
-            self.state.remove_node(row)
+            self.state.nominate(np.flatnonzero(self.state.pod_nominated == self._nodes.rows[name]), -1)
+            self._nodes.remove(name)
 
     def _add_pods(self, pods: Iterable[CachedPod]) -> None:
         pods = [pod for pod in pods if self._needs_row(pod)]
         for group in ([pod for pod in pods if pod.node], [pod for pod in pods if not pod.node]):
-            for pod, problem in _read_each(group, self._add_rows):
+            for pod, problem in read_each(group, self._add_whole_pods):
                 pod.problem = problem
+                if pod.node or not self._is_ours(pod):
+                    self._add_readable_part(pod)
+                else:
+                    _LOG.warning("%s. The pod stays Pending.", problem)
 
     def _needs_row(self, pod: CachedPod) -> bool:
         if pod.node:
-            return pod.node in self._node_rows
-        return self._is_ours(pod) or nominated_node(_api_object(pod.stored)) in self._node_rows
+            return pod.node in self._nodes.rows
+        return self._is_ours(pod) or nominated_node(_api_object(pod.stored)) in self._nodes.rows
 
-    def _add_rows(self, pods: list[CachedPod]) -> None:
-        """Add pods that either all have a node or all have none."""
-        objects, have_nodes = [_api_object(pod.stored) for pod in pods], bool(pods[0].node)
+    def _add_whole_pods(self, pods: list[CachedPod]) -> None:
+        self._add_rows(pods, [pod.stored.body for pod in pods])
+
+    def _add_readable_part(self, pod: CachedPod) -> None:
+        """Charge a bound or nominated pod for what can be read. If that may be too little, close its node."""
+        part = readable_part(pod.stored.body, lambda body: self._read_pods([body], have_nodes=bool(pod.node)))
+        self._add_rows([pod], [part.body])
+        if pod.node and part.closes_node(shares_gpus=self._shares_gpus(pod.node)):
+            self._nodes.close(pod.node, pod.stored.key)
+            _LOG.warning("%s. Node %s takes no further pods until this pod changes or ends.", pod.problem, pod.node)
+        else:
+            _LOG.warning("%s. The pod is charged without that field.", pod.problem)
+
+    def _shares_gpus(self, node: str) -> bool:
+        names = self.state.schema.names
+        return GPU in names and bool(self.state.allocatable[names.index(GPU), self._nodes.rows[node]])
+
+    def _read_pods(self, bodies: list[Body], *, have_nodes: bool) -> Workload:
+        objects = [ApiObject("Pod", body) for body in bodies]
         workload = Workload.of(**pod_columns(objects, self._readers[have_nodes], ""))
+        if have_nodes and (largest := int(workload.requests.max())) >= _MAX_BOUND_REQUEST:
+            raise InputError(f"{objects[0]}: it requests {largest:,} of a resource; expected less than 2^53")
+        return workload
+
+    def _add_rows(self, pods: list[CachedPod], bodies: list[Body]) -> None:
+        """Add pods that either all have a node or all have none."""
+        have_nodes = bool(pods[0].node)
+        workload = self._read_pods(bodies, have_nodes=have_nodes)
         self._require(workload.schema)
         rows = workload.add_to(self.state)
         for pod, row in zip(pods, rows.tolist(), strict=True):
             pod.row = row
         if have_nodes:
-            self.state.bind(rows, np.array([self._node_rows[pod.node] for pod in pods]), force=True)
+            self.state.bind(rows, np.array([self._nodes.rows[pod.node] for pod in pods]), force=True)
             return
-        nominated = np.array([self._node_rows.get(nominated_node(obj), -1) for obj in objects])
+        nominated = np.array([self._nodes.rows.get(nominated_node(_api_object(pod.stored)), -1) for pod in pods])
         self.state.nominate(rows[nominated >= 0], nominated[nominated >= 0])
 
     def _remove_rows(self, pods: list[CachedPod]) -> None:
@@ -309,19 +349,19 @@ class ClusterCache:
     def _rebuild(self) -> None:
         objects, self.state = self.state.objects, self._new_state(self._schema)
         self.state.set_objects(objects)
-        self._node_rows.clear()
+        self._nodes = NodeRows(self.state, self._objects["Node"], self._require)
         self.revision += 1
         for pod in self._pods.values():
             pod.row = -1
         try:
-            _read_each(list(self._objects["Node"]), self._add_nodes)
+            self._nodes.write(list(self._objects["Node"]))
             self._add_pods(self._pods.values())
         except _NewResource:
             self._rebuild()
 
     def _bound_memory(self) -> None:
         state = self.state
-        if state.node_count > 2 * len(self._node_rows) + _MIN_REMOVED_NODES:
+        if state.node_count > 2 * len(self._nodes.rows) + _MIN_REMOVED_NODES:
             self._rebuild()
         elif len(state.journal) > 4 * len(self._pods) + _MIN_CHANGES:
             new_rows = [*(np.cumsum(state.pod_alive) - 1).tolist(), -1]
@@ -348,14 +388,34 @@ class ClusterCache:
             return None
         objects = (self._objects[kind].get(ObjectKey(kind, *group[:2])) for kind in GROUP_KINDS)
         pods = [self._pods[member].stored for member in self._groups[group]]
-        return read_gang("/".join(group), pods, filter(None, objects))
+        return read_gang("/".join(group), pods, list(filter(None, objects)), self._succeeded.of(group))
+
+    def is_partly_bound(self, key: ObjectKey) -> bool:
+        """Return whether some pods of a pending pod's gang have nodes, but too few."""
+        group = self._pods[key].group
+        if not group or not any(self._pods[member].node for member in self._groups[group]):
+            return False
+        if (gang := self.gang(key)) is None:
+            return False
+        return 0 < sum(bool(self._pods[member].node) for member in gang.members) < gang.needed
 
     def assume(self, keys: Sequence[ObjectKey], node_rows: Ints, devices: Ints | None) -> None:
         """Charge pending pods to the nodes that were chosen for them."""
         pods = [self._pods[key] for key in keys]
         self.state.bind(np.array([pod.row for pod in pods], dtype=np.int64), node_rows, devices=devices, force=True)
+        nodes = self.state.node_columns()
         for pod, row in zip(pods, node_rows.tolist(), strict=True):
             pod.node = self.state.node_name(row)
+            pod.chosen_node = NodeStanding.of(nodes, row)
+
+    def still_fits(self, key: ObjectKey) -> bool:
+        """Return whether the node of an assumed pod still exists, and suits it no less than when it was chosen."""
+        pod = self._pods[key]
+        if pod.row < 0 or pod.chosen_node is None:
+            return False
+        requested = [self.state.schema.names[index] for index in np.flatnonzero(self.state.pod_request[pod.row])]
+        standing = NodeStanding.of(self.state.node_columns(), self._nodes.rows[pod.node])
+        return not standing.is_worse_than(pod.chosen_node, requested)
 
     def forget(self, key: ObjectKey) -> None:
         """End an assumption. The next `sync` makes the pod pending again."""
@@ -376,14 +436,10 @@ def _has_claims(pod: CachedPod) -> bool:
     return bool(spec.get("resourceClaims")) or any(sources & volume.keys() for volume in spec.get("volumes") or ())
 
 
-def _read_each(items: list[T], read: Callable[[list[T]], None]) -> list[tuple[T, str]]:
-    """Read items in batches that leave out the invalid ones. Return those with their errors."""
-    try:
-        if items:
-            read(items)
-    except InputError as error:
-        if len(items) > 1:
-            return _read_each(items[: len(items) // 2], read) + _read_each(items[len(items) // 2 :], read)
-        _LOG.warning("Ignored an object that k8slab cannot read: %s", error)
-        return [(items[0], str(error))]
-    return []
+def _api_objects(objects: list[StoredObject]) -> ApiObjects:
+    return api_objects(Dump.read([item.body for item in objects]))
+
+
+def _can_be_bound(pod: StoredObject, earlier: StoredObject) -> bool:
+    """Return whether a pod is a version of an earlier one, and still waits for a node."""
+    return pod.body["metadata"].get("uid") == earlier.body["metadata"].get("uid") and is_pending(_api_object(pod))

@@ -273,6 +273,20 @@ class KubernetesApi:
         """
         self._change("DELETE", key, "", {"preconditions": {"uid": uid}})
 
+    def bind(self, key: ObjectKey, uid: str, node: str) -> None:
+        """Bind a pod at any version, as kube-scheduler does. It conflicts if the pod is gone or has a node.
+
+        Parameters
+        ----------
+        key : ObjectKey
+            The pod.
+        uid : str
+            Its UID, which protects a later pod of the same name.
+        node : str
+            The node's name.
+        """
+        self._bind(key, node, {"uid": uid})
+
     def check_binding(self, key: ObjectKey, node: str) -> None:
         """Send a binding as a dry run, which raises the errors of RBAC and admission and changes nothing.
 
@@ -283,13 +297,13 @@ class KubernetesApi:
         node : str
             The node's name.
         """
-        self._bind(Bind(key, "", node), "?dryRun=All")
+        self._bind(key, node, {}, "?dryRun=All")
 
-    def _bind(self, write: Bind, query: str = "") -> None:
-        metadata = {"name": write.key.name, "namespace": write.key.namespace, "resourceVersion": write.version}
-        target = {"apiVersion": "v1", "kind": "Node", "name": write.node}
+    def _bind(self, key: ObjectKey, node: str, precondition: Body, query: str = "") -> None:
+        metadata = {"name": key.name, "namespace": key.namespace, **precondition}
+        target = {"apiVersion": "v1", "kind": "Node", "name": node}
         binding = {"apiVersion": "v1", "kind": "Binding", "metadata": metadata, "target": target}
-        self._change("POST", write.key, f"/binding{query}", binding)
+        self._change("POST", key, f"/binding{query}", binding)
 
     def _write(self, write: Write) -> str | None:
         key = write.key
@@ -305,7 +319,7 @@ class KubernetesApi:
             case Delete():
                 self._change("DELETE", key, "", {"preconditions": {"resourceVersion": write.version}})
             case Bind():
-                self._bind(write)
+                self._bind(key, write.node, {"resourceVersion": write.version})
         return None
 
     def _change(self, method: str, key: ObjectKey, subresource: str, body: Body) -> dict[str, Any]:

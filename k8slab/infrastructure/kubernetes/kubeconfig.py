@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-import base64
 import os
-import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from copy import deepcopy
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from k8slab.domain.columns import NEVER
-from k8slab.domain.instants import to_ns
 from k8slab.errors import InputError
 from k8slab.extras import require
 from k8slab.files.inputs import record_input
 from k8slab.infrastructure.addresses import is_loopback
+from k8slab.infrastructure.kubernetes.exec_plugin import has_own_credentials, run_plugin
 from k8slab.infrastructure.kubernetes.transport import choose_proxy
 
 
@@ -59,8 +56,8 @@ def _log_in(merged: Any, context: str, paths: str) -> Login:
         check_transport(cluster.safe_get("server") or "", not cluster.safe_get("insecure-skip-tls-verify"), paths)
         entry = config["users"].get_with_name(names.safe_get("user"), safe=True)
         if entry is not None and (user := entry["user"]).safe_get("exec"):
-            if not (user.safe_get("token") or user.safe_get("tokenFile")):
-                credentials, expires_ns = _run_plugin(user["exec"], cluster)
+            if not has_own_credentials(user.value):
+                credentials, expires_ns = run_plugin(user["exec"], cluster)
                 user.value.update(credentials)
             del user.value["exec"]
         configuration = Configuration(host="")
@@ -69,29 +66,6 @@ def _log_in(merged: Any, context: str, paths: str) -> Login:
     # The client's hook would restore its own choice of proxy.
     configuration.refresh_api_key_hook = None
     return Login(configuration, expires_ns, partial(_log_in, merged, context, paths))
-
-
-def _run_plugin(plugin: Any, cluster: Any) -> tuple[dict[str, str], int]:
-    """Return the credentials from an exec plugin as fields of a user, and their expiry."""
-    from kubernetes.config.exec_provider import ExecProvider
-
-    name = f"{plugin.path}: the credential plugin {plugin['command']}"
-    try:
-        status = ExecProvider(plugin, os.path.dirname(os.path.abspath(plugin.path)), cluster).run()
-        fields = {"token": status["token"]} if status.get("token") else {}
-        if status.get("clientCertificateData") or not fields:
-            for part in "Certificate", "Key":
-                fields[f"client-{part.lower()}-data"] = base64.b64encode(status[f"client{part}Data"].encode()).decode()
-        expiry = status.get("expirationTimestamp")
-        return fields, min(to_ns(datetime.fromisoformat(expiry)), NEVER) if expiry else NEVER
-    except OSError as error:
-        hint = " ".join(str(plugin.safe_get("installHint") or "Install it, or correct its path.").split())
-        raise InputError(f"{name} cannot be run: {error.strerror}. {hint}") from None
-    except Exception as error:
-        # The plugin's output can quote credentials.
-        code = re.match(r"exec: process returned (-?\d+)", str(error))
-        problem = f"failed with status {code[1]}" if code else "returned no valid credentials"
-        raise InputError(f"{name} {problem}. Log in again, or run `kubectl version` to see why.") from None
 
 
 @contextmanager

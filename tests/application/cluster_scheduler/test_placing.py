@@ -65,6 +65,38 @@ def test_gang_is_assumed_only_if_enough_pods_fit(needed, key, nodes):
     assert cache.state.requested[0].sum() == 2000 * len(nodes)
 
 
+@pytest.mark.parametrize(
+    ("phases", "earlier_job", "needed"),
+    [
+        (["Succeeded", "Succeeded", "Failed"], "job", 1),
+        (["Succeeded", "Succeeded"], "workers", 1),
+        (["Succeeded"] * 3, "job", 0),
+        (["Succeeded"] * 3, "earlier-run", 3),
+    ],
+)
+def test_succeeded_pods_count_toward_the_minimum_unless_they_are_an_earlier_run(phases, earlier_job, needed):
+    def member(name, job, **status):
+        pod = pod_manifest(name, labels={GANG: "g", MIN_COUNT: "3"}) | {"status": status}
+        owner = {"apiVersion": "batch/v1", "kind": "Job", "name": job, "uid": job, "controller": True}
+        pod["metadata"]["ownerReferences"] = [owner]
+        return pod
+
+    finished = [member(f"p{number}", earlier_job, phase=phase) for number, phase in enumerate(phases)]
+    cache, (retry, *finished) = cache_of(member("retry", "job"), *finished)
+    assert cache.gang(retry.key).needed == needed
+    cache.replace("Pod", [retry])
+    cache.sync()
+    assert cache.gang(retry.key).needed == 3
+
+
+def test_gang_is_packed_if_spreading_leaves_no_room():
+    members = [pod_manifest(f"p{number}", cpu) for number, cpu in enumerate("322")]
+    cache, objects = cache_of(node_manifest("a", "4"), node_manifest("b", "3"), *members)
+    pods = pending(cache, objects)
+    assert CachePlacer(POLICY, cache, 0).place_gang(pods, 3, "", [])
+    assert [pod.node for pod in pods] == ["b", "a", "a"]
+
+
 def test_gang_is_placed_in_order_if_its_largest_pod_follows_another():
     term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"role": "leader"}}}
     affinity = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}

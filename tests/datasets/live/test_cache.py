@@ -139,3 +139,52 @@ def test_forgotten_pod_keeps_its_ephemeral_volume():
         assert entry.node == "a"
         cache.forget(pod.key)
         cache.sync()
+
+
+def test_held_pod_keeps_its_node_through_changes_and_is_read_again_once_bound():
+    cache, (_, pod) = cache_of(node_manifest("a"), pod_manifest("p"))
+    cache.assume([pod.key], np.array([0]), None)
+    cache.pod(pod.key).is_held = True
+    cache.save(stored(pod_manifest("p", labels={"new": "label"})))
+    assert cache.sync() == ([], False)
+    cache.save(stored(pod_manifest("p", labels={"new": "label"}, nodeName="a")))
+    cache.sync()
+    assert cache.state.pod_columns(np.array([cache.pod(pod.key).row])).labels["new"][0] == "label"
+    assert cache.state.requested[0].tolist() == [1000]
+
+
+@pytest.mark.parametrize("metadata", [{"uid": "another"}, {"deletionTimestamp": "2026-01-01T00:00:00Z"}])
+def test_held_pod_loses_its_node_when_it_is_replaced_or_deleted(metadata):
+    cache, (_, pod) = cache_of(node_manifest("a"), pod_manifest("p"))
+    cache.assume([pod.key], np.array([0]), None)
+    cache.pod(pod.key).is_held = True
+    cache.save(stored(pod.body | {"metadata": pod.body["metadata"] | metadata}))
+    cache.sync()
+    assert not cache.state.requested.any()
+
+
+CORDONED = node_manifest("a") | {"spec": {"unschedulable": True}}
+TAINTED = node_manifest("a") | {"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}}
+
+
+@pytest.mark.parametrize(
+    ("when_chosen", "later", "expected"),
+    [
+        (node_manifest("a"), CORDONED, False),
+        (node_manifest("a"), TAINTED, False),
+        (node_manifest("a"), node_manifest("a", "1"), False),
+        (node_manifest("a"), node_manifest("a", memory="0"), True),  # The pod requests no memory.
+        (CORDONED, CORDONED, True),
+        (CORDONED, node_manifest("a"), True),
+        (TAINTED, TAINTED, True),
+        (node_manifest("a", "1"), node_manifest("a", "1"), True),  # A policy can ignore a resource.
+    ],
+)
+def test_assumed_pod_still_fits_unless_its_node_has_become_worse(when_chosen, later, expected):
+    running = pod_manifest("running", nodeName="a")
+    running["spec"]["containers"][0]["resources"]["requests"]["memory"] = "1Gi"
+    cache, (*_, pod) = cache_of(when_chosen, running, pod_manifest("p"))
+    cache.assume([pod.key], np.array([0]), None)
+    cache.save(stored(later))
+    cache.sync()
+    assert cache.still_fits(pod.key) == expected

@@ -1,6 +1,8 @@
 """Credentials, certificates, proxies and discovery, against small servers on loopback."""
 
+import base64
 import json
+import os
 import select
 import shutil
 import socket
@@ -15,6 +17,7 @@ from socketserver import BaseRequestHandler
 import pytest
 
 from k8slab.domain.object_store import AccessDenied, StoreUnavailable, Unauthenticated, UnknownKind
+from k8slab.errors import InputError
 from k8slab.infrastructure import VirtualClock
 from k8slab.infrastructure.kubernetes import api as api_module
 from k8slab.infrastructure.kubernetes import connection
@@ -94,7 +97,7 @@ def plugin(folder, **status):
     """Return a user whose plugin prints this status, and adds a line to the file `runs`."""
     version = "client.authentication.k8s.io/v1"
     (folder / "reply").write_text(json.dumps({"apiVersion": version, "kind": "ExecCredential", "status": status}))
-    return {"exec": {"apiVersion": version, "command": "sh", "args": ["-c", "echo >> runs; cat reply"]}}
+    return {"exec": {"apiVersion": version, "command": "sh", "args": ["-c", f"cd '{folder}'; echo >> runs; cat reply"]}}
 
 
 def authority(folder, name="old"):
@@ -132,6 +135,63 @@ def test_plugin_runs_once_per_expiry_and_is_retried_after_a_failure(serve, conne
         runs_after(240)
     plugin(tmp_path, token="three", expirationTimestamp="1970-01-01T00:00:00Z")  # as if the clock were wrong
     assert (runs_after(2), server.tokens[-1]) == (4, "Bearer three")
+
+
+def recording_plugin(folder, **settings):
+    """Return a user whose plugin prompts, and writes its request to the file `request` in its working folder."""
+    user = plugin(folder, token="one")
+    script = f"#!/bin/sh\necho ENTER-THIS-CODE >&2\nprintenv KUBERNETES_EXEC_INFO > request\ncat '{folder}/reply'\n"
+    (folder / "plugin").write_text(script)
+    (folder / "plugin").chmod(0o755)
+    return {"exec": user["exec"] | {"command": "./plugin", **settings}}
+
+
+@needs_openssl
+def test_plugin_runs_in_the_current_folder_with_stderr_and_the_cluster(connect, tmp_path, monkeypatch, capfd):
+    authority(tmp_path)
+    (tmp_path / "work").mkdir()
+    monkeypatch.chdir(tmp_path / "work")
+    extensions = [{"name": "client.authentication.k8s.io/exec", "extension": {"audience": "lab"}}]
+    user = recording_plugin(tmp_path, provideClusterInfo=True)
+    connect("https://127.0.0.1:1", user, certificate_authority="old.crt", extensions=extensions)
+    assert "ENTER-THIS-CODE" in capfd.readouterr().err
+    assert json.loads((tmp_path / "work" / "request").read_text())["spec"]["cluster"] == {
+        "server": "https://127.0.0.1:1",
+        "certificate-authority-data": base64.b64encode((tmp_path / "old.crt").read_bytes()).decode(),
+        "config": {"audience": "lab"},
+    }
+
+
+@pytest.mark.parametrize(
+    ("mode", "has_terminal", "expected"),
+    [("Never", True, False), ("IfAvailable", True, True), ("IfAvailable", False, False), ("Always", True, True)],
+)
+def test_plugin_is_interactive_as_its_mode_says(serve, connect, tmp_path, monkeypatch, mode, has_terminal, expected):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(os, "isatty", lambda _: has_terminal)
+    connect(serve().url, recording_plugin(tmp_path, interactiveMode=mode))
+    assert json.loads((tmp_path / "request").read_text())["spec"] == {"interactive": expected}
+
+
+def test_plugin_that_needs_a_terminal_fails_without_one(serve, connect, tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "isatty", lambda _: False)
+    with pytest.raises(InputError, match="stdin is not a terminal"):
+        connect(serve().url, recording_plugin(tmp_path, interactiveMode="Always"))
+
+
+@needs_openssl
+@pytest.mark.parametrize(
+    "credentials",
+    [
+        {"token": "own"},
+        {"username": "me", "password": "own"},
+        {"client-certificate": "leaf.crt", "client-key": "leaf.key"},
+    ],
+)
+def test_plugin_does_not_run_beside_other_credentials(serve, connect, tmp_path, credentials):
+    authority(tmp_path)
+    assert connect(serve().url, plugin(tmp_path, token="one") | credentials).server_version() == "v1"
+    assert not (tmp_path / "runs").exists()
 
 
 def test_rejected_token_is_read_again_once(serve, connect, tmp_path, monkeypatch):
