@@ -12,9 +12,8 @@ import pytest
 from tests.reference.kube.filters import Constraint, default_selector
 from tests.reference.kube.objects import PREFERRED, REQUIRED, Cluster, Node, Pod, node_selector_matches
 from tests.reference.kube.scenario import differences, expectation
-from tests.support.paths import SHARED
+from tests.support.scheduling.recorded_scenarios import RECORDED
 
-RECORDED = SHARED / "conformance" / "kube-scheduler"
 CATEGORIES = (
     "edge", "gates", "images", "interpod", "mixed", "nodeaffinity", "ports", "preemption", "resources", "sequence",
     "spread", "strategy", "taints")  # fmt: skip
@@ -23,7 +22,6 @@ MIB = 2**20
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded scenarios are not part of the project")
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_reference_matches_recordings(category: str) -> None:
     wrong, cases = [], 0
@@ -36,7 +34,6 @@ def test_reference_matches_recordings(category: str) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded scenarios are not part of the project")
 def test_every_recorded_category_is_tested() -> None:
     assert sorted(path.name.split(".")[0] for path in RECORDED.glob("*.jsonl.gz")) == sorted(CATEGORIES)
 

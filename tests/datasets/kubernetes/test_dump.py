@@ -17,12 +17,12 @@ from k8slab.domain.columns import Taint, Toleration
 from k8slab.errors import InputError, QuantityError
 from tests.support.kubernetes.dumps import changed, container, dump, node, pod
 from tests.support.paths import SHARED
+from tests.support.scheduling.recorded_scenarios import RECORDED
 
 # test_manifests.py checks the notices.
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
 DUMPS = SHARED / "data" / "kubernetes"
-GOLDEN = SHARED / "conformance" / "kube-scheduler"
 
 
 def request(made, bound=False):
@@ -487,12 +487,11 @@ def fit_reasons(cluster, asked, row):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not GOLDEN.is_dir(), reason="kube-scheduler's recorded answers are not part of the project")
 @pytest.mark.parametrize("category", ["resources", "edge", "mixed"])
 def test_requests_match_recorded_kube_scheduler_verdicts(category):
     """Check every node that NodeResourcesFit accepted or rejected in the recorded runs."""
     checked = 0
-    with gzip.open(GOLDEN / f"{category}.jsonl.gz", "rt") as lines:
+    with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt") as lines:
         for scenario in map(json.loads, lines):
             if "pod" not in scenario or "nominatedPods" in scenario or "int64-overflow" in scenario.get("tags", ()):
                 continue

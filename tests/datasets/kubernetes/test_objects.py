@@ -38,13 +38,12 @@ from tests.reference.kube.objects import PREFERRED, REQUIRED, node_selector_matc
 from tests.reference.kube.objects import Cluster as ReferenceCluster
 from tests.reference.kube.objects import Pod as ReferencePod
 from tests.support.kubernetes.dumps import changed, container, dump, node, pod
-from tests.support.paths import SHARED
+from tests.support.scheduling.recorded_scenarios import RECORDED
 from tests.support.strategies import at_least
 
 # test_manifests.py checks the notices.
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
-RECORDED = SHARED / "conformance" / "kube-scheduler"
 MIB = 2**20
 
 
@@ -934,7 +933,6 @@ def check_pods(pods, references, cluster, nodes, *, bound):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not CATEGORIES, reason="the recorded scenarios are not part of the project")
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_recorded_objects_match_the_reference_reader(category):
     cases = 0

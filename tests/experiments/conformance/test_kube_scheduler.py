@@ -33,7 +33,7 @@ from k8slab.experiments.conformance.runner import (
     suite_names,
 )
 from tests.reference.kube.scenario import differences, expectation
-from tests.support.scheduling.recorded_scenarios import CATEGORIES, RECORDED, SAMPLE, needs_recordings
+from tests.support.scheduling.recorded_scenarios import CATEGORIES, RECORDED
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 Json = dict[str, Any]
@@ -41,25 +41,13 @@ Json = dict[str, Any]
 
 @pytest.mark.long
 @pytest.mark.parametrize("category", CATEGORIES)
-def test_committed_sample_of_recorded_scenarios_passes(category: str) -> None:
-    assert_scenarios_pass(category, SAMPLE / f"{category}.jsonl.gz")
-
-
-@pytest.mark.long
-@needs_recordings
-@pytest.mark.parametrize("category", CATEGORIES)
 def test_all_recorded_scenarios_pass(category: str) -> None:
-    assert_scenarios_pass(category, RECORDED / f"{category}.jsonl.gz")
-
-
-def assert_scenarios_pass(category: str, path: Path) -> None:
-    result = conform("kube-scheduler", [path], progress=False)
+    result = conform("kube-scheduler", [RECORDED / f"{category}.jsonl.gz"], progress=False)
     assert result.ok, "\n".join(f"{case}: {difference}" for case, difference in result.differences(20))
     assert list(result.categories()) == [category]
 
 
 @pytest.mark.long
-@needs_recordings
 def test_informational_fields_match_the_recordings() -> None:
     with gzip.open(RECORDED / "edge.jsonl.gz", "rt", encoding="utf-8") as file:
         scenarios = [json.loads(line) for line in file]

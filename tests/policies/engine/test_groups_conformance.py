@@ -15,7 +15,7 @@ from k8slab.errors import InputError
 from k8slab.experiments.conformance import kube_scheduler as suite
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.profile import policy_from_configuration
-from tests.support.scheduling.recorded_scenarios import CATEGORIES, RECORDED, needs_recordings
+from tests.support.scheduling.recorded_scenarios import CATEGORIES, RECORDED
 
 Json = Mapping[str, Any]
 
@@ -24,22 +24,10 @@ pytestmark = pytest.mark.filterwarnings(r"ignore:Kept \d+ existing pods? despite
 
 
 @pytest.mark.long
-@needs_recordings
-@pytest.mark.parametrize("category", CATEGORIES)
-def test_groups_choose_as_recorded_in_every_eighth_scenario(category: str) -> None:
-    chooses_as_recorded(category, 8)
-
-
-@pytest.mark.long
-@needs_recordings
 @pytest.mark.parametrize("category", CATEGORIES)
 def test_groups_choose_as_recorded(category: str) -> None:
-    chooses_as_recorded(category, 1)
-
-
-def chooses_as_recorded(category: str, every: int) -> None:
     with gzip.open(RECORDED / f"{category}.jsonl.gz", "rt", encoding="utf-8") as file:
-        scenarios = [json.loads(line) for line in [*file][::every]]
+        scenarios = [json.loads(line) for line in file]
     run = 0
     for scenario in scenarios:
         wanted = recorded(scenario)

@@ -20,10 +20,10 @@ from k8slab.policies.engine.stepwise import PlacementRun
 from tests.reference.kube.objects import Cluster as ReferenceCluster
 from tests.reference.kube.objects import Pod
 from tests.reference.kube.scenario import expectation, schedule_with_preemption
-from tests.support.paths import SHARED
 from tests.support.scheduling.constrained_pods import SEEDS, TIES, inputs_of
 from tests.support.scheduling.constrained_pods import node as node_of
 from tests.support.scheduling.constrained_pods import pod as pod_of
+from tests.support.scheduling.recorded_scenarios import RECORDED
 from tests.support.scheduling.scenarios import (
     BUDGET,
     HOSTNAME,
@@ -39,7 +39,6 @@ from tests.support.scheduling.scenarios import (
 )
 from tests.support.strategies import examples
 
-RECORDED = SHARED / "conformance" / "kube-scheduler"
 KUBE = policies.policy("kube-default").with_ties("lowest")
 Object = dict[str, Any]
 
@@ -165,7 +164,6 @@ def assert_matches_expected(scenario: Object, expected: Object, decisions: Decis
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not RECORDED.exists(), reason="needs the recordings of kube-scheduler")
 def test_compiled_preemption_matches_recordings() -> None:
     preempted = 0
     with gzip.open(RECORDED / "preemption.jsonl.gz", "rt") as lines:
