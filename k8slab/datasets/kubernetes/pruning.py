@@ -108,20 +108,31 @@ def _applied_fields(annotations: dict[str, Any]) -> dict[str, Any]:
 
 _METADATA: Final = _without("managedFields", annotations=_without(LAST_APPLIED))
 _PROBE: Final = _without("exec httpGet tcpSocket grpc")
-_CONTAINER: Final = _without(
-    "env envFrom command args workingDir lifecycle volumeMounts volumeDevices securityContext imagePullPolicy "
-    "resizePolicy terminationMessagePath terminationMessagePolicy stdin stdinOnce tty",
-    livenessProbe=_PROBE,
-    readinessProbe=_PROBE,
-    startupProbe=_PROBE,
-)
 _VOLUME_SOURCES: Final = {"csi": _without("volumeAttributes"), "flexVolume": _without("options")}
-_POD_SPEC: Final = _without(
-    "ephemeralContainers securityContext imagePullSecrets hostAliases dnsConfig",
-    containers=_CONTAINER,
-    initContainers=_CONTAINER,
-    volumes=_unless(lambda volume: not _CONFIGURATION_VOLUMES.isdisjoint(volume), _without(**_VOLUME_SOURCES)),
-)
+
+
+def _pod_spec(also_dropped: str = "", **inner: Rule) -> Rule:
+    """Return the rule for a pod spec. Both arguments apply to the spec and to each of its containers."""
+    container = _without(
+        "env envFrom command args workingDir lifecycle volumeMounts volumeDevices imagePullPolicy resizePolicy "
+        f"terminationMessagePath terminationMessagePolicy stdin stdinOnce tty {also_dropped}",
+        livenessProbe=_PROBE,
+        readinessProbe=_PROBE,
+        startupProbe=_PROBE,
+        **inner,
+    )
+    return _without(
+        f"ephemeralContainers imagePullSecrets hostAliases dnsConfig {also_dropped}",
+        containers=container,
+        initContainers=container,
+        volumes=_unless(lambda volume: not _CONFIGURATION_VOLUMES.isdisjoint(volume), _without(**_VOLUME_SOURCES)),
+        **inner,
+    )
+
+
+_POD_SPEC: Final = _pod_spec("securityContext")
+# A pod keeps its security contexts, which show whether Pod Security admission accepts its replacement.
+_SPEC_OF_POD: Final = _pod_spec(securityContext=_without(windowsOptions=_only("hostProcess")))
 _CONTAINER_STATUS: Final = _only("name resources allocatedResources ready restartCount")
 _CONDITION: Final = _only("type status reason lastTransitionTime")
 # The latest heartbeat tells when a dump was taken.
@@ -167,7 +178,7 @@ _CONTROLLER: Final = _without(
 )
 _CLAIM_SPEC: Final = _without(devices=_without("config"))
 _RULES: Final = {
-    "Pod": _without(metadata=_METADATA, spec=_POD_SPEC, status=_POD_STATUS),
+    "Pod": _without(metadata=_METADATA, spec=_SPEC_OF_POD, status=_POD_STATUS),
     "Node": _without(metadata=_METADATA, status=_without("addresses daemonEndpoints", conditions=_NODE_CONDITION)),
     **dict.fromkeys(
         ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job"), _CONTROLLER

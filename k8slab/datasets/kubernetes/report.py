@@ -63,6 +63,10 @@ _MESSAGES: Final = {
     "pod-security": (
         "workload", "Unless they are exempt, Pod Security admission rejects the new pods of {0}: {1}."
     ),
+    "security-context": (
+        "workload", "The dump lacks the security contexts of {0}, so Pod Security admission is assumed to accept the "
+        "new pods: {1}. Take a new snapshot."
+    ),
     "resized": (
         "workload", "Something changes the requests of the pods of {0}, so new pods differ from the template: {1}."
     ),

@@ -11,7 +11,14 @@ from k8slab.units import counted, joined
 
 NO_BUDGETS: Final = Notice("no-budgets", "The dump has no PodDisruptionBudget, so none limits the drain.")
 ONE_ORDER: Final = Notice("one-order", "Only one order of placing the pods was simulated; another seed tries another.")
-_CODES: Final = (NO_BUDGETS.code, ONE_ORDER.code, "resized-replacement", "node-autoscaler", "pod-autoscaler")
+_CODES: Final = (
+    NO_BUDGETS.code,
+    ONE_ORDER.code,
+    "resized-replacement",
+    "security-context",
+    "node-autoscaler",
+    "pod-autoscaler",
+)
 _NODE_POOL_LABEL: Final = "karpenter.sh/nodepool"
 _MAX_NAMED: Final = 3
 

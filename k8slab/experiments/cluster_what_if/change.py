@@ -14,6 +14,7 @@ from k8slab.datasets.kubernetes.sources import Source, name_of, split_sources
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import InputError, UnknownName
+from k8slab.experiments.cluster_what_if.checks.object_quotas import check_object_quotas
 from k8slab.experiments.cluster_what_if.manifests import apply_manifests, restart
 from k8slab.experiments.cluster_what_if.new_nodes import add_nodes, nodes_with_label
 from k8slab.limits import NODES
@@ -90,6 +91,8 @@ class Change:
             apply_manifests(copy, self.apply, self.namespace, schedulers)
         for name in self.restart:
             restart(copy, name, self.namespace)
+        if self.apply is not None or self.restart:
+            check_object_quotas(dump, copy)
         for name in select_nodes(self.cordon, dump, copy):
             copy.patch(_node(copy, name), {"unschedulable": True})
         for entry, taints in (self.taint or {}).items():

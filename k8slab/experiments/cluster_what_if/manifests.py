@@ -18,7 +18,6 @@ from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if import argo
 from k8slab.experiments.cluster_what_if.checks.applied_objects import check_manifest, check_update
-from k8slab.experiments.cluster_what_if.checks.object_quotas import check_object_quotas
 from k8slab.experiments.cluster_what_if.checks.workloads import check_new_pods, refusal
 from k8slab.units import joined
 
@@ -68,7 +67,6 @@ def apply_manifests(dump: Dump, source: Source, namespace: str | None, scheduler
             pods.append(obj if obj.kind == "Pod" else template_pod(obj))
     check_new_pods(pods, before, dump, schedulers)
     _enforce_autoscaler_bounds(dump, {obj.title for obj in applied})
-    check_object_quotas(before, dump)
 
 
 def restart(dump: Dump, name: str, namespace: str | None) -> None:

@@ -77,6 +77,7 @@ _COMPONENT_SETTINGS: Final = {
     "kind: KubeSchedulerConfiguration": "kube-scheduler",
     "DeschedulerPolicy": "the descheduler",
     "volcano-scheduler.conf": "Volcano",
+    "schedulerConfigs:": "Volcano",
     "queues.yaml": "YuniKorn",
     "timeSlicing:": "a GPU device plugin",
     "mig-configs:": "a GPU device plugin",

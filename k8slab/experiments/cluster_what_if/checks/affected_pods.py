@@ -12,11 +12,14 @@ from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM, WORKLOAD_KINDS
+from k8slab.datasets.kubernetes.kinds.kind_table import api_group
 from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS
-from k8slab.datasets.kubernetes.pods import scheduler_of
+from k8slab.datasets.kubernetes.pods import owner_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.selection import is_scheduled_by
 from k8slab.datasets.kubernetes.templates import same_template, template_pod
+from k8slab.experiments.cluster_what_if.checks.object_quotas import device_quotas
 from k8slab.experiments.cluster_what_if.checks.pod_security import ENFORCE_LABEL, violations
 from k8slab.experiments.cluster_what_if.outcomes import Pod
 from k8slab.simulation.adoption.inputs import Adoption
@@ -30,6 +33,8 @@ _QUEUE_NAME: Final = re.compile(
     r"|^ray\.io/(scheduler-name|gang-scheduling-enabled)$"
     r"|schedul[^/]*/.*queue"
 )
+# Custom workload kind -> its API group.
+_OPERATOR_GROUPS: Final = dict(name.split(".", 1) for name in WORKLOAD_KINDS)
 # Labels and annotations that make a webhook add containers, besides those with "inject" in their key.
 _SIDECAR_KEYS: Final = ("istio.io/rev", "dapr.io/enabled", "gke-gcsfuse/volumes")
 _MESH_SIDECARS: Final = frozenset({"istio-proxy", "linkerd-proxy"})
@@ -118,8 +123,10 @@ class AffectedPodChecks:
             self.report.add("other-queue", f"{title} ({queue})")
         if setting := self._webhook_setting(source):
             self.report.add("webhook-setting", f"{title} ({setting})")
-        if forbidden := self._forbidden_fields(source):
-            self.report.add("pod-security", f"{title} ({forbidden})")
+        self._check_pod_security(source)
+        if source.template.spec.get("resourceClaims"):
+            for resource in device_quotas(self._dump, source.owner.namespace):
+                self.report.add("unmodeled-field", f"the quota for {resource} in the namespace of {title}")
 
     def _queue(self, source: PodSource) -> str:
         """Return what shows that a queue or a scheduler which is not simulated decides on the pods, or ""."""
@@ -137,6 +144,9 @@ class AffectedPodChecks:
             return f"{keys[0]} on its namespace"
         if scheduler := self._assigned_schedulers.get(source.owner.namespace):
             return f"a webhook gives pods of its namespace to scheduler {scheduler}"
+        kind = source.owner.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")[0]
+        if kind and (scheduler := self._schedulers_of_operators.get(_OPERATOR_GROUPS.get(kind, kind))):
+            return f"its operator gives pods to scheduler {scheduler}"
         return ""
 
     @staticmethod
@@ -155,6 +165,18 @@ class AffectedPodChecks:
                 if is_changed and not is_scheduled_by(pod, self._schedulers, Report()):
                     assigned[pod.namespace] = scheduler_of(pod)
         return assigned
+
+    @cached_property
+    def _schedulers_of_operators(self) -> dict[str, str]:
+        """By the API group and by the kind of their owner, a scheduler of existing pods that is not simulated.
+
+        Operators such as KubeRay can be set up to give all pods to a scheduler, which no manifest then shows.
+        """
+        schedulers = {}
+        for pod in self._dump.of("Pod"):
+            if (owner := owner_of(pod)) and not is_scheduled_by(pod, self._schedulers, Report()):
+                schedulers[api_group(owner.api_version)] = schedulers[owner.kind] = scheduler_of(pod)
+        return schedulers
 
     def _webhook_setting(self, source: PodSource) -> str:
         """Return a setting that makes admission change the pods in a way that no running pod shows, or ""."""
@@ -175,22 +197,28 @@ class AffectedPodChecks:
             keys += [key for key, value in _sidecar_settings(namespace).items() if value not in _TURNED_OFF]
         return f"{keys[0]} on its namespace" if keys else ""
 
-    def _forbidden_fields(self, source: PodSource) -> str:
-        """Return the level that the namespace enforces and the fields that it forbids, or "" if there are none."""
+    def _check_pod_security(self, source: PodSource) -> None:
+        """Check the pods against the level that their namespace enforces. Running pods may be older than that."""
         namespace = self._dump.get("Namespace", source.owner.namespace)
-        level = "" if namespace is None else namespace.labels.get(ENFORCE_LABEL, "")
-        if not level:
-            return ""
+        level = "privileged" if namespace is None else namespace.labels.get(ENFORCE_LABEL, "privileged")
+        if level == "privileged":
+            return
         pod = source.template
-        if source.owner.kind == "Pod":
-            is_pruned = pod.is_live
-        else:
-            is_pruned = bool(pod.metadata.inside("annotations").get(TEMPLATE_DIGESTS))
-            # A webhook may complete the security context, as on OpenShift.
-            if source.running is not None and same_template(pod, source.earlier_template):
-                pod = source.running
-        forbidden = violations(pod, level, is_pruned=is_pruned)
-        return f"{level}: {', '.join(forbidden)}" if forbidden else ""
+        earlier = source.earlier_template
+        # A webhook may complete the security context, as on OpenShift.
+        if source.running is not None and (pod.spec.content == earlier.spec.content or same_template(pod, earlier)):
+            pod = source.running
+        # The API server gives every pod a security context. Only pruning removes it.
+        from_snapshot = source.template.is_live if source.owner.kind == "Pod" else _has_digests(source.template)
+        is_pruned = from_snapshot and "securityContext" not in pod.spec.content
+        if forbidden := violations(pod, level, is_pruned=is_pruned):
+            self.report.add("pod-security", f"{source.owner.title} ({level}: {', '.join(forbidden)})")
+        elif is_pruned:
+            self.report.add("security-context", source.owner.title)
+
+
+def _has_digests(template: ApiObject) -> bool:
+    return bool(template.metadata.inside("annotations").get(TEMPLATE_DIGESTS))
 
 
 def _sidecar_settings(obj: ApiObject) -> dict[str, str]:

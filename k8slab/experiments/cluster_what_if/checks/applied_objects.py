@@ -9,7 +9,7 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom_fields import CUSTOM_SPECS
 from k8slab.datasets.kubernetes.kinds.field_checks import check_spec
-from k8slab.datasets.kubernetes.kinds.field_table import CRON_JOB_SPEC, SCHEMAS, Schema, Use
+from k8slab.datasets.kubernetes.kinds.field_table import CRON_JOB_SPEC, SCHEMAS, Field, Schema, Use
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
 from k8slab.datasets.kubernetes.kinds.template_form import canonical
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
@@ -158,33 +158,32 @@ def _unsimulated_updates(old: ApiObject, new: ApiObject) -> Iterator[str]:
             yield key
 
 
-def _significant_fields(obj: ApiObject) -> dict[str, Any]:
+def _significant_fields(obj: ApiObject) -> Any:
     """Return the fields of the spec, or of a kind that has no spec, in a form that can be compared."""
     if obj.kind == "HorizontalPodAutoscaler":
         obj = as_version_2(obj)
+    if obj.kind == "NodePool":  # No field is irrelevant, because any change to the template makes the nodes drift.
+        return _significant(canonical(obj.spec.content), {})
     schema = SCHEMAS[obj.kind]
     if "spec" in schema:
-        fields: dict[str, Any] = _significant(canonical(obj.spec.content), schema["spec"].fields)
-        return fields
+        return _significant(canonical(obj.spec.content), schema["spec"].fields or {})
     content = {key: value for key, value in obj.content.items() if key not in ("apiVersion", "kind", "metadata")}
-    fields = _significant(canonical(content), schema)
-    return fields
+    return _significant(canonical(content), schema)
 
 
-def _significant(value: Any, schema: Schema | None) -> Any:
+def _significant(value: Any, schema: Schema) -> Any:
     """Return a value without its irrelevant fields and without those that have their default."""
     if isinstance(value, list):
         return [_significant(item, schema) for item in value]
-    if not isinstance(value, Mapping) or schema is None:
+    if not isinstance(value, Mapping):
         return value
     fields = {}
     for key, child in value.items():
-        field = schema.get(key)
-        if field is not None and field.use is Use.IRRELEVANT:
+        field = schema.get(key, Field(Use.MODELED))
+        is_implied = key == "type" and "averageUtilization" in value  # The type of a metric's target.
+        if field.use is Use.IRRELEVANT or is_implied:
             continue
-        if key == "type" and "averageUtilization" in value:
-            continue  # The amount implies the type of a metric's target.
-        form = _significant(child, field.fields if field else None)
+        form = _significant(child, field.fields or {})
         if form not in ({}, _DEFAULTS.get(key)):
             fields[key] = form
     return fields

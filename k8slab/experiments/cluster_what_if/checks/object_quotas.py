@@ -1,18 +1,22 @@
-"""Check applied objects against the quotas for storage and object counts. The simulation enforces those for pods."""
+"""Check a change against the limits on storage and object counts. The simulation enforces those for pods."""
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Iterator
 from fractions import Fraction
-from typing import Final
+from typing import Final, NamedTuple
 
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.fields import Fields
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.templates import same_template, template_pod
 
 _INT32: Final = 2**31 - 1
+_REPLICA_SETS: Final = "count/replicasets.apps"
 # The quota resources that count each kind.
 _COUNTS: Final = {
     "Deployment": ("count/deployments.apps",),
+    "ReplicaSet": (_REPLICA_SETS,),
     "StatefulSet": ("count/statefulsets.apps",),
     "DaemonSet": ("count/daemonsets.apps",),
     "Job": ("count/jobs.batch",),
@@ -20,39 +24,98 @@ _COUNTS: Final = {
 }
 
 
+class _Claims(NamedTuple):
+    """A number of claims with one spec."""
+
+    spec: Fields
+    number: int
+
+    @property
+    def size(self) -> Fraction:
+        return self.spec.inside("resources").quantities("requests").get("storage", Fraction())
+
+
 def check_object_quotas(before: Dump, after: Dump) -> None:
-    """Report each quota that the objects and claims which a change adds would exceed."""
+    """Report each quota and LimitRange that the objects and claims which a change adds would exceed."""
     for quota in after.of("ResourceQuota"):
-        hard, live = quota.spec.quantities("hard"), quota.previous or quota
-        if quota.spec.get("scopes") or quota.spec.get("scopeSelector"):
-            continue
-        old, new = _usage(before, quota.namespace), _usage(after, quota.namespace)
-        for resource, limit in hard.items():
-            used = max(old[resource], live.status.quantities("used").get(resource, 0))
-            if new[resource] > old[resource] and used + new[resource] - old[resource] > limit:
+        if not (quota.spec.get("scopes") or quota.spec.get("scopeSelector")):
+            for resource in _exceeded_resources(quota, before, after):
                 after.report.add("refused-manifest", f"objects beyond {resource} of {quota.title}")
+    for limit_range in after.of("LimitRange"):
+        for item in limit_range.spec.items("limits"):
+            if item.text("type") == "PersistentVolumeClaim" and _rejects_new_claim(item, before, after):
+                after.report.add("refused-manifest", f"claims of a size outside {limit_range.title}")
+
+
+def device_quotas(dump: Dump, namespace: str) -> list[str]:
+    """Return the quota resources of a namespace that limit resource claims or their devices. None is enforced."""
+    quotas = [quota for quota in dump.of("ResourceQuota") if quota.namespace == namespace]
+    return [resource for quota in quotas for resource in quota.spec.quantities("hard") if "resource.k8s.io" in resource]
+
+
+def _exceeded_resources(quota: ApiObject, before: Dump, after: Dump) -> Iterator[str]:
+    old = _usage(before, quota.namespace)
+    new = _usage(after, quota.namespace)
+    new[_REPLICA_SETS] += _new_revisions(before, after, quota.namespace)
+    # The status also counts the objects that the dump lacks.
+    recorded = (quota.previous or quota).status.quantities("used")
+    for resource, limit in quota.spec.quantities("hard").items():
+        added = new[resource] - old[resource]
+        used = max(old[resource], recorded.get(resource, 0))
+        if added > 0 and used + added > limit:
+            yield resource
+
+
+def _new_revisions(before: Dump, after: Dump, namespace: str) -> int:
+    """Count the Deployments that need a new ReplicaSet. Old ones are removed only after a rollout."""
+    count = 0
+    for new in _in_namespace(after, "Deployment", namespace):
+        old = before.get("Deployment", new.full_name)
+        if old is None or (old is not new and not same_template(template_pod(new), template_pod(old))):
+            count += 1
+    return count
+
+
+def _rejects_new_claim(item: Fields, before: Dump, after: Dump) -> bool:
+    namespace = item.owner.namespace
+    added = _numbers_by_size(after, namespace) - _numbers_by_size(before, namespace)
+    smallest = item.quantities("min").get("storage", Fraction())
+    largest = item.quantities("max").get("storage")
+    return any(size < smallest or (largest is not None and size > largest) for size in added)
+
+
+def _numbers_by_size(dump: Dump, namespace: str) -> Counter[Fraction]:
+    numbers: Counter[Fraction] = Counter()
+    for claims in _claims(dump, namespace):
+        numbers[claims.size] += claims.number
+    return numbers
 
 
 def _usage(dump: Dump, namespace: str) -> defaultdict[str, Fraction]:
     usage: defaultdict[str, Fraction] = defaultdict(Fraction)
     for kind, resources in _COUNTS.items():
-        usage.update(dict.fromkeys(resources, Fraction(sum(obj.namespace == namespace for obj in dump.of(kind)))))
-    for spec, count in _claims(dump, namespace):
-        size = spec.inside("resources").quantities("requests").get("storage", Fraction())
-        usage["count/persistentvolumeclaims"] += count
-        for prefix in ("", f"{spec.text('storageClassName')}.storageclass.storage.k8s.io/"):
-            usage[f"{prefix}persistentvolumeclaims"] += count
-            usage[f"{prefix}requests.storage"] += count * size
+        for resource in resources:
+            usage[resource] += len(_in_namespace(dump, kind, namespace))
+    for claims in _claims(dump, namespace):
+        usage["count/persistentvolumeclaims"] += claims.number
+        for prefix in ("", f"{claims.spec.text('storageClassName')}.storageclass.storage.k8s.io/"):
+            usage[f"{prefix}persistentvolumeclaims"] += claims.number
+            usage[f"{prefix}requests.storage"] += claims.number * claims.size
     return usage
 
 
-def _claims(dump: Dump, namespace: str) -> list[tuple[Fields, int]]:
-    """Return the specs of the claims that exist or that StatefulSets will create, each with its number."""
-    existing = [obj for obj in dump.of("PersistentVolumeClaim") if obj.namespace == namespace]
-    claims = [(obj.spec, 1) for obj in existing]
-    for obj in dump.of("StatefulSet"):
-        for template in obj.spec.items("volumeClaimTemplates") if obj.namespace == namespace else ():
-            prefix = f"{template.inside('metadata').text('name')}-{obj.name}"
+def _claims(dump: Dump, namespace: str) -> list[_Claims]:
+    """Return the claims that exist or that StatefulSets will create."""
+    existing = _in_namespace(dump, "PersistentVolumeClaim", namespace)
+    claims = [_Claims(obj.spec, 1) for obj in existing]
+    for stateful_set in _in_namespace(dump, "StatefulSet", namespace):
+        replicas = stateful_set.spec.integer("replicas", 0, _INT32, 1)
+        for template in stateful_set.spec.items("volumeClaimTemplates"):
+            prefix = f"{template.inside('metadata').text('name')}-{stateful_set.name}"
             created = sum(claim.name.rpartition("-")[0] == prefix for claim in existing)
-            claims.append((template.inside("spec"), max(0, obj.spec.integer("replicas", 0, _INT32, 1) - created)))
+            claims.append(_Claims(template.inside("spec"), max(0, replicas - created)))
     return claims
+
+
+def _in_namespace(dump: Dump, kind: str, namespace: str) -> list[ApiObject]:
+    return [obj for obj in dump.of(kind) if obj.namespace == namespace]

@@ -14,7 +14,7 @@ _DESCRIPTIVE: Final = frozenset({
     "argo-update", "assumed-namespace", "attach-limits", "autoscaled", "cron-job", "expanded", "finished", "helm-hook",
     "inactive", "injected", "kueue-defaults", "missing-label", "missing-replicas", "new-namespace", "no-controller",
     "not-ready", "not-rolled-out", "other-file", "quota", "removed-field", "reset-replicas", "resized-replacement",
-    "resized", "scheduler-alias", "unused-kind", "unused-weight", "vertical-autoscaler",
+    "resized", "scheduler-alias", "security-context", "unused-kind", "unused-weight", "vertical-autoscaler",
 })  # fmt: skip
 # Notices about which another check decides: `workloads.check_new_pods` about a class that is not in the dump,
 # and the reader about each object that Kueue's reader passes over.
