@@ -10,7 +10,7 @@ import typer
 
 from k8slab.cli.comparison_output import print_document, print_summary
 from k8slab.cli.console import print_message, report_spinner
-from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs
+from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs, report_version
 from k8slab.cli.options import (
     GpuModelChoice,
     GpuModelOption,
@@ -134,6 +134,7 @@ def compare_command(
                 output.commit()
                 print_message(f"{runs.count} finished runs are saved in {out}{os.sep}")
             raise
+        report_version(nodes, result.policies)
         files = _write(result, output, recipe, workers)
     if as_json:
         print_document(result, files)

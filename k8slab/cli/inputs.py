@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from k8slab.cli.console import print_message
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
+    from k8slab.policies import Policy
 
 
 _CLUSTER_HELP = (
@@ -51,6 +53,15 @@ def load_inputs(
     piped = Path("-") in (*cluster, *(workload or ()))
     hint = "# '-' is standard input: save that input to a file and put its path here.\n" if piped else ""
     return nodes, pods, f"{hint}cluster, workload = k8slab.read_inputs({', '.join(arguments)})"
+
+
+def report_version(cluster: Cluster, policies: Iterable[Policy]) -> None:
+    """Say which Kubernetes version the policies take from the cluster, and why."""
+    from k8slab.policies.versions import version_reason
+
+    for policy in policies:
+        if reason := version_reason(policy, cluster.objects):
+            print_message(f"{policy.name} follows {reason}.")
 
 
 def _literal(paths: list[Path]) -> str:

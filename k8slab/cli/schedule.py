@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NoReturn
 
 from k8slab.cli.console import print_file, print_json, print_message
-from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs
+from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs, report_version
 from k8slab.cli.options import (
     GpuModelChoice,
     GpuModelOption,
@@ -57,6 +57,7 @@ def schedule_command(
 
     chosen = load_policy(policy)
     nodes, pods, _ = load_inputs(cluster, workload, scheduler_names([chosen]))
+    report_version(nodes, [chosen])
     if out is not None:
         check_output_file(out)
     arrivals = order_pods(pods, order.value, seed)

@@ -9,6 +9,7 @@ import typer
 from rich.console import Console
 
 from k8slab.cli.console import plain, print_file, print_json, print_message, print_table, report_spinner, show_answer
+from k8slab.cli.inputs import report_version
 from k8slab.cli.options import (
     JsonOption,
     OutFolder,
@@ -138,6 +139,7 @@ def simulate_command(
     if second is not None:
         changes["schedulers"] = scheduler_names([second])
     loaded = load_simulation(scenario, changes, catalogue)
+    report_version(loaded.simulation.cluster, [loaded.simulation.policy])
     suffix = ".parquet" if parquet else ".csv"
     check_table_format(suffix)
     names = simulation_files(suffix, store=loaded.simulation.store is not None, differences=against is not None)

@@ -10,6 +10,7 @@ import typer
 from rich.console import Console
 
 from k8slab.cli.console import plain, show_answer
+from k8slab.cli.inputs import report_version
 from k8slab.cli.options import JsonOption, PolicyOption, out_option, seed_option
 from k8slab.errors import InputError
 from k8slab.files.output import check_output_file
@@ -155,7 +156,9 @@ def what_if_command(
     from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf
     from k8slab.policies.python_file import load_policy
 
-    cluster = ClusterWhatIf(dump, policy=load_policy(policy), seed=seed)
+    chosen = load_policy(policy)
+    cluster = ClusterWhatIf(dump, policy=chosen, seed=seed)
+    report_version(cluster.cluster, [chosen])
     answer: Answer
     if removable:
         answer = cluster.removable_nodes()

@@ -24,7 +24,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NOT_STARTED, Codes, Names, Taints
 from k8slab.domain.devices import INDEX_LABEL, MAX_DEVICES, device_requests
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, Images
+from k8slab.domain.pod_spec import FEATURE_LABEL_PREFIX, HOSTNAME, ZONE, Images
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
 from k8slab.files.text import TextSource
@@ -607,6 +607,8 @@ class Cluster:
 
     @cached_property
     def _hash(self) -> str:
+        # Earlier releases did not read declared features, and their manifests must still match.
+        labels = {key: column for key, column in self.labels.items() if not key.startswith(FEATURE_LABEL_PREFIX)}
         return _parts.content_hash(
             {
                 "schema": [name.encode() for name in self.schema.names],
@@ -614,7 +616,7 @@ class Cluster:
                 "allocatable": _parts.array_bytes(self.allocatable),
                 "states": _parts.array_bytes(self.states),
                 "taints": _parts.codes_bytes(_parts.format_values(self.taints, taints_text)),
-                "labels": _parts.labels_bytes(self.labels),
+                "labels": _parts.labels_bytes(labels),
                 "foreign": _parts.array_bytes(self.foreign),
                 "bound": [] if self.bound is None else [self.bound.content_hash().encode()],
                 "bound_node": _parts.array_bytes(self.bound_node),

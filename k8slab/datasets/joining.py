@@ -84,13 +84,16 @@ def join_assigned(parts: Iterable[tuple[Workload | None, Ints]]) -> tuple[Worklo
 
 
 def join_objects(first: ApiObjects, second: ApiObjects) -> ApiObjects:
-    """Merge two sets of objects. For equal names, the second wins."""
+    """Merge two sets of objects. For equal names, the second wins. The version is the first that is known."""
+    versioned = first if first.kubernetes_version else second
     return ApiObjects(
         {**first.namespaces, **second.namespaces},
         tuple({(item.namespace, item.name): item for item in first.services + second.services}.values()),
         tuple({(item.namespace, item.owner): item for item in first.controllers + second.controllers}.values()),
         tuple({(item.namespace, item.name): item for item in first.budgets + second.budgets}.values()),
         first.claims.joined(second.claims),
+        versioned.kubernetes_version,
+        versioned.version_source,
     )
 
 

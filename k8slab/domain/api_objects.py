@@ -54,7 +54,12 @@ class DisruptionBudget:
 
 @dataclass(frozen=True)
 class ApiObjects:
-    """The API objects of one cluster. `namespaces` maps the name of each known namespace to its labels."""
+    """The API objects of one cluster.
+
+    namespaces : the labels of each known namespace, by name
+    kubernetes_version : the version of the cluster's control plane, such as "1.36.3"; "" if it is unknown
+    version_source : where that version was found
+    """
 
     namespaces: Mapping[str, Labels] = field(default_factory=dict)
     services: tuple[Service, ...] = ()
@@ -62,6 +67,9 @@ class ApiObjects:
     budgets: tuple[DisruptionBudget, ...] = ()
     # Content hashes are computed from the repr, which must stay the same for clusters without these objects.
     claims: ClaimObjects = field(default=NO_CLAIM_OBJECTS, repr=False)
+    # A manifest records the version with its policies, so it stays out of content hashes.
+    kubernetes_version: str = field(default="", repr=False, compare=False)
+    version_source: str = field(default="", repr=False, compare=False)
 
     @cached_property
     def controllers_by_owner(self) -> dict[tuple[str | None, Owner | None], Controller]:

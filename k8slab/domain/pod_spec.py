@@ -14,6 +14,10 @@ HOSTNAME: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
 # Stands for the pod's name within the name of a claim, so that replicas with claims of their own share one spec.
 POD_NAME: Final = "{pod}"
+# The entries of a node's status.declaredFeatures that a pod can need. Each becomes a label of the node with the prefix.
+RESTART_ALL_FEATURE: Final = "RestartAllContainersOnContainerExits"
+HOST_NETWORK_USERS_FEATURE: Final = "UserNamespacesHostNetworkSupport"
+FEATURE_LABEL_PREFIX: Final = "features.k8slab.io/"
 
 
 @dataclass(frozen=True)
@@ -185,6 +189,11 @@ class DeviceRequest(StableRepr):
     capacity: DeviceAmounts = field(default=(), repr=False)
     resource: str = field(default="", repr=False)
 
+    @property
+    def is_alternative(self) -> bool:
+        """Whether it is an entry of firstAvailable."""
+        return "/" in self.name and not self.resource
+
 
 @dataclass(frozen=True, repr=False)
 class MatchAttribute(StableRepr):
@@ -263,6 +272,8 @@ class PodSpec:
     adjustments    : offsets for resources that are not counted at their request
     limits         : (resource, amount) pairs in the resource's unit; () if unset. No policy reads them
     claims         : persistent volumes and resource claims; None if it has none
+    volume_images  : the references of its image volumes
+    node_features  : the features that a node must declare
 
     >>> PodSpec() == PodSpec(ports=())
     True
@@ -287,6 +298,8 @@ class PodSpec:
     limits: tuple[tuple[str, int], ...] = ()
     # Content hashes are computed from the repr, which must stay the same for specs without claims.
     claims: PodClaims | None = field(default=None, repr=False)
+    volume_images: tuple[str, ...] = field(default=(), repr=False)
+    node_features: tuple[str, ...] = field(default=(), repr=False)
     _hash = 0  # not a field, so that it is never stored
 
     def __post_init__(self) -> None:

@@ -16,7 +16,10 @@ from k8slab.errors import InputError
 from k8slab.files.documents import parse_json
 from k8slab.files.inputs import forget_input
 from k8slab.files.text import read_text
+from k8slab.policies.claims.score import PreferredDevices
+from k8slab.policies.plugins import BalancedAllocation, ImageLocality, NodeDeclaredFeatures
 from k8slab.policies.routing import RoutedPolicy
+from k8slab.policies.versions import KubernetesVersion, at_release
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
@@ -89,11 +92,40 @@ def policies(
     `substitute` makes a replacement from the entry of a custom plugin. Without it, a policy with such a plugin must be
     in `custom`. Raises InputError if it is missing there, or differs from the manifest.
     """
-    custom_by_name = {policy.name: policy for policy in custom}
+    entries = {entry["name"]: entry for entry in manifest["policies"]}
+    custom_by_name = {
+        item.name: _at_recorded_release(item, entries[item.name]) for item in custom if item.name in entries
+    }
     return tuple(
         custom_by_name.get(entry["name"]) or _rebuild_policy(entry, substitute)
         for entry in _check_custom_policies(manifest["policies"], custom_by_name)
     )
+
+
+def _at_recorded_release(policy: Policy, entry: Mapping[str, Any]) -> Policy:
+    """Pin a caller's policy to the Kubernetes release of its entry, whatever the version of the cluster.
+
+    Before 0.3.0, no release had NodeDeclaredFeatures, the score DynamicResources, or image volumes.
+    """
+    profiles = {profile.get("scheduler_name"): profile for profile in entry.get("profiles", ())}
+
+    def pin(profile: Policy) -> Policy:
+        recorded = profiles.get(profile.scheduler_name, entry)
+        if profile.follows_cluster:
+            version = recorded.get("kubernetes_version")
+            profile = at_release(profile, None if version is None else KubernetesVersion.parse(version))
+        plugins = {plugin["name"]: plugin for plugin in _plugins(recorded)}
+
+        def is_recorded(plugin: Any) -> bool:
+            return plugin.name in plugins or not isinstance(plugin, NodeDeclaredFeatures | PreferredDevices)
+
+        scores = [(score, weight) for score, weight in profile.scores if is_recorded(score)]
+        if "sums_volumes" not in plugins.get(ImageLocality.name, ()):
+            scores = [(ImageLocality() if type(score) is ImageLocality else score, weight) for score, weight in scores]
+        filters = tuple(filter(is_recorded, profile.filters))
+        return replace(profile, filters=filters, scores=tuple(scores), follows_cluster=False)
+
+    return policy.map_profiles(pin)
 
 
 def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mapping[str, Policy]) -> list[dict[str, Any]]:
@@ -170,9 +202,15 @@ def _rebuild_policy(entry: Mapping[str, Any], substitute: Substitute) -> Policy:
         build(entry["post_filter"]) if entry["post_filter"] else None,
         Sampling(**entry["sampling"]) if "sampling" in entry else None,
     )
-    if "kubernetes_version" in entry:
-        return rebuilt.for_kubernetes(entry["kubernetes_version"]).renamed(entry["name"])
-    return rebuilt
+    if "kubernetes_version" not in entry:
+        return rebuilt
+    # Both formulas of BalancedAllocation have one name. The other plugins are recorded as they were.
+    release = KubernetesVersion.parse(entry["kubernetes_version"])
+    scores = tuple(
+        (release.score_plugin(score) if isinstance(score, BalancedAllocation) else score, weight)
+        for score, weight in rebuilt.scores
+    )
+    return replace(rebuilt, scores=scores, kubernetes_version=release)
 
 
 def _builtin_plugins() -> dict[str, Any]:
@@ -191,6 +229,7 @@ def _builtin_plugins() -> dict[str, Any]:
         p.GpuDevices,
         p.GpuDeviceFit,
         p.GpuModelFit,
+        p.NodeDeclaredFeatures,
     )
     scores = (
         p.LeastAllocated,
@@ -202,6 +241,7 @@ def _builtin_plugins() -> dict[str, Any]:
         p.WorstFit,
         p.DotProduct,
         *p.GPU_SCORES,
+        PreferredDevices,
     )
     return {plugin.name: plugin for plugin in (*filters, *scores, DefaultPreemption)}
 

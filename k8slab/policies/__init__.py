@@ -21,7 +21,7 @@ from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.results import Decisions, Evaluation, Path
 from k8slab.policies.ties import Ties
 from k8slab.policies.user import array, filter_plugin, kernel, label, score_plugin, taint
-from k8slab.policies.versions import split_version
+from k8slab.policies.versions import DEFAULT_LATER_PLUGINS, LaterPlugins, split_version
 
 __all__ = [
     "Decisions",
@@ -75,7 +75,7 @@ def _kube_default(resources: Weights = None) -> Policy:
     base = _with_default_filters(
         "kube-default", "The default profile of kube-scheduler 1.34, which spreads pods.", scores
     )
-    return replace(base, post_filter=DefaultPreemption())
+    return replace(base, post_filter=DefaultPreemption(), follows_cluster=True, later_plugins=DEFAULT_LATER_PLUGINS)
 
 
 def _single_score_factory(name: str, summary: str, plugin: Callable[..., Any]) -> Callable[..., Policy]:
@@ -95,7 +95,7 @@ def _requested_to_capacity(
 
 def _with_default_filters(name: str, summary: str, scores: tuple[tuple[Any, float], ...]) -> Policy:
     ties: Ties = "random" if name in ("kube-default", "random") else "lowest"
-    return Policy(name, summary, FILTERS, scores, ties)
+    return Policy(name, summary, FILTERS, scores, ties, later_plugins=LaterPlugins(checks_features=True))
 
 
 _BUILT_IN: Final[dict[str, Callable[..., Policy]]] = {
@@ -238,7 +238,8 @@ def policy(name: str, *, kubernetes_version: str | None = None, **arguments: Any
         A name from `policy_names()`, `gpu_policy_names()` or `plugin_policy_names()`. It may end in a Kubernetes
         version, as in "kube-default@1.36".
     kubernetes_version : str, optional
-        The Kubernetes release to follow; see `Policy.for_kubernetes`. By default 1.34.1.
+        The Kubernetes release to follow; see `Policy.for_kubernetes`. By default "kube-default" follows the
+        version of a cluster from a dump or a server, and otherwise 1.34.1.
     **arguments
         Options of the policy:
 

@@ -39,6 +39,7 @@ from k8slab.policies.plugins import (
     GpuDeviceFit,
     GpuModelFit,
     InterPodAffinity,
+    NodeDeclaredFeatures,
     NodeResourcesFit,
     PodTopologySpread,
 )
@@ -117,7 +118,15 @@ def effective_policy(policy: Policy, gpu_model: GpuModel, cluster: ClusterLike, 
     gpus = NO_GPUS if gpu_model == "pooled" else _constraints(cluster, *workloads)
     if policy._gpu_chooser() is not None or "GpuDevices" in policy.plugin_names:
         _warn_of_other_devices(policy, workloads)
+    if not any(spec.node_features for pods in pod_sets for spec in pods.specs.values):
+        policy = policy.map_profiles(without_feature_filter)
     return with_required_filters(policy, claims=claims, gpus=gpus)
+
+
+def without_feature_filter(profile: Policy) -> Policy:
+    """Return a profile without NodeDeclaredFeatures. Few pods need it, and it rules out compiled preemption."""
+    filters = tuple(item for item in profile.filters if not isinstance(item, NodeDeclaredFeatures))
+    return profile if len(filters) == len(profile.filters) else replace(profile, filters=filters)
 
 
 def _warn_of_other_devices(policy: Policy, workloads: Iterable[PodsLike]) -> None:
@@ -161,7 +170,9 @@ def _with_claim_filters(policy: Policy) -> Policy:
     later = (index for index, item in enumerate(filters) if isinstance(item, PodTopologySpread | InterPodAffinity))
     split = next(later, len(filters))
     volume_filters = (kind() for kind in VOLUME_FILTERS)
-    return replace(policy, filters=(*filters[:split], *volume_filters, *filters[split:], DynamicResources()))
+    filters = (*filters[:split], *volume_filters, *filters[split:], DynamicResources())
+    # NodeDeclaredFeatures stays last.
+    return replace(policy, filters=tuple(sorted(filters, key=lambda item: isinstance(item, NodeDeclaredFeatures))))
 
 
 def tracks_devices(policy: Policy) -> bool:

@@ -36,7 +36,7 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.source_code import code_hash
 from k8slab.policies.ties import Ties, check_ties, draw01
 from k8slab.policies.user import UserFilter, UserScore, _check_weight
-from k8slab.policies.versions import KubernetesVersion
+from k8slab.policies.versions import NO_LATER_PLUGINS, KubernetesVersion, LaterPlugins, at_release
 from k8slab.validation import check_seed
 
 if not TYPE_CHECKING:
@@ -71,6 +71,10 @@ class Policy:
         The spec.schedulerName that selects this policy, if it is a profile of a configuration.
     kubernetes_version : KubernetesVersion, optional
         The release that the policy follows; see `for_kubernetes`. By default 1.34.1.
+    follows_cluster : bool, default False
+        Whether each run takes that release from its cluster, if the cluster comes from a dump or a server.
+    later_plugins : LaterPlugins, optional
+        The plugins that the policy gains in releases after 1.34. By default none.
     """
 
     name: str
@@ -83,6 +87,8 @@ class Policy:
     # Set on a profile that is selected by pods' spec.schedulerName.
     scheduler_name: str = ""
     kubernetes_version: KubernetesVersion | None = None
+    follows_cluster: bool = False
+    later_plugins: LaterPlugins = NO_LATER_PLUGINS
 
     # -- profiles: see routing.RoutedPolicy ------------------------------------
 
@@ -315,7 +321,7 @@ class Policy:
         return self._variant(f"+sampled({percentage}%)" if percentage else "+sampled", sampling=sampling)
 
     def for_kubernetes(self, version: str) -> Policy:
-        """Return a copy with the event text and the BalancedAllocation formula of a Kubernetes release.
+        """Return a copy with the plugins and the event text of a Kubernetes release, whatever the cluster's version.
 
         Parameters
         ----------
@@ -335,12 +341,8 @@ class Policy:
         release = KubernetesVersion.parse(version)
 
         def change(profile: Policy) -> Policy:
-            scores = tuple((release.score_plugin(score), weight) for score, weight in profile.scores)
             name = profile.name.replace(f"@{profile.kubernetes_version}", "")
-            summary = profile.summary.replace("kube-scheduler 1.34,", f"kube-scheduler {release},")
-            return replace(
-                profile, name=f"{name}@{release}", summary=summary, scores=scores, kubernetes_version=release
-            )
+            return replace(at_release(profile, release), name=f"{name}@{release}", follows_cluster=False)
 
         return self.map_profiles(change)
 

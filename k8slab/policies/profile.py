@@ -35,13 +35,14 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.routing import DEFAULT_NAME, RoutedPolicy
 from k8slab.policies.sampling import Sampling
+from k8slab.policies.versions import LaterPlugins
 
 Object: TypeAlias = Mapping[str, Any]
 Weighted: TypeAlias = dict[str, int]
 
 API_VERSION: Final = "kubescheduler.config.k8s.io/v1"
 
-# Every plugin of kube-scheduler v1.34 with its extension points, in the order of the default profile.
+# Every plugin of kube-scheduler 1.34 to 1.37 with its extension points, in the order of the default profile.
 EXTENSION_POINTS: Final[dict[str, tuple[str, ...]]] = {
     "SchedulingGates": ("preEnqueue",),
     "PrioritySort": ("queueSort",),
@@ -57,13 +58,20 @@ EXTENSION_POINTS: Final[dict[str, tuple[str, ...]]] = {
     "VolumeZone": ("preFilter", "filter"),
     "PodTopologySpread": ("preFilter", "filter", "preScore", "score"),
     "InterPodAffinity": ("preFilter", "filter", "preScore", "score"),
-    "DynamicResources": ("preEnqueue", "preFilter", "filter", "postFilter", "reserve", "preBind"),
+    "DynamicResources": ("preEnqueue", "preFilter", "filter", "postFilter", "score", "reserve", "preBind"),
     "DefaultPreemption": ("preEnqueue", "postFilter"),
     "NodeResourcesBalancedAllocation": ("preScore", "score"),
     "ImageLocality": ("score",),
     "DefaultBinder": ("bind",),
+    "NodeDeclaredFeatures": ("preFilter", "filter"),
 }
-DEFAULT_WEIGHTS: Final = {"TaintToleration": 3, "NodeAffinity": 2, "PodTopologySpread": 2, "InterPodAffinity": 2}
+DEFAULT_WEIGHTS: Final = {
+    "TaintToleration": 3,
+    "NodeAffinity": 2,
+    "PodTopologySpread": 2,
+    "InterPodAffinity": 2,
+    "DynamicResources": 2,
+}
 VOLUME_FILTERS: Final = ("VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding", "VolumeZone", "DynamicResources")
 # Accepted and ignored: binders and other queue orders are not modeled, and the filters for claims always apply.
 IGNORED_PLUGINS: Final = ("PrioritySort", *VOLUME_FILTERS, "DefaultBinder")
@@ -71,7 +79,7 @@ IGNORED_PLUGINS: Final = ("PrioritySort", *VOLUME_FILTERS, "DefaultBinder")
 VOLUME_SCORES: Final = {"VolumeBinding": 1}
 # By extension point, the plugins that also work when their preFilter or preScore is disabled.
 _PRE_STEP_OPTIONAL: Final = {
-    "filter": ("NodeAffinity", "VolumeZone"),
+    "filter": ("NodeAffinity", "VolumeZone", "NodeDeclaredFeatures"),
     "score": ("NodeAffinity", "NodeResourcesFit", "NodeResourcesBalancedAllocation"),
 }
 
@@ -182,6 +190,11 @@ def _policy(document: Object, profile_doc: Object, path: str, name: str | None) 
         ties="random",
         post_filter=instances["DefaultPreemption"] if "DefaultPreemption" in enabled.at("postFilter") else None,
         sampling=Sampling(percentage) if 0 < percentage < 100 else None,
+        follows_cluster=True,
+        later_plugins=LaterPlugins(
+            checks_features="NodeDeclaredFeatures" in enabled.at("filter"),
+            device_weight=enabled.weight("DynamicResources") if "DynamicResources" in enabled.at("score") else 0,
+        ),
     )
 
 

@@ -68,6 +68,7 @@ class RoutedPolicy(Policy):
             sampling=next((profile.sampling for profile in routes if profile.sampling is not None), None),
             scheduler_name=first.scheduler_name,
             kubernetes_version=first.kubernetes_version,
+            follows_cluster=first.follows_cluster,
             routes=routes,
         )
 

@@ -1,15 +1,24 @@
-"""Differences between kube-scheduler releases. Without a version, policies follow 1.34.1."""
+"""Differences between kube-scheduler releases.
+
+Without a version of their own or of a cluster, policies follow 1.34.1.
+"""
 
 from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from k8slab.domain.api_objects import ApiObjects
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
-from k8slab.policies.plugins import BalancedAllocation, BalanceImprovement, Score
+from k8slab.policies.claims.score import PreferredDevices
+from k8slab.policies.plugins import BalancedAllocation, BalanceImprovement, ImageLocality, NodeDeclaredFeatures, Score
 from k8slab.policies.plugins.base import Rejection
 from k8slab.policies.results import Evaluation
+
+if TYPE_CHECKING:
+    from k8slab.policies.policy import Policy
 
 _FORMAT: Final = re.compile(r"v?1\.(\d{1,3})(?:\.(\d{1,3})(?:[-+][\w.+-]+)?)?", re.ASCII)
 _MINORS: Final = range(34, 38)
@@ -17,6 +26,25 @@ _NEWEST_PATCH: Final = 999
 _NEW_EVENT_TEXT: Final = (34, 2)  # kubernetes/kubernetes#134740 and #135023
 _CLAIMS_PLUGIN: Final = "DynamicResources"
 _NAMED_TAINT: Final = "node(s) had untolerated taint {"
+_FIRST_WITH_DEVICE_SCORE: Final = 35  # kubernetes/kubernetes#134711
+_FIRST_WITH_FEATURES: Final = 36  # kubernetes/kubernetes#136042
+_SUMMARY_VERSION: Final = re.compile(r"kube-scheduler 1\.[\d.]+,")
+_SUMMARY_REASON: Final = re.compile(r" It follows Kubernetes .*")
+
+
+class LaterPlugins(NamedTuple):
+    """The plugins that a profile gains in releases after 1.34.
+
+    checks_features : whether it gains the filter NodeDeclaredFeatures
+    device_weight : the weight of the score DynamicResources; 0 if it does not gain that
+    """
+
+    checks_features: bool = False
+    device_weight: int = 0
+
+
+NO_LATER_PLUGINS: Final = LaterPlugins()
+DEFAULT_LATER_PLUGINS: Final = LaterPlugins(checks_features=True, device_weight=2)
 
 
 class KubernetesVersion(NamedTuple):
@@ -44,6 +72,8 @@ class KubernetesVersion(NamedTuple):
 
     def score_plugin(self, score: Score) -> Score:
         """Return this release's form of a score plugin."""
+        if type(score) is ImageLocality:  # kubernetes/kubernetes#130231 and #138951
+            return ImageLocality(sums_volumes=self.minor >= 36, counts_volumes=self.minor >= 37)
         if type(score) not in (BalancedAllocation, BalanceImprovement):
             return score
         assert isinstance(score, BalancedAllocation)
@@ -66,6 +96,70 @@ class KubernetesVersion(NamedTuple):
             return f"no new claims to deallocate, {message}" if prefilter.plugin == _CLAIMS_PLUGIN else "not found"
         has_claims = any(evaluation.filters[index] == _CLAIMS_PLUGIN for index in evaluation.active)
         return f"{'still not schedulable' if has_claims else 'no new claims to deallocate'}, {message}"
+
+
+_DEFAULT: Final = KubernetesVersion(34, 1)
+_NEWEST: Final = KubernetesVersion(_MINORS[-1], _NEWEST_PATCH)
+
+
+def at_release(profile: Policy, release: KubernetesVersion | None) -> Policy:
+    """Return one profile with the plugins of a release, or of the default one. It keeps its name."""
+    if release == profile.kubernetes_version:
+        return profile
+    version, later = release or _DEFAULT, profile.later_plugins
+    filters = list(profile.filters)
+    scores = [(version.score_plugin(score), weight) for score, weight in profile.scores]
+    if later.checks_features:
+        filters = [item for item in filters if not isinstance(item, NodeDeclaredFeatures)]
+        if version.minor >= _FIRST_WITH_FEATURES:
+            filters.append(NodeDeclaredFeatures())
+    if later.device_weight and version.minor < _FIRST_WITH_DEVICE_SCORE:
+        scores = [(score, weight) for score, weight in scores if not isinstance(score, PreferredDevices)]
+    elif later.device_weight and not any(isinstance(score, PreferredDevices) for score, _ in scores):
+        scores.append((PreferredDevices(), later.device_weight))
+    summary = _SUMMARY_VERSION.sub(f"kube-scheduler {release or '1.34'},", _SUMMARY_REASON.sub("", profile.summary))
+    return replace(profile, summary=summary, filters=tuple(filters), scores=tuple(scores), kubernetes_version=release)
+
+
+def following_cluster(policy: Policy, objects: ApiObjects, *, warn: bool = True) -> Policy:
+    """Return a policy at the version of a cluster if it `follows_cluster`. Its summary then says which, and why."""
+    if not policy.follows_cluster or not (objects.kubernetes_version or policy.kubernetes_version):
+        return policy
+    release, reason = _closest_release(objects)
+    if warn and release != policy.kubernetes_version:
+        emit_warnings(version_notices(policy, objects))
+    changed = policy.map_profiles(lambda profile: at_release(profile, release))
+    summary = _SUMMARY_REASON.sub("", changed.summary)
+    return replace(changed, summary=f"{summary} It follows {reason}." if reason else summary)
+
+
+def version_reason(policy: Policy, objects: ApiObjects) -> str:
+    """Return the version that a policy takes from a cluster, and why; or "" if it takes none."""
+    return _closest_release(objects)[1] if policy.follows_cluster else ""
+
+
+def version_notices(policy: Policy, objects: ApiObjects) -> list[Notice]:
+    """Return a notice if a policy would follow a cluster that is newer than every profile."""
+    if not policy.follows_cluster or _closest_release(objects)[0] != _NEWEST:
+        return []
+    message = (
+        f"The cluster runs Kubernetes {objects.kubernetes_version}, which is newer than the newest scheduler profile. "
+        f"The policy follows {_NEWEST}, so the real scheduler may choose other nodes. Upgrade k8slab."
+    )
+    return [Notice("newer-kubernetes", message)]
+
+
+def _closest_release(objects: ApiObjects) -> tuple[KubernetesVersion | None, str]:
+    """Return the supported release that is closest to a cluster's, or None for the default one, and the reason."""
+    match = _FORMAT.fullmatch(objects.kubernetes_version)
+    if match is None:
+        return None, ""
+    release = KubernetesVersion(int(match[1]), int(match[2] or 0))
+    if release.minor < _MINORS[0]:
+        return None, f"Kubernetes {_DEFAULT}, the oldest profile, for {release}, {objects.version_source}"
+    if release.minor > _MINORS[-1]:
+        return _NEWEST, f"Kubernetes {_NEWEST}, the newest profile, for {release}, {objects.version_source}"
+    return release, f"Kubernetes {release}, {objects.version_source}"
 
 
 def split_version(name: str) -> tuple[str, str | None]:

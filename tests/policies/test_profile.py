@@ -23,6 +23,7 @@ from k8slab.policies import Policy, plugins, policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.profile import DEFAULT_WEIGHTS, EXTENSION_POINTS, IGNORED_PLUGINS, policy_from_configuration
 from k8slab.policies.sampling import Sampling
+from k8slab.policies.versions import DEFAULT_LATER_PLUGINS
 
 HEADER = {"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration"}
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -74,10 +75,11 @@ def test_empty_configuration_gives_default_profile(source: Json) -> None:
 
 
 def test_every_default_plugin_is_implemented_or_ignored() -> None:
-    ours = {*FILTERS, *WEIGHTS, "SchedulingGates", "DefaultPreemption"}
+    ours = {*FILTERS, *WEIGHTS, "SchedulingGates", "DefaultPreemption", "NodeDeclaredFeatures"}
     assert ours | set(IGNORED_PLUGINS) == set(EXTENSION_POINTS)
     assert not ours & set(IGNORED_PLUGINS)
-    assert {name: weight for name, weight in WEIGHTS.items() if weight != 1} == DEFAULT_WEIGHTS
+    weights = {**WEIGHTS, "DynamicResources": DEFAULT_LATER_PLUGINS.device_weight}
+    assert {name: weight for name, weight in weights.items() if weight != 1} == DEFAULT_WEIGHTS
 
 
 def test_plugins_are_disabled_by_name_or_wildcard() -> None:

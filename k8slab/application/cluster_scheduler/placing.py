@@ -20,7 +20,7 @@ from k8slab.domain.object_store import ObjectKey
 from k8slab.kernels._numba.background import KernelNotReady, without_compiling
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.engine.preemption import kernel_supports
-from k8slab.policies.feasibility import policy_for_state
+from k8slab.policies.feasibility import policy_for_state, without_feature_filter
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.plugins import BestFit
 from k8slab.policies.policy import Policy
@@ -217,7 +217,8 @@ class CachePlacer:
             yield from [Diagnosis(_NO_NODES)] * len(pods)
             return
         snapshot = self._policy.snapshot(self._nodes_with_budgets(), self._cache.state.pod_columns(_rows(pods)))
-        is_built_in, known = all(map(kernel_supports, self._policy.profiles)), dict[int, Diagnosis]()
+        is_built_in = all(kernel_supports(without_feature_filter(profile)) for profile in self._policy.profiles)
+        known: dict[int, Diagnosis] = {}
         for index, number in enumerate(filter_classes(snapshot.pods).tolist()):
             spec = snapshot.pods.spec(index)
             if number not in known or not is_built_in or spec.claims or spec.nominated_to:

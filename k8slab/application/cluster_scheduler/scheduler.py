@@ -23,12 +23,13 @@ from k8slab.application.cluster_scheduler.placing import CachePlacer
 from k8slab.application.cluster_scheduler.ports import ApiServer, Cache
 from k8slab.application.cluster_scheduler.warm_up import warm_up
 from k8slab.application.scheduling.observer import AttemptResult, SchedulerObserver
+from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.object_store import ObjectKey, StoredObject, StoreError
 from k8slab.domain.ports import TimePort
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
-from k8slab.policies.versions import KubernetesVersion
+from k8slab.policies.versions import KubernetesVersion, following_cluster, version_notices, version_reason
 
 T = TypeVar("T")
 
@@ -52,7 +53,10 @@ class SchedulerSettings:
     preempt: bool = False
 
     def policy_for(self, server_version: str) -> Policy:
-        """Return the policy with preemption as chosen, and with the server's wording. Its scores stay as they are."""
+        """Return the policy with preemption as chosen, and with the server's wording.
+
+        Its plugins change only if it `follows_cluster`.
+        """
         match = re.match(r"v1\.(\d+)\.(\d+)", server_version)
 
         def change(profile: Policy) -> Policy:
@@ -60,7 +64,12 @@ class SchedulerSettings:
             version = KubernetesVersion(*map(int, match.groups())) if match else profile.kubernetes_version
             return replace(profile, post_filter=post_filter, kubernetes_version=version)
 
-        return self.policy.map_profiles(change)
+        objects = ApiObjects(kubernetes_version=server_version, version_source="the version of the server")
+        if reason := version_reason(self.policy, objects):
+            _LOG.info("The policy follows %s.", reason)
+        for notice in version_notices(self.policy, objects):
+            _LOG.warning("%s", notice)
+        return following_cluster(self.policy, objects, warn=False).map_profiles(change)
 
 
 class ClusterScheduler:

@@ -25,7 +25,15 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names, Taint, Taints
 from k8slab.domain.devices import device_capacity
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.pod_spec import HOSTNAME, PLAIN, Image, Images
+from k8slab.domain.pod_spec import (
+    FEATURE_LABEL_PREFIX,
+    HOST_NETWORK_USERS_FEATURE,
+    HOSTNAME,
+    PLAIN,
+    RESTART_ALL_FEATURE,
+    Image,
+    Images,
+)
 from k8slab.domain.resources import ResourceSchema
 from k8slab.domain.taints import EFFECTS
 
@@ -184,12 +192,18 @@ def _labels(objects: list[ApiObject]) -> dict[str, Codes[str]]:
     codes: dict[str, Ints] = {}
     values: dict[str, dict[str, int]] = {}
     for row, item in enumerate(objects):
-        extra = {**(gpu_labels(item) if item.kind == "Pod" else {}), **disruption_properties(item)}
+        extra = {**(gpu_labels(item) if item.kind == "Pod" else _feature_labels(item)), **disruption_properties(item)}
         for key, value in {**item.labels, **extra}.items():
             if key not in codes:
                 codes[key], values[key] = np.full(len(objects), -1, dtype=np.int64), {}
             codes[key][row] = values[key].setdefault(value, len(values[key]))
     return {key: Codes(codes[key].astype(np.int32), tuple(values[key])) for key in sorted(codes)}
+
+
+def _feature_labels(node: ApiObject) -> dict[str, str]:
+    declared = node.status.texts("declaredFeatures")
+    features = [name for name in (RESTART_ALL_FEATURE, HOST_NETWORK_USERS_FEATURE) if name in declared]
+    return {FEATURE_LABEL_PREFIX + name: "true" for name in features}
 
 
 def _schema(nodes: list[Amounts], pods: list[ParsedPod]) -> ResourceSchema:

@@ -31,6 +31,7 @@ from k8slab.datasets.kubernetes.kinds.merging import as_manifest, merge_manifest
 from k8slab.datasets.kubernetes.pods import owner_of, started_ns
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.sources import (
+    SERVER_VERSION,
     SNAPSHOT_FORMAT,
     SNAPSHOT_TIME,
     UNNAMED,
@@ -118,11 +119,14 @@ class Dump:
         The number of objects of each kind that is not read.
     report : Report
         What was skipped or changed so far.
+    server_version : str
+        The version that a snapshot has recorded, or "".
     """
 
     def __init__(self) -> None:
         self.others: Counter[str] = Counter()
         self.report = Report()
+        self.server_version = ""
         self._objects: dict[str, dict[str, ApiObject]] = {kind: {} for kind in API_VERSIONS}
         self._kueue: dict[tuple[str, str], ApiObject] = {}
         self._names: list[str] = []
@@ -147,6 +151,7 @@ class Dump:
         other._names, other._numbers = list(self._names), count(next(self._numbers))
         other._snapshot_ns, other._kueue = self._snapshot_ns, dict(self._kueue)
         other._custom_kinds, other._unknown_kinds = self._custom_kinds, self._unknown_kinds
+        other.server_version = self.server_version
         return other
 
     @property
@@ -172,6 +177,7 @@ class Dump:
             obj = ApiObject(item.kind, item.content, number, file_name, in_workload, first)
             if item.kind == SNAPSHOT_FORMAT:
                 self._snapshot_ns = obj.metadata.inside("annotations").timestamp_ns(SNAPSHOT_TIME)
+                self.server_version = obj.metadata.inside("annotations").text(SERVER_VERSION)
             elif item.kind == WORKLOAD_KIND and item.api_version in ("", "k8slab.io/v1"):
                 self._define_kind(obj)
             elif not _is_read(item):

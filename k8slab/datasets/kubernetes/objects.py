@@ -10,6 +10,7 @@ from k8slab.datasets.kubernetes.claims.objects import claim_objects
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import owner_of
+from k8slab.datasets.kubernetes.server_version import server_version
 from k8slab.domain.api_objects import ApiObjects, Controller, DisruptionBudget, Service
 from k8slab.domain.api_parsing import describe, parse_match_labels, parse_selector
 from k8slab.domain.disruption.budgets import BudgetSpec
@@ -27,12 +28,15 @@ _WITHOUT_SCALE: Final = ("Job", "DaemonSet", "Node")
 
 def api_objects(dump: Dump) -> ApiObjects:
     """Convert the objects of a dump. Raises InputError, naming object and field, for an invalid one."""
+    server = server_version(dump)
     return ApiObjects(
         namespaces={obj.name: obj.labels for obj in dump.of("Namespace")},
         services=tuple(Service(obj.namespace, obj.name, _equality_selector(obj)) for obj in dump.of("Service")),
         controllers=tuple(_controllers(dump)),
         budgets=tuple(_budgets(dump)),
         claims=claim_objects(dump),
+        kubernetes_version=server.version,
+        version_source=server.source,
     )
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final, TypeVar
 
 from k8slab.datasets.kubernetes.claims.pods import CLASS_PREFIX, EXTENDED_CLASSES, pod_claims
 from k8slab.datasets.kubernetes.devices import pod_gpus
-from k8slab.datasets.kubernetes.fields import ApiObject, Fields, once_per_object
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields, is_object, once_per_object
 from k8slab.datasets.kubernetes.requests import (
     Amounts,
     default_adjustments,
@@ -20,6 +20,8 @@ from k8slab.datasets.kubernetes.requests import (
 from k8slab.domain.api_parsing import parse_node_term, parse_node_terms, parse_selector, parse_spread_constraint
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Toleration, Tolerations
 from k8slab.domain.pod_spec import (
+    HOST_NETWORK_USERS_FEATURE,
+    RESTART_ALL_FEATURE,
     Adjustment,
     HostPort,
     NodeTerm,
@@ -192,6 +194,8 @@ def _spec_key(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[
         pod.metadata.get("labels") if pod.spec.get("topologySpreadConstraints") else None,
         pod.metadata.get("labels") if is_new and "LabelKeys" in repr(pod.spec.get("affinity")) else None,
         _defaults_host_ports(pod),
+        _volume_images(pod),
+        _node_features(pod, *containers),
     )
 
 
@@ -218,6 +222,8 @@ def _spec(pod: ApiObject, adjustments: tuple[Adjustment, ...], node_name: str, *
         owner=owner_of(pod),
         nominated_to=nominated_node(pod),
         adjustments=adjustments,
+        volume_images=_volume_images(pod),
+        node_features=_node_features(pod, pod.spec.items("containers"), pod.spec.items("initContainers")),
     )
 
 
@@ -294,6 +300,27 @@ def _images(pod: ApiObject) -> tuple[str, ...]:
     containers = [*pod.spec.items("initContainers"), *pod.spec.items("containers")]
     images = tuple(container.text("image") for container in containers)
     return images if any(images) else ()  # normalize, so that a pod without images has the default spec
+
+
+def _volume_images(pod: ApiObject) -> tuple[str, ...]:
+    # Check the raw field first, because nearly every pod has volumes and few have images among them.
+    volumes = pod.spec.get("volumes")
+    if not isinstance(volumes, list) or not any(is_object(volume) and "image" in volume for volume in volumes):
+        return ()
+    references = (volume.inside("image").text("reference") for volume in pod.spec.items("volumes"))
+    return tuple(filter(None, references))
+
+
+def _node_features(pod: ApiObject, *containers: list[Fields]) -> tuple[str, ...]:
+    """Return the features that kube-scheduler infers from a pod's spec."""
+    features = []
+    with_rules = [container for group in containers for container in group if container.get("restartPolicyRules")]
+    actions = [rule.text("action") for container in with_rules for rule in container.items("restartPolicyRules")]
+    if "RestartAllContainers" in actions:
+        features.append(RESTART_ALL_FEATURE)
+    if pod.spec.get("hostUsers") is False and pod.spec.flag("hostNetwork"):
+        features.append(HOST_NETWORK_USERS_FEATURE)
+    return tuple(features)
 
 
 @once_per_object

@@ -29,6 +29,7 @@ STREAM_BYTES: Final = 8 * 2**20
 SNAPSHOT_FORMAT: Final = "k8slab.io/snapshot-format"
 SNAPSHOT_VERSION: Final = "1"
 SNAPSHOT_TIME: Final = "k8slab.io/time"
+SERVER_VERSION: Final = "k8slab.io/server-version"
 FORBIDDEN_KINDS: Final = "k8slab.io/forbidden-kinds"
 _SUFFIXES: Final = (".json", ".jsonl", ".yaml", ".yml")
 _KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")
@@ -226,9 +227,9 @@ def _snapshot_header(document: Mapping[str, Any], origin: str, report: Report) -
     """
     metadata = document.get("metadata") if document.get("kind") == "List" else None
     annotations = metadata.get("annotations") if isinstance(metadata, Mapping) else None
-    if not isinstance(annotations, Mapping) or SNAPSHOT_FORMAT not in annotations:
+    if not isinstance(annotations, Mapping) or not (SNAPSHOT_FORMAT in annotations or SERVER_VERSION in annotations):
         return
-    if str(annotations[SNAPSHOT_FORMAT]) != SNAPSHOT_VERSION:
+    if str(annotations.get(SNAPSHOT_FORMAT, SNAPSHOT_VERSION)) != SNAPSHOT_VERSION:
         raise InputError(f"{origin}: the snapshot has a newer format than {SNAPSHOT_VERSION}. Upgrade k8slab.")
     for kind in filter(None, str(annotations.get(FORBIDDEN_KINDS) or "").split(",")):
         report.add("forbidden-kind", kind)

@@ -36,7 +36,7 @@ def scheduling_inputs(stored: StoredObject) -> object:
         owners = body["metadata"].get("ownerReferences")
         return metadata, owners, {**spec, "nodeName": None}, _pod_status(status)
     if kind == "Node":
-        amounts = [status.get(name) for name in ("allocatable", "capacity", "images")]
+        amounts = [status.get(name) for name in ("allocatable", "capacity", "images", "declaredFeatures")]
         return metadata, spec, amounts, _conditions(status, "Ready")
     return metadata, {**body, "metadata": None}
 

@@ -48,7 +48,7 @@ def save_cluster(cluster: Cluster, path: str | PathLike[str]) -> None:
             frame.insert(1, "node", cluster.names.to_array()[rows])
             parts[part] = encode_table(frame, file.name, Stamp(len(frame), identifier))
     # A file with the legacy name may belong to another cluster, so it stays, and an empty part overrides it.
-    if cluster.objects != NOTHING or _legacy_objects_file(file).exists():
+    if cluster.objects != NOTHING or cluster.objects.kubernetes_version or _legacy_objects_file(file).exists():
         document = {STAMP_KEY: identifier, **json.loads(to_json(cluster.objects))}
         if cluster.objects.claims:
             document[_CLAIMS_VERSION_KEY] = _CLAIMS_VERSION

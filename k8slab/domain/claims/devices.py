@@ -16,6 +16,7 @@ from k8slab.units import parse_quantity
 MAX_DEVICES_PER_CLAIM: Final = 32
 # kube-scheduler gives up on a node after 10 s. A limit on steps keeps results reproducible.
 _MAX_STEPS: Final = 200_000
+_MAX_ALTERNATIVES: Final = 8
 
 
 class _Offer(NamedTuple):
@@ -55,6 +56,21 @@ def allocate(inventory: ClaimInventory, specs: Sequence[DeviceClaimSpec], node: 
     return _Search(inventory, specs, node).run()
 
 
+def preference(inventory: ClaimInventory, specs: Sequence[DeviceClaimSpec], node: NodeFacts) -> int:
+    """Return the sum over the requests with firstAvailable of 8 minus the index of the alternative that they get."""
+    search = _Search(inventory, specs, node)
+    if search.run() is None:
+        return 0
+    chosen = search.chosen_requests()
+    return sum(
+        _MAX_ALTERNATIVES - index
+        for claim, spec in enumerate(specs)
+        for alternatives in spec.requests
+        for index, request in enumerate(alternatives)
+        if request.is_alternative and (claim, request.name) in chosen
+    )
+
+
 class _Search:
     """A depth-first search over the requests of all claims, their alternatives and the devices for each."""
 
@@ -85,6 +101,10 @@ class _Search:
         if not all(options for _, options in self._requests) or not self._satisfy(0):
             return None
         return [self._allocation(claim) for claim in range(len(self._specs))]
+
+    def chosen_requests(self) -> set[tuple[int, str]]:
+        """Return the claim and the name of each request or alternative that a successful run has satisfied."""
+        return {(pick.claim, pick.option.request.name) for pick in self._picks}
 
     # -- the devices that a request may take -------------------------------------------------
 

@@ -40,7 +40,8 @@ class FastPath:
 
 # The compiled placement paths and preemption, the autoscalers' trial placements, and skipped retries of pending pods.
 PLACEMENT: Final = FastPath(
-    Policy="name summary filters scores ties post_filter sampling scheduler_name kubernetes_version",
+    Policy="name summary filters scores ties post_filter sampling scheduler_name kubernetes_version "
+    "follows_cluster later_plugins",
     RoutedPolicy="routes",
     Sampling="percentage at_least",
     DefaultPreemption="candidate_percent candidates",
@@ -52,9 +53,10 @@ PLACEMENT: Final = FastPath(
     PodTopologySpread="defaults",
     InterPodAffinity="hard_weight ignore_preferred_of_existing",
     GpuDevices="choice typical largest_cpu_milli largest_gpus",
-    **dict.fromkeys(("TaintToleration", "ImageLocality", "GpuDeviceFit", "GpuModelFit", "GpuScore"), ""),
+    ImageLocality="sums_volumes counts_volumes",
+    **dict.fromkeys(("TaintToleration", "GpuDeviceFit", "GpuModelFit", "GpuScore"), ""),
     PodSpec="node_name node_selector node_required node_preferred affinity anti_affinity near_preferred far_preferred "
-    "spread ports images gates may_preempt owner nominated_to adjustments limits claims",
+    "spread ports images gates may_preempt owner nominated_to adjustments limits claims volume_images node_features",
 )
 # Intervals of arrivals, bindings and completions. The pods of controllers other than Jobs end an interval.
 # `Parts.store` is not supported, because binding a pod on arrival would skip the commit delay.

@@ -49,7 +49,8 @@ class Answer(ABC):
     question : str
         The question in words.
     inputs : dict
-        The source and hash of the cluster, the policy, the seed and the package versions.
+        The source and hash of the cluster, the policy, the seed and the package versions. If the policy takes its
+        Kubernetes version from the dump, `policy_follows` says which, and why.
     notices : tuple of Notice
         The parts of the input that were skipped or are not modeled.
     unevaluated : tuple of Notice, default ()

@@ -43,6 +43,7 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.routing import scheduler_names
+from k8slab.policies.versions import version_notices, version_reason
 from k8slab.simulation.adoption.inputs import Adoption, adopt
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.specs import Part, StatefulSet
@@ -115,12 +116,15 @@ class Baseline:
     def inputs(self) -> dict[str, Any]:
         """Return the `inputs` of an answer."""
         cluster = self.adoption.cluster
-        return {
+        inputs = {
             "cluster": {"source": cluster.source, "sha256": cluster.content_hash()},
             "policy": self.policy.name,
             "seed": self.seed,
             "versions": manifest.versions(),
         }
+        if reason := version_reason(self.policy, cluster.objects):
+            inputs["policy_follows"] = reason
+        return inputs
 
 
 class Evaluation:
@@ -221,6 +225,7 @@ class Evaluation:
     def _notices(self, about_pods: Report, *, lacks_room: bool) -> tuple[Notice, ...]:
         """Return the notices about the objects, followed by the caveats of this answer."""
         found = [*self._adoption.cluster.notices, *caveats.among(about_pods.notices())]
+        found += version_notices(self._baseline.policy, self._adoption.cluster.objects)
         if self._change.drain and not self._dump.of("PodDisruptionBudget"):
             found.append(caveats.NO_BUDGETS)
         if lacks_room:

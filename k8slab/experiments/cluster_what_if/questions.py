@@ -20,6 +20,7 @@ from k8slab.experiments.cluster_what_if.steady_state import SteadyState
 from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes
 from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
+from k8slab.policies.versions import following_cluster, version_notices
 
 
 class ClusterWhatIf:
@@ -74,7 +75,7 @@ class ClusterWhatIf:
     def __init__(
         self, source: Source, *, policy: str | Policy = "kube-default", seed: int = 0, progress: bool = True
     ) -> None:
-        self._policy = as_policy(policy)
+        chosen = as_policy(policy)
         self._seed = Streams(seed).seed
         self._progress = progress
         self._baselines: dict[int, SteadyState] = {}
@@ -88,6 +89,7 @@ class ClusterWhatIf:
         self._report = adopted.report
         self.cluster = self._adoption.cluster
         emit_warnings(self.cluster.notices)
+        self._policy = following_cluster(chosen, self.cluster.objects)
 
     def drain(self, nodes: Names, *, one_by_one: bool = False, uncordon: bool = False) -> ChangeAnswer:
         """Drain nodes as `kubectl drain --ignore-daemonsets --delete-emptydir-data --force` does.
@@ -311,9 +313,8 @@ class ClusterWhatIf:
         source = self.cluster if self.cluster.bound is not None else self.cluster.new_state()
         result = removable_nodes(source, self._policy, progress=self._progress, now=_time_of(self._dump))
         nodes = result.frame.sort_values("removable", ascending=False, kind="stable", ignore_index=True)
-        return RemovalAnswer(
-            "Which nodes can be removed?", self._baseline().inputs(), self.cluster.notices, nodes, result.moves
-        )
+        notices = (*self.cluster.notices, *version_notices(self._policy, self.cluster.objects))
+        return RemovalAnswer("Which nodes can be removed?", self._baseline().inputs(), notices, nodes, result.moves)
 
     def __repr__(self) -> str:
         return f"<ClusterWhatIf {self._policy.name}: {self.cluster!r}>"

@@ -27,6 +27,7 @@ from k8slab.policies.plugins import Decision
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.source_code import lambda_safe_hash
+from k8slab.policies.versions import following_cluster
 
 _DEFAULT_NODES: Final = 100
 
@@ -147,7 +148,8 @@ class PlacementTask:
         self.cluster, self.workload, self._order = cluster, workload, order
         self._has_daemons = bool(is_per_node(workload).any())
         self._nodes, self._pods = build_columns(cluster, workload)
-        self._base = effective_policy(as_policy(policy), "devices", cluster, workload)
+        chosen = following_cluster(as_policy(policy), cluster.objects)
+        self._base = effective_policy(chosen, "devices", cluster, workload)
         self.policy = self._base.for_pods(self._pods).for_nodes(self._nodes)
         emit_warnings(missing_profile_notices(self._base, count_schedulers(workload)))
         emit_warnings(ignored_pod_groups(workload.labels))

@@ -41,6 +41,7 @@ from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.feasibility import NO_GPUS, GpuConstraints, GpuModel, check_gpu_model, with_required_filters
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.trial_placement import SeparateDrains, filters_only
+from k8slab.policies.versions import following_cluster
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -110,7 +111,8 @@ def removable_nodes(
     gpus, running = NO_GPUS, state.pod_columns(np.flatnonzero(state.pod_node >= 0))
     if check_gpu_model(gpu_model) == "devices":
         gpus = GpuConstraints.from_pods(state.node_columns().labels, [running])
-    chosen = filters_only(with_required_filters(as_policy(policy), claims=True, gpus=gpus), scoring=scoring)
+    chosen = following_cluster(as_policy(policy), state.objects)
+    chosen = filters_only(with_required_filters(chosen, claims=True, gpus=gpus), scoring=scoring)
     simulator = _DrainSimulator(state, chosen, bare_block=not bare_pods_move, now_ns=_now_ns(state, now))
     with progress_bar("removable nodes", state.node_count, show=progress) as bar:
         return simulator.evaluate(bar.advance)

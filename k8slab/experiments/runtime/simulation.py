@@ -20,6 +20,7 @@ from k8slab.experiments.runtime.supervision import Progress, supervised
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.routing import missing_profile_notices
+from k8slab.policies.versions import following_cluster
 from k8slab.simulation.jobs.building import check_positive, checked_weights
 from k8slab.simulation.runtime.settings import SETTINGS, arguments_of, describe_settings
 from k8slab.simulation.workloads.specs import pods_by_scheduler
@@ -180,7 +181,7 @@ class Simulation:
         self.faults = expect_list(faults, "faults", "faults")
         self.health = health
         self.store = store
-        self.policy = as_policy(policy)
+        self.policy = following_cluster(as_policy(policy), cluster.objects)
         emit_warnings(missing_profile_notices(self.policy, pods_by_scheduler(self.parts)))
         self.namespaces = expect_list(namespaces, "namespaces", "Namespaces")
         if self.namespaces or priority_classes:

@@ -37,6 +37,7 @@ from k8slab.experiments.seeds import seed_list
 from k8slab.policies import Policy, as_policy, gpu_policy_names, policy_names
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, suits_fgd
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
+from k8slab.policies.versions import following_cluster
 
 if TYPE_CHECKING:
     from distributed import Client
@@ -127,6 +128,7 @@ def compare(
     check_node_order(node_order)
     check_gpu_model(gpu_model)
     chosen = _checked_policies(_default_policies(cluster, workload, gpu_model) if policies is None else policies)
+    chosen = tuple(following_cluster(item, cluster.objects) for item in chosen)
     emit_warnings(notice for item in chosen for notice in missing_profile_notices(item, count_schedulers(workload)))
     emit_warnings(ignored_pod_groups(workload.labels))
     all_seeds, reference = seed_list(seeds), _choose_baseline(baseline, chosen)

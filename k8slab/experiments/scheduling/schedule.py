@@ -29,6 +29,7 @@ from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.results import Decisions, Eviction
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
 from k8slab.policies.ties import check_ties
+from k8slab.policies.versions import following_cluster
 from k8slab.units import counted
 from k8slab.validation import check_seed
 
@@ -120,7 +121,7 @@ def schedule(
     <Placement kube-default: 100 of 100 pods on 10 nodes, 10 running at the end>
     """
     check_inputs(cluster, workload)
-    chosen = as_policy(policy)
+    chosen = following_cluster(as_policy(policy), cluster.objects)
     seed = check_seed(seed)
     gpu_model = check_gpu_model(gpu_model)
     rule = chosen.ties if ties is None else check_ties(ties)

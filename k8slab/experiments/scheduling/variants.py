@@ -37,6 +37,7 @@ from k8slab.policies import Policy, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.routing import count_schedulers, missing_profile_notices
 from k8slab.policies.ties import check_ties
+from k8slab.policies.versions import following_cluster
 from k8slab.units import counted
 from k8slab.validation import check_seed, is_number
 
@@ -224,7 +225,7 @@ def what_if(
     [['baseline', 200], ['a third more', 187]]
     """
     check_inputs(cluster, workload)
-    chosen = as_policy(policy)
+    chosen = following_cluster(as_policy(policy), cluster.objects)
     emit_warnings([*missing_profile_notices(chosen, count_schedulers(workload)), *ignored_pod_groups(workload.labels)])
     plan = _VariantPlan.build(
         cluster,
@@ -309,7 +310,7 @@ class _VariantPlan:
             if key not in shared:
                 scaled = _scale_requests(name, workload, factors)
                 shared[key] = scaled, build_columns(cluster, scaled, arrival)
-            chosen = as_policy(changes.get("policy", policy))
+            chosen = following_cluster(as_policy(changes.get("policy", policy)), cluster.objects)
             for plugin, weight in changes.get("weights", {}).items():
                 chosen = chosen.with_weight(plugin, weight)
             rule = changes.get("ties", ties)

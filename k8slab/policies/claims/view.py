@@ -9,7 +9,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.claims.devices import allocate
+from k8slab.domain.claims.devices import allocate, preference
 from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.objects import VolumeClaim
@@ -115,6 +115,12 @@ class SnapshotClaims:
                 entry = known[row] = shared, local, allocate(ledger, specs, self._node(row)) is not None
             results.append(entry[2])
         return np.array(results, dtype=np.bool_)[inverse]
+
+    def preferences(self, specs: tuple[DeviceClaimSpec, ...], rows: Ints) -> Ints:
+        """Return how early in their lists of alternatives each node can satisfy these claims. Higher is earlier."""
+        distinct, inverse = np.unique(self._device_samples[rows], return_inverse=True)
+        sums = [preference(self.ledger, specs, self._node(row)) for row in distinct.tolist()]
+        return np.array(sums, dtype=np.int64)[inverse]
 
     # -- node tables -------------------------------------------------------------------------
 

@@ -56,6 +56,7 @@ STATIC_FILTERS: Final = (
     plugins.TaintToleration,
     plugins.NodeAffinity,
     plugins.GpuModelFit,
+    plugins.NodeDeclaredFeatures,
 )
 # Filters whose result also depends on the other pods in the cluster.
 INTER_POD_FILTERS: Final = (plugins.NodePorts, plugins.PodTopologySpread, plugins.InterPodAffinity)
@@ -234,7 +235,7 @@ def constraint_classes(pods: PodColumns, first: Ints) -> tuple[npt.NDArray[np.in
 
     def node_constraints(spec: PodSpec) -> Any:
         placement = (spec.node_name, spec.node_selector, spec.node_required, spec.node_preferred)
-        return (*placement, spec.images, bool(spec.gates))
+        return (*placement, spec.images, spec.volume_images, spec.node_features, bool(spec.gates))
 
     constraint_codes, _ = group_by_spec(pods, first, node_constraints)
     keys: list[npt.NDArray[Any]] = [pods.tolerations.codes[first], constraint_codes, model_codes(pods)[first]]

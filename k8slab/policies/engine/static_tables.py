@@ -68,7 +68,8 @@ def static_tables(
         return scores[kind][0].raw(Decision.on(snapshot, pod)) if kind in scores else np.zeros(len(bonus))
 
     weight = scores[plugins.ImageLocality][1] if plugins.ImageLocality in scores else 0.0
-    images, preferred = [spec.images for spec in specs], [spec.node_preferred for spec in specs]
+    images = [(spec.images, spec.volume_images) for spec in specs]
+    preferred = [spec.node_preferred for spec in specs]
     rows = [
         [allowed.add(mask) for mask in _allowed_nodes(policy, snapshot, samples)],
         _once_per_key(samples, images, lambda pod: bonuses.add(bonus + weight * raw(plugins.ImageLocality, pod))),
@@ -90,6 +91,7 @@ def _allowed_nodes(policy: Policy, snapshot: SchedulingSnapshot, samples: list[i
         plugins.TaintToleration: tolerations,
         plugins.NodeName: [spec.node_name for spec in specs],
         plugins.NodeAffinity: [(spec.node_selector, spec.node_required) for spec in specs],
+        plugins.NodeDeclaredFeatures: [spec.node_features for spec in specs],
         plugins.GpuModelFit: model_codes(pods)[samples].tolist(),
     }
     allowed: Mask = np.array([not spec.gates for spec in specs], dtype=np.bool_)[:, None] & snapshot.nodes.alive

@@ -18,6 +18,7 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 _LABEL_FREE_FILTERS: Final = (
     plugins.NodeUnschedulable,
     plugins.NodeName,
+    plugins.NodeDeclaredFeatures,
     plugins.TaintToleration,
     plugins.NodeResourcesFit,
 )

@@ -43,7 +43,7 @@ from k8slab.policies.plugins.node_resources import (
     RequestedToCapacityRatio,
     ResourceScore,
 )
-from k8slab.policies.plugins.node_state import NodeName, NodeUnschedulable, SchedulingGates
+from k8slab.policies.plugins.node_state import NodeDeclaredFeatures, NodeName, NodeUnschedulable, SchedulingGates
 from k8slab.policies.plugins.packing import FINE, BestFit, DotProduct, WorstFit
 from k8slab.policies.plugins.pod_topology_spread import PodTopologySpread
 from k8slab.policies.plugins.taint_toleration import TaintToleration
@@ -78,6 +78,7 @@ __all__ = [
     "MostAllocated",
     "Narrowing",
     "NodeAffinity",
+    "NodeDeclaredFeatures",
     "NodeName",
     "NodePorts",
     "NodeResourcesFit",

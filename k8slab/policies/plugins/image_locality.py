@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import numpy as np
 
 from k8slab.domain.arrays import Floats
 from k8slab.domain.columns import NodeColumns
+from k8slab.domain.pod_spec import PodSpec, StableRepr
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.snapshot import SchedulingSnapshot
 
@@ -17,25 +18,38 @@ _MIN_BYTES: Final = 23 * MIB
 _MAX_CONTAINER_BYTES: Final = 1000 * MIB
 
 
-@dataclass(frozen=True)
-class ImageLocality:
+@dataclass(frozen=True, repr=False)
+class ImageLocality(StableRepr):
     """Scores nodes from 0 to 100 by the size of the pod's images that they already have.
 
     Each image's size is scaled by the fraction of nodes that have it.
+
+    Parameters
+    ----------
+    sums_volumes : bool, default False
+        Whether the images of image volumes add to the size, as they do from Kubernetes 1.36.
+    counts_volumes : bool, default False
+        Whether each also raises the size that gets the highest score, like a container, as from Kubernetes 1.37.
     """
+
+    sums_volumes: bool = field(default=False, repr=False)
+    counts_volumes: bool = field(default=False, repr=False)
 
     name = "ImageLocality"
     highest = 100.0
 
     def raw(self, decision: Decision) -> Floats:
         """Return 100 * (t - 23 MiB) / (1000 MiB * containers - 23 MiB), with t the clamped sum of scaled sizes."""
-        images = decision.spec.images
+        spec = decision.spec
         total_bytes = np.zeros(len(decision.nodes), dtype=np.int64)
-        for image in images:
+        for image in self._images(spec):
             size, has_image = _scaled_size(decision.snapshot.nodes, normalize_image(image))
             total_bytes += size * decision.at(has_image)
         # A spec without images counts as one container whose image is on no node.
-        high = _MAX_CONTAINER_BYTES * max(len(images), 1)
+        count = max(len(spec.images), 1)
+        if self.counts_volumes:
+            count += len(spec.volume_images)
+        high = _MAX_CONTAINER_BYTES * count
         score: Floats = (100 * (np.clip(total_bytes, _MIN_BYTES, high) - _MIN_BYTES) // (high - _MIN_BYTES)).astype(
             np.float64
         )
@@ -43,12 +57,12 @@ class ImageLocality:
 
     def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no pod names an image, or no node has one."""
-        has_images = any(spec.images for spec in snapshot.pods.specs.values)
+        has_images = any(map(self._images, snapshot.pods.specs.values))
         return not has_images or not any(snapshot.nodes.images.values)
 
     def by_itself(self, decision: Decision) -> Floats | None:
         """Return zeros if no node has one of the pod's images; else None, as the score depends on all nodes."""
-        pod_images = {normalize_image(image) for image in decision.spec.images}
+        pod_images = {normalize_image(image) for image in self._images(decision.spec)}
         found = any(
             not pod_images.isdisjoint(item.names)
             for node_images in decision.nodes.images.values
@@ -61,8 +75,11 @@ class ImageLocality:
         return raw
 
     def arguments(self) -> dict[str, Any]:
-        """Return no settings."""
-        return {}
+        """Return the settings that differ from their defaults."""
+        return {name: True for name in ("sums_volumes", "counts_volumes") if getattr(self, name)}
+
+    def _images(self, spec: PodSpec) -> tuple[str, ...]:
+        return spec.images + spec.volume_images if self.sums_volumes else spec.images
 
 
 def normalize_image(image: str) -> str:

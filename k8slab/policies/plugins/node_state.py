@@ -1,4 +1,4 @@
-"""The NodeUnschedulable, NodeName and SchedulingGates plugins."""
+"""The NodeUnschedulable, NodeName, NodeDeclaredFeatures and SchedulingGates plugins."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ import numpy as np
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import Codes, Taint, Taints
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.pod_spec import FEATURE_LABEL_PREFIX, PodSpec, Requirement
+from k8slab.domain.selectors import selector_mask
 from k8slab.policies.plugins.base import Decision, Rejection
 
 _CORDONED: Final = Taint("node.kubernetes.io/unschedulable")
@@ -55,6 +56,23 @@ def _has_taint(taints: Codes[Taints], key: str) -> Mask:
     return np.array([*(any(taint.key == key for taint in node_taints) for node_taints in taints.values), False])[
         taints.codes
     ]
+
+
+@dataclass(frozen=True)
+class NodeDeclaredFeatures:
+    """Rejects nodes that do not declare a feature that the pod needs, as kube-scheduler does from 1.36."""
+
+    name = "NodeDeclaredFeatures"
+
+    def skips(self, decision: Decision) -> bool:
+        """Return whether the pod needs no feature."""
+        return not decision.spec.node_features
+
+    def refuse(self, decision: Decision) -> Sequence[Rejection]:
+        """Reject the nodes that lack the label of a feature."""
+        needed = tuple(Requirement(FEATURE_LABEL_PREFIX + name, "Exists") for name in decision.spec.node_features)
+        declaring = selector_mask(needed, decision.nodes.labels, len(decision.nodes))
+        return [Rejection("node(s) didn't match Pod's required features", ~declaring, final=True)]
 
 
 @dataclass(frozen=True)

@@ -160,7 +160,19 @@ def test_message_has_the_wording_of_any_server_version(version, text):
     policy = SchedulerSettings(SCHEDULER, POLICY).policy_for(version)
     (found,) = CachePlacer(policy, cache, 0).diagnose(pending(cache, objects))
     assert f"untolerated {text}. preemption: this scheduler does not preempt" in found.message
-    assert policy.scores == POLICY.scores
+
+
+@pytest.mark.parametrize(("name", "expected"), [("kube-default", "new"), ("kube-default@1.34", "old")])
+def test_bare_default_policy_follows_the_server(name, expected, caplog):
+    caplog.set_level("INFO")
+    declaring = node_manifest("new", "2")
+    declaring["status"]["declaredFeatures"] = ["UserNamespacesHostNetworkSupport"]
+    pod = pod_manifest("p", hostNetwork=True, hostUsers=False)
+    cache, objects = cache_of(node_manifest("old", "64"), declaring, pod)
+    policy = SchedulerSettings(SCHEDULER, k8slab.policy(name)).policy_for("v1.36.3-eks-ac2d5a0")
+    CachePlacer(policy, cache, 0).place(pods := pending(cache, objects))
+    assert pods[0].node == expected
+    assert ("follows Kubernetes 1.36.3, the version of the server" in caplog.text) == (expected == "new")
 
 
 def test_patch_lasts_until_the_next_version():

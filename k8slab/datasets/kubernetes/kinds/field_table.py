@@ -110,7 +110,8 @@ _DISKS: Final = _fields(
 )
 _VOLUME: Final = _DISKS | _fields(
     "name",
-    irrelevant=f"configMap csi downwardAPI gitRepo image projected secret {_SHARED_FILE_SYSTEMS}",
+    image=_fields("reference", irrelevant="pullPolicy"),
+    irrelevant=f"configMap csi downwardAPI gitRepo projected secret {_SHARED_FILE_SYSTEMS}",
     not_modeled=f"azureDisk cinder {_OTHER_DISKS}",
     emptyDir=_fields("medium", irrelevant="sizeLimit"),
     hostPath=_fields(irrelevant="path type"),
@@ -148,7 +149,8 @@ _POD_AFFINITY: Final = _affinity(_POD_TERM, _fields("weight", podAffinityTerm=_P
 _CLAIM_SOURCE: Final = _fields("resourceClaimName resourceClaimTemplateName")
 CONTAINER: Final = _fields(
     "name image restartPolicy",
-    irrelevant="command args workingDir envFrom env resizePolicy restartPolicyRules volumeMounts volumeDevices "
+    restartPolicyRules=_fields("action", irrelevant="exitCodes"),
+    irrelevant="command args workingDir envFrom env resizePolicy volumeMounts volumeDevices "
     "livenessProbe readinessProbe startupProbe lifecycle terminationMessagePath terminationMessagePolicy "
     "imagePullPolicy securityContext stdin stdinOnce tty",
     resources=RESOURCES,
@@ -156,10 +158,10 @@ CONTAINER: Final = _fields(
 )
 POD_SPEC: Final = _fields(
     "nodeSelector nodeName hostNetwork schedulerName priorityClassName priority runtimeClassName preemptionPolicy "
-    "schedulingGroup workloadRef",
+    "hostUsers schedulingGroup workloadRef",
     irrelevant="ephemeralContainers restartPolicy terminationGracePeriodSeconds dnsPolicy serviceAccountName "
     "serviceAccount automountServiceAccountToken hostPID hostIPC shareProcessNamespace securityContext "
-    "imagePullSecrets hostname subdomain hostAliases dnsConfig enableServiceLinks setHostnameAsFQDN hostUsers "
+    "imagePullSecrets hostname subdomain hostAliases dnsConfig enableServiceLinks setHostnameAsFQDN "
     "hostnameOverride",
     not_modeled={"activeDeadlineSeconds": None, "readinessGates": None, "os": {"name": "linux"}},
     containers=CONTAINER,
@@ -298,7 +300,7 @@ SCHEMAS: Final = {
     "Node": _object(
         _fields("unschedulable", irrelevant="podCIDR podCIDRs providerID configSource externalID", taints=_TAINT),
         _fields(
-            "conditions images",
+            "conditions images declaredFeatures",
             irrelevant="phase addresses daemonEndpoints nodeInfo volumesInUse volumesAttached config runtimeHandlers "
             "features",
             capacity=AMOUNTS,
