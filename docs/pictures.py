@@ -1,6 +1,7 @@
 """Draw the pictures of the guides: `python docs/pictures.py docs/guides/PAGE.md ...`.
 
-The Python blocks of a page run in order. Each image in `docs/images/guides/` shows the last figure drawn before its link.
+The Python blocks of a page run in order.
+Each image in `docs/images/guides/` shows the last figure drawn before its link.
 """
 
 from __future__ import annotations
