@@ -24,6 +24,7 @@ from k8slab.experiments.cluster_what_if.checks.applied_objects import (
     SIMULATED_UPDATES,
     check_update,
 )
+from tests.support.documentation import read
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, quota, running
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -284,3 +285,9 @@ def test_limit_range_refuses_claims_of_other_sizes(size, ok):
     dump = Dump.read([*OBJECTS, obj("v1", "LimitRange", spec={"limits": [item]})])
     claim = obj("v1", "PersistentVolumeClaim", spec={"resources": {"requests": {"storage": size}}})
     assert (unevaluated(claim, dump) == {}) == ok
+
+
+def test_reference_lists_the_simulated_updates():
+    page = read("docs/reference/what-if.md")
+    for kind, names in SIMULATED_UPDATES.items():
+        assert f"| {kind} | {', '.join(f'`{name}`' for name in names)} |" in page
