@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -16,6 +16,21 @@ _COLUMNS: Final = {"cpu": "cpu_milli", "memory": "memory_bytes"}
 _BAR_HEIGHT: Final = 0.36
 
 
+class _Side(NamedTuple):
+    """The bars before or after the change. `statuses` are those of the nodes that are schedulable then."""
+
+    name: str
+    statuses: tuple[str, ...]
+    color: str
+    offset: float
+
+
+_SIDES: Final = (
+    _Side("before", ("ready", "drained", "lost"), style.ACCENT, offset=-0.2),
+    _Side("after", ("ready", "added"), style.SECOND, offset=0.2),
+)
+
+
 def plot_height(nodes: pd.DataFrame) -> float:
     """Return a figure height in inches that suits the number of zones."""
     return 1.7 + 0.55 * int(nodes["zone"].nunique())
@@ -26,22 +41,23 @@ def plot_zones(nodes: pd.DataFrame, resource: str, ax: Axes | None = None) -> Ax
     if resource not in _COLUMNS:
         raise UnknownName("resource", resource, _COLUMNS)
     ax = style.new_axes(ax, height=plot_height(nodes))
-    column, (divisor, _) = _COLUMNS[resource], style.for_people(resource)
+    column = _COLUMNS[resource]
+    divisor, _ = style.for_people(resource)
     zones = sorted(set(nodes["zone"]))
-    sides = (("before", ("ready", "drained", "lost"), style.ACCENT), ("after", ("ready", "added"), style.SECOND))
-    for number, (side, statuses, color) in enumerate(sides):
-        usable = nodes[nodes["status"].isin(statuses)].groupby("zone")[[f"allocatable_{column}", f"{side}_{column}"]]
-        capacity, requested = (usable.sum().reindex(zones, fill_value=0) / divisor).to_numpy().T
-        positions = np.arange(len(zones)) + (number - 0.5) * (_BAR_HEIGHT + 0.04)
+    for side in _SIDES:
+        usable = nodes[nodes["status"].isin(side.statuses)]
+        by_zone = usable.groupby("zone")[[f"allocatable_{column}", f"{side.name}_{column}"]].sum()
+        capacity, requested = (by_zone.reindex(zones, fill_value=0) / divisor).to_numpy().T
+        positions = np.arange(len(zones)) + side.offset
         outline = ax.barh(positions, capacity, _BAR_HEIGHT, color=style.RULE)
-        ax.barh(positions, requested, _BAR_HEIGHT, color=color)
+        ax.barh(positions, requested, _BAR_HEIGHT, color=side.color)
         pairs = zip(requested, capacity, strict=True)
         labels = [f"{used / total:.0%}" if total else "no nodes" for used, total in pairs]
         ax.bar_label(outline, labels, padding=4, color=style.FAINT, fontsize=9)
     ax.set_yticks(range(len(zones)), [zone or "no zone" for zone in zones])
     ax.invert_yaxis()
     ax.margins(x=0.08)
-    handles = [Patch(color=color, label=f"requested {side}") for side, _, color in sides]
+    handles = [Patch(color=side.color, label=f"requested {side.name}") for side in _SIDES]
     style.finish(ax, f"Requested {style.resource_name(resource)} by zone", style.amount_label(resource), "", grid="x")
     style.legend(ax, handles=[*handles, Patch(color=style.RULE, label="allocatable")])
     return ax

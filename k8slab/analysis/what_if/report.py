@@ -19,7 +19,9 @@ _MAIN_COUNTS: Final = ("moved", "pending", "more_replicas", "removable")
 
 def render(answer: Answer) -> str:
     """Return the report as a self-contained page."""
-    tables, listed, figures = answer.tables, sections(answer), []
+    tables = answer.tables
+    listed = sections(answer)
+    figures = []
     if "workloads" in tables:
         if len(tables["workloads"]):
             listed.append(table_section("Affected workloads", tables["workloads"]))

@@ -58,7 +58,8 @@ def _open(path: os.PathLike[str], compress: bool) -> IO[str]:
 def _write_items(
     source: ObjectSourcePort, kinds: Iterable[str], file: IO[str], on_kind: Callable[[str], object]
 ) -> SnapshotSummary:
-    summary, separator = SnapshotSummary(), "\n"
+    summary = SnapshotSummary()
+    separator = "\n"
     for kind in kinds:
         on_kind(kind)
         try:

@@ -22,7 +22,10 @@ _INT32: Final = 2**31 - 1
 def with_referenced_template(item: Item, deployments: list[ApiObject]) -> Item:
     """Give a Rollout the template of the first Deployment that its workloadRef names. Return other items unchanged."""
     rollout = ApiObject(item.kind, item.content)
-    if item.kind != "Rollout" or (reference := rollout.spec.inside("workloadRef")).text("kind") != "Deployment":
+    if item.kind != "Rollout":
+        return item
+    reference = rollout.spec.inside("workloadRef")
+    if reference.text("kind") != "Deployment":
         return item
     for obj in deployments:
         if obj.full_name == f"{rollout.namespace}/{reference.text('name')}":
@@ -32,25 +35,15 @@ def with_referenced_template(item: Item, deployments: list[ApiObject]) -> Item:
 
 def convert_running(dump: Dump, rollout: ApiObject) -> str:
     """Give the ReplicaSets of a Rollout to a new live Deployment. Return its full name, or "" if there are none."""
-    sets = {
-        obj.name: obj
-        for obj in dump.of("ReplicaSet")
-        if obj.namespace == rollout.namespace
-        and (owner := owner_of(obj))
-        and (owner.kind, owner.name) == (rollout.kind, rollout.name)
-    }
-    if not sets:
+    owned = [obj for obj in dump.of("ReplicaSet") if _owner_name(obj, rollout.kind) == rollout.full_name]
+    if not owned:
         return ""
     name = f"{rollout.name}.rollout" if dump.get("Deployment", rollout.full_name) else rollout.name
-    for pod in dump.of("Pod"):
-        if pod.namespace == rollout.namespace and (owner := owner_of(pod)) and owner.name in sets:
-            dump.put(_edited(pod, {"metadata": {"labels": {TEMPLATE_HASH: owner.name.rpartition("-")[2]}}}))
-    owners = owner_references("Deployment", name)
-    for key, obj in sets.items():
-        labels = {"metadata": {"labels": {_ARGO_HASH: None, TEMPLATE_HASH: key.rpartition("-")[2]}}}
-        sets[key] = _edited(obj, {"metadata": {"ownerReferences": owners}, "spec": {"template": labels}})
-        dump.put(sets[key])
-    sizes = {obj: obj.spec.integer("replicas", 0, _INT32, 1) for obj in sets.values()}
+    _label_pods(dump, owned)
+    replica_sets = [_for_deployment(obj, name) for obj in owned]
+    for obj in replica_sets:
+        dump.put(obj)
+    sizes = {obj: obj.spec.integer("replicas", 0, _INT32, 1) for obj in replica_sets}
     newest = max(sizes, key=lambda obj: (sizes[obj] > 0, str(obj.metadata.get("creationTimestamp"))))
     annotations = {EXPANDED_FROM: f"{rollout.kind}/{rollout.name}"}
     metadata = {"name": name, "namespace": rollout.namespace, "uid": name, "annotations": annotations}
@@ -59,6 +52,31 @@ def convert_running(dump: Dump, rollout: ApiObject) -> str:
     dump.put(replace(newest, kind="Deployment", content={"metadata": metadata, "spec": spec}))
     dump.report.add("argo-update", rollout.title)
     return f"{rollout.namespace}/{name}"
+
+
+def _owner_name(obj: ApiObject, kind: str) -> str:
+    """Return the full name of an object's controller if that has this kind, or else ""."""
+    owner = owner_of(obj)
+    return f"{obj.namespace}/{owner.name}" if owner and owner.kind == kind else ""
+
+
+def _label_pods(dump: Dump, replica_sets: list[ApiObject]) -> None:
+    """Give the pods of these ReplicaSets the label by which a Deployment tells its revisions apart."""
+    hashes = {obj.full_name: _hash_of(obj) for obj in replica_sets}
+    for pod in dump.of("Pod"):
+        if revision := hashes.get(_owner_name(pod, "ReplicaSet")):
+            dump.put(_edited(pod, {"metadata": {"labels": {TEMPLATE_HASH: revision}}}))
+
+
+def _for_deployment(replica_set: ApiObject, deployment: str) -> ApiObject:
+    """Return a Rollout's ReplicaSet as one of a Deployment."""
+    owners = owner_references("Deployment", deployment)
+    template = {"metadata": {"labels": {_ARGO_HASH: None, TEMPLATE_HASH: _hash_of(replica_set)}}}
+    return _edited(replica_set, {"metadata": {"ownerReferences": owners}, "spec": {"template": template}})
+
+
+def _hash_of(replica_set: ApiObject) -> str:
+    return replica_set.name.rpartition("-")[2]
 
 
 def deployment_fields(rollout: ApiObject, deployment: ApiObject) -> dict[str, Any]:

@@ -32,7 +32,9 @@ class Attachments:
     rank: int = Rank.KUBELET
 
     def __init__(self, world: World, unattached_drivers: Collection[str]) -> None:
-        self._state, self._kubelets, self._unattached = world.state, world.kubelets, unattached_drivers
+        self._state = world.state
+        self._kubelets = world.kubelets
+        self._unattached = unattached_drivers
         self._seen = world.state.version
         self._claims: dict[int, list[str]] = {}
         # By claim: the node of each pod that has its volume attached.
@@ -52,9 +54,7 @@ class Attachments:
                 bound += self._track(change.pod_rows)
             elif change.event_type in ("UNBOUND", "FINISHED", "POD_REMOVED"):
                 for row in change.pod_rows.tolist():
-                    self.waiting.pop(row, None)
-                    for claim in self._claims.pop(row, ()):
-                        self._users[claim].pop(row, None)
+                    self._detach(row)
         for row in [row for row in (*self.waiting, *bound) if row in self._claims]:
             if reason := self._conflict(row):
                 self.waiting[row] = reason
@@ -62,7 +62,8 @@ class Attachments:
                     state.set_ready(row, NEVER)
             else:
                 self._attach(row)
-                if self.waiting.pop(row, "") and not self._kubelets.down(state.pod_node[[row]])[0]:
+                was_waiting = self.waiting.pop(row, None) is not None
+                if was_waiting and not self._kubelets.down(state.pod_node[[row]])[0]:
                     state.set_ready(row, now_ns)
         self._seen = state.version
 
@@ -73,22 +74,33 @@ class Attachments:
     def _track(self, rows: Ints) -> list[int]:
         """Note and return the pods that have a volume for a single node."""
         rows = rows[has_claims(self._state.pod_specs(rows))]
-        pods = claiming_pods(self._state.pod_columns(rows)) if len(rows) else {}
-        found = {int(rows[index]): keys for index, pod in pods.items() if (keys := [*self._single_node_claims(pod)])}
+        if not len(rows):
+            return []
+        found = {}
+        for index, pod in claiming_pods(self._state.pod_columns(rows)).items():
+            if keys := list(self._single_node_claims(pod)):
+                found[int(rows[index])] = keys
         self._claims |= found
         return list(found)
 
     def _single_node_claims(self, pod: ClaimingPod) -> Iterator[str]:
         for key, claim, _ in self._inventory.pod_volumes(pod):
-            if claim is not None and (volume_id := self._inventory.volume_id(key, claim)):
-                modes = (self._inventory.volumes.get(claim.volume) or claim.request).access_modes
-                is_csi = "/" not in volume_id[0]  # Other provisioners create local or NFS volumes.
-                if modes and _SHARED_MODES.isdisjoint(modes) and is_csi and volume_id[0] not in self._unattached:
-                    yield key
+            if claim is None or not (volume_id := self._inventory.volume_id(key, claim)):
+                continue
+            driver = volume_id[0]
+            is_csi = "/" not in driver  # Other provisioners create local or NFS volumes.
+            modes = (self._inventory.volumes.get(claim.volume) or claim.request).access_modes
+            if is_csi and driver not in self._unattached and modes and _SHARED_MODES.isdisjoint(modes):
+                yield key
 
     def _attach(self, row: int) -> None:
         for claim in self._claims[row]:
             self._users[claim][row] = int(self._state.pod_node[row])
+
+    def _detach(self, row: int) -> None:
+        self.waiting.pop(row, None)
+        for claim in self._claims.pop(row, ()):
+            self._users[claim].pop(row, None)
 
     def _conflict(self, row: int) -> str:
         for claim in self._claims[row]:

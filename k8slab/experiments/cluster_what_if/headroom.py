@@ -32,9 +32,12 @@ def find_workload(dump: Dump, parts: Sequence[Part], name: str, namespace: str |
 def add_replicas(steady: SteadyState, workload: str) -> tuple[Counter[str], str]:
     """Scale a workload up without preemption. Return the new pods per node, and why the next pod does not run."""
     world = steady.world
-    state, workloads = world.state, world.workloads
+    state = world.state
+    workloads = world.workloads
     world.scheduler.preempt = None
-    owner, first_new, step = workloads.owner(workload), state.pod_count, _FIRST_STEP
+    owner = workloads.owner(workload)
+    first_new = state.pod_count
+    step = _FIRST_STEP
     while True:
         workloads.scale(owner, workloads.replicas(owner) + step)
         world.calendar.run_until(world.clock.now() + SECOND_NS)
@@ -43,8 +46,10 @@ def add_replicas(steady: SteadyState, workload: str) -> tuple[Counter[str], str]
         if steady.is_pending(rows).any() or workloads.rejection(owner):
             break
         step *= 2
-    pending = rows[steady.is_pending(rows)][:1].tolist()
-    nodes = state.pod_node[rows[rows < min(steady.unattached.keys() & rows.tolist(), default=state.pod_count)]]
-    reason = steady.pending_reasons(pending)[0] if pending else workloads.rejection(owner)
+    pending = rows[steady.is_pending(rows)].tolist()
+    reason = steady.pending_reasons(pending[:1])[0] if pending else workloads.rejection(owner)
+    # The count ends at the first pod that waits for a volume, even if a later one landed on the volume's node.
+    first_unattached = min(steady.unattached.keys() & rows.tolist(), default=state.pod_count)
+    nodes = state.pod_node[rows[rows < first_unattached]]
     usable = nodes[(nodes >= 0) & ~world.kubelets.down(nodes)]
     return Counter(state.node_name(node) for node in np.sort(usable).tolist()), reason

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.kinds.merging import RESTARTED_AT, as_manifest, merged
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
-from k8slab.datasets.kubernetes.pods import owner_of
+from k8slab.datasets.kubernetes.pods import is_finished, owner_of
 from k8slab.datasets.kubernetes.sources import Item, Source, name_of, read_source, split_sources
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.kueue.config import QUEUE_LABEL
@@ -32,41 +32,73 @@ _KIND_NAMES: Final = {
 }
 
 
+class _File(NamedTuple):
+    origin: str
+    items: list[Item]
+
+
 def apply_manifests(dump: Dump, source: Source, namespace: str | None, schedulers: Collection[str]) -> None:
     """Apply manifests, and record in the dump's report what cannot be evaluated.
 
     namespace : for manifests without one; by default, that of the existing workloads of their names, or "default"
     schedulers : the scheduler names that the policy serves
     """
-    parts = split_sources(source)
-    files = [(name, list(items)) for part in parts for name, items in read_source(part, dump.report, API_VERSIONS)]
-    objects = [ApiObject(item.kind, item.content, origin=origin) for origin, items in files for item in items]
-    if not objects:
-        raise InputError(f"{joined([name_of(part) for part in parts])}: no Kubernetes object to apply")
-    namespace = namespace or _likely_namespace(dump, objects)
-    files = [(origin, [_prepared(item, origin, namespace, dump) for item in items]) for origin, items in files]
-    objects = [ApiObject(item.kind, item.content, origin=origin) for origin, items in files for item in items]
-    rollouts = {obj: argo.convert_running(dump, obj) for obj in objects if obj.kind == "Rollout"}
-    referenced = [obj for obj in (*objects, *dump.of("Deployment")) if obj.kind == "Deployment"]
+    files = _read_files(source, dump)
+    namespace = namespace or _likely_namespace(dump, _objects(files))
+    files = [
+        _File(file.origin, [_prepared(item, file.origin, namespace, dump) for item in file.items]) for file in files
+    ]
+    # The ReplicaSets of a running Argo Rollout get a Deployment first, so that the manifest updates it.
+    rollouts = {obj: argo.convert_running(dump, obj) for obj in _objects(files) if obj.kind == "Rollout"}
     before = dump.copy()
-    for origin, items in files:
-        dump.add_items(origin, [argo.with_referenced_template(item, referenced) for item in items])
+    _add_files(dump, files, rollouts)
+    applied = [obj for kind in API_VERSIONS for obj in dump.of(kind) if obj is not before.get(kind, obj.full_name)]
+    for obj in applied:
+        check_update(obj, before, dump.report)
+    check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)
+    _enforce_autoscaler_bounds(dump, {obj.title for obj in applied})
+
+
+def _read_files(source: Source, dump: Dump) -> list[_File]:
+    parts = split_sources(source)
+    files = []
+    for part in parts:
+        files += [_File(origin, list(items)) for origin, items in read_source(part, dump.report, API_VERSIONS)]
+    if not any(file.items for file in files):
+        raise InputError(f"{joined([name_of(part) for part in parts])}: no Kubernetes object to apply")
+    return files
+
+
+def _objects(files: list[_File]) -> list[ApiObject]:
+    return [ApiObject(item.kind, item.content, origin=file.origin) for file in files for item in file.items]
+
+
+def _add_files(dump: Dump, files: list[_File], rollouts: Mapping[ApiObject, str]) -> None:
+    """Merge manifests into the dump. `rollouts` has the Deployment of each Argo Rollout that already runs."""
+    deployments = [obj for obj in _objects(files) if obj.kind == "Deployment"] + dump.of("Deployment")
+    for file in files:
+        dump.add_items(file.origin, [argo.with_referenced_template(item, deployments) for item in file.items])
     for rollout, name in rollouts.items():
         if (deployment := dump.get("Deployment", name)) is not None:
             dump.patch(deployment, argo.deployment_fields(rollout, deployment))
-    applied = [obj for kind in API_VERSIONS for obj in dump.of(kind) if obj is not before.get(kind, obj.full_name)]
+
+
+def _accepted_pods(applied: list[ApiObject], before: Dump, dump: Dump) -> list[ApiObject]:
+    """Undo the manifests that the API server refuses. Return the new pods and the template pods of the others."""
     pods = []
     for obj in applied:
-        check_update(obj, before, dump.report)
-        if obj.kind in _RESTARTABLE and obj.previous is None and (old := before.get(obj.kind, obj.full_name)):
-            dump.put(obj := replace(obj, previous=old))  # A dump that was written by hand has no uids.
+        old = before.get(obj.kind, obj.full_name)
+        if obj.kind in _RESTARTABLE and obj.previous is None and old is not None:
+            obj = replace(obj, previous=old)  # A dump that was written by hand has no uids.
+            dump.put(obj)
         if reason := refusal(obj):
             dump.report.add("refused-manifest", f"{obj.title} ({reason})")
             dump.restore(obj, before)
-        elif obj.kind in CONTROLLER_KINDS or (obj.kind == "Pod" and obj.previous is None):
-            pods.append(obj if obj.kind == "Pod" else template_pod(obj))
-    check_new_pods(pods, before, dump, schedulers)
-    _enforce_autoscaler_bounds(dump, {obj.title for obj in applied})
+        elif obj.kind in CONTROLLER_KINDS:
+            pods.append(template_pod(obj))
+        elif obj.kind == "Pod" and (obj.previous is None or is_finished(obj.previous)):
+            pods.append(obj)
+    return pods
 
 
 def restart(dump: Dump, name: str, namespace: str | None) -> None:
@@ -85,14 +117,16 @@ def find_controller(dump: Dump, name: str, namespace: str | None, kinds: Sequenc
     if not candidates:
         raise InputError(f"the dump has no {expected}. Include them in the dump, or apply a manifest of the workload.")
     prefix, _, rest = name.partition("/")
-    matches = [obj for obj in candidates if _is_named(obj, name, namespace)] or [
-        obj for obj in candidates if obj.kind == _KIND_NAMES.get(prefix.lower()) and _is_named(obj, rest, namespace)
-    ]
+    matches = [obj for obj in candidates if _is_named(obj, name, namespace)]
+    if not matches:  # A namespace takes precedence over a kind of the same name.
+        kind = _KIND_NAMES.get(prefix.lower())
+        matches = [obj for obj in candidates if obj.kind == kind and _is_named(obj, rest, namespace)]
     if not matches:
         raise UnknownName("workload", name, [obj.full_name for obj in candidates], f"Expected a {expected}.")
     if len(matches) > 1:
         names = [obj.full_name for obj in matches]
-        names = names if len(set(names)) == len(names) else [f"{obj.kind.lower()}/{obj.full_name}" for obj in matches]
+        if len(set(names)) < len(names):
+            names = [f"{obj.kind.lower()}/{obj.full_name}" for obj in matches]
         raise InputError(f"several workloads are named {name!r}; use one of {', '.join(names)}")
     return matches[0]
 
@@ -103,18 +137,7 @@ def _is_named(obj: ApiObject, name: str, namespace: str | None) -> bool:
 
 def _likely_namespace(dump: Dump, objects: list[ApiObject]) -> str:
     """Return the namespace that the manifests without one are meant for. kubectl takes it from its context."""
-    unset = [obj for obj in objects if not obj.metadata.get("namespace")]
-    names = {(obj.kind, str(obj.metadata.get("name"))) for obj in unset}
-    existing = [obj for kind in (*CONTROLLER_KINDS, "HorizontalPodAutoscaler") for obj in dump.of(kind)]
-    found = {obj.namespace for obj in existing if (obj.kind, obj.name) in names}
-    for obj in (*existing, *dump.of("Pod")):  # The dump may have only the pods or the ReplicaSets of a workload.
-        if owner := owner_of(obj):
-            deployment = ("Deployment", owner.name.rpartition("-")[0]) if owner.kind == "ReplicaSet" else None
-            if (owner.kind, owner.name) in names or deployment in names:
-                found.add(obj.namespace)
-    targets = [obj.spec.inside("scaleTargetRef") for obj in unset if obj.kind == "HorizontalPodAutoscaler"]
-    scaled = {(target.text("kind"), target.text("name")) for target in targets} - names
-    found |= {obj.namespace for obj in existing if (obj.kind, obj.name) in scaled}
+    found = _namespaces_of_workloads(dump, [obj for obj in objects if not obj.metadata.get("namespace")])
     if not found or "default" in found:
         return "default"
     if len(found) > 1:
@@ -125,6 +148,21 @@ def _likely_namespace(dump: Dump, objects: list[ApiObject]) -> str:
     (namespace,) = found
     dump.report.add("assumed-namespace", namespace)
     return namespace
+
+
+def _namespaces_of_workloads(dump: Dump, manifests: list[ApiObject]) -> set[str]:
+    """Return the namespaces in which the dump has the workloads that manifests define or scale."""
+    defined = {(obj.kind, str(obj.metadata.get("name"))) for obj in manifests}
+    targets = [obj.spec.inside("scaleTargetRef") for obj in manifests if obj.kind == "HorizontalPodAutoscaler"]
+    named = defined | {(target.text("kind"), target.text("name")) for target in targets}
+    existing = [obj for kind in (*CONTROLLER_KINDS, "HorizontalPodAutoscaler") for obj in dump.of(kind)]
+    found = {obj.namespace for obj in existing if (obj.kind, obj.name) in named}
+    for obj in (*existing, *dump.of("Pod")):  # The dump may have only the pods or the ReplicaSets of a workload.
+        if owner := owner_of(obj):
+            deployment = ("Deployment", owner.name.rpartition("-")[0]) if owner.kind == "ReplicaSet" else None
+            if (owner.kind, owner.name) in defined or deployment in defined:
+                found.add(obj.namespace)
+    return found
 
 
 def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
@@ -145,12 +183,19 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     is_hook = is_batch and item.kind == "Job" and any(map(obj.metadata.inside("annotations").get, _HOOKS))
     if (is_cron_job or is_hook) and dump.get("Job", f"{namespace}/{obj.metadata.get('name')}"):
         content["metadata"]["name"] = f"{obj.name}-next"  # It runs again, as a new Job.
-    if not is_cron_job:
-        return item._replace(content=content)
-    spec = obj.spec.inside("jobTemplate", "spec").content
-    dump.report.add("cron-job", obj.name, not obj.spec.flag("suspend"))
-    metadata = {**content["metadata"], "labels": obj.spec.inside("jobTemplate", "metadata").get("labels")}
-    job = {"metadata": metadata, "spec": merged(spec, {"suspend": obj.spec.flag("suspend")})}
+    return _one_run(obj, content["metadata"], dump) if is_cron_job else item._replace(content=content)
+
+
+def _one_run(cron_job: ApiObject, metadata: Mapping[str, Any], dump: Dump) -> Item:
+    """Return the Job that a CronJob creates. That of a suspended CronJob is suspended."""
+    template = cron_job.spec.inside("jobTemplate")
+    is_suspended = cron_job.spec.flag("suspend")
+    if not is_suspended:
+        dump.report.add("cron-job", cron_job.name)
+    job = {
+        "metadata": {**metadata, "labels": template.inside("metadata").get("labels")},
+        "spec": merged(template.inside("spec").content, {"suspend": is_suspended}),
+    }
     return Item("Job", API_VERSIONS["Job"], job)
 
 
@@ -165,14 +210,17 @@ def _enforce_autoscaler_bounds(dump: Dump, applied: Collection[str]) -> None:
     """Bring the target of each applied HorizontalPodAutoscaler within its bounds, which hold whatever the load."""
     for autoscaler in dump.of("HorizontalPodAutoscaler"):
         reference = autoscaler.spec.inside("scaleTargetRef")
-        kind, name = reference.text("kind"), f"{autoscaler.namespace}/{reference.text('name')}"
+        kind = reference.text("kind")
+        name = f"{autoscaler.namespace}/{reference.text('name')}"
         target = dump.get(kind, name) or _expansion_of(dump, kind, name)
         if target is None:
-            dump.report.add("no-target", f"{autoscaler.full_name} ({kind} {name})", autoscaler.title in applied)
+            if autoscaler.title in applied:
+                dump.report.add("no-target", f"{autoscaler.full_name} ({kind} {name})")
         elif autoscaler.title in applied or target.title in applied:
             replicas = target.spec.integer("replicas", 0, _INT32, 1)
             minimum = autoscaler.spec.integer("minReplicas", 0, _INT32, 1)
-            bounded = min(max(replicas, minimum), autoscaler.spec.integer("maxReplicas", 1, _INT32, _INT32))
+            maximum = autoscaler.spec.integer("maxReplicas", 1, _INT32, _INT32)
+            bounded = min(max(replicas, minimum), maximum)
             if replicas and bounded != replicas:  # An autoscaler leaves a target with 0 replicas alone.
                 dump.patch(target, {"replicas": bounded})
                 dump.report.add("autoscaled", f"{target.title} ({replicas:,} to {bounded:,})")

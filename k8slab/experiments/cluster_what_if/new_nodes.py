@@ -31,11 +31,13 @@ def add_nodes(dump: Dump, number: int, like: str | None) -> None:
     A control-plane node is copied only if no other node matches.
     """
     nodes = _matching(dump, like)
+    workers = [node for node in nodes if not _is_control_plane(node)]
     by_zone: dict[str | None, ApiObject] = {}
-    for node in _most_common_kind([node for node in nodes if not _is_control_plane(node)] or nodes):
+    for node in _most_common_kind(workers or nodes):
         by_zone.setdefault(node.labels.get(ZONE), node)
     attached = {model: _attached_objects(dump, model.name) for model in by_zone.values()}
-    names = (name for index in count() if dump.get("Node", name := f"new-node-{index}") is None)
+    candidates = (f"new-node-{index}" for index in count())
+    names = (name for name in candidates if dump.get("Node", name) is None)
     objects = []
     for model, name in islice(zip(cycle(by_zone.values()), names), number):
         objects += [_node_copy(model, name), *(_attached_copy(item, name) for item in attached[model])]
@@ -99,9 +101,9 @@ def _node_copy(model: ApiObject, name: str) -> Content:
 
 def _attached_objects(dump: Dump, node: str) -> list[ApiObject]:
     """Return the objects that come with a node: its attach limits, its devices, and pods that no controller adds."""
-    limits = dump.get("CSINode", node)
+    limits = [item for item in dump.of("CSINode") if item.name == node]
     slices = [item for item in dump.of("ResourceSlice") if item.spec.get("nodeName") == node]
-    return [*([limits] if limits else []), *slices, *_node_bound_pods(dump, node)]
+    return [*limits, *slices, *_node_bound_pods(dump, node)]
 
 
 def _node_bound_pods(dump: Dump, node: str) -> Iterator[ApiObject]:

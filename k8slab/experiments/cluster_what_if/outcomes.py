@@ -12,20 +12,24 @@ import numpy as np
 from k8slab.application.disruption.evictor import CORDONED
 from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.labels import WORKLOAD
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
 from k8slab.experiments.cluster_what_if.steady_state import SteadyState, evicting_nodes
 from k8slab.simulation.disruption.evictor import ensure_evictor
 
-MOVED, SCHEDULED, DELETED, ALREADY_PENDING = "moved", "scheduled", "deleted", "already pending"
-PENDING, BLOCKED, TERMINATING, UNREACHABLE, NOT_CREATED = FAILURES = (
-    "pending",
-    "blocked",
-    "terminating",
-    "unreachable",
-    "not created",
-)
+# The values of the column "outcome". They are plain strings, because frames and JSON hold them.
+MOVED: Final = "moved"
+SCHEDULED: Final = "scheduled"
+DELETED: Final = "deleted"
+ALREADY_PENDING: Final = "already pending"
+PENDING: Final = "pending"
+BLOCKED: Final = "blocked"
+TERMINATING: Final = "terminating"
+UNREACHABLE: Final = "unreachable"
+NOT_CREATED: Final = "not created"
+FAILURES: Final = (PENDING, BLOCKED, TERMINATING, UNREACHABLE, NOT_CREATED)
 # The order of rows, most important first.
 OUTCOMES: Final = (*FAILURES, DELETED, MOVED, SCHEDULED, ALREADY_PENDING)
 RUNNING: Final = "running"
@@ -65,28 +69,48 @@ class Pod(NamedTuple):
 
 def pods_of(steady: SteadyState) -> dict[str, Pod]:
     """Return the pods by name, without terminating pods whose controller does not wait for them."""
-    state, workloads = steady.world.state, steady.world.workloads
+    state = steady.world.state
+    workloads = steady.world.workloads
     rows = np.flatnonzero(state.pod_alive)
-    columns, nodes = state.pod_columns(rows), state.pod_node[rows]
-    node_bound = is_node_bound(columns.specs)
-    status = np.full(len(rows), RUNNING, dtype=object)
-    # kubectl waits only for the pods that were on a node when its drain began.
-    drains = ensure_evictor(steady.world)[0].drains
-    status[np.isin(rows, [row for drain in drains for row in drain.remaining])] = BLOCKED
-    status[steady.world.kubelets.down(nodes) & ~node_bound] = UNREACHABLE
-    status[steady.is_pending(rows)] = PENDING
-    status[is_terminating(state, rows)] = TERMINATING
-    node_names, names = [*state.node_names, ""], workloads.names
+    specs = state.pod_columns(rows).specs
+    node_bound = is_node_bound(specs)
+    statuses = _statuses(steady, rows, node_bound)
+    nodes = state.pod_node[rows].tolist()
+    owners = state.pod_owner[rows].tolist()
+    node_names = state.node_names
+    workload_names = workloads.names
     pods = {}
-    for index, (row, owner) in enumerate(zip(rows.tolist(), state.pod_owner[rows].tolist(), strict=True)):
-        name, spec = state.pod_name(row), columns.specs[index]
+    for index, row in enumerate(rows.tolist()):
+        name = state.pod_name(row)
+        spec = specs[index]
+        owner = owners[index]
         is_stateful = spec is not None and spec.owner is not None and spec.owner.kind == "StatefulSet"
         is_awaited = is_stateful or (owner >= 0 and workloads.spec(owner).job_rules.waits_for_failure)
-        if status[index] != TERMINATING or is_awaited:
-            workload = names[owner] if owner >= 0 else _controller_name(name, spec)
-            node = node_names[nodes[index]]
-            pods[name] = Pod(row, name, workload, node, status[index], is_stateful, bool(node_bound[index]))
+        if statuses[index] == TERMINATING and not is_awaited:
+            continue
+        pods[name] = Pod(
+            row=row,
+            name=name,
+            workload=workload_names[owner] if owner >= 0 else _controller_name(name, spec),
+            node=node_names[nodes[index]] if nodes[index] >= 0 else "",
+            status=statuses[index],
+            is_stateful=is_stateful,
+            is_node_bound=bool(node_bound[index]),
+        )
     return pods
+
+
+def _statuses(steady: SteadyState, rows: Ints, node_bound: Mask) -> list[str]:
+    """Return the status of each pod. A later assignment takes precedence."""
+    world = steady.world
+    status = np.full(len(rows), RUNNING, dtype=object)
+    # kubectl waits only for the pods that were on a node when its drain began.
+    evictor, _ = ensure_evictor(world)
+    status[np.isin(rows, [row for drain in evictor.drains for row in drain.remaining])] = BLOCKED
+    status[world.kubelets.down(world.state.pod_node[rows]) & ~node_bound] = UNREACHABLE
+    status[steady.is_pending(rows)] = PENDING
+    status[is_terminating(world.state, rows)] = TERMINATING
+    return list(status)
 
 
 def _controller_name(pod: str, spec: PodSpec | None) -> str:
@@ -97,20 +121,19 @@ class Comparison:
     """The differences between a cluster without a change (`before`) and with it (`after`)."""
 
     def __init__(self, before: SteadyState, after: SteadyState) -> None:
-        self._before, self._after = before, after
-        self.pods_before, self.pods_after = _with_new_workloads(pods_of(before), after), pods_of(after)
+        self._before = before
+        self._after = after
+        self.pods_before = _with_new_workloads(pods_of(before), after)
+        self.pods_after = pods_of(after)
         pending = [pod.row for pod in self.pods_after.values() if pod.status == PENDING]
         self._pending_reasons = dict(zip(pending, after.pending_reasons(pending), strict=True))
-        state, healing = after.world.state, after.world.sink.columns("healing")
-        self._preempted, self._evicted = (
-            {*map(state.pod_name, healing["pod_row"][healing["action"] == action].tolist())}
-            for action in ("preempt", "evict")
-        )
+        self._preempted = _removed_pods(after, "preempt")
+        self._evicted = _removed_pods(after, "evict")
         bound = before.world.cluster.bound
         self._bound_in_dump = set(() if bound is None else bound.names)
-        self._drained, self._lost, self._tainted = (
-            {*map(state.node_name, rows.tolist())} for rows in (after.drained, after.lost, evicting_nodes(after.world))
-        )
+        self._drained = _node_names(after, after.drained)
+        self._lost = _node_names(after, after.lost)
+        self._tainted = _node_names(after, evicting_nodes(after.world))
 
     def outcomes(self) -> list[Outcome]:
         """Return one entry per pod that the change affects, or that is pending, in the order of OUTCOMES."""
@@ -137,7 +160,8 @@ class Comparison:
         return (old.name, old.node) != (new.name, new.node) or (old.node in self._drained and not old.is_node_bound)
 
     def _outcome(self, old: Pod | None, new: Pod) -> Outcome:
-        name, source = (new.name, "") if old is None else (old.name, old.node)
+        name = new.name if old is None else old.name
+        source = "" if old is None else old.node
         row = Outcome(name, new.workload, new.status, source, replacement="" if name == new.name else new.name)
         if new.status == PENDING:
             outcome = ALREADY_PENDING if old is not None and old.status == PENDING else PENDING
@@ -147,10 +171,12 @@ class Comparison:
             return row._replace(from_node=source or new.node, reason=self._obstacle(new))
         if old is None or not source:
             return row._replace(outcome=SCHEDULED, to_node=new.node, reason="was pending" if old else "new pod")
-        data = "; loses its local data" if self._has_local_data(old) else ""
+        reasons = [self._cause(old)]
+        if self._has_local_data(old):
+            reasons.append("loses its local data")
         if new.node in self._drained and self._after.world.state.node_state[self._node_row(new)] == CORDONED:
-            data += "; it tolerates the cordon, so it runs on a drained node again"
-        return row._replace(outcome=MOVED, to_node=new.node, reason=self._cause(old) + data)
+            reasons.append("it tolerates the cordon, so it runs on a drained node again")
+        return row._replace(outcome=MOVED, to_node=new.node, reason="; ".join(reasons))
 
     def _node_row(self, pod: Pod) -> int:
         return self._after.world.state.node_row(pod.node)
@@ -184,18 +210,21 @@ class Comparison:
         """Yield the pods that are gone, and the replicas that a controller cannot create."""
         missing = _missing_replicas(self._after, self.pods_after) - _missing_replicas(self._before, self.pods_before)
         for workload in dict.fromkeys([*departed, *missing]):
-            pods, count = departed.get(workload, []), missing[workload]
+            pods = departed.get(workload, [])
+            count = missing[workload]
             reason = self._why_not_created(workload) if count else ""
             for pod in pods[:count]:
                 yield Outcome(pod.name, workload, NOT_CREATED, pod.node, reason=reason)
-            yield from [Outcome("", workload, NOT_CREATED, reason=reason)] * (count - len(pods))
+            for _ in range(count - len(pods)):  # These replicas have no predecessor.
+                yield Outcome("", workload, NOT_CREATED, reason=reason)
             for pod in pods[count:]:
                 yield Outcome(pod.name, workload, DELETED, pod.node, reason=self._why_deleted(pod))
 
     def _why_deleted(self, pod: Pod) -> str:
         if pod.workload:
             return self._cause(pod)
-        return f"{self._cause(pod)}; {_BARE}" + (" (kubectl drain needs --force)" if pod.node in self._drained else "")
+        hint = " (kubectl drain needs --force)" if pod.node in self._drained else ""
+        return f"{self._cause(pod)}; {_BARE}{hint}"
 
     def _why_not_created(self, workload: str) -> str:
         workloads = self._after.world.workloads
@@ -210,7 +239,8 @@ class Comparison:
 
     def _never_deleted(self) -> Iterator[Outcome]:
         """Yield the evicted pods that kubectl waits for in vain, because their node was unreachable in the dump."""
-        state, names = self._after.world.state, self._after.world.workloads.names
+        state = self._after.world.state
+        names = self._after.world.workloads.names
         rows = state.pods_on(np.setdiff1d(self._after.drained, self._after.lost))
         rows = rows[is_terminating(state, rows) & ~is_node_bound(state.pod_specs(rows))]
         for row, owner in zip(rows.tolist(), state.pod_owner[rows].tolist(), strict=True):
@@ -226,13 +256,27 @@ class Comparison:
             yield Outcome(world.state.pod_name(row), "", NOT_CREATED, reason=reason)
 
 
+def _removed_pods(steady: SteadyState, action: str) -> set[str]:
+    """Return the names of the pods that an action of the healing log has removed."""
+    healing = steady.world.sink.columns("healing")
+    rows = healing["pod_row"][healing["action"] == action]
+    return {steady.world.state.pod_name(row) for row in rows.tolist()}
+
+
+def _node_names(steady: SteadyState, rows: Ints) -> set[str]:
+    return {steady.world.state.node_name(row) for row in rows.tolist()}
+
+
 def _with_new_workloads(pods: dict[str, Pod], after: SteadyState) -> dict[str, Pod]:
     """Rename the workloads whose pods an applied controller takes over, such as a ReplicaSet without its Deployment."""
     bound = after.world.cluster.bound
     if bound is None or WORKLOAD not in bound.labels:
         return pods
-    owners = ((pods[name], bound.labels[WORKLOAD][row]) for row, name in enumerate(bound.names) if name in pods)
-    renamed = {pod.workload: owner for pod, owner in owners if owner and pod.workload not in ("", owner)}
+    renamed = {}
+    for row, name in enumerate(bound.names):
+        owner = bound.labels[WORKLOAD][row]
+        if owner and name in pods and pods[name].workload not in ("", owner):
+            renamed[pods[name].workload] = owner
     return {name: pod._replace(workload=renamed.get(pod.workload, pod.workload)) for name, pod in pods.items()}
 
 
@@ -260,12 +304,14 @@ def _match_replacements(before: dict[str, Pod], after: dict[str, Pod]) -> tuple[
 
 def _missing_replicas(steady: SteadyState, pods: dict[str, Pod]) -> Counter[str]:
     """Count the pods that each workload should have but has not created. A rejected DaemonSet counts once."""
-    workloads, existing = steady.world.workloads, Counter(pod.workload for pod in pods.values())
+    workloads = steady.world.workloads
+    existing = Counter(pod.workload for pod in pods.values())
     missing: Counter[str] = Counter()
     for owner, name in enumerate(workloads.names):
         if workloads.spec(owner).kind == "DaemonSet":
-            missing[name] = int(bool(workloads.rejection(owner)))
+            missing[name] = 1 if workloads.rejection(owner) else 0
         else:
             # A Job that has lost an index goes on with the next one, but it cannot succeed any more.
-            missing[name] = max(workloads.replicas(owner) - existing[name], bool(workloads.jobs.failure(owner)))
+            at_least = 1 if workloads.jobs.failure(owner) else 0
+            missing[name] = max(workloads.replicas(owner) - existing[name], at_least)
     return +missing

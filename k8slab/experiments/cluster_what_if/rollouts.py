@@ -36,6 +36,20 @@ class RolloutRow(NamedTuple):
     remedy: str = ""
 
 
+class _Ending(NamedTuple):
+    """Whether a rollout is COMPLETE, HELD or STUCK, and the revision that it leads to."""
+
+    state: str
+    revision: str
+
+
+class _Candidate(NamedTuple):
+    """A strategy with which a stuck rollout may finish, and its description."""
+
+    text: str
+    strategy: Strategy
+
+
 def rollout_table(before: SteadyState, after: SteadyState, rerun: Rerun) -> pd.DataFrame:
     """Return the rollouts that the change starts or affects, and all unfinished ones, with the stuck ones first."""
     rows = [row for row in _rows(before, after) if row.is_new or row.rollout != COMPLETE]
@@ -52,28 +66,42 @@ def as_table(rows: Sequence[RolloutRow] = ()) -> pd.DataFrame:
 
 
 def _rows(before: SteadyState, after: SteadyState) -> Iterator[RolloutRow]:
-    workloads, state, now_ns = after.world.workloads, after.world.state, after.world.clock.now()
+    workloads = after.world.workloads
+    state = after.world.state
+    now_ns = after.world.clock.now()
     earlier = _endings(before)
-    for name, (ending, revision) in _endings(after).items():
+    for name, ending in _endings(after).items():
         owner = workloads.owner(name)
-        status, active = workloads.status(owner, now_ns), workloads.active(owner)
-        pending_old = int(np.count_nonzero(state.pod_node[active[~workloads.is_updated(owner, active)]] < 0))
-        is_new = earlier.get(name) != (ending, revision)
-        row = RolloutRow(name, ending, is_new, status.running_old, pending_old, status.min_ready)
-        if ending != COMPLETE:
-            serving = ", ".join(map(state.pod_name, active[state.pod_ready_ns[active] <= now_ns].tolist()))
-            reason = _why_held(workloads.spec(owner)) if ending == HELD else _why_stuck(after, owner, active)
-            row = row._replace(serving=serving, reason=reason)
+        status = workloads.status(owner, now_ns)
+        active = workloads.active(owner)
+        old = active[~workloads.is_updated(owner, active)]
+        row = RolloutRow(
+            workload=name,
+            rollout=ending.state,
+            is_new=earlier.get(name) != ending,
+            running_old=status.running_old,
+            pending_old=int(np.count_nonzero(state.pod_node[old] < 0)),
+            min_ready=status.min_ready,
+        )
+        if ending.state != COMPLETE:
+            ready = active[state.pod_ready_ns[active] <= now_ns]
+            reason = _why_held(workloads.spec(owner)) if ending.state == HELD else _why_stuck(after, owner, active)
+            row = row._replace(serving=", ".join(map(state.pod_name, ready.tolist())), reason=reason)
         yield row
 
 
-def _endings(steady: SteadyState) -> dict[str, tuple[str, str]]:
-    """Return the ending and the revision of each workload that has a rollout. With no old pod left, it is complete."""
-    workloads, endings = steady.world.workloads, {}
+def _endings(steady: SteadyState) -> dict[str, _Ending]:
+    """Return the ending of each workload that has a rollout."""
+    workloads = steady.world.workloads
+    endings = {}
     for owner, name in enumerate(workloads.names):
-        if workloads.rollout(owner) is not None:
-            status = workloads.status(owner, steady.world.clock.now())
-            endings[name] = (HELD if status.state == HELD else STUCK) if status.old else COMPLETE, status.revision
+        if workloads.rollout(owner) is None:
+            continue
+        status = workloads.status(owner, steady.world.clock.now())
+        if not status.old:  # New pods that stay Pending have their own rows in the answer.
+            endings[name] = _Ending(COMPLETE, status.revision)
+        else:
+            endings[name] = _Ending(HELD if status.state == HELD else STUCK, status.revision)
     return endings
 
 
@@ -86,25 +114,35 @@ def _why_held(spec: WorkloadSpec) -> str:
 
 
 def _why_stuck(steady: SteadyState, owner: int, active: Ints) -> str:
-    workloads, state, now_ns = steady.world.workloads, steady.world.state, steady.world.clock.now()
-    spec, rows = workloads.spec(owner), workloads.pods(owner)
-    pending = active[steady.is_pending(active)]
-    new_pending = pending[workloads.is_updated(owner, pending)]
-    unready = rows[(state.pod_ready_ns[rows] > now_ns) | is_terminating(state, rows)]
-    if len(new_pending):
-        cause = f"a new pod stays Pending ({steady.pending_reasons(new_pending[:1].tolist())[0].rstrip('.')})"
-    elif workloads.rejection(owner):
-        cause = f"new pods are refused ({workloads.rejection(owner).rstrip('.')})"
-    elif len(unready):
-        row = int(unready[0])
-        problem = "stays Terminating" if is_terminating(state, row) else "is not ready"
-        cause = f"pod {state.pod_name(row)} {'stays Pending' if row in pending else problem}"
-    else:
-        cause = "a pod is missing"
+    workloads = steady.world.workloads
+    spec = workloads.spec(owner)
+    cause = _obstacle(steady, owner, active)
     if spec.kind == "StatefulSet" or spec.strategy.type != "RollingUpdate":
         return f"{cause}, and the {spec.kind} waits for it"
     _, unavailable = spec.strategy.limits(spec.kind, workloads.desired(owner))
     return f"{cause}, and maxUnavailable lets {counted(unavailable, 'pod') if unavailable else 'no pod'} be unavailable"
+
+
+def _obstacle(steady: SteadyState, owner: int, active: Ints) -> str:
+    """Return what a stuck rollout waits for."""
+    workloads = steady.world.workloads
+    state = steady.world.state
+    pending = active[steady.is_pending(active)]
+    new_pending = pending[workloads.is_updated(owner, pending)]
+    if len(new_pending):
+        (reason,) = steady.pending_reasons(new_pending[:1].tolist())
+        return f"a new pod stays Pending ({reason.rstrip('.')})"
+    if rejection := workloads.rejection(owner):
+        return f"new pods are refused ({rejection.rstrip('.')})"
+    rows = workloads.pods(owner)
+    terminating = rows[is_terminating(state, rows)]
+    unready = rows[(state.pod_ready_ns[rows] > steady.world.clock.now()) | np.isin(rows, terminating)]
+    if not len(unready):
+        return "a pod is missing"
+    row = int(unready[0])
+    if row in pending:
+        return f"pod {state.pod_name(row)} stays Pending"
+    return f"pod {state.pod_name(row)} {'stays Terminating' if row in terminating else 'is not ready'}"
 
 
 def _remedies(steady: SteadyState, stuck: list[str], rerun: Rerun) -> dict[str, str]:
@@ -114,17 +152,25 @@ def _remedies(steady: SteadyState, stuck: list[str], rerun: Rerun) -> dict[str, 
     """
     workloads = steady.world.workloads
     owners = {name: workloads.owner(name) for name in stuck}
-    candidates = {name: _strategies(workloads.spec(owner), workloads.desired(owner)) for name, owner in owners.items()}
+    untried = {name: _candidates(workloads.spec(owner), workloads.desired(owner)) for name, owner in owners.items()}
     remedies: dict[str, str] = {}
     working: dict[str, Strategy] = {}
-    while tried := {name: options.pop(0) for name, options in candidates.items() if options and name not in remedies}:
-        result = rerun({**working, **{name: strategy for name, (_, strategy) in tried.items()}}, 0)
-        for name in _finished(result, tried):
-            remedies[name], working[name] = tried[name]
-    others = [name for name in stuck if name not in remedies and workloads.spec(owners[name]).kind != "DaemonSet"]
-    if pending := [name for name in others if (steady.world.state.pod_node[workloads.pods(owners[name])] < 0).any()]:
-        remedies |= dict.fromkeys(_finished(rerun(working, 1), pending), "1 more node")
+    while names := [name for name in stuck if untried[name] and name not in remedies]:
+        tried = {name: untried[name].pop(0) for name in names}
+        strategies = working | {name: candidate.strategy for name, candidate in tried.items()}
+        for name in _finished(rerun(strategies, 0), names):
+            remedies[name] = tried[name].text
+            working[name] = tried[name].strategy
+    if lacking_room := [name for name in stuck if name not in remedies and _may_use_a_new_node(steady, owners[name])]:
+        remedies |= dict.fromkeys(_finished(rerun(working, 1), lacking_room), "1 more node")
     return remedies
+
+
+def _may_use_a_new_node(steady: SteadyState, owner: int) -> bool:
+    """Return whether a workload has a pod without a node. A daemon pod fits only on its own node."""
+    workloads = steady.world.workloads
+    has_pending_pod = bool((steady.world.state.pod_node[workloads.pods(owner)] < 0).any())
+    return has_pending_pod and workloads.spec(owner).kind != "DaemonSet"
 
 
 def _finished(steady: SteadyState, names: Iterable[str]) -> list[str]:
@@ -132,27 +178,31 @@ def _finished(steady: SteadyState, names: Iterable[str]) -> list[str]:
     return [name for name in names if workloads.unfinished_rollout(workloads.owner(name)) is None]
 
 
-def _strategies(spec: WorkloadSpec, desired: int) -> list[tuple[str, Strategy]]:
+def _candidates(spec: WorkloadSpec, desired: int) -> list[_Candidate]:
     """Return other strategies for a workload, the least disruptive first."""
     strategy = spec.strategy
     if spec.kind == "StatefulSet" or strategy.type != "RollingUpdate":
         return []
     surge, unavailable = strategy.limits(spec.kind, desired)
-    options, count = [], max(1, unavailable)
+    candidates = []
     if spec.kind == "Deployment" and unavailable < desired:
-        options.append((f"maxUnavailable: {unavailable + 1}", replace(strategy, max_unavailable=unavailable + 1)))
+        one_more = replace(strategy, max_unavailable=unavailable + 1)
+        candidates.append(_Candidate(f"maxUnavailable: {unavailable + 1}", one_more))
     if surge:
+        count = max(1, unavailable)  # The API server refuses 0 for both limits.
         without_surge = replace(strategy, max_surge=0, max_unavailable=count)
-        options.append((f"maxSurge: 0 and maxUnavailable: {count}", without_surge))
+        candidates.append(_Candidate(f"maxSurge: 0 and maxUnavailable: {count}", without_surge))
     if spec.kind == "Deployment":
-        options.append(("the strategy Recreate, which stops all pods first", replace(strategy, type="Recreate")))
-    return options
+        recreate = replace(strategy, type="Recreate")
+        candidates.append(_Candidate("the strategy Recreate, which stops all pods first", recreate))
+    return candidates
 
 
 def describe_rollouts(table: pd.DataFrame) -> list[str]:
     """Return sentences about the rows of `rollout_table`."""
     rows = [RolloutRow(*values) for values in table.to_numpy().tolist()]
-    unfinished, sentences = [row for row in rows if row.rollout != COMPLETE], []
+    unfinished = [row for row in rows if row.rollout != COMPLETE]
+    sentences = []
     for row in unfinished[:_MAX_NAMED]:
         when = "" if row.is_new else " with or without the change"
         sentences.append(f"The rollout of {row.workload} is {row.rollout}{when}: {row.reason}.")
@@ -162,7 +212,8 @@ def describe_rollouts(table: pd.DataFrame) -> list[str]:
         stuck = sum(row.rollout == STUCK for row in rest)
         sentences.append(f"Of the other rollouts, {stuck:,} are stuck and {len(rest) - stuck:,} held.")
     if done := [row for row in rows if row.rollout == COMPLETE]:
-        name, lowest = done[0].workload, counted(done[0].min_ready, "ready replica")
+        name = done[0].workload
+        lowest = counted(done[0].min_ready, "ready replica")
         if len(done) == 1:
             sentences.append(f"The rollout of {name} replaces all old pods, with as few as {lowest} on the way.")
         else:

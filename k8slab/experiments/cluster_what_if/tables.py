@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -16,35 +16,52 @@ from k8slab.experiments.cluster_what_if.outcomes import BLOCKED, RUNNING, Outcom
 from k8slab.experiments.cluster_what_if.steady_state import SteadyState
 
 
+class WorkloadRow(NamedTuple):
+    """An affected workload. See `ChangeAnswer` for the fields."""
+
+    workload: str
+    running_before: int
+    running_after: int
+    rollout: str = COMPLETE
+    running_old: int = 0
+
+    @property
+    def remaining_share(self) -> float:
+        """The running pods after the change, as a share of those before it."""
+        return self.running_after / self.running_before if self.running_before else 1.0
+
+
 def workload_table(
     outcomes: list[Outcome], before: dict[str, Pod], after: dict[str, Pod], rollouts: pd.DataFrame
 ) -> pd.DataFrame:
     """Return the running pods and the rollout of each affected workload, with the largest loss first."""
-    running = [
-        Counter(pod.workload for pod in pods.values() if pod.status in (RUNNING, BLOCKED)) for pods in (before, after)
-    ]
-    endings = {name: rest for name, *rest in rollouts[["workload", "rollout", "running_old"]].to_numpy().tolist()}
-    names = {*endings, *(item.workload for item in outcomes)} - {""}
-    ordered = sorted(names, key=lambda name: (running[1][name] / running[0][name] if running[0][name] else 1.0, name))
-    rows = [(name, running[0][name], running[1][name], *endings.get(name, (COMPLETE, 0))) for name in ordered]
-    columns = {
-        "workload": object,
-        "running_before": np.int64,
-        "running_after": np.int64,
-        "rollout": object,
-        "running_old": np.int64,
-    }
-    return pd.DataFrame(rows, columns=list(columns)).astype(columns)
+    running_before = _running_pods(before)
+    running_after = _running_pods(after)
+    names = {*rollouts["workload"], *(item.workload for item in outcomes)} - {""}
+    rows = {name: WorkloadRow(name, running_before[name], running_after[name]) for name in names}
+    for name, ending, running_old in rollouts[["workload", "rollout", "running_old"]].to_numpy().tolist():
+        rows[name] = rows[name]._replace(rollout=ending, running_old=running_old)
+    ordered = sorted(rows.values(), key=lambda row: (row.remaining_share, row.workload))
+    counts = dict.fromkeys(("running_before", "running_after", "running_old"), np.int64)
+    return pd.DataFrame(ordered, columns=list(WorkloadRow._fields), dtype=object).astype(counts)
+
+
+def _running_pods(pods: dict[str, Pod]) -> Counter[str]:
+    """Count the pods of each workload that run. A pod that blocks a drain still does."""
+    return Counter(pod.workload for pod in pods.values() if pod.status in (RUNNING, BLOCKED))
 
 
 def node_table(before: SteadyState, after: SteadyState) -> pd.DataFrame:
     """Return each node's status after the change, and its allocatable and requested CPU and memory."""
-    old, new = before.world.state, after.world.state
+    old = before.world.state
+    new = after.world.state
     names = list(new.node_names)
     old_rows = np.array([old.node_row(name) for name in names], dtype=np.int64)
     status = np.array([NODE_STATES[code].value.replace("_", " ") for code in new.node_state.tolist()], dtype=object)
     drained = after.drained[status[after.drained] != "ready"]  # Others have been uncordoned.
-    status[old_rows < 0], status[drained], status[after.lost] = "added", "drained", "lost"
+    status[old_rows < 0] = "added"
+    status[drained] = "drained"
+    status[after.lost] = "lost"
     zones = new.node_label(ZONE)
     columns: dict[str, Any] = {
         "node": np.array(names, dtype=object),

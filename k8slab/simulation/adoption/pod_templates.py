@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Mapping
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
@@ -127,33 +128,39 @@ def _with_additions(
     """Give a template the labels, scheduling constraints and default requests that admission gave to a pod."""
     if earlier is None or earlier.spec.get("runtimeClassName") != template.spec.get("runtimeClassName"):
         return template
-
-    def added(of_pod: Any, of_earlier: Any) -> dict[str, Any]:
-        return {key: value for key, value in (of_pod or {}).items() if key not in (of_earlier or {})}
-
     spec = dict(template.spec.content)
     is_daemon = template.controller is not None and template.controller.kind == "DaemonSet"
     for key in _ADDED_FIELDS:
         is_own = key == "affinity" and is_daemon  # The controller pins each daemon pod to its node.
         if model.spec.get(key) and not (earlier.spec.get(key) or template.spec.get(key) or is_own):
             spec[key] = model.spec.get(key)
-    if selector := added(model.spec.pairs("nodeSelector"), earlier.spec.pairs("nodeSelector")):
+    if selector := _without(model.spec.pairs("nodeSelector") or {}, earlier.spec.pairs("nodeSelector") or {}):
         spec["nodeSelector"] = {**selector, **(template.spec.pairs("nodeSelector") or {})}
     tolerated = {entry.text("key") for pod in (earlier, template) for entry in pod.spec.items("tolerations")}
     tolerations = [entry for entry in model.spec.items("tolerations") if entry.text("key") not in tolerated]
     spec["tolerations"] = [entry.content for entry in (*template.spec.items("tolerations"), *tolerations)]
     if not admission.has_limit_ranges(template.namespace):  # The input may lack the LimitRange.
-        before, after = ({item.text("name"): item for item in pod.spec.items("containers")} for pod in (earlier, model))
-        spec["containers"] = []
-        for container in template.spec.items("containers"):
-            name, resources = container.text("name"), dict(container.inside("resources").content)
-            for kind in ("requests", "limits") if name in before and name in after else ():
-                given = {key for item in (before[name], container) for key in _named_resources(item)}
-                defaults = added(after[name].inside("resources", kind).content, given)
-                resources[kind] = {**container.inside("resources", kind).content, **defaults}
-            spec["containers"].append({**container.content, "resources": resources})
-    labels = added(model.labels, {*earlier.labels, *template.labels, *_PER_POD_LABELS, *HASH_LABELS})
+        spec["containers"] = [_with_defaults(item, model, earlier) for item in template.spec.items("containers")]
+    labels = _without(model.labels, {*earlier.labels, *template.labels, *_PER_POD_LABELS, *HASH_LABELS})
     return templates.with_metadata(replace(template, content={**template.content, "spec": spec}), labels)
+
+
+def _without(values: Mapping[str, Any], keys: Container[str]) -> dict[str, Any]:
+    return {key: value for key, value in values.items() if key not in keys}
+
+
+def _with_defaults(container: Fields, model: ApiObject, earlier: ApiObject) -> dict[str, Any]:
+    """Give a container the requests and limits that it has in an existing pod, and that neither template names."""
+    name = container.text("name")
+    in_earlier = {item.text("name"): item for item in earlier.spec.items("containers")}
+    in_model = {item.text("name"): item for item in model.spec.items("containers")}
+    resources = dict(container.inside("resources").content)
+    if name in in_earlier and name in in_model:
+        named = {*_named_resources(in_earlier[name]), *_named_resources(container)}
+        for kind in ("requests", "limits"):
+            defaults = _without(in_model[name].inside("resources", kind).content, named)
+            resources[kind] = {**container.inside("resources", kind).content, **defaults}
+    return {**container.content, "resources": resources}
 
 
 def _named_resources(container: Fields) -> list[str]:

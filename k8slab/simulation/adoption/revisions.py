@@ -48,7 +48,7 @@ class Revision:
         return min(map(created_at, [self.replica_set] if self.replica_set else self.pods), default="")
 
     def matches(self, template: ApiObject) -> bool:
-        """Return whether the revision may be of this template, judging by its newest pod."""
+        """Return whether the revision may be of this template, as far as its newest pod shows."""
         pod = newest(self.pods)
         return pod is not None and templates.matches_template(pod, template)
 
@@ -95,13 +95,15 @@ class RevisionFinder:
             name = template.labels.get(TEMPLATE_HASH) or item.labels.get(TEMPLATE_HASH, "")
             if name:
                 revision = found.setdefault(name, Revision(name))
-                revision.template, revision.replica_set = template, item
+                revision.template = template
+                revision.replica_set = item
         return sorted(found.values(), key=lambda item: item.created_at)
 
 
 def _current_of_live(live: ApiObject, revisions: list[Revision]) -> Revision | None:
     """Return the revision that has the template of a live controller, or None if it has no pods yet."""
-    template, used = templates.template_pod(live), [item for item in revisions if item.pods or item.size]
+    template = templates.template_pod(live)
+    used = [item for item in revisions if item.pods or item.size]
     if updated := live.status.text("updateRevision"):
         return next((item for item in used if item.name in (updated, "")), None)
     generation = str(live.metadata.inside("annotations").get(DAEMON_GENERATION) or "")

@@ -205,6 +205,7 @@ CLASS = {"kind": "PriorityClass", "metadata": {"name": "high"}, "value": 10}
         (manifest("Deployment", "web", SMALL, "shop", selector={"matchExpressions": []}), "refused-manifest"),
         (manifest("StatefulSet", "db", SMALL, podManagementPolicy="Parallel"), "refused-manifest"),
         (manifest("Job", "once", pod_spec("200m")), "refused-manifest"),
+        (manifest("Job", "once", SMALL, completions=5), "refused-manifest"),
         (autoscaler(name="wbe", minReplicas=30), "no-target"),
     ],
 )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.merging import merged
@@ -34,6 +34,25 @@ _RAY_SUBMITTER: Final = {
     "name": "ray-job-submitter",
     "resources": {"requests": {"cpu": "500m", "memory": "200Mi"}, "limits": {"cpu": "1", "memory": "1Gi"}},
 }
+
+
+class _Role(NamedTuple):
+    """The pods of one template: the item of `pods` that describes them, and the object in which its paths begin."""
+
+    rule: Fields
+    name: str
+    scope: Fields
+
+
+class _Found(NamedTuple):
+    """A field that has a value."""
+
+    parent: Fields
+    key: str
+
+    @property
+    def value(self) -> Any:
+        return self.parent.get(self.key)
 
 
 def _ray(cluster: str, *others: Entry) -> Entry:
@@ -152,76 +171,105 @@ def read_entry(definition: ApiObject) -> Entry:
         definition.metadata.fail("name", definition.name, "KIND.GROUP, such as Rollout.argoproj.io")
     if spec.get("pods") is None:
         spec.fail("pods", None, "a list, which is empty if the kind creates no pods")
-    for fields, keys in ((spec, _ENTRY_KEYS), *((pods, _POD_KEYS) for pods in spec.items("pods"))):
-        for key in fields.content.keys() - set(keys):
-            raise UnknownName("field", str(key), keys, f"In {definition}.")
+    _check_keys(spec, _ENTRY_KEYS)
+    for pods in spec.items("pods"):
+        _check_keys(pods, _POD_KEYS)
     spec.choice("controller", ("Deployment", "Job"), "Deployment")
     for pods in spec.items("pods"):
         pods.required_text("template")
     return spec.content
 
 
+def _check_keys(fields: Fields, known: tuple[str, ...]) -> None:
+    for key in fields.content:
+        if key not in known:
+            raise UnknownName("field", str(key), known, f"In {fields.owner}.")
+
+
 def expand(obj: ApiObject, entry: Entry, report: Report) -> list[dict[str, Any]]:
     """Return a Deployment or Job manifest for each pod template of an object."""
     rules = Fields(ApiObject(WORKLOAD_KIND, {"metadata": {"name": obj.kind}}), entry, "spec")
-    sets = [(pods, name, scope) for pods in rules.items("pods") for name, scope in _scopes(obj, pods)]
-    for scope in {scope.path: scope for scope in (obj.root, *(scope for *_, scope in sets))}.values():
-        for path in rules.texts("notModeled"):
-            if (found := _find(scope, path)) and found[0].get(found[1]) and found[0].get(found[1]) != "default":
-                report.add("unmodeled-field", f"{scope.path}.{path} in {obj.title}".lstrip("."))
+    roles = [role for pods in rules.items("pods") for role in _roles(obj, pods)]
+    _report_unmodeled(obj, rules.texts("notModeled"), roles, report)
     controllers: dict[str, dict[str, Any]] = {}
-    for pods, name, scope in sets:
-        # A default template only accompanies other pods.
-        default = (pods, "defaultTemplate") if controllers and pods.get("defaultTemplate") else None
-        if (found := _find(scope, pods.text("template")) or default) is None:
-            report.add("unexpanded", f"{obj.title} ({name} has no pod template)", bool(pods.text("each")))
+    for role in roles:
+        template = _template(role, follows_others=bool(controllers))
+        if template is None:
+            if role.rule.text("each"):  # A single role is optional, but each item of a list needs a template.
+                report.add("unexpanded", f"{obj.title} ({role.name} has no pod template)")
             continue
-        suspended = _flag(obj.root, rules.text("suspend")) or _flag(scope, pods.text("suspend"))
-        template = _with_sidecar(found[0].inside(found[1]), pods.inside("sidecar"), scope)
-        controller = _controller(obj, rules, name, template, 0 if suspended else _count(scope, pods))
-        if controllers.setdefault(name, controller) is not controller:
-            raise InputError(f"{obj}: two pod templates are named {name!r}; expected unique names")
-    report.add("expanded" if controllers else "unexpanded", obj.title + ("" if controllers else " (no pod template)"))
+        is_suspended = _flag(obj.root, rules.text("suspend")) or _flag(role.scope, role.rule.text("suspend"))
+        count = 0 if is_suspended else _count(role.scope, role.rule)
+        if role.name in controllers:
+            raise InputError(f"{obj}: two pod templates are named {role.name!r}; expected unique names")
+        controllers[role.name] = _controller(obj, rules, role.name, template, count)
+    if controllers:
+        report.add("expanded", obj.title)
+    else:
+        report.add("unexpanded", f"{obj.title} (no pod template)")
     return [item for item in controllers.values() if item["spec"].get("replicas") or item["spec"].get("parallelism")]
 
 
-def _scopes(obj: ApiObject, pods: Fields) -> Iterator[tuple[str, Fields]]:
-    """Yield the name of each set of pods that a rule describes, and the object in which its paths begin."""
-    if not pods.text("each"):
-        yield pods.text("name"), obj.root
-    elif found := _find(obj.root, pods.text("each")):
-        parent, key = found
-        if not isinstance(parent.get(key), list):
-            yield from ((str(name), parent.inside(key, name)) for name in parent.inside(key).content)
-            return
-        for number, item in enumerate(parent.items(key)):
-            yield str(item.get(pods.text("name")) or number), item
+def _report_unmodeled(obj: ApiObject, paths: tuple[str, ...], roles: list[_Role], report: Report) -> None:
+    """Report each of the paths that is set, in the object or in one of its roles."""
+    scopes = {scope.path: scope for scope in (obj.root, *(role.scope for role in roles))}
+    for scope in scopes.values():
+        for path in paths:
+            found = _find(scope, path)
+            if found is not None and found.value and found.value != "default":
+                report.add("unmodeled-field", f"{scope.path}.{path} in {obj.title}".lstrip("."))
 
 
-def _find(scope: Fields, paths: str) -> tuple[Fields, str] | None:
-    """Return the parent and key of the first of some paths, joined by "|", that has a value. Keys may have dots."""
+def _template(role: _Role, *, follows_others: bool) -> Mapping[str, Any] | None:
+    """Return the pod template of a role, or None if it has none. A default template only accompanies other pods."""
+    found = _find(role.scope, role.rule.text("template"))
+    if found is None and follows_others and role.rule.get("defaultTemplate"):
+        found = _Found(role.rule, "defaultTemplate")
+    if found is None:
+        return None
+    return _with_sidecar(found.parent.inside(found.key), role.rule.inside("sidecar"), role.scope)
+
+
+def _roles(obj: ApiObject, rule: Fields) -> Iterator[_Role]:
+    """Yield each set of pods that an item of an entry's `pods` describes."""
+    if not rule.text("each"):
+        yield _Role(rule, rule.text("name"), obj.root)
+    elif (found := _find(obj.root, rule.text("each"))) is None:
+        return
+    elif isinstance(found.value, list):
+        for number, item in enumerate(found.parent.items(found.key)):
+            yield _Role(rule, str(item.get(rule.text("name")) or number), item)
+    else:
+        by_name = found.parent.inside(found.key)
+        for name in by_name.content:
+            yield _Role(rule, str(name), by_name.inside(name))
+
+
+def _find(scope: Fields, paths: str) -> _Found | None:
+    """Return the first of some paths, joined by "|", that has a value. Keys may have dots."""
     for path in paths.split("|"):
         parent: Fields | None = scope
         while parent is not None and path not in parent.content and "." in path:
             key, _, path = path.partition(".")
             parent = parent.child(key)
         if parent is not None and parent.get(path) is not None:
-            return parent, path
+            return _Found(parent, path)
     return None
 
 
 def _flag(scope: Fields, paths: str) -> bool:
     found = _find(scope, paths)
-    return found is not None and found[0].flag(found[1])
+    return found is not None and found.parent.flag(found.key)
 
 
 def _with_sidecar(template: Fields, sidecar: Fields, scope: Fields) -> Mapping[str, Any]:
     """Return a pod template with the container that the operator adds, if it adds one."""
     if not sidecar.content or (sidecar.text("if") and not _flag(scope, sidecar.text("if"))):
         return template.content
-    container, spec = dict(sidecar.inside("container").content), template.inside("spec")
+    container = dict(sidecar.inside("container").content)
+    spec = template.inside("spec")
     if found := _find(scope, sidecar.text("resources")):
-        container["resources"] = found[0].inside(found[1]).content
+        container["resources"] = found.parent.inside(found.key).content
     containers = [*(item.content for item in spec.items("containers")), container]
     return {**template.content, "spec": {**spec.content, "containers": containers}}
 
@@ -230,7 +278,7 @@ def _count(scope: Fields, pods: Fields) -> int:
     def number(key: str, default: int) -> int:
         paths = str(pods.get(key))
         if found := _find(scope, paths):
-            return found[0].integer(found[1], 0, _INT32)
+            return found.parent.integer(found.key, 0, _INT32)
         last = paths.rpartition("|")[2]
         return int(last) if re.fullmatch("[0-9]{1,9}", last) else default
 
@@ -239,7 +287,8 @@ def _count(scope: Fields, pods: Fields) -> int:
 
 
 def _controller(obj: ApiObject, rules: Fields, name: str, template: Entry, count: int) -> dict[str, Any]:
-    kind, label = rules.text("controller") or "Deployment", rules.text("nameLabel")
+    kind = rules.text("controller") or "Deployment"
+    label = rules.text("nameLabel")
     metadata = {
         "name": f"{obj.name}-{name.lower()}" if name else obj.name,
         "namespace": obj.namespace,

@@ -31,7 +31,8 @@ def check_fields(obj: ApiObject, report: Report) -> None:
     Of the numerous objects that an API server has validated, only the top level of the spec is checked, and the
     notice does not name each.
     """
-    content, title = obj.content, None
+    content = obj.content
+    title = None
     if obj.kind in _NUMEROUS and obj.has_uid and (obj.kind != "Pod" or obj.spec.get("nodeName")):
         if _NUMEROUS[obj.kind].issuperset(obj.spec.content):
             return

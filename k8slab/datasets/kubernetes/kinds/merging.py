@@ -52,20 +52,22 @@ def merge_manifest(live: ApiObject, manifest: ApiObject, report: Report) -> Mapp
         return {**merged(live.content, manifest.content, last), "status": live.status.content}
     if live.kind == "Pod" or not live.spec.content:
         return manifest.content
-    if last is None:
-        spec = _replaced_spec(live, manifest, report)
-    else:
-        spec = merged(live.spec.content, manifest.spec.content, last.get("spec"))
-        digests = manifest.spec.inside("template", "metadata", "annotations").get(TEMPLATE_DIGESTS)
-        if manifest.spec.get("template") and live.spec.inside("template", "metadata", "annotations").content:
-            # The digests of a pruned live template do not describe the new one.
-            spec = merged(spec, {"template": {"metadata": {"annotations": {TEMPLATE_DIGESTS: digests}}}})
-        if live.kind == "PodDisruptionBudget" and manifest.spec.get("selector") is not None:
-            spec["selector"] = manifest.spec.get("selector")  # The patch strategy of this field is "replace".
-        if live.spec.get("replicas") is not None and spec.get("replicas") is None and "template" in spec:
-            spec["replicas"] = 1
-            report.add("reset-replicas", f"{manifest.title} (now {live.spec.get('replicas')})")
+    spec = _replaced_spec(live, manifest, report) if last is None else _merged_spec(live, manifest, last, report)
     return {**manifest.content, "spec": spec}
+
+
+def _merged_spec(live: ApiObject, manifest: ApiObject, last: Mapping[str, Any], report: Report) -> Mapping[str, Any]:
+    spec: dict[str, Any] = merged(live.spec.content, manifest.spec.content, last.get("spec"))
+    if manifest.spec.get("template") and live.spec.inside("template", "metadata", "annotations").content:
+        # The digests of a pruned live template do not describe the new one.
+        digests = manifest.spec.inside("template", "metadata", "annotations").get(TEMPLATE_DIGESTS)
+        spec = merged(spec, {"template": {"metadata": {"annotations": {TEMPLATE_DIGESTS: digests}}}})
+    if live.kind == "PodDisruptionBudget" and manifest.spec.get("selector") is not None:
+        spec["selector"] = manifest.spec.get("selector")  # The patch strategy of this field is "replace".
+    if live.spec.get("replicas") is not None and spec.get("replicas") is None and "template" in spec:
+        spec["replicas"] = 1  # kubectl removes the field, and the API server fills in its default.
+        report.add("reset-replicas", f"{manifest.title} (now {live.spec.get('replicas')})")
+    return spec
 
 
 def merged(live: Any, manifest: Any, last: Any = None, field: str = "") -> Any:
@@ -75,22 +77,30 @@ def merged(live: Any, manifest: Any, last: Any = None, field: str = "") -> Any:
     {'a': 4, 'c': 3}
     """
     if is_object(live) and is_object(manifest):
-        last = last if is_object(last) else {}
-        keys = manifest if field in _UNIONS and manifest.keys() - live.keys() else {**live, **manifest}
-        if field == "strategy" and manifest.get("type") == "Recreate":
-            keys = manifest
-        values = {
-            key: merged(live.get(key), manifest[key], last.get(key), key) if key in manifest else live[key]
-            for key in keys
-            if key in manifest or key not in last
-        }
-        return {key: value for key, value in values.items() if value is not None}
-    old, new = _by_merge_key(live, field), _by_merge_key(manifest, field)
+        return _merged_object(live, manifest, last if is_object(last) else {}, field)
+    old = _by_merge_key(live, field)
+    new = _by_merge_key(manifest, field)
     if old is None or new is None:
         return manifest
     earlier = _by_merge_key(last, field) or {}
     kept = [item for key, item in old.items() if key not in new and key not in earlier]
     return [*(merged(old.get(key), item, earlier.get(key), field) for key, item in new.items()), *kept]
+
+
+def _merged_object(
+    live: Mapping[str, Any], manifest: Mapping[str, Any], last: Mapping[str, Any], field: str
+) -> dict[str, Any]:
+    names_other_member = field in _UNIONS and bool(manifest.keys() - live.keys())
+    # The API server refuses the strategy Recreate together with the limits of a rolling update.
+    is_recreate = field == "strategy" and manifest.get("type") == "Recreate"
+    keys = manifest if names_other_member or is_recreate else {**live, **manifest}
+    values = {}
+    for key in keys:
+        if key in manifest:
+            values[key] = merged(live.get(key), manifest[key], last.get(key), key)
+        elif key not in last:
+            values[key] = live[key]
+    return {key: value for key, value in values.items() if value is not None}  # null removes a field.
 
 
 def as_manifest(content: Mapping[str, Any]) -> dict[str, Any]:
@@ -136,7 +146,8 @@ def _replaced_spec(live: ApiObject, manifest: ApiObject, report: Report) -> Mapp
     spec = {**manifest.spec.content, **{key: live.spec.get(key) for key in kept if key in live.spec.content}}
     if "template" in kept:
         return spec
-    old, new = (obj.spec.inside("template", "spec") for obj in (live, manifest))
+    old = live.spec.inside("template", "spec")
+    new = manifest.spec.inside("template", "spec")
     for key in _CONSTRAINTS:
         if old.get(key) and key not in new.content:
             report.add("removed-field", f"{key} of {manifest.title}")

@@ -58,15 +58,10 @@ def canonical(value: Any, field: str = "spec") -> Any:
     for key, child in value.items():
         form = canonical(child, key)
         default = _pull_policy(value) if key == "imagePullPolicy" else _DEFAULTS_BY_PARENT.get((field, key))
+        is_unset = form in (None, "", [], {}, default, _DEFAULTS.get(key))
         # An empty selector selects everything, and a missing one nothing.
-        if (form == {} and key in ("labelSelector", "namespaceSelector")) or form not in (
-            None,
-            "",
-            [],
-            {},
-            default,
-            _DEFAULTS.get(key),
-        ):
+        is_empty_selector = form == {} and key in ("labelSelector", "namespaceSelector")
+        if is_empty_selector or not is_unset:
             fields["serviceAccountName" if key == "serviceAccount" else str(key)] = form
     return fields
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from k8slab.datasets.kubernetes.claims.checks import report_missing_objects
 from k8slab.datasets.kubernetes.claims.objects import claim_objects
@@ -27,27 +27,25 @@ _IMMUTABLE: Final = {
     "StatefulSet": {"serviceName": "", "podManagementPolicy": "OrderedReady"},
     "Job": {"completionMode": "NonIndexed"},
 }
-# The fields by which a pod names something of the cluster, with the names that always exist.
-_REFERENCES: Final = {
-    "priorityClassName": ("PriorityClass", SYSTEM_CLASSES),
-    "runtimeClassName": ("RuntimeClass", ()),
-    "schedulerName": ("scheduler", (DEFAULT_SCHEDULER,)),
-}
+
+
+class _Reference(NamedTuple):
+    """A field by which a pod names something of the cluster, and the names that always exist."""
+
+    field: str
+    kind: str
+    built_in: Collection[str]
 
 
 def check_new_pods(pods: list[ApiObject], before: Dump, after: Dump, schedulers: Collection[str]) -> None:
     """Report what rules out an evaluation of applied pods and templates. `schedulers` are those of the policy."""
-    report, running = after.report, [pod for pod in before.of("Pod") if node_of(pod)]
-    for key, (kind, built_in) in _REFERENCES.items():
-        in_use = {pod.spec.text(key) for pod in running}
-        for pod in pods:
-            name = pod.spec.text(key)
-            if not name or name in built_in or after.get(kind, name) or (kind == "scheduler" and name in schedulers):
-                continue
-            # Only a workload's own pods show the overhead and the node selector of a RuntimeClass.
-            is_new = (pod.controller or pod).previous is None
-            if name not in in_use or (kind == "RuntimeClass" and is_new):
-                report.add("absent-reference", f"{pod.title} ({kind} {name})")
+    report = after.report
+    for reference in (
+        _Reference("priorityClassName", "PriorityClass", SYSTEM_CLASSES),
+        _Reference("runtimeClassName", "RuntimeClass", ()),
+        _Reference("schedulerName", "scheduler", (DEFAULT_SCHEDULER, *schedulers)),
+    ):
+        _check_reference(reference, pods, before, after)
     for pod in pods:
         if pod.controller is None and node_of(pod):  # The kubelet may reject it.
             report.add("unmodeled-field", f"spec.nodeName in {pod.title}")
@@ -57,6 +55,19 @@ def check_new_pods(pods: list[ApiObject], before: Dump, after: Dump, schedulers:
     # The claims of a StatefulSet's pod have its ordinal in their names.
     if claiming := [with_metadata(pod, {}, name=f"{pod.name}-0") for pod in pods if pod_claims(pod)]:
         report_missing_objects(claiming, claim_objects(after), report)
+
+
+def _check_reference(reference: _Reference, pods: list[ApiObject], before: Dump, after: Dump) -> None:
+    # A name that a running pod uses exists, even if the dump lacks its object.
+    in_use = {pod.spec.text(reference.field) for pod in before.of("Pod") if node_of(pod)}
+    for pod in pods:
+        name = pod.spec.text(reference.field)
+        if not name or name in reference.built_in or after.get(reference.kind, name):
+            continue
+        # Only a workload's own pods show the overhead and the node selector of a RuntimeClass.
+        is_new = (pod.controller or pod).previous is None
+        if name not in in_use or (reference.kind == "RuntimeClass" and is_new):
+            after.report.add("absent-reference", f"{pod.title} ({reference.kind} {name})")
 
 
 def refusal(obj: ApiObject) -> str:
@@ -69,9 +80,9 @@ def refusal(obj: ApiObject) -> str:
         return "its selector does not match the labels of its template"
     pod = obj.spec.inside("template", "spec")
     for container in (*pod.items("initContainers"), *pod.items("containers")):
-        requests, limits = map(container.inside("resources").quantities, ("requests", "limits"))
-        for resource in exceeded(requests, limits):
-            return f"the {resource} request of container {container.text('name')} exceeds its limit"
+        resources = container.inside("resources")
+        if too_large := list(exceeded(resources.quantities("requests"), resources.quantities("limits"))):
+            return f"the {too_large[0]} request of container {container.text('name')} exceeds its limit"
     changed = [] if obj.previous is None else list(_changed_immutable_fields(obj.previous, obj))
     return f"{joined(changed)} cannot be changed" if changed else ""
 
@@ -88,10 +99,13 @@ def _changed_immutable_fields(old: ApiObject, new: ApiObject) -> Iterator[str]:
         yield "spec.selector"
     if new.kind == "StatefulSet" and _claim_sizes(old) != _claim_sizes(new):
         yield "spec.volumeClaimTemplates"
+    is_fixed_job = new.kind == "Job" and new.spec.text("completionMode") != "Indexed"  # An indexed Job is elastic.
+    if is_fixed_job and new.spec.get("completions") not in (None, old.spec.get("completions") or 1):
+        yield "spec.completions"
     if new.kind == "Job" and not old.spec.flag("suspend"):
         # The API server adds labels to the template of a Job.
-        pods = template_pod(old), template_pod(new)
-        if not same_template(*(with_metadata(pod, pods[0].labels) for pod in pods)):
+        stored = template_pod(old)
+        if not same_template(with_metadata(template_pod(new), stored.labels), stored):
             yield "spec.template"
 
 
