@@ -110,6 +110,7 @@ def what_if_command(
     Prints which pods move, and which stay Pending and why. The scheduler,
     the workload controllers, disruption budgets, quotas and volumes are
     simulated; autoscalers do not act. The real cluster is not contacted.
+    Any other part of a change that may affect pods is named as unevaluated.
 
     All questions except --removable-nodes can be combined.
 
@@ -177,7 +178,9 @@ def what_if_command(
 
 
 def _split(values: list[str] | None) -> list[str]:
-    return [name.strip() for value in values or () for name in value.split(",")]
+    if values is None:
+        return []
+    return [name.strip() for value in values for name in value.split(",")]
 
 
 def _taints(values: list[str]) -> dict[str, list[str]]:

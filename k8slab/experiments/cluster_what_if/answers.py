@@ -40,6 +40,17 @@ _PREDICATES: Final = {
 }
 
 
+def _describe_outcomes(pods: pd.DataFrame) -> list[str]:
+    """Return a sentence with the number of pods of each outcome, the most important first."""
+    counts = pods["outcome"].value_counts()
+    sentences = []
+    for outcome in outcomes.OUTCOMES:
+        if count := int(counts.get(outcome, 0)):
+            singular, plural = _PREDICATES[outcome]
+            sentences.append(f"{counted(count, 'pod')} {singular if count == 1 else plural}.")
+    return sentences
+
+
 @dataclass(frozen=True, eq=False, repr=False)
 class Answer(ABC):
     """What all answers have in common.
@@ -95,9 +106,17 @@ class Answer(ABC):
             table.
         """
         tables = {name: json.loads(frame.to_json(orient="records")) for name, frame in self.tables.items()}
-        head = {"version": FORMAT_VERSION, "question": self.question, "ok": self.ok, "answer": self.text}
-        notices = {"unevaluated": [*map(str, self.unevaluated)], "notices": [*map(str, self.notices)]}
-        return {**head, "summary": self.summary, **tables, **notices, "inputs": self.inputs}
+        return {
+            "version": FORMAT_VERSION,
+            "question": self.question,
+            "ok": self.ok,
+            "answer": self.text,
+            "summary": self.summary,
+            **tables,
+            "unevaluated": [notice.message for notice in self.unevaluated],
+            "notices": [notice.message for notice in self.notices],
+            "inputs": self.inputs,
+        }
 
     def to_html(self, path: str | Path) -> Path:
         """Write the report as a self-contained HTML file.
@@ -142,7 +161,7 @@ class ChangeAnswer(Answer):
     ----------
     pods : pandas.DataFrame
         One row per affected or pending pod: pod, workload, outcome, from_node, to_node, replacement and reason.
-        docs/guides/what-if.md explains the outcomes.
+        docs/reference/what-if.md explains the outcomes.
     workloads : pandas.DataFrame
         One row per affected workload: workload, running_before, running_after, rollout ("complete", "held" or
         "stuck"), and running_old, the running pods that have an earlier template.
@@ -200,10 +219,13 @@ class ChangeAnswer(Answer):
     @property
     def summary(self) -> dict[str, Any]:
         counts = self.pods["outcome"].value_counts()
-        by_outcome = {name.replace(" ", "_"): int(counts.get(name, 0)) for name in outcomes.OUTCOMES}
-        stop = {"stopped_at": self.stopped_at} if self.stopped_at else {}
-        stuck = {"stuck_rollouts": len(self.stuck)} if len(self.rollouts) else {}
-        return {**by_outcome, "settled_s": self.settled_s, **stop, **stuck}
+        summary: dict[str, Any] = {name.replace(" ", "_"): int(counts.get(name, 0)) for name in outcomes.OUTCOMES}
+        summary["settled_s"] = self.settled_s
+        if self.stopped_at:
+            summary["stopped_at"] = self.stopped_at
+        if len(self.rollouts):
+            summary["stuck_rollouts"] = len(self.stuck)
+        return summary
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
@@ -212,12 +234,7 @@ class ChangeAnswer(Answer):
 
     @property
     def text(self) -> str:
-        counts = self.pods["outcome"].value_counts()
-        sentences = [
-            f"{counted(int(counts[name]), 'pod')} {_PREDICATES[name][int(counts[name] > 1)]}."
-            for name in outcomes.OUTCOMES
-            if name in counts
-        ]
+        sentences = _describe_outcomes(self.pods)
         rollouts = describe_rollouts(self.rollouts)
         sentences = [*rollouts, *sentences] if len(self.stuck) else [*sentences, *rollouts]
         if self.ok:

@@ -170,7 +170,8 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     obj = ApiObject(item.kind, item.content, origin=origin)
     namespace = obj.metadata.get("namespace") or namespace
     # The edited output of `kubectl get` is a manifest too. For other kinds, the status describes the object.
-    is_workload = item.kind in CONTROLLER_KINDS or item.kind not in API_VERSIONS
+    is_new_pod = item.kind == "Pod" and not dump.get("Pod", f"{namespace}/{obj.metadata.get('name')}")
+    is_workload = item.kind in CONTROLLER_KINDS or item.kind not in API_VERSIONS or is_new_pod
     content = as_manifest(item.content) if is_workload else dict(item.content)
     content["metadata"] = {**(content.get("metadata") or {}), "namespace": namespace}
     check_manifest(item, replace(obj, content=content), dump.report)

@@ -23,6 +23,7 @@ QUEUE_KEYS = [
     "runai/queue",
     "scheduling.volcano.sh/queue-name",
     "volcano.sh/queue-name",
+    "scheduling.k8s.io/group-name",
     "yunikorn.apache.org/queue",
     "quota.scheduling.koordinator.sh/name",
     "scheduler.example.com/queue",

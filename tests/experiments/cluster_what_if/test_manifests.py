@@ -10,7 +10,7 @@ import pytest
 import k8slab
 from k8slab.datasets.kubernetes.pruning import redact
 from k8slab.errors import InputError, InputWarning
-from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec, quota, running
+from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, quota, running
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
@@ -60,6 +60,11 @@ def test_omitted_replicas_are_reset_only_if_the_last_manifest_set_them(stored, l
 def test_edited_output_of_kubectl_get_is_applied():
     edited = {**WEB[0], "spec": {**WEB[0]["spec"], "replicas": 2}, "status": {"replicas": 3}}
     assert what_if(*WEB).apply(edited).summary["deleted"] == 1
+
+
+def test_copy_of_a_finished_pod_is_a_new_pod():
+    copied = {**live_pod("copy", None, pod_spec("9")), "status": {"phase": "Succeeded"}}
+    assert what_if().apply(copied).summary["pending"] == 1
 
 
 @pytest.mark.long

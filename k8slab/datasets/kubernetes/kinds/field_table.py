@@ -33,7 +33,7 @@ class Field(NamedTuple):
 Schema: TypeAlias = dict[str, Field]
 
 
-def _fields(
+def classify(
     modeled: str = "",
     /,
     *,
@@ -44,95 +44,92 @@ def _fields(
 ) -> Schema:
     """Classify fields. `not_modeled` may map names to their defaults, and `nested` holds modeled objects."""
     defaults = dict.fromkeys(not_modeled.split()) if isinstance(not_modeled, str) else not_modeled
-    groups = (Use.MODELED, modeled), (Use.IRRELEVANT, irrelevant), (Use.REPORTED, reported)
     return {
-        **{name: Field(use) for use, names in groups for name in names.split()},
+        **dict.fromkeys(modeled.split(), Field(Use.MODELED)),
+        **dict.fromkeys(irrelevant.split(), Field(Use.IRRELEVANT)),
+        **dict.fromkeys(reported.split(), Field(Use.REPORTED)),
         **{name: Field(Use.NOT_MODELED, default=default) for name, default in defaults.items()},
         **{name: Field(Use.MODELED, fields) for name, fields in nested.items()},
     }
 
 
-# For the tables of other modules.
-classify: Final = _fields
-
-
 def _object(spec: Schema, status: Schema | None = None) -> Schema:
-    return _fields("apiVersion kind", metadata=_METADATA, spec=spec, status=status)
+    return classify("apiVersion kind", metadata=_METADATA, spec=spec, status=status)
 
 
 def _without_spec(fields: Schema) -> Schema:
-    return _fields("apiVersion kind", metadata=_METADATA) | fields
+    return classify("apiVersion kind", metadata=_METADATA) | fields
 
 
 def _controller(fields: Schema, selector: Schema | None) -> Schema:
-    return _object(fields | _fields(selector=selector, template=_fields(metadata=_METADATA, spec=POD_SPEC)))
+    return _object(fields | classify(selector=selector, template=classify(metadata=_METADATA, spec=POD_SPEC)))
 
 
 def _affinity(required: Schema, preferred: Schema) -> Schema:
-    return _fields(
+    return classify(
         requiredDuringSchedulingIgnoredDuringExecution=required,
         preferredDuringSchedulingIgnoredDuringExecution=preferred,
     )
 
 
 def _strategy(rolling_update: Schema) -> Schema:
-    return _fields("type", rollingUpdate=rolling_update)
+    return classify("type", rollingUpdate=rolling_update)
 
 
-_METADATA: Final = _fields(
+_METADATA: Final = classify(
     "name generateName namespace labels annotations uid resourceVersion creationTimestamp deletionTimestamp",
     irrelevant="generation selfLink deletionGracePeriodSeconds finalizers managedFields",
-    ownerReferences=_fields("apiVersion kind name controller", irrelevant="uid blockOwnerDeletion"),
+    ownerReferences=classify("apiVersion kind name controller", irrelevant="uid blockOwnerDeletion"),
 )
 # Other resource names are valid too. These serve to correct misspellings.
-AMOUNTS: Final = _fields("cpu memory pods storage ephemeral-storage nvidia.com/gpu")
-_RULE: Final = _fields("key operator values")
-_SELECTOR: Final = _fields("matchLabels", matchExpressions=_RULE)
-_NODE_TERM: Final = _fields(matchExpressions=_RULE, matchFields=_RULE)
-_NODE_SELECTOR: Final = _fields(nodeSelectorTerms=_NODE_TERM)
-_TOLERATION: Final = _fields("key operator value effect tolerationSeconds")
-_TAINT: Final = _fields("key value effect", irrelevant="timeAdded")
+AMOUNTS: Final = classify("cpu memory pods storage ephemeral-storage nvidia.com/gpu")
+_RULE: Final = classify("key operator values")
+_SELECTOR: Final = classify("matchLabels", matchExpressions=_RULE)
+_NODE_TERM: Final = classify(matchExpressions=_RULE, matchFields=_RULE)
+_NODE_SELECTOR: Final = classify(nodeSelectorTerms=_NODE_TERM)
+_TOLERATION: Final = classify("key operator value effect tolerationSeconds")
+_TAINT: Final = classify("key value effect", irrelevant="timeAdded")
 
 # -- Volumes -----------------------------------------------------------------------------------------------------------
 
-_CLAIM_SPEC: Final = _fields(
+_CLAIM_SPEC: Final = classify(
     "accessModes storageClassName volumeMode volumeName volumeAttributesClassName",
     irrelevant="dataSource dataSourceRef",
-    resources=_fields("requests", irrelevant="limits"),
+    resources=classify("requests", irrelevant="limits"),
     selector=_SELECTOR,
 )
 _SHARED_FILE_SYSTEMS: Final = "azureFile cephfs flexVolume flocker glusterfs nfs quobyte"
 # In-tree disks, whose attach limits are not counted.
 _OTHER_DISKS: Final = "fc photonPersistentDisk portworxVolume scaleIO storageos vsphereVolume"
-_DISKS: Final = _fields(
-    awsElasticBlockStore=_fields("volumeID readOnly", irrelevant="fsType partition"),
-    gcePersistentDisk=_fields("pdName readOnly", irrelevant="fsType partition"),
+_DISKS: Final = classify(
+    awsElasticBlockStore=classify("volumeID readOnly", irrelevant="fsType partition"),
+    gcePersistentDisk=classify("pdName readOnly", irrelevant="fsType partition"),
 )
-_VOLUME: Final = _DISKS | _fields(
+_VOLUME: Final = _DISKS | classify(
     "name",
-    image=_fields("reference", irrelevant="pullPolicy"),
+    image=classify("reference", irrelevant="pullPolicy"),
     irrelevant=f"configMap csi downwardAPI gitRepo projected secret {_SHARED_FILE_SYSTEMS}",
     not_modeled=f"azureDisk cinder {_OTHER_DISKS}",
-    emptyDir=_fields("medium", irrelevant="sizeLimit"),
-    hostPath=_fields(irrelevant="path type"),
-    persistentVolumeClaim=_fields("claimName", irrelevant="readOnly"),
-    ephemeral=_fields(volumeClaimTemplate=_fields(metadata=_METADATA, spec=_CLAIM_SPEC)),
-    rbd=_fields("monitors pool image readOnly", irrelevant="fsType keyring secretRef user"),
-    iscsi=_fields(
+    emptyDir=classify("medium", irrelevant="sizeLimit"),
+    hostPath=classify(irrelevant="path type"),
+    persistentVolumeClaim=classify("claimName", irrelevant="readOnly"),
+    ephemeral=classify(volumeClaimTemplate=classify(metadata=_METADATA, spec=_CLAIM_SPEC)),
+    rbd=classify("monitors pool image readOnly", irrelevant="fsType keyring secretRef user"),
+    iscsi=classify(
         "iqn readOnly",
         irrelevant="chapAuthDiscovery chapAuthSession fsType initiatorName iscsiInterface lun portals secretRef "
         "targetPortal",
     ),
 )
-_PERSISTENT_VOLUME: Final = _DISKS | _fields(
+_PERSISTENT_VOLUME: Final = _DISKS | classify(
     "accessModes capacity storageClassName volumeMode volumeAttributesClassName",
     irrelevant=f"hostPath iscsi local mountOptions persistentVolumeReclaimPolicy rbd {_SHARED_FILE_SYSTEMS}",
     not_modeled=_OTHER_DISKS,
-    azureDisk=_fields("diskURI", irrelevant="cachingMode diskName fsType kind readOnly"),
-    cinder=_fields("volumeID", irrelevant="fsType readOnly secretRef"),
-    claimRef=_fields("name namespace uid", irrelevant="apiVersion fieldPath kind resourceVersion"),
-    nodeAffinity=_fields(required=_NODE_SELECTOR),
-    csi=_fields(
+    azureDisk=classify("diskURI", irrelevant="cachingMode diskName fsType kind readOnly"),
+    cinder=classify("volumeID", irrelevant="fsType readOnly secretRef"),
+    claimRef=classify("name namespace uid", irrelevant="apiVersion fieldPath kind resourceVersion"),
+    nodeAffinity=classify(required=_NODE_SELECTOR),
+    csi=classify(
         "driver volumeHandle",
         irrelevant="controllerExpandSecretRef controllerPublishSecretRef fsType nodeExpandSecretRef "
         "nodePublishSecretRef nodeStageSecretRef readOnly volumeAttributes",
@@ -141,22 +138,22 @@ _PERSISTENT_VOLUME: Final = _DISKS | _fields(
 
 # -- Pods --------------------------------------------------------------------------------------------------------------
 
-RESOURCES: Final = _fields(irrelevant="claims", requests=AMOUNTS, limits=AMOUNTS)
-_POD_TERM: Final = _fields(
+RESOURCES: Final = classify(irrelevant="claims", requests=AMOUNTS, limits=AMOUNTS)
+_POD_TERM: Final = classify(
     "topologyKey namespaces matchLabelKeys mismatchLabelKeys", labelSelector=_SELECTOR, namespaceSelector=_SELECTOR
 )
-_POD_AFFINITY: Final = _affinity(_POD_TERM, _fields("weight", podAffinityTerm=_POD_TERM))
-_CLAIM_SOURCE: Final = _fields("resourceClaimName resourceClaimTemplateName")
-CONTAINER: Final = _fields(
+_POD_AFFINITY: Final = _affinity(_POD_TERM, classify("weight", podAffinityTerm=_POD_TERM))
+_CLAIM_SOURCE: Final = classify("resourceClaimName resourceClaimTemplateName")
+CONTAINER: Final = classify(
     "name image restartPolicy",
-    restartPolicyRules=_fields("action", irrelevant="exitCodes"),
+    restartPolicyRules=classify("action", irrelevant="exitCodes"),
     irrelevant="command args workingDir envFrom env resizePolicy volumeMounts volumeDevices "
     "livenessProbe readinessProbe startupProbe lifecycle terminationMessagePath terminationMessagePolicy "
     "imagePullPolicy securityContext stdin stdinOnce tty",
     resources=RESOURCES,
-    ports=_fields("hostPort containerPort protocol hostIP", irrelevant="name"),
+    ports=classify("hostPort containerPort protocol hostIP", irrelevant="name"),
 )
-POD_SPEC: Final = _fields(
+POD_SPEC: Final = classify(
     "nodeSelector nodeName hostNetwork schedulerName priorityClassName priority runtimeClassName preemptionPolicy "
     "hostUsers schedulingGroup workloadRef",
     irrelevant="ephemeralContainers restartPolicy terminationGracePeriodSeconds dnsPolicy serviceAccountName "
@@ -170,14 +167,14 @@ POD_SPEC: Final = _fields(
     overhead=AMOUNTS,
     tolerations=_TOLERATION,
     volumes=_VOLUME,
-    schedulingGates=_fields("name"),
-    resourceClaims=_CLAIM_SOURCE | _fields("name", source=_CLAIM_SOURCE),
-    affinity=_fields(
-        nodeAffinity=_affinity(_NODE_SELECTOR, _fields("weight", preference=_NODE_TERM)),
+    schedulingGates=classify("name"),
+    resourceClaims=_CLAIM_SOURCE | classify("name", source=_CLAIM_SOURCE),
+    affinity=classify(
+        nodeAffinity=_affinity(_NODE_SELECTOR, classify("weight", preference=_NODE_TERM)),
         podAffinity=_POD_AFFINITY,
         podAntiAffinity=_POD_AFFINITY,
     ),
-    topologySpreadConstraints=_fields(
+    topologySpreadConstraints=classify(
         "maxSkew topologyKey whenUnsatisfiable minDomains nodeAffinityPolicy nodeTaintsPolicy matchLabelKeys",
         labelSelector=_SELECTOR,
     ),
@@ -185,24 +182,24 @@ POD_SPEC: Final = _fields(
 
 # -- Devices -----------------------------------------------------------------------------------------------------------
 
-_DEVICE_SELECTOR: Final = _fields(cel=_fields("expression"))
-_DEVICE_REQUEST: Final = _fields(
+_DEVICE_SELECTOR: Final = classify(cel=classify("expression"))
+_DEVICE_REQUEST: Final = classify(
     "name adminAccess allocationMode count deviceClassName",
-    capacity=_fields("requests"),
+    capacity=classify("requests"),
     selectors=_DEVICE_SELECTOR,
     tolerations=_TOLERATION,
 )
-_DEVICE_CLAIM: Final = _fields(
-    devices=_fields(
+_DEVICE_CLAIM: Final = classify(
+    devices=classify(
         irrelevant="config",
-        constraints=_fields("matchAttribute distinctAttribute requests"),
-        requests=_DEVICE_REQUEST | _fields(exactly=_DEVICE_REQUEST, firstAvailable=_DEVICE_REQUEST),
+        constraints=classify("matchAttribute distinctAttribute requests"),
+        requests=_DEVICE_REQUEST | classify(exactly=_DEVICE_REQUEST, firstAvailable=_DEVICE_REQUEST),
     )
 )
-_DEVICE: Final = _fields(
+_DEVICE: Final = classify(
     "name allNodes nodeName allowMultipleAllocations attributes capacity",
     not_modeled="bindingConditions bindingFailureConditions bindsToNode",
-    consumesCounters=_fields("counterSet counters"),
+    consumesCounters=classify("counterSet counters"),
     nodeSelector=_NODE_SELECTOR,
     taints=_TAINT,
 )
@@ -210,96 +207,97 @@ _DEVICE: Final = _fields(
 # -- CronJobs ----------------------------------------------------------------------------------------------------------
 
 # What-if evaluates one run. The spec of that Job is checked like any other.
-CRON_JOB_SPEC: Final = _fields(
+CRON_JOB_SPEC: Final = classify(
     "suspend",
     irrelevant="schedule timeZone concurrencyPolicy startingDeadlineSeconds successfulJobsHistoryLimit "
     "failedJobsHistoryLimit",
-    jobTemplate=_fields("spec", metadata=_METADATA),
+    jobTemplate=classify("spec", metadata=_METADATA),
 )
 
 # -- Autoscalers -------------------------------------------------------------------------------------------------------
 
-_REFERENCE: Final = _fields("kind name", irrelevant="apiVersion")
-_METRIC: Final = _fields(
+_REFERENCE: Final = classify("kind name", irrelevant="apiVersion")
+_METRIC: Final = classify(
     "name metricName metricSelector selector averageValue targetValue targetAverageValue targetAverageUtilization",
     reported="container",
     describedObject=_REFERENCE,
-    metric=_fields("name", selector=_SELECTOR),
-    target=_fields("type value averageValue averageUtilization") | _REFERENCE,
+    metric=classify("name", selector=_SELECTOR),
+    target=classify("type value averageValue averageUtilization") | _REFERENCE,
 )
-_SCALING_RULES: Final = _fields(
-    "selectPolicy stabilizationWindowSeconds tolerance", policies=_fields("periodSeconds type value")
+_SCALING_RULES: Final = classify(
+    "selectPolicy stabilizationWindowSeconds tolerance", policies=classify("periodSeconds type value")
 )
 # What shapes the recommendation is irrelevant, because the recommendation is read from the status.
-_VERTICAL_AUTOSCALER: Final = _fields(
+_VERTICAL_AUTOSCALER: Final = classify(
     irrelevant="recommenders",
     not_modeled="startupBoost",
     targetRef=_REFERENCE,
-    updatePolicy=_fields("updateMode", irrelevant="minReplicas evictionRequirements evictAfterOOMSeconds"),
-    resourcePolicy=_fields(
-        containerPolicies=_fields(
+    updatePolicy=classify("updateMode", irrelevant="minReplicas evictionRequirements evictAfterOOMSeconds"),
+    resourcePolicy=classify(
+        containerPolicies=classify(
             "containerName mode controlledResources controlledValues minAllowed maxAllowed",
             irrelevant="oomBumpUpRatio oomMinBumpUp memoryAggregationIntervalSeconds memoryAggregationIntervalCount",
             not_modeled="startupBoost",
         )
     ),
 )
-_NODE_POOL: Final = _fields(
+_NODE_POOL: Final = classify(
     "limits weight replicas",
-    disruption=_fields(
-        "consolidationPolicy consolidateAfter expireAfter", budgets=_fields("nodes reasons schedule duration")
+    disruption=classify(
+        "consolidationPolicy consolidateAfter expireAfter", budgets=classify("nodes reasons schedule duration")
     ),
-    template=_fields(
+    template=classify(
         metadata=_METADATA,
-        spec=_fields(
+        spec=classify(
             "expireAfter terminationGracePeriod",
             irrelevant="nodeClassRef",
             not_modeled="kubelet",
             reported="startupTaints",
             taints=_TAINT,
-            requirements=_RULE | _fields(reported="minValues"),
+            requirements=_RULE | classify(reported="minValues"),
         ),
     ),
 )
 
 # -- Kueue -------------------------------------------------------------------------------------------------------------
 
-_QUOTA: Final = _fields("name nominalQuota borrowingLimit lendingLimit")
-_QUOTAS: Final = _fields(
-    resourceGroups=_fields("coveredResources", flavors=_fields("name", resources=_QUOTA)), fairSharing=_fields("weight")
+_QUOTA: Final = classify("name nominalQuota borrowingLimit lendingLimit")
+_QUOTAS: Final = classify(
+    resourceGroups=classify("coveredResources", flavors=classify("name", resources=_QUOTA)),
+    fairSharing=classify("weight"),
 )
-_CLUSTER_QUEUE: Final = _QUOTAS | _fields(
+_CLUSTER_QUEUE: Final = _QUOTAS | classify(
     "cohort cohortName queueingStrategy stopPolicy",
     not_modeled=dict.fromkeys(("admissionChecks", "admissionChecksStrategy", "concurrentAdmissionPolicy"))
     | {"admissionScope": {"admissionMode": "NoAdmissionFairSharing"}},
     namespaceSelector=_SELECTOR,
-    flavorFungibility=_fields("whenCanBorrow whenCanPreempt preference"),
-    preemption=_fields(
-        "withinClusterQueue reclaimWithinCohort", borrowWithinCohort=_fields("policy maxPriorityThreshold")
+    flavorFungibility=classify("whenCanBorrow whenCanPreempt preference"),
+    preemption=classify(
+        "withinClusterQueue reclaimWithinCohort", borrowWithinCohort=classify("policy maxPriorityThreshold")
     ),
 )
-_KUEUE_CONFIGURATION: Final = _fields(
+_KUEUE_CONFIGURATION: Final = classify(
     irrelevant="namespace internalCertManagement clientConnection integrations objectRetentionPolicies webhook tls "
     "visibilityServer queueVisibility leaderElection metrics health pprofBindAddress controller "
     "managedJobsNamespaceSelector",
     not_modeled="manageJobsWithoutQueueName waitForPodsReady multiKueue admissionFairSharing featureGates",
-    fairSharing=_fields("enable preemptionStrategies"),
-    resources=_fields("excludeResourcePrefixes", not_modeled="quotaCheckStrategy transformations deviceClassMappings"),
+    fairSharing=classify("enable preemptionStrategies"),
+    resources=classify("excludeResourcePrefixes", not_modeled="quotaCheckStrategy transformations deviceClassMappings"),
 )
 
 SCHEMAS: Final = {
     "ResourceFlavor": _object(
-        _fields("nodeLabels", not_modeled="topologyName", nodeTaints=_TAINT, tolerations=_TOLERATION)
+        classify("nodeLabels", not_modeled="topologyName", nodeTaints=_TAINT, tolerations=_TOLERATION)
     ),
-    "Cohort": _object(_QUOTAS | _fields("parent parentName")),
+    "Cohort": _object(_QUOTAS | classify("parent parentName")),
     "ClusterQueue": _object(_CLUSTER_QUEUE),
-    "LocalQueue": _object(_fields("clusterQueue stopPolicy", not_modeled="fairSharing")),
-    "WorkloadPriorityClass": _without_spec(_fields("value", irrelevant="description")),
+    "LocalQueue": _object(classify("clusterQueue stopPolicy", not_modeled="fairSharing")),
+    "WorkloadPriorityClass": _without_spec(classify("value", irrelevant="description")),
     "Configuration": _without_spec(_KUEUE_CONFIGURATION),
     "Pod": _object(POD_SPEC),
     "Node": _object(
-        _fields("unschedulable", irrelevant="podCIDR podCIDRs providerID configSource externalID", taints=_TAINT),
-        _fields(
+        classify("unschedulable", irrelevant="podCIDR podCIDRs providerID configSource externalID", taints=_TAINT),
+        classify(
             "conditions images declaredFeatures",
             irrelevant="phase addresses daemonEndpoints nodeInfo volumesInUse volumesAttached config runtimeHandlers "
             "features",
@@ -307,9 +305,9 @@ SCHEMAS: Final = {
             allocatable=AMOUNTS,
         ),
     ),
-    "Namespace": _object(_fields(irrelevant="finalizers")),
+    "Namespace": _object(classify(irrelevant="finalizers")),
     "Service": _object(
-        _fields(
+        classify(
             "selector",
             irrelevant="allocateLoadBalancerNodePorts clusterIP clusterIPs externalIPs externalName "
             "externalTrafficPolicy healthCheckNodePort internalTrafficPolicy ipFamilies ipFamilyPolicy "
@@ -318,84 +316,84 @@ SCHEMAS: Final = {
         )
     ),
     "Deployment": _controller(
-        _fields(
+        classify(
             "replicas minReadySeconds paused progressDeadlineSeconds",
             irrelevant="revisionHistoryLimit",
-            strategy=_strategy(_fields("maxSurge maxUnavailable")),
+            strategy=_strategy(classify("maxSurge maxUnavailable")),
         ),
         _SELECTOR,
     ),
-    "ReplicaSet": _controller(_fields("replicas", irrelevant="minReadySeconds"), _SELECTOR),
-    "ReplicationController": _controller(_fields("replicas", irrelevant="minReadySeconds"), None),
+    "ReplicaSet": _controller(classify("replicas", irrelevant="minReadySeconds"), _SELECTOR),
+    "ReplicationController": _controller(classify("replicas", irrelevant="minReadySeconds"), None),
     "StatefulSet": _controller(
-        _fields(
+        classify(
             "replicas podManagementPolicy minReadySeconds",
             irrelevant="serviceName revisionHistoryLimit persistentVolumeClaimRetentionPolicy",
-            ordinals=_fields("start"),
-            updateStrategy=_strategy(_fields("partition", not_modeled={"maxUnavailable": 1})),
-            volumeClaimTemplates=_fields(irrelevant="apiVersion kind status", metadata=_METADATA, spec=_CLAIM_SPEC),
+            ordinals=classify("start"),
+            updateStrategy=_strategy(classify("partition", not_modeled={"maxUnavailable": 1})),
+            volumeClaimTemplates=classify(irrelevant="apiVersion kind status", metadata=_METADATA, spec=_CLAIM_SPEC),
         ),
         _SELECTOR,
     ),
     "DaemonSet": _controller(
-        _fields(
+        classify(
             "minReadySeconds",
             irrelevant="revisionHistoryLimit",
-            updateStrategy=_strategy(_fields("maxSurge maxUnavailable")),
+            updateStrategy=_strategy(classify("maxSurge maxUnavailable")),
         ),
         _SELECTOR,
     ),
     "Job": _controller(
-        _fields(
+        classify(
             "parallelism completions activeDeadlineSeconds backoffLimit backoffLimitPerIndex maxFailedIndexes "
             "manualSelector completionMode suspend podReplacementPolicy",
             irrelevant="ttlSecondsAfterFinished",
             not_modeled={"successPolicy": None, "managedBy": "kubernetes.io/job-controller"},
-            podFailurePolicy=_fields(
-                rules=_fields(
+            podFailurePolicy=classify(
+                rules=classify(
                     "action",
-                    onExitCodes=_fields("operator values", irrelevant="containerName"),
-                    onPodConditions=_fields("type status"),
+                    onExitCodes=classify("operator values", irrelevant="containerName"),
+                    onPodConditions=classify("type status"),
                 )
             ),
         ),
         _SELECTOR,
     ),
     "HorizontalPodAutoscaler": _object(
-        _fields(
+        classify(
             "minReplicas maxReplicas targetCPUUtilizationPercentage",
             scaleTargetRef=_REFERENCE,
-            behavior=_fields(scaleDown=_SCALING_RULES, scaleUp=_SCALING_RULES),
-            metrics=_fields(
+            behavior=classify(scaleDown=_SCALING_RULES, scaleUp=_SCALING_RULES),
+            metrics=classify(
                 "type", containerResource=_METRIC, external=_METRIC, object=_METRIC, pods=_METRIC, resource=_METRIC
             ),
         )
     ),
     "VerticalPodAutoscaler": _object(_VERTICAL_AUTOSCALER),
     "PodDisruptionBudget": _object(
-        _fields("minAvailable maxUnavailable unhealthyPodEvictionPolicy", selector=_SELECTOR)
+        classify("minAvailable maxUnavailable unhealthyPodEvictionPolicy", selector=_SELECTOR)
     ),
-    "PriorityClass": _without_spec(_fields("value globalDefault preemptionPolicy", irrelevant="description")),
+    "PriorityClass": _without_spec(classify("value globalDefault preemptionPolicy", irrelevant="description")),
     "RuntimeClass": _without_spec(
-        _fields(
+        classify(
             irrelevant="handler",
-            overhead=_fields(podFixed=AMOUNTS),
-            scheduling=_fields("nodeSelector", tolerations=_TOLERATION),
+            overhead=classify(podFixed=AMOUNTS),
+            scheduling=classify("nodeSelector", tolerations=_TOLERATION),
         )
     ),
     "LimitRange": _object(
-        _fields(
-            limits=_fields(
+        classify(
+            limits=classify(
                 "type maxLimitRequestRatio", min=AMOUNTS, max=AMOUNTS, default=AMOUNTS, defaultRequest=AMOUNTS
             )
         )
     ),
     "ResourceQuota": _object(
-        _fields("hard scopes", scopeSelector=_fields(matchExpressions=_fields("scopeName operator values")))
+        classify("hard scopes", scopeSelector=classify(matchExpressions=classify("scopeName operator values")))
     ),
     "NodePool": _object(_NODE_POOL),
     "PodGroup": _object(
-        _fields(
+        classify(
             "minMember schedulingPolicy schedulingConstraints",
             irrelevant="podGroupTemplateRef workloadRef scheduleTimeoutSeconds",
             not_modeled={"queue": "default", "disruptionMode": "Pod"}
@@ -403,41 +401,43 @@ SCHEMAS: Final = {
             reported="minResources minTaskMember networkTopology subGroupPolicy",
         )
     ),
-    "Workload": _object(_fields("podGroups", irrelevant="controllerRef podGroupTemplates")),
+    "Workload": _object(classify("podGroups", irrelevant="controllerRef podGroupTemplates")),
     "PersistentVolume": _object(_PERSISTENT_VOLUME),
     "PersistentVolumeClaim": _object(_CLAIM_SPEC),
     "StorageClass": _without_spec(
-        _fields(
+        classify(
             "provisioner volumeBindingMode",
             irrelevant="allowVolumeExpansion mountOptions parameters reclaimPolicy",
-            allowedTopologies=_fields(matchLabelExpressions=_fields("key values")),
+            allowedTopologies=classify(matchLabelExpressions=classify("key values")),
         )
     ),
     "CSIDriver": _object(
-        _fields(
+        classify(
             "attachRequired storageCapacity",
             irrelevant="fsGroupPolicy nodeAllocatableUpdatePeriodSeconds podInfoOnMount "
             "requiresRepublish seLinuxMount serviceAccountTokenInSecrets tokenRequests volumeLifecycleModes",
         )
     ),
     "CSINode": _object(
-        _fields(drivers=_fields("name topologyKeys", irrelevant="nodeID", allocatable=_fields("count")))
+        classify(drivers=classify("name topologyKeys", irrelevant="nodeID", allocatable=classify("count")))
     ),
-    "CSIStorageCapacity": _without_spec(_fields("capacity maximumVolumeSize storageClassName", nodeTopology=_SELECTOR)),
+    "CSIStorageCapacity": _without_spec(
+        classify("capacity maximumVolumeSize storageClassName", nodeTopology=_SELECTOR)
+    ),
     "VolumeAttachment": _object(
-        _fields("attacher nodeName", source=_fields("persistentVolumeName", irrelevant="inlineVolumeSpec"))
+        classify("attacher nodeName", source=classify("persistentVolumeName", irrelevant="inlineVolumeSpec"))
     ),
-    "DeviceClass": _object(_fields("extendedResourceName", irrelevant="config", selectors=_DEVICE_SELECTOR)),
+    "DeviceClass": _object(classify("extendedResourceName", irrelevant="config", selectors=_DEVICE_SELECTOR)),
     "ResourceSlice": _object(
-        _fields(
+        classify(
             "allNodes driver nodeName perDeviceNodeSelection",
-            devices=_DEVICE | _fields(basic=_DEVICE),
+            devices=_DEVICE | classify(basic=_DEVICE),
             nodeSelector=_NODE_SELECTOR,
-            pool=_fields("generation name resourceSliceCount"),
-            sharedCounters=_fields("name counters"),
+            pool=classify("generation name resourceSliceCount"),
+            sharedCounters=classify("name counters"),
         )
     ),
     "ResourceClaim": _object(_DEVICE_CLAIM),
-    "ResourceClaimTemplate": _object(_fields(metadata=_METADATA, spec=_DEVICE_CLAIM)),
-    "DeviceTaintRule": _object(_fields(deviceSelector=_fields("driver pool device"), taint=_TAINT)),
+    "ResourceClaimTemplate": _object(classify(metadata=_METADATA, spec=_DEVICE_CLAIM)),
+    "DeviceTaintRule": _object(classify(deviceSelector=classify("driver pool device"), taint=_TAINT)),
 }

@@ -29,6 +29,7 @@ from k8slab.simulation.adoption.pod_templates import newest
 # Koordinator and Armada. The last alternative covers others.
 _QUEUE_NAME: Final = re.compile(
     r"(^|\.)(volcano\.sh|kai\.scheduler|run\.ai|runai|yunikorn\.apache\.org|armadaproject\.io)(/|$)"
+    r"|^scheduling\.k8s\.io/group-name$"
     r"|scheduling\.koordinator\.sh/"
     r"|^ray\.io/(scheduler-name|gang-scheduling-enabled)$"
     r"|schedul[^/]*/.*queue"
