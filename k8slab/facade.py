@@ -145,8 +145,10 @@ class KubernetesOrchestrator:
     -----
     With peers, each change to the cluster, such as a binding, scaling step or restart, is a replicated command. The
     leader proposes it, Raft commits it and every member applies it, so all members hold the same pods and nodes.
-    Followers serve reads, which may be stale, and raise NotLeader for writes. If the leader fails, another member takes
-    over in 5 to 10 s. With ``background=False``, call `step` on every member to drive the cluster; it never blocks.
+    Followers serve reads, which may be stale, and raise NotLeader for writes. The leader's answers are current: for a
+    read or a call that changes nothing, it confirms its leadership with a majority, or else raises NotLeader. If the
+    leader fails, another member takes over in 5 to 10 s. With ``background=False``, call `step` on every member to
+    drive the cluster; it never blocks.
 
     Active drains, backoffs and node taints are replicated too, so a new leader continues them. Every `snapshot_every`
     entries, each member takes a snapshot and keeps only the log from about that point. A restarted or lagging member
@@ -213,7 +215,8 @@ class KubernetesOrchestrator:
 
     def __repr__(self) -> str:
         try:
-            nodes, pods = self.nodes.list_nodes(), self.pods.list_pods()
+            with self._coordinator.unconfirmed():
+                nodes, pods = self.nodes.list_nodes(), self.pods.list_pods()
         except StoreError as error:
             return f"<KubernetesOrchestrator: {error}>"
         ready, running = (
@@ -272,8 +275,8 @@ class KubernetesOrchestrator:
         Pod or None
             A snapshot of the pod, or None if it does not exist.
         """
-        self._coordinator.catch_up()
-        return self.pods.get_pod(pod_id)
+        with self._coordinator.reading():
+            return self.pods.get_pod(pod_id)
 
     def get_node_status(self, node_id: str) -> Node | None:
         """Look up a node.
@@ -288,8 +291,8 @@ class KubernetesOrchestrator:
         Node or None
             A snapshot of the node, or None if it does not exist.
         """
-        self._coordinator.catch_up()
-        return self.nodes.get_node(node_id)
+        with self._coordinator.reading():
+            return self.nodes.get_node(node_id)
 
     def add_node(self, node: Node | Source, *, heartbeats: bool = True) -> Outcome:
         """Add a node, or update the capacity, labels and taints of the one with its ID.
@@ -625,8 +628,8 @@ class KubernetesOrchestrator:
         UnknownName
             If the Deployment has no autoscaler.
         """
-        self._coordinator.catch_up()
-        return self._services.live.conditions(name)
+        with self._coordinator.reading():
+            return self._services.live.conditions(name)
 
     def protect(
         self,
@@ -778,8 +781,8 @@ class KubernetesOrchestrator:
         UnknownName
             If the table does not exist.
         """
-        self._coordinator.catch_up()
-        return self._services.live.rows.recent(table)
+        with self._coordinator.reading():
+            return self._services.live.rows.recent(table)
 
     def evict(self, pod_id: str, reason: str = "eviction") -> bool:
         """Evict a pod with a 30 s grace period.
@@ -864,7 +867,7 @@ class KubernetesOrchestrator:
             self._services.state_is_private = False
             self._services.control.add(cast("ControllerPort", controller))
         else:
-            with lock_of(self.nodes):
+            with self._coordinator.unconfirmed(), lock_of(self.nodes):
                 self._services.custom_controllers().add(controller, self.clock.now())
         self._coordinator.loop.wake()
 
@@ -885,7 +888,7 @@ class KubernetesOrchestrator:
         Returns
         -------
         bool
-            False if this member is not the leader.
+            False if this member is not the leader. The entry is then not in the log.
 
         Raises
         ------
@@ -898,7 +901,7 @@ class KubernetesOrchestrator:
 
     @property
     def leads(self) -> bool:
-        """Whether this member is currently the Raft leader."""
+        """Whether this member considers itself the leader. A replaced leader does so until it learns of the change."""
         return self._services.leads()
 
     @contextmanager
@@ -908,9 +911,12 @@ class KubernetesOrchestrator:
             yield
         self._coordinator.loop.wake()
 
-    def _reading(self) -> AbstractContextManager[Any]:
-        self._coordinator.catch_up()
-        return nullcontext() if self._services.state is None else self._services.state.lock
+    @contextmanager
+    def _reading(self) -> Iterator[None]:
+        """Run several reads on one version of the state."""
+        lock = nullcontext() if self._services.state is None else self._services.state.lock
+        with self._coordinator.reading(), lock:
+            yield
 
     # -- statistics and lifecycle --------------------------------------------------
 
@@ -926,6 +932,7 @@ class KubernetesOrchestrator:
         """
         with self._reading():
             nodes, pods, (role, term) = self.nodes.list_nodes(), self.pods.list_pods(), self.consensus.standing
+            events = self.healer.get_healing_events(EVENTS_KEPT)
         return {
             "total_nodes": len(nodes),
             "ready_nodes": sum(node.state is NodeState.READY for node in nodes),
@@ -936,7 +943,7 @@ class KubernetesOrchestrator:
             "memory_utilization": _percent([n.memory_used for n in nodes], [n.memory_capacity for n in nodes]),
             "raft_role": role.value,
             "raft_term": term,
-            "healing_events": len(self.get_healing_events(EVENTS_KEPT)),
+            "healing_events": len(events),
         }
 
     def set_observer(self, observer: OrchestratorObserver | None) -> None:

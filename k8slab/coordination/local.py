@@ -39,8 +39,17 @@ class Coordinator:
         """Return a cheaper context than `acting`, which may raise VersionConflict; None if there is none."""
         return None
 
-    def catch_up(self) -> None:
-        """Apply the changes of others before a read."""
+    def reading(self) -> AbstractContextManager[None]:
+        """Return the context of a call that only reads. It raises NotLeader if a leader's state may be stale."""
+        return nullcontext()
+
+    def unconfirmed(self) -> AbstractContextManager[None]:
+        """Return a context in which reads ask no other member, for calls that concern only this process."""
+        return nullcontext()
+
+    def _controlling(self) -> AbstractContextManager[None]:
+        """Return the context of a control step."""
+        return self.acting()
 
     def heal(self, detector: FailureDetector, probes: Mapping[str, Probes], move_after: int | None) -> None:
         """Start the health controllers of Kubernetes."""
@@ -62,7 +71,7 @@ class Coordinator:
     def run_due(self) -> float | None:
         """Run one step of the background thread, and return the seconds until the next."""
         try:
-            with self.acting():
+            with self._controlling():
                 self.services.compact_if_due()
                 return self.services.control.run_due()
         except NotLeader:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any
 
 from k8slab.application.raft.commands import CommandLog, LeaderPart
@@ -68,11 +68,27 @@ class ReplicatedCoordinator(Coordinator):
     def acting(self) -> Iterator[None]:
         with self.commands.acting():
             yield
-            for part in self._leader_parts:
-                part.publish()
+            self._publish()
 
-    def catch_up(self) -> None:
-        self.commands.catch_up()
+    @contextmanager
+    def _controlling(self) -> Iterator[None]:
+        # A step answers nobody, and a replaced leader cannot commit its decisions, so it needs no confirmation.
+        with self.commands.deciding():
+            yield
+            self._publish()
+
+    def _publish(self) -> None:
+        for part in self._leader_parts:
+            part.publish()
+
+    @contextmanager
+    def reading(self) -> Iterator[None]:
+        with self.commands.reading():
+            self.commands.catch_up()
+            yield
+
+    def unconfirmed(self) -> AbstractContextManager[None]:
+        return self.commands.unconfirmed()
 
     def heal(self, detector: FailureDetector, probes: Mapping[str, Probes], move_after: int | None) -> None:
         self.commands.decide("heal_as_kubernetes", detector, probes, move_after)
@@ -82,14 +98,20 @@ class ReplicatedCoordinator(Coordinator):
         self._healing.record(detector, probes, move_after)
 
     def append_log_entry(self, entry: dict[str, Any]) -> bool:
-        commands = self.commands
-        return commands.commit_entry(entry) if commands.has_remote_peers else super().append_log_entry(entry)
+        if self.commands.has_remote_peers:
+            return self.commands.commit_entry(entry)
+        try:
+            # This call does not wait for the commit, so a replaced leader would accept an entry that is then lost.
+            with self.commands.reading():
+                return super().append_log_entry(entry)
+        except NotLeader:
+            return False
 
     def step(self) -> None:
         if not self.loop.running:
             self._raft.pass_time()
         # If this member is not the leader, or loses leadership during the step, the next leader does the work.
-        with suppress(NotLeader), self.acting():
+        with suppress(NotLeader), self._controlling():
             super().step()
 
     def _take_over(self) -> None:

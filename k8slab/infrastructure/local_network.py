@@ -151,13 +151,25 @@ class LocalNetwork(NetworkPort):
             The message to deliver.
         """
         self._mail.append((self._members.get(envelope.message.source), envelope))
+        self._deliver_if_idle()
+
+    def wait_for_delivery(self) -> None:
+        """Wait until the messages that were sent so far are delivered, in case another thread is delivering them."""
+        with self._delivering:
+            self._empty_queue()
+        self._deliver_if_idle()
+
+    def _deliver_if_idle(self) -> None:
         # Check again after releasing the lock, because no other thread would deliver a message queued just before.
         while self._mail and self._delivering.acquire(blocking=False):
             try:
-                while self._mail:
-                    self._deliver(*self._mail.popleft())
+                self._empty_queue()
             finally:
                 self._delivering.release()
+
+    def _empty_queue(self) -> None:
+        while self._mail:
+            self._deliver(*self._mail.popleft())
 
     def _deliver(self, sender: _Connection | None, envelope: Envelope) -> None:
         message = envelope.message

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack
 from functools import partial, wraps
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from k8slab.domain.models import Node, Pod, PodPhase
 from k8slab.domain.ports import IntentPort
@@ -19,6 +20,30 @@ STATE_MUTATIONS: Final = (
     "set_foreign", "set_leaving", "set_node_state", "set_objects", "set_phase", "set_ready", "unbind", "update_node",
     "update_pod",
 )  # fmt: skip
+
+
+class CommandsAndReads(IntentPort, Protocol):
+    """Replicates commands, and guards reads."""
+
+    def reading(self) -> AbstractContextManager[None]:
+        """Return a reentrant context in which a leader's state is current. Entering it may raise NotLeader."""
+
+
+class _ConfirmedLock:
+    """The state's lock for services that are called directly, and that may answer without proposing a command."""
+
+    def __init__(self, state: ClusterState, intents: CommandsAndReads) -> None:
+        self._state, self._intents = state, intents
+        self._held: list[ExitStack] = []  # guarded by the state's lock
+
+    def __enter__(self) -> None:
+        with ExitStack() as stack:
+            stack.enter_context(self._state.lock)
+            stack.enter_context(self._intents.reading())
+            self._held.append(stack.pop_all())
+
+    def __exit__(self, *exception: object) -> None:
+        self._held.pop().close()
 
 
 class ReplicatedState(ClusterState):
@@ -47,9 +72,10 @@ for _mutation in STATE_MUTATIONS:
 class ReplicatedPods(InMemoryPodRepository):
     """The pod repository of a replicated state. Saving a pod, with all its fields, is one command."""
 
-    def __init__(self, state: ReplicatedState, intents: IntentPort) -> None:
+    def __init__(self, state: ReplicatedState, intents: CommandsAndReads) -> None:
         super().__init__(state)
         self._intents = intents
+        self.write_lock = _ConfirmedLock(state, intents)
         for mutation, handler in (
             ("save_pod", super().save_pod),
             ("delete_pod", super().delete_pod),
@@ -57,6 +83,16 @@ class ReplicatedPods(InMemoryPodRepository):
         ):
             intents.register(mutation, handler)
         intents.keep("Entities", self._window.records.export, self._window.records.restore)
+
+    def get_pod(self, pod_id: str) -> Pod | None:
+        """Look up a pod. A leader first confirms its leadership."""
+        with self._intents.reading():
+            return super().get_pod(pod_id)
+
+    def list_pods(self, namespace: str | None = None) -> list[Pod]:
+        """List pods. A leader first confirms its leadership."""
+        with self._intents.reading():
+            return super().list_pods(namespace)
 
     def save_pod(self, pod: Pod) -> None:
         """Save the pod on all members."""
@@ -75,11 +111,22 @@ class ReplicatedPods(InMemoryPodRepository):
 class ReplicatedNodes(InMemoryNodeRepository):
     """The node repository of a replicated state. Saving a node is one command."""
 
-    def __init__(self, state: ReplicatedState, intents: IntentPort) -> None:
+    def __init__(self, state: ReplicatedState, intents: CommandsAndReads) -> None:
         super().__init__(state)
         self._intents = intents
+        self.write_lock = _ConfirmedLock(state, intents)
         intents.register("save_node", self._window.save_node)
         intents.register("update_node_resources", super().update_node_resources)
+
+    def get_node(self, node_id: str) -> Node | None:
+        """Look up a node. A leader first confirms its leadership."""
+        with self._intents.reading():
+            return super().get_node(node_id)
+
+    def list_nodes(self) -> list[Node]:
+        """List nodes. A leader first confirms its leadership."""
+        with self._intents.reading():
+            return super().list_nodes()
 
     def save_node(self, node: Node) -> None:
         """Save the node on all members."""

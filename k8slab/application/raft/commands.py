@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
@@ -12,7 +13,7 @@ from k8slab.application.raft.entries import COMMAND_KEY, Command
 from k8slab.domain.models import ConsensusRole
 from k8slab.domain.ports import TimePort
 from k8slab.domain.ports.storage import StoredPartPort
-from k8slab.domain.raft.errors import IncompatibleLog, NotCommitted, NotLeader
+from k8slab.domain.raft.errors import IncompatibleLog, MemberStopped, NotCommitted, NotLeader
 
 if TYPE_CHECKING:
     from k8slab.application.raft.consensus_manager import ConsensusManager
@@ -27,6 +28,12 @@ class _Restore(NamedTuple):
     snapshot: dict[str, Any]
 
 
+class _Call(threading.local):
+    """Whether the current thread is inside a call, whose nested reads need no confirmation of their own."""
+
+    is_open = False
+
+
 class CommandLog:
     """Replicates state mutations as commands in the Raft log. Implements `IntentPort`.
 
@@ -34,11 +41,15 @@ class CommandLog:
     term. A command is therefore based on the same state that every member has when it applies that command, and no
     command of an earlier leader can come in between. At most one command is in flight.
 
+    A leader may have been replaced without knowing it. It therefore answers a call only after a majority has accepted
+    one of the call's commands, or has confirmed its leadership during the call.
+
     The leader timestamps each command with `clock`. Commands hold amounts by position, so they also name the state's
     extended `resources`, if it has any.
     """
 
     has_remote_peers = False
+    _is_connected = False
 
     def __init__(self, clock: TimePort, resources: tuple[str, ...] = ()) -> None:
         self._clock = clock
@@ -51,6 +62,8 @@ class CommandLog:
         self._at_ns: int | None = None
         self._depth = 0
         self._leader_term = 0
+        self._commits = 0
+        self._call = _Call()
 
     def connect(
         self,
@@ -66,6 +79,7 @@ class CommandLog:
         wait_s     : how long to wait for a commit; 0 if the sender delivers messages synchronously
         """
         self._consensus, self._lock, self._on_elected, self._wait_s = consensus, lock, on_elected, wait_s
+        self._is_connected = True
 
     def now(self) -> int:
         """Return the timestamp of the command being applied, or else the current time."""
@@ -90,7 +104,7 @@ class CommandLog:
         with self._lock:
             if self._at_ns is not None:
                 return self._handlers[verb](*arguments, **named)
-        with self.acting():
+        with self.deciding():
             if self._at_ns is not None:  # Nested in a command that is being applied.
                 return self._handlers[verb](*arguments, **named)
             request_id = (self._consensus.member_id, next(self._serials))
@@ -108,6 +122,7 @@ class CommandLog:
                     "majority. "
                     "The command may still take effect, so check the state before retrying"
                 )
+            self._commits += 1
             outcome, error = self._outcomes.pop(request_id)
             if error is not None:
                 raise error
@@ -129,8 +144,55 @@ class CommandLog:
 
     @contextmanager
     def acting(self) -> Iterator[None]:
+        """Like `deciding`, for a call whose result or error must be current even if it commits nothing."""
+        with self.deciding():
+            if self._depth > 1:  # The outer call confirms, or is a control step.
+                yield
+                return
+            term, commits = self._leader_term, self._commits
+            try:
+                yield
+            except (NotLeader, MemberStopped):
+                raise
+            except Exception:
+                if self._commits == commits:
+                    self._confirm(term)
+                raise
+            if self._commits == commits:
+                self._confirm(term)
+
+    @contextmanager
+    def reading(self) -> Iterator[None]:
+        """Make the leader's state current for the block, or raise `NotLeader`. A follower's state may be stale."""
+        if self._is_connected and not self._call.is_open:
+            role, term = self._consensus.standing
+            if role is ConsensusRole.LEADER:
+                self._confirm(term)
+                self.catch_up()
+        with self.unconfirmed():
+            yield
+
+    @contextmanager
+    def unconfirmed(self) -> Iterator[None]:
+        """Let this thread read the state as it is."""
+        was_open = self._call.is_open
+        self._call.is_open = True
+        try:
+            yield
+        finally:
+            self._call.is_open = was_open
+
+    def _confirm(self, term: int) -> None:
+        if not self._consensus.confirm_leadership(term, self._wait_s):
+            raise NotLeader(
+                f"member {self._consensus.member_id!r} cannot answer: no majority confirms that it still leads, so its "
+                "state may be stale. The call changed nothing; try again, or ask another member"
+            ) from None
+
+    @contextmanager
+    def deciding(self) -> Iterator[None]:
         """Hold the lock for a read-modify-write. Raise `NotLeader` unless this member is a caught-up leader."""
-        with self._lock:
+        with self._lock, self.unconfirmed():
             self.catch_up()
             if self._depth == 0:
                 self._require_leadership()
@@ -174,7 +236,7 @@ class CommandLog:
 
     def catch_up(self) -> None:
         """Apply all committed entries in order, then compact the log if a snapshot is due."""
-        with self._lock:
+        with self._lock, self.unconfirmed():
             if self._at_ns is not None:
                 return
             while self._committed:

@@ -43,6 +43,8 @@ ELECTION_TIMEOUT_S: Final = 5.0
 ELECTION_TICKS: Final = 10
 # etcd's snapshot interval, in entries.
 SNAPSHOT_EVERY: Final = 10_000
+# How many heartbeats a leader sends for one read, because the network may lose some.
+_CONFIRMATION_ROUNDS: Final = 20
 # The public API reports a pre-candidate as a candidate.
 _ROLES: Final = {
     "leader": ConsensusRole.LEADER,
@@ -102,7 +104,8 @@ class _CallbackStateMachine:
             self._apply(from_stored(deepcopy(entry.data)))
 
     def read(self, context: Any) -> None:
-        """Do nothing: the manager issues no ReadIndex requests."""
+        if isinstance(context, threading.Event):
+            context.set()
 
     def restore(self, snapshot: Snapshot) -> None:
         if self._restore is not None:
@@ -206,6 +209,7 @@ class ConsensusManager:
         self._proposals = GroupCommit(self._node)
         self._snapshots = Snapshotter(self._node, store, snapshot_every, self._run_locked)
         self._line: ConnectionPort | None = None
+        self._wait_for_delivery: Callable[[], object] = lambda: None
         self._clock = clock if clock is not None else UtcTime()
         self._lock = threading.RLock()
         self._changed = threading.Condition(self._lock)
@@ -283,6 +287,37 @@ class ConsensusManager:
         with self._changed:
             self._changed.wait_for(lambda: raft.role != "leader" or settled(), wait_s)
             return raft.term if raft.role == "leader" and settled() else 0
+
+    def confirm_leadership(self, term: int, wait_s: float) -> bool:
+        """Ask a majority whether this member still leads, without writing to the log (ReadIndex, thesis §6.4).
+
+        Parameters
+        ----------
+        term : int
+            The term in which this member believes that it leads.
+        wait_s : float
+            The maximum time to wait, in seconds.
+
+        Returns
+        -------
+        bool
+            True if a majority answered a heartbeat that was sent during this call, and this member has applied every
+            entry that was committed before the call.
+        """
+        confirmed = threading.Event()
+
+        def is_deposed() -> bool:
+            return self._raft.role != "leader" or self._raft.term != term
+
+        # A follower would forward the request, and so confirm another member.
+        self._run_locked(lambda: is_deposed() or self._node.read(confirmed))
+        for _ in range(_CONFIRMATION_ROUNDS):
+            self._wait_for_delivery()
+            with self._changed:
+                if self._changed.wait_for(lambda: confirmed.is_set() or is_deposed(), wait_s / _CONFIRMATION_ROUNDS):
+                    break
+            self.send_heartbeats()  # Each heartbeat repeats the pending request.
+        return confirmed.is_set()
 
     def propose_and_wait(self, entry: dict[str, Any], term: int, wait_s: float) -> bool:
         """Propose a copy of an entry, and wait until its log index is applied.
@@ -394,6 +429,7 @@ class ConsensusManager:
             self._copy = network.round_trip
         # Sending under the lock keeps messages in order, and lets followers write while the leader does.
         self._outbox.buffers = not getattr(network, "delivers_in_background", False)
+        self._wait_for_delivery = getattr(network, "wait_for_delivery", self._wait_for_delivery)
         self._line = self._outbox.transport = network.join(self.member_id, self.receive)
 
     def start_consensus_protocol(self) -> None:

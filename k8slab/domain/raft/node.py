@@ -57,7 +57,8 @@ class NetworkPort(Protocol):
     """Routes messages to members by ID.
 
     A network that never calls `receive` from within `send` may set `delivers_in_background` to True. Members then send
-    while they hold their lock, which is faster.
+    while they hold their lock, which is faster. A network in which one sender may deliver the messages of another may
+    offer `wait_for_delivery()`, which a leader calls while it waits for the confirmation of a read.
     """
 
     def join(self, member: MemberId, receive: Callable[[Envelope], None]) -> ConnectionPort:

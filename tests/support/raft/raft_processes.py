@@ -13,12 +13,13 @@ from contextlib import suppress
 from pathlib import Path
 from queue import SimpleQueue
 
-from k8slab import KubernetesOrchestrator
+from k8slab import KubernetesOrchestrator, facade
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.infrastructure import SqliteLogStore, ZmqNetwork
 from tests.servers.processes import free_port, wait_until
 from tests.support.orchestrator.orchestrators import NAMES, pod
 from tests.support.paths import ROOT
+from tests.support.raft import histories
 
 SECRET = "a secret for the tests"
 
@@ -26,9 +27,10 @@ SECRET = "a secret for the tests"
 class ProcessCluster:
     """Starts and kills the members. `extra_tick_s` shortens the election timeout to 10 to 20 times that value."""
 
-    def __init__(self, folder, snapshot_every=10_000, extra_tick_s=None):
+    def __init__(self, folder, snapshot_every=10_000, extra_tick_s=None, wait_s=facade.INTERVAL_S):
         ports = {name: free_port() for name in NAMES}
         self.settings = {"ports": ports, "snapshot_every": snapshot_every, "extra_tick_s": extra_tick_s}
+        self.settings["wait_s"] = wait_s
         self.folder, self.processes = Path(folder), {}
 
     def __enter__(self):
@@ -80,9 +82,32 @@ class ProcessCluster:
         return wait_until(find, "a leader")
 
 
+class PartitionedNetwork(ZmqNetwork):
+    """While `isolated`, the member of this process receives nothing, and its messages are dropped."""
+
+    isolated = False
+
+    def join(self, member, receive):
+        connection = super().join(member, lambda envelope: self.isolated or receive(envelope))
+        send = connection.send
+        connection.send = lambda envelope: self.isolated or send(envelope)
+        return connection
+
+
 class Commands:
-    def __init__(self, orchestrator):
-        self._orchestrator = orchestrator
+    def __init__(self, orchestrator, network):
+        self._orchestrator, self._network = orchestrator, network
+
+    def isolate(self, isolated):
+        self._network.isolated = isolated
+        yield isolated
+
+    def skip_confirmation(self):
+        self._orchestrator.consensus.confirm_leadership = lambda term, wait_s: True
+        yield True
+
+    def call(self, *request):
+        yield histories.call(self._orchestrator, histories.Request(*request))
 
     def is_leader(self):
         yield self._orchestrator.is_leader
@@ -139,14 +164,16 @@ def run_in_threads(target, count):
     return time.perf_counter() - start
 
 
-def tick_forever(consensus, interval_s):
+def tick_forever(consensus, network, interval_s):
     while True:
         time.sleep(interval_s)
-        consensus.tick()
+        if not network.isolated:  # An isolated leader keeps its role for longer than the others need to replace it.
+            consensus.tick()
 
 
-def serve(name, path, ports, snapshot_every, extra_tick_s):
-    network = ZmqNetwork(ports, secret=SECRET)
+def serve(name, path, ports, snapshot_every, extra_tick_s, wait_s):
+    facade.INTERVAL_S = wait_s
+    network = PartitionedNetwork(ports, secret=SECRET)
     with (
         SqliteLogStore(path) as store,
         KubernetesOrchestrator(
@@ -154,11 +181,11 @@ def serve(name, path, ports, snapshot_every, extra_tick_s):
         ) as member,
     ):
         if extra_tick_s:
-            threading.Thread(target=tick_forever, args=(member.consensus, extra_tick_s), daemon=True).start()
+            threading.Thread(target=tick_forever, args=(member.consensus, network, extra_tick_s), daemon=True).start()
         for line in sys.stdin:
             command, *arguments = json.loads(line)
             with suppress(NotLeader):
-                for answer in getattr(Commands(member), command)(*arguments):
+                for answer in getattr(Commands(member, network), command)(*arguments):
                     print(json.dumps(answer), flush=True)
             print("null", flush=True)
 
