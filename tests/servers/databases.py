@@ -11,7 +11,7 @@ import socketserver
 import subprocess
 import tempfile
 import threading
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -95,7 +95,7 @@ class Postgres:
 class PgBouncer:
     """PgBouncer in transaction mode, whose clients share `sessions` sessions of a new database."""
 
-    def __init__(self, postgres, sessions):
+    def __init__(self, postgres, sessions, **options):
         # conda-forge has no PgBouncer. .ci/run installs Debian's, and .ci/servers reports it if that was not possible.
         path = shutil.which("pgbouncer") or shutil.which("/usr/sbin/pgbouncer")
         if path is None:
@@ -107,7 +107,8 @@ class PgBouncer:
         settings.write_text(
             f"[databases]\nlab = host=127.0.0.1 port={postgres.port} dbname=pooled_{self.port}\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\n"
-            f"auth_type = scram-sha-256\nauth_file = {users}\npool_mode = transaction\ndefault_pool_size = {sessions}\n"
+            f"auth_type = scram-sha-256\nauth_file = {users}\ndefault_pool_size = {sessions}\n"
+            + "".join(f"{name} = {value}\n" for name, value in {"pool_mode": "transaction", **options}.items())
         )
         self.server = Server([path, settings], postgres.folder / "pgbouncer.log", **postgres.server.options)
         self.url = f"postgresql://lab:{PASSWORD}@127.0.0.1:{self.port}/lab"
@@ -155,6 +156,7 @@ class Redis:
     def __init__(self, folder, durable=False):
         self.port = free_port()
         command = [program("redis-server"), "--bind", "127.0.0.1", "--port", self.port, "--requirepass", PASSWORD]
+        command += ["--masterauth", PASSWORD, "--repl-diskless-sync-delay", 0]
         persistence = ["--appendonly", "yes", "--appendfsync", "always"] if durable else []
         self.server = Server([*command, "--dir", folder, "--save", "", *persistence], Path(folder) / "redis.log")
 
@@ -188,3 +190,75 @@ class Redis:
 
     def __exit__(self, *error):
         self.crash()
+
+
+class SentinelGroup:
+    """A Redis primary with replicas, and Sentinels that monitor it. The Sentinels have a password of their own."""
+
+    SERVICE = "Lab-Primary"
+    SENTINEL_PASSWORD = "battery-staple-8"
+
+    def __init__(self, folder, replicas, sentinels):
+        self._folder, self._stack = Path(folder), ExitStack()
+        self.servers = [Redis(self._new_folder(f"redis-{number}")) for number in range(replicas + 1)]
+        self.sentinel_ports = [free_port() for _ in range(sentinels)]
+        self.sentinels = [self._sentinel(port) for port in self.sentinel_ports]
+        self.url = f"redis://:{PASSWORD}@{self.SERVICE}/0"
+        self.sentinel_urls = [f"redis://:{self.SENTINEL_PASSWORD}@127.0.0.1:{port}" for port in self.sentinel_ports]
+
+    def _new_folder(self, name):
+        (self._folder / name).mkdir()
+        return self._folder / name
+
+    def _sentinel(self, port):
+        folder, quorum = self._new_folder(f"sentinel-{port}"), len(self.sentinel_ports) // 2 + 1
+        (folder / "sentinel.conf").write_text(
+            f"bind 127.0.0.1\nport {port}\ndir {folder}\nrequirepass {self.SENTINEL_PASSWORD}\n"
+            f"sentinel announce-ip 127.0.0.1\n"
+            f"sentinel monitor {self.SERVICE} 127.0.0.1 {self.servers[0].port} {quorum}\n"
+            f"sentinel auth-pass {self.SERVICE} {PASSWORD}\n"
+            f"sentinel down-after-milliseconds {self.SERVICE} 1000\n"
+            f"sentinel failover-timeout {self.SERVICE} 5000\n"
+        )
+        return Server([program("redis-sentinel"), folder / "sentinel.conf"], folder / "log")
+
+    def ask(self, *command, sentinel=0):
+        """Send a SENTINEL command. Return None if the Sentinel does not answer yet, or cannot do it yet."""
+        import redis
+
+        self.sentinels[sentinel].check()
+        with suppress(redis.RedisError), redis.Redis.from_url(self.sentinel_urls[sentinel]) as client:
+            return client.execute_command(*command)
+        return None
+
+    def primary(self):
+        _, port = self.ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.SERVICE)
+        return next(server for server in self.servers if server.port == int(port))
+
+    def start_failover(self):
+        """Replace a primary that is working, as an operator does before maintenance."""
+        wait_until(lambda: self.ask("SENTINEL", "FAILOVER", self.SERVICE), "the start of a failover")
+
+    def _is_ready(self, sentinel):
+        state = self.ask("SENTINEL MASTER", self.SERVICE, sentinel=sentinel)
+        expected = len(self.servers) - 1, len(self.sentinels) - 1
+        return state is not None and (int(state["num-slaves"]), int(state["num-other-sentinels"])) == expected
+
+    def __enter__(self):
+        import redis
+
+        with ExitStack() as stack:
+            primary, *replicas = [stack.enter_context(server) for server in self.servers]
+            for replica in replicas:
+                with redis.Redis.from_url(replica.url()) as client:
+                    client.replicaof("127.0.0.1", primary.port)
+            with redis.Redis.from_url(primary.url()) as client:
+                wait_until(lambda: client.set("ready", 1) and client.wait(len(replicas), 100) == len(replicas))
+            for sentinel in self.sentinels:
+                stack.callback(sentinel.start().kill)
+            wait_until(lambda: all(map(self._is_ready, range(len(self.sentinels)))), "the Sentinels")
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *error):
+        self._stack.close()

@@ -7,7 +7,7 @@ import time
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import sqlalchemy as sa
 
@@ -15,6 +15,10 @@ from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailabl
 from k8slab.infrastructure.urls import ServerUrl
 
 Result = TypeVar("Result")
+
+# Prefixes of the SQLSTATEs of outages: connection exceptions, a server that is stopping or starting, too many clients,
+# and a transaction that was idle for too long. PgBouncer reports all of its own errors as 08P01.
+_OUTAGE_STATES: Final = ("08", "57P", "53300", "25P03")
 
 
 class Session:
@@ -132,8 +136,10 @@ class Session:
             )
         if code == sqlite3.SQLITE_CANTOPEN:
             return StoreUnavailable(f"{self.url}: {cause}. Check that its folder exists and is writable")
+        if "statement pooling mode" in cause:
+            return StoreError(f"{self.url}: {cause}. Set PgBouncer's pool_mode to transaction or session")
         lost = error.connection_invalidated or (code is None and isinstance(error, sa.exc.OperationalError))
-        if self.is_postgresql and lost:
+        if self.is_postgresql and (lost or str(code).startswith(_OUTAGE_STATES)):
             return StoreUnavailable(f"{self.url}: {cause}. Check the URL, and that the server is running")
         return StoreError(f"{self.url}: {cause}")
 

@@ -2,13 +2,14 @@
 
 import logging
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 
+import psycopg
 import pytest
 import sqlalchemy as sa
 
 from k8slab import KubernetesOrchestrator
-from k8slab.domain.object_store import StoreError, StoreUnavailable
+from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
 from k8slab.infrastructure import SqlStorage
 from tests.servers.databases import PgBouncer
 from tests.servers.processes import wait_until
@@ -36,6 +37,59 @@ def test_timeout_applies_behind_a_pooler(postgres):
         pytest.raises(StoreUnavailable, match="statement timeout"),
     ):
         waiter.pods.save_pod(pod("second"))
+
+
+@pytest.mark.servers
+def test_every_call_of_an_outage_behind_a_pooler_is_unavailable(postgres):
+    with (
+        PgBouncer(postgres, sessions=1, server_login_retry=1) as pooler,
+        SqlStorage(pooler.url, timeout_s=1) as storage,
+        Lab().open(storage) as orchestrator,
+    ):
+        calls = [
+            lambda: orchestrator.get_node_status("node-1"),
+            lambda: orchestrator.schedule_pod(pod("web")),
+            lambda: SqlStorage(pooler.url, timeout_s=1),
+        ]
+        messages = []
+        postgres.crash()
+        try:
+            while not any("server login has been failing" in text for text in messages) and len(messages) < 30:
+                for call in calls:
+                    with pytest.raises(StoreUnavailable) as raised:
+                        call()
+                    messages.append(str(raised.value))
+        finally:
+            postgres.start()
+        assert any("server login has been failing" in text for text in messages)
+
+        def schedule():
+            with suppress(StoreUnavailable):
+                return orchestrator.schedule_pod(pod("web"))
+
+        wait_until(schedule, "the end of the outage")
+
+
+@pytest.mark.servers
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [({"query_wait_timeout": 0.2}, "query_wait_timeout"), ({"max_client_conn": 1}, "no more connections allowed")],
+)
+def test_full_pooler_is_unavailable(postgres, options, cause):
+    with PgBouncer(postgres, sessions=1, **options) as pooler, psycopg.connect(pooler.url) as other:
+        other.execute("SELECT 1")  # Its transaction holds the only session.
+        with pytest.raises(StoreUnavailable, match=cause):
+            SqlStorage(pooler.url)
+
+
+@pytest.mark.servers
+def test_wrong_settings_of_a_pooler_are_no_outage(postgres):
+    with PgBouncer(postgres, sessions=1, pool_mode="statement") as pooler:
+        with pytest.raises(StoreError, match="pool_mode to transaction") as raised:
+            SqlStorage(pooler.url)
+        assert not isinstance(raised.value, StoreUnavailable)
+        with pytest.raises(AccessDenied):
+            SqlStorage(pooler.url.replace("@", "-wrong@"))
 
 
 def test_sqlite_needs_no_returning_clause(sqlite_url):
