@@ -1,4 +1,4 @@
-"""Leader election and a log on one Redis server.
+"""Leader election and a log on a Redis primary.
 
 The leader holds a key that expires, the lease. Taking it increments a counter, the term. Each operation is one Lua
 script, so checking the lease and acting on it cannot be separated by a pause.
@@ -15,23 +15,22 @@ import socket
 import threading
 import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Iterable
 from types import TracebackType
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from k8slab.domain.instants import UtcTime, from_ns
 from k8slab.domain.models import ConsensusRole, RaftState
-from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
+from k8slab.domain.object_store import StoreError
 from k8slab.domain.ports.storage import FencePort
+from k8slab.domain.raft.errors import NotCommitted
 from k8slab.errors import InputError
 from k8slab.extras import require
-from k8slab.infrastructure.urls import ServerUrl
+from k8slab.infrastructure.redis_primary import RedisPrimary
 from k8slab.validation import check_integer, check_positive
 
 _LOG: Final = logging.getLogger("k8slab")
-_EXAMPLE_URL: Final = "redis://:password@host:6379/0"
 _POLLS_PER_LEASE: Final = 4
-Result = TypeVar("Result")
 
 # In all scripts, KEYS are the lease, the term and the log. The lease holds "TERM TOKEN MEMBER", and ARGV[1] is the
 # caller's "TOKEN MEMBER" or its whole lease.
@@ -79,7 +78,8 @@ class RedisConsensus:
     Parameters
     ----------
     url : str
-        The server, such as ``redis://:password@host:6379/0``. Use ``rediss://`` for TLS.
+        The server, such as ``redis://:password@host:6379/0``. Use ``rediss://`` for TLS. With `sentinels`, the name
+        of their service takes the place of the host and port, as in ``redis://:password@mymaster/0``.
     node_id : str, optional
         The name of this member in messages. The default is the ID of its orchestrator, or else the host and process.
         Members with equal names are still distinct.
@@ -91,11 +91,19 @@ class RedisConsensus:
         The time in seconds to wait for the server.
     log_entries : int, default 10000
         The number of recent log entries to keep.
+    sentinels : iterable of str, optional
+        The URLs of the Redis Sentinels that know the primary, such as ``redis://host:26379``, each with the Sentinel's
+        own password if it has one. The member then follows failovers.
+    min_replicas : int, default 0
+        The number of replicas that must have received a log entry before `append_log_entry` returns True. An entry
+        survives a failover only if the promoted replica is among them, which is certain only if this counts all
+        replicas that can be promoted. With 0, a failover can lose acknowledged entries.
 
     Raises
     ------
     InputError
-        If the URL is not valid, or the extra is not installed.
+        If a URL is not valid or leads to the wrong kind of server, the Sentinels do not know the service, or the extra
+        is not installed.
     StoreError
         `StoreUnavailable` if the server cannot be reached, and `AccessDenied` if it rejects the password or is
         read-only. The methods raise these too.
@@ -110,13 +118,16 @@ class RedisConsensus:
         lease_s: float = 5.0,
         timeout_s: float = 5.0,
         log_entries: int = 10_000,
+        sentinels: Iterable[str] | None = None,
+        min_replicas: int = 0,
     ) -> None:
         check_positive(lease_s, "lease_s")
         check_positive(timeout_s, "timeout_s")
         self._log_entries = check_integer(log_entries, "log_entries", 1)
+        self._min_replicas = check_integer(min_replicas, "min_replicas", 0)
         require("redis", "redis", "RedisConsensus")
-        self._url = ServerUrl(url, _EXAMPLE_URL)
-        self._client = _client(url, self._url, timeout_s)
+        self._primary = RedisPrimary(url, _sentinel_urls(sentinels), timeout_s)
+        self._client = self._primary.client
         self._node_id = node_id
         self._token = secrets.token_hex(8)
         # The braces keep the keys on one node of a Redis Cluster.
@@ -126,12 +137,14 @@ class RedisConsensus:
         self._heartbeat_ns = UtcTime().now()
         self._fence: weakref.ref[FencePort] | None = None
         self._lock = threading.RLock()
+        # Appends have a lock of their own, so that waiting for replicas does not delay the renewal of the lease.
+        self._append_lock = threading.Lock()
         self._stopping = threading.Event()
         self._thread: threading.Thread | None = None
-        self._request(self._client.ping)
+        self._primary.check(self._keys[0])
 
     def __repr__(self) -> str:
-        return f"RedisConsensus({str(self._url)!r}, {self.member_id!r})"
+        return f"RedisConsensus({str(self._primary.url)!r}, {self.member_id!r})"
 
     @property
     def member_id(self) -> str:
@@ -181,7 +194,7 @@ class RedisConsensus:
         RaftState
             Each log entry has "term" and "index" added. All entries count as committed, and there are no votes.
         """
-        entries = self._request(lambda: self._client.xrange(self._keys[2]))
+        entries = self._primary.request(lambda: self._client.xrange(self._keys[2]))
         indices = [int(entry_id.partition("-")[0]) for entry_id, _ in entries]
         log = [
             {"term": int(fields["term"]), "index": index, **json.loads(fields["entry"])}
@@ -210,24 +223,45 @@ class RedisConsensus:
         Returns
         -------
         bool
-            False if this member is not the leader. If True, the server has the entry.
+            False if this member is not the leader. If True, the primary and `min_replicas` replicas have the entry.
 
         Raises
         ------
         InputError
             If the entry cannot be written as JSON.
+        NotCommitted
+            If too few replicas have received it within half of `timeout_s`. The primary has it, so it may remain.
+        StoreUnavailable
+            If the primary does not answer. The entry may have been stored.
         """
         try:
             text = json.dumps({**entry})
         except (TypeError, ValueError) as error:
             raise InputError(f"cannot append the entry: {error}; expected a dict of JSON values") from None
+        with self._append_lock:
+            lease = self._lease
+            if time.monotonic() >= lease.valid_until:
+                return False
+            if self._append(lease, text):
+                return True
         with self._lock:
-            if self.standing[0] is not ConsensusRole.LEADER:
-                return False
-            if not self._run(_APPEND, self._lease.text, self._lease.term, text, self._log_entries):
-                self._lease = _Lease(term=self._lease.term)
-                return False
-            return True
+            if self._lease.text == lease.text:
+                self._lease = _Lease(term=lease.term)
+        return False
+
+    def _append(self, lease: _Lease, text: str) -> bool:
+        """Store an entry on the primary and on enough replicas. Return False if the lease has ended."""
+        arguments = [lease.text, lease.term, text, self._log_entries]
+        if not self._min_replicas:
+            return bool(self._run(_APPEND, *arguments))
+        index, replicas = self._primary.run_replicated(_APPEND, self._keys, arguments, self._min_replicas)
+        if index and replicas < self._min_replicas:
+            self._primary.reconnect()  # The replicas may have moved to a new primary.
+            raise NotCommitted(
+                f"{self._primary.url}: log entry {index} reached {replicas} replicas in time, but min_replicas is "
+                f"{self._min_replicas}. It may remain in the log, so check the log before retrying"
+            )
+        return bool(index)
 
     def send_heartbeats(self) -> None:
         """Renew the lease, if this member holds it. While the protocol is running, its thread does this instead."""
@@ -244,10 +278,11 @@ class RedisConsensus:
                 self._stopping.set()
                 self.resign()
                 return
+            self._primary.follow_failover()
             if self._renew():
                 return
             known = self._lease.term
-            if not self._lease.text or self._request(lambda: not self._client.exists(self._keys[0])):
+            if not self._lease.text or self._primary.request(lambda: not self._client.exists(self._keys[0])):
                 # The database remembers the term even if Redis has lost its data.
                 known = max(known, 0 if fence is None else fence.term())
             sent = time.monotonic()
@@ -289,7 +324,7 @@ class RedisConsensus:
         if thread is not None:
             thread.join()
         self.resign()
-        self._client.connection_pool.disconnect()
+        self._primary.close()
 
     def __enter__(self) -> RedisConsensus:
         return self
@@ -344,44 +379,14 @@ class RedisConsensus:
                     _LOG.warning("member %r takes part in elections again", self.member_id)
                 failing = False
 
-    # -- requests --------------------------------------------------------------------
-
     def _run(self, script: str, *arguments: object) -> Any:
-        return self._request(lambda: self._client.eval(script, len(self._keys), *self._keys, *arguments))
-
-    def _request(self, send: Callable[[], Result]) -> Result:
-        from redis import exceptions
-
-        try:
-            return send()
-        except exceptions.RedisError as error:
-            message = f"{self._url}: {self._url.redact(error)}"
-            if isinstance(error, exceptions.AuthenticationError | exceptions.NoPermissionError):
-                failure: StoreError = AccessDenied(f"{message}. Check the user name and password")
-            elif isinstance(error, exceptions.ReadOnlyError):
-                failure = AccessDenied(f"{message}. The server is read-only; use the primary")
-            elif isinstance(error, exceptions.ConnectionError | exceptions.TimeoutError):
-                failure = StoreUnavailable(f"{message}. Check the URL, and that the server is running")
-            else:
-                failure = StoreError(message)
-        # A demoted primary keeps its connections open. A new one goes to wherever the URL leads now.
-        self._client.connection_pool.disconnect(inuse_connections=False)
-        raise failure  # outside the handler, so that it does not carry the driver's error
+        return self._primary.request(lambda: self._client.eval(script, len(self._keys), *self._keys, *arguments))
 
 
-def _client(url: str, shown: ServerUrl, timeout_s: float) -> Any:
-    import redis
-    from redis.backoff import NoBackoff
-    from redis.retry import Retry
-
-    try:
-        # No retries: repeating an append whose reply was lost would store the entry twice.
-        return redis.Redis.from_url(
-            url,
-            decode_responses=True,
-            socket_timeout=timeout_s,
-            socket_connect_timeout=timeout_s,
-            retry=Retry(NoBackoff(), 0),
-        )
-    except (TypeError, ValueError) as error:
-        raise InputError(f"{shown}: {shown.redact(error)}; expected a URL such as {_EXAMPLE_URL}") from None
+def _sentinel_urls(sentinels: Iterable[str] | None) -> list[str]:
+    if sentinels is None:
+        return []
+    urls = [sentinels] if isinstance(sentinels, str) else list(sentinels)
+    if not urls:
+        raise InputError('sentinels is empty; expected URLs such as ["redis://host:26379"], or None for a plain server')
+    return urls
