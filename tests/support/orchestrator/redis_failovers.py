@@ -38,7 +38,7 @@ def crash_with_lagging_replicas(group):
     for process in replicas:
         process.send_signal(signal.SIGSTOP)
     with redis.Redis.from_url(primary.url()) as client:
-        client.client_kill_filter(_type="replica")
+        client.client_kill_filter(_type="slave")
     time.sleep(0.3)
     primary.crash()
     for process in replicas:
