@@ -230,7 +230,8 @@ class RedisConsensus:
         InputError
             If the entry cannot be written as JSON.
         NotCommitted
-            If too few replicas have received it within half of `timeout_s`. The primary has it, so it may remain.
+            If too few replicas have received it within half of `timeout_s`, or if `min_replicas` is set and a Sentinel
+            reports a failover. The entry may remain in the log.
         StoreUnavailable
             If the primary does not answer. The entry may have been stored.
         """
@@ -254,14 +255,21 @@ class RedisConsensus:
         arguments = [lease.text, lease.term, text, self._log_entries]
         if not self._min_replicas:
             return bool(self._run(_APPEND, *arguments))
-        index, replicas = self._primary.run_replicated(_APPEND, self._keys, arguments, self._min_replicas)
-        if index and replicas < self._min_replicas:
-            self._primary.reconnect()  # The replicas may have moved to a new primary.
-            raise NotCommitted(
-                f"{self._primary.url}: log entry {index} reached {replicas} replicas in time, but min_replicas is "
-                f"{self._min_replicas}. It may remain in the log, so check the log before retrying"
-            )
-        return bool(index)
+        primary = self._primary
+        address = primary.address
+        index, replicas = primary.run_replicated(_APPEND, self._keys, arguments, self._min_replicas)
+        if not index:
+            return False
+        if replicas < self._min_replicas:
+            problem = f"reached {replicas} replicas in time, but min_replicas is {self._min_replicas}"
+        elif primary.is_being_replaced(address):
+            problem = "was written during a failover"
+        else:
+            return True
+        primary.reconnect()  # There may be a new primary.
+        raise NotCommitted(
+            f"{primary.url}: log entry {index} {problem}. It may remain in the log, so check the log before retrying"
+        )
 
     def send_heartbeats(self) -> None:
         """Renew the lease, if this member holds it. While the protocol is running, its thread does this instead."""

@@ -33,6 +33,8 @@ class RedisPrimary:
             _client(one, shown, min(timeout_s, _SENTINEL_TIMEOUT_S))
             for one, shown in zip(sentinels, self._sentinel_urls, strict=True)
         ]
+        # Appends do not wait for these Sentinels again until they have answered a poll.
+        self._silent: set[int] = set()
         if sentinels:
             self._service = _service_name(url, self.url)
             self.client = _client_through(self._sentinels, self._service, url, self.url, timeout_s)
@@ -97,6 +99,44 @@ class RedisPrimary:
             # This drops the idle connections if the address has changed. Without an answer, they remain usable.
             with suppress(exceptions.RedisError):
                 self.client.connection_pool.get_master_address()
+        for number in self._silent.copy():
+            with suppress(exceptions.RedisError):
+                self._sentinels[number].ping()
+                self._silent.discard(number)
+
+    @property
+    def address(self) -> tuple[str, int] | None:
+        """The host and port that the Sentinels last reported; None without Sentinels."""
+        return self.client.connection_pool.master_address if self._sentinels else None
+
+    def is_being_replaced(self, address: tuple[str, int] | None) -> bool:
+        """Return whether a Sentinel that answers has begun or finished a failover of the primary at `address`.
+
+        Until a failover ends, the replicas that were not promoted still acknowledge the writes of the old primary.
+        """
+        epoch_here = epoch_elsewhere = -1
+        for view in self._sentinel_views():
+            if (view["ip"], view["port"]) != address:
+                epoch_elsewhere = max(epoch_elsewhere, int(view["config-epoch"]))
+            elif "failover_in_progress" in view["flags"]:
+                return True
+            else:
+                epoch_here = max(epoch_here, int(view["config-epoch"]))
+        return epoch_elsewhere > epoch_here
+
+    def _sentinel_views(self) -> Iterator[dict[str, Any]]:
+        from redis import exceptions
+
+        for number, sentinel in enumerate(self._sentinels):
+            if number in self._silent:
+                continue
+            try:
+                services = sentinel.sentinel_masters()
+            except exceptions.RedisError:
+                self._silent.add(number)
+                continue
+            if self._service in services:
+                yield services[self._service]
 
     def run_replicated(self, script: str, keys: Sequence[str], arguments: Sequence[object], replicas: int) -> Any:
         """Run a script, and wait for replicas. Return its result and the number of replicas that have its writes."""
@@ -175,7 +215,7 @@ def _client_through(sentinels: Sequence[Any], service: str, url: str, shown: Ser
     manager: Any = Sentinel([])
     manager.sentinels = list(sentinels)  # Its constructor takes only hosts and ports, and one password for all.
     with _checking_url(shown):
-        options = {**_connection_options(timeout_s), **parse_url(url)}
+        options = {**_connection_options(timeout_s), **parse_url(url)}  # type: ignore[no-untyped-call]
         del options["host"]
         uses_tls = options.pop("connection_class", None) is SSLConnection
         return manager.master_for(service, ssl=uses_tls, **options)

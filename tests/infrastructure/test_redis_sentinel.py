@@ -44,9 +44,13 @@ def test_failover_loses_acknowledged_entries_without_waiting(group):
     assert count_losses(group, crash_with_lagging_replicas, min_replicas=0)["lost"] > 0
 
 
-@pytest.mark.parametrize("fault", [planned, crash_with_lagging_replicas])
-def test_failover_loses_no_entry_that_all_replicas_acknowledged(group, fault):
-    assert count_losses(group, fault, min_replicas=1)["lost"] == 0
+def test_failover_loses_no_entry_that_all_replicas_acknowledged(group):
+    assert count_losses(group, crash_with_lagging_replicas, min_replicas=1)["lost"] == 0
+
+
+def test_replica_that_was_not_promoted_acknowledges_no_entry_of_the_old_primary(tmp_path):
+    with SentinelGroup(tmp_path, replicas=2, sentinels=1) as group:
+        assert count_losses(group, planned, min_replicas=1)["lost"] == 0
 
 
 def test_orchestrator_leaves_a_replaced_primary_that_still_accepts_writes(group, tmp_path):
@@ -91,7 +95,7 @@ def test_leader_continues_while_the_sentinels_are_down(group):
 
 def test_one_answering_sentinel_is_enough(stable_group, refusing_url):
     url = stable_group.url.replace("/0", "/3")
-    with RedisConsensus(url, sentinels=[refusing_url, *stable_group.sentinel_urls]) as consensus:
+    with RedisConsensus(url, sentinels=[refusing_url, *stable_group.sentinel_urls], min_replicas=1) as consensus:
         consensus.conduct_election()
         assert consensus.append_log_entry({"n": 1})
     with redis.Redis.from_url(stable_group.primary().url().replace("/0", "/3")) as client:

@@ -4,6 +4,7 @@
 """
 
 import itertools
+import logging
 import signal
 import tempfile
 import threading
@@ -92,6 +93,7 @@ def count_losses(group, fault, min_replicas):
 
 
 if __name__ == "__main__":
+    logging.getLogger("k8slab").setLevel(logging.ERROR)
     for fault, min_replicas in itertools.product([planned, crash, crash_with_lagging_replicas], range(3)):
         total = Counter()
         for _ in range(RUNS):
