@@ -164,9 +164,9 @@ def replay_command(
             "--format",
             metavar="NAME",
             rich_help_panel=_TRACE_PANEL,
-            help="swf, batsim, sacct, philly, pollux, tiresias, chronus, helios, acme, alibaba-pai, alibaba-2018, "
-            "alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, google-2011, opendc, workload (one row per "
-            "pod) or table (one row per job). Default: detected.",
+            help="swf, batsim, evalys, sacct, slurm-db, wfformat, philly, pollux, tiresias, chronus, shockwave, "
+            "helios, acme, alibaba-pai, alibaba-2018, alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, "
+            "google-2011, opendc, workload (one row per pod) or table (one row per job). Default: detected.",
         ),
     ] = None,
     column: Annotated[
@@ -175,7 +175,7 @@ def replay_command(
             "--column",
             metavar="FIELD=HEADING",
             rich_help_panel=_TRACE_PANEL,
-            help="A column of a CSV or Parquet table, such as submit=t0. Can be repeated.",
+            help="A column of a CSV or Parquet table, such as submit=t0, or none, as in memory=. Can be repeated.",
         ),
     ] = None,
     unit: Annotated[
@@ -359,7 +359,7 @@ def _pairs(texts: list[str] | None, option: str) -> dict[str, str]:
     pairs: dict[str, str] = {}
     for text in texts or ():
         name, separator, value = text.partition("=")
-        if not (name and separator and value) or name in pairs:
+        if not (name and separator and (value or option == "--column")) or name in pairs:
             raise InputError(f"{option} {text}: expected NAME=VALUE, and each name once")
         pairs[name] = value
     return pairs

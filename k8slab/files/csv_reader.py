@@ -144,7 +144,10 @@ def read_rows(text: str, name: str, header: Header, numeric: Callable[[str], boo
     else:
         widths, lines = _measure_records(body, header.separator, strip)
         frame = parse(int(widths.max(initial=width))) if frame is None else frame
-    lines += header.line + sum(cell.count("\n") for cell in header.cells)
+    first_line = header.line + sum(cell.count("\n") for cell in header.cells)
+    if strip and len(lines) < line_count:
+        _check_swallowed_rows(body, header, lines, f"{name}, line", first_line)
+    lines += first_line
     if frame is None or len(frame) != len(lines):
         raise InputError(
             f"{name}, line {lines[-1]}: a quoted cell is not closed. The file is truncated, or a quote is missing."
@@ -155,6 +158,23 @@ def read_rows(text: str, name: str, header: Header, numeric: Callable[[str], boo
     if frame[0].hasnans:
         frame = frame.dropna(how="all")
     return Rows(frame, pd.Series(widths, index=lines))
+
+
+def _check_swallowed_rows(body: str, header: Header, starts: npt.NDArray[np.int64], where: str, offset: int) -> None:
+    """Raise InputError if a quoted cell spans lines that each look like a row, as when a program writes no quoting.
+
+    `starts` has the line of `body`, from 1, in which each record starts.
+    """
+    lines, width = body.split("\n"), len(header.cells)
+    ends = np.append(starts[1:], len(lines) + 1)
+    for record in np.flatnonzero(ends - starts > 1).tolist():
+        spanned = [line for line in lines[starts[record] - 1 : ends[record] - 1] if line.strip()]
+        widths = [len(line.split(None if header.separator == " " else header.separator)) for line in spanned]
+        if len(spanned) > 1 and min(widths) >= width > 2:
+            raise InputError(
+                f"{where} {starts[record] + offset}: a quoted cell is not closed in that line, and would take in the "
+                "rows below it. Remove the quotation mark, or quote the whole cell and double the mark."
+            )
 
 
 def strip_cells(frame: pd.DataFrame, rows: pd.Series[bool] | None = None) -> None:

@@ -65,3 +65,12 @@ def _may_hold_formula(column: pd.Series[Any]) -> bool:
     values = column.cat.categories if column.dtype.name == "category" else column
     # One search of the joined column avoids a regular expression call per cell.
     return _ANY_FORMULA.search("\x00" + "\x00".join(map(str, values.to_numpy(dtype=object)))) is not None
+
+
+def quoted_line(cells: Iterable[str], separator: str) -> str:
+    """Join cells without line breaks to a line of CSV, and quote those that need it."""
+    return separator.join(_quoted(cell) if '"' in cell or separator in cell else cell for cell in cells)
+
+
+def _quoted(cell: str) -> str:
+    return '"' + cell.replace('"', '""') + '"'

@@ -590,7 +590,13 @@ def test_clusters_and_workloads_are_immutable():
 
 def test_take_keeps_rows_together():
     workload = Workload.from_frame(
-        {"pod": [*"abc"], "cpu": [1, 2, 3], "memory": [4, 5, 6], "namespace": [*"xyz"], "label:l": ["p", None, "q"]}
+        {
+            "pod": [*"abc"],
+            "cpu": [1, 2, 3],
+            "memory_bytes": [4, 5, 6],
+            "namespace": [*"xyz"],
+            "label:l": ["p", None, "q"],
+        }
     )
     taken = workload.take([2, 0])
     assert list(taken.names) == ["c", "a"]

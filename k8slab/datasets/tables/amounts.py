@@ -43,8 +43,8 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
         except InputError as error:
             where = table.locate(int(np.argmax(codes == code)))
             raise QuantityError(f"{table.origin}, {where}, column {heading}: {error}") from None
-        # A number in a frame is a program's exact amount; text is what a person typed.
-        if isinstance(cell, str) and suffix != "" and (warning := _unit_warning(table, resource, str(quantity), value)):
+        written = str(quantity) if isinstance(cell, str) else f"{cell_text(cell)}{suffix or ''}"
+        if suffix != "" and (warning := _unit_warning(table, resource, written, value)):
             unit_warnings[code] = f"{heading} {cell_text(cell)!r} means {warning}"
         numbering[code] = len(quantities)
         quantities.append(quantity)
@@ -67,6 +67,6 @@ def _unit_warning(table: Table, resource: str, quantity: str, value: float) -> s
             unit = "Gi" if value < 100 else "Mi"
             return f"{value:,.10g} bytes. Add a unit to the cell or the heading, as in '{quantity}{unit}'."
     max_cores = _MAX_PLAUSIBLE_POD_CORES if table.layout.what == "pod" else _MAX_PLAUSIBLE_NODE_CORES
-    if resource == CPU and value > max_cores and table.separator and not quantity.endswith("m"):
+    if resource == CPU and value > max_cores and not quantity.endswith("m"):
         return f"{value:,.0f} cores. For millicores, use the unit m. Otherwise, name the column 'cpu (cores)'."
     return ""

@@ -62,7 +62,7 @@ def drop_total_rows(table: Table, first_column: pd.Series[Any], typed: pd.Index[
     A label that is also a valid name, such as "sum", counts only on a last row that holds the sums of the others.
     Only the lines in `typed` are considered.
     """
-    if len(table.frame) < 2 or typed.empty:
+    if table.frame.index.nunique() < 2 or typed.empty:
         return
     labels = table.frame.get(table.layout.key, first_column)
     if labels.hasnans or labels.dtype.kind != "O":

@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from k8slab.datasets.tables.cells import NumberFormat
+from k8slab.datasets.tables.cluster_spec import expand_cluster_spec, is_cluster_spec
 from k8slab.datasets.tables.column import unused_columns
 from k8slab.datasets.tables.headings import PRICE, Layout, detect_layout, quantity_resource, resource_named_by
 from k8slab.datasets.tables.stamp import Stamp
@@ -53,6 +54,9 @@ class Table:
             data = frame if isinstance(frame, pd.DataFrame) else pd.DataFrame(frame)
         except (TypeError, ValueError) as error:
             raise InputError(f"{origin}: not a table of {layout.what}s: {error}") from error
+        self.notices: list[Notice] = []
+        if layout.what == "node" and is_cluster_spec(data):
+            data, self.notices = expand_cluster_spec(data, origin)
         written = [str(heading) for heading in data.columns]
         self.layout, self.origin, self.separator = detect_layout(layout, written), origin, separator
         columns = self.layout.resolve(written, origin, saved=layout.is_saved(written))
@@ -67,7 +71,6 @@ class Table:
             if at not in columns and not Stamp.parse(heading) and (heading or data.iloc[:, at].notna().any())
         ]
         self.stamp: Stamp | None = None
-        self.notices: list[Notice] = []
 
     @cached_property
     def numbers(self) -> NumberFormat:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import csv
 import io
+import re
 import warnings
 import zipfile
-from collections.abc import Callable, Collection
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Collection, Iterator
+from contextlib import closing, contextmanager
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
@@ -19,6 +22,7 @@ _SUFFIXES: Final = (".xlsx", ".xlsm", ".xls", ".ods", ".numbers")
 _MAGIC: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _MAX_CELLS: Final = 20_000_000
 _HEADER_SEARCH_ROWS: Final = 100
+_MERGED: Final = re.compile(rb"""<(?:\w+:)?mergeCell\s+ref=["']([^"'<]+)""")
 
 
 class TableText(NamedTuple):
@@ -26,6 +30,15 @@ class TableText(NamedTuple):
 
     text: str
     skipped: str = ""
+
+
+class _Sheet(NamedTuple):
+    """The values of a sheet by row and column, from 1, the positions of its formulas, and its merged ranges."""
+
+    title: str
+    rows: dict[int, dict[int, Any]]
+    formulas: list[tuple[int, int]]
+    merged: list[Any]
 
 
 def is_workbook(content: bytes, name: str) -> bool:
@@ -48,8 +61,7 @@ def table_text(content: bytes, name: str, is_heading: Callable[[str], bool], tit
             ".xlsx or as CSV."
         )
     require("openpyxl", "xlsx", f"{name}: reading an .xlsx workbook instead of CSV")
-    workbook = _open(content, name, formulas=True)
-    sheets = [sheet for sheet in workbook.worksheets if sheet.sheet_state == "visible" and _has_cells(sheet, name)]
+    sheets = _visible_sheets(content, name)
     if not sheets:
         raise InputError(f"{name}: the workbook is empty; expected a sheet with a header row")
     ranks = [_rank(sheet, is_heading, titles) for sheet in sheets]
@@ -61,52 +73,122 @@ def table_text(content: bytes, name: str, is_heading: Callable[[str], bool], tit
         )
     others = [repr(other.title) for other in sheets if other is not sheet]
     skipped = f"{name}: read the sheet {sheet.title!r}, and skipped {counted(len(others), 'sheet')}: "
-    return TableText(_csv_text(_with_results(sheet, content, name)), skipped + ", ".join(others) if others else "")
+    return TableText(
+        _csv_text(_with_results(sheet, content, name), name), skipped + ", ".join(others) if others else ""
+    )
 
 
-def _open(content: bytes, name: str, *, formulas: bool) -> Any:
+@contextmanager
+def _opened(content: bytes, name: str, *, formulas: bool) -> Iterator[Any]:
+    """Open a workbook for streaming. Otherwise openpyxl creates an object for each cell of each merged range."""
     import openpyxl  # type: ignore[import-untyped, unused-ignore]
 
     try:
         with zipfile.ZipFile(io.BytesIO(content)) as archive, warnings.catch_warnings():
-            if sum(member.file_size for member in archive.infolist()) <= MIN_EXPANSION_BYTES:
-                warnings.simplefilter("ignore")  # openpyxl warns of styles and extensions that it would not save
-                return openpyxl.load_workbook(io.BytesIO(content), data_only=not formulas, keep_links=False)
+            if sum(member.file_size for member in archive.infolist()) > MIN_EXPANSION_BYTES:
+                limit = format_bytes(MIN_EXPANSION_BYTES)
+                raise InputError(f"{name}: the workbook expands to over {limit}. Save it as CSV.")
+            warnings.simplefilter("ignore")  # openpyxl warns of styles and extensions that it would not save
+            options = {"read_only": True, "data_only": not formulas, "keep_links": False}
+            with closing(openpyxl.load_workbook(io.BytesIO(content), **options)) as workbook:
+                yield workbook
+    except InputError:
+        raise
     except Exception as error:  # openpyxl passes on the errors of zipfile, the XML parser and its own conversions
         raise InputError(f"{name}: the .xlsx file is truncated or damaged. Save it again, or as CSV.") from error
-    raise InputError(f"{name}: the workbook expands to over {format_bytes(MIN_EXPANSION_BYTES)}. Save it as CSV.")
 
 
-def _has_cells(sheet: Any, name: str) -> bool:
-    if sheet.max_row * sheet.max_column > _MAX_CELLS:
-        raise InputError(f"{name}: the sheet {sheet.title!r} spans over {_MAX_CELLS:,} cells. Save the table as CSV.")
-    return any(value is not None for row in sheet.values for value in row)
+def _visible_sheets(content: bytes, name: str) -> list[_Sheet]:
+    """Return the visible sheets that have content, with formulas in place of their results."""
+    sheets = []
+    with _opened(content, name, formulas=True) as workbook:
+        for source in workbook.worksheets:
+            if source.sheet_state == "visible":
+                sheet = _Sheet(source.title, {}, [], _merged_ranges(source))
+                for cell in _cells(source, name):
+                    if cell.value is not None:
+                        sheet.rows.setdefault(cell.row, {})[cell.column] = cell.value
+                    if cell.data_type == "f":
+                        sheet.formulas.append((cell.row, cell.column))
+                sheets.append(sheet)
+    return [sheet for sheet in sheets if sheet.rows]
 
 
-def _rank(sheet: Any, is_heading: Callable[[str], bool], titles: Collection[str]) -> tuple[bool, int]:
-    rows = sheet.iter_rows(max_row=min(sheet.max_row, _HEADER_SEARCH_ROWS), values_only=True)
-    headings = max(sum(is_heading(value) for value in set(row) if isinstance(value, str)) for row in rows)
+def _cells(source: Any, name: str) -> Iterator[Any]:
+    """Yield the cells that a sheet stores."""
+    from openpyxl.cell.read_only import EMPTY_CELL  # type: ignore[import-untyped, unused-ignore]
+
+    source.reset_dimensions()  # the stated size can be wrong, and openpyxl would pad each row to it
+    count = 0
+    for row in source.iter_rows():
+        count += len(row) or 1
+        _check_size(count, source.title, name)
+        yield from (cell for cell in row if cell is not EMPTY_CELL)
+
+
+def _check_size(cells: int, title: str, name: str) -> None:
+    if cells > _MAX_CELLS:
+        raise InputError(f"{name}: the sheet {title!r} spans over {_MAX_CELLS:,} cells. Save the table as CSV.")
+
+
+def _merged_ranges(source: Any) -> list[Any]:
+    """Return the merged ranges of a sheet, for which the streaming reader has no public interface."""
+    from openpyxl.worksheet.cell_range import CellRange  # type: ignore[import-untyped, unused-ignore]
+
+    with source._get_source() as xml:
+        return [CellRange(reference.decode()) for reference in _MERGED.findall(xml.read())]
+
+
+def _rank(sheet: _Sheet, is_heading: Callable[[str], bool], titles: Collection[str]) -> tuple[bool, int]:
+    rows = (
+        {value for value in row.values() if isinstance(value, str)}
+        for at, row in sheet.rows.items()
+        if at <= _HEADER_SEARCH_ROWS
+    )
+    headings = max((sum(map(is_heading, texts)) for texts in rows), default=0)
     return headings > 0 and any(word in sheet.title.lower() for word in titles), headings
 
 
-def _with_results(sheet: Any, content: bytes, name: str) -> Any:
-    """Return the sheet with the stored result in place of each formula."""
-    formulas = [cell.coordinate for row in sheet.rows for cell in row if cell.data_type == "f"]
-    results = _open(content, name, formulas=False)[sheet.title] if formulas else sheet
-    for at in formulas:
-        if results[at].value is None and results[at].data_type == "n":
-            raise InputError(f"{name}, cell {at}: the formula has no stored result. Open and save it in a spreadsheet.")
-    return results
+def _with_results(sheet: _Sheet, content: bytes, name: str) -> _Sheet:
+    """Replace each formula of a sheet with its stored result."""
+    if formulas := set(sheet.formulas):
+        with _opened(content, name, formulas=False) as workbook:
+            for cell in _cells(workbook[sheet.title], name):
+                if (cell.row, cell.column) not in formulas:
+                    continue
+                if cell.value is None and cell.data_type == "n":
+                    remedy = "Open and save it in a spreadsheet."
+                    raise InputError(f"{name}, cell {cell.coordinate}: the formula has no stored result. {remedy}")
+                sheet.rows[cell.row][cell.column] = cell.value
+    return sheet
 
 
-def _csv_text(sheet: Any) -> str:
-    rows = [list(map(_cell_text, row)) for row in sheet.values]
-    for merged in sheet.merged_cells.ranges:  # a cell that spans rows applies to each of them
-        for row in rows[merged.min_row : merged.max_row]:
-            row[merged.min_col - 1] = rows[merged.min_row - 1][merged.min_col - 1]
-    used = [at for at, column in enumerate(zip(*rows, strict=True)) if any(column)] or [0]
-    text = io.StringIO()
-    csv.writer(text, lineterminator="\n").writerows(row[used[0] : used[-1] + 1] for row in rows)
+def _apply_merged_cells(sheet: _Sheet, name: str) -> None:
+    """Give the value of a merged range to its first cell in each row that has content, and clear its other cells."""
+    numbers, visited = sorted(sheet.rows), 0
+    for merged in sheet.merged:
+        value = sheet.rows.get(merged.min_row, {}).get(merged.min_col)
+        for number in numbers[bisect_left(numbers, merged.min_row) : bisect_right(numbers, merged.max_row)]:
+            row = sheet.rows[number]
+            visited += len(row) or 1
+            for column in [column for column in row if merged.min_col <= column <= merged.max_col]:
+                del row[column]
+            if value is not None:
+                row[merged.min_col] = value
+        _check_size(visited, sheet.title, name)
+
+
+def _csv_text(sheet: _Sheet, name: str) -> str:
+    _apply_merged_cells(sheet, name)
+    used = {column for row in sheet.rows.values() for column, value in row.items() if _cell_text(value)} or {1}
+    columns = range(min(used), max(used) + 1)
+    _check_size(len(sheet.rows) * len(columns), sheet.title, name)
+    text, previous = io.StringIO(), 0
+    writer = csv.writer(text, lineterminator="\n")
+    for number, row in sorted(sheet.rows.items()):
+        text.write("\n" * (number - previous - 1))
+        writer.writerow([_cell_text(row.get(column)) for column in columns])
+        previous = number
     return text.getvalue()
 
 

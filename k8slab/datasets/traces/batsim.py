@@ -22,7 +22,7 @@ from k8slab.files.text import decode
 from k8slab.limits import MAX_NESTING
 from k8slab.validation import is_number
 
-_CITATION: Final = (
+BATSIM_CITATION: Final = (
     "Dutot, Mercier, Poquet, Richard: Batsim: a Realistic Language-Independent Resources and Jobs Management Systems "
     "Simulator. JSSPP 2016."
 )
@@ -71,7 +71,7 @@ def read_batsim(content: bytes, file: str, drop_negative_times: bool = False) ->
     size = document.get("nb_res")
     if size is not None and not (_is_finite(size) and 0 < size < 2**40 and size % 1 == 0):
         raise InputError(f"{file}: nb_res is {size!r}; expected a whole number, 1 or more")
-    trace = rows.finish(columns, "Batsim workload", source, _CITATION)
+    trace = rows.finish(columns, "Batsim workload", source, BATSIM_CITATION)
     return replace(trace, processors=size and int(size), counts_processors=True)
 
 

@@ -59,6 +59,25 @@ def chronus_deadlines(table: TraceTable) -> Derived:
     return {"due_in": np.where(has_deadline, first.numbers(), np.nan)}
 
 
+def evalys_jobs(table: TraceTable) -> Derived:
+    """Return the run times and the limits, for which -1 is none. A job that Batsim rejected has no run time."""
+    duration = table.cells("execution_time").numbers()
+    if table.find("final_state"):
+        is_rejected = table.texts("final_state", keep=True).isin(["REJECTED"]).to_numpy()
+        table.rows.drop(is_rejected, "that the scheduler rejected")
+    fields = {"duration": np.where(duration == -1, np.nan, duration)}
+    if table.find("requested_time"):
+        fields["estimate"] = table.cells("requested_time").numbers()
+    return fields
+
+
+def shockwave_jobs(table: TraceTable) -> Derived:
+    """Report the jobs that change their batch size while they run."""
+    is_dynamic = (table.texts("mode", keep=True) != "static").to_numpy(dtype=np.bool_, na_value=False)
+    table.rows.note(is_dynamic, "the changes of batch size in {} are not modeled, so they run for the stated duration")
+    return {}
+
+
 def pai_tasks(table: TraceTable) -> Derived:
     """Group the tasks of each job, which runs from the first start to the last end among them."""
     import pandas as pd

@@ -100,6 +100,8 @@ class TraceFormat:
         For a file that is published without a header, its headings in order.
     shape, file_name : str
         Regular expressions that identify such a file: of its first row, joined by commas, and of its name.
+    is_unquoted : bool
+        Whether such a file is split at each separator, so that a quotation mark is an ordinary character.
     """
 
     title: str
@@ -116,6 +118,7 @@ class TraceFormat:
     header: str = ""
     shape: str = ""
     file_name: str = ""
+    is_unquoted: bool = False
 
     def matches(self, headings: list[str]) -> bool:
         """Whether a table with these headings has this format."""
@@ -150,6 +153,8 @@ def match_heading(heading: str) -> tuple[str, int, str] | None:
 class Fields:
     """The column and the unit of each field that a table has. `columns` and `units` override the format's.
 
+    The heading "" in `columns` means that the field has no column.
+
     Attributes
     ----------
     derived : dict
@@ -165,16 +170,18 @@ class Fields:
         for name in columns.keys() - set(known):
             raise UnknownName("trace field", name, known)
         self.table = table
-        self.mapped = {name.removesuffix("_per_pod"): heading for name, heading in columns.items()}
-        for heading in columns.values():
+        given = {name.removesuffix("_per_pod"): heading for name, heading in columns.items()}
+        self.mapped = {name: heading for name, heading in given.items() if heading}
+        unmapped = given.keys() - self.mapped.keys()
+        for heading in self.mapped.values():
             table.cells(heading)
         if "pods" in self.mapped and (match_heading(self.mapped["pods"]) or ("",))[0] == "nodes":
             self.mapped.setdefault("nodes", self.mapped.pop("pods"))
         derived = format.derive(table) if format.derive else {}
-        self.derived = {name: values for name, values in derived.items() if name not in self.mapped}
+        self.derived = {name: values for name, values in derived.items() if name not in {*self.mapped, *unmapped}}
         stated = {name: table.find(*options.split("|")) if options else "" for name, options in format.columns.items()}
         stated = {name: heading for name, heading in stated.items() if heading or not format.columns[name]}
-        stated |= dict.fromkeys(self.derived, "") | self.mapped
+        stated |= dict.fromkeys([*self.derived, *unmapped], "") | self.mapped
         headings = (_usual_headings(table, stated) if format.usual_headings else {}) | stated
         self.headings = {name: heading for name, heading in headings.items() if heading}
         if "processors" in self and any(name in self for name in (CPU, GPU, "pods")):
@@ -184,7 +191,7 @@ class Fields:
         self.per_pod = {name for name in words if f"{name}_per_pod" in columns or re.search(_PER_POD, words[name])}
         self.totals = {name for name in words if "total" in words[name]} - self.per_pod
         self.units = {name: _heading_unit(name, heading) for name, heading in self.headings.items()}
-        self.units |= {name: unit for name, unit in format.units.items() if name not in self.mapped}
+        self.units |= {name: unit for name, unit in format.units.items() if name not in given}
         for name, unit in units.items():
             if name not in _UNITS or name not in self.headings:
                 raise UnknownName("field with a unit", name, _UNITS.keys() & self.headings.keys())

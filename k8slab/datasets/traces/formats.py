@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from k8slab.datasets.tables.spot_columns import SPOT_CITATION, SPOT_SOURCE
-from k8slab.datasets.traces import derived, slurm
+from k8slab.datasets.traces import derived, slurm, slurm_database
+from k8slab.datasets.traces.batsim import BATSIM_CITATION
 from k8slab.datasets.traces.fields import TraceFormat
 
 _ALIBABA: Final = "github.com/alibaba/clusterdata, folder "
@@ -14,6 +15,10 @@ _NUMBER: Final = r"(?:-?[0-9.]+(?:[eE][-+]?[0-9]+)?)"
 _STATUS: Final = "(?:Terminated|Running|Failed|Waiting|Ready|Cancelled|Interrupted)"
 _PHILLY_CITATION: Final = (
     "Jeon et al.: Analysis of Large-Scale Multi-Tenant GPU Clusters for DNN Training Workloads. USENIX ATC 2019."
+)
+_SLURM_CITATION: Final = (
+    "Yoo, Jette, Grondona: SLURM: Simple Linux Utility for Resource Management. JSSPP 2003. "
+    "Also cite the provider of the data."
 )
 _GPU_JOBS: Final = {
     "job": "job_id", "tenant": "user", "submit": "submit_time", "nodes": "node_num", "cpu": "cpu_num", "gpu": "gpu_num",
@@ -24,12 +29,56 @@ FORMATS: Final = {
     "sacct": TraceFormat(
         "Slurm accounting",
         "the output of Slurm's sacct",
-        "Yoo, Jette, Grondona: SLURM: Simple Linux Utility for Resource Management. JSSPP 2003. "
-        "Also cite the provider of the data.",
+        _SLURM_CITATION,
         marker=slurm.MARKER,
         columns={"job": "JobID|JobIDRaw", "priority": ""},  # Slurm's priority changes while a job waits
         usual_headings=True,
         derive=slurm.job_records,
+    ),
+    "slurm-db": TraceFormat(
+        "Slurm job table",
+        "the accounting database of Slurm",
+        _SLURM_CITATION,
+        signature="id_job time_submit time_start time_end",
+        columns={"job": "id_job", "tenant": "id_user", "submit": "time_submit"},
+        units={"submit": "s"},
+        derive=slurm_database.job_table,
+        texts="mem_req tres_alloc gres_alloc",
+    ),
+    "evalys": TraceFormat(
+        "Batsim or OAR jobs",
+        "the job table of github.com/oar-team/evalys",
+        f"{BATSIM_CITATION} Also cite the provider of the data.",
+        marker=r"^(?=.*\|execution_time\|).*\|requested_number_of_(?:resources|processors)\|",
+        columns={"job": "job_id", "submit": "submission_time", "tenant": "user"}
+        | {"processors": "requested_number_of_resources|requested_number_of_processors"},
+        units={"submit": "s"},
+        derive=derived.evalys_jobs,
+        texts="workload_name allocated_resources allocated_processors",
+    ),
+    "wfformat": TraceFormat(
+        "WfCommons workflow",
+        "the format of github.com/wfcommons/WfFormat",
+        "Coleman et al.: WfCommons: A Framework for Enabling Scientific Workflow Research and Development. "
+        "Future Generation Computer Systems, 2022. Also cite the provider of the data.",
+        columns={"job": "id", "submit": "submit", "duration": "runtimeInSeconds", "depends_on": "parents"}
+        | {"cpu": "coreCount", "memory": "memoryInBytes"},
+        units={"submit": "s", "duration": "s", "memory": "bytes"},
+        per_pod=True,
+        texts="name",
+    ),
+    "shockwave": TraceFormat(
+        "Shockwave jobs",
+        "the format of github.com/uw-mad-dash/shockwave",
+        "Zheng et al.: Shockwave: Fair and Efficient Cluster Scheduling for Dynamic Adaptation in Machine Learning. "
+        "NSDI 2023.",
+        signature="job_type total_steps scale_factor mode duration arrival_time",
+        columns={"submit": "arrival_time", "duration": "duration", "gpu": "scale_factor"},
+        units={"submit": "s"},
+        derive=derived.shockwave_jobs,
+        header="job_type command working_directory num_steps_arg needs_data_dir total_steps scale_factor mode "
+        "priority_weight slo duration arrival_time",
+        is_unquoted=True,
     ),
     "philly": TraceFormat(
         "Microsoft Philly",

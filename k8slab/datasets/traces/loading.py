@@ -22,6 +22,7 @@ from k8slab.datasets.tables.headings import PODS, Layout, squash
 from k8slab.datasets.tables.spot_columns import SPOT_NODE_COLUMNS
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.workbooks import is_workbook, table_text
+from k8slab.datasets.traces import sacct_text
 from k8slab.datasets.traces.batsim import read_batsim
 from k8slab.datasets.traces.fields import match_heading
 from k8slab.datasets.traces.formats import FORMATS
@@ -29,13 +30,14 @@ from k8slab.datasets.traces.listed import TIMED_PODS, read_listed
 from k8slab.datasets.traces.mapping import read_mapped
 from k8slab.datasets.traces.philly import philly_table
 from k8slab.datasets.traces.rows import JobRows
-from k8slab.datasets.traces.slurm import lists_steps, quote_free_text, separate_columns
 from k8slab.datasets.traces.swf_log import read_swf
 from k8slab.datasets.traces.table import NUMBER, TraceTable
 from k8slab.datasets.traces.trace import Trace
+from k8slab.datasets.traces.wfformat import workflow_table
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.csv_reader import Header, find_header
+from k8slab.files.csv_writer import quoted_line
 from k8slab.files.documents import parse_json
 from k8slab.files.text import TextSource, decode, read_bytes, read_limited, source_name
 
@@ -49,6 +51,12 @@ _KNOWN_HEADINGS: Final = {
 # A header comment, or a line of numbers between spaces.
 _SWF_START: Final = re.compile(r"\s*(?:;[^;\r\n]*(?:[\r\n]|\Z)|-?[0-9.]+(?:[ \t]+-?[0-9.]+){5})")
 _GAVEL_START: Final = re.compile(r"(?:[^\t\n]*\t){2,3}-[^\t\n]*\t[01]\t[0-9]+\t[0-9.]+\t")
+# Gavel's fields, with a mode after the GPUs and a duration before the arrival.
+_SHOCKWAVE_START: Final = re.compile(
+    r"\s*(?:[^\t\n]*\t){4}[01]\t[0-9]+\t[0-9]+\t[A-Za-z_]+(?:\t[-+.0-9eE]+){4}[ \t]*\r?$", re.MULTILINE
+)
+_SLURM_JSON: Final = re.compile(r'"(?:[Ss]lurm"\s*:\s*\{|derived_exit_code")')
+_FILE_FORMATS: Final = ("swf", "batsim", "philly", "wfformat")
 _SNIFFED_BYTES: Final = 4096
 
 
@@ -56,7 +64,7 @@ def load_trace(
     source: TextSource | pd.DataFrame,
     format: str | None = None,
     *,
-    columns: Mapping[str, str] | None = None,
+    columns: Mapping[str, str | None] | None = None,
     units: Mapping[str, str] | None = None,
     drop_negative_times: bool = False,
     repair_dependencies: bool = False,
@@ -68,15 +76,15 @@ def load_trace(
     source : str, path, open file or DataFrame
         The trace, which may be compressed with gzip or be the only file in a zip or tar archive. "-" is standard input.
     format : str, optional
-        One of swf, batsim, sacct, philly, pollux, tiresias, chronus, helios, acme, alibaba-pai, alibaba-2018,
-        alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, google-2011, opendc, workload and table. By
-        default, the format is recognized from the content. "workload" is a table of pods for `Workload.load`, and
-        "table" is any other table with one row per job.
+        One of swf, batsim, evalys, sacct, slurm-db, wfformat, philly, pollux, tiresias, chronus, shockwave, helios,
+        acme, alibaba-pai, alibaba-2018, alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, google-2011,
+        opendc, workload and table. By default, the format is recognized from the content. "workload" is a table of
+        pods for `Workload.load`, and "table" is any other table with one row per job.
     columns : mapping of str to str, optional
         For a table, the heading of each field whose heading is not a usual one. The fields are job, submit, start, end,
         duration, estimate, pods, nodes, processors, cpu, memory, gpu, cpu_per_pod, memory_per_pod, gpu_per_pod,
         gpu_model, tenant, priority, min_count, topology_key, max_per_node, deadline, due_in and depends_on. A submit
-        time and a duration or end time are required.
+        time and a duration or end time are required. The heading None leaves a field without a column.
     units : mapping of str to str, optional
         For a table, the unit of each field whose heading has none, such as "ms", "milli", "percent" or "GiB". The
         defaults are seconds, cores, GPUs and bytes. For dates, it is "mdy", "dmy", "ymd", "serial" or "yyyymmdd". For a
@@ -114,11 +122,22 @@ def load_trace(
         raise UnknownName("trace format", format, TRACE_FORMATS)
     if (columns or units) and format not in (None, *FORMATS):
         raise InputError(f"the format {format!r} has fixed columns and units. To map them, use the format 'table'.")
-    trace = _Reader(format, columns or {}, units or {}, drop_negative_times, repair_dependencies).read(source)
+    headings, field_units = _checked_texts(columns, "columns"), _checked_texts(units, "units")
+    trace = _Reader(format, headings, field_units, drop_negative_times, repair_dependencies).read(source)
     # The reader of workload tables has issued its own notices.
     issued = trace.listed_pods.workload.notices if trace.listed_pods else ()
     emit_warnings(notice for notice in trace.card.notices if notice not in issued)
     return trace
+
+
+def _checked_texts(given: Mapping[str, str | None] | None, argument: str) -> dict[str, str]:
+    """Return the headings or the units by field, with "" for None."""
+    if not isinstance(given, Mapping | None):
+        raise InputError(f"{argument} has type {type(given).__name__}; expected a mapping of fields to texts")
+    for name, text in (given or {}).items():
+        if not isinstance(text, str | None):
+            raise InputError(f"{argument}[{name!r}] is {text!r}; expected a text")
+    return {name: text or "" for name, text in (given or {}).items()}
 
 
 class _Reader:
@@ -139,7 +158,7 @@ class _Reader:
     def read(self, source: TextSource | pd.DataFrame) -> Trace:
         import pandas as pd
 
-        if isinstance(source, pd.DataFrame) and self.format in ("swf", "batsim", "philly"):
+        if isinstance(source, pd.DataFrame) and self.format in _FILE_FORMATS:
             raise InputError(f"the format {self.format!r} is read from a file, not from a frame")
         # The content of the file is freed before the table is read.
         found = self._from_frame(source) if isinstance(source, pd.DataFrame) else self._from_file(source)
@@ -164,34 +183,44 @@ class _Reader:
             self.format = _text_format(content, file, is_mapped=bool(self.columns or self.units))
         if self.format in ("swf", "batsim"):
             return (read_swf if self.format == "swf" else read_batsim)(content, file, self.drop_negative_times)
-        if self.format == "philly":
-            return philly_table(parse_json(decode(content, file), file), file)
+        if self.format in ("philly", "wfformat"):
+            as_table = philly_table if self.format == "philly" else workflow_table
+            return as_table(parse_json(decode(content, file), file), file)
         if is_parquet:
             frame = parquet_frame(content, file, "a trace")
             return self._from_frame(frame.reset_index() if frame.index.name else frame)
         text, skipped = table_text(content, file, self._is_heading, ("job", "trace"))
-        text = separate_columns(text)
-        header = self._published_header(text) or find_header(text, file, self._is_heading)
-        if self.format is None and lists_steps(text, header):
-            self.format = "sacct"
+        text = sacct_text.separate_columns(text)
+        header = self._find_header(text)
         if self._choose_format(header.cells) == "workload":
             stream = io.BytesIO(content)
             stream.name = file
             return read_listed(read_table(stream, _pod_layout(header.cells), "a trace"))
         del content
-        is_text = partial(FORMATS[self.format or ""].is_text, columns=self.columns)
-        try:
-            table = TraceTable.parse(text, file, header, is_text)
-        except InputError:
-            if self.format != "sacct" or header.separator != "|":
-                raise
-            table = TraceTable.parse(quote_free_text(text, header), file, header, is_text)
-        table.rows.notices += [Notice("skipped-sheets", skipped)] if skipped else []
+        format = FORMATS[self.format or ""]
+        notices = [Notice("skipped-sheets", skipped)] if skipped else []
+        if format is FORMATS["sacct"] or (self.format == "table" and FORMATS["sacct"].matches(header.cells)):
+            text, header, joined_lines = sacct_text.as_csv(text, header, file)
+            notices += joined_lines
+        elif format.is_unquoted and header.line == 0 and '"' in text:
+            lines = re.split(r"\r\n?|\n", text)
+            text = "\n".join(quoted_line(line.split(header.separator), header.separator) for line in lines)
+        table = TraceTable.parse(text, file, header, partial(format.is_text, columns=self.columns))
+        table.rows.notices += notices
         return table
+
+    def _find_header(self, text: str) -> Header:
+        if self.format in (None, "sacct") and (header := sacct_text.sacct_header(text, self.file)):
+            self.format = "sacct"
+            return header
+        header = self._published_header(text) or find_header(text, self.file, self._is_heading)
+        if self.format is None and sacct_text.lists_steps(text, header):
+            self.format = "sacct"
+        return header
 
     def _is_heading(self, heading: str) -> bool:
         return (
-            heading.strip() in self.columns.values()
+            heading.strip() in filter(None, self.columns.values())
             or bool(match_heading(heading[:200]))
             or (squash(heading[:200]) in _KNOWN_HEADINGS)
         )
@@ -199,14 +228,16 @@ class _Reader:
     def _published_header(self, text: str) -> Header | None:
         """Return the header of a file that is published without one, if its name or its first row identify it."""
         line = text[:_SNIFFED_BYTES].lstrip("\r\n").partition("\n")[0].partition("\r")[0]
-        separator = max(",;\t|", key=line.count)
-        cells = [cell.strip() for cell in next(csv.reader([line], delimiter=separator), [])]
+        is_unquoted = self.format in FORMATS and FORMATS[self.format].is_unquoted and "\t" in line
+        separator = "\t" if is_unquoted else max(",;\t|", key=line.count)
+        quoting = csv.QUOTE_NONE if is_unquoted else csv.QUOTE_MINIMAL
+        cells = [cell.strip() for cell in next(csv.reader([line], delimiter=separator, quoting=quoting), [])]
         is_data = any(map(NUMBER.fullmatch, cells))
         for name, format in FORMATS.items():
             headings = format.header.split()
             if not headings or self.format not in (None, name) or format.matches(cells):
                 continue
-            is_named = self.format == name or re.search(format.file_name, self.file)
+            is_named = self.format == name or (format.file_name and re.search(format.file_name, self.file))
             row = ",".join(cell.replace(",", ".") for cell in cells[: len(headings)])
             has_width = len(cells) >= len(headings) and not any(cells[len(headings) :])
             if has_width and (is_named or re.fullmatch(format.shape, row)):
@@ -254,24 +285,38 @@ def _pod_layout(headings: list[str]) -> Layout:
 
 
 def _text_format(content: bytes, file: str, *, is_mapped: bool) -> str | None:
-    """Return "swf", "batsim" or "philly", or None for a table."""
+    """Return the format that the start of a file shows, or None if the headings of a table decide."""
     start = decode(content[:_SNIFFED_BYTES], file, errors="replace")
     if start.startswith("version https://git-lfs"):
         raise InputError(f"{file}: this is a Git LFS pointer, not the trace. Download the file with git lfs pull.")
+    if _SHOCKWAVE_START.match(start):
+        return "shockwave"
     if _GAVEL_START.match(start):
         raise InputError(
             f"{file}: a Gavel trace states training steps, and no run times. Save a table with the columns submit, "
-            "gpus and duration, which can be the steps, and pass the throughput on each GPU type with --speed."
+            "gpus and duration, which is the steps divided by the throughput on one GPU type. Pass the throughputs on "
+            "the other types with --speed, as multiples of that one."
         )
     if re.match(r"\s*\[\s*[{\]]", start):
         return "philly"
+    if start.lstrip().startswith("{"):
+        return _json_format(decode(content, file), file, is_mapped=is_mapped)
     if is_mapped:
         return None
     if ".swf" in file.lower():
         return "swf"
-    if start.lstrip().startswith(("{", "[")) or file.lower().endswith((".json", ".json.gz")):
+    if start.lstrip().startswith("[") or file.lower().endswith((".json", ".json.gz")):
         return "batsim"
     return "swf" if _SWF_START.match(start) else None
+
+
+def _json_format(text: str, file: str, *, is_mapped: bool) -> str | None:
+    if '"profiles"' not in text:
+        if '"workflow"' in text:
+            return "wfformat"
+        if _SLURM_JSON.search(text):
+            raise InputError(f"{file}: the JSON output of sacct is not read. Run: {sacct_text.COMMAND}")
+    return None if is_mapped else "batsim"
 
 
 def _extract(content: bytes, file: str) -> bytes:

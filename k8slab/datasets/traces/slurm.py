@@ -4,77 +4,23 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from itertools import combinations_with_replacement, islice
 from typing import Any, Final
 
 import numpy as np
 
 from k8slab.datasets.tables.column import Mask, Numbers
-from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.times import check_seconds, read_durations
 from k8slab.datasets.traces.table import TraceTable
-from k8slab.files.csv_reader import Header
 
 # Other tables have some of these words too, but not with these capitals.
 MARKER: Final = (
     r"\|(?:(?i:(?:alloc|req)[tg]res|(?:jobid|elapsed|timelimit)raw)|NCPUS|NNodes|(?:Alloc|Req)(?:CPUS|Nodes)|ReqMem)\|"
     r"|^(?=.*\|JobID\|).*\|(?:Submit|Start|Elapsed)\|"
 )
-_ALIGNED: Final = re.compile(r"\s*?^([^\n]*)\n(-+(?: -+)+) *\r?$", re.MULTILINE)
-_COMMAND: Final = re.compile(r"(?:[^\n|,]{0,200}[$#%>] *)?sacct [^\n]*")
-_STEP: Final = re.compile(r"[0-9]\.(?:batch|extern)\b")
 _AMOUNT: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)([KMGTP]?)([cn?]?)")
-_FREE_TEXT: Final = ("JobName", "Constraints", "Comment", "AdminComment", "SubmitLine", "WorkDir", "Extra")
-_MAX_READINGS: Final = 1000
-_FORMS: Final = {
-    **dict.fromkeys(("JobID", "JobIDRaw", "Submit", "NCPUS", "NNodes", "AllocCPUS", "ReqCPUS", "ElapsedRaw"), r"\d"),
-    **dict.fromkeys(("Start", "End"), r"\d|None|Unknown"),
-    **dict.fromkeys(("Elapsed", "ExitCode", "Suspended"), r"[\d-]+:"),
-    **dict.fromkeys(("AllocTRES", "ReqTRES"), r".*=|$"),
-    **dict.fromkeys(("Timelimit", "ReqMem", "UID"), r"\d|UNLIMITED|Partition_Limit|INVALID|$"),
-    "State": "[A-Z]{2}",
-}
 _NO_LIMIT: Final = ("Partition_Limit", "INVALID", "NOT_SET")
 _UNFINISHED: Final = "RUNNING|SUSPENDED|R$|S$"
 _NOT_CUT: Final = "a cell that is not cut off. Run sacct with --parsable2"
-
-
-def separate_columns(text: str) -> str:
-    """Put "|" between the columns of sacct's default output, whose cells may be empty, and blank a pasted command."""
-    if command := _COMMAND.match(text):
-        text = text[command.end() :]
-    match = _ALIGNED.match(text[:10_000])
-    if match is None or not re.search(MARKER, "|".join(["", *match[1].split(), ""])):
-        return text
-    spans = [column.span() for column in re.finditer("-+", match[2])]
-    lines = ("" if line.startswith(match[2]) else line for line in text.split("\n"))
-    return "\n".join("|".join(line[start:end].strip() for start, end in spans) for line in lines)
-
-
-def lists_steps(text: str, header: Header) -> bool:
-    """Whether a table has job steps such as "12.batch", which identify sacct even if the headings were respelled."""
-    return "jobid" in map(squash, header.cells) and bool(_STEP.search(text, header.end, header.end + 100_000))
-
-
-def quote_free_text(text: str, header: Header) -> str:
-    """Quote the cells that contain "|", such as a constraint "a|b". sacct does not, so their rows are too long.
-
-    The cells are those for which the other fields of the row have their usual forms.
-    """
-    headings, lines = header.cells, text[header.end :].split("\n")
-    free = [at for at, heading in enumerate(headings) if heading in _FREE_TEXT]
-    for number, line in enumerate(lines):
-        extra, readings = line.count("|") + 1 - len(headings), []
-        for owners in islice(combinations_with_replacement(free, extra), _MAX_READINGS) if 0 < extra < 100 else ():
-            cells = iter(line.split("|"))
-            row = ["|".join(islice(cells, 1 + owners.count(at))) for at in range(len(headings))]
-            if all(re.match(_FORMS.get(heading, ""), cell) for heading, cell in zip(headings, row, strict=True)):
-                readings.append(row)
-        users = {row[at] for row in readings for at, heading in enumerate(headings) if heading == "User"}
-        if readings and len(users) < 2:
-            cells = ('"' + cell.replace('"', '""') + '"' if "|" in cell else cell for cell in readings[0])
-            lines[number] = "|".join(cells)
-    return text[: header.end] + "\n".join(lines)
 
 
 def job_records(table: TraceTable) -> dict[str, Any]:
@@ -88,11 +34,7 @@ def job_records(table: TraceTable) -> dict[str, Any]:
     else:
         rows.note(rows.kept, "without JobID, job steps are read as jobs. Add it to the --format of sacct, or use -X")
     waiting = _is_missing(table, "Start", "None", "Unknown") | _matches(table, "State", "PENDING|PD$")
-    # Older versions give a start time to a job that is cancelled while it waits.
-    unallocated = _is_missing(table, "AllocTRES") & _matches(table, "State", "CANCELLED|CA$")
-    if unallocated.any():
-        unallocated &= _matches(table, "Elapsed", "[0:]+$")
-    rows.drop(waiting | unallocated | _matches(table, "NodeList", "None"), "that never started")
+    rows.drop(waiting | _got_nothing(table) | _matches(table, "NodeList", "None"), "that never started")
     running = _is_missing(table, "End", "Unknown") | _matches(table, "State", _UNFINISHED)
     rows.drop(running, "that had not ended")
     rows.note(_matches(table, "JobID", r"\d+\+\d"), "{} of heterogeneous jobs start independently", noun="component")
@@ -112,7 +54,7 @@ def job_records(table: TraceTable) -> dict[str, Any]:
         requested *= np.select([per_core, per_node], [np.nan_to_num(cores, nan=1), np.fmax(nodes, 1)], 1)
         memory = np.where(np.isnan(memory) & (requested > 0), requested, memory)  # 0 asks for a node's whole memory
     if heading := table.find("AllocGRES", "ReqGRES"):
-        counts = table.cells(heading).numbers(_gres_gpus, "resources such as gpu:2")
+        counts = table.cells(heading).numbers(gres_gpus, "resources such as gpu:2")
         gpus = np.where(np.isnan(gpus), counts * (np.fmax(nodes, 1) if heading == "ReqGRES" else 1), gpus)
     if not table.find("AllocTRES", "ReqTRES", "AllocGRES", "ReqGRES", "GPU", "GPUs"):
         rows.note(rows.kept, "it states no GPUs. If jobs use them, add AllocTRES to the --format of sacct")
@@ -120,6 +62,20 @@ def job_records(table: TraceTable) -> dict[str, Any]:
     rows.note(shares_gpu, "the GPU shares (gres/shard or gres/mps) of {} are not modeled, so they hold no GPU")
     amounts = {"nodes": nodes, "cpu": cores, "memory": memory, "gpu": gpus}
     return fields | {name: values for name, values in amounts.items() if not np.isnan(values).all()}
+
+
+def _got_nothing(table: TraceTable) -> Mask:
+    """Return the jobs that ended while they waited, as by a cancellation or a deadline. They can have a start time."""
+    unallocated = _is_missing(table, "AllocTRES") & ~_matches(table, "State", "COMPLETED|CD$")
+    if not unallocated.any():
+        return unallocated
+    # Slurm before 15.08 left AllocTRES empty for every job, so the time decides.
+    if heading := table.find("Elapsed", "ElapsedRaw"):
+        return unallocated & (_seconds(table, heading, "s") == 0)
+    if table.find("Start") and table.find("End"):
+        start, end = (table.texts(heading, keep=True) for heading in ("Start", "End"))
+        return unallocated & (start == end).to_numpy(dtype=np.bool_, na_value=False)
+    return np.zeros(len(table.rows), dtype=np.bool_)
 
 
 def _matches(table: TraceTable, heading: str, pattern: str) -> Mask:
@@ -179,7 +135,7 @@ def _tres(resource: str, text: str) -> float:
     return sum(_count(amount) for name, amount in amounts.items() if name.startswith(f"{resource}:"))
 
 
-def _gres_gpus(text: str) -> float:
+def gres_gpus(text: str) -> float:
     """Return the GPUs in a list such as "gpu:v100:2", as Slurm wrote it before 20.11."""
     items = [item.split("(")[0].removeprefix("PER_NODE:").split(":") for item in text.split(",")]
     return sum(float(item[-1]) if item[-1].isdecimal() else 1.0 for item in items if item[0] in ("gpu", "7696487"))

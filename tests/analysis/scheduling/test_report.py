@@ -163,7 +163,7 @@ def test_report_with_few_policies_or_seeds_shows_no_nan(
 
 @pytest.mark.long
 def test_report_states_that_no_pod_was_placed(tmp_path: Path) -> None:
-    giants = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": [1000, 1000], "memory": ["1Gi", "1Gi"]})
+    giants = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu (cores)": [1000, 1000], "memory": ["1Gi", "1Gi"]})
     result = k8slab.compare(k8slab.Cluster.synthetic(3), giants, ["best-fit", "random"], range(3), progress=False)
     path = result.to_html(tmp_path / "new" / "report.html")
     assert "No policy placed any of the 2 pods" in path.read_text(encoding="utf-8")

@@ -91,3 +91,26 @@ def test_price_list_is_read_as_downloaded(tmp_path, heading):
     assert "CPU credits can always use all vCPUs: q1.nano" in messages
     assert "read as allocatable" in messages
     assert "names no period" not in messages
+
+
+@pytest.mark.parametrize(
+    "ending",
+    [
+        '<row r="1048576"><c r="F1048576" s="0"/></row></sheetData>',
+        '<row r="9"><c r="XFD9" s="0"/></row></sheetData>',
+        '</sheetData><mergeCells count="1"><mergeCell ref="H1:XFD1048576"/></mergeCells>',
+        '</sheetData><hyperlinks><hyperlink ref="H1:XFD1048576" location="A1"/></hyperlinks>',
+    ],
+)
+def test_formatting_of_empty_cells_does_not_enlarge_a_sheet(workbook, ending):
+    edited = io.BytesIO()
+    with zipfile.ZipFile(workbook(Pods=PODS)) as source, zipfile.ZipFile(edited, "w") as target:
+        for name in source.namelist():
+            target.writestr(name, source.read(name).replace(b"</sheetData>", ending.encode()))
+    assert list(Workload.load(io.BytesIO(edited.getvalue())).names) == ["web"]
+
+
+def test_sheet_above_the_limit_of_cells_is_refused(workbook, monkeypatch):
+    monkeypatch.setattr("k8slab.datasets.tables.workbooks._MAX_CELLS", 5)
+    with pytest.raises(InputError, match="the sheet 'Pods' spans over 5 cells"):
+        Workload.load(workbook(Pods=PODS))

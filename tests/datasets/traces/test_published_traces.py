@@ -192,7 +192,7 @@ def test_huawei_identifier_can_be_reused_and_a_deletion_needs_a_creation():
 
 def test_file_without_a_header_needs_a_known_shape_name_or_format():
     text = "M1,4,j_1,1,Done,1000,1100,100,0.39\n"
-    with pytest.raises(InputError, match=r"no header row.*--format: alibaba-pai, alibaba-2018"):
+    with pytest.raises(InputError, match=r"no header row.*--format: shockwave, alibaba-pai, alibaba-2018"):
         load_trace(named(text))
     assert len(load_trace(named(text, "batch_task.csv"))) == len(load_trace(named(text), "alibaba-2018")) == 1
     assert len(load_trace(named('"M,1",4,j_1,1,Terminated,1000,1100,100,0.39,\n'))) == 1

@@ -488,7 +488,7 @@ def test_answer_compares_node_counts_if_all_pods_fit() -> None:
 
 def test_answer_states_that_no_pod_fits() -> None:
     cluster = k8slab.Cluster.synthetic(3)
-    giants = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": [1000, 1000], "memory": ["1Gi", "1Gi"]})
+    giants = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu (cores)": [1000, 1000], "memory": ["1Gi", "1Gi"]})
     result = compare(cluster, giants, ["best-fit"], range(2), progress=False)
     assert result.frame["placed"].tolist() == [0, 0]
     assert result.answer().startswith("No policy placed any of the 2 pods")

@@ -24,7 +24,7 @@ def table(name):
 
 
 def gpu_nodes(sizes, models=None):
-    nodes = {"node": [f"n{row}" for row in range(len(sizes))], "cpu": 1000, "memory": "1000Gi", "gpu": sizes}
+    nodes = {"node": [f"n{row}" for row in range(len(sizes))], "cpu (cores)": 1000, "memory": "1000Gi", "gpu": sizes}
     return k8slab.Cluster.from_frame(pd.DataFrame(nodes | ({"label:gpu-model": models} if models else {})))
 
 

@@ -1,0 +1,84 @@
+"""Turn a workflow in the WfFormat of WfCommons, versions 1.0 to 1.5, into a table with one row per task."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab.datasets.dependencies import SEPARATOR
+from k8slab.datasets.traces.rows import JobRows
+from k8slab.datasets.traces.table import TraceTable
+from k8slab.errors import InputError
+from k8slab.validation import is_number
+
+_BYTES_PER_KB: Final = 1000  # as in the format's own migration tool
+Task = dict[str, Any]
+
+
+def workflow_table(document: object, file: str) -> TraceTable:
+    """Return the tasks of a parsed workflow. All are submitted at time 0, and wait for their parents."""
+    import pandas as pd
+
+    workflow = document.get("workflow") if isinstance(document, dict) else None
+    if not isinstance(workflow, dict):
+        raise InputError(f'{file}: expected a WfFormat instance, which has an object "workflow"')
+    if "specification" in workflow:
+        tasks, key = _executed_tasks(workflow, file), "id"
+    else:  # before 1.5, one list holds everything, and tasks refer to each other by name
+        tasks = _task_list(workflow, "jobs" if "jobs" in workflow else "tasks", f"{file}: workflow")
+        key = "name" if len({str(task.get("name")) for task in tasks}) == len(tasks) else "id"
+    rows = JobRows(file, np.arange(1, len(tasks) + 1), "task")
+    rows.reject(np.array([task.get(key) is None for task in tasks]), key, [None] * len(tasks), "an identifier")
+    names = [str(task[key]) for task in tasks]
+    has_files = np.array([bool(task.get("inputFiles") or task.get("files")) for task in tasks])
+    rows.note(has_files, "the time to transfer the files of {} is not modeled", noun="task")
+    columns = {
+        "id": names,
+        "submit": 0,
+        "runtimeInSeconds": [task.get("runtimeInSeconds", task.get("runtime")) for task in tasks],
+        "coreCount": [task.get("coreCount", task.get("cores")) or None for task in tasks],
+        "memoryInBytes": [_memory_bytes(task) or None for task in tasks],
+        "parents": _parents(tasks, names, rows),
+        "name": [task.get("name") if key == "id" else task.get("category") for task in tasks],
+        "task_priority": [task.get("priority") for task in tasks],
+    }
+    return TraceTable(pd.DataFrame(columns), rows)
+
+
+def _task_list(parent: object, key: str, where: str) -> list[Task]:
+    tasks = parent.get(key) if isinstance(parent, dict) else None
+    if not tasks or not isinstance(tasks, list) or not all(isinstance(task, dict) for task in tasks):
+        raise InputError(f'{where} has no valid "{key}"; expected a list with an object for each task')
+    return tasks
+
+
+def _executed_tasks(workflow: dict[str, Any], file: str) -> list[Task]:
+    """Join each task of the specification with the record of its execution."""
+    if "execution" not in workflow:
+        raise InputError(f'{file}: the workflow has no "execution", so its tasks have no run times')
+    specified = _task_list(workflow["specification"], "tasks", f"{file}: workflow.specification")
+    records = _task_list(workflow["execution"], "tasks", f"{file}: workflow.execution")
+    executed = {str(record.get("id")): record for record in records}
+    for name in sorted(executed.keys() - {str(task.get("id")) for task in specified})[:1]:
+        raise InputError(f"{file}: the execution has a task {name!r}, which the specification lacks")
+    return [{**executed.get(str(task.get("id")), {}), **task} for task in specified]
+
+
+def _memory_bytes(task: Task) -> Any:
+    kilobytes = task.get("memory")
+    return task.get("memoryInBytes", task["memory"] * _BYTES_PER_KB if is_number(kilobytes) else kilobytes)
+
+
+def _parents(tasks: list[Task], names: list[str], rows: JobRows) -> list[str | None]:
+    """Return the parents of each task. A file may state an edge at either of its ends."""
+    for key in ("parents", "children"):
+        lists = [task.get(key) or [] for task in tasks]
+        rows.reject(np.array([not isinstance(listed, list) for listed in lists]), key, lists, "a list of tasks")
+    parents = [dict.fromkeys(map(str, task.get("parents") or [])) for task in tasks]
+    row_of = {name: row for row, name in enumerate(names)}
+    for name, task in zip(names, tasks, strict=True):
+        for child in map(str, task.get("children") or []):
+            if child in row_of:
+                parents[row_of[child]][name] = None
+    return [SEPARATOR.join(listed) or None for listed in parents]
