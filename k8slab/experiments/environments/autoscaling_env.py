@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from copy import copy
 from dataclasses import replace
 from functools import partial, reduce
 from typing import TYPE_CHECKING, Any, Final
@@ -80,10 +81,13 @@ class AgentController:
         self.min_replicas, self.max_replicas = like.min_replicas, like.max_replicas
         self.period = _period(like)
         self.code_sha256 = sha256
-        # A function is not copied with the controller, and neither is the model that it holds.
-        self._ask: Agent = lambda observation, mask: agent(observation, mask)
+        self._ask = agent
         self._status: WorkloadStatus | None = None
         self._usage: float | None = None
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> AgentController:
+        # The agent can hold a model that cannot be copied. Experiments give it a copy of their own.
+        return copy(self)
 
     def reconcile(self, cluster: ClusterView, actions: ClusterActions) -> None:
         self._status = web = cluster.workload(self.deployment)

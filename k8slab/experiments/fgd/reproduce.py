@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from k8slab import __version__
 from k8slab.errors import InputError, Interrupted, UnknownName
+from k8slab.experiments.execution.copies import copy_for_run, thread_count
 from k8slab.experiments.execution.executor import check_workers, execute
 from k8slab.experiments.execution.pools import checkpoint
 from k8slab.experiments.fgd.reproduction import CURVES, Reproduction
@@ -130,6 +131,8 @@ def _run_all(
     for key in keys:
         by_arrivals.setdefault((key.trace, key.seed), []).append(key)
     groups, run_group = list(by_arrivals.values()), partial(_run_group, loaded, policies)
+    if client is None:
+        workers = thread_count(workers, policies.values())
     for index, runs in execute(run_group, groups, workers, bar.tick, client=client, local="threads"):
         for key, finished in zip(groups[index], runs, strict=True):
             journal.append(key, finished)
@@ -142,7 +145,7 @@ def _run_group(loaded: dict[str, Trace], policies: dict[str, str | Policy], grou
     runs = []
     for key in group:
         checkpoint()
-        run = run_fgd(trace, policies[key.policy], key.seed, arrivals)
+        run = run_fgd(trace, copy_for_run(policies[key.policy]), key.seed, arrivals)
         table = curves(run)
         finished: Finished = {"row": summary(run, table)}
         finished |= {name: getattr(table, name).tolist() for name in CURVES}

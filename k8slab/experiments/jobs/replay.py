@@ -27,6 +27,7 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU, GPU, ResourceSchema, is_gpu
 from k8slab.errors import InputError, InputWarning, Interrupted
 from k8slab.experiments import statistics
+from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import check_workers, execute_all
 from k8slab.experiments.kueue import replay_inputs as kueue_inputs
 from k8slab.experiments.kueue.replay_inputs import KueueLike
@@ -142,7 +143,8 @@ def replay(
     def simulate(policy: QueuePolicy, seed: int, show: bool = False) -> Run:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", InputWarning)  # issued below, once for all runs
-            return base.replaced(queue=policy, seed=seed, kueue=kueue_of.get(policy.name)).run(until, progress=show)
+            simulation = base.replaced(queue=policy, seed=seed, kueue=kueue_of.get(policy.name))
+            return copy_for_run(simulation).run(until, progress=show)
 
     def repeat(task: tuple[QueuePolicy, int]) -> Repeat:
         run = simulate(*task)

@@ -21,6 +21,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments import statistics
+from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import execute_all
 from k8slab.experiments.node_autoscaling.relocation import relocate_workloads
 from k8slab.experiments.result import TrialResult
@@ -117,7 +118,7 @@ def backtest(
 
     def run_task(task: tuple[str, int]) -> tuple[dict[str, Any], list[str]]:
         name, seed = task
-        run = setups[name].replaced(seed=seed).run(until_ns / SECOND_NS, progress=False)
+        run = copy_for_run(setups[name].replaced(seed=seed)).run(until_ns / SECOND_NS, progress=False)
         return {"autoscaler": name, "seed": seed, **_run_metrics(run, slo_ns)}, list(map(str, run.notices))
 
     def collect(runs: list[tuple[dict[str, Any], list[str]]]) -> Backtest:

@@ -16,6 +16,7 @@ from k8slab.analysis.methods import run_methods
 from k8slab.analysis.trials import counterfactual as text
 from k8slab.analysis.trials.text import run_heading
 from k8slab.errors import InputError, Interrupted
+from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.result import TrialResult
@@ -54,10 +55,10 @@ def run_counterfactual(
 
     def run_task(task: tuple[Simulation, int]) -> Metrics:
         simulation, seed = task
-        return measure(simulation.replaced(seed=seed).run(span, progress=False))
+        return measure(copy_for_run(simulation.replaced(seed=seed)).run(span, progress=False))
 
     with progress_bar(f"{label} {format_duration(until_ns)}", runs * until_ns, show=progress) as bar:
-        other = alternative.run(span, progress=bar.set_completed)
+        other = copy_for_run(alternative).run(span, progress=bar.set_completed)
         results: dict[int, Metrics] = {}
 
         def collect() -> Counterfactual:

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab.domain.arrays import Ints
+from k8slab.experiments.execution.copies import copy_for_run, thread_count
 from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.execution.job import Job
 from k8slab.experiments.execution.pools import ProcessPool, checkpoint
@@ -68,6 +69,8 @@ class Runner:
                 listener = partial(self._compile_ahead, tasks, workers, cleanup)
                 compile_notice.add_listener(listener)
                 cleanup.callback(compile_notice.remove_listener, listener)
+            if client is None:
+                workers = thread_count(workers, dict.fromkeys(policy for _, policy, _ in tasks))
             for index, run in execute(self._run, tasks, workers, bar.tick, client=client, local="threads"):
                 bar.advance()
                 yield Task(*tasks[index]), run
@@ -104,7 +107,7 @@ class Runner:
         return place_columns(
             cluster,
             workload,
-            task.policy,
+            copy_for_run(task.policy),
             build_columns(cluster, workload, order),
             seed=task.seed,
             ties=task.policy.ties,

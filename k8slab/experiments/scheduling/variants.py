@@ -20,6 +20,7 @@ from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments import manifest as manifests
+from k8slab.experiments.execution.copies import copy_for_run, thread_count
 from k8slab.experiments.execution.executor import execute
 from k8slab.experiments.execution.pools import checkpoint
 from k8slab.experiments.progress import ProgressBar, progress_bar
@@ -322,7 +323,8 @@ class _VariantPlan:
     def execute(self, workers: int, bar: ProgressBar, done: dict[str, _VariantResult]) -> None:
         """Add each variant to `done` when it finishes."""
         names = list(self.cases)
-        for index, result in execute(self._run, names, workers, bar.tick, local="threads"):
+        threads = thread_count(workers, (case.policy for case in self.cases.values()))
+        for index, result in execute(self._run, names, threads, bar.tick, local="threads"):
             done[names[index]] = result
             bar.advance()
 
@@ -332,7 +334,7 @@ class _VariantPlan:
         placement = place_columns(
             self.cluster,
             case.workload,
-            case.policy,
+            copy_for_run(case.policy),
             case.inputs,
             seed=case.seed,
             ties=case.ties,

@@ -18,6 +18,7 @@ from k8slab.analysis.sweeps.labels import Label
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, Interrupted, K8slabError
 from k8slab.experiments import manifest as manifests
+from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import check_workers, execute
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.progress import progress_bar
@@ -150,7 +151,8 @@ class Plan:
         """Make one run."""
         combination, position = divmod(int(number), len(self.seeds))
         arguments = dict(zip(self.argument_names, self.arguments[combination], strict=True))
-        call = partial(self.function, **arguments, seed=self.seeds[position])
+        function, arguments = copy_for_run((self.function, arguments))
+        call = partial(function, **arguments, seed=self.seeds[position])
         return attempt(call, self.metrics, jobs=self.queue_parameter is not None)
 
     def dependencies(self, hasher: Fingerprinter) -> dict[str, str]:

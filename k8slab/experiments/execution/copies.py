@@ -1,0 +1,222 @@
+"""Give each run of an experiment its own copy of the user's objects, so that no run depends on another.
+
+An instance of a user's class is copied with everything that it holds. So is whatever leads to it: a policy, a
+simulation, a bound method, or a function that refers to it. All else is shared, which keeps compiled plugins and large
+inputs as they are.
+"""
+
+from __future__ import annotations
+
+import dis
+import functools
+from collections.abc import Iterable
+from copy import copy, deepcopy
+from enum import Enum
+from pathlib import PurePath
+from types import BuiltinFunctionType, CellType, CodeType, FunctionType, MethodType, ModuleType
+from typing import Any, Final, TypeVar
+
+import numpy as np
+
+from k8slab.experiments.execution.job import is_user_module
+from k8slab.policies.source_code import referenced_values
+
+_T = TypeVar("_T")
+_IMMUTABLE: Final = (str, bytes, int, float, complex, np.generic, range, type, ModuleType, Enum, PurePath, np.ufunc)
+_MUTABLE: Final = (list, dict, set)
+# These packages hold data or compiled code, and no user's objects.
+_SHARED_PACKAGES: Final = ("k8slab.datasets.", "k8slab.domain.", "k8slab.policies.node_plugins.")
+# A longer collection that no user's object owns is taken as data, and is not searched.
+_MAX_SEARCHED_ITEMS: Final = 1000
+
+
+def copy_for_run(value: _T) -> _T:
+    """Return `value` with copies of the user's objects in it, or `value` itself if it has none."""
+    copied: _T = _Copier().visit(value)
+    return copied
+
+
+def thread_count(workers: int | None, values: Iterable[object]) -> int | None:
+    """Return `workers`, or 1 if the copies of these values would share something that a run can change.
+
+    That is a list, dict or library object that a function refers to, or an object that cannot be copied. A trained
+    model is often both, and keeps intermediate results in its attributes during a call.
+    """
+    copier = _Copier()
+    copier.visit(list(values))
+    return 1 if copier.shares_state else workers
+
+
+class _Copier:
+    """Copies one value. Objects that its parts share stay shared among the copies.
+
+    shares_state : whether the copy and the original share something that can change
+    """
+
+    def __init__(self) -> None:
+        self.shares_state = False
+        self._copies: dict[int, Any] = {}  # also the memo of `deepcopy`
+        self._visited: dict[int, Any] = {}  # holds the originals, so that their ids stay unique
+
+    def visit(self, value: Any, *, is_owned: bool = False) -> Any:
+        """Return a copy or the value itself. `is_owned` says that it is part of the state of a user's object."""
+        if value is None or type(value) is object or isinstance(value, _IMMUTABLE):
+            return value
+        if id(value) in self._copies:
+            return self._copies[id(value)]
+        is_new = id(value) not in self._visited
+        if not is_new and not is_owned:
+            return value
+        self._visited[id(value)] = value
+        module = type(value).__module__
+        if type(value) in (*_MUTABLE, tuple):
+            copied = self._collection(value, is_owned)
+        elif isinstance(value, FunctionType | MethodType | BuiltinFunctionType | functools.partial):
+            copied = self._callable(value, is_owned) if is_new else value
+        elif module.partition(".")[0] == "k8slab":
+            copied = self._holder(value) if is_new else value
+        elif _is_users(module):
+            copied = self._users_object(value)
+        else:
+            copied = self._library_object(value, is_owned)
+        if copied is not value:
+            self._copies[id(value)] = copied
+        return copied
+
+    def _collection(self, value: Any, is_owned: bool) -> Any:
+        if not is_owned and len(value) > _MAX_SEARCHED_ITEMS:
+            return value
+        is_state = is_owned and isinstance(value, _MUTABLE)
+        result: Any = type(value)()
+        if is_state:  # it may contain itself
+            self._copies[id(value)] = result
+        items = [*value, *value.values()] if isinstance(value, dict) else list(value)
+        copies = [self.visit(item, is_owned=is_owned) for item in items]
+        if not is_state and _are_same(items, copies):
+            return value
+        if isinstance(value, tuple):
+            return tuple(copies)
+        if isinstance(value, list):
+            result.extend(copies)
+        elif isinstance(value, set):
+            result.update(copies)
+        else:
+            result.update(zip(copies[: len(value)], copies[len(value) :], strict=True))
+        return result
+
+    def _callable(self, value: Any, is_owned: bool) -> Any:
+        if isinstance(value, FunctionType):
+            return self._function(value)
+        if isinstance(value, functools.partial):
+            parts = [value.func, *value.args, *value.keywords.values()]
+            copies = list(map(self._referenced, parts))
+            if _are_same(parts, copies):
+                return value
+            keywords = dict(zip(value.keywords, copies[1 + len(value.args) :], strict=True))
+            return functools.partial(*copies[: 1 + len(value.args)], **keywords)
+        owner = self.visit(value.__self__, is_owned=True) if is_owned else self._referenced(value.__self__)
+        if owner is value.__self__:
+            return value
+        return MethodType(value.__func__, owner) if isinstance(value, MethodType) else getattr(owner, value.__name__)
+
+    def _function(self, function: FunctionType) -> FunctionType:
+        """Return the function, or one whose variables refer to the copies."""
+        if not _is_users(function.__globals__.get("__name__")):
+            return function
+        variables = referenced_values(function)
+        copies = {name: self._referenced(value) for name, value in variables.items()}
+        changed = {name: value for name, value in copies.items() if value is not variables[name]}
+        defaults = tuple(map(self._referenced, function.__defaults__ or ()))
+        keywords = {name: self._referenced(value) for name, value in (function.__kwdefaults__ or {}).items()}
+        has_same_keywords = _are_same(keywords.values(), (function.__kwdefaults__ or {}).values())
+        self.shares_state |= _assigns_variables(function.__code__)
+        if not changed and _are_same(defaults, function.__defaults__ or ()) and has_same_keywords:
+            return function
+        cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
+        closure = tuple(CellType(changed.pop(name)) if name in changed else cell for name, cell in cells)
+        namespace = function.__globals__ | changed if changed else function.__globals__
+        result = FunctionType(function.__code__, namespace, function.__name__, defaults or None, closure)
+        result.__kwdefaults__, result.__qualname__ = keywords or None, function.__qualname__
+        vars(result).update(vars(function))
+        if changed and namespace.get(function.__name__) is function:  # for recursive calls
+            namespace[function.__name__] = result
+        return result
+
+    def _referenced(self, value: Any) -> Any:
+        """Visit the value of a function's variable. A list or dict stays shared, because it may collect results."""
+        self.shares_state |= isinstance(value, _MUTABLE)
+        return self.visit(value)
+
+    def _holder(self, value: Any) -> Any:
+        """Search one of k8slab's objects if it is a setting, a simulation or a controller."""
+        kind = type(value)
+        is_frozen = getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
+        may_hold = is_frozen or hasattr(kind, "replaced") or hasattr(kind, "reconcile")
+        if not may_hold or kind.__module__.startswith(_SHARED_PACKAGES):
+            return value
+        attributes = dict(getattr(value, "__dict__", {}))
+        copies = {name: self.visit(item) for name, item in attributes.items()}
+        if _are_same(attributes.values(), copies.values()):
+            return value
+        result = copy(value)
+        vars(result).update(copies)
+        return result
+
+    def _users_object(self, value: Any) -> Any:
+        """Copy attribute by attribute, so that one that cannot be copied leaves only itself shared."""
+        kind = type(value)
+        members = {
+            name: item for base in kind.__mro__[::-1] if _is_users(base.__module__) for name, item in vars(base).items()
+        }
+        has_own_rules = hasattr(kind, "__deepcopy__") or isinstance(value, (*_MUTABLE, tuple))
+        if has_own_rules or not hasattr(value, "__dict__") or members.get("__slots__"):
+            return self._deep_copy(value)
+        try:
+            result = self._copies[id(value)] = object.__new__(kind)
+        except TypeError:  # it extends a class that is written in C
+            return self._deep_copy(value)
+        # A class attribute such as `history = []` would otherwise carry state from one run to the next.
+        state = {name: item for name, item in members.items() if isinstance(item, _MUTABLE) and name[:1] != "_"}
+        state |= vars(value)
+        vars(result).update({name: self.visit(item, is_owned=True) for name, item in state.items()})
+        # The class is shared, and with it the variables that its methods refer to.
+        methods = [item for item in members.values() if isinstance(item, FunctionType)]
+        self.shares_state |= not _are_same(methods, list(map(self.visit, methods)))
+        return result
+
+    def _library_object(self, value: Any, is_owned: bool) -> Any:
+        if hasattr(value, "py_func"):  # numba would compile a copy again
+            return value
+        if is_owned:
+            return self._deep_copy(value)
+        is_data = isinstance(value, np.ndarray | frozenset) or type(value).__module__.startswith(("numpy._", "pandas"))
+        self.shares_state |= not is_data
+        return value
+
+    def _deep_copy(self, value: Any) -> Any:
+        known = set(self._copies)
+        try:
+            return deepcopy(value, self._copies)
+        except Exception:  # as for a lock, an open file or a PyTorch tensor with a gradient
+            for key in self._copies.keys() - known - {id(self._copies)}:  # incomplete copies
+                del self._copies[key]
+            self.shares_state = True
+            return value
+
+
+@functools.cache
+def _is_users(module: str | None) -> bool:
+    return is_user_module(module)
+
+
+def _are_same(first: Iterable[object], second: Iterable[object]) -> bool:
+    return all(one is other for one, other in zip(first, second, strict=True))
+
+
+@functools.lru_cache(maxsize=1024)
+def _assigns_variables(code: CodeType) -> bool:
+    """Whether code has a `global` or `nonlocal` assignment."""
+    return any(
+        step.opname == "STORE_GLOBAL" or (step.opname == "STORE_DEREF" and step.argval in code.co_freevars)
+        for step in dis.get_instructions(code)
+    )
