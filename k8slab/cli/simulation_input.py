@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.cli.console import warn
 from k8slab.errors import InputError
+from k8slab.files.archives import TAR_SUFFIXES
 from k8slab.files.text import STDIN, read_text, source_name
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ def load_simulation(paths: list[Path], overrides: dict[str, Any], catalogue: Pat
     from k8slab.experiments.runtime.scenario import parse_scenario
 
     first, *others = paths
-    if first.is_dir() or has_manifest_suffix(first):
+    if first.is_dir() or has_manifest_suffix(first) or first.name.lower().endswith(TAR_SUFFIXES):
         return _continue_dump([*paths], overrides, catalogue)
     text = read_text(first, "the scenario")
     if _OBJECTS.search(text):

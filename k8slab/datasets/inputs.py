@@ -34,6 +34,7 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.columns import Codes
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError
+from k8slab.files.archives import is_tar
 from k8slab.files.chunks import ChunkStream, join, peek
 from k8slab.files.text import STDIN, decode, read_chunks
 from k8slab.units import counted
@@ -144,7 +145,7 @@ def classify(source: Any) -> tuple[bool, Any]:
         return False, source
     is_file, name = is_path and os.path.isfile(source), name_of(source)
     start, chunks = peek(read_chunks(source, "input"), STREAM_BYTES)
-    if is_large_json(start):
+    if is_large_json(start) or is_tar(start):
         return False, source if is_file else ChunkStream(chunks, name)
     content = join(chunks)
     if not content.strip():

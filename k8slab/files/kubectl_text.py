@@ -1,4 +1,4 @@
-"""Recognize Kubernetes text that cannot be read: kubectl's output for people, and damaged JSON or YAML."""
+"""Recognize Kubernetes text that cannot be read: kubectl's output for people, metrics, and damaged JSON or YAML."""
 
 from __future__ import annotations
 
@@ -16,11 +16,22 @@ _OUTPUTS: Final = {
     "get` without -o has no resource amounts": r"^(?:NAMESPACE +)?NAME +(?!.*(?:CPU|CORE))(?:\S+ +)*AGE\b",
     "top` shows current usage, not node sizes or requests": r"^(?:\S+ +){1,3}CPU\(cores\) .*MEMORY\(bytes\)",
 }
+_METRICS: Final = re.compile(
+    r"^(?:# TYPE \w+ (?:gauge|counter|summary|histogram|info|stateset)\s*$|kube_\w+\{\w+=\")", re.MULTILINE
+)
 _KIND: Final = re.compile(r"""(?<![\w.:/-])["']?kind["']?: *["']?([A-Z]\w*)(?=["'\s,}])""")
 
 
 def reject_kubectl_text(text: str, name: str, *, allow_usage: bool = False) -> None:
-    """Raise InputError, with the command that works, if a text is the output of kubectl describe, get or top."""
+    """Raise InputError, with the command that works, if a text is the output of kubectl describe, get or top.
+
+    The same goes for a scrape of kube-state-metrics.
+    """
+    if _METRICS.search(text[:_START_CHARACTERS]) and not _KIND.search(text[:_START_CHARACTERS]):
+        raise InputError(
+            f"{name}: these are Prometheus metrics, as from kube-state-metrics. They lack the affinities and other "
+            f"constraints of pods. Run `k8slab snapshot`, or: {DUMP_COMMAND}"
+        )
     for problem, pattern in _OUTPUTS.items():
         if re.search(pattern, text[:_START_CHARACTERS], re.MULTILINE) and not (allow_usage and "usage" in problem):
             raise InputError(f"{name}: the output of `kubectl {problem}. Run: {DUMP_COMMAND}")

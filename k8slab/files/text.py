@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import IO, Any, Final, TypeAlias
 
 from k8slab.errors import InputError
+from k8slab.files.archives import is_tar
 from k8slab.files.chunks import ChunkStream, join, peek
 from k8slab.files.inputs import record_input
 from k8slab.units import format_bytes
@@ -136,7 +137,7 @@ def decode(content: bytes, name: str, errors: str = "strict") -> str:
     >>> decode("Zürich".encode("utf-16"), "a.csv"), decode("Zürich".encode("cp1252"), "a.csv")
     ('Zürich', 'Zürich')
     """
-    if content[257:262] == b"ustar" and b"\0" in content[:257]:
+    if is_tar(content):
         raise InputError(f"{name} is a tar archive. Extract it, and give the folder or the file in it.")
     encodings = _candidate_encodings(content)
     for encoding in encodings:

@@ -11,6 +11,11 @@ from k8slab.units import counted
 # Notice code -> (what is counted, message). {0} is the count with its noun, {1} the details.
 _MESSAGES: Final = {
     "forbidden-kind": ("kind", "The snapshot lacks {0} that RBAC did not allow it to list: {1}."),
+    "insights-archive": (
+        "node", "An OpenShift Insights archive has only selected pods, such as those of degraded operators, and no "
+        "Deployments. Its {0} may run many more pods, so a result can be too optimistic. For all pods, use "
+        "`k8slab snapshot`."
+    ),
     "placed-again": ("running pod", "No pods are pending, so placing {0} again."),
     "immovable": ("running pod", "Kept {0} in place: {1}."),
     "unknown-field": ("unknown field", "Ignored {0}: {1}."),

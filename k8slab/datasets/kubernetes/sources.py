@@ -1,12 +1,13 @@
-"""Find the Kubernetes objects in files, folders, streams and parsed documents."""
+"""Find the Kubernetes objects in files, folders, tar archives, streams and parsed documents."""
 
 from __future__ import annotations
 
+import io
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import IO, Any, Final, NamedTuple, Never, TypeAlias
 
 from k8slab.datasets.kubernetes.fields import is_object
@@ -14,6 +15,7 @@ from k8slab.datasets.kubernetes.pruning import ObjectShrinker
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.api_parsing import reject_field
 from k8slab.errors import InputError
+from k8slab.files.archives import is_tar, tar_files
 from k8slab.files.chunks import join, peek
 from k8slab.files.documents import parse_documents
 from k8slab.files.json_stream import stream_documents
@@ -40,6 +42,12 @@ _RENDER: Final = "Render it first: helm template CHART > rendered.yaml"
 _NODES_OR_PODS: Final = re.compile(r"(?<![a-z])(?:nodes|pods)(?![a-z])")
 # Other names of files and folders in support bundles.
 _FILE_KINDS: Final = {"pvs": "PersistentVolume", "pvcs": "PersistentVolumeClaim", "cronjobs": "CronJob"}
+_INSIGHTS_KINDS: Final = {
+    r"(?:^|/)config/node/[^/]+$": "Node",
+    r"(?:^|/)config/pod/[^/]+/[^/]+$": "Pod",
+    r"(?:^|/)conditional/namespaces/[^/]+/pods/([^/]+)/\1\.json$": "Pod",
+    r"(?:^|/)config/pdbs/(?:[^/]+/)?[^/]+$": "PodDisruptionBudget",
+}
 
 
 class Item(NamedTuple):
@@ -48,6 +56,26 @@ class Item(NamedTuple):
     kind: str
     api_version: str
     content: Mapping[str, Any]
+
+
+class _File(NamedTuple):
+    """A file of a folder or an archive: its name in messages, its path there, and the file on disk or its content."""
+
+    origin: str
+    path: PurePath
+    source: Path | bytes
+
+    def open(self) -> Path | IO[bytes]:
+        """Return what `read_chunks` reads."""
+        if isinstance(self.source, Path):
+            return self.source
+        stream = io.BytesIO(self.source)
+        stream.name = self.path.name
+        return stream
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.source.stat().st_size if isinstance(self.source, Path) else self.source)
 
 
 def split_sources(source: Source) -> list[Source]:
@@ -80,14 +108,22 @@ def is_large_json(start: bytes) -> bool:
 def read_source(source: Any, report: Report, kinds: Collection[str]) -> Iterator[tuple[str, Iterable[Item]]]:
     """Yield the name and the objects of each file of one input.
 
-    In a folder, a damaged file is skipped with a notice unless it may hold one of `kinds`, which the caller reads.
+    In a folder or archive, a damaged file is skipped with a notice unless it may hold one of `kinds`, which the caller
+    reads.
     """
     is_path = isinstance(source, str | os.PathLike)
     if is_path and str(source) != STDIN and os.path.isdir(source):
-        yield from _read_folder(Path(source), report, kinds)
+        yield from _read_files(_folder_files(Path(source), report), report, kinds)
         return
-    origin = name_of(source)
-    documents = _flatten(_parse(source, origin) if is_path or hasattr(source, "read") else [source])
+    origin, documents = name_of(source), [source]
+    if is_path or hasattr(source, "read"):
+        with closing(read_chunks(source, "a dump")) as file:
+            start, chunks = peek(file, STREAM_BYTES)
+            if is_tar(start):
+                yield from _read_files(_archive_files(chunks, origin), report, kinds)
+                return
+            documents = _parse_chunks(chunks, origin, source_name(source))
+    documents = _flatten(documents)
     if documents and not any(map(_is_manifest, documents)):
         raise InputError(
             f"{origin}: no Kubernetes object with a kind; expected manifests, or `kubectl get nodes,pods -A -o json`"
@@ -95,7 +131,7 @@ def read_source(source: Any, report: Report, kinds: Collection[str]) -> Iterator
     yield origin, _items(documents, origin, report)
 
 
-def _read_folder(folder: Path, report: Report, kinds: Collection[str]) -> Iterator[tuple[str, Iterable[Item]]]:
+def _folder_files(folder: Path, report: Report) -> Iterator[_File]:
     for parent, folders, names in os.walk(folder, onerror=_unreadable):
         if "Chart.yaml" in names and "templates" in folders:
             raise InputError(f"{parent} is a Helm chart. {_RENDER}")
@@ -107,29 +143,70 @@ def _read_folder(folder: Path, report: Report, kinds: Collection[str]) -> Iterat
         report.add("other-file", "links to folders", len(links))
         for name in sorted(name for name in names if not name.startswith(".")):
             path = Path(parent, name)
-            origin = (folder.name / path.relative_to(folder)).as_posix()
-            if name in _KUSTOMIZATIONS:
-                _check_kustomization(path, origin)
-                report.add("kustomization", origin)
-            elif has_manifest_suffix(name):
-                yield origin, _read_file(path, origin, report, kinds)
-            else:
-                report.add("other-file", name)
+            yield _File((folder.name / path.relative_to(folder)).as_posix(), path, path)
 
 
-def _read_file(path: Path, origin: str, report: Report, kinds: Collection[str]) -> list[Item]:
-    """Return the objects in one file of a folder, which may be a support bundle with files of any sort."""
-    kind = _kind_named_by(path, kinds)
+def _archive_files(chunks: Iterator[bytes], origin: str) -> Iterator[_File]:
+    """Yield the files of a tar archive in the order of `_folder_files`."""
+
+    def is_wanted(path: PurePath) -> bool:
+        return has_manifest_suffix(path) or bool(_insights_kind(path)) or path.name in _KUSTOMIZATIONS
+
+    files = tar_files(chunks, origin, is_wanted)
+    folders = {folder for path in files for folder in path.parents}
+    if any(path.name == "Chart.yaml" and path.parent / "templates" in folders for path in files):
+        raise InputError(f"{origin} holds a Helm chart. {_RENDER}")
+    for path in sorted(files, key=lambda path: (path.parent.parts, path.name)):
+        if any(part.startswith(".") and part != ".." for part in path.parts):
+            continue
+        content = files[path]
+        if content is None and has_manifest_suffix(path):
+            raise InputError(f"{origin}: {path} is a link or a sparse file. Extract the archive, and give the folder.")
+        yield _File(f"{origin}/{path}", path, content or b"")
+
+
+def _read_files(files: Iterable[_File], report: Report, kinds: Collection[str]) -> Iterator[tuple[str, Iterable[Item]]]:
+    for file in files:
+        if file.path.name in _KUSTOMIZATIONS:
+            _check_kustomization(file)
+            report.add("kustomization", file.origin)
+        elif _holds_objects(file):
+            items = _read_file(file, report, kinds)
+            if _insights_kind(file.path) == "Node":
+                report.add("insights-archive", count=len(items))
+            yield file.origin, items
+        else:
+            report.add("other-file", file.path.name)
+
+
+def _holds_objects(file: _File) -> bool:
+    if has_manifest_suffix(file.path) or not _insights_kind(file.path):
+        return has_manifest_suffix(file.path)
+    # Early Insights archives name each file after its object, without a suffix.
+    with closing(read_chunks(file.open())) as chunks:
+        return next(chunks, b"").startswith(b"{")
+
+
+def _insights_kind(path: PurePath) -> str:
+    """Return the kind that the place of a file in an OpenShift Insights archive implies, or ""."""
+    if path.suffix in (".yaml", ".yml"):
+        return ""
+    return next((kind for pattern, kind in _INSIGHTS_KINDS.items() if re.search(pattern, path.as_posix())), "")
+
+
+def _read_file(file: _File, report: Report, kinds: Collection[str]) -> list[Item]:
+    """Return the objects in one file of a folder or archive, which may be a support bundle with files of any sort."""
+    kind, origin = _kind_named_by(file.path, kinds), file.origin
     must_be_whole = kind in ("Node", "Pod")
     try:
-        documents = _flatten(_parse(path, origin))
-        if must_be_whole and (not path.stat().st_size or [*map(_kind_of, documents)] == ["Status"]):
+        documents = _flatten(_parse(file))
+        if must_be_whole and (file.is_empty or [*map(_kind_of, documents)] == ["Status"]):
             raise InputError(f"{origin} is empty or holds an API error; expected {kind}s. Collect the file again.")
-        # Older support bundles hold the items of a list without their kind.
+        # Insights archives and older support bundles hold objects without their kind.
         documents = [{**item, "kind": kind} if kind and _lacks_kind(item) else item for item in documents]
         return list(_items(documents, origin, report))
     except InputError as error:
-        if must_be_whole or isinstance(error.__cause__, PermissionError) or _may_hold(path, kinds):
+        if must_be_whole or isinstance(error.__cause__, PermissionError) or _may_hold(file, kinds):
             raise
         report.add("damaged-file", origin)
         return []
@@ -145,18 +222,19 @@ def _lacks_kind(document: Any) -> bool:
     return isinstance(metadata, Mapping) and "uid" in metadata
 
 
-def _kind_named_by(path: Path, kinds: Collection[str]) -> str:
+def _kind_named_by(path: PurePath, kinds: Collection[str]) -> str:
     """Return the kind that a file or its folder is named after, as in nodes.json and pods/default.json, or ""."""
     plurals = {kind.lower() + ("es" if kind.endswith("s") else "s"): kind for kind in kinds} | _FILE_KINDS
     names = (name.replace("-", "") for name in (path.name.partition(".")[0], path.parent.name))
-    return next((plurals[name] for name in names if name in plurals), "")
+    return _insights_kind(path) or next((plurals[name] for name in names if name in plurals), "")
 
 
-def _may_hold(path: Path, kinds: Collection[str]) -> bool:
+def _may_hold(file: _File, kinds: Collection[str]) -> bool:
     """Return whether a damaged file may hold objects of the kinds, or pod templates, as far as its text shows."""
+    path = file.path
     chunks: list[bytes] = []
     with suppress(InputError):
-        chunks.extend(read_chunks(path))  # keeps the chunks before a failure
+        chunks.extend(read_chunks(file.open()))  # keeps the chunks before a failure
     text = b"".join(chunks).translate(None, b"\0\xef\xbb\xbf\xfe\xff").decode("latin-1")
     found, has_pods = outer_kinds(text), "containers" in text
     if found - {"CustomResourceDefinition", "ConfigMap", "Event"} and has_pods:
@@ -171,19 +249,24 @@ def _unreadable(error: OSError) -> Never:
     raise InputError(f"cannot read the folder {error.filename!r}: {error.strerror}") from error
 
 
-def _check_kustomization(path: Path, origin: str) -> None:
+def _check_kustomization(file: _File) -> None:
     """Reject a folder with patches, which would be mistaken for complete objects."""
-    for document in _parse(path, origin):
+    for document in _parse(file):
         if is_object(document) and (document.get("patches") or document.get("patchesStrategicMerge")):
-            raise InputError(f"{origin} has patches. Render it first: kubectl kustomize {path.parent} > rendered.yaml")
+            command = f"kubectl kustomize {file.path.parent} > rendered.yaml"
+            raise InputError(f"{file.origin} has patches. Render it first: {command}")
 
 
-def _parse(source: Any, origin: str) -> list[Any]:
-    with closing(read_chunks(source, "a dump")) as file:
-        start, chunks = peek(file, STREAM_BYTES)
-        if is_large_json(start):
-            return stream_documents(decode_chunks(chunks, origin), origin, ObjectShrinker(), (_LOG_START, _LOG_END))
-        text = _without_logs(decode(join(chunks), source_name(source)))
+def _parse(file: _File) -> list[Any]:
+    with closing(read_chunks(file.open(), "a dump")) as chunks:
+        return _parse_chunks(chunks, file.origin, file.path.name)
+
+
+def _parse_chunks(chunks: Iterator[bytes], origin: str, file_name: str) -> list[Any]:
+    start, chunks = peek(chunks, STREAM_BYTES)
+    if is_large_json(start):
+        return stream_documents(decode_chunks(chunks, origin), origin, ObjectShrinker(), (_LOG_START, _LOG_END))
+    text = _without_logs(decode(join(chunks), file_name))
     reject_kubectl_text(text, origin)
     try:
         return parse_documents(text, origin)

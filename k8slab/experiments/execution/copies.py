@@ -181,7 +181,8 @@ class _Copier:
         vars(result).update({name: self.visit(item, is_owned=True) for name, item in state.items()})
         # The class is shared, and with it the variables that its methods refer to.
         methods = [item for item in members.values() if isinstance(item, FunctionType)]
-        self.shares_state |= not _are_same(methods, list(map(self.visit, methods)))
+        if not _are_same(methods, list(map(self.visit, methods))):
+            self.shares_state = True
         return result
 
     def _library_object(self, value: Any, is_owned: bool) -> Any:

@@ -99,7 +99,8 @@ class Runner:
                 placement.explain(0)
 
     def _run(self, settings: Settings) -> Measurement:
-        return measure(self._place(Task(*settings)), self.metrics)
+        own_settings, metrics = copy_for_run((tuple(settings), self.metrics))
+        return measure(self._place(Task(*own_settings)), metrics)
 
     def _place(self, task: Task) -> Placement:
         cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload
@@ -107,7 +108,7 @@ class Runner:
         return place_columns(
             cluster,
             workload,
-            copy_for_run(task.policy),
+            task.policy,
             build_columns(cluster, workload, order),
             seed=task.seed,
             ties=task.policy.ties,

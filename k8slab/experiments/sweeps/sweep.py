@@ -151,9 +151,9 @@ class Plan:
         """Make one run."""
         combination, position = divmod(int(number), len(self.seeds))
         arguments = dict(zip(self.argument_names, self.arguments[combination], strict=True))
-        function, arguments = copy_for_run((self.function, arguments))
+        function, arguments, metrics = copy_for_run((self.function, arguments, self.metrics))
         call = partial(function, **arguments, seed=self.seeds[position])
-        return attempt(call, self.metrics, jobs=self.queue_parameter is not None)
+        return attempt(call, metrics, jobs=self.queue_parameter is not None)
 
     def dependencies(self, hasher: Fingerprinter) -> dict[str, str]:
         """Return the hashes of the code and data that all runs share."""

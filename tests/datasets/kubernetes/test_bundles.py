@@ -2,6 +2,7 @@
 
 import io
 import json
+import shutil
 import tarfile
 
 import pytest
@@ -10,11 +11,14 @@ import yaml
 from k8slab import Cluster, Workload, read_inputs
 from k8slab.errors import InputError, InputWarning
 from tests.support.kubernetes.dumps import dump, node, pod
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
 EVENT = {"apiVersion": "v1", "involvedObject": {"kind": "Pod", "name": "web"}, "kind": "Event", "message": "Started"}
 PODS = json.dumps(dump(pod("web", phase="Pending"), pod("db", phase="Pending")))
+
+INSIGHTS = ROOT / "tests/recorded/inputs/cases-3/11-insights-archive/archive"
 
 
 @pytest.fixture
@@ -74,11 +78,49 @@ def test_items_without_a_kind_take_it_from_the_name_of_their_folder(bundle):
     assert len(read_inputs(bundle("pods/shop.json", json.dumps([item])))[1]) == 3
 
 
-def test_packed_bundle_is_recognized(bundle, tmp_path):
-    with tarfile.open(tmp_path / "bundle.tar.gz", "w:gz") as archive:
-        archive.add(bundle("version", "1"), "bundle")
-    with pytest.raises(InputError, match="is a tar archive"):
-        read_inputs(tmp_path / "bundle.tar.gz")
+def packed(folder, path, mode="w:gz", prefix="."):
+    with tarfile.open(path, mode) as archive:
+        archive.add(folder, prefix)
+    return path
+
+
+@pytest.mark.parametrize(("name", "mode"), [("bundle.tar.gz", "w:gz"), ("bundle.tar", "w"), ("download", "w:gz")])
+def test_packed_bundle_equals_its_folder(bundle, tmp_path_factory, name, mode):
+    folder = bundle("version", "1")
+    path = packed(folder, tmp_path_factory.mktemp("packed") / name, mode, "bundle")
+    for source in path, io.BytesIO(path.read_bytes()):
+        for found, expected in zip(read_inputs(source), read_inputs(folder), strict=True):
+            assert found.to_frame().equals(expected.to_frame())
+
+
+@pytest.mark.parametrize("size", [512, 1024, 1100, 2048])
+def test_truncated_archive_is_an_error(tmp_path, size):
+    content = packed(INSIGHTS, tmp_path / "whole.tar", "w").read_bytes()
+    with pytest.raises(InputError, match="truncated or damaged"):
+        read_inputs(io.BytesIO(content[:size]))
+
+
+@pytest.mark.parametrize("form", ["folder", "tar.gz", "without suffixes"])
+def test_insights_archive_takes_kinds_from_paths_and_says_that_pods_are_missing(tmp_path, form):
+    source = shutil.copytree(INSIGHTS, tmp_path / "archive")
+    (source / "config/node/logs").mkdir()
+    (source / "config/node/logs/alder.log").write_text("started")
+    for file in list(source.rglob("*.json")) if form == "without suffixes" else []:
+        file.rename(file.with_suffix(""))
+    source = packed(source, tmp_path / "insights.tar.gz") if form == "tar.gz" else source
+    cluster, workload = read_inputs(source)
+    assert (list(cluster.names), len(workload)) == (["alder", "birch"], 2)
+    assert "Its 2 nodes may run many more pods" in workload.notices[0].message
+
+
+@pytest.mark.parametrize("name", ["metrics", "export.txt", "export.prom", "export.yaml"])
+@pytest.mark.parametrize(
+    "comments", ["", "# HELP go_threads Threads.\n# TYPE go_threads gauge\n" + "go_threads 7\n" * 500]
+)
+def test_scrape_of_kube_state_metrics_is_refused_with_the_remedy(tmp_path, name, comments):
+    (tmp_path / name).write_text(comments + 'kube_pod_info{pod="a",created_by_kind="Job"} 1\n')
+    with pytest.raises(InputError, match=r"Prometheus metrics.*-o json"):
+        read_inputs(tmp_path / name)
 
 
 @pytest.mark.parametrize("name", ["nodes.txt", "nodes.yaml", "nodes.out"])

@@ -27,9 +27,8 @@ class Counter:
         self.calls += 1
         return self.calls
 
-    def __call__(self, free, scores):
-        scores[:] = 100 * (np.arange(len(scores)) < 1 + self.next() // 8)
-        scores[:] = np.roll(scores, self.calls // 5)
+    def __call__(self, free, score):
+        score[:] = 100 * (np.arange(len(score)) == self.next() // 5 % len(score))
 
     def speed(self, job):
         return 1 / self.next()
@@ -93,10 +92,10 @@ def test_copy_owns_its_attributes_and_keeps_its_parts_connected():
 def test_inputs_without_users_objects_are_not_copied_and_keep_their_threads():
     weights = np.ones(5)
 
-    def score(free, scores):
-        scores[:] = np.sqrt(weights)
+    def fixed(free, score):
+        score[:] = np.sqrt(weights)
 
-    policies = [scored_by(score), scored_by(k8slab.kernel(score)), *map(k8slab.policy, ("kube-default", "fgd"))]
+    policies = [scored_by(fixed), scored_by(k8slab.kernel(fixed)), *map(k8slab.policy, ("kube-default", "fgd"))]
     for value in *policies, Simulation(*queued_jobs(), queue="tiresias"):
         assert copy_for_run(value) is value
     assert thread_count(4, policies) == 4
@@ -124,9 +123,9 @@ def test_each_run_of_a_comparison_equals_a_run_on_its_own(workers):
     counter = Counter()
     policy = scored_by(counter)
     expected = k8slab.schedule(CLUSTER, PODS, scored_by(Counter()))
-    nodes_used = {"nodes": lambda placement: (placement.node_rows == expected.node_rows).all()}
-    result = k8slab.compare(CLUSTER, PODS, [policy], 4, order="given", workers=workers, metrics=nodes_used)
-    assert result.frame["nodes"].all()
+    metrics = {"is_equal": lambda placement: (placement.node_rows == expected.node_rows).all()}
+    result = k8slab.compare(CLUSTER, PODS, [policy], 4, order="given", workers=workers, metrics=metrics)
+    assert result.frame["is_equal"].all()
     variants = k8slab.what_if(CLUSTER, PODS, {"a": {}, "b": {}}, policy=policy, workers=workers)
     assert all((variants[name].node_rows == expected.node_rows).all() for name in "ab")
     assert counter.calls == 0
@@ -175,8 +174,12 @@ def test_runs_of_replay_and_sweep_start_from_the_same_state(workers):
 def test_backtest_and_counterfactual_leave_the_users_objects_unchanged():
     counter = Counter()
     web = sim.Deployment("web", {"cpu": 1}, replicas=3)
-    group = sim.NodeGroup("small", sim.InstanceType("small", {"cpu": 4, "memory": "8Gi"}, 0.1), initial=2)
-    autoscaler = sim.ClusterAutoscaler([group])
+    group = sim.NodeGroup(
+        name="small",
+        instance_type=sim.InstanceType(name="small", resources={"cpu": 4, "memory": "8Gi"}, price_per_hour=0.1),
+        initial=2,
+    )
+    autoscaler = sim.ClusterAutoscaler(groups=[group])
     k8slab.backtest(Simulation(CLUSTER, web, policy=scored_by(counter)), {"a": autoscaler}, 2, until="5m", workers=1)
     Simulation(CLUSTER, web).run("5m").counterfactual(policy=scored_by(counter), seeds=2, workers=1)
     assert counter.calls == 0
@@ -188,5 +191,5 @@ def test_autoscaling_agent_is_copied_for_each_run():
     counter, env = Counter(), AutoscalingEnv(until="3m")
     simulation = env.simulation(0, env.as_controller(lambda observation, mask: counter.next()))
     result = k8slab.sweep(lambda case, seed: simulation.run("3m"), {"case": [0]}, 2, workers=1)
-    assert result.frame["running_mean"].nunique() == 1
+    assert len(set(result.frame["running_mean"])) == 1
     assert counter.calls == 0
