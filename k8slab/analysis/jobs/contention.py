@@ -1,8 +1,8 @@
-"""Find the runs whose pods finished on time because a speed model was missing, or could not apply."""
+"""Find the runs in which a speed model was missing, could not apply, or distorts the metrics."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
@@ -14,6 +14,8 @@ from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
+
+_HIGHEST_USUAL_SPEED: Final = 2
 
 
 def contention_notices(run: RunRecord) -> list[Notice]:
@@ -53,3 +55,22 @@ def unused_speed_notices(run: RunRecord) -> list[Notice]:
         "pod. To model nodes, pass a cluster (--cluster)."
     )
     return [Notice("unused-speed", message, len(names))]
+
+
+def slowdown_notices(run: RunRecord) -> list[Notice]:
+    """Return a notice if jobs of a fixed size ran so fast that their run times in the trace may not be seconds."""
+    progress = run.world.parts.progress
+    if progress is None or progress.top_speed <= _HIGHEST_USUAL_SPEED or not run.simulation.speed:
+        return []
+    outcomes, jobs = run.frames.job_outcomes, run.frames.jobs
+    is_fixed = outcomes.table.nominal[outcomes.submitted] == 0
+    running_s = jobs["jct_s"] - jobs["total_wait_s"] - jobs["overhead_s"]
+    count = int((is_fixed & (jobs["duration_s"] > _HIGHEST_USUAL_SPEED * running_s + 1e-6)).sum())
+    if not count:
+        return []
+    message = (
+        f"{counted(count, 'job')} ran at more than {_HIGHEST_USUAL_SPEED} times the speed of the trace. Bounded "
+        "slowdown and finish-time fairness divide by the run time in the trace, so they are too low. If that is a "
+        "number of steps, convert it to seconds on the fastest nodes, and give the speeds as fractions of theirs."
+    )
+    return [Notice("slowdown-too-low", message, count)]

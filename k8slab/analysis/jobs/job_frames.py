@@ -10,7 +10,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.frames import stem_of
-from k8slab.analysis.jobs.contention import contention_notices, unused_speed_notices
+from k8slab.analysis.jobs.contention import contention_notices, slowdown_notices, unused_speed_notices
 from k8slab.analysis.jobs.order_inputs import order_notices
 from k8slab.analysis.jobs.outcomes import COMPLETED, FAILED, RUNNING, SEGMENT_ENDS, STATUSES, WAITING, JobOutcomes
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
@@ -52,7 +52,8 @@ class JobReporter(Reporter):
         if run.reports_jobs:
             is_complete = run.to_completion and not notices
             notices += run.frames.job_outcomes.notices(to_completion=is_complete)
-        return [*notices, *contention_notices(run), *unused_speed_notices(run), *order_notices(run.world)]
+        of_speeds = [*contention_notices(run), *unused_speed_notices(run), *slowdown_notices(run)]
+        return [*notices, *of_speeds, *order_notices(run.world)]
 
 
 def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from k8slab.datasets.tables.spot_columns import SPOT_CITATION, SPOT_SOURCE
-from k8slab.datasets.traces import derived, slurm, slurm_database
+from k8slab.datasets.traces import derived
 from k8slab.datasets.traces.batsim import BATSIM_CITATION
 from k8slab.datasets.traces.fields import TraceFormat
+from k8slab.datasets.traces.slurm import database, sacct
 
 _ALIBABA: Final = "github.com/alibaba/clusterdata, folder "
 _AZURE: Final = "github.com/Azure/AzurePublicDataset"
@@ -30,10 +31,10 @@ FORMATS: Final = {
         "Slurm accounting",
         "the output of Slurm's sacct",
         _SLURM_CITATION,
-        marker=slurm.MARKER,
+        marker=sacct.MARKER,
         columns={"job": "JobID|JobIDRaw", "priority": ""},  # Slurm's priority changes while a job waits
         usual_headings=True,
-        derive=slurm.job_records,
+        derive=sacct.job_records,
     ),
     "slurm-db": TraceFormat(
         "Slurm job table",
@@ -42,7 +43,7 @@ FORMATS: Final = {
         signature="id_job time_submit time_start time_end",
         columns={"job": "id_job", "tenant": "id_user", "submit": "time_submit"},
         units={"submit": "s"},
-        derive=slurm_database.job_table,
+        derive=database.job_table,
         texts="mem_req tres_alloc gres_alloc",
     ),
     "evalys": TraceFormat(

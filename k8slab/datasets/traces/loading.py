@@ -22,7 +22,6 @@ from k8slab.datasets.tables.headings import PODS, Layout, squash
 from k8slab.datasets.tables.spot_columns import SPOT_NODE_COLUMNS
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.workbooks import is_workbook, table_text
-from k8slab.datasets.traces import sacct_text
 from k8slab.datasets.traces.batsim import read_batsim
 from k8slab.datasets.traces.fields import match_heading
 from k8slab.datasets.traces.formats import FORMATS
@@ -30,6 +29,7 @@ from k8slab.datasets.traces.listed import TIMED_PODS, read_listed
 from k8slab.datasets.traces.mapping import read_mapped
 from k8slab.datasets.traces.philly import philly_table
 from k8slab.datasets.traces.rows import JobRows
+from k8slab.datasets.traces.slurm import sacct_text
 from k8slab.datasets.traces.swf_log import read_swf
 from k8slab.datasets.traces.table import NUMBER, TraceTable
 from k8slab.datasets.traces.trace import Trace
@@ -294,8 +294,8 @@ def _text_format(content: bytes, file: str, *, is_mapped: bool) -> str | None:
     if _GAVEL_START.match(start):
         raise InputError(
             f"{file}: a Gavel trace states training steps, and no run times. Save a table with the columns submit, "
-            "gpus and duration, which is the steps divided by the throughput on one GPU type. Pass the throughputs on "
-            "the other types with --speed, as multiples of that one."
+            "gpus and duration, which is the steps divided by the throughput on the fastest GPU type. Pass the "
+            "throughputs on the other types with --speed, as fractions of that one."
         )
     if re.match(r"\s*\[\s*[{\]]", start):
         return "philly"

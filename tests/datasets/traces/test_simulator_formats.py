@@ -123,3 +123,16 @@ def test_column_that_is_recognized_by_mistake_can_be_switched_off():
     for options in {"columns": {"memory": 3}}, {"units": {"memory": 3}}, {"columns": ["memory"]}:
         with pytest.raises(InputError, match="expected a"):
             load_trace(table, **options)
+
+
+def test_steps_in_place_of_run_times_give_a_warning_about_the_slowdown():
+    def replayed(duration, speed):
+        trace = load_trace(pd.DataFrame({"job": range(4), "submit": 0, "gpus": 1, "duration": duration}))
+        speeds = pd.DataFrame({"gpus": [1], "speed": speed})
+        return k8slab.replay(trace, queues="fcfs", gpus=1, speed=speeds, progress=False)
+
+    with pytest.warns(InputWarning, match="4 jobs ran at more than 2 times.*slowdown.*too low"):
+        replayed(100_000, 100)
+    in_seconds = replayed(1000, 1)
+    assert in_seconds.summary["bounded_slowdown_mean"].tolist() == [2.5]
+    assert "slowdown-too-low" not in [notice.code for notice in in_seconds.notices]

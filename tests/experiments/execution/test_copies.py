@@ -180,7 +180,9 @@ def test_backtest_and_counterfactual_leave_the_users_objects_unchanged():
         initial=2,
     )
     autoscaler = sim.ClusterAutoscaler(groups=[group])
-    k8slab.backtest(Simulation(CLUSTER, web, policy=scored_by(counter)), {"a": autoscaler}, 2, until="5m", workers=1)
+    k8slab.backtest(
+        Simulation(CLUSTER, web, policy=scored_by(counter)), {"a": autoscaler}, seeds=2, until="5m", workers=1
+    )
     Simulation(CLUSTER, web).run("5m").counterfactual(policy=scored_by(counter), seeds=2, workers=1)
     assert counter.calls == 0
 

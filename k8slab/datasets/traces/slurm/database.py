@@ -8,7 +8,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.datasets.tables.column import Numbers
-from k8slab.datasets.traces.slurm import gres_gpus
+from k8slab.datasets.traces.slurm.sacct import gres_gpus
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.units import joined
 

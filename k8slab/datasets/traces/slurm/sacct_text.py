@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from k8slab.datasets.tables.extra_rows import is_total_label
 from k8slab.datasets.tables.headings import squash
-from k8slab.datasets.traces.slurm import MARKER
+from k8slab.datasets.traces.slurm.sacct import MARKER
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.csv_reader import Header

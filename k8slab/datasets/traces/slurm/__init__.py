@@ -1,0 +1,1 @@
+"""The accounting records of Slurm: the output of `sacct`, and the job table of its database."""
