@@ -1,9 +1,9 @@
-"""Read one time series from a table, such as the CSV export of a Grafana panel."""
+"""Read time series from a table, such as the CSV export of a Grafana panel."""
 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
@@ -38,28 +38,69 @@ def read_series(content: bytes, name: str, column: str | None = None, time_unit:
     The table has a time column, and either one column per series or the columns Series and Value. `column` names one
     of several series. Raises InputError with the line of an invalid cell, or if the choice is unclear.
     """
+    table = _Table.read(content, name, time_unit)
+    series = table.series(column)
+    emit_warnings(table.notices)
+    return series
+
+
+def read_all_series(content: bytes, name: str, time_unit: str | None = None) -> pd.DataFrame:
+    """Like `read_series`, but return every series, as columns with a common index."""
     import pandas as pd
 
-    if time_unit and time_unit not in (*TIME_UNITS, *DATE_FORMS):
-        raise UnknownName("time unit", time_unit, (*TIME_UNITS, *DATE_FORMS))
-    frame, separator, notices = _read_frame(content, name)
-    timed = [at for at, heading in enumerate(frame.columns) if _is_time_heading(heading)]
-    if len(timed) != 1 or not len(frame):
-        found = f"{counted(len(timed), 'time column')} and {counted(len(frame), 'row')}"
-        raise InputError(f"{name}: it has {found}; expected one column named Time, and a row for each sample")
-    values = _select(frame.drop(columns=frame.columns[timed[0]]), name, column, notices)
-    times, where = frame.iloc[:, timed[0]].loc[values.index], "line" if separator else "row"
-    numbers = NumberFormat.infer(values.dropna().astype(str).unique(), separator or ",")
+    table = _Table.read(content, name, time_unit)
+    columns = {}
+    for column in _series_names(table.values):
+        series = table.series(column)
+        by_time = series.groupby(level=0)
+        if (by_time.max() > by_time.min()).any():
+            raise InputError(f"{name}: {column!r} has different values at the same time. Sum or average them.")
+        columns[column] = by_time.first()
+    if not columns:
+        raise InputError(f"{name}: it has no series. Add a column of values")
+    emit_warnings(dict.fromkeys(table.notices))
+    return pd.concat(columns, axis="columns", sort=True)
 
-    def cells(series: pd.Series[Any]) -> Cells:
-        return Cells(series, str(series.name), lambda row: f"{name}, {where} {series.index[row]}", numbers)
 
-    read = read_times([cells(times)], time_unit or _unit_of(times), "time_unit={!r}")
-    cells(times).reject(~(np.abs(read.seconds[0]) < MAX_SECONDS), "a time. Give the unit of numbers as time_unit")
-    samples = _read_values(cells(values.mask(values.astype(str).str.fullmatch(_NO_SAMPLE))), notices)
-    cells(values).reject(samples < 0, "0 or more")
-    emit_warnings([*notices, *read.notices])
-    return pd.Series(samples, index=read.seconds[0])
+class _Table(NamedTuple):
+    """The cells of a table, indexed by line. `separator` is "" unless it is text."""
+
+    name: str
+    times: pd.Series[Any]
+    values: pd.DataFrame
+    separator: str
+    time_unit: str | None
+    notices: list[Notice]
+
+    @classmethod
+    def read(cls, content: bytes, name: str, time_unit: str | None) -> _Table:
+        if time_unit and time_unit not in (*TIME_UNITS, *DATE_FORMS):
+            raise UnknownName("time unit", time_unit, (*TIME_UNITS, *DATE_FORMS))
+        frame, separator, notices = _read_frame(content, name)
+        timed = [at for at, heading in enumerate(frame.columns) if _is_time_heading(heading)]
+        if len(timed) != 1 or not len(frame):
+            found = f"{counted(len(timed), 'time column')} and {counted(len(frame), 'row')}"
+            raise InputError(f"{name}: it has {found}; expected one column named Time, and a row for each sample")
+        values = frame.drop(columns=frame.columns[timed[0]])
+        return cls(name, frame.iloc[:, timed[0]], values, separator, time_unit, notices)
+
+    def series(self, column: str | None) -> pd.Series[Any]:
+        import pandas as pd
+
+        values = _select(self.values, self.name, column, self.notices)
+        times = self.times.loc[values.index]
+        where = "line" if self.separator else "row"
+        numbers = NumberFormat.infer(values.dropna().astype(str).unique(), self.separator or ",")
+
+        def cells(series: pd.Series[Any]) -> Cells:
+            return Cells(series, str(series.name), lambda row: f"{self.name}, {where} {series.index[row]}", numbers)
+
+        read = read_times([cells(times)], self.time_unit or _unit_of(times), "time_unit={!r}")
+        cells(times).reject(~(np.abs(read.seconds[0]) < MAX_SECONDS), "a time. Give the unit of numbers as time_unit")
+        samples = _read_values(cells(values.mask(values.astype(str).str.fullmatch(_NO_SAMPLE))), self.notices)
+        cells(values).reject(samples < 0, "0 or more")
+        self.notices.extend(read.notices)
+        return pd.Series(samples, index=read.seconds[0])
 
 
 def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Notice]]:
@@ -87,11 +128,20 @@ def _is_time_heading(heading: str) -> bool:
     return _TIME_HEADING.fullmatch(squash(heading)) is not None
 
 
+def _is_long(frame: pd.DataFrame) -> bool:
+    """Return whether the columns other than the time are Series and Value."""
+    words = [squash(heading) for heading in frame.columns]
+    return len(words) == 2 and words[0] in _NAME_HEADINGS and words[1] == "value"
+
+
+def _series_names(frame: pd.DataFrame) -> list[str]:
+    return list(frame.iloc[:, 0].astype(str).unique() if _is_long(frame) else frame.columns)
+
+
 def _select(frame: pd.DataFrame, name: str, column: str | None, notices: list[Notice]) -> pd.Series[Any]:
     """Return the cells of one series, given the columns other than the time."""
-    words = [squash(heading) for heading in frame.columns]
-    is_long = len(words) == 2 and words[0] in _NAME_HEADINGS and words[1] == "value"
-    names = frame.iloc[:, 0].astype(str).unique().tolist() if is_long else list(frame.columns)
+    is_long = _is_long(frame)
+    names = _series_names(frame)
     if column is None and not is_long and len(names) > 1:
         has_numbers = [cells.astype(str).str.match(r"[-+.]?[0-9]").any() for _, cells in frame.items()]
         if sum(has_numbers) == 1:

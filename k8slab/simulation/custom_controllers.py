@@ -19,6 +19,7 @@ from k8slab.application.custom_controllers.runner import ControllerRunner
 from k8slab.domain.api_parsing import expect_list
 from k8slab.errors import InputError, StateConflict
 from k8slab.simulation.disruption.evictor import ensure_evictor, node_bound_pods
+from k8slab.simulation.health.specs import node_changed
 from k8slab.simulation.node_autoscaling.cloud import Cloud
 from k8slab.simulation.node_autoscaling.instance_types import NodeGroup, check_groups
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
@@ -116,9 +117,7 @@ def ensure_components(
     has_node_autoscaler = world.parts.cloud is not None
     cloud = _ensure_cloud(world, settings)
     evictor, _ = ensure_evictor(world)
-    # A store wraps the controllers.
-    controllers = (getattr(item, "loop", item) for item in world.calendar.controllers)
-    nodes = next((item for item in controllers if isinstance(item, NodeManager)), None)
+    nodes = world.find_controller(NodeManager)
     if nodes is None:
         has_karpenter = any(isinstance(autoscaler, Karpenter) for autoscaler in autoscalers)
         error = "Karpenter launches all nodes of this run. Create pending pods instead." if has_karpenter else ""
@@ -130,6 +129,7 @@ def ensure_components(
             partial(node_bound_pods, world),
             report_failures=not has_node_autoscaler,
             launch_error=error,
+            on_change=partial(node_changed, world),
         )
         world.calendar.add(nodes)
     allow_rounds = partial(_allow_rounds, world, {})

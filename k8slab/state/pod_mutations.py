@@ -334,6 +334,19 @@ class PodMutations(ResourceAccounting):
         with self.lock:
             self._pod_owner.view[self._alive_pods(pod_rows)] = owners
 
+    def set_startup(self, pod_rows: PodRows, startup_ns: int) -> None:
+        """Set the startup delay of existing pods. This is not journaled, so call it before any controller runs.
+
+        Parameters
+        ----------
+        pod_rows : int or int64[n]
+            The pods. Those that are bound keep their ready time.
+        startup_ns : int
+            The delay between the next start of their containers and their readiness, in nanoseconds.
+        """
+        with self.lock:
+            self._pod_startup.view[self._alive_pods(pod_rows)] = startup_ns
+
     def set_phase(self, pod_rows: PodRows, code: int) -> None:
         """Set the phase of pods without releasing their resources.
 

@@ -8,6 +8,7 @@ import numpy as np
 
 from k8slab.application.custom_controllers.context import Call
 from k8slab.application.disruption.evictor import OPERATOR, is_cordoned
+from k8slab.application.health.node_changes import checked_taint, remove_taint
 from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import InputError
 from k8slab.limits import REPLICAS
@@ -211,6 +212,73 @@ class ClusterActions:
         if not parts.nodes.is_removing(row):
             parts.nodes.remove(row, call.controller, self._reason(reason), call.now_ns)
             self._emit("RemoveNode", reason, node_row=row)
+
+    def delete_node(self, node: str, reason: str = "") -> None:
+        """Delete a Node object without a drain, as `kubectl delete node` does.
+
+        Its pods stay as they are for 40 to 60 s, until the pod garbage collector deletes them. Disruption budgets and
+        the `min_size` of its group do not limit this.
+
+        Parameters
+        ----------
+        node : str
+            The name of the node.
+        reason : str, optional
+            The reason to record. The default is the controller's name.
+
+        Raises
+        ------
+        UnknownName
+            If the node does not exist.
+        """
+        call = self._call
+        parts = call.parts()
+        row = parts.node_row(node)
+        parts.nodes.delete(row, call.now_ns, call.controller, self._reason(reason))
+        self._emit("DeleteNode", reason, node_row=row)
+
+    def taint(self, node: str, taint: str) -> None:
+        """Give a node a taint, in place of any with the same key and effect.
+
+        NoExecute evicts the pods that do not tolerate it, regardless of disruption budgets. In an orchestrator, that
+        needs ``heal_as_kubernetes()``.
+
+        Parameters
+        ----------
+        node : str
+            The name of the node.
+        taint : str
+            KEY[=VALUE]:EFFECT, such as "maintenance=true:NoExecute".
+
+        Raises
+        ------
+        InputError
+            If the node does not exist, or the taint is invalid.
+        """
+        parts = self._call.parts()
+        row = parts.node_row(node)
+        if parts.nodes.taint(row, checked_taint(taint, f"taint({node!r})"), self._call.now_ns):
+            self._emit("Taint", taint, node_row=row)
+
+    def untaint(self, node: str, taint: str) -> None:
+        """Remove a taint from a node, and cancel the evictions that it would cause.
+
+        Parameters
+        ----------
+        node : str
+            The name of the node.
+        taint : str
+            KEY:EFFECT. A value is ignored, as by `kubectl taint`.
+
+        Raises
+        ------
+        InputError
+            If the node does not exist, or the taint is invalid.
+        """
+        parts = self._call.parts()
+        row = parts.node_row(node)
+        if remove_taint(parts.state, row, checked_taint(taint, f"untaint({node!r})")):
+            self._emit("Untaint", taint, node_row=row)
 
     def record(self, event: str, detail: str = "") -> None:
         """Add a row to the `events` table, without changing the cluster.

@@ -9,6 +9,7 @@ import numpy as np
 
 from k8slab.application.custom_controllers.node_manager import NodeManager
 from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, MetricsPort
 from k8slab.errors import InputError, StateConflict, UnknownName
@@ -30,8 +31,8 @@ class Components:
         """Return the row of a node. Raises UnknownName if it does not exist."""
         state = self.state
         row = state.node_row(checked_name(name, "node"))
-        if row < 0:
-            raise UnknownName("node", name, map(state.node_name, np.flatnonzero(state.node_alive).tolist()))
+        if row < 0 or is_deleted(state, row):
+            raise UnknownName("node", name, map(state.node_name, np.flatnonzero(self.nodes.existing()).tolist()))
         return row
 
     def pod_row(self, name: str) -> int:

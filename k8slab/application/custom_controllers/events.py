@@ -8,6 +8,7 @@ from typing import Final
 
 import numpy as np
 
+from k8slab.application.health.node_changes import is_deleted
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import EVENT_TYPES, Change, ClusterStatePort
@@ -60,6 +61,8 @@ class EventWatcher:
         self._state = state
         self._watches = frozenset(watches)
         self._types = {WATCHABLE_EVENTS[event] for event in watches}
+        if "node_removed" in self._watches:
+            self._types.add("NODE_STATE")  # See `_deletions`.
         self._is_watched = np.array([event_type in self._types for event_type in EVENT_TYPES])
         self._events: list[ClusterEvent] = []
         self._seen = state.version if since is None else since
@@ -70,9 +73,10 @@ class EventWatcher:
         if self._watches and state.version != self._seen:
             # The columnar check avoids an object per entry after a fast-forward interval.
             if self._is_watched[state.record(self._seen).event_type].any():
-                for change in state.changes(self._seen):
-                    if change.event_type in self._types:
-                        self._events += self._events_of(change)
+                changes = [change for change in state.changes(self._seen) if change.event_type in self._types]
+                deletions = self._deletions(changes)
+                for index, change in enumerate(changes):
+                    self._events += self._events_of(change, is_deletion=index in deletions)
             self._seen = state.version
         return bool(self._events)
 
@@ -86,10 +90,21 @@ class EventWatcher:
         """Drop the waiting events and the unread journal entries."""
         self._events, self._seen = [], self._state.version
 
-    def _events_of(self, change: Change) -> Iterator[ClusterEvent]:
-        state, kind, time_s = self._state, _EVENT_OF_TYPE[change.event_type], change.time_ns / SECOND_NS
-        if change.event_type == "NODE_STATE":
+    def _deletions(self, changes: list[Change]) -> set[int]:
+        """Return the indices of the changes that delete a Node object, which is the last change of its state."""
+        last = {int(change.node_rows[0]): i for i, change in enumerate(changes) if change.event_type == "NODE_STATE"}
+        return {index for row, index in last.items() if is_deleted(self._state, row)}
+
+    def _events_of(self, change: Change, *, is_deletion: bool) -> Iterator[ClusterEvent]:
+        state = self._state
+        kind = _EVENT_OF_TYPE[change.event_type]
+        time_s = change.time_ns / SECOND_NS
+        if is_deletion:
+            kind = "node_removed"
+        elif change.event_type == "NODE_STATE":
             kind = _EVENT_OF_STATE.get(NODE_STATES[change.value], "node_not_ready")
+        elif change.event_type == "NODE_REMOVED" and is_deleted(state, int(change.node_rows[0])):
+            return
         # A LEAVING entry of 0 marks the end of a termination.
         if kind not in self._watches or (change.event_type == "LEAVING" and not change.value):
             return

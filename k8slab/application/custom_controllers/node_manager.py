@@ -8,12 +8,14 @@ from typing import Final, Protocol
 import numpy as np
 
 from k8slab.application.disruption.evictor import OPERATOR, Evictor
+from k8slab.application.health.node_changes import DELETED_TAINT, is_deleted, orphans_deleted_ns, set_taint
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup
 from k8slab.application.node_autoscaling.node_removal import remove_node_with_pods
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, Codes32, Taint
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import InputError, UnknownName
@@ -23,6 +25,7 @@ from k8slab.units import counted
 # The taint is replicated, so a new Raft leader can continue the removal.
 REMOVAL_TAINT: Final = Taint("k8slab/removing")
 POLL_NS: Final = 5 * SECOND_NS
+_CORDONED: Final = NODE_STATES.index(NodeState.CORDONED)
 
 
 class NodeSourcePort(Protocol):
@@ -52,6 +55,7 @@ class NodeManager:
     daemons         : int64[n] pod rows -> bool[n], the pods that are deleted with their node
     report_failures : whether to emit failed launches. A node autoscaler on the same provider emits them itself
     launch_error    : if not empty, the reason why no node can be added
+    on_change       : called with a node row and the time after the node was tainted or deleted
     """
 
     name = "node-removals"
@@ -69,6 +73,7 @@ class NodeManager:
         *,
         report_failures: bool = True,
         launch_error: str = "",
+        on_change: Callable[[int, int], None] | None = None,
     ) -> None:
         self._state = state
         self._sink = sink
@@ -80,6 +85,9 @@ class NodeManager:
         # Node row -> the controller that requested its removal, and the end of its last pod's grace period.
         self._removals: dict[int, tuple[str, int]] = {}
         self._next_ns = 0
+        self._on_change = on_change
+        # Node row -> the controller that deleted its object, and when the garbage collector deletes its pods.
+        self._deletions: dict[int, tuple[str, int]] = {}
 
     @property
     def groups(self) -> tuple[ManagedGroup, ...]:
@@ -103,9 +111,16 @@ class NodeManager:
     def sizes(self, group: int) -> tuple[int, int, int]:
         """Return the numbers of a group's nodes that stay, that are booting and that are being removed."""
         assert self._provider is not None
-        members = (self.group_of() == group) & self._state.node_alive
+        members = (self.group_of() == group) & self.existing()
         removing = int(np.count_nonzero(members[[*self._removals]]))
         return int(np.count_nonzero(members)) - removing, int(self._provider.upcoming()[group]), removing
+
+    def existing(self) -> Mask:
+        """Return bool[N]: the nodes that have a Node object."""
+        existing = self._state.node_alive.copy()
+        cordoned = np.flatnonzero(existing & (self._state.node_state == _CORDONED)).tolist()
+        existing[[row for row in cordoned if is_deleted(self._state, row)]] = False
+        return existing
 
     def is_removing(self, node_row: int) -> bool:
         """Return whether the node is being drained for removal."""
@@ -168,24 +183,53 @@ class NodeManager:
             self._state.update_node(node_row, taints=taints)
         self._evictor.uncordon(node_row, now_ns, controller)
 
-    def take_over(self) -> None:
-        """Continue the removals that another Raft leader started."""
-        rows = np.flatnonzero(self._state.node_alive).tolist()
-        removing = [row for row in rows if REMOVAL_TAINT in self._state.node_taints(row)]
-        self._removals = {row: (self._remover_of(row), NEVER) for row in removing}
+    def taint(self, node_row: int, taint: Taint, now_ns: int) -> bool:
+        """Give a node a taint, and return whether that changed it."""
+        is_changed = set_taint(self._state, node_row, taint)
+        if is_changed and self._on_change is not None:
+            self._on_change(node_row, now_ns)
+        return is_changed
 
-    def _remover_of(self, node_row: int) -> str:
-        draining = self._evictor.cordon_of(node_row).draining
-        return next((owner for owner in draining if owner != OPERATOR), self.name)
+    def delete(self, node_row: int, now_ns: int, controller: str, reason: str) -> None:
+        """Delete a Node object without a drain. Its pods remain until the garbage collector deletes them."""
+        self._removals.pop(node_row, None)
+        self._deletions[node_row] = controller, orphans_deleted_ns(now_ns)
+        self._state.set_node_state(node_row, _CORDONED)
+        self.taint(node_row, DELETED_TAINT, now_ns)
+        self._emit(controller, "scale-down", self._group_name(node_row), 1, node_row, reason, now_ns)
+
+    def take_over(self) -> None:
+        """Continue the removals and deletions that another Raft leader started."""
+        rows = np.flatnonzero(self._state.node_alive).tolist()
+        self._removals = {row: (self.name, NEVER) for row in rows if REMOVAL_TAINT in self._state.node_taints(row)}
+        self._deletions = {
+            row: self._deletions.get(row, (self.name, 0)) for row in rows if is_deleted(self._state, row)
+        }
 
     def next_ns(self, now_ns: int) -> int | None:
-        return self._next_ns if self._removals else None
+        times = [at_ns for _, at_ns in self._deletions.values()]
+        if self._removals:
+            times.append(self._next_ns)
+        return min(times, default=None)
 
     def run_once(self, now_ns: int) -> None:
+        for node_row, (controller, at_ns) in [*self._deletions.items()]:
+            if at_ns <= now_ns:
+                del self._deletions[node_row]
+                self._collect_orphans(node_row, controller, now_ns)
+        if self._next_ns > now_ns:
+            return
         self._next_ns = now_ns + POLL_NS
         for node_row in [*self._removals]:
             if not self._state.node_alive[node_row] or self._try_removal(node_row, now_ns):
                 del self._removals[node_row]
+
+    def _collect_orphans(self, node_row: int, controller: str, now_ns: int) -> None:
+        if not self._state.node_alive[node_row]:
+            return
+        rows = self._state.pods_on(node_row)
+        self._evictor.delete(rows[~self._daemons(rows)], "node deleted", now_ns, grace_ns=0)
+        self._remove_now(node_row, controller, "deleted", now_ns)
 
     def _try_removal(self, node_row: int, now_ns: int) -> bool:
         """Remove the node if it is drained, and return whether it was removed."""
@@ -198,17 +242,20 @@ class NodeManager:
                 self._evictor.drain(node_row, controller, now_ns, owner=controller)
             return False
         # Pods on an unreachable node never finish terminating, so wait for one grace period at most.
-        deadline_ns = min(deadline_ns, now_ns + self._evictor.grace_ns)
+        deadline_ns = min(deadline_ns, now_ns + int(self._evictor.grace_periods_ns(rows).max(initial=0)))
         if len(rows) and now_ns < deadline_ns:
             self._removals[node_row] = controller, deadline_ns
             return False
+        self._remove_now(node_row, controller, "drained", now_ns)
+        return True
+
+    def _remove_now(self, node_row: int, controller: str, reason: str, now_ns: int) -> None:
         self._evictor.forget(node_row)
         if self._provider is not None and self.group_of()[node_row] >= 0:
             self._provider.terminate(node_row, now_ns)
         else:
-            remove_node_with_pods(state, node_row, self._daemons)
-        self._emit(controller, "removed", self._group_name(node_row), 1, node_row, "drained", now_ns)
-        return True
+            remove_node_with_pods(self._state, node_row, self._daemons)
+        self._emit(controller, "removed", self._group_name(node_row), 1, node_row, reason, now_ns)
 
     def _group_name(self, node_row: int) -> str:
         index = int(self.group_of()[node_row])

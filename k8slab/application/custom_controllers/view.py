@@ -10,6 +10,7 @@ from k8slab.application.custom_controllers.context import Call, Components, chec
 from k8slab.application.custom_controllers.events import ClusterEvent
 from k8slab.application.custom_controllers.snapshots import NodeGroupStatus, NodeStatus, PodStatus, WorkloadStatus
 from k8slab.application.disruption.evictor import is_cordoned
+from k8slab.application.health.node_changes import is_deleted
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
@@ -174,7 +175,8 @@ class ClusterView:
             If the group does not exist.
         """
         parts = self._call.parts()
-        chosen, groups = parts.state.node_alive, parts.nodes.group_of()
+        chosen = parts.nodes.existing()
+        groups = parts.nodes.group_of()
         if group is not None:
             chosen = chosen & (groups == parts.nodes.group_index(group))
         return [_node(parts, row, int(groups[row])) for row in np.flatnonzero(chosen).tolist()]
@@ -194,7 +196,9 @@ class ClusterView:
         """
         parts = self._call.parts()
         row = parts.state.node_row(checked_name(name, "node"))
-        return _node(parts, row, int(parts.nodes.group_of()[row])) if row >= 0 else None
+        if row < 0 or is_deleted(parts.state, row):
+            return None
+        return _node(parts, row, int(parts.nodes.group_of()[row]))
 
     def node_group(self, name: str) -> NodeGroupStatus:
         """Return the size and limits of a node group.

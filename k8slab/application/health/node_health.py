@@ -8,6 +8,7 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
@@ -18,6 +19,7 @@ from k8slab.domain.row_map import RowMap
 
 READY: Final = NODE_STATES.index(NodeState.READY)
 UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
+NOT_READY: Final = NODE_STATES.index(NodeState.NOT_READY)
 CORDONED: Final = NODE_STATES.index(NodeState.CORDONED)
 _NO_PODS: Final = (np.zeros(0, dtype=np.int64),) * 3
 Watcher = Callable[[int, bool, int], object]
@@ -37,6 +39,8 @@ class NodeHealthMonitor:
     rank: int = Rank.HEALTH
     watches_pods = False
     watches_nodes = False
+    # The nodes whose kubelets report NotReady.
+    _not_ready: frozenset[int] = frozenset()
     # Suspicions are local to the member that receives heartbeats; only the resulting changes are replicated.
     # Raft logs store the name of the method, so it cannot change.
     EVENT_TYPES: Final = ("judge",)
@@ -71,41 +75,54 @@ class NodeHealthMonitor:
         # If a node changed several times since the last run, only the last change counts.
         latest: dict[int, bool] = dict(zip(rows.tolist(), suspected.tolist(), strict=True))
         for row, suspects in latest.items():
-            if self._state.node_alive[row] and suspects != (self._state.node_state[row] == UNKNOWN):
+            if self._exists(row) and suspects != (self._state.node_state[row] == UNKNOWN):
                 self.judge(row, suspects, now_ns)
 
     def judge(self, row: int, suspects: bool, now_ns: int) -> None:
         """Mark a node as suspected or recovered, and notify the watchers."""
-        (self._mark_unknown if suspects else self._mark_recovered)(row, now_ns)
+        if suspects:
+            self._mark_unhealthy(row, UNKNOWN, now_ns)
+        else:
+            self._mark_recovered(row, now_ns)
         for watcher in self._watchers:
             watcher(row, suspects, now_ns)
 
+    def report_condition(self, row: int, now_ns: int, *, is_ready: bool) -> None:
+        """Record the Ready condition that a kubelet reports. An Unknown node takes it on when it recovers."""
+        self._not_ready = self._not_ready - {row} if is_ready else self._not_ready | {row}
+        node_state = self._state.node_state[row]
+        if not self._exists(row) or node_state == UNKNOWN or is_ready == (node_state != NOT_READY):
+            return
+        if is_ready:
+            self._mark_recovered(row, now_ns)
+        else:
+            self._mark_unhealthy(row, NOT_READY, now_ns)
+        for watcher in self._watchers:
+            watcher(row, False, now_ns)
+
     def report(self, pod_rows: Ints, ready_ns: int) -> None:
-        """Set when these pods are ready (NEVER: not ready). On Unknown nodes, defer until recovery."""
-        state = self._state
-        nodes = state.pod_node[pod_rows]
-        unreachable = state.node_state[nodes] == UNKNOWN
-        if not unreachable.all():
-            state.set_ready(pod_rows[~unreachable], ready_ns)
-        for row in np.unique(nodes[unreachable]).tolist():
-            reported = pod_rows[nodes == row]
-            pods, runs, ready = self._saved_readiness.get(row, _NO_PODS)
-            others = ~np.isin(pods, reported)
-            self._saved_readiness[row] = (
-                np.append(pods[others], reported),
-                np.append(runs[others], state.pod_runs_ns[reported]),
-                np.append(ready[others], np.full(len(reported), ready_ns)),
-            )
+        """Set when these pods are ready (NEVER: not ready). On unhealthy nodes, defer until recovery."""
+        deferred = self._on_unhealthy_node(pod_rows)
+        if not deferred.all():
+            self._state.set_ready(pod_rows[~deferred], ready_ns)
+        self.defer_readiness(pod_rows[deferred], ready_ns)
+
+    def defer_readiness(self, pod_rows: Ints, ready_ns: int) -> None:
+        """Set when these pods are ready once their nodes have recovered."""
+        nodes = self._state.pod_node[pod_rows]
+        for row in np.unique(nodes).tolist():
+            on_node = pod_rows[nodes == row]
+            self._save_readiness(row, on_node, np.full(len(on_node), ready_ns))
 
     def restarted(self, pod_rows: Ints) -> None:
-        """Handle container restarts. Pods on Unknown nodes stay not ready until the node recovers."""
+        """Handle container restarts. Pods on unhealthy nodes stay not ready until the node recovers."""
         state = self._state
-        unreachable = pod_rows[state.node_state[state.pod_node[pod_rows]] == UNKNOWN]
-        if len(unreachable):
-            ready_ns = state.pod_ready_ns[unreachable]
-            state.set_ready(unreachable, NEVER)
+        deferred = pod_rows[self._on_unhealthy_node(pod_rows)]
+        if len(deferred):
+            ready_ns = state.pod_ready_ns[deferred]
+            state.set_ready(deferred, NEVER)
             for at_ns in np.unique(ready_ns).tolist():
-                self.report(unreachable[ready_ns == at_ns], at_ns)
+                self.report(deferred[ready_ns == at_ns], at_ns)
 
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the pods of unreachable nodes."""
@@ -141,17 +158,37 @@ class NodeHealthMonitor:
         """Replace `transitions`."""
         self._since = dict(times)
 
-    def _mark_unknown(self, row: int, now_ns: int) -> None:
+    def _exists(self, row: int) -> bool:
+        return bool(self._state.node_alive[row]) and not is_deleted(self._state, row)
+
+    def _on_unhealthy_node(self, pod_rows: Ints) -> npt.NDArray[np.bool_]:
+        nodes = self._state.pod_node[pod_rows]
+        unhealthy: npt.NDArray[np.bool_] = self._state.node_state[nodes] == UNKNOWN
+        return unhealthy | np.isin(nodes, list(self._not_ready)) if self._not_ready else unhealthy
+
+    def _save_readiness(self, row: int, pod_rows: Ints, ready_ns: Ints) -> None:
+        pods, runs, ready = self._saved_readiness.get(row, _NO_PODS)
+        others = ~np.isin(pods, pod_rows)
+        self._saved_readiness[row] = (
+            np.append(pods[others], pod_rows),
+            np.append(runs[others], self._state.pod_runs_ns[pod_rows]),
+            np.append(ready[others], ready_ns),
+        )
+
+    def _mark_unhealthy(self, row: int, node_state: int, now_ns: int) -> None:
         state = self._state
         pods = state.pods_on(row)
         pods = pods[state.pod_ready_ns[pods] != NEVER]
-        self._saved_readiness[row] = pods, state.pod_runs_ns[pods].copy(), state.pod_ready_ns[pods].copy()
-        state.set_node_state(row, UNKNOWN)
+        self._save_readiness(row, pods, state.pod_ready_ns[pods])
+        state.set_node_state(row, node_state)
         if len(pods):
             state.set_ready(pods, NEVER)
-        self._emit(row, "Unknown", now_ns)
+        self._emit(row, "Unknown" if node_state == UNKNOWN else "NotReady", now_ns)
 
     def _mark_recovered(self, row: int, now_ns: int) -> None:
+        if row in self._not_ready:
+            self._mark_unhealthy(row, NOT_READY, now_ns)
+            return
         state = self._state
         cordoned = self._cordoned is not None and self._cordoned(row)
         state.set_node_state(row, CORDONED if cordoned else READY)

@@ -10,6 +10,7 @@ from typing import Final
 import numpy as np
 
 from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Taints
@@ -237,7 +238,10 @@ class NodeLifecycleController:
 
     def run_once(self, now_ns: int) -> None:
         for row in sorted(self._changed):
-            if self._state.node_alive[row]:
+            if self._state.node_alive[row] and is_deleted(self._state, row):
+                self._index_new_nodes()
+                self._counts_in_zone[row] = False
+            elif self._state.node_alive[row]:
                 self._taint_no_schedule(row)
                 self._update_timers(row, now_ns)
         self._changed.clear()
@@ -271,7 +275,7 @@ class NodeLifecycleController:
 
     def _taint_no_execute(self, row: int, now_ns: int) -> bool:
         """Set the NoExecute taint for the node's readiness. Always return True."""
-        if not self._state.node_alive[row]:
+        if not self._state.node_alive[row] or is_deleted(self._state, row):
             return True
         taints = self._taints(row)
         desired = tuple(no_execute_taints(self._ready(row), taints))
@@ -358,6 +362,8 @@ class NodeLifecycleController:
 
     def _mark_healthy(self, row: int, now_ns: int) -> None:
         self._queue(self._zone(row)).remove(str(row))
+        if is_deleted(self._state, row):
+            return  # Its eviction timers keep running.
         taints = self._taints(row)
         cleared = tuple(no_execute_taints("True", taints))
         if cleared != taints:

@@ -12,6 +12,7 @@ import numpy as np
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.runtime.labels import REVISION, WORKLOAD
 from k8slab.application.workloads import rollouts
+from k8slab.application.workloads.create_backoff import CreateBackoff
 from k8slab.application.workloads.daemon_sets import DaemonSets
 from k8slab.application.workloads.deployments import Deployments
 from k8slab.application.workloads.jobs import Jobs
@@ -45,6 +46,9 @@ class WorkloadController(WorkloadPods):
 
     # Whether the pods of new Deployments and StatefulSets get the WORKLOAD label and default topology spreading.
     default_spread = True
+    # The backoff of each workload whose last sync was rejected. With None, freed quota is used immediately.
+    _backoffs: dict[int, CreateBackoff] | None = None
+    _quota_freed = False
     name = "workloads"
     rank: int = Rank.WORKLOADS
 
@@ -137,10 +141,18 @@ class WorkloadController(WorkloadPods):
             self._replicas[owner] = replicas
             self._dirty.add(owner)
 
+    def add_delays(self, terminate_surplus: Callable[[Ints, int], None]) -> None:
+        """Let a scale-down wait for grace periods, and let rejected pods wait for their controller's next retry."""
+        self.terminate_surplus = terminate_surplus
+        self._backoffs = {}
+
     def retry_rejected(self) -> None:
         """Reconcile the workloads whose pods were rejected, because quota has become available."""
-        self._dirty.update(self._rejections)
-        self._rejections.clear()
+        if self._backoffs is None:
+            self._dirty.update(self._rejections)
+            self._rejections.clear()
+        else:
+            self._quota_freed = bool(self._backoffs)
 
     # -- rollouts ----------------------------------------------------------------------
 
@@ -322,7 +334,7 @@ class WorkloadController(WorkloadPods):
     # -- controller interface ------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        if self._dirty or self._state.version != self._seen:
+        if self._dirty or self._quota_freed or self._state.version != self._seen:
             return now_ns
         if not (self._starts or self._requeue_ns):
             return self.daemon_sets.retry_ns
@@ -340,9 +352,30 @@ class WorkloadController(WorkloadPods):
         if self.daemon_sets.retry_ns is not None and self.daemon_sets.retry_ns <= now_ns:
             self.daemon_sets.retry_ns = None
             self._dirty.update(self.daemon_sets.owners)
+        if self._quota_freed:
+            self._schedule_retries(now_ns)
         if self._dirty or self._requeue_ns:
             self._reconcile_due(now_ns)
         self._seen = self._state.version
+
+    def _schedule_retries(self, now_ns: int) -> None:
+        self._quota_freed = False
+        for owner, backoff in (self._backoffs or {}).items():
+            retry_ns = backoff.next_sync_ns(now_ns, self._ready_times(owner))
+            self._requeue_ns[owner] = min(retry_ns, self._requeue_ns.get(owner, NEVER))
+
+    def _update_backoff(self, backoffs: dict[int, CreateBackoff], owner: int, now_ns: int) -> None:
+        if not self._was_rejected:
+            backoffs.pop(owner, None)
+            return
+        self._was_rejected = False
+        if owner not in backoffs:
+            backoffs[owner] = CreateBackoff(self._specs[owner].kind, now_ns)
+        backoffs[owner].record_failure(now_ns, self._ready_times(owner))
+
+    def _ready_times(self, owner: int) -> list[int]:
+        times: list[int] = self._state.pod_ready_ns[self.pods(owner)].tolist()
+        return times
 
     def _reconcile_due(self, now_ns: int) -> None:
         self._dirty.update(owner for owner, at_ns in self._requeue_ns.items() if at_ns <= now_ns)
@@ -370,6 +403,8 @@ class WorkloadController(WorkloadPods):
 
     def _reconcile(self, owner: int, now_ns: int) -> None:
         again_ns = self._reconcilers[self._specs[owner].kind].reconcile(owner, now_ns)
+        if self._backoffs is not None:
+            self._update_backoff(self._backoffs, owner, now_ns)
         if (rollout := self.unfinished_rollout(owner)) is not None:
             again_ns = min(again_ns, self._record_progress(owner, rollout, now_ns))
         if again_ns == NEVER:

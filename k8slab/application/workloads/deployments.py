@@ -110,7 +110,7 @@ class _PodCounts(NamedTuple):
 
 
 class Deployments(Reconciler):
-    """The reconciler of Deployments. Outside a rollout, scale-down deletes pods immediately."""
+    """The reconciler of Deployments."""
 
     def reconcile(self, owner: int, now_ns: int) -> int:
         workloads = self._workloads
@@ -122,7 +122,7 @@ class Deployments(Reconciler):
         if missing > 0:
             workloads.create(owner, workloads.admit(owner, missing, now_ns))
         elif missing < 0:
-            workloads.remove(owner, workloads.deletion_order(owner, active, now_ns)[:-missing])
+            workloads.scale_down(owner, workloads.deletion_order(owner, active, now_ns)[:-missing], now_ns)
         return NEVER
 
     def _roll_out(self, owner: int, first: Rollout, now_ns: int) -> None:

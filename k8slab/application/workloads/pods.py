@@ -42,6 +42,10 @@ class WorkloadPods:
     gate: AdmissionController | None = None
     # Starts the graceful termination of the pods that a rollout replaces. Without it, they are removed immediately.
     terminate: Callable[[Ints, str, int], None] | None = None
+    # The same for the pods that a scale-down deletes.
+    terminate_surplus: Callable[[Ints, int], None] | None = None
+    # Whether admission has rejected a pod since this was last reset.
+    _was_rejected = False
     # The pods with lower rows existed before time 0, so those that are ready then are also available.
     existing_pods = 0
 
@@ -229,6 +233,8 @@ class WorkloadPods:
             spec = self.apply_defaults(owner)
         request = self._request_overrides.get(owner, spec.request)
         verdict = self.gate.check_create(spec.namespace, request, spec.priority, count, spec.spec.limits)
+        if verdict.admitted < count:
+            self._was_rejected = True
         if verdict.admitted == count:
             self._rejections.pop(owner, None)
         elif self._rejections.get(owner) != verdict.message:
@@ -335,6 +341,14 @@ class WorkloadPods:
         graceful = (self._state.pod_node[rows] >= 0) & (self.terminate is not None)
         if self.terminate is not None and graceful.any():
             self.terminate(rows[graceful], "rollout", now_ns)
+        if not graceful.all():
+            self.remove(owner, rows[~graceful])
+
+    def scale_down(self, owner: int, rows: Ints, now_ns: int) -> None:
+        """Delete surplus pods. Those on a node keep their resources and quota until they have terminated."""
+        graceful = (self._state.pod_node[rows] >= 0) & (self.terminate_surplus is not None)
+        if self.terminate_surplus is not None and graceful.any():
+            self.terminate_surplus(rows[graceful], now_ns)
         if not graceful.all():
             self.remove(owner, rows[~graceful])
 

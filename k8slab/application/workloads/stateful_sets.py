@@ -100,7 +100,7 @@ class StatefulSets(Reconciler):
             step = next_step(members, replicas, now_ns, parallel=spec.parallel)
             created = self._create(owner, step.make, members, now_ns) if step.make else 0
             if step.remove:
-                workloads.remove(owner, np.array(step.remove, dtype=np.int64))
+                workloads.scale_down(owner, np.array(step.remove, dtype=np.int64), now_ns)
             if step.again_ns != now_ns:
                 break
         if workloads.unfinished_rollout(owner) is None or spec.strategy.type == "OnDelete" or created < len(step.make):

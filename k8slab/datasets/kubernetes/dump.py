@@ -190,6 +190,11 @@ class Dump:
             self._add_other(obj, api_version)
 
     @property
+    def snapshot_ns(self) -> int | None:
+        """The time that a snapshot records, or None for any other dump."""
+        return self._snapshot_ns
+
+    @property
     def taken_ns(self) -> int | None:
         """When the dump was taken: the time of a snapshot, or else of the latest node heartbeat or pod start."""
         if self._snapshot_ns is not None:

@@ -130,6 +130,11 @@ _MESSAGES: Final = {
         "ones: {1}."
     ),
     "not-ready": ("pod", "Assumed that {0} will stay not ready: {1}."),
+    "not-ready-yet": ("pod", "Assumed that {0} will be ready after starting, or when the node recovers: {1}."),
+    "dump-time": (
+        "timer", "The dump does not say when it was taken, so {0} for evictions, startups or terminations may be off "
+        "by up to {1}. A dump from `k8slab snapshot` has the time."
+    ),
     "no-target": ("HorizontalPodAutoscaler", "Skipped {0} whose target is not a simulated workload: {1}."),
     "steady-metric": ("autoscaler metric", "Assumed that {0} without a current value will start on target: {1}."),
     "container-metric": ("ContainerResource metric", "Applied {0} to the whole pod: {1}."),

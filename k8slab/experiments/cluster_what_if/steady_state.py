@@ -177,7 +177,7 @@ def run_to_steady_state(
         priority_classes=adoption.priority_classes,
         seed=seed ^ order,
     )
-    world = assemble(simulation, _END_NS, continues_dump=True)
+    world = assemble(simulation, _END_NS, continues_dump=True, delays=False)
     state, (evictor, _) = world.state, ensure_evictor(world)
     world.calendar.add(attachments := Attachments(world, unattached_drivers))
     if order % 4 < 2:  # A pod that has been Pending for long is not in backoff, so it precedes new pods.

@@ -32,6 +32,7 @@ from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder
 from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, cluster_of
+from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, ThresholdAutoscaler
 from k8slab.units import counted, duration_ns, format_duration, joined
 
 if TYPE_CHECKING:
@@ -42,6 +43,9 @@ if TYPE_CHECKING:
 
 __getattr__ = lazy_getattr(__name__)
 Autoscalers = Any | Sequence[Any]
+
+
+_REPLICA_SCALERS = (HorizontalAutoscaler, ThresholdAutoscaler)
 
 
 def backtest(
@@ -63,8 +67,9 @@ def backtest(
         The simulation to replay, with its workloads, faults and policy.
     autoscalers : mapping or sequence
         The variants to compare, by name. A variant is an autoscaler, or a list of autoscalers that run together. In a
-        sequence, variants take the names of their autoscalers. A node autoscaler replaces that of the run, and other
-        autoscalers are added to those of the run. For example, ``{"current": [], "sized": VerticalAutoscaler("web")}``
+        sequence, variants take the names of their autoscalers. A node autoscaler replaces that of the run, a
+        horizontal one replaces that of the same workload, and other autoscalers are added to those of the run.
+        For example, ``{"current": [], "sized": VerticalAutoscaler("web")}``
         measures the savings from right-sizing. A variant may include custom controllers. One replaces the run's
         controller of the same name, and counts as a node autoscaler if it has `node_groups`.
     seeds : iterable of int or int, default range(3)
@@ -372,6 +377,9 @@ def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> S
         for item in (*simulation.autoscalers, *simulation.controllers)
         if not (scales_nodes and _groups_of(item)) and not (_is_custom(item) and _name_of(item) in replaced)
     ]
+    # Two autoscalers of one workload would disable each other.
+    targets = {item.deployment for item in autoscalers if isinstance(item, _REPLICA_SCALERS)}
+    kept = [item for item in kept if not (isinstance(item, _REPLICA_SCALERS) and item.deployment in targets)]
     items = (*kept, *autoscalers)
     groups: list[Any] = []
     for item in items:

@@ -58,7 +58,7 @@ AUTOSCALERS: Final[dict[str, str]] = {
 
 WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job": Job, "daemonset": DaemonSet}
 # Optional keys that are passed to the argument of `Simulation` with the same name, once `build_scenario` has read them.
-_ARGUMENT_KEYS: Final = ("queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue")
+_ARGUMENT_KEYS: Final = ("queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue", "loads", "startups")
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",
               *_ARGUMENT_KEYS, "update")  # fmt: skip
@@ -142,6 +142,8 @@ def build_scenario(
         settings["checkpoints"] = reader.build(Checkpoints, settings["checkpoints"], "[checkpoints]")
     if isinstance(settings.get("kueue"), str | dict):
         settings["kueue"] = reader.kueue(settings["kueue"])
+    if "loads" in settings:
+        settings["loads"] = reader.loads(settings["loads"])
     reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen]), *schedulers))))
     adoption = reader.adoption(settings)
     if adoption is None:
@@ -343,7 +345,7 @@ class _Reader:
         WORKLOAD_LIMIT.check(count, f"{self.source}, {where}, count")
         rest = {key: value for key, value in table.items() if key != "count"}
         converters: dict[str, Any] = {"usage": partial(self.build, Usage)}
-        if kind is Deployment:
+        if kind in (Deployment, StatefulSet):
             converters["load"] = self.load
         if kind is Job:
             converters["durations"] = self.distribution
@@ -470,6 +472,22 @@ class _Reader:
         (path,) = self.paths([table["file"]], where)
         options = {key: raw for key, raw in table.items() if key != "file"}
         return self.checked(where, RecordedLoad.from_file, path, **options)
+
+    def loads(self, value: Any) -> dict[str, Any]:
+        """Read [loads]: `file` with a series per workload, and the loads of single workloads, which prevail."""
+        table = {"file": value} if isinstance(value, str) else self.table(value, "[loads]")
+        options = {key: raw for key, raw in table.items() if not isinstance(raw, dict)}
+        self.check_keys(options, ("file", "time_unit", "cpu_per_unit", "gaps"), "[loads]")
+        loads = {}
+        if "file" in options:
+            (path,) = self.paths([options.pop("file")], "[loads]")
+            loads = self.checked("[loads]", RecordedLoad.by_workload, path, **options)
+        elif options:
+            raise InputError(f"{self.source}, [loads]: {', '.join(options)} applies to a file, but file is missing")
+        for name, raw in table.items():
+            if isinstance(raw, dict):
+                loads[name] = self.load(raw, f"[loads] {name!r}")
+        return loads
 
     def kueue(self, value: str | Table) -> Kueue:
         """Read the path of Kueue's manifests, or a table with that path as `file` and further settings."""

@@ -41,8 +41,11 @@ if TYPE_CHECKING:
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
     from k8slab.simulation.raft.store import Store
     from k8slab.simulation.runtime.world import World
+    from k8slab.simulation.workloads.overrides import LoadsLike
+    from k8slab.simulation.workloads.recorded_load import RecordedLoad
     from k8slab.simulation.workloads.specs import Part
     from k8slab.simulation.workloads.updates import WorkloadUpdate
+    from k8slab.simulation.workloads.usage import Load
 
 
 class Simulation:
@@ -100,6 +103,11 @@ class Simulation:
         column "speed". The speeds of a list are multiplied. By default 1, or proportional to an elastic job's size.
     kueue : Kueue or path, optional
         The quotas that admit the jobs of each `Workload` and `PodStream` before they enter `queue`.
+    loads : mapping, pandas.DataFrame or path, optional
+        The CPU demand of Deployments and StatefulSets, in place of their own: a `Load`, a `RecordedLoad` or a pandas
+        Series by workload name, such as "shop/web". A frame or a file is read by `RecordedLoad.by_workload`.
+    startups : mapping of str to str or float, optional
+        The time from container start to readiness, by workload name, in place of the workloads' own.
 
     Attributes
     ----------
@@ -130,6 +138,8 @@ class Simulation:
     kueue: Kueue | None = None
     reporters: tuple[Reporter, ...] = ()
     updates: tuple[WorkloadUpdate, ...] = ()
+    loads: Mapping[str, Load | RecordedLoad] = {}
+    startups: Mapping[str, Duration] = {}
     _continues_dump = False
     _actions: tuple[ManualActions, ...] = ()
 
@@ -156,10 +166,13 @@ class Simulation:
         checkpoints: Checkpoints | None = None,
         speed: SpeedLike | None = None,
         kueue: Kueue | Source | None = None,
+        loads: LoadsLike | None = None,
+        startups: Mapping[str, Duration] | None = None,
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
         from k8slab.simulation.node_autoscaling.node_labels import warn_of_missing_labels
         from k8slab.simulation.runtime.assembly import launch_labels_of
+        from k8slab.simulation.workloads.overrides import checked_loads, checked_startups
         from k8slab.simulation.workloads.updates import WorkloadUpdate
 
         if not isinstance(cluster, ClusterType):
@@ -204,6 +217,8 @@ class Simulation:
             self.kueue = as_kueue(kueue)
         self.reporters = checked_reporters(reporters)
         self.updates = expect_list(updates, "updates", "WorkloadUpdates", WorkloadUpdate)
+        self.loads = checked_loads(loads, self.parts)
+        self.startups = checked_startups(startups, self.parts)
 
     @classmethod
     def from_kubernetes(
@@ -219,6 +234,7 @@ class Simulation:
 
         Deployments, ReplicaSets, StatefulSets, DaemonSets and Jobs become workloads named NAMESPACE/NAME.
         HorizontalPodAutoscalers, Karpenter NodePools, PodDisruptionBudgets and ResourceQuotas take effect.
+        Pods keep their grace periods and the delays of their probes, and running timers continue.
 
         Parameters
         ----------
@@ -231,7 +247,7 @@ class Simulation:
         catalogue : InstanceCatalogue or str, optional
             The instance types of NodePools. By default, those of the nodes, with estimated prices.
         **settings
-            Other arguments of `Simulation`, such as `faults` or `policy`. `autoscalers`, `namespaces` and
+            Other arguments of `Simulation`, such as `loads` or `faults`. `autoscalers`, `namespaces` and
             `priority_classes` add to those of the dump, and replace those for the same workload or with the same name.
             A node autoscaler replaces the NodePools.
 

@@ -1,4 +1,4 @@
-"""Read the JSON of Prometheus range queries into a pandas Series."""
+"""Read the JSON of Prometheus range queries into pandas objects."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     import pandas as pd
 
 _SERIES_SHOWN: Final = 3
+# The labels that name a workload in kubernetes-mixin and kube-state-metrics.
+_WORKLOAD_LABELS: Final = ("workload", "deployment", "statefulset")
 _EXPECTED: Final = "expected the JSON of /api/v1/query_range"
 # Later times do not fit in int64 nanoseconds.
 _MAX_TIME_S: Final = 9e9
@@ -29,23 +31,64 @@ def series_of(responses: Iterable[Any], origin: str) -> pd.Series[float]:
     >>> series_of([[{"metric": {}, "values": [[60, "1.5"], [120, "NaN"]]}]], "x").tolist()
     [1.5, nan]
     """
-    import pandas as pd
-
-    samples_by_labels: dict[str, list[Any]] = {}
-    for response in responses:
-        for series in _result_of(response, origin):
-            labels = json.dumps(series.get("metric", {}), sort_keys=True)
-            samples_by_labels.setdefault(labels, []).extend(_samples_of(series, origin))
+    samples_by_labels = _samples_by_labels(responses, origin)
     if len(samples_by_labels) > 1:
         shown = ", ".join(list(samples_by_labels)[:_SERIES_SHOWN])
         raise InputError(
             f"{origin}: the result has {len(samples_by_labels):,} series, such as {shown}; expected one. "
             "Wrap the query in sum(...), or select one series by its labels."
         )
-    samples = next(iter(samples_by_labels.values()), [])
-    if not samples:
+    return _series(next(iter(samples_by_labels.values())), origin)
+
+
+def workloads_of(responses: Iterable[Any], origin: str) -> pd.DataFrame:
+    """Like `series_of`, but return one column per series, named NAMESPACE/NAME after the workload in its labels.
+
+    >>> labels = {"namespace": "shop", "workload": "web"}
+    >>> workloads_of([[{"metric": labels, "values": [[60, "1.5"]]}]], "x").columns.tolist()
+    ['shop/web']
+    """
+    import pandas as pd
+
+    columns = {}
+    for labels, samples in _samples_by_labels(responses, origin).items():
+        name = _workload_name(json.loads(labels), origin)
+        if name in columns:
+            raise InputError(f"{origin}: several series are of {name!r}. Use sum by (namespace, workload) (...).")
+        series = _series(samples, origin)
+        by_time = series.groupby(level=0)
+        if (by_time.max() > by_time.min()).any():
+            raise InputError(f"{origin}: {name!r} has different values at the same time")
+        columns[name] = series[~series.index.duplicated()]
+    return pd.concat(columns, axis="columns", sort=True)
+
+
+def _workload_name(labels: Any, origin: str) -> str:
+    names = [labels[key] for key in _WORKLOAD_LABELS if labels.get(key)] if isinstance(labels, dict) else []
+    if not names:
+        raise InputError(
+            f"{origin}: the series {json.dumps(labels)} names no workload; expected one of the labels "
+            f"{', '.join(_WORKLOAD_LABELS)}. Use sum by (namespace, workload) (...)."
+        )
+    return f"{labels['namespace']}/{names[0]}" if labels.get("namespace") else str(names[0])
+
+
+def _samples_by_labels(responses: Iterable[Any], origin: str) -> dict[str, list[Any]]:
+    """Return the samples of each series, by its labels as JSON. Raises InputError if there are none."""
+    samples_by_labels: dict[str, list[Any]] = {}
+    for response in responses:
+        for series in _result_of(response, origin):
+            labels = json.dumps(series.get("metric", {}), sort_keys=True)
+            samples_by_labels.setdefault(labels, []).extend(_samples_of(series, origin))
+    if not any(samples_by_labels.values()):
         raise InputError(f"{origin}: the result is empty. Check the metric name, its labels and the time range.")
-    times_s, values = np.array([_parse_sample(sample, origin) for sample in samples]).T
+    return samples_by_labels
+
+
+def _series(samples: list[Any], origin: str) -> pd.Series[float]:
+    import pandas as pd
+
+    times_s, values = np.array([_parse_sample(sample, origin) for sample in samples]).reshape(-1, 2).T
     # Prometheus stores whole milliseconds.
     index = pd.to_datetime(np.rint(times_s * 1000).astype(np.int64), unit="ms", utc=True).as_unit("ns")
     return pd.Series(values, index=index)

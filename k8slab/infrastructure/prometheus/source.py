@@ -8,6 +8,7 @@ import ssl
 import urllib.error
 import urllib.request
 from base64 import b64encode
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import date
 from http.client import HTTPException
@@ -20,7 +21,7 @@ from k8slab.domain.object_store import AccessDenied, StoreUnavailable
 from k8slab.errors import InputError, QuantityError
 from k8slab.infrastructure.addresses import is_loopback
 from k8slab.infrastructure.clocks import WallClock
-from k8slab.infrastructure.prometheus.responses import series_of
+from k8slab.infrastructure.prometheus.responses import series_of, workloads_of
 from k8slab.units import duration_ns
 from k8slab.validation import check_positive, is_number
 
@@ -120,17 +121,49 @@ class PrometheusSource:
         AccessDenied
             If the server rejects the credentials.
         """
+        series: pd.Series[float] = self._evaluate(query, start, end, step, series_of)
+        return series.rename(query)
+
+    def query_workloads(
+        self, query: str, start: Time, end: Time | None = None, step: str | float = "1m"
+    ) -> pd.DataFrame:
+        """Evaluate a query with one series per workload over a time range. See `query_range` for the errors.
+
+        Parameters
+        ----------
+        query : str
+            A PromQL expression whose series have the label namespace, and one of workload, deployment and statefulset.
+        start : datetime, str or float
+            The first time, or a duration before `end`, such as "7d".
+        end : datetime, str or float, optional
+            The last time. The default is the current time.
+        step : str or float, default "1m"
+            The time between points, as a duration or in seconds.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per step, indexed by UTC time, and one column per workload, named NAMESPACE/NAME. If the values are
+            cores, it can be the `loads` of a `Simulation`.
+        """
+        frame: pd.DataFrame = self._evaluate(query, start, end, step, workloads_of)
+        return frame
+
+    def _evaluate(
+        self, query: str, start: Time, end: Time | None, step: str | float, read: Callable[[Iterable[Any], str], Any]
+    ) -> Any:
+        """Return the series or the frame that `read` makes of the responses, with one row per step."""
         import pandas as pd
 
         step_ms = duration_ns(step, "step", least_ns=_NS_PER_MS) // _NS_PER_MS
         times_ms = _evaluation_times(start, end, step_ms)
         parts = (times_ms[first : first + POINTS_PER_REQUEST] for first in range(0, len(times_ms), POINTS_PER_REQUEST))
         responses = (self._request(query, part[0], part[-1], step_ms) for part in parts)
-        series = series_of(responses, f"query {query!r} on {self.url}")
+        values = read(responses, f"query {query!r} on {self.url}")
         index = pd.to_datetime(np.array(times_ms), unit="ms", utc=True).as_unit("ns")
         # Caching proxies move the times to multiples of the step.
-        unique = series[~series.index.duplicated()].sort_index()
-        return unique.reindex(index, method="ffill", tolerance=pd.Timedelta(milliseconds=step_ms - 1)).rename(query)
+        unique = values[~values.index.duplicated()].sort_index()
+        return unique.reindex(index, method="ffill", tolerance=pd.Timedelta(milliseconds=step_ms - 1))
 
     def _request(self, query: str, start_ms: int, end_ms: int, step_ms: int) -> Any:
         times = {"start": f"{start_ms / 1000:.3f}", "end": f"{end_ms / 1000:.3f}", "step": f"{step_ms}ms"}

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.pods import node_of
+from k8slab.datasets.kubernetes.replicas import is_not_ready
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.api_parsing import parse_selector
 from k8slab.domain.pod_spec import Requirement
@@ -28,6 +30,21 @@ _DEFAULT_UTILIZATION: Final = 80
 _AMOUNTS: Final = ("averageUtilization", "averageValue", "value")
 
 
+class PodCounts(NamedTuple):
+    """The pods of a scale target, by which the averages in an autoscaler's status were divided."""
+
+    desired: int
+    existing: int
+    ready: int
+
+
+def _pod_counts(replicas: int, pods: list[ApiObject]) -> PodCounts:
+    """Count the pods of a target. If the input has none, they are taken to be as desired."""
+    active = [pod for pod in pods if not pod.metadata.get("deletionTimestamp")]
+    ready = sum(bool(node_of(pod)) and not is_not_ready(pod) for pod in active)
+    return PodCounts(replicas, len(active) or replicas, ready or replicas)
+
+
 def adopt_autoscalers(
     dump: Dump, workloads: list[AdoptedWorkload]
 ) -> tuple[list[HorizontalAutoscaler], list[AdoptedWorkload]]:
@@ -41,21 +58,22 @@ def adopt_autoscalers(
         if target is None or not isinstance(target.part, Scalable):
             dump.report.add("no-target", f"{hpa.full_name} ({' '.join(key)})")
             continue
-        autoscalers.append(read_autoscaler(hpa, target.part.name, target.part.replicas, dump.report))
-        by_target[key] = target._replace(part=_with_usage(target.part, hpa))
+        counts = _pod_counts(target.part.replicas, target.pods)
+        autoscalers.append(read_autoscaler(hpa, target.part.name, counts, dump.report))
+        by_target[key] = target._replace(part=_with_usage(target.part, hpa, counts))
     return autoscalers, list(by_target.values())
 
 
 def read_autoscaler(
-    hpa: ApiObject, workload: str, replicas: int, report: Report, *, has_usage: bool = False
+    hpa: ApiObject, workload: str, pods: PodCounts, report: Report, *, has_usage: bool = False
 ) -> HorizontalAutoscaler:
-    """Convert an object of any version for a workload that has this many replicas now.
+    """Convert an object of any version for a workload that has these pods now.
 
     Custom metrics keep the value in the status, or else the value that meets their target. `has_usage` means
     that the workload models its own usage of resources.
     """
     hpa = as_version_2(hpa)
-    metrics = [_metric(hpa, entry, replicas, report, has_usage) for entry in _metric_entries(hpa)]
+    metrics = [_metric(hpa, entry, pods, report, has_usage) for entry in _metric_entries(hpa)]
     minimum, maximum = hpa.spec.integer("minReplicas", 0, _INT32, 1), hpa.spec.integer("maxReplicas", 1, _INT32)
     try:
         return HorizontalAutoscaler(
@@ -72,7 +90,7 @@ def _metric_entries(hpa: ApiObject) -> list[Fields]:
     return [Fields(hpa, {"type": "Resource", "resource": resource}, "spec.metrics[0]")]
 
 
-def _metric(hpa: ApiObject, entry: Fields, replicas: int, report: Report, has_usage: bool) -> Mapping[str, Any]:
+def _metric(hpa: ApiObject, entry: Fields, pods: PodCounts, report: Report, has_usage: bool) -> Mapping[str, Any]:
     kind = entry.choice("type", tuple(SOURCES))
     source = entry.inside(SOURCES[kind])
     observed = _observed(hpa, kind, source)
@@ -84,7 +102,11 @@ def _metric(hpa: ApiObject, entry: Fields, replicas: int, report: Report, has_us
     if kind == "Resource":
         return entry.content
     key, value = observed or _first_amount(source.inside("target")) or ("value", Fraction(0))
-    return {**entry.content, "source": float(value * replicas if key == "averageValue" else value)}
+    if key == "averageValue" and observed is None:
+        value *= pods.desired
+    elif key == "averageValue":
+        value *= pods.ready if kind == "Pods" else pods.existing
+    return {**entry.content, "source": float(value)}
 
 
 def _metric_name(source: Fields) -> str:
@@ -117,7 +139,7 @@ def _first_amount(values: Fields) -> tuple[str, Fraction] | None:
     return next(((key, values.quantity(key)) for key in _AMOUNTS if values.get(key) is not None), None)
 
 
-def _with_usage(part: Scalable, hpa: ApiObject) -> Scalable:
+def _with_usage(part: Scalable, hpa: ApiObject, pods: PodCounts) -> Scalable:
     """Give a workload the observed usage of each resource that it is scaled on, or else the target usage.
 
     The CPU usage is a total that the pods share, so that adding pods lowers their utilization.
@@ -127,12 +149,15 @@ def _with_usage(part: Scalable, hpa: ApiObject) -> Scalable:
         source = entry.inside(SOURCES[kind])
         resource = source.text("name")
         request = parse_quantity(part.requests.get(resource, 0))
-        found = _observed(hpa, kind, source) or _first_amount(source.inside("target"))
+        observed = _observed(hpa, kind, source)
+        found = observed or _first_amount(source.inside("target"))
         if found is None:
             continue
         per_pod = request * found[1] / 100 if found[0] == "averageUtilization" else found[1]
         if resource == CPU:
-            part = replace(part, load=Load(f"{int(per_pod * part.replicas * 1000)}m"))
+            # The autoscaler averages over the ready pods only.
+            count = pods.desired if observed is None else pods.ready
+            part = replace(part, load=Load(f"{int(per_pod * count * 1000)}m"))
         elif resource == MEMORY and request:
             part = replace(part, usage=replace(part.usage, memory=float(per_pod / request)))
     return part

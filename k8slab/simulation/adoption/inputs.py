@@ -26,16 +26,17 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.errors import InputError
-from k8slab.simulation.adoption.horizontal import adopt_autoscalers, read_autoscaler
+from k8slab.simulation.adoption.horizontal import PodCounts, adopt_autoscalers, read_autoscaler
 from k8slab.simulation.adoption.node_pools import adopt_node_pools
 from k8slab.simulation.adoption.quotas import adopt_quotas, priority_classes
+from k8slab.simulation.adoption.timers import own_grace_label, timer_labels
 from k8slab.simulation.adoption.workloads import AdoptedWorkload, adopt_workloads
 from k8slab.simulation.distributions import Distribution, Duration
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, ThresholdAutoscaler
-from k8slab.simulation.workloads.imported import NOT_READY, ExistingPods
+from k8slab.simulation.workloads.imported import NOT_READY, READY_IN, ExistingPods
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 
 Pods = TypeVar("Pods", bound=Workload)
@@ -85,11 +86,13 @@ def adopt(
     pod_autoscalers: bool = True,
     node_pools: bool = True,
     job_deadlines: bool = True,
+    delays: bool = False,
     earlier: Adoption | None = None,
     progress: Callable[[float], None] = lambda share: None,
 ) -> Adoption:
     """Convert a dump, which is changed in the process. Raises InputError if an object is invalid or no node exists.
 
+    delays   : whether to read startup times, grace periods and running timers, which a steady state does not need
     earlier  : the result for the dump before an edit. Only the workloads that the edit affects are converted again
     progress : receives the approximate share of the work that is done
     """
@@ -104,13 +107,17 @@ def adopt(
         job_deadlines,
         earlier.workloads if earlier else (),
         lambda share: progress(0.15 + 0.5 * share),
+        delays=delays,
     )
     # The simulated controllers create the pods that are missing.
     pods = [pod for pod in resolved if pod.controller is None]
     namespaces = adopt_quotas(dump)
     marker = _PodMarker(pods, workloads, namespaces)
-    cluster = _cluster(pipeline.cluster_columns_of(dump, nodes, pods), marker)
     unfinished = [pod for pod in pods if not is_finished(pod)]
+    if delays:
+        timers = timer_labels(dump, unfinished)
+        marker.delays = {pod.full_name: own_grace_label(pod) | timers.get(pod.full_name, {}) for pod in unfinished}
+    cluster = _cluster(pipeline.cluster_columns_of(dump, nodes, pods), marker)
     waiting = [pod for pod in unfinished if not node_of(pod) and cluster.names.row(nominated_node(pod)) < 0]
     _report_pods(unfinished, marker, dump.report)
     selection.report_unmodeled(waiting, nodes, dump.report)
@@ -140,6 +147,7 @@ def read_adoption(
     adoption = adopt(
         dump,
         job_duration=job_duration,
+        delays=True,
         catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue"),
         node_pools=all(_scaled_by(item) != "" for item in autoscalers),
     )
@@ -180,7 +188,8 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
     for hpa in dump.of("HorizontalPodAutoscaler"):
         name = hpa.spec.inside("scaleTargetRef").required_text("name")
         name = f"{hpa.namespace}/{name}" if f"{hpa.namespace}/{name}" in replicas else name
-        autoscalers.append(read_autoscaler(hpa, name, replicas.get(name, 1), dump.report, has_usage=True))
+        count = replicas.get(name, 1)
+        autoscalers.append(read_autoscaler(hpa, name, PodCounts(count, count, count), dump.report, has_usage=True))
     if dump.of("NodePool"):
         karpenter, cluster = adopt_node_pools(dump, cluster, parts, None)
         autoscalers += karpenter
@@ -201,6 +210,8 @@ class _PodMarker:
         self.workload_of = {
             pod.full_name: item.part.name for item in workloads for pod in item.pods if _may_own(item.controller, pod)
         }
+        # By pod name, the labels with its grace period and its timers.
+        self.delays: dict[str, dict[str, str]] = {}
         self._revision_of = {name: revision for item in workloads for name, revision in item.revisions.items()}
         self._with_limits = {
             namespace.name
@@ -216,6 +227,9 @@ class _PodMarker:
             REVISION: Codes.of(self._revision_of.get(pod.full_name) or None for pod in pods),
             NOT_READY: Codes.of("true" if is_not_ready(pod) else None for pod in pods),
         }
+        delays = [self.delays.get(pod.full_name, {}) for pod in pods]
+        for key in sorted({key for own in delays for key in own}):
+            added[key] = Codes.of(own.get(key) for own in delays)
         labels = {**columns.labels, **{key: column for key, column in added.items() if column.values}}
         specs = [columns.specs[row] for row in range(len(pods))]
         for row, pod in enumerate(pods):
@@ -252,4 +266,5 @@ def _report_pods(pods: list[ApiObject], marker: _PodMarker, report: Report) -> N
         if owner is not None and owner.kind != "Node" and pod.full_name not in marker.workload_of:
             report.add("no-controller", owner.kind)
         if is_not_ready(pod) and not pod.metadata.get("deletionTimestamp"):
-            report.add("not-ready", pod.full_name)
+            recovers = READY_IN in marker.delays.get(pod.full_name, {})
+            report.add("not-ready-yet" if recovers else "not-ready", pod.full_name)

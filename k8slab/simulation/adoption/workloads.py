@@ -25,12 +25,14 @@ from k8slab.datasets.kubernetes.replicas import (
 )
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.templates import owner_references, same_template, template_pod, with_metadata
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import PODS, unit_of
 from k8slab.domain.taints import toleration_text
 from k8slab.simulation.adoption.jobs import job_fields
 from k8slab.simulation.adoption.mutations import only_recommends
 from k8slab.simulation.adoption.pod_templates import NextPod, as_workload, constraints_of, copy_of, newest, next_pod
 from k8slab.simulation.adoption.revisions import ROLLING_KINDS, Revision, RevisionFinder, read_strategy
+from k8slab.simulation.adoption.timers import own_grace_label, probed_startup_ns
 from k8slab.simulation.distributions import Distribution, Duration
 from k8slab.simulation.workloads.imported import (
     ImportedDaemonSet,
@@ -74,6 +76,8 @@ def adopt_workloads(
     job_deadlines: bool,
     earlier: Iterable[AdoptedWorkload],
     progress: Callable[[float], None],
+    *,
+    delays: bool = False,
 ) -> list[AdoptedWorkload]:
     """Return a workload for each controller that creates pods. `pods` is the result of `resolve_pods`.
 
@@ -81,12 +85,13 @@ def adopt_workloads(
 
     earlier  : the result for another version of the dump. Workloads with unchanged inputs are taken from it
     progress : receives the share of the controllers that are done
+    delays   : whether the workloads get the startup times and grace periods of their pods
     """
     created: defaultdict[ApiObject, list[ApiObject]] = defaultdict(list)
     for pod in pods:
         if pod.controller is not None:
             created[pod.controller].append(pod)
-    converter = _Converter(dump, job_duration, job_deadlines)
+    converter = _Converter(dump, job_duration, job_deadlines, delays)
     adopted: dict[str, AdoptedWorkload] = {}
     known = {item.controller: item for item in earlier}
     controllers = pods_by_controller(dump, [pod for pod in pods if pod.controller is None])
@@ -112,7 +117,8 @@ def _is_done(controller: ApiObject, pods: list[ApiObject]) -> bool:
 
 
 class _Converter:
-    def __init__(self, dump: Dump, job_duration: Distribution | Duration, job_deadlines: bool) -> None:
+    def __init__(self, dump: Dump, job_duration: Distribution | Duration, job_deadlines: bool, delays: bool) -> None:
+        self._delays = delays
         self._dump, self._finder, self._now_ns = dump, RevisionFinder(dump), dump.taken_ns
         # The expansion of controllers has already reported what admission does.
         self._admission = Admission(dump.copy())
@@ -128,7 +134,7 @@ class _Converter:
             if not only_recommends(item):
                 self._vertical_autoscalers[target.text("kind"), item.namespace, target.text("name")] = item
         shared = [dump.of(kind) for kind in API_VERSIONS if kind not in _LOCAL_KINDS]
-        self._shared_inputs = self._now_ns, job_duration, job_deadlines, shared
+        self._shared_inputs = self._now_ns, job_duration, job_deadlines, delays, shared
 
     def inputs(
         self, name: str, controller: ApiObject, owned: list[ApiObject], created: list[ApiObject]
@@ -149,7 +155,7 @@ class _Converter:
             current.name = str(len(old) + 1)  # See `rollouts.is_draft`.
         model = current if current.pods or not old else max(old, key=lambda item: (bool(item.pods), item.created_at))
         pod = self._next_pod(controller, current, model, created, is_rollout)
-        fields = {**_template_fields(pod, self._reader), "strategy": strategy}
+        fields = {**self._pod_fields(pod), "strategy": strategy}
         if self._is_refused(controller):
             fields["rejection"] = fields["rejection"] or REPLICA_FAILURE
         if controller.kind not in ("StatefulSet", "DaemonSet") and len(unfinished) > 1:
@@ -161,13 +167,19 @@ class _Converter:
         if not is_rollout:
             return adopted
         old_pods = {item.name: self._next_pod(controller, item, item, [], True) for item in old}
-        earlier = tuple(
-            replace(part, **_template_fields(pod, self._reader), revision=key) for key, pod in old_pods.items()
-        )
+        earlier = tuple(replace(part, **self._pod_fields(pod), revision=key) for key, pod in old_pods.items())
         rollout = _rollout(controller, old, current, number=len(old) if is_draft else len(old) + 1)
         part = replace(part, revision=current.name, earlier=earlier, rollout=rollout)
         revisions = {pod.full_name: item.name for item in (*old, current) for pod in item.pods}
         return adopted._replace(part=part, revisions=revisions)
+
+    def _pod_fields(self, next_one: NextPod) -> dict[str, Any]:
+        """Return the fields of a workload that describe its next pod."""
+        fields = _template_fields(next_one, self._reader)
+        if self._delays:
+            fields["labels"] |= own_grace_label(next_one.pod)
+            fields["startup"] = probed_startup_ns(next_one.pod) // SECOND_NS
+        return fields
 
     def _without_pods(self, name: str, controller: ApiObject) -> ImportedWorkload | None:
         """Return the workload that an applied template replaces, so that a run can first create its pods."""
@@ -177,7 +189,7 @@ class _Converter:
         revision = Revision("1", template=template_pod(live))
         if same_template(template_pod(controller), template_pod(live)):
             return None
-        fields = _template_fields(self._next_pod(live, revision, revision, [], True), self._reader)
+        fields = self._pod_fields(self._next_pod(live, revision, revision, [], True))
         return self._part(name, live, [], {**fields, "strategy": read_strategy(live)})
 
     def _next_pod(
@@ -221,12 +233,13 @@ class _Converter:
         if controller.kind != "StatefulSet":
             return ImportedDeployment(name, **common, replicas=replicas)
         parallel = controller.spec.text("podManagementPolicy") == "Parallel"
+        if replicas > MOST_AT_ONCE and not parallel and not common.get("startup"):
+            common = {**common, "startup": "1s"}
         return ImportedStatefulSet(
             name,
             **common,
             replicas=replicas,
             parallel=parallel,
-            startup="1s" if replicas > MOST_AT_ONCE and not parallel else 0,
             first_ordinal=controller.spec.inside("ordinals").integer("start", 0, _INT32, 0),
         )
 

@@ -19,11 +19,15 @@ from k8slab.errors import UnknownName
 from k8slab.limits import FAULTS
 
 # The effect of a fault on a node. An `effect` column holds indices into this tuple.
-EFFECTS: Final = ("down", "silent", "late", "slow")
+EFFECTS: Final = ("down", "silent", "late", "slow", "partition", "not_ready", "taint", "delete")
 DOWN: Final = EFFECTS.index("down")  # its pods stop, and it sends no heartbeats
 SILENT: Final = EFFECTS.index("silent")  # its heartbeats are lost, but it is otherwise healthy
 LATE: Final = EFFECTS.index("late")  # its heartbeats arrive `value` ns late
 SLOW: Final = EFFECTS.index("slow")  # its heartbeats and probes take `value` times as long
+PARTITION: Final = EFFECTS.index("partition")  # its pods run, but its kubelet cannot reach the API server
+NOT_READY: Final = EFFECTS.index("not_ready")  # its kubelet reports Ready=False
+TAINT: Final = EFFECTS.index("taint")  # it has the taint of the listed event with the number `value`
+DELETE: Final = EFFECTS.index("delete")  # its Node object is deleted
 
 
 class FaultTimes(NamedTuple):
@@ -33,7 +37,7 @@ class FaultTimes(NamedTuple):
     effect      : int8[F]     index into EFFECTS
     node_row    : int64[F]
     duration_ns : int64[F]    positive
-    value       : float64[F]  the delay in ns for LATE, the factor for SLOW, otherwise 0
+    value       : float64[F]  the delay in ns for LATE, the factor for SLOW, the event number for TAINT, otherwise 0
     source      : int16[F]    index of the fault specification that produced the row
     """
 

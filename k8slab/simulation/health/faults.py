@@ -14,16 +14,20 @@ from typing import Any, ClassVar, Final, TypeAlias
 
 import numpy as np
 
+from k8slab.application.health.node_changes import checked_taint
 from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Taint
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.health.fault_base import Fault, check_factor, check_probability, check_probability_below_one
 from k8slab.simulation.health.fault_times import (
+    DELETE,
     DOWN,
     EFFECTS,
     LATE,
     SILENT,
     SLOW,
+    TAINT,
     FaultTargets,
     FaultTimes,
     Weibull,
@@ -234,6 +238,10 @@ class CorrelatedFailures(Fault):
         return at, nodes[rng.integers(0, len(nodes), len(at))] if len(at) else nodes[:0]
 
 
+# Longer than any run, and short enough to be added to a time.
+_PERMANENT_NS: Final = 2**61
+
+
 @dataclass(frozen=True, kw_only=True)
 class ListedFailures(Fault):
     """An explicit list of node faults.
@@ -245,7 +253,15 @@ class ListedFailures(Fault):
 
         - ``at``, ``duration``: start time and length, as durations such as "10m" or in seconds.
         - ``node``, or ``label`` and ``value``: the affected node, or all nodes with that label value.
-        - ``effect``: "down" (the default), "silent" (heartbeats are lost), "late" or "slow".
+        - ``effect``: one of these; by default "down".
+
+          - "down": the machine is off.
+          - "partition": its pods run, but it cannot reach the API server, so no pod starts, ends or is deleted.
+          - "not_ready": its kubelet reports NotReady.
+          - "silent", "late", "slow": its heartbeats are lost, delayed, or slowed down along with its probes.
+          - "taint": it has the taint ``taint``, such as "maintenance=true:NoExecute". Without a duration, it stays.
+          - "delete": its Node object is deleted, as by `ClusterActions.delete_node`. This takes no duration.
+
         - ``amount``: the heartbeat delay for "late", or the slowdown factor for "slow".
     name : str, default "list"
         Name of the fault in frames; unique within a run.
@@ -260,7 +276,7 @@ class ListedFailures(Fault):
 
     kind: ClassVar[str] = "list"
     events: Sequence[Mapping[str, Any]]
-    _KEYS: ClassVar = ("at", "duration", "node", "label", "value", "effect", "amount")
+    _KEYS: ClassVar = ("at", "duration", "node", "label", "value", "effect", "amount", "taint")
 
     def check(self) -> None:
         for number in range(len(self.events)):
@@ -282,9 +298,10 @@ class ListedFailures(Fault):
         for key in event:
             if key not in self._KEYS:
                 raise UnknownName("key", key, self._KEYS, f"in {where}.")
-        for key in ("at", "duration"):
-            if key not in event:
-                raise InputError(f"{where}: missing {key!r}; expected a time such as '10m'")
+        if "at" not in event:
+            raise InputError(f"{where}: missing 'at'; expected a time such as '10m'")
+        if "duration" not in event and event.get("effect") not in (EFFECTS[TAINT], EFFECTS[DELETE]):
+            raise InputError(f"{where}: missing 'duration'; expected a time such as '10m'")
         if ("node" in event) == ("label" in event) or ("label" in event) != ("value" in event):
             raise InputError(f"{where}: {dict(event)}; expected either a node, or a label and its value")
         effect = event.get("effect", "down")
@@ -292,8 +309,26 @@ class ListedFailures(Fault):
             raise UnknownName("effect", effect, EFFECTS, f"in {where}.")
         code = EFFECTS.index(effect)
         at = duration_ns(event["at"], f"{where}, at")
-        duration = duration_ns(event["duration"], f"{where}, duration", least_ns=1)
-        return at, duration, code, self._amount(event, code, where)
+        duration = self._duration_ns(event, code, where)
+        amount = self._amount(event, code, where)
+        if (code == TAINT) != ("taint" in event):
+            raise InputError(f"{where}: the effect 'taint' needs a taint; other effects take none")
+        if code == TAINT:
+            self.taint(number)
+            amount = number
+        return at, duration, code, amount
+
+    def taint(self, number: int) -> Taint:
+        """Validate and return the taint of ``events[number]``."""
+        return checked_taint(self.events[number]["taint"], f"fault {self.name!r}, events[{number}], taint")
+
+    @staticmethod
+    def _duration_ns(event: Mapping[str, Any], effect: int, where: str) -> int:
+        if "duration" not in event:
+            return _PERMANENT_NS
+        if effect == DELETE:
+            raise InputError(f"{where}: a deleted node does not return; remove the duration")
+        return duration_ns(event["duration"], f"{where}, duration", least_ns=1)
 
     @staticmethod
     def _amount(event: Mapping[str, Any], effect: int, where: str) -> float:

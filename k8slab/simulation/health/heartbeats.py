@@ -18,7 +18,16 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.health.detectors import FailureDetector, Suspicions, suspected
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
-from k8slab.simulation.health.fault_times import DOWN, LATE, SILENT, SLOW, FaultTimes, merge_intervals, merged_index
+from k8slab.simulation.health.fault_times import (
+    DOWN,
+    LATE,
+    PARTITION,
+    SILENT,
+    SLOW,
+    FaultTimes,
+    merge_intervals,
+    merged_index,
+)
 
 _PHASES: Final = 64
 # A node with more windows than this is evaluated in one piece, because each window has a fixed overhead.
@@ -43,8 +52,8 @@ class Heartbeats:
 
     Initial nodes are assumed to have sent regular heartbeats before time 0, for as long as a detector remembers. An
     added node ignores its phase, and its first heartbeat arrives when it is added, whatever its state. A node that
-    recovers from an outage sends a heartbeat immediately, and then one every interval. A slowdown multiplies the
-    interval by its factor; if slowdowns overlap, the largest factor applies.
+    recovers from an outage or a partition sends a heartbeat immediately, and then one every interval. A slowdown
+    multiplies the interval by its factor; if slowdowns overlap, the largest factor applies.
     """
 
     phase_ns: Ints
@@ -212,7 +221,8 @@ class Heartbeats:
 
     def _segments(self, row: int, faults: FaultTimes) -> list[_Segment]:
         """Return the node's heartbeat schedule, with one segment per change of interval."""
-        down, slow = faults.only(DOWN), faults.only(SLOW)
+        down = faults.take((faults.effect == DOWN) | (faults.effect == PARTITION))
+        slow = faults.only(SLOW)
         edges = np.unique(np.concatenate([down.start_ns, down.end_ns, slow.start_ns, slow.end_ns]))
         segments = [_Segment(0, int(self.phase_ns[row]), self.interval_ns)]
         joined = self._joined(row)

@@ -33,6 +33,8 @@ class NodeFaults:
     rank: int = Rank.FAULTS
     watches_pods = False
     watches_nodes = False
+    # Receives the faults of added nodes, for the effects that another controller applies.
+    on_add: Callable[[FaultTimes], None] | None = None
 
     def __init__(self, faults: FaultTimes, kubelets: Kubelets, evictor: Evictor, slowed: Watcher | None = None) -> None:
         self._kubelets = kubelets
@@ -54,6 +56,8 @@ class NodeFaults:
 
     def add(self, faults: FaultTimes) -> None:
         """Add faults, none of which may start in the past."""
+        if self.on_add is not None:
+            self.on_add(faults)
         if {DOWN, SLOW}.isdisjoint(faults.effect.tolist()):
             return
         self._down.append(_intervals(faults, DOWN))
@@ -99,7 +103,7 @@ class NodeFaults:
 
     def _resume(self, rows: Ints, now_ns: int) -> None:
         if len(rows):
-            for row in rows.tolist():
+            for row in rows[~self._kubelets.partitioned(rows)].tolist():
                 self._evictor.regain(row, now_ns)
             self._kubelets.resume(rows, now_ns)
 

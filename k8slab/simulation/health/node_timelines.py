@@ -10,10 +10,19 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.health.detectors import FailureDetector
+from k8slab.domain.health.detectors import FailureDetector, Suspicions
+from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.simulation.health.added_nodes import AddedNode, InitialFaults, make_fault_sampler
 from k8slab.simulation.health.fault_base import Fault
-from k8slab.simulation.health.fault_times import NO_FAULTS, FaultTargets, FaultTimes
+from k8slab.simulation.health.fault_times import (
+    DOWN,
+    NO_FAULTS,
+    PARTITION,
+    SILENT,
+    FaultTargets,
+    FaultTimes,
+    merge_intervals,
+)
 from k8slab.simulation.health.faults import CorrelatedFailures
 from k8slab.simulation.health.heartbeats import Heartbeats
 from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
@@ -49,9 +58,8 @@ class NodeTimelines:
         self._by_node: dict[int, list[FaultTimes]] = {}
         self._joined: list[int] = []
         self._exhaustive = not heartbeats.trusts_healthy_nodes(detector)
-        self.suspicion_feed = SimulatedHeartbeats(
-            heartbeats.suspicions(detector, exhaustive=self._exhaustive), world.until_ns
-        )
+        suspicions = heartbeats.suspicions(detector, exhaustive=self._exhaustive)
+        self.suspicion_feed = SimulatedHeartbeats(_with_initial_suspicions(world, drawn, suspicions), world.until_ns)
         # Node row -> ((name, join time), faults) for nodes whose faults were drawn in advance.
         self._predrawn: dict[int, tuple[tuple[str, int], FaultTimes]] = {}
         correlated = any(isinstance(fault, CorrelatedFailures) for fault in faults)
@@ -157,6 +165,17 @@ class NodeTimelines:
         beats = Heartbeats(phase, faults._replace(node_row=index), initial.until_ns, initial.interval_ns, joined)
         suspicions = beats.suspicions(self._detector, exhaustive=self._exhaustive)
         self.suspicion_feed.renew(rows, suspicions._replace(node_rows=rows[suspicions.node_rows]), now_ns)
+
+
+def _with_initial_suspicions(world: World, faults: FaultTimes, found: Suspicions) -> Suspicions:
+    """Let a node that starts as Unknown recover when a fault from time 0 ends, even one too short to be detected."""
+    is_unknown = world.state.node_state[faults.node_row] == NODE_STATES.index(NodeState.UNKNOWN)
+    ongoing = faults.take(is_unknown & (faults.start_ns == 0) & np.isin(faults.effect, (DOWN, PARTITION, SILENT)))
+    if not len(ongoing.start_ns):
+        return found
+    node_rows = np.append(found.node_rows, ongoing.node_row)
+    start_ns = np.append(found.start_ns, ongoing.start_ns)
+    return Suspicions(*merge_intervals(node_rows, start_ns, np.append(found.end_ns, ongoing.end_ns)))
 
 
 def targets_of(world: World) -> FaultTargets:

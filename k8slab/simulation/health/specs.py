@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from numbers import Real
 from typing import TYPE_CHECKING, Any, Final
 
@@ -11,6 +12,7 @@ import numpy as np
 
 from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.health.node_health import NodeHealthMonitor
 from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.application.health.pod_prober import PodProber, ready_after
@@ -31,6 +33,7 @@ from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import SLOW, FaultTimes, combine_faults
 from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs, SlowNodes
 from k8slab.simulation.health.heartbeats import Heartbeats
+from k8slab.simulation.health.node_events import HANDLED_EFFECTS, NodeEvents, listed_effects
 from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
 from k8slab.simulation.health.node_timelines import NodeTimelines, targets_of
 from k8slab.simulation.health.pod_faults import (
@@ -137,7 +140,7 @@ class Health:
     unhealthy_zone_threshold : float, default 0.55
         Fraction of not-ready nodes at which a zone is partially disrupted (``--unhealthy-zone-threshold``).
     pod_grace : str or float, default "30s"
-        Termination grace period of pods.
+        Termination grace period of pods that have none of their own. A dump's default of 30 s does not count as one.
     drain_retry : str or float, default "5s"
         Delay before a drain retries rejected evictions.
     budgets : sequence of DisruptionBudget, default ()
@@ -206,6 +209,11 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
     slow = bool((drawn.effect == SLOW).any()) or any(isinstance(fault, SlowNodes) for fault in enabled)
     controllers = _HealthControllers(world, settings, drawn, timelines, slow=slow)
     controllers.add_pod_faults(enabled)
+    if listed_effects(enabled) & HANDLED_EFFECTS:
+        events = NodeEvents(world.state, enabled, world.kubelets, controllers.evictor, controllers.monitor)
+        events.add(drawn)
+        controllers.node_faults.on_add = events.add
+        world.calendar.add(events)
     if len(drawn.start_ns):
         world.sink.emit("faults", **truth_rows(enabled, drawn, world.until_ns))
     world.on_join.append(
@@ -213,6 +221,18 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
     )
     world.parts.health, world.parts.lives = settings, timelines
     world.parts.node_faults, world.parts.evictor = controllers.node_faults, controllers.evictor
+
+
+def node_changed(world: World, node_row: int, now_ns: int) -> None:
+    """Tell the node lifecycle controller that a node was tainted or deleted. A NoExecute taint adds it to the run."""
+    lifecycle = world.find_controller(NodeLifecycleController)
+    if lifecycle is not None:
+        if is_deleted(world.state, node_row):  # It reads taints from the journal.
+            lifecycle.changed(node_row, now_ns)
+    elif any(taint.effect == "NoExecute" for taint in world.state.node_taints(node_row)):
+        evictor, _ = ensure_evictor(world)
+        daemons = partial(node_bound_pods, world)
+        world.calendar.add(NodeLifecycleController(world.state, world.sink, evictor, daemons=daemons))
 
 
 def build_preemption(world: World) -> None:
@@ -292,13 +312,13 @@ class _HealthControllers:
             unhealthy_zone_threshold=settings.unhealthy_zone_threshold,
             daemons=self._daemons,
         )
-        monitor = NodeHealthMonitor(
+        self.monitor = monitor = NodeHealthMonitor(
             state,
             timelines.suspicion_feed,
             sink,
             detector=type(settings.detector).__name__,
             cordoned=self._cordoned,
-            watchers=(lambda row, suspected, now_ns: lifecycle.changed(row, now_ns),),
+            watchers=(lambda row, suspected, now_ns: lifecycle.changed(row, now_ns), self._reconnect),
             truth=self.node_faults.is_up,
         )
         _enable_preemption(world, self.evictor, budgets)
@@ -383,6 +403,15 @@ class _HealthControllers:
         )
 
     # -- Callbacks between the controllers ------------------------------------------------
+
+    def _reconnect(self, row: int, suspected: bool, now_ns: int) -> None:
+        """Let a node that was unreachable from the start terminate its pods, once it has recovered."""
+        if (
+            not suspected
+            and row in self.evictor.unreachable()
+            and not self._world.kubelets.unreachable(np.array([row]))[0]
+        ):
+            self.evictor.reconnect(row)
 
     def _daemons(self, rows: Ints) -> np.ndarray:
         return node_bound_pods(self._world, rows)

@@ -105,7 +105,7 @@ class LoopInputs:
         keys = [model.domains_by(key)[0] for key in range(-1, len(self._parts.table.topology_keys))]
         bounds = [item.bounds + number * state.node_count for number, item in enumerate(keys)]
         domains = Domains(np.concatenate([item.nodes for item in keys]), np.concatenate(bounds))
-        stop_nodes = self._world.kubelets.down(keys[0].nodes)
+        stop_nodes = self._world.kubelets.unreachable(keys[0].nodes)
         stop_nodes[list(watched_nodes)] = True
         conditions = Conditions(
             *self._world.arrivals.ahead(NEVER),

@@ -35,8 +35,9 @@ from k8slab.simulation.pod_autoscaling.hpa_manifest import (
     policy_arguments,
     rules_arguments,
 )
-from k8slab.simulation.pod_autoscaling.metrics import MetricSource, Series, metrics_of
+from k8slab.simulation.pod_autoscaling.metrics import RESOLUTION_NS, MetricSource, Series, metrics_of
 from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
+from k8slab.simulation.reprs import repr_without_default
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns, parse_quantity, round_up
 from k8slab.validation import check_integer, is_number
@@ -239,6 +240,9 @@ class AutoscalerFlags:
         The period after a pod starts during which its CPU samples count only if taken after it became ready.
     initial_readiness_delay : str or float, default "30s"
         An unready pod whose readiness last changed within this time of its start is treated as never ready.
+    sync_offset : str or float, default "7s"
+        The time from a scrape of the metrics server, which happens every 15 s, to the first sync. This is not a flag.
+        In a real cluster it drifts between 0 and 15 s, so the default is about the mean.
     """
 
     period: Duration = "15s"
@@ -246,8 +250,14 @@ class AutoscalerFlags:
     downscale_stabilization: Duration = "5m"
     cpu_initialization: Duration = "5m"
     initial_readiness_delay: Duration = "30s"
+    sync_offset: Duration = "7s"
+
+    def __repr__(self) -> str:
+        return repr_without_default(self, "sync_offset")
 
     def __post_init__(self) -> None:
+        if duration_ns(self.sync_offset, "flags, sync_offset") >= RESOLUTION_NS:
+            raise InputError(f"flags: sync_offset={self.sync_offset!r}; expected less than the scrape interval of 15s")
         duration_ns(self.period, "flags, period", least_ns=1)
         if not (is_number(self.tolerance) and self.tolerance >= 0):
             raise InputError(f"flags: tolerance={self.tolerance!r}; expected a fraction of 0 or more")
@@ -267,7 +277,7 @@ class AutoscalerFlags:
 
 @dataclass(frozen=True)
 class HorizontalAutoscaler:
-    """A HorizontalPodAutoscaler for a Deployment.
+    """A HorizontalPodAutoscaler for a Deployment or a StatefulSet.
 
     An unreachable target appears in the `scaling` frame and in the conditions: ScalingLimited has the reason
     TooManyReplicas, or ScalingActive is False if a metric is unavailable.
@@ -275,7 +285,7 @@ class HorizontalAutoscaler:
     Parameters
     ----------
     deployment : str
-        The name of the target Deployment.
+        The name of the target Deployment or StatefulSet.
     min_replicas : int, default 1
         The lower bound on replicas. 0 requires an Object or External metric.
     max_replicas : int, default 10
@@ -392,7 +402,7 @@ class ThresholdAutoscaler:
     Parameters
     ----------
     deployment : str
-        The name of the target Deployment.
+        The name of the target Deployment or StatefulSet.
     min_replicas : int, default 1
         The lower bound on replicas.
     max_replicas : int, default 10
@@ -531,12 +541,21 @@ def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World,
         metrics_of(world, sources),
         world.sink,
         workloads,
-        config=flags.config(),
+        config=_without_window_edge(flags.config()),
         period_ns=period_ns,
+        start_ns=duration_ns(flags.sync_offset),
         on_sync=record.record_horizontal,
         on_rollback=record.roll_back,
         name=name,
     )
+
+
+def _without_window_edge(config: HpaConfig) -> HpaConfig:
+    """Let a recommendation expire at the sync that comes exactly one window later.
+
+    Upstream's window includes its edge, but real syncs are always a little more than a period apart, so none meets it.
+    """
+    return replace(config, downscale_stabilization_ns=max(0, config.downscale_stabilization_ns - 1))
 
 
 def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, name: str) -> ControllerPort:
@@ -572,11 +591,11 @@ def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, n
 
 def _check_deployment(scaler: HorizontalAutoscaler | ThresholdAutoscaler, world: World) -> None:
     specs = map(world.workloads.spec, range(len(world.workloads.names)))
-    deployments = [
-        spec.name for spec in specs if spec.kind == "Deployment" or (spec.imported and spec.kind == "StatefulSet")
-    ]
-    if scaler.deployment not in deployments:
-        raise UnknownName("deployment", scaler.deployment, deployments, f"In {scaler}.")
+    kinds = {spec.name: spec.kind for spec in specs if spec.kind in ("Deployment", "StatefulSet")}
+    if scaler.deployment not in kinds:
+        raise UnknownName("deployment", scaler.deployment, kinds, f"In {scaler}.")
+    if kinds[scaler.deployment] == "StatefulSet":
+        world.calendar.extra_rounds += scaler.max_replicas  # Its pods may start one after another in zero time.
 
 
 @contextmanager

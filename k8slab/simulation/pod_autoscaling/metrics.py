@@ -140,7 +140,16 @@ class SimulatedMetrics:
         swings = any(load.varies for load in self._usage.loads_by_owner.values())
         varies = any(not (isinstance(source, Series) and not source.swing) for source in self._sources.values())
         # A failed node stops reporting metrics without any journal entry.
-        return now_ns if swings or varies or self._has_node_faults() else NEVER
+        return now_ns if swings or varies or self._has_node_faults() or self._next_scrape_differs(now_ns) else NEVER
+
+    def _next_scrape_differs(self, now_ns: int) -> bool:
+        """Return whether a pod has changed too recently for the last scrape to show it."""
+        state = self._state
+        at_ns = now_ns - now_ns % RESOLUTION_NS
+        rows = np.flatnonzero((state.pod_owner >= 0) & (state.pod_node >= 0))
+        runs_ns = state.pod_runs_ns[rows]
+        changes_ns = np.concatenate([*self._usage.serving_times(rows), runs_ns[runs_ns < NEVER] + RESOLUTION_NS])
+        return bool(((changes_ns > at_ns) & (changes_ns <= now_ns)).any())
 
     def _sample_times(self, pod_rows: Ints, at_ns: int) -> Ints:
         from k8slab.kernels.pod_autoscaling.pod_usage import sample_times

@@ -17,11 +17,14 @@ from k8slab.application.jobs.queue_policy import KUBERNETES
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.selection import SelectingQueue, selecting_pass
 from k8slab.datasets import Workload
+from k8slab.domain.arrays import Ints
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.runtime.fast_paths import FAST_FORWARD
 from k8slab.errors import InputError
 from k8slab.policies.feasibility import effective_policy
 from k8slab.simulation.disruption.evictor import adopt_terminating_pods, ensure_evictor
+from k8slab.simulation.health.fault_times import DELETE, PARTITION
+from k8slab.simulation.health.node_events import NodeEvents, listed_effects
 from k8slab.simulation.health.specs import build_health, build_preemption
 from k8slab.simulation.jobs.building import QueueSettings
 from k8slab.simulation.jobs.completion import horizons
@@ -33,6 +36,7 @@ from k8slab.simulation.runtime.engine import may_need_filters, new_world, pod_te
 from k8slab.simulation.runtime.settings import RunInputs, draws_ahead
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.imported import ImportedWorkload
+from k8slab.simulation.workloads.overrides import with_overrides
 from k8slab.simulation.workloads.specs import Job, Part, PodStream, StatefulSet
 from k8slab.simulation.workloads.updates import Updater, with_hash_labels
 
@@ -40,11 +44,16 @@ from k8slab.simulation.workloads.updates import Updater, with_hash_labels
 Component = Callable[[World, RunInputs], None]
 
 
-def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) -> World:
-    """Return a run at time 0 with all its controllers. Raises InputError if the inputs are inconsistent."""
+def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, delays: bool = True) -> World:
+    """Return a run at time 0 with all its controllers. Raises InputError if the inputs are inconsistent.
+
+    delays : False leaves out what only delays a steady state: the grace period of a scale-down, the backoff after a
+             rejection, and the timers of a dump
+    """
     templates = map(pod_templates, filter(may_need_filters, inputs.parts))
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *templates)
-    parts = with_hash_labels(with_load_factor(with_elastic_pods(inputs.parts), inputs.load_factor), inputs.updates)
+    parts = with_overrides(inputs.parts, inputs.loads, inputs.startups)
+    parts = with_hash_labels(with_load_factor(with_elastic_pods(parts), inputs.load_factor), inputs.updates)
     # Under any name but its own, the default queue gets the job scheduler, which Kueue and progress need.
     needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)
     order = replace(KUBERNETES, name="default") if inputs.queue == KUBERNETES and needs_jobs else inputs.queue
@@ -52,6 +61,8 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
     world = new_world(inputs.cluster, parts, policy, inputs.seed, until_ns, queue=queue)
     world.launch_labels = launch_labels_of(inputs)
     world.calendar.extra_rounds = _sequential_pods(inputs.parts)
+    if delays:
+        world.workloads.add_delays(partial(_terminate_surplus, world))
     for component in COMPONENTS:
         component(world, inputs)
     if isinstance(world.scheduler, JobScheduler):
@@ -67,9 +78,11 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False) 
     elif FAST_FORWARD.unsupported(world.settings):
         world.calendar.fast_forwarder = None
     if continues_dump or inputs.continues_dump:
-        from k8slab.simulation.adoption.start import continue_dump
+        from k8slab.simulation.adoption.start import continue_dump, resume_timers
 
         continue_dump(world)
+        if delays:
+            resume_timers(world)
     return world
 
 
@@ -85,8 +98,20 @@ def launch_labels_of(inputs: RunInputs) -> dict[str, set[str]]:
     return launch_labels([*inputs.autoscalers, *map(read_settings, inputs.controllers)])
 
 
+def _terminate_surplus(world: World, pod_rows: Ints, now_ns: int) -> None:
+    ensure_evictor(world)[0].terminate(pod_rows, now_ns)
+
+
+def _starts_in_incident(world: World, inputs: RunInputs) -> bool:
+    if not inputs.continues_dump:
+        return False
+    from k8slab.simulation.adoption.start import has_incident
+
+    return has_incident(world)
+
+
 def _health(world: World, inputs: RunInputs) -> None:
-    if inputs.faults or inputs.health is not None:
+    if inputs.faults or inputs.health is not None or _starts_in_incident(world, inputs):
         build_health(world, inputs.faults, inputs.health)
     else:
         build_preemption(world)
@@ -109,6 +134,11 @@ def _progress(world: World, inputs: RunInputs) -> None:
     if _tracks_progress(inputs):
         from k8slab.simulation.jobs.progress import build_progress
 
+        if PARTITION in listed_effects(inputs.faults):
+            raise InputError(
+                'the effect "partition" is not modeled with checkpoints, speeds, elastic jobs or a preemptive queue. '
+                'Use "silent" or "down".'
+            )
         build_progress(world, inputs.checkpoints, inputs.speed)
 
 
@@ -160,6 +190,15 @@ def _custom_controllers(world: World, inputs: RunInputs) -> None:
         build_controllers(world, inputs.controllers, inputs.autoscalers)
 
 
+def _node_deletions(world: World, inputs: RunInputs) -> None:
+    events = world.find_controller(NodeEvents)
+    if events is not None and DELETE in listed_effects(inputs.faults):
+        from k8slab.simulation.custom_controllers import ensure_components
+
+        nodes = ensure_components(world, inputs.autoscalers).nodes
+        events.delete_node = partial(nodes.delete, controller=events.name, reason="fault")
+
+
 def _store(world: World, inputs: RunInputs) -> None:
     if inputs.store is not None:
         from k8slab.simulation.raft.commit_delay import build_store
@@ -178,6 +217,7 @@ COMPONENTS: Final[tuple[Component, ...]] = (
     _updates,
     _autoscalers,
     _custom_controllers,
+    _node_deletions,
     _store,
 )
 

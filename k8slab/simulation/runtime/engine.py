@@ -46,7 +46,7 @@ from k8slab.simulation.runtime.placement import placer_for_run
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.existing_pods import add_existing_pods, assign_owners
-from k8slab.simulation.workloads.imported import Imported, ImportedStatefulSet, ImportedWorkload
+from k8slab.simulation.workloads.imported import Imported, ImportedWorkload
 from k8slab.simulation.workloads.job_successors import JobSuccessors
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.recorded_load import RecordedLoad, warn_if_too_short
@@ -104,8 +104,8 @@ def new_world(
             if isinstance(part, Imported) and part.rollout is not None:
                 old = tuple(workload_spec(earlier, state.schema) for earlier in part.earlier)
                 workloads.continue_rollout(owner, replace(part.rollout, old=old))
-        if isinstance(part, Deployment) and isinstance(part.load, RecordedLoad):
-            warn_if_too_short(part.load, part.name, until_ns)
+        if isinstance(part, Deployment | StatefulSet) and isinstance(part.load, RecordedLoad):
+            warn_if_too_short(part.load, str(part).removeprefix("Imported"), until_ns)
     assign_owners(state, workloads, parts, initializer)
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force, arrivals = policy.may_overfill, bare.arrivals()
@@ -314,7 +314,7 @@ class _PodInitializer:
     def add(self, owner: int, part: Deployment | StatefulSet | Job | DaemonSet) -> None:
         """Register the workload with index `owner`."""
         self._parts[owner] = part
-        if isinstance(part, Deployment | ImportedStatefulSet) and part.load is not None:
+        if isinstance(part, Deployment | StatefulSet) and part.load is not None:
             self.usage.set_load(owner, part.load)
 
     def __call__(self, rows: Ints, owner: int) -> None:

@@ -30,13 +30,16 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster
     from k8slab.policies import Policy
     from k8slab.policies.feasibility import GpuModel
+    from k8slab.simulation.distributions import Duration
     from k8slab.simulation.health.fault_base import Fault
     from k8slab.simulation.health.specs import Health
     from k8slab.simulation.kueue.settings import Kueue
     from k8slab.simulation.namespaces import Namespace
     from k8slab.simulation.raft.store import Store
+    from k8slab.simulation.workloads.recorded_load import RecordedLoad
     from k8slab.simulation.workloads.specs import Part
     from k8slab.simulation.workloads.updates import WorkloadUpdate
+    from k8slab.simulation.workloads.usage import Load
 
 
 class RunInputs(Protocol):
@@ -61,6 +64,8 @@ class RunInputs(Protocol):
     speed: tuple[Speed, ...]
     updates: tuple[WorkloadUpdate, ...]
     kueue: Kueue | None
+    loads: Mapping[str, Load | RecordedLoad]
+    startups: Mapping[str, Duration]
 
     @property
     def reporters(self) -> Sequence[object]:
@@ -315,6 +320,13 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         rows=lambda inputs: [_custom_row("reporter", item) for item in inputs.reporters],
         phrase=partial(_with_class_names, "reporters"),
     ),
+    Setting(
+        "loads",
+        "loads",
+        manifest=lambda inputs: {name: repr(load) for name, load in inputs.loads.items()},
+        phrase=lambda loads: f"given loads for {counted(len(loads), 'workload')}",
+    ),
+    Setting("startups", "startup times", phrase=lambda times: f"startup times for {counted(len(times), 'workload')}"),
 )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from k8slab.application.runtime.calendar import Calendar
 from k8slab.application.runtime.event_log import EventLog
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
     from k8slab.simulation.raft.commit_delay import CommitRecord
     from k8slab.simulation.workloads.updates import Updater
+
+_Controller = TypeVar("_Controller")
 
 
 class JoinWatcher(NamedTuple):
@@ -101,6 +103,11 @@ class World:
     launch_labels: Mapping[str, set[str]] = field(default_factory=dict)
     controllers: dict[str, Any] = field(default_factory=dict)
     adds_nodes_manually: bool = False
+
+    def find_controller(self, kind: type[_Controller]) -> _Controller | None:
+        """Return the run's controller of this class, if it has one, even if a store has wrapped it."""
+        unwrapped = (getattr(item, "loop", item) for item in self.calendar.controllers)
+        return next((item for item in unwrapped if isinstance(item, kind)), None)
 
     @property
     def has_node_autoscaler(self) -> bool:

@@ -11,10 +11,14 @@ from k8slab.application.workloads.spec import JobRules, Strategy, WorkloadSpec
 from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, StatefulSet
-from k8slab.simulation.workloads.usage import Load
 
 # "true" on a pod whose Ready condition was not True in the dump.
 NOT_READY: Final = "k8slab.io/not-ready"
+# The timers that were running in the dump: the seconds until such a pod is ready, provided that its node is; until a
+# taint evicts a pod; and until a terminating pod is gone.
+READY_IN: Final = "k8slab.io/ready-in"
+EVICTED_IN: Final = "k8slab.io/evicted-in"
+GONE_IN: Final = "k8slab.io/gone-in"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,9 +69,7 @@ class ImportedDeployment(Imported, Deployment):
 
 @dataclass(frozen=True)
 class ImportedStatefulSet(Imported, StatefulSet):
-    """A StatefulSet object. `load` is as in `Deployment`."""
-
-    load: Load | None = None
+    """A StatefulSet object."""
 
 
 @dataclass(frozen=True)

@@ -38,10 +38,18 @@ class ContainerStarts(NamedTuple):
     prior_starts: Ints
 
 
+class _Unreported(NamedTuple):
+    """When a pod on a partitioned node becomes ready and finishes. NEVER means that there is nothing to report."""
+
+    ready_ns: int
+    end_ns: int
+
+
 class Kubelets:
     """Runs each pod for its lifetime, counted from its binding or last restart, then marks it as succeeded.
 
     On a node that is down, pods neither finish nor become ready. They are lost, but the control plane is not notified.
+    On a partitioned node they keep running, but the control plane sees no change until the partition ends.
     """
 
     name = "kubelets"
@@ -59,6 +67,9 @@ class Kubelets:
         self._timers = Timers()
         self._is_down = Column(np.bool_)
         self._any_down = False
+        self._partitioned: set[int] = set()
+        # By pod row, what partitioned nodes have yet to report.
+        self._unreported: dict[int, _Unreported] = {}
         # The number of times that nodes went down or recovered.
         self.outage_transitions = 0
         self._watchers: list[Callable[[ContainerStarts], None]] = []
@@ -100,7 +111,7 @@ class Kubelets:
         self._catch_up()
         self._set_down(node_rows, True)
         pods = self._state.pods_on(node_rows)
-        self._timers.cancel(pods)
+        self._cancel(pods)
         if self.on_halt is not None:
             self.on_halt(pods, now_ns)
         ready_ns = self._state.pod_ready_ns[pods]
@@ -113,10 +124,59 @@ class Kubelets:
         if len(pods):
             self._state.restart(pods, now_ns)
 
+    def disconnect(self, node_row: int, now_ns: int) -> None:
+        """Cut a node off from the API server."""
+        self._catch_up()
+        self._partitioned.add(node_row)
+        self.outage_transitions += 1
+        self._hold_reports(self._state.pods_on(node_row), now_ns)
+
+    def reconnect(self, node_row: int, now_ns: int) -> None:
+        """End a partition: report what has happened, and start the pods that were bound in the meantime."""
+        self._catch_up()
+        self._partitioned.discard(node_row)
+        self.outage_transitions += 1
+        if self.down(np.array([node_row]))[0]:
+            return
+        for row in self._state.pods_on(node_row).tolist():
+            rows = np.array([row], dtype=np.int64)
+            report = self._unreported.pop(row, None)
+            if report is None:
+                self._state.restart(rows, now_ns)
+                continue
+            if report.ready_ns < NEVER:
+                self._state.set_ready(rows, max(report.ready_ns, now_ns))
+            if report.end_ns < NEVER:
+                self._timers.put(np.array([max(report.end_ns, now_ns)], dtype=np.int64), rows)
+
+    def _hold_reports(self, pod_rows: Ints, now_ns: int) -> None:
+        ready_ns = self._state.pod_ready_ns[pod_rows]
+        ready_ns = np.where(ready_ns > now_ns, ready_ns, NEVER)
+        reports = map(_Unreported, ready_ns.tolist(), self.due_ns(pod_rows).tolist())
+        self._unreported.update(zip(pod_rows.tolist(), reports, strict=True))
+        self._timers.cancel(pod_rows)
+        self._never_ready(pod_rows[ready_ns < NEVER])
+
+    def _cancel(self, pod_rows: Ints) -> None:
+        """Forget the coming completions of pods."""
+        self._timers.cancel(pod_rows)
+        if self._unreported:
+            for row in self._unreported.keys() & pod_rows.tolist():
+                self._unreported[row] = _Unreported(NEVER, NEVER)
+
+    def partitioned(self, node_rows: npt.NDArray[Any]) -> npt.NDArray[np.bool_]:
+        """Return bool[n]: the nodes that are cut off from the API server."""
+        if not self._partitioned:
+            return np.zeros(np.shape(node_rows), dtype=np.bool_)
+        return np.isin(node_rows, list(self._partitioned))
+
+    def _on_partitioned_node(self, pod_rows: Ints) -> npt.NDArray[np.bool_]:
+        return self.partitioned(self._state.pod_node[pod_rows])
+
     def stop(self, pod_rows: Ints, now_ns: int) -> None:
         """Record that containers exited early. After a restart, they run for their full lifetime."""
         self._catch_up()
-        self._timers.cancel(pod_rows)
+        self._cancel(pod_rows)
 
     def down(self, node_rows: npt.NDArray[Any]) -> npt.NDArray[np.bool_]:
         """Return bool[n]: the nodes that are down. A negative row gives False."""
@@ -236,8 +296,17 @@ class Kubelets:
 
     @property
     def nodes_down(self) -> npt.NDArray[np.bool_]:
-        """bool[n]: the nodes that are down. Rows beyond n are up."""
-        return self._is_down.view
+        """bool[n]: the nodes that are down or partitioned. Rows beyond n are neither."""
+        if not self._partitioned:
+            return self._is_down.view
+        self._grow_nodes()
+        unreachable = self._is_down.view.copy()
+        unreachable[list(self._partitioned)] = True
+        return unreachable
+
+    def unreachable(self, node_rows: npt.NDArray[Any]) -> npt.NDArray[np.bool_]:
+        """Return bool[n]: the nodes that are down or partitioned."""
+        return self.down(node_rows) | self.partitioned(node_rows)
 
     # -- controller interface -----------------------------------------------------------
 
@@ -259,13 +328,26 @@ class Kubelets:
     def _catch_up(self) -> None:
         for change in self._state.changes(self._seen):
             if change.event_type == "BOUND":
-                self._start(change.pod_rows, change.time_ns)
+                self._start(self._known_to_kubelet(change.pod_rows), change.time_ns)
             elif change.event_type == "RESTARTED":
                 self._start(change.pod_rows, change.value)
+                if self._partitioned:
+                    self._hold_reports(change.pod_rows[self._on_partitioned_node(change.pod_rows)], change.time_ns)
             elif change.event_type in ("UNBOUND", "FINISHED", "POD_REMOVED"):
                 self._grow()
                 self._timers.cancel(change.pod_rows)
         self._seen = self._state.version
+
+    def _known_to_kubelet(self, bound_rows: Ints) -> Ints:
+        """Return the newly bound pods that can start. A partitioned kubelet does not learn of its new pods."""
+        if self._unreported:
+            for row in bound_rows.tolist():
+                self._unreported.pop(row, None)
+        if not self._partitioned:
+            return bound_rows
+        unseen = self._on_partitioned_node(bound_rows)
+        self._never_ready(bound_rows[unseen])
+        return bound_rows[~unseen]
 
     def _start(self, pod_rows: Ints, at_ns: int) -> None:
         self._grow()

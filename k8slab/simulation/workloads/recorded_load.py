@@ -27,6 +27,7 @@ Gaps = Literal["hold", "interpolate", "zero", "error"]
 # Samples that are further apart than this many steps have a gap between them. Scrapes jitter by less.
 _GAP_STEPS: Final = 1.5
 _MAX_POINTS_PER_GAP: Final = 1000
+_NAMES_SHOWN: Final = 10
 _MAX_CORES: Final = 1e9
 # As seconds, larger numbers are beyond int64 nanoseconds. They are probably milliseconds.
 _MAX_INDEX_S: Final = 9e9
@@ -206,14 +207,75 @@ class RecordedLoad:
         from k8slab.datasets.time_series import read_series
 
         name, content = source_name(file), read_bytes(file, "a load")
-        is_json = content[:1024].lstrip(b" \t\r\n\0\xef\xbb\xbf\xfe\xff").startswith((b"{", b"["))
-        if not is_json and not name.lower().endswith((".json", ".yaml", ".yml")):
+        if not _is_range_query(content, name):
             return cls(read_series(content, name, column, time_unit), cpu_per_unit=cpu_per_unit, gaps=gaps)
         if column is not None or time_unit is not None:
             raise InputError(f"{name}: column and time_unit apply to tables, not to the result of a range query")
         stream = io.BytesIO(content)
         stream.name = name
         return cls.from_json(stream, cpu_per_unit=cpu_per_unit, gaps=gaps)
+
+    @classmethod
+    def by_workload(
+        cls,
+        source: pd.DataFrame | TextSource | Mapping[str, Any],
+        *,
+        time_unit: str | None = None,
+        cpu_per_unit: Quantity = 1,
+        gaps: Gaps | None = None,
+    ) -> dict[str, RecordedLoad]:
+        """Create the loads of several workloads, for the argument `loads` of `Simulation`.
+
+        The earliest sample of any series is at time 0 for all of them.
+
+        Parameters
+        ----------
+        source : pandas.DataFrame, str, Path, open file or mapping
+            A frame with a time index and one column per workload, as from `PrometheusSource.query_workloads`; a table
+            as for `from_file`; or the result of a range query as for `from_json`. Each series of a query needs the
+            label namespace, and one of workload, deployment and statefulset.
+        time_unit : str, optional
+            The unit of numeric times in a table, as for `from_file`.
+        cpu_per_unit : str or float, default 1
+            The CPU that one unit of each series needs.
+        gaps : {"hold", "interpolate", "zero", "error"}, optional
+            How to fill times without data. The default is "hold" with a warning.
+
+        Returns
+        -------
+        dict of str to RecordedLoad
+            The loads by workload name, such as "shop/web".
+
+        Raises
+        ------
+        InputError
+            If a series is invalid or names no workload, or if two name the same.
+
+        Examples
+        --------
+        >>> export = io.StringIO("Time,shop/web,shop/db\\n2026-03-01 08:00:00,1.5,1\\n2026-03-01 08:01:00,2,1")
+        >>> RecordedLoad.by_workload(export)["shop/web"].cpu_milli.tolist()
+        [1500, 2000]
+        """
+        frame = _frame_of(source, time_unit)
+        if frame.columns.has_duplicates or not len(frame.columns):
+            raise InputError(f"loads: the columns are {frame.columns.tolist()}; expected one per workload")
+        incomplete = [str(name) for name in frame.columns[frame.isna().any()]]
+        loads = {}
+        for name, series in frame.items():
+            rule = "hold" if gaps is None and str(name) in incomplete else gaps
+            try:
+                loads[str(name)] = cls(series, cpu_per_unit=cpu_per_unit, gaps=rule)
+            except InputError as error:
+                raise InputError(f"workload {name!r}: {error}") from None
+        if incomplete and gaps is None:
+            message = (
+                f"The loads of {counted(len(incomplete), 'workload')} have gaps without data: "
+                f"{', '.join(incomplete[:_NAMES_SHOWN])}. The previous value is held, or the first one at the start. "
+                'Choose with RecordedLoad.by_workload(..., gaps="hold", "interpolate" or "zero").'
+            )
+            emit_warnings([Notice("load-gaps", message, len(incomplete))])
+        return loads
 
     def at(self, at_ns: Ints) -> Ints:
         """Return the total demand at the given times.
@@ -252,11 +314,38 @@ class RecordedLoad:
         )
 
 
+def _is_range_query(content: bytes, name: str) -> bool:
+    is_json = content[:1024].lstrip(b" \t\r\n\0\xef\xbb\xbf\xfe\xff").startswith((b"{", b"["))
+    return is_json or name.lower().endswith((".json", ".yaml", ".yml"))
+
+
+def _frame_of(source: pd.DataFrame | TextSource | Mapping[str, Any], time_unit: str | None) -> pd.DataFrame:
+    """Return the series of a source as columns with a common index."""
+    import pandas as pd
+
+    from k8slab.datasets.time_series import read_all_series
+    from k8slab.infrastructure.prometheus.responses import workloads_of
+
+    if isinstance(source, pd.DataFrame):
+        frame = source
+    elif isinstance(source, Mapping):
+        frame = workloads_of([source], "the response")
+    else:
+        name = source_name(source)
+        content = read_bytes(source, "loads")
+        if not _is_range_query(content, name):
+            return read_all_series(content, name, time_unit)
+        frame = workloads_of(parse_documents(read_text(io.BytesIO(content), "a range query"), name), name)
+    if time_unit is not None:
+        raise InputError("loads: time_unit applies to table files, not to a frame or the result of a range query")
+    return frame
+
+
 def warn_if_too_short(load: RecordedLoad, workload: str, until_ns: int) -> None:
-    """Warn if a run continues after the end of a Deployment's recorded load."""
+    """Warn if a run continues after the end of a workload's recorded load."""
     if load.varies and until_ns > load.duration_ns:
         message = (
-            f"The load of Deployment {workload!r} covers {format_duration(load.duration_ns)} of a run of "
+            f"The load of {workload} covers {format_duration(load.duration_ns)} of a run of "
             f"{format_duration(until_ns)}. Its last value applies to the rest."
         )
         emit_warnings([Notice("short-load", message)])

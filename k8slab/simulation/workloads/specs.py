@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from k8slab.application.runtime.labels import GRACE_SECONDS
 from k8slab.datasets.kubernetes.pods import template_spec
 from k8slab.datasets.taints import parse_tolerations
 from k8slab.datasets.workload import Workload
@@ -17,11 +18,31 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.limits import REPLICAS
 from k8slab.policies.routing import DEFAULT_NAME, count_schedulers
 from k8slab.simulation.distributions import Distribution, Duration, as_distribution
+from k8slab.simulation.reprs import repr_without_default
 from k8slab.simulation.workloads.arrivals import ArrivalProcess
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.usage import Load, Usage
 from k8slab.units import Quantity, amount, duration_ns
 from k8slab.validation import check_integer
+
+GRACE_KEY: Final = "terminationGracePeriodSeconds"
+# Longer grace periods, over 31 years, would not fit in a time.
+MAX_GRACE_SECONDS: Final = 10**9 - 1
+
+
+def grace_label(spec: Mapping[str, Any]) -> dict[str, str]:
+    """Return the label for the grace period in a valid pod spec, if it has one."""
+    return {GRACE_SECONDS: str(min(spec[GRACE_KEY], MAX_GRACE_SECONDS))} if GRACE_KEY in spec else {}
+
+
+def as_load(load: Any, where: str) -> Load | RecordedLoad:
+    """Return a load, converting a pandas Series. Raises InputError for anything else."""
+    if isinstance(load, Load | RecordedLoad):
+        return load
+    try:
+        return RecordedLoad(load)
+    except InputError as error:
+        raise InputError(f"{where}: {error}") from None
 
 
 @dataclass(frozen=True)
@@ -98,17 +119,21 @@ class _Template:
         duration_ns(self.startup, f"{self}: startup")
         if not isinstance(self.spec.get("schedulerName", ""), str):
             raise InputError(f"{self}: spec.schedulerName must be text")
+        if GRACE_KEY in self.spec:
+            check_integer(self.spec[GRACE_KEY], f"{self}: spec.{GRACE_KEY}", 0)
         self.pod_spec()
 
     def pod_labels(self) -> dict[str, str]:
-        """Return the labels of the pods, including the one that carries spec.schedulerName."""
-        scheduler = self.spec.get("schedulerName")
-        return {**self.labels, **({SCHEDULER_NAME: scheduler} if scheduler else {})}
+        """Return the labels of the pods, including those that carry fields of `spec`."""
+        labels = {**self.labels, **grace_label(self.spec)}
+        if scheduler := self.spec.get("schedulerName"):
+            labels[SCHEDULER_NAME] = scheduler
+        return labels
 
     def pod_spec(self) -> PodSpec:
         """Return the scheduling constraints from `spec`, and the defaults for missing requests."""
         metadata = {"name": self.name, "namespace": self.namespace, "labels": dict(self.labels)}
-        spec = {key: value for key, value in self.spec.items() if key != "schedulerName"}
+        spec = {key: value for key, value in self.spec.items() if key not in ("schedulerName", GRACE_KEY)}
         try:
             return template_spec(type(self).__name__, metadata, spec, self.requests)
         except UnknownName as error:
@@ -157,8 +182,8 @@ class Deployment(_Template):
     usage : Usage, default Usage()
         The fraction of its requests that a pod uses.
     spec : mapping, optional
-        Pod spec fields as in a manifest: nodeSelector, affinity, topologySpreadConstraints, preemptionPolicy and
-        schedulerName.
+        Pod spec fields as in a manifest: nodeSelector, affinity, topologySpreadConstraints, preemptionPolicy,
+        schedulerName and terminationGracePeriodSeconds.
     replicas : int, default 1
         The initial number of pods. An autoscaler may change it.
     load : Load, RecordedLoad or pandas.Series, optional
@@ -176,11 +201,8 @@ class Deployment(_Template):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if not isinstance(self.load, Load | RecordedLoad | None):
-            try:
-                object.__setattr__(self, "load", RecordedLoad(self.load))
-            except InputError as error:
-                raise InputError(f"{self}: {error}") from None
+        if self.load is not None:
+            object.__setattr__(self, "load", as_load(self.load, str(self)))
         check_integer(self.replicas, f"{self}: replicas", 0)
         REPLICAS.check(self.replicas, str(self))
 
@@ -216,12 +238,14 @@ class StatefulSet(_Template):
     usage : Usage, default Usage()
         The fraction of its requests that a pod uses.
     spec : mapping, optional
-        Pod spec fields as in a manifest: nodeSelector, affinity, topologySpreadConstraints, preemptionPolicy and
-        schedulerName.
+        Pod spec fields as in a manifest: nodeSelector, affinity, topologySpreadConstraints, preemptionPolicy,
+        schedulerName and terminationGracePeriodSeconds.
     replicas : int, default 1
         The number of pods. More than 300 require `parallel` or a `startup` above 0.
     parallel : bool, default False
         Use podManagementPolicy Parallel, so that pods do not wait for each other.
+    load : Load, RecordedLoad or pandas.Series, optional
+        CPU demand that the ready pods share equally, as in `Deployment`.
 
     Raises
     ------
@@ -231,9 +255,15 @@ class StatefulSet(_Template):
 
     replicas: int = 1
     parallel: bool = False
+    load: Load | RecordedLoad | None = None
+
+    def __repr__(self) -> str:
+        return repr_without_default(self, "load")
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        if self.load is not None:
+            object.__setattr__(self, "load", as_load(self.load, str(self)))
         check_integer(self.replicas, f"{self}: replicas", 0)
         REPLICAS.check(self.replicas, str(self))
         if not isinstance(self.parallel, bool):
@@ -269,8 +299,8 @@ class Job(_Template):
     usage : Usage, default Usage()
         The fraction of its requests that a pod uses.
     spec : mapping, optional
-        Pod spec fields as in a manifest: nodeSelector, affinity, topologySpreadConstraints, preemptionPolicy and
-        schedulerName.
+        Pod spec fields as in a manifest: nodeSelector, affinity, topologySpreadConstraints, preemptionPolicy,
+        schedulerName and terminationGracePeriodSeconds.
     completions : int, default 1
         The number of pods that must succeed.
     parallelism : int, default 1

@@ -22,7 +22,7 @@ from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.limits import REPLICAS
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.workloads.imported import Imported
-from k8slab.simulation.workloads.specs import Deployment, Part
+from k8slab.simulation.workloads.specs import GRACE_KEY, Deployment, Part, grace_label
 from k8slab.units import Quantity, amount, duration_ns, format_duration
 from k8slab.validation import check_integer
 
@@ -160,7 +160,7 @@ def _updated(spec: WorkloadSpec, update: WorkloadUpdate, workloads: WorkloadCont
         if getattr(update, key) is not None and spec.kind not in kinds:
             raise InputError(f"{key} applies to a {' or a '.join(kinds)}, not to a {spec.kind}")
     schema = workloads.state.schema
-    labels = {**spec.labels, **(update.labels or {})}
+    labels = {**spec.labels, **(update.labels or {}), **grace_label(update.spec or {})}
     request = spec.request.copy()
     for name, quantity in (update.requests or {}).items():
         if name not in schema.names:
@@ -182,7 +182,7 @@ def _updated(spec: WorkloadSpec, update: WorkloadUpdate, workloads: WorkloadCont
 
 
 def _pod_spec(spec: WorkloadSpec, update: WorkloadUpdate, labels: Mapping[str, str]) -> PodSpec:
-    given = update.spec or {}
+    given = {key: value for key, value in (update.spec or {}).items() if key != GRACE_KEY}
     parsed = template_spec(spec.kind, {"name": spec.name, "namespace": spec.namespace, "labels": labels}, given, ())
     changes = {name: getattr(parsed, name) for key in given for name in _SPEC_FIELDS[key]}
     if spec.kind == "Deployment" and spec.spec.owner is None:  # Default topology spreading needs a ReplicaSet.

@@ -64,7 +64,8 @@ def test_replicas_follow_daily_load():
 def test_constant_load_converges_without_flapping():
     done = run([HorizontalAutoscaler("web", 1, 20, [Metric(utilization=50)])], [deployment(load=Load("2"))], "1h")
     # 2 cores over 3 pods of half a core: 133 %, so 8. Pods are ready after 20 s, and sampled for a whole 15 s at 45 s.
-    assert steps(done) == [(45, 6), (60, 8)]
+    # The HPA syncs 7 s after each scrape.
+    assert steps(done) == [(52, 6), (67, 8)]
     assert done.frames.scaling["limited"].iloc[-1] == "DesiredWithinRange"
 
 
@@ -101,7 +102,7 @@ def test_scaling_resumes_when_metric_source_reports():
     metric = Metric(kind="External", name="queue", average="100", source=source)
     done = run([HorizontalAutoscaler("web", 1, 20, [metric])], until="1h")
     assert done.frames.scaling["active"].tolist()[0] == "FailedGetExternalMetric"
-    assert steps(done) == [(600, 6), (615, 9)]
+    assert steps(done) == [(607, 6), (622, 9)]
 
 
 def test_the_threshold_rule_takes_one_step_at_a_time():

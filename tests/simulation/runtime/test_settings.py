@@ -66,6 +66,8 @@ EXAMPLES = {
     "kueue": k8slab.Kueue(two_teams()),
     "load_factor": 2,
     "reporters": [One()],
+    "loads": {"web": sim.Load(cpu=1)},
+    "startups": {"web": "45s"},
 }
 # The keys of a scenario file that are not named like their argument. None means that the value is Python code.
 SCENARIO_KEYS = {
@@ -77,12 +79,13 @@ SCENARIO_KEYS = {
     "controllers": None,
     "reporters": None,
 }
+NEED_A_DEPLOYMENT = ("updates", "loads", "startups")
 ARGUMENTS = list(inspect.signature(k8slab.Simulation).parameters)
 
 
 def arguments(name, *, with_example):
     base = dict(BASE)
-    if name == "updates":
+    if name in NEED_A_DEPLOYMENT:
         base["workload"] = [jobs(2), sim.Deployment("web", {"cpu": 1})]
     return {**base, name: EXAMPLES[name]} if with_example else base
 
@@ -132,7 +135,7 @@ def test_argument_changes_the_manifest_and_the_view_and_survives_copies(name):
 def test_argument_changes_both_reports_and_both_paragraphs(name, monkeypatch):
     for module in ("runtime.report._sections", "jobs.report._sections", "jobs.report.kueue_sections"):
         monkeypatch.setattr(f"k8slab.analysis.{module}", lambda _: [])  # plots take most of the time
-    base = descriptions(name if name == "updates" else "", with_example=False)
+    base = descriptions(name if name in NEED_A_DEPLOYMENT else "", with_example=False)
     for place, text in descriptions(name, with_example=True).items():
         # A run's paragraph describes its workload only by citing the data.
         assert text != base[place] or (name, place) == ("workload", "Run.methods"), place

@@ -1,0 +1,86 @@
+"""Loads and startup times that are given by workload name, which is the only way for the workloads of a dump."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+
+from k8slab.domain.api_parsing import describe_type
+from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.distributions import Duration
+from k8slab.simulation.workloads.imported import Imported
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
+from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, Part, StatefulSet, as_load
+from k8slab.simulation.workloads.usage import Load
+from k8slab.units import duration_ns
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+LoadsLike: TypeAlias = "Mapping[str, Load | RecordedLoad | pd.Series[Any]] | pd.DataFrame | str | os.PathLike[str]"
+_Controlled: TypeAlias = Deployment | StatefulSet | Job | DaemonSet
+_Value = TypeVar("_Value")
+
+
+def checked_loads(loads: LoadsLike | None, parts: Sequence[Part]) -> dict[str, Load | RecordedLoad]:
+    """Return the argument `loads` by the names of the workloads. Raises InputError if it is invalid."""
+    if loads is None:
+        return {}
+    if isinstance(loads, str | os.PathLike) or hasattr(loads, "columns"):
+        loads = RecordedLoad.by_workload(loads)
+    if not isinstance(loads, Mapping):
+        raise InputError(f"loads is {describe_type(loads)}; expected a load by workload name, a data frame or a file")
+    checked = {}
+    for part, load in _by_workload(loads, parts, "loads"):
+        if not isinstance(part, Deployment | StatefulSet):
+            raise InputError(f"loads: {part.name!r} is not a Deployment or a StatefulSet, so its pods share no load")
+        checked[part.name] = as_load(load, f"loads, {part.name!r}")
+    return checked
+
+
+def checked_startups(startups: Mapping[str, Duration] | None, parts: Sequence[Part]) -> dict[str, Duration]:
+    """Return the argument `startups` by the names of the workloads. Raises InputError if it is invalid."""
+    if startups is None:
+        return {}
+    if not isinstance(startups, Mapping):
+        raise InputError(f'startups is {describe_type(startups)}; expected a mapping such as {{"shop/web": "45s"}}')
+    checked = {}
+    for part, startup in _by_workload(startups, parts, "startups"):
+        duration_ns(startup, f"startups, {part.name!r}")
+        checked[part.name] = startup
+    return checked
+
+
+def _by_workload(values: Mapping[str, _Value], parts: Sequence[Part], where: str) -> list[tuple[_Controlled, _Value]]:
+    """Find the workload of each key, which is its name or NAMESPACE/NAME."""
+    by_name = {part.name: part for part in parts if isinstance(part, _Controlled)}
+    by_full_name = {f"{part.namespace}/{name}": part for name, part in by_name.items()}
+    found: dict[str, tuple[_Controlled, _Value]] = {}
+    for name, value in values.items():
+        part = by_name.get(name) or by_full_name.get(name)
+        if part is None:
+            raise UnknownName("workload", str(name), by_name, f"In {where}.")
+        if part.name in found:
+            raise InputError(f"{where} names the workload {part.name!r} twice")
+        found[part.name] = part, value
+    return list(found.values())
+
+
+def with_overrides(
+    parts: Sequence[Part], loads: Mapping[str, Load | RecordedLoad], startups: Mapping[str, Duration]
+) -> list[Part]:
+    """Return the parts with these loads and startup times in place of their own."""
+    result: list[Part] = []
+    for part in parts:
+        changed: Any = part
+        if isinstance(part, _Controlled) and part.name in loads:
+            changed = replace(changed, load=loads[part.name])
+        if isinstance(part, _Controlled) and part.name in startups:
+            startup = startups[part.name]
+            changed = replace(changed, startup=startup)
+            if isinstance(part, Imported):
+                changed = replace(changed, earlier=tuple(replace(item, startup=startup) for item in part.earlier))
+        result.append(changed)
+    return result
