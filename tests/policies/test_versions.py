@@ -274,6 +274,17 @@ def test_version_survives_saving_and_does_not_change_the_hash(tmp_path):
     assert k8slab.Simulation(loaded, k8slab.Workload.synthetic(2)).policy.kubernetes_version == (36, 3)
 
 
+@pytest.mark.parametrize("needs_feature", [False, True])
+def test_what_if_places_a_new_workload_only_on_nodes_that_declare_its_features(needs_feature):
+    dump = snapshot("v1.36.3", kubelet("a", "v1.34.3"))
+    template = pod("web", 1, 1, hostNetwork=True, hostUsers=not needs_feature)
+    template = {"metadata": {"labels": {"app": "web"}}, "spec": template["spec"]}
+    spec = {"selector": {"matchLabels": {"app": "web"}}, "template": template}
+    web = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec}
+    outcomes = k8slab.ClusterWhatIf(dump, progress=False).apply([web]).pods["outcome"].tolist()
+    assert outcomes == ["pending" if needs_feature else "scheduled"]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("passes_policy", [False, True])
 @pytest.mark.parametrize("recorded_on", ["", "v1.36.3"])

@@ -142,10 +142,12 @@ def new_world(
 
 
 def may_need_filters(part: Part) -> bool:
-    """Return False for a workload of a dump without GPUs or claims, which `effective_policy` need not see."""
+    """Return False for a dump's workload without GPUs, claims or node features, which `effective_policy` can skip."""
     if not isinstance(part, ImportedWorkload):
         return True
-    return part.constraints.claims is not None or not part.requests.keys() <= {CPU, MEMORY}
+    if part.constraints.claims is not None or part.constraints.node_features:
+        return True
+    return not part.requests.keys() <= {CPU, MEMORY}
 
 
 def pod_templates(part: Part) -> Workload:

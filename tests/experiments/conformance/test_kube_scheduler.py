@@ -610,7 +610,7 @@ def test_outputs_never_overwrite_the_cases(scenarios: Path) -> None:
 def test_unwritable_output_is_reported_before_the_run(
     scenarios: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(KubeScheduler, "judge", lambda *_: pytest.fail("judged"))
+    monkeypatch.setattr(KubeScheduler, "run_case", lambda *_: pytest.fail("a case was run"))
     (tmp_path / "file").write_text("mine")
     result = run("kube-scheduler", scenarios, "--actual", tmp_path / "file" / "actual.jsonl")
     assert result.exit_code == 2
@@ -626,14 +626,14 @@ def test_unwritable_report_raises_output_error(tmp_path: Path) -> None:
 def test_ctrl_c_prints_one_line_and_keeps_finished_output(
     scenarios: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    judge = KubeScheduler.judge
+    run_case = KubeScheduler.run_case
 
     def interrupted(self: KubeScheduler, case: Case) -> Outcome:
         if case.id == "narrowed":
             raise KeyboardInterrupt
-        return judge(self, case)
+        return run_case(self, case)
 
-    monkeypatch.setattr(KubeScheduler, "judge", interrupted)
+    monkeypatch.setattr(KubeScheduler, "run_case", interrupted)
     result = run("kube-scheduler", scenarios, "--actual", tmp_path / "actual.jsonl")
     assert result.exit_code == 2
     assert result.stderr == "error: interrupted after 1 of 3 scenarios\n"
