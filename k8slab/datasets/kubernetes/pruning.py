@@ -35,6 +35,7 @@ _SCHEDULING_ANNOTATIONS: Final = (
     "controller.kubernetes.io/pod-deletion-cost",
     "k8slab.io/",
     "karpenter.sh/do-not-",
+    "karpenter.sh/nodepool-hash",
     "kubernetes.io/config.mirror",
     "kubernetes.io/config.source",
     "openshift.io/node-selector",

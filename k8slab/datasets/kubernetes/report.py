@@ -147,6 +147,7 @@ _MESSAGES: Final = {
         "node", "The dump does not say when it was taken, so the ages of {0}, which expireAfter limits, count only "
         "until the creation of the newest. A dump from `k8slab snapshot` or with node conditions has the time."
     ),
+    "drifted-node": ("node", "Karpenter replaces {0} that drifted from their NodePool, as its budgets allow: {1}."),
     "unmanaged-node": ("node", "Karpenter does not manage {0} whose NodePool or instance type is unknown: {1}."),
     "scheduler-alias": (
         "pod", "Treated {0} of {1} as the default scheduler's. Such a profile can prefer other nodes than the policy."

@@ -22,6 +22,7 @@ from k8slab.domain.resources import unit_of
 from k8slab.domain.selectors import node_value_matches
 from k8slab.domain.taints import EFFECTS, taint_text
 from k8slab.errors import InputError
+from k8slab.simulation.adoption.drift import has_drifted
 from k8slab.simulation.adoption.offered_types import (
     is_provider_label,
     lacks_label,
@@ -113,6 +114,8 @@ class _PoolReader:
         if template.inside("metadata", "annotations").get(DO_NOT_DISRUPT) in ("true", True):
             labels[DO_NOT_DISRUPT] = "true"
         self._report_ignored(pool)
+        drifted = self._drifted_nodes(pool, requirements, rows)
+        drifted_types = list({item.name: item for item in drifted.values()}.values())
         try:
             converted = NodePool(
                 name=pool.name,
@@ -120,12 +123,34 @@ class _PoolReader:
                 zones=zones,
                 label_choices=choices or None,
                 labels={key: value for key, value in labels.items() if key not in choices},
+                drifted_types=drifted_types or None,
                 **_settings(pool),
             )
-            self._assign(members, converted.groups(types), list(choices))
+            current = {row: has for row, has in members.items() if row not in drifted}
+            self._assign(current, converted.groups(types), list(choices))
+            group_of_type = {group.instance_type.name: group.name for group in converted.groups([], drifted_types)}
+            self.group_of_row |= {row: group_of_type[item.name] for row, item in drifted.items()}
             return self._with_bounds(converted, pool, types, [row for row in rows if row not in self.group_of_row])
         except InputError as error:
             raise InputError(f"{pool}: {error}") from error
+
+    def _drifted_nodes(
+        self, pool: ApiObject, requirements: list[Requirement], rows: list[int]
+    ) -> dict[int, InstanceType]:
+        """Return the instance type of each drifted node, by row, and report these nodes."""
+        offered = {_type_key(_labels_of(item)): item for item in self._types}
+        drifted = {}
+        for row in rows:
+            node = self._nodes[self._cluster.names[row]]
+            if TYPE_LABEL not in node.labels or not has_drifted(node, pool, requirements):
+                continue
+            if listed := offered.get(_type_key(node.labels)):
+                drifted[row] = listed
+                self._report.add("drifted-node", node.name)
+            elif observed := node_type(self._cluster, row, self._nodes):
+                drifted[row] = observed
+                self._report.add("drifted-node", f"{node.name} (at an estimated price)")
+        return drifted
 
     def _suits(self, instance_type: InstanceType, rule: Requirement) -> bool:
         is_known = rule.key in self._described or lacks_label(instance_type, rule.key)
@@ -243,6 +268,10 @@ def _satisfies(labels: Mapping[str, str], requirements: Iterable[Requirement]) -
 
 def _labels_of(instance_type: InstanceType) -> dict[str, str]:
     return {**PLATFORM_LABELS, CAPACITY_TYPE: _ON_DEMAND, TYPE_LABEL: instance_type.name, **instance_type.labels}
+
+
+def _type_key(labels: Mapping[str, str]) -> tuple[str, str]:
+    return labels.get(TYPE_LABEL, ""), labels.get(CAPACITY_TYPE, _ON_DEMAND)
 
 
 def _zones(cluster: Cluster, requirements: list[Requirement]) -> list[str]:

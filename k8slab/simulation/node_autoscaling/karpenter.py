@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from datetime import UTC, datetime, timedelta
 from itertools import product
 from typing import Any, Final
@@ -17,6 +17,7 @@ from k8slab.application.node_autoscaling.karpenter.pools import (
     BALANCED,
     CAPACITY_TYPE,
     CONSOLIDATION_POLICIES,
+    DRIFTED_LABEL,
     NODE_LIMIT,
     UNDERUTILIZED,
     UNLIMITED,
@@ -136,6 +137,7 @@ class NodePool:
         Which nodes may be consolidated. The default is "WhenEmptyOrUnderutilized".
     consolidate_after : str or float, default 0
         How long after its last pod was added or removed a node may be consolidated. "Never" disables consolidation.
+        During a finite delay, the node also receives no pods from nodes that are consolidated.
     balanced_k : float, default 2.0
         For the "Balanced" policy only. A move is accepted if the fraction of the pool's price that it saves, divided by
         its fraction of the pool's disruption cost, is at least 1 / k.
@@ -155,6 +157,9 @@ class NodePool:
     replicas : int, optional
         Makes the pool static: it keeps this many nodes, launches none for pending pods, and is not consolidated. Its
         only limit is on ``"nodes"``.
+    drifted_types : sequence of InstanceType or str, optional
+        The types whose `initial` nodes have drifted, as after an edit of the pool or a new machine image. Karpenter
+        replaces these nodes within `budgets`. It launches such a type only if `instance_types` allows it too.
 
     Raises
     ------
@@ -178,6 +183,7 @@ class NodePool:
     initial: Mapping[str, int] = field(default_factory=dict)
     label_choices: Mapping[str, Sequence[str]] | None = None
     replicas: int | None = None
+    drifted_types: Sequence[InstanceType | str] | None = None
 
     def __post_init__(self) -> None:
         check_field_types(self, f"{self}", initial={"general-4": 2}, limits={"cpu": 1000, "memory": "1000Gi"})
@@ -210,6 +216,9 @@ class NodePool:
                 NODES.check(count, f"{self}: initial, {name}")
             expect_integer(count, f"{self}: initial, {name}", 0, MAX_GROUP_SIZE)
         expect_list(self.instance_types, f"{self}: instance_types", "InstanceTypes or their names", InstanceType | str)
+        expect_list(
+            self.drifted_types or (), f"{self}: drifted_types", "InstanceTypes or their names", InstanceType | str
+        )
         expect_list(self.zones, f"{self}: zones", "zone names", str)
         entries = expect_list(self.budgets, f"{self}: budgets", "NodeBudgets or mappings of their arguments")
         object.__setattr__(self, "budgets", tuple(self._budget(entry) for entry in entries))
@@ -233,13 +242,15 @@ class NodePool:
         except InputError as error:
             raise InputError(f"{self}: {error}") from error
 
-    def groups(self, types: Sequence[InstanceType]) -> tuple[NodeGroup, ...]:
+    def groups(self, types: Sequence[InstanceType], drifted: Sequence[InstanceType] = ()) -> tuple[NodeGroup, ...]:
         """Return one node group per instance type, zone and choice of labels, by which nodes are counted and billed.
 
         Parameters
         ----------
         types : sequence of InstanceType
             The pool's instance types.
+        drifted : sequence of InstanceType, optional
+            The types of its drifted nodes. Their groups follow the others, and their names end in ".drifted".
 
         Returns
         -------
@@ -249,13 +260,27 @@ class NodePool:
         Raises
         ------
         UnknownName
-            If `initial` names a type that is not in `types`.
+            If `initial` names a type that is in neither.
         """
-        known = [instance_type.name for instance_type in types]
+        known = [instance_type.name for instance_type in (*types, *drifted)]
         for name in self.initial:
             if name not in known:
                 raise UnknownName("instance type", name, known, f"In {self}, initial.")
-        groups, choices = [], self.label_choices or {}
+        drifted_names = {instance_type.name for instance_type in drifted}
+        current = {name: count for name, count in self.initial.items() if name not in drifted_names}
+        groups = self._groups_of(types, current)
+        for instance_type in drifted:
+            count = self.initial.get(instance_type.name, 0)
+            # The nodes of a dump come with their own zones and labels, so one group holds all of a type.
+            layout = self if count else replace(self, zones=(), label_choices=None)
+            for group in layout._groups_of([instance_type], self.initial):
+                labels = {**group.labels, DRIFTED_LABEL: "true"}
+                groups.append(replace(group, name=f"{group.name}.drifted", labels=labels))
+        return tuple(groups)
+
+    def _groups_of(self, types: Sequence[InstanceType], initial: Mapping[str, int]) -> list[NodeGroup]:
+        groups = []
+        choices = self.label_choices or {}
         for instance_type, values in product(types, product(*choices.values())):
             chosen = dict(zip(choices, values, strict=True))
             suffix = "".join(f".{value}" for key, value in chosen.items() if len(choices[key]) > 1)
@@ -269,7 +294,7 @@ class NodePool:
             for number, zone in enumerate(self.zones or ("",)):
                 name = f"{self.name}.{instance_type.name}{'.' + zone if zone else ''}{suffix}"
                 # Initial nodes are spread evenly over the zones. The first zones get the remainder.
-                share, rest = divmod(self.initial.get(instance_type.name, 0) * is_first, len(self.zones) or 1)
+                share, rest = divmod(initial.get(instance_type.name, 0) if is_first else 0, len(self.zones) or 1)
                 groups.append(
                     NodeGroup(
                         name=name,
@@ -281,7 +306,7 @@ class NodePool:
                         zone=zone,
                     )
                 )
-        return tuple(groups)
+        return groups
 
     def _counted(self, instance_type: InstanceType, schema: ResourceSchema) -> Ints:
         """Return what a node counts against the limits, int64[R]. A limit on nodes uses the entry for pods."""
@@ -426,13 +451,15 @@ class Karpenter:
 
     def _build_groups(self) -> tuple[NodeGroup, ...]:
         types = as_catalogue(self.catalogue, f"{self}")
+
+        def resolved(entries: Sequence[InstanceType | str]) -> list[InstanceType]:
+            return [types[entry] if isinstance(entry, str) else entry for entry in entries]
+
         groups: list[NodeGroup] = []
         for pool in self._ordered_pools():
             try:
-                pool_types = [
-                    types[entry] if isinstance(entry, str) else entry for entry in pool.instance_types or types.values()
-                ]
-                groups += pool.groups(pool_types)
+                allowed = resolved(pool.instance_types or list(types.values()))
+                groups += pool.groups(allowed, resolved(pool.drifted_types or ()))
                 check_groups(groups)
             except InputError as error:
                 raise InputError(f"{self}: {pool}: {error}") from error

@@ -139,26 +139,61 @@ class CandidateFinder:
         self._cached_counts, self.blocked = None, {}
         # As upstream, cordoned and unready nodes can be candidates.
         eligible = self._managed() & ~self._marked()
-        do_not_disrupt = self._state.node_label(DO_NOT_DISRUPT)
-        if do_not_disrupt is not None:
-            self._block(
-                eligible, np.flatnonzero(eligible & do_not_disrupt.equals("true")), f"node has {DO_NOT_DISRUPT}"
-            )
+        self._block_by_label(eligible)
         nodes = eligible.nonzero()[0] if among is None else among[eligible[among]]
         not_before_ns = self._not_before_ns(nodes)
         self.next_change_ns = int(not_before_ns.compress(not_before_ns > now_ns).min(initial=NEVER))
         self.next_change_ns = min(self.next_change_ns, self._pods.next_protection_end_ns)
         nodes = nodes.compress(not_before_ns <= now_ns)
+        self._block_by_evictions(eligible, nodes, now_ns)
+        return self._as_candidates(nodes[eligible[nodes]] if self.blocked else nodes)
+
+    def find_drifted(self, now_ns: int) -> Candidates:
+        """Return the drifted nodes that may be replaced now, by row. This adds to the results of the last `find`.
+
+        `consolidate_after` does not delay drift.
+        """
+        eligible = self._managed() & ~self._marked() & self._offerings.drifted[self._provider.group_of()]
+        self._block_by_label(eligible)
+        (nodes,) = eligible.nonzero()
+        nominated_until_ns = self._nominated_until_ns[nodes]
+        self._expect_change(nominated_until_ns, now_ns)
+        nodes = nodes[nominated_until_ns <= now_ns]
+        # A termination grace period ends every drain, so pods and their budgets do not block drift in such a pool.
+        waits_for_pods = np.array([pool.grace_ns == NEVER for pool in self._pools], dtype=np.bool_)
+        self._block_by_evictions(eligible, nodes[waits_for_pods[self._pool[nodes]]], now_ns)
+        return self._as_candidates(nodes[eligible[nodes]])
+
+    def settling(self, now_ns: int) -> Ints:
+        """Return the nodes whose last pod event is less than their pool's finite `consolidate_after` ago."""
+        (nodes,) = self._managed().nonzero()
+        settled_ns = self._settled_ns(nodes)
+        self._expect_change(settled_ns, now_ns)
+        return np.asarray(nodes[(settled_ns > now_ns) & (settled_ns != NEVER)])
+
+    def _expect_change(self, times_ns: Ints, now_ns: int) -> None:
+        self.next_change_ns = min(self.next_change_ns, int(times_ns[times_ns > now_ns].min(initial=NEVER)))
+
+    def _settled_ns(self, nodes: Ints) -> Ints:
+        last_event_ns = self._last_event_ns[nodes]
+        delay_ns = np.minimum(self._consolidate_after_ns[self._pool[nodes]], NEVER - last_event_ns)
+        return np.asarray(last_event_ns + delay_ns)
+
+    def _not_before_ns(self, nodes: Ints) -> Ints:
+        """Return the earliest time at which each of these nodes may be consolidated."""
+        return np.asarray(np.maximum(self._settled_ns(nodes), self._nominated_until_ns[nodes]))
+
+    def _block_by_label(self, eligible: Mask) -> None:
+        do_not_disrupt = self._state.node_label(DO_NOT_DISRUPT)
+        if do_not_disrupt is not None:
+            protected = np.flatnonzero(eligible & do_not_disrupt.equals("true"))
+            self._block(eligible, protected, f"node has {DO_NOT_DISRUPT}")
+
+    def _block_by_evictions(self, eligible: Mask, nodes: Ints, now_ns: int) -> None:
+        """Block those of these nodes that have a pod which cannot be evicted now."""
         self._block_by_pods(eligible, nodes[self._pods.node_costs().is_blocked[nodes]])
         if self._budgets.budgets:
             self._block_by_budgets(eligible, nodes, now_ns)
-        return self._as_candidates(nodes[eligible[nodes]] if self.blocked else nodes)
-
-    def _not_before_ns(self, nodes: Ints) -> Ints:
-        """Return the earliest time at which each of these nodes may be disrupted."""
-        last_event_ns = self._last_event_ns[nodes]
-        settled_ns = last_event_ns + np.minimum(self._consolidate_after_ns[self._pool[nodes]], NEVER - last_event_ns)
-        return np.asarray(np.maximum(settled_ns, self._nominated_until_ns[nodes]))
 
     def _block(self, eligible: Mask, nodes: Ints, reason: str) -> None:
         for node in nodes.tolist():
@@ -191,8 +226,7 @@ class CandidateFinder:
                 covered = covered[state.pod_ready_ns[rows[covered]] <= now_ns]
             if len(covered):
                 self._block(eligible, np.unique(nodes[covered]), f"pdb {budget.name} prevents pod evictions")
-                ready_ns = state.pod_ready_ns[self._budgets.members(number)]
-                self.next_change_ns = min(self.next_change_ns, int(ready_ns[ready_ns > now_ns].min(initial=NEVER)))
+                self._expect_change(state.pod_ready_ns[self._budgets.members(number)], now_ns)
         budget_counts = np.bincount(np.fromiter(chain.from_iterable(pods_by_budget.values()), dtype=np.int64))
         # The eviction API rejects a pod with several budgets, whatever they allow.
         for index in np.flatnonzero(budget_counts > 1).tolist():

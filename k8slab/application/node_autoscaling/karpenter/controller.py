@@ -13,7 +13,12 @@ from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder, Candidates
-from k8slab.application.node_autoscaling.karpenter.disruption import METHODS, DisruptionCommand, DisruptionPlanner
+from k8slab.application.node_autoscaling.karpenter.disruption import (
+    DRIFT,
+    METHODS,
+    DisruptionCommand,
+    DisruptionPlanner,
+)
 from k8slab.application.node_autoscaling.karpenter.launching import REGISTRATION_NS, Launcher
 from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
 from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
@@ -69,11 +74,21 @@ class KarpenterConfig:
 
 @dataclass(frozen=True, eq=False)
 class _PendingReplacement:
-    """A disruption command that waits for its replacement node."""
+    """A disruption command that waits for its replacement nodes."""
 
     number: int
     command: DisruptionCommand
-    launched: LaunchedPort
+    launched: tuple[LaunchedPort, ...]
+
+    @property
+    def has_joined(self) -> bool:
+        """Whether all replacements are in the cluster."""
+        return all(node.node_row >= 0 for node in self.launched)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether all replacements have joined, or one never will."""
+        return self.has_joined or any(node.node_row < 0 and node.ended_ns != NEVER for node in self.launched)
 
 
 @dataclass
@@ -100,8 +115,8 @@ class Karpenter:
     capacity      : int64[G, R]  what a node of each group counts against its pool's limits; by default its allocatable
 
     The controller runs on timers, when a pod becomes unschedulable, and when a replacement node joins. Upstream's
-    computation timeouts are not modeled, because computation takes no simulated time. Drift is not modeled, because
-    pools do not change during a run.
+    computation timeouts are not modeled, because computation takes no simulated time. Pools do not change during a
+    run, so only initial nodes can have drifted.
     """
 
     rank: int = Rank.AUTOSCALING
@@ -182,7 +197,7 @@ class Karpenter:
 
     def next_ns(self, now_ns: int) -> int | None:
         self._check_pending()
-        if self._has_new_pods or any(map(self._is_settled, self._loop.replacing)):
+        if self._has_new_pods or any(replacement.is_settled for replacement in self._loop.replacing):
             return now_ns
         closes_ns, terminates_ns = self._window.closes_ns, self._termination.next_ns()
         return min(
@@ -232,7 +247,7 @@ class Karpenter:
     def skip_scans(self, before_ns: int) -> None:
         """Update the batch window as if each pod that became unschedulable had triggered the controller."""
         opened_ns, last_ns = self._batches.times.tolist()
-        if last_ns > self._window.last_ns:
+        if opened_ns >= 0:
             self._window.trigger(opened_ns)
             self._window.trigger(last_ns)
         self._known_pending = self._unschedulable()
@@ -279,18 +294,13 @@ class Karpenter:
 
     # -- node replacement and termination ------------------------------------------------------
 
-    def _is_settled(self, replacement: _PendingReplacement) -> bool:
-        return replacement.launched.node_row >= 0 or replacement.launched.ended_ns != NEVER
-
     def _proceed(self, now_ns: int) -> None:
         for group in self._launcher.abandon_timed_out(now_ns).tolist():
             self._recorder.timed_out(group, now_ns)
-        settled = [replacement for replacement in self._loop.replacing if self._is_settled(replacement)]
-        self._loop.replacing = [
-            replacement for replacement in self._loop.replacing if not self._is_settled(replacement)
-        ]
+        settled = [replacement for replacement in self._loop.replacing if replacement.is_settled]
+        self._loop.replacing = [replacement for replacement in self._loop.replacing if not replacement.is_settled]
         for replacement in settled:
-            if replacement.launched.node_row >= 0:
+            if replacement.has_joined:
                 self._start_draining(replacement.command, now_ns)
             else:
                 self._roll_back(
@@ -323,6 +333,10 @@ class Karpenter:
             # As upstream: restart from the first method after executing a command, else try the next method.
             loop.method = 0 if validated is not None and self._execute(validated, now_ns) else loop.method + 1
         loop.command = self._next_command(now_ns)
+        # Upstream validates only consolidation, and scans again at once after a command.
+        while loop.command is not None and loop.command.method == DRIFT:
+            loop.method = 0 if self._execute(loop.command, now_ns) else loop.method + 1
+            loop.command = self._next_command(now_ns)
         wait_ns = self._config.poll_ns if loop.command is None else self._config.validation_ns
         loop.next_ns = now_ns + wait_ns
 
@@ -347,29 +361,45 @@ class Karpenter:
         return None
 
     def _execute(self, command: DisruptionCommand, now_ns: int) -> bool:
-        """Mark the nodes, and drain them once any replacement has joined. Return False if its launch fails."""
+        """Mark the nodes, and drain them once all replacements have joined. Return False if a launch fails."""
         self._loop.command_count += 1
         number = self._loop.command_count
-        if command.options is not None and self._simulator.is_over_limits(command.options):
+        if any(map(self._simulator.is_over_limits, command.replacements)):
             self._recorder.command(number, command, "failed", "the pool has more than its limits allow already", now_ns)
             return False
         for node in command.nodes.rows.tolist():
             self._termination.mark(node)
-        if command.options is None:
+        if command.replacements:
+            if not self._launch_replacements(number, command, now_ns):
+                return False
+        else:
             self._recorder.command(number, command, "delete", "", now_ns)
             self._start_draining(command, now_ns)
-            return True
-        option, launched, rejected = self._launcher.launch(command.options, now_ns)
-        self._recorder.rejected(rejected, now_ns)
-        if launched is None:
-            self._roll_back(number, command, "no replacement is available", now_ns)
-            return False
-        self._recorder.command(number, command, "replace", "", now_ns)
-        replaced = counted(len(command.nodes.rows), "node")
-        self._recorder.launched(option, int(command.nodes.pod_counts.sum()), f"replaces {replaced}", now_ns)
-        self._loop.replacing.append(_PendingReplacement(number, command, launched))
-        self._trigger(now_ns)
+        # Otherwise, the next command could remove a node that the pods of this one are about to take.
+        self._provisioner.nominate(command.destinations, now_ns)
         return True
+
+    def _launch_replacements(self, number: int, command: DisruptionCommand, now_ns: int) -> bool:
+        nodes: list[LaunchedPort] = []
+        options: list[int] = []
+        for allowed in command.replacements:
+            option, launched, rejected = self._launcher.launch(allowed, now_ns)
+            self._recorder.rejected(rejected, now_ns)
+            if launched is None:
+                break
+            nodes.append(launched)
+            options.append(option)
+        is_complete = len(nodes) == len(command.replacements)
+        if is_complete:
+            self._recorder.command(number, command, "replace", "", now_ns)
+            self._loop.replacing.append(_PendingReplacement(number, command, tuple(nodes)))
+            self._trigger(now_ns)
+        else:
+            self._roll_back(number, command, "no replacement is available", now_ns)
+        replaced = counted(len(command.nodes.rows), "node")
+        for option in options:
+            self._recorder.launched(option, int(command.nodes.pod_counts.sum()), f"replaces {replaced}", now_ns)
+        return is_complete
 
     def _expire(self, now_ns: int) -> None:
         """Drain expired nodes immediately, regardless of the node pools' disruption budgets."""

@@ -1,4 +1,4 @@
-"""Karpenter's disruption methods: emptiness, multi-node consolidation and single-node consolidation.
+"""Karpenter's disruption methods: emptiness, drift, multi-node consolidation and single-node consolidation.
 
 The methods are tried in this order, and produce one command at a time.
 """
@@ -6,7 +6,7 @@ The methods are tried in this order, and produce one command at a time.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
@@ -41,8 +41,13 @@ from k8slab.domain.node_autoscaling.karpenter.consolidation import (
 )
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import ConsolidationMove, approves, balanced_score
 
-EMPTINESS, MULTI, SINGLE = METHODS = ("emptiness", "multi-node consolidation", "single-node consolidation")
-METHOD_REASONS: Final = {EMPTINESS: "Empty", MULTI: "Underutilized", SINGLE: "Underutilized"}
+EMPTINESS, DRIFT, MULTI, SINGLE = METHODS = (
+    "emptiness",
+    "drift",
+    "multi-node consolidation",
+    "single-node consolidation",
+)
+METHOD_REASONS: Final = {EMPTINESS: "Empty", DRIFT: "Drifted", MULTI: "Underutilized", SINGLE: "Underutilized"}
 _KEEP_REASONS: Final = {
     NO_CAPACITY: "not all pods would find a node",
     MULTIPLE_CLAIMS: "can't be removed without launching more than one node",
@@ -50,22 +55,27 @@ _KEEP_REASONS: Final = {
     TOO_EXPENSIVE: "can't be replaced with a cheaper node",
 }
 _BUDGET_EXHAUSTED: Final = "the pool's disruption budget allows none now"
+_NEEDS_SETTLING: Final = "its pods would need a node whose consolidateAfter has not passed"
+_NO_REPLACEMENT: Final = "it has drifted, but a pod would find no node or would need one that is still booting"
+_AT_NODE_LIMIT: Final = "the pool's limit on nodes allows no replacement"
 
 
 @dataclass(frozen=True, eq=False)
 class DisruptionCommand:
-    """A disruption command: the nodes to delete, and their replacement.
+    """A disruption command: the nodes to delete, and their replacements.
 
-    savings : reduction of the hourly price if the cheapest option is launched
-    cost    : disruption cost
-    options : bool[G]  launch options of the replacement, or None if there is no replacement
+    savings      : reduction of the hourly price if the cheapest options are launched
+    cost         : disruption cost
+    replacements : the launch options of each replacement, bool[G]. Only drift has more than one.
+    destinations : int64[n]  the existing nodes that receive pods in the simulation
     """
 
     method: str
     nodes: Candidates
     savings: float
     cost: float
-    options: Mask | None = None
+    replacements: tuple[Mask, ...] = ()
+    destinations: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
 
     @property
     def reason(self) -> str:
@@ -102,6 +112,7 @@ class DisruptionPlanner:
         self._spot_to_spot = spot_to_spot
         self._reasons = reasons
         self._scan_ns = 0
+        self._settling: Ints = np.zeros(0, dtype=np.int64)
         self._cached_unplaced: tuple[Ints, Ints] | None = None
         self._reason_ids = np.array(
             [reasons.intern(_KEEP_REASONS.get(outcome, "")) for outcome in range(max(_KEEP_REASONS) + 1)]
@@ -111,10 +122,13 @@ class DisruptionPlanner:
         """Start a scan, and return the candidates by decreasing price / disruption cost."""
         candidates = self._find(now_ns)
         self._reasons.begin()
+        self._record_blocked()
+        return candidates.take(candidate_order(candidates.price, candidates.cost))
+
+    def _record_blocked(self) -> None:
         blocked = self._finder.blocked
         if blocked:
             self._reasons.record(np.array([*blocked]), np.array([*map(self._reasons.intern, blocked.values())]))
-        return candidates.take(candidate_order(candidates.price, candidates.cost))
 
     def _find(self, now_ns: int, among: Ints | None = None) -> Candidates:
         self._scan_ns, self._cached_unplaced = now_ns, None
@@ -122,6 +136,8 @@ class DisruptionPlanner:
 
     def propose(self, method: str, candidates: Candidates, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command that a method proposes for these candidates, or None."""
+        if method == DRIFT:
+            return self._drift(usable, now_ns)
         indices = candidates.empty.nonzero()[0] if method == EMPTINESS else self._finder.consolidatable(candidates)
         if not len(indices):
             return None
@@ -150,11 +166,11 @@ class DisruptionPlanner:
             return None
         if not within_budgets(nodes.pool, self._finder.allowed(command.reason, now_ns)).all():
             return None
-        inputs, node_index = self._build_input(nodes, usable)
+        inputs, node_index = self._consolidation_input(nodes, usable)
         result = self._simulator.simulate_removal(inputs, nodes.rows, np.arange(len(node_index)))
-        if result is None or len(result.claims) != (command.options is not None):
+        if result is None or len(result.claims) != len(command.replacements) or self._uses_settling_node(result):
             return None
-        if command.options is not None and (command.options & ~result.claims[0].options).any():
+        if command.replacements and (command.replacements[0] & ~result.claims[0].options).any():
             return None
         return replace(command, nodes=nodes)
 
@@ -171,6 +187,51 @@ class DisruptionPlanner:
             return None
         return DisruptionCommand(EMPTINESS, nodes, float(nodes.price.sum()), float(nodes.cost.sum()))
 
+    # -- drift ------------------------------------------------------------------------------------
+
+    def _drift(self, usable: Mask, now_ns: int) -> DisruptionCommand | None:
+        """Return the command that replaces the first drifted node whose pods fit elsewhere, whatever the price."""
+        if not self._offerings.drifted.any():
+            return None
+        candidates = self._finder.find_drifted(now_ns)
+        self._record_blocked()
+        if not len(candidates.rows):
+            return None
+        allowed = self._finder.allowed(METHOD_REASONS[DRIFT], now_ns)
+        # Empty nodes go first. Otherwise, they would receive pods that have to move again.
+        for index in np.argsort(~candidates.empty, kind="stable").tolist():
+            node = candidates.take(np.array([index]))
+            pool = int(node.pool[0])
+            if not allowed[pool]:
+                self._record_reason(node, _BUDGET_EXHAUSTED)
+                continue
+            is_static = self._pools[pool].replicas is not None
+            command = self._replace_static(node, pool) if is_static else self._replace_for_pods(node, usable)
+            if command is not None:
+                return command
+        return None
+
+    def _replace_for_pods(self, node: Candidates, usable: Mask) -> DisruptionCommand | None:
+        inputs, node_index = self._build_input(node, usable)
+        pods = np.arange(len(node_index))
+        result = self._simulator.simulate_removal(inputs, node.rows, pods, max_claims=max(len(pods), 1))
+        if result is None:
+            self._record_reason(node, _NO_REPLACEMENT)
+            return None
+        command = self._drift_command(node, tuple(claim.options for claim in result.claims))
+        return replace(command, destinations=result.destinations)
+
+    def _replace_static(self, node: Candidates, pool: int) -> DisruptionCommand | None:
+        """Return the command for a node of a static pool, which gets one replacement whatever its pods are."""
+        if not self._simulator.has_room_for_node(pool):
+            self._record_reason(node, _AT_NODE_LIMIT)
+            return None
+        return self._drift_command(node, ((self._offerings.pool == pool) & ~self._offerings.drifted,))
+
+    def _drift_command(self, node: Candidates, replacements: tuple[Mask, ...]) -> DisruptionCommand:
+        price = sum(float(self._offerings.price[options].min()) for options in replacements)
+        return DisruptionCommand(DRIFT, node, float(node.price[0]) - price, float(node.cost[0]), replacements)
+
     # -- consolidation ----------------------------------------------------------------------------
 
     def _build_input(self, candidates: Candidates, usable: Mask) -> tuple[SimulationInput, Ints]:
@@ -185,11 +246,23 @@ class DisruptionPlanner:
         inputs = self._simulator.build_input(np.concatenate([pending, draining, moving]), role, usable)
         return inputs, np.concatenate([np.full(counts[0] + counts[1], -1), node_index])
 
+    def _consolidation_input(self, candidates: Candidates, usable: Mask) -> tuple[SimulationInput, Ints]:
+        """Build the input as `_build_input` does. As upstream, `consolidate_after` also applies to destinations."""
+        inputs, node_index = self._build_input(candidates, usable)
+        self._settling = self._finder.settling(self._scan_ns)
+        if len(self._settling):
+            inputs = self._simulator.without_destinations(inputs, self._settling)
+        return inputs, node_index
+
+    def _uses_settling_node(self, result: SimulationResult) -> bool:
+        """Return whether a candidate's pod took a node that was open only for pending and draining pods."""
+        return bool(len(self._settling) and np.isin(result.node[result.role == MOVING], self._settling).any())
+
     def _multi_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
         candidates = candidates.take(slice(MAX_CONSOLIDATION_NODES))
         if len(candidates.rows) < 2:
             return None
-        inputs, node_index = self._build_input(candidates, usable)
+        inputs, node_index = self._consolidation_input(candidates, usable)
 
         def attempt(length: int) -> DisruptionCommand | None:
             result = self._simulator.simulate_removal(
@@ -200,7 +273,7 @@ class DisruptionPlanner:
         return largest_prefix(len(candidates.rows), attempt)
 
     def _single_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
-        inputs, node_index = self._build_input(candidates, usable)
+        inputs, node_index = self._consolidation_input(candidates, usable)
         search = SingleNodeSearch.create(
             inputs,
             candidates.rows,
@@ -231,7 +304,11 @@ class DisruptionPlanner:
 
     def _command(self, method: str, nodes: Candidates, result: SimulationResult) -> DisruptionCommand | None:
         """Return the command for a successful simulation, if it saves money and the pools' policies accept it."""
-        options, price, cost = None, 0.0, float(nodes.cost.sum())
+        if self._uses_settling_node(result):
+            self._record_reason(nodes, _NEEDS_SETTLING)
+            return None
+        replacements: tuple[Mask, ...] = ()
+        price = 0.0
         if result.claims:
             groups = self._provider.group_of()[nodes.rows]
             offerings, claimed = self._offerings, result.claims[0].options
@@ -245,10 +322,12 @@ class DisruptionPlanner:
             if not options.any():
                 self._record_reason(nodes, reason or _KEEP_REASONS[TOO_EXPENSIVE])
                 return None
+            replacements = (options,)
             price = float(offerings.price[options].min())
         if not self._is_balanced(nodes, price):
             return None
-        return DisruptionCommand(method, nodes, float(nodes.price.sum()) - price, cost, options)
+        savings = float(nodes.price.sum()) - price
+        return DisruptionCommand(method, nodes, savings, float(nodes.cost.sum()), replacements, result.destinations)
 
     def _is_balanced(self, nodes: Candidates, price: float) -> bool:
         """Return whether each pool with the Balanced policy accepts its share of the move."""

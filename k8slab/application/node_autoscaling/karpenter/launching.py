@@ -37,7 +37,7 @@ class Launcher:
         self._offerings = offerings
         self.static = static
         self._registration_ns = registration_ns
-        self._unavailable_until_ns = np.zeros(len(offerings.pool), dtype=np.int64)
+        self._unavailable_until_ns = np.where(offerings.drifted, NEVER, 0).astype(np.int64)
         limits = [NEVER] * len(offerings.kinds)
         for kind, group in zip(offerings.kind.tolist(), provider.groups, strict=True):
             limits[kind] = NEVER if group.limit is None else group.limit

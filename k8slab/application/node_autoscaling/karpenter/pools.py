@@ -21,6 +21,8 @@ UNDERUTILIZED: Final = "WhenEmptyOrUnderutilized"
 BALANCED: Final = "Balanced"
 CONSOLIDATION_POLICIES: Final = (WHEN_EMPTY, UNDERUTILIZED, BALANCED)
 CAPACITY_TYPE: Final = "karpenter.sh/capacity-type"
+# Marks the groups of existing nodes that no longer meet their pool. No node is launched in them.
+DRIFTED_LABEL: Final = "k8slab.io/drifted"
 # The key of a pool's limits that counts nodes instead of a resource.
 NODE_LIMIT: Final = "nodes"
 # An unreachable limit, small enough that adding real amounts to it does not overflow int64.
@@ -57,6 +59,7 @@ class Offerings:
     available : int64[G, R]  free capacity of an empty node
     capacity  : int64[G, R]  amount that counts against the pool's limits
     price     : float64[G]   per hour
+    drifted   : bool[G]      the groups of drifted nodes, which only give these nodes a pool and a price
     """
 
     pool: Ints
@@ -66,6 +69,7 @@ class Offerings:
     capacity: Ints
     price: npt.NDArray[np.float64]
     kinds: tuple[str, ...]
+    drifted: npt.NDArray[np.bool_]
 
     @classmethod
     def from_provider(
@@ -82,6 +86,7 @@ class Offerings:
             np.stack([group.template.allocatable for group in groups]) if capacity is None else capacity,
             np.array([group.price_per_hour for group in groups], dtype=np.float64),
             kinds,
+            np.array([DRIFTED_LABEL in group.template.labels for group in groups], dtype=np.bool_),
         )
 
     def format_types(self, options: npt.NDArray[np.bool_]) -> str:

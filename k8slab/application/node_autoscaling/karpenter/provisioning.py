@@ -60,7 +60,11 @@ class Provisioner:
             self._last_key = key
             self._plan(pending, draining, usable, now_ns)
         # In the best case, the nomination lasts until the nodes launched for the last batch are ready.
-        self._finder.nominate(self._nominated_nodes, now_ns + max(2 * self._batch_max_ns, 10 * 10**9))
+        self.nominate(self._nominated_nodes, now_ns)
+
+    def nominate(self, nodes: Ints, now_ns: int) -> None:
+        """Protect nodes from disruption, because pods are planned for them."""
+        self._finder.nominate(nodes, now_ns + max(2 * self._batch_max_ns, 10 * 10**9))
 
     def add_static_nodes(self, pool: int, count: int, now_ns: int) -> None:
         """Launch nodes of a static pool, each as its cheapest available type."""
@@ -75,7 +79,7 @@ class Provisioner:
         role = np.repeat(np.array([PENDING, DRAINING], dtype=np.int8), (len(pending), len(draining)))
         inputs = self._simulator.build_input(np.concatenate([pending, draining]), role, usable)
         result = self._simulator.place(inputs)
-        self._nominated_nodes = np.unique(result.node[result.node >= 0])
+        self._nominated_nodes = result.destinations
         for claim in result.claims:
             option, launched, rejected = self._launcher.launch(claim.options, now_ns)
             self._recorder.rejected(rejected, now_ns)
@@ -98,7 +102,7 @@ class Provisioner:
         request, available = self._simulator.request[pod_class], self._offerings.available
         matches = self._simulator.on_option(pod_class)
         counts: Counter[str] = Counter()
-        for option in range(len(usable)):
+        for option in np.flatnonzero(~self._offerings.drifted).tolist():
             short = np.flatnonzero((request > 0) & (request > available[option]))
             if not matches[option]:
                 counts[_NO_MATCH] += 1

@@ -78,7 +78,7 @@ class DecisionRecorder:
 
     def command(self, number: int, command: DisruptionCommand, decision: str, detail: str, now_ns: int) -> None:
         """Record that a command was executed, failed or became invalid."""
-        types = "" if command.options is None else self._offerings.format_types(command.options)
+        types = "; ".join(map(self._offerings.format_types, command.replacements))
         nodes = command.nodes
         self._emit_disruption(
             number, command.method, command.reason, decision, nodes, command.savings, types, detail, now_ns

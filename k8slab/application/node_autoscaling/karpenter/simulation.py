@@ -25,7 +25,7 @@ from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes, ClaimPods, LaunchOptions
 from k8slab.policies.policy import Policy
 
@@ -68,6 +68,11 @@ class SimulationResult:
     role: Roles
     node: Ints
     claims: tuple[NodeClaim, ...]
+
+    @property
+    def destinations(self) -> Ints:
+        """The existing nodes that receive a pod."""
+        return np.unique(self.node[self.node >= 0])
 
 
 @dataclass(frozen=True, eq=False)
@@ -224,6 +229,11 @@ class SchedulingSimulator:
         """Return whether the pool of these options already exceeds its limits."""
         return self._is_limited and bool((self._remaining()[self._offerings.pool[np.argmax(options)]] < 0).any())
 
+    def has_room_for_node(self, pool: int) -> bool:
+        """Return whether a static pool is below its limit on nodes. Nodes that are being deleted count."""
+        nodes = int(self._node_index.sizes()[self._offerings.pool == pool].sum())
+        return bool(nodes < self._limits[pool, self._state.schema.index(PODS)])
+
     def _release_limits(self, inputs: SimulationInput, closed: Sequence[int]) -> SimulationInput:
         """Return a copy of the input in which these nodes do not count against their pools' limits."""
         if not self._is_limited or not len(closed):
@@ -242,12 +252,25 @@ class SchedulingSimulator:
         assert result is not None
         return result
 
-    def simulate_removal(self, inputs: SimulationInput, nodes: Ints, pods: Ints) -> SimulationResult | None:
-        """Simulate removing `nodes`, with at most one replacement. Return None if the pods do not fit.
+    def simulate_removal(
+        self, inputs: SimulationInput, nodes: Ints, pods: Ints, max_claims: int = 1
+    ) -> SimulationResult | None:
+        """Simulate removing `nodes`, with at most `max_claims` replacements. Return None if the pods do not fit.
 
         pods : int64[n]  indices into the input's pods: the pods of `nodes`, and those that every simulation includes
         """
-        return self._run(inputs, pods, inputs.position[nodes].tolist(), strict=True, max_claims=1)
+        return self._run(inputs, pods, inputs.position[nodes].tolist(), strict=True, max_claims=max_claims)
+
+    def without_destinations(self, inputs: SimulationInput, nodes: Ints) -> SimulationInput:
+        """Return a copy of the input in which these nodes are closed, except those that unplaced pods need."""
+        (unplaced,) = (inputs.pods.role != MOVING).nonzero()
+        if len(unplaced):
+            result = self._run(inputs, unplaced, (), strict=False, max_claims=len(unplaced))
+            assert result is not None
+            nodes = np.setdiff1d(nodes, result.destinations)
+        is_open = inputs.nodes.is_open.copy()
+        is_open[inputs.position[nodes]] = False
+        return replace(inputs, nodes=inputs.nodes._replace(is_open=is_open))
 
     def _run(
         self, inputs: SimulationInput, pods: Ints, closed: Sequence[int], *, strict: bool, max_claims: int
@@ -281,7 +304,7 @@ class SchedulingSimulator:
         self, inputs: SimulationInput, queue: Ints, closed: Sequence[int], *, strict: bool, max_claims: int
     ) -> tuple[int, Ints, Mask]:
         # The candidate that a single-node search finds is simulated again for its command.
-        key = (queue.tobytes(), tuple(closed), strict, max_claims)
+        key = (queue.tobytes(), tuple(closed), strict, max_claims, inputs.nodes.is_open.tobytes())
         if self._last_run is None or self._last_run[0] is not inputs.pods or self._last_run[1] != key:
             result = self._relational.run(inputs, queue, self._marked(), closed, strict=strict, max_claims=max_claims)
             self._last_run = inputs.pods, key, result
