@@ -97,7 +97,8 @@ class ActiveJob(QueuedJob):
     @property
     def max_size(self) -> int:
         """The most pods with which the job can run."""
-        state, pods = self._inputs.state, self._table.pods_of(self._jobs)
+        state = self._inputs.state
+        pods = self._table.pods_of(self._jobs)
         return int(np.count_nonzero(state.pod_alive[pods] & (state.pod_phase[pods] < _SUCCEEDED)))
 
     @property
@@ -154,7 +155,8 @@ class ActiveJob(QueuedJob):
         -------
         float64[size]
         """
-        state, index = self._inputs.state, self._inputs.state.schema.index(resource)
+        state = self._inputs.state
+        index = self._inputs.state.schema.index(resource)
         return self._load(index, state.requested[index, self.node_rows], lambda pods: state.pod_request[pods, index])
 
     def usage_load(self) -> Floats:
@@ -164,7 +166,9 @@ class ActiveJob(QueuedJob):
         -------
         float64[size]
         """
-        state, nodes, usage = self._inputs.state, self.node_rows, self._inputs.cpu_usage
+        state = self._inputs.state
+        nodes = self.node_rows
+        usage = self._inputs.cpu_usage
         pods = state.pods_on(np.unique(nodes))
         used = np.bincount(state.pod_node[pods], usage(pods), state.node_count)
         return self._load(state.schema.index(CPU), used[nodes], usage)
@@ -172,7 +176,9 @@ class ActiveJob(QueuedJob):
     def _load(self, resource: int, used: Floats | Ints, amounts: Callable[[Ints], Ints]) -> Floats:
         """Add the amounts of a trial's unbound pods to those used on each pod's node, and divide by its capacity."""
         self._inputs.read_neighbors = True
-        state, pods, nodes = self._inputs.state, self.pod_rows, self.node_rows
+        state = self._inputs.state
+        pods = self.pod_rows
+        nodes = self.node_rows
         if self._trial:
             used = used + np.bincount(nodes, amounts(pods) * (state.pod_node[pods] < 0))[nodes]
         return np.asarray(used / np.maximum(state.allocatable[resource, nodes], 1))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
@@ -23,6 +23,16 @@ from k8slab.policies.plugins.gpu_fit import model_codes
 
 if TYPE_CHECKING:
     from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds, RunningPods
+
+
+class _Shape(NamedTuple):
+    """All that the capacity test reads of a waiting job. The first two fields are arrays with one row per pod."""
+
+    requests: bytes
+    node_classes: bytes
+    needed: int
+    peer_node: int
+    topology: int
 
 
 class CapacityModel:
@@ -50,7 +60,7 @@ class CapacityModel:
         self._device_capacity = np.zeros((0, 0), dtype=np.int64)
         self._drained: FreeCapacity | None = None
         self._fits_drained: dict[int, bool] = {}
-        self._shapes: dict[tuple[bytes | int, ...], int] = {}
+        self._shapes: dict[_Shape, int] = {}
         self._shape_of: dict[int, tuple[WaitingJob, int]] = {}
         self.changed_jobs: set[int] = set()
         is_custom = policy.sampling or len(policy.profiles) > 1 or node_plugins_of(policy) or unsupported_field(policy)
@@ -65,7 +75,8 @@ class CapacityModel:
     def _read_pods(self, rows: Ints) -> None:
         if not len(rows):
             return
-        state, pods = self._state, self._state.pod_columns(rows)
+        state = self._state
+        pods = state.pod_columns(rows)
         self._node_class = with_room(self._node_class, state.pod_count)
         self._gpu_request = with_room(self._gpu_request, state.pod_count)
         keys = np.column_stack([pods.tolerations.codes, pods.specs.codes, model_codes(pods)]).astype(np.int64)
@@ -85,46 +96,60 @@ class CapacityModel:
 
     def nodes_changed(self) -> None:
         """Discard everything that depends on the nodes' attributes."""
-        self._needs, self._domains = None, {}
+        self._needs = None
+        self._domains = {}
         self.other_pods_changed()
 
     def other_pods_changed(self) -> None:
         """Discard everything that depends on the pods that belong to no job."""
-        self._drained, self._fits_drained = None, {}
+        self._drained = None
+        self._fits_drained = {}
 
     def shape(self, job: int) -> int:
         """Return a number that is equal for waiting jobs that no capacity test can tell apart."""
-        waiting, known = self._tracker.waiting[job], self._shape_of.get(job)
-        if known is None or known[0] is not waiting:
-            pods = self._state.pod_request[waiting.pods].tobytes(), self._node_class[waiting.pods].tobytes()
-            key = *pods, waiting.needed, waiting.peer_node, self._table.topology.item(job)
-            known = self._shape_of[job] = waiting, self._shapes.setdefault(key, len(self._shapes))
-        return known[1]
+        waiting = self._tracker.waiting[job]
+        last_waiting, number = self._shape_of.get(job, (None, -1))
+        # The tracker replaces a job's entry whenever its pods change.
+        if last_waiting is not waiting:
+            shape = _Shape(
+                requests=self._state.pod_request[waiting.pods].tobytes(),
+                node_classes=self._node_class[waiting.pods].tobytes(),
+                needed=waiting.needed,
+                peer_node=waiting.peer_node,
+                topology=self._table.topology.item(job),
+            )
+            number = self._shapes.setdefault(shape, len(self._shapes))
+            self._shape_of[job] = (waiting, number)
+        return number
 
     @property
     def needs(self) -> PodNeeds:
         """The requests and the allowed nodes of every pod."""
         if self._needs is None:
-            state, nodes = self._state, self._state.node_columns()
-            snapshot = self._policy.snapshot(nodes, state.pod_columns(np.array(self._samples, dtype=np.int64)))
-            allowed = np.zeros((len(self._samples), len(nodes)), dtype=np.bool_)
-            for pod in range(len(allowed)):
-                allowed[pod] = allowed_nodes(self._policy, snapshot, pod) & nodes.alive
-            self._device_capacity, size = np.zeros((len(nodes), 0), dtype=np.int64), np.full(len(nodes), -1)
-            if self._has_devices and nodes.devices is not None and nodes.devices.used.shape[1]:
-                free, size = free_devices(nodes)
-                self._device_capacity = free + nodes.devices.used
-            trial_units = np.zeros((self._largest_job, self._device_capacity.shape[1]), dtype=np.int64)
-            self._needs = kernels.capacity.PodNeeds(
-                state.pod_request,
-                self._gpu_request,
-                self._node_class,
-                allowed,
-                size,
-                np.zeros(self._largest_job, dtype=np.int64),
-                trial_units,
-            )
+            self._needs = self._new_needs()
         return self._needs
+
+    def _new_needs(self) -> PodNeeds:
+        state = self._state
+        nodes = state.node_columns()
+        snapshot = self._policy.snapshot(nodes, state.pod_columns(np.array(self._samples, dtype=np.int64)))
+        allowed = np.zeros((len(self._samples), len(nodes)), dtype=np.bool_)
+        for pod in range(len(allowed)):
+            allowed[pod] = allowed_nodes(self._policy, snapshot, pod) & nodes.alive
+        self._device_capacity = np.zeros((len(nodes), 0), dtype=np.int64)
+        gpu_size = np.full(len(nodes), -1)
+        if self._has_devices and nodes.devices is not None and nodes.devices.used.shape[1]:
+            free, gpu_size = free_devices(nodes)
+            self._device_capacity = free + nodes.devices.used
+        return kernels.capacity.PodNeeds(
+            request=state.pod_request,
+            gpu_request=self._gpu_request,
+            node_class=self._node_class,
+            allowed=allowed,
+            gpu_size=gpu_size,
+            trial_node=np.zeros(self._largest_job, dtype=np.int64),
+            trial_units=np.zeros((self._largest_job, self._device_capacity.shape[1]), dtype=np.int64),
+        )
 
     @property
     def device_count(self) -> int:
@@ -136,13 +161,23 @@ class CapacityModel:
         state: Any = self._state  # the released port has no devices
         gpus = self._device_capacity - state.node_devices.used if self.device_count else self._device_capacity
         resources = np.ascontiguousarray(((state.allocatable - state.requested) * state.node_alive).T)
-        return kernels.capacity.FreeCapacity(resources, gpus, np.maximum(resources, 0).sum(axis=0))
+        return kernels.capacity.FreeCapacity(resources=resources, gpus=gpus, total=np.maximum(resources, 0).sum(axis=0))
 
     def drained(self) -> FreeCapacity:
         """Return the free capacity if no job ran."""
-        free, pods = self.free(), np.fromiter(self._tracker.running, dtype=np.int64)
-        kernels.capacity.add_pods(free, self.needs, pods, *self.held(pods), 1)
+        free = self.free()
+        self.release(free, np.fromiter(self._tracker.running, dtype=np.int64))
         return free
+
+    def release(self, free: FreeCapacity, pods: Ints) -> None:
+        """Add what bound pods hold to a copy of the free capacity."""
+        nodes, units = self.held(pods)
+        kernels.capacity.add_pods(free, self.needs, pods, nodes, units, 1)
+
+    def charge(self, free: FreeCapacity, pods: Ints) -> None:
+        """Undo `release`."""
+        nodes, units = self.held(pods)
+        kernels.capacity.add_pods(free, self.needs, pods, nodes, units, -1)
 
     def fits_drained(self, job: int) -> bool:
         """Return whether a waiting job would fit if no job ran."""
@@ -157,7 +192,8 @@ class CapacityModel:
         running = self._tracker.running
         order = np.argsort(end_ns)
         pods = np.fromiter(running, dtype=np.int64, count=len(running))
-        return kernels.capacity.RunningPods(end_ns[order], order, pods, *self.held(pods))
+        nodes, units = self.held(pods)
+        return kernels.capacity.RunningPods(end_ns=end_ns[order], row=order, pod=pods, node=nodes, units=units)
 
     def held(self, pods: Ints) -> tuple[Ints, Ints]:
         """Return the node, int64[n], and the device units, int64[n, D], of bound pods."""
@@ -192,11 +228,14 @@ class CapacityModel:
 
     def fitting_domains(self, free: FreeCapacity, job: int, waiting: WaitingJob) -> list[int]:
         """Return the positions in `domains` of all domains in which first fit places enough of a job's pods."""
-        domains, found = self.domains(job, waiting), [-1]
-        search = kernels.capacity.first_domain
-        while (domain := search(free, self.needs, waiting.pods, waiting.needed, domains, found[-1] + 1)) >= 0:
+        domains = self.domains(job, waiting)
+        found: list[int] = []
+        while True:
+            start = found[-1] + 1 if found else 0
+            domain = kernels.capacity.first_domain(free, self.needs, waiting.pods, waiting.needed, domains, start)
+            if domain < 0:
+                return found
             found.append(domain)
-        return found[1:]
 
     def fits_on(self, free: FreeCapacity, waiting: WaitingJob, nodes: Mask) -> bool:
         """Return whether first fit places enough of a job's pods on some nodes, bool[N]."""
@@ -204,11 +243,12 @@ class CapacityModel:
 
     def spare_nodes(self, free: FreeCapacity, future: FreeCapacity, head: int, pod: int) -> Mask | None:
         """Return bool[N]: the nodes that fit a pod now and beside the head later; None if all that fit now do."""
-        waiting, search = self._tracker.waiting[head], kernels.capacity
-        domains, found = self.domains(head, waiting), np.zeros(len(free.resources), dtype=np.int64)
-        domain = max(search.first_domain(future, self.needs, waiting.pods, waiting.needed, domains, 0), 0)
+        waiting = self._tracker.waiting[head]
+        domains = self.domains(head, waiting)
+        domain = max(kernels.capacity.first_domain(future, self.needs, waiting.pods, waiting.needed, domains, 0), 0)
         nodes = domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]
-        count, is_restricted = search.spare_nodes(
+        found = np.zeros(len(free.resources), dtype=np.int64)
+        count, is_restricted = kernels.capacity.spare_nodes(
             free, future, self.needs, waiting.pods, waiting.needed, nodes, pod, found
         )
         return np.isin(np.arange(len(found)), found[:count]) if is_restricted else None
@@ -226,7 +266,8 @@ class CapacityModel:
         """
         if len(members) == len(first):
             return np.zeros(len(members), dtype=np.bool_)
-        requests, classes = self._state.pod_request[members], self._node_class[members]
+        requests = self._state.pod_request[members]
+        classes = self._node_class[members]
         step = requests[1:] - requests[:-1]
         is_last = np.zeros(len(members), dtype=np.bool_)
         is_last[first - 1] = True

@@ -50,14 +50,16 @@ class TiresiasOrder:
         moves = job.running & (job.attained_s * _width(job) >= self.threshold(job))
         # Within a queue, running jobs come first, then waiting jobs, and last those that have just moved there.
         group = np.where(moves, 2, np.where(job.running, 0, 1))
-        return job.last_key + np.where(moves, 1, 0), group, np.where(moves, 0, job.position)
+        queue = job.last_key + np.where(moves, 1, 0)
+        return queue, group, np.where(moves, 0, job.position)
 
 
 class TiresiasTimer(TiresiasOrder):
     """Return the time until a running job is checked against its threshold."""
 
     def __call__(self, job: QueuedJob) -> Any:
-        limit, width = self.threshold(job), _width(job)
+        limit = self.threshold(job)
+        width = _width(job)
         # The first formula is the simulator's. With several GPUs, it can come after the threshold is reached.
         delay_s = np.where(width >= 1, np.floor((limit - job.attained_s) / width), limit / width - job.attained_s)
         return np.where(job.running, np.maximum(delay_s, 1), np.inf)

@@ -21,7 +21,8 @@ from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import InputError
 from k8slab.units import duration_ns
 
-_PENDING, _SUCCEEDED = POD_PHASES.index(PodPhase.PENDING), POD_PHASES.index(PodPhase.SUCCEEDED)
+_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
+_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 _POD_EVENTS: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED", "RESTARTED", "LEAVING", "POD_UPDATED")
 _JOB_COLUMNS: Final = (
     "done_ns", "attained_ns", "attained_gpu_s", "since_ns", "resume_ns", "cost_ns", "speed", "gpus", "overhead_ns",
@@ -64,7 +65,7 @@ class Checkpoints:
     on_preemption: bool = False
 
     def __post_init__(self) -> None:
-        _ = self.interval_ns, self.costs_ns
+        _ = self.interval_ns, self.costs_ns  # parsing the durations validates them
         if not isinstance(self.on_preemption, bool):
             raise InputError(f"on_preemption is {self.on_preemption!r}; expected True or False")
 
@@ -132,6 +133,9 @@ class JobProgress:
     position, last_key : see `QueuedJob`
     running     : job -> its bound pods, int64[n]
     top_speed   : the highest speed of any job so far, and at least 1
+
+    Each pod has the work that it has done, the part of it that a checkpoint has saved, and the time at which it will
+    end. A job that is interrupted goes back to its saved work, and the difference counts as lost (`_interrupt`).
     """
 
     name = "job-progress"
@@ -142,9 +146,12 @@ class JobProgress:
     def __init__(
         self, state: ClusterStatePort, table: JobTable, kubelets: KubeletsPort, checkpoints: Checkpoints
     ) -> None:
-        self._state, self._table, self._kubelets = state, table, kubelets
+        self._state = state
+        self._table = table
+        self._kubelets = kubelets
         self.checkpoints = checkpoints
-        self._interval_ns, self._costs_ns = checkpoints.interval_ns, checkpoints.costs_ns
+        self._interval_ns = checkpoints.interval_ns
+        self._start_cost_ns, self._restart_cost_ns = checkpoints.costs_ns
         self._milli_gpus = milli_units(table.resources)
         ints: Ints = np.zeros(0, dtype=np.int64)
         floats: Floats = np.zeros(0)
@@ -153,10 +160,13 @@ class JobProgress:
         self.attained_gpu_s = self.speed = self.gpus = self.last_key = floats
         self.position = self._pod_done = self._pod_saved = self._pod_end = ints
         self.running: dict[int, Ints] = {}
+        # A heap of (end, job). An entry is stale if the job's first pod to end no longer ends then.
         self._timers: list[tuple[int, int]] = []
+        # When each job last lost a node, so that the pods of a gang count as one requeue.
         self._requeued_ns: dict[int, int] = {}
         # The saved work of each workload's lost pods, from which their replacements continue.
         self._orphaned: dict[int, list[int]] = {}
+        # The jobs whose bound pods the next `sync` must read, as an ordered set.
         self._changed = dict.fromkeys(table.jobs_of(np.flatnonzero(state.pod_node >= 0)).tolist())
         self._changed.pop(-1, None)
         self._seen = state.version
@@ -178,7 +188,8 @@ class JobProgress:
     def overhead_until(self, job: int, now_ns: int) -> int:
         """Return the start or restart cost that a running job has paid since `since_ns`."""
         resume_ns = self.resume_ns.item(job)
-        return max(min(now_ns, resume_ns) - max(self.since_ns.item(job), resume_ns - self.cost_ns.item(job)), 0)
+        paid_from_ns = max(self.since_ns.item(job), resume_ns - self.cost_ns.item(job))
+        return max(min(now_ns, resume_ns) - paid_from_ns, 0)
 
     def end_ns(self, pod_rows: Ints) -> Ints:
         """Return int64[n]: when the pods finish at their current speed; NEVER for those that do not advance."""
@@ -191,17 +202,21 @@ class JobProgress:
         A bound pod keeps its current speed. A pending one pays its start or restart cost, and then runs at `speed`.
         """
         self.grow()
-        state, jobs, done_ns = self._state, self._table.jobs_of(pod_rows), self._pod_done[pod_rows]
+        state = self._state
+        jobs = self._table.jobs_of(pod_rows)
+        done_ns = self._pod_done[pod_rows]
         is_bound = is_known = state.pod_node[pod_rows] >= 0
         if is_bound.any():
             is_known = is_bound & np.isin(pod_rows, np.concatenate([pod_rows[:0], *self.running.values()]))
         speeds = np.where(is_known, self.speed[jobs], speed)
         for job in set(jobs[is_bound & ~is_known].tolist()):  # bound since the last `sync`
             speeds[is_bound & (jobs == job)] = self.speed_with(job, jobs[:0], jobs[:0], now_ns)
+        # A replacement pod will continue from the saved work of a lost one.
         for owner, saved in self._orphaned.items():
             if saved:
                 done_ns[~is_known & (done_ns == 0) & (state.pod_owner[pod_rows] == owner)] = saved[0]
-        cost_ns = np.where((self.attained_ns[jobs] > 0) | (done_ns > 0), *self._costs_ns[::-1])
+        has_run = (self.attained_ns[jobs] > 0) | (done_ns > 0)
+        cost_ns = np.where(has_run, self._restart_cost_ns, self._start_cost_ns)
         advances = is_known & (self.resume_ns[jobs] < NEVER)
         begin_ns = np.where(advances, np.maximum(self.since_ns[jobs], self.resume_ns[jobs]) - now_ns, cost_ns)
         left_ns = np.where(work_ns < NEVER, work_ns - done_ns, np.inf)
@@ -213,10 +228,16 @@ class JobProgress:
         """Return the speed that a job would have with its bound pods, and these further pods on these nodes."""
         bound = self._table.pods_of(job)
         bound = bound[self._state.pod_node[bound] >= 0]
-        pods, nodes = np.concatenate([bound, pod_rows]), np.concatenate([self._state.pod_node[bound], node_rows])
+        pods = np.concatenate([bound, pod_rows])
         if self.speeds is None:
-            return len(pods) / (self._table.nominal.item(job) or len(pods))
+            return self._default_speed(job, len(pods))
+        nodes = np.concatenate([self._state.pod_node[bound], node_rows])
         return self.speeds.speed_on(job, pods, nodes, now_ns)
+
+    def _default_speed(self, job: int, size: int) -> float:
+        """Return the speed without a speed model: 1, or for an elastic job, in proportion to its size."""
+        nominal: int = self._table.nominal.item(job)
+        return size / nominal if nominal else 1.0
 
     def saved_ns(self, pod_rows: Ints) -> float:
         """Return the total work that these pods would keep after a fault."""
@@ -235,9 +256,11 @@ class JobProgress:
         """Record that the queue has unbound all pods of a job. Call it before the next `sync`."""
         self._interrupt(job, now_ns, saves=self.checkpoints.saves_on(reason))
         self._forget(job)
-        self.resizes[job] += reason == "resize"
-        self.preemptions[job] += reason != "resize"
-        self.requeues[job] += reason != "resize"
+        if reason == "resize":
+            self.resizes[job] += 1
+        else:
+            self.preemptions[job] += 1
+            self.requeues[job] += 1
 
     def skip_journal(self) -> None:
         """Ignore the changes since the last `sync`, because the caller has undone them."""
@@ -245,17 +268,20 @@ class JobProgress:
 
     def sync(self, now_ns: int) -> None:
         """Apply the changes since the last call, all of which happened at this time."""
-        changes, self._seen = self._state.changes(self._seen), self._state.version
+        changes = self._state.changes(self._seen)
+        self._seen = self._state.version
         self.grow()
         nodes: set[int] = set()
         for change in changes:
             if change.event_type in _POD_EVENTS:
                 nodes.update(change.node_rows.tolist(), self._state.pod_node[change.pod_rows].tolist())
                 self._apply(change, now_ns)
-        changed, self._changed = self._changed, {}
+        changed = self._changed
+        self._changed = {}
         for job in changed:
             self._read_pods(job, now_ns)
-        for job in {*changed, *(self.speeds.affected(nodes) if self.speeds and nodes else ())} & self.running.keys():
+        neighbors = self.speeds.affected(nodes) if self.speeds and nodes else []
+        for job in {*changed, *neighbors} & self.running.keys():
             self.update_speed(job, now_ns)
 
     def update_timed_speeds(self, now_ns: int) -> None:
@@ -269,35 +295,42 @@ class JobProgress:
     def update_speed(self, job: int, now_ns: int) -> None:
         """Evaluate the speed of a running job, and set the times at which its pods finish."""
         self.settle(job, now_ns)
-        pods, nominal = self.running[job], self._table.nominal.item(job)
-        speed = len(pods) / (nominal or len(pods)) if self.speeds is None else self.speeds.speed(job, now_ns)
-        self.speed[job], begin_ns = speed, max(now_ns, self.resume_ns.item(job))
+        pods = self.running[job]
+        speed = self._default_speed(job, len(pods)) if self.speeds is None else self.speeds.speed(job, now_ns)
+        self.speed[job] = speed
         self.top_speed = max(self.top_speed, speed)
+        begin_ns = max(now_ns, self.resume_ns.item(job))
         work = zip(self._kubelets.lifetime(pods).tolist(), self._pod_done[pods].tolist(), strict=True)
         ends = [min(begin_ns + _time_for(total, done, speed), NEVER) for total, done in work]
-        if min(ends) < NEVER and min(ends) != self._pod_end[pods].min():
-            heapq.heappush(self._timers, (min(ends), job))
+        first_end_ns = min(ends)
+        if first_end_ns < NEVER and first_end_ns != self._pod_end[pods].min():
+            heapq.heappush(self._timers, (first_end_ns, job))
         self._pod_end[pods] = ends
 
     def settle(self, job: int, now_ns: int) -> None:
         """Bring the columns of a running job up to date."""
-        since_ns, resume_ns = self.since_ns.item(job), self.resume_ns.item(job)
+        since_ns = self.since_ns.item(job)
+        resume_ns = self.resume_ns.item(job)
         if now_ns <= since_ns:
             return
         self.overhead_ns[job] += self.overhead_until(job, now_ns)
         self.since_ns[job] = now_ns
         self.attained_ns[job] += now_ns - since_ns
         self.attained_gpu_s[job] += (now_ns - since_ns) / SECOND_NS * self.gpus.item(job)
-        if now_ns <= (begin_ns := max(since_ns, resume_ns)):
+        begin_ns = max(since_ns, resume_ns)
+        if now_ns <= begin_ns:
             return
-        pods, speed = self._working(job), self.speed.item(job)
+        pods = self._working(job)
+        speed = self.speed.item(job)
         done = self._pod_done[pods]
         left = self._kubelets.lifetime(pods) - done
         if self._interval_ns is not None:
+            # Checkpoints are periodic from the time at which the job resumed. Only the last one matters.
             checkpoint_ns = now_ns - (now_ns - resume_ns) % max(self._interval_ns, 1)
             if checkpoint_ns > begin_ns:
                 self._pod_saved[pods] = done + np.minimum(_work_in(checkpoint_ns - begin_ns, speed), left)
-        self._pod_done[pods] = done = done + np.minimum(_work_in(now_ns - begin_ns, speed), left)
+        done += np.minimum(_work_in(now_ns - begin_ns, speed), left)
+        self._pod_done[pods] = done
         self.done_ns[job] = done.max()
 
     def grow(self) -> None:
@@ -308,34 +341,45 @@ class JobProgress:
                 fill = NEVER if name in ("since_ns", "resume_ns") else 0
                 setattr(self, name, with_room(getattr(self, name), self._table.count, fill))
         if len(self._pod_end) < (pods := self._state.pod_count):
-            self._pod_done, self._pod_saved = with_room(self._pod_done, pods), with_room(self._pod_saved, pods)
+            self._pod_done = with_room(self._pod_done, pods)
+            self._pod_saved = with_room(self._pod_saved, pods)
             self._pod_end = with_room(self._pod_end, pods, NEVER)
 
     def export_work(self, jobs: Ints, saved_ns: Ints, end_ns: Ints) -> None:
         """Write the saved work and the end of jobs whose pods are all alike to two columns, int64[J]."""
-        pods = self._table.members[self._table.first[jobs]]
-        saved_ns[jobs], end_ns[jobs] = self._pod_saved[pods], self._pod_end[pods]
+        pods = self._table.leaders(jobs)
+        saved_ns[jobs] = self._pod_saved[pods]
+        end_ns[jobs] = self._pod_end[pods]
 
     def import_work(self, jobs: Ints, saved_ns: Ints, end_ns: Ints) -> None:
         """Continue after a compiled loop that has updated the columns. `jobs` are all that now wait or run."""
         for job, pods in self.running.items():
-            self._pod_end[pods], self.speed[job], self.gpus[job] = NEVER, 0.0, 0.0
-        self.running, self._timers, self._seen = {}, [], self._state.version
-        for job in jobs[self.attained_ns[jobs] + (self.since_ns[jobs] < NEVER) > 0].tolist():
+            self._pod_end[pods] = NEVER
+            self.speed[job] = self.gpus[job] = 0.0
+        self.running = {}
+        self._timers = []
+        self._seen = self._state.version
+        has_started = (self.attained_ns[jobs] > 0) | (self.since_ns[jobs] < NEVER)
+        for job in jobs[has_started].tolist():
             pods = self._table.pods_of(job)
-            self._pod_done[pods], self._pod_saved[pods] = self.done_ns[job], saved_ns[job]
+            self._pod_done[pods] = self.done_ns[job]
+            self._pod_saved[pods] = saved_ns[job]
             self._pod_end[pods] = end_ns[job]
             if self.since_ns[job] < NEVER:
-                self.running[job], self.speed[job] = pods, 1.0
+                self.running[job] = pods
+                self.speed[job] = 1.0
                 self.gpus[job] = self._table.total[job] @ self._milli_gpus / MILLI_PER_GPU
                 if end_ns[job] < NEVER:
                     heapq.heappush(self._timers, (end_ns.item(job), job))
 
     def _working(self, job: int) -> Ints:
+        """Return the pods whose work advances. All pods of an elastic job share it, even those that wait."""
         return self._table.pods_of(job) if self._table.nominal.item(job) else self.running[job]
 
     def _apply(self, change: Change, now_ns: int) -> None:
-        event_type, owners = change.event_type, self._state.pod_owner[change.pod_rows].tolist()
+        """Interrupt the jobs that lose a running pod to a fault, an eviction or a restart."""
+        event_type = change.event_type
+        owners = self._state.pod_owner[change.pod_rows].tolist()
         fails = event_type == "POD_REMOVED" or (event_type == "FINISHED" and change.value != _SUCCEEDED)
         jobs = self._table.jobs_of(change.pod_rows).tolist()
         for pod, job, owner in zip(change.pod_rows.tolist(), jobs, owners, strict=True):
@@ -360,21 +404,30 @@ class JobProgress:
             self._pod_saved[pods] = self._pod_done[pods]
         self.lost_ns[job] += (self._pod_done[pods] - self._pod_saved[pods]).max()
         self._pod_done[pods] = self._pod_saved[pods]
-        self.done_ns[job], self.resume_ns[job] = self._pod_done[pods].max(), NEVER
+        self.done_ns[job] = self._pod_done[pods].max()
+        self.resume_ns[job] = NEVER
         self._pod_end[pods] = NEVER
         self._changed[job] = None
 
     def _forget(self, job: int) -> None:
-        self._pod_end[self.running.pop(job)] = self.since_ns[job] = self.resume_ns[job] = NEVER
+        """Mark a job as not running."""
+        pods = self.running.pop(job)
+        self._pod_end[pods] = NEVER
+        self.since_ns[job] = self.resume_ns[job] = NEVER
         self.speed[job] = self.gpus[job] = 0.0
 
     def _read_pods(self, job: int, now_ns: int) -> None:
         """Update a job from the pods that are now bound."""
-        state, pods, before = self._state, self._table.pods_of(job), self.running.get(job)
-        pods = pods[(state.pod_node[pods] >= 0) & (~is_terminating(state, pods) | (state.pod_owner[pods] < 0))]
+        state = self._state
+        before = self.running.get(job)
+        pods = self._table.pods_of(job)
+        # A terminating pod works on, unless its workload has replaced it.
+        is_replaced = is_terminating(state, pods) & (state.pod_owner[pods] >= 0)
+        pods = pods[(state.pod_node[pods] >= 0) & ~is_replaced]
         if before is not None:
             self.settle(job, now_ns)
-            if self._table.nominal[job] and len(pods) > len(before) and self.resume_ns[job] < NEVER:
+            has_grown = self._table.nominal[job] and len(pods) > len(before)
+            if has_grown and self.resume_ns[job] < NEVER:
                 self._interrupt(job, now_ns, saves=True)
                 self.resizes[job] += 1
             self._pod_end[before] = NEVER
@@ -386,13 +439,18 @@ class JobProgress:
             for pod in pods[self._pod_done[pods] == 0].tolist():
                 if orphaned and (before is None or pod not in before):
                     self._pod_done[pod] = self._pod_saved[pod] = min(orphaned.pop(0), self._table.duration_ns[job])
-        self.running[job], self.since_ns[job], self.done_ns[job] = pods, now_ns, self._pod_done[pods].max()
+        self.running[job] = pods
+        self.since_ns[job] = now_ns
+        self.done_ns[job] = self._pod_done[pods].max()
         self.gpus[job] = state.pod_request[pods].sum(axis=0) @ self._milli_gpus / MILLI_PER_GPU
         if self._kubelets.down(state.pod_node[pods].astype(np.int64)).any():
             self._interrupt(job, now_ns, saves=False)
         elif self.resume_ns[job] == NEVER:
-            self.cost_ns[job] = cost_ns = self._costs_ns[bool(self.attained_ns[job] or self.done_ns[job])]
-            self.resume_ns[job] = min(max(now_ns, int(state.pod_runs_ns[pods].max())) + cost_ns, NEVER)
+            has_run = self.attained_ns[job] or self.done_ns[job]
+            cost_ns = self._restart_cost_ns if has_run else self._start_cost_ns
+            self.cost_ns[job] = cost_ns
+            all_running_ns = max(now_ns, int(state.pod_runs_ns[pods].max()))
+            self.resume_ns[job] = min(all_running_ns + cost_ns, NEVER)
         self._changed.pop(job, None)
 
     # -- Controller interface --------------------------------------------------------------
@@ -409,16 +467,24 @@ class JobProgress:
 
     def run_once(self, now_ns: int) -> None:
         self.sync(now_ns)
-        state, finished = self._state, {}
+        finished = {}
         while self._timers and self._timers[0][0] <= now_ns:
-            job = heapq.heappop(self._timers)[1]
-            if job in self.running and len(due := self.running[job][self._pod_end[self.running[job]] <= now_ns]):
-                pods = self._table.pods_of(job)
-                unused = pods[state.pod_alive[pods] & (state.pod_phase[pods] == _PENDING)]
-                finished[job] = np.concatenate([due, unused]) if self._table.nominal[job] else due
+            _, job = heapq.heappop(self._timers)
+            if job in self.running and len(due := self._due_pods(job, now_ns)):
+                finished[job] = due
         if finished:
-            state.finish(np.sort(np.concatenate(list(finished.values()))), _SUCCEEDED)
+            self._state.finish(np.sort(np.concatenate(list(finished.values()))), _SUCCEEDED)
             self.sync(now_ns)
+
+    def _due_pods(self, job: int, now_ns: int) -> Ints:
+        """Return the pods of a running job that are done. The pods that an elastic job did not use end with it."""
+        running = self.running[job]
+        due = running[self._pod_end[running] <= now_ns]
+        if not len(due) or not self._table.nominal[job]:
+            return due
+        pods = self._table.pods_of(job)
+        unused = pods[self._state.pod_alive[pods] & (self._state.pod_phase[pods] == _PENDING)]
+        return np.concatenate([due, unused])
 
 
 def _work_in(span_ns: int, speed: float) -> int:
@@ -428,6 +494,8 @@ def _work_in(span_ns: int, speed: float) -> int:
 def _time_for(total_ns: int, done_ns: int, speed: float) -> int:
     if total_ns == NEVER or (speed == 0 and done_ns < total_ns):
         return NEVER
-    if speed in (0, 1) or math.isinf(speed):
-        return (total_ns - done_ns) * (speed == 1)
+    if speed == 1:  # exact, unlike a division
+        return total_ns - done_ns
+    if speed == 0 or math.isinf(speed):
+        return 0
     return round(min((total_ns - done_ns) / speed, NEVER))

@@ -116,16 +116,17 @@ class QueuePolicy:
             raise UnknownName("preemption", str(self.preemption), get_args(Preemption))
         if self.every is not None:
             duration_ns(self.every, "QueuePolicy, every", least_ns=1)
-        allocates, functions = self.allocate is not None, (self.timer, self.allocate)
-        for is_invalid, problem in (
-            (not all(f is None or callable(f) for f in functions), "timer and allocate must be functions"),
-            (self.timer and (allocates or not self.preemption), "timer requires preemption, and no allocate"),
-            (self.every is not None and not allocates, "every requires allocate"),
-            (allocates and self.when_blocked != "wait", "when_blocked has no effect with allocate"),
-            (self.preemption and self.when_blocked == "backfill", 'preemption requires when_blocked="wait" or "skip"'),
-        ):
-            if is_invalid:
-                raise InputError(f"QueuePolicy: {problem}")
+        if not all(function is None or callable(function) for function in (self.timer, self.allocate)):
+            raise InputError("QueuePolicy: timer and allocate must be functions")
+        allocates = self.allocate is not None
+        if self.timer and (allocates or not self.preemption):
+            raise InputError("QueuePolicy: timer requires preemption, and no allocate")
+        if self.every is not None and not allocates:
+            raise InputError("QueuePolicy: every requires allocate")
+        if allocates and self.when_blocked != "wait":
+            raise InputError("QueuePolicy: when_blocked has no effect with allocate")
+        if self.preemption and self.when_blocked == "backfill":
+            raise InputError('QueuePolicy: preemption requires when_blocked="wait" or "skip"')
 
     @classmethod
     def tiresias(cls, thresholds: Sequence[str | float] = (3250, 7200)) -> QueuePolicy:
@@ -146,7 +147,8 @@ class QueuePolicy:
         if not limits or list(limits) != sorted(set(limits)):
             raise InputError(f"the thresholds of tiresias are {list(thresholds)}; expected increasing durations")
         name = "tiresias" if limits == (3250, 7200) else f"tiresias:{','.join(f'{limit:.12g}' for limit in limits)}"
-        order, timer = preemptive_orders.TiresiasOrder(limits), preemptive_orders.TiresiasTimer(limits)
+        order = preemptive_orders.TiresiasOrder(limits)
+        timer = preemptive_orders.TiresiasTimer(limits)
         return cls(order, "skip", name=name, preemption="suspend", timer=timer)
 
     def describe(self) -> dict[str, str]:
@@ -163,11 +165,15 @@ class QueuePolicy:
         return {"name": self.name, "when_blocked": self.when_blocked, **settings, **hashes}
 
     def _repr_html_(self) -> str:
-        rows = [("order", _order_text(self.order)), ("if a job does not fit", _WHEN_BLOCKED[self.when_blocked])]
-        rows += [] if self.backfill_order is None else [("backfill order", _order_text(self.backfill_order))]
-        if self.allocate is not None:
-            rows[1] = ("allocation", "After each event." if self.every is None else f"In rounds of {self.every}.")
-        rows += [] if self.preemption is None else [("preemption", self.preemption)]
+        rows = [("order", _order_text(self.order))]
+        if self.allocate is None:
+            rows.append(("if a job does not fit", _WHEN_BLOCKED[self.when_blocked]))
+        else:
+            rows.append(("allocation", "After each event." if self.every is None else f"In rounds of {self.every}."))
+        if self.backfill_order is not None:
+            rows.append(("backfill order", _order_text(self.backfill_order)))
+        if self.preemption is not None:
+            rows.append(("preemption", self.preemption))
         left = "style='text-align:left'"
         cells = "".join(f"<tr><th {left}>{name}</th><td {left}>{escape(text)}</td></tr>" for name, text in rows)
         return f"<b>Queue policy {escape(self.name)}</b><table>{cells}</table>"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -29,11 +29,22 @@ _PASS_EVENTS: Final = ("POD_ADDED", "UNBOUND", "FINISHED", "POD_REMOVED", "POD_U
 SCALE_UP_TIMEOUT_NS: Final = 900 * SECOND_NS
 
 
+class _Interval(NamedTuple):
+    """Fast-forwarded events that the tracker has yet to apply: the journal's version before them, and their rows."""
+
+    since: int
+    rows: int
+
+
+_NO_INTERVAL: Final = _Interval(0, 0)
+
+
 class JobScheduler(SchedulingController):
     """Starts jobs, each all or nothing, in the order of a queue policy.
 
     Pods that belong to no job, such as those of Deployments, stay in kube-scheduler's queue and are tried first. One
-    pass over the jobs follows all events of a time step.
+    pass over the jobs follows all events of a time step: a `SchedulingPass`, or `plan` if the queue stops running jobs.
+    `preemptive_pass` explains how such a queue preempts.
 
     Parameters
     ----------
@@ -88,11 +99,18 @@ class JobScheduler(SchedulingController):
         self._tracker = JobTracker(state, table)
         self._model = CapacityModel(state, policy, table, self._tracker)
         self.parts = QueueParts(
-            state, queue, table, self._tracker, self._model, placer, self._bind_job, self._may_grow, self._force
+            state=state,
+            queue=queue,
+            table=table,
+            tracker=self._tracker,
+            model=self._model,
+            placer=placer,
+            bind=self._bind_job,
+            may_grow=self._may_grow,
+            force=self._force,
         )
         self._read_version = state.version
-        # The journal version and row count of the fast-forwarded events that the tracker has yet to apply.
-        self._interval = 0, 0
+        self._interval = _NO_INTERVAL
         self._needs_pass = bool(self._tracker.waiting)
         self._retry_ns: int | None = None
         self._now_ns = 0
@@ -126,6 +144,11 @@ class JobScheduler(SchedulingController):
         """The time until which a job that is too large for the current nodes keeps its place in the queue, or 0."""
         return max(self._grow_deadlines.values(), default=0)
 
+    @property
+    def needs_pass(self) -> bool:
+        """Whether a change since the start of the last pass could let a waiting job start."""
+        return self._needs_pass
+
     def tenant_weights(self) -> Floats:
         """Return the weight of each tenant of the table, float64[T]."""
         return np.array([self._weights.get(tenant, 1.0) for tenant in self._table.tenants], dtype=np.float64)
@@ -143,9 +166,8 @@ class JobScheduler(SchedulingController):
 
     def record_fast_forward(self, attempts: int, failed_ns: Ints, failed_rows: Ints) -> None:
         """Adopt the compiled loop's journal entries and attempts, and report the pods not bound on arrival."""
-        since, count = self._interval
-        since = since if count else self._read_version
-        self._interval = since, len(self._state.record(since).pod)
+        since = self._interval.since if self._interval.rows else self._read_version
+        self._interval = _Interval(since, rows=len(self._state.record(since).pod))
         self._read_version = self._seen_version = self._state.version
         self._waiting_rows = None
         self.parts.attempts += attempts
@@ -154,27 +176,32 @@ class JobScheduler(SchedulingController):
 
     def reload(self, jobs: Ints, planned_ns: int) -> None:
         """Follow `record_fast_forward` for an interval with preemptions. `jobs` are all that now wait or run."""
-        self._interval, self._retry_ns, self.planned_ns = (0, 0), planned_ns, planned_ns
+        self._interval = _NO_INTERVAL
+        self._retry_ns = self.planned_ns = planned_ns
         self._tracker.reload(jobs)
 
     def _apply_interval(self) -> None:
-        (since, count), self._interval = self._interval, (0, 0)
-        if count:
-            for job in self._tracker.apply_interval(self._state.record(since).part(0, count)):
-                self._grow_deadlines.pop(job, None)
+        interval = self._interval
+        if not interval.rows:
+            return
+        self._interval = _NO_INTERVAL
+        events = self._state.record(interval.since).part(0, interval.rows)
+        for started in self._tracker.apply_interval(events):
+            self._grow_deadlines.pop(started, None)
 
     def set_held(self, jobs: Collection[int], is_held: bool) -> None:
         """Keep the pending pods of jobs from the queue and the node autoscalers, or stop doing so."""
         if jobs:
             self._read_journal()
             self._tracker.new_rows += self._tracker.set_held(jobs, is_held)
-            self._needs_pass, self._waiting_rows = True, None
+            self._needs_pass = True
+            self._waiting_rows = None
 
     def record_held(self, held: Collection[int], released: Collection[int]) -> None:
         """Follow `record_fast_forward` with the net changes of holds. Waiting jobs are last in `released`, in order."""
-        self._tracker.set_held(held, True)
+        self._tracker.set_held(held, is_held=True)
         self._apply_interval()
-        self._tracker.set_held(released, False)
+        self._tracker.set_held(released, is_held=False)
 
     def order_inputs(self, now_ns: int) -> OrderInputs:
         """Return the inputs of an order function."""
@@ -182,10 +209,12 @@ class JobScheduler(SchedulingController):
 
     def unbind_job(self, job: int) -> None:
         """Return all pods of a running job to the queue."""
-        pods, arrivals = self._table.pods_of(job), len(self._tracker.new_rows)
+        pods = self._table.pods_of(job)
+        arrivals = len(self._tracker.new_rows)
         self._state.unbind(pods[self._state.pod_node[pods] >= 0])
         self._read_journal()
         self._tracker.ignore_loss(job)
+        # The queue stopped these pods on purpose, so they get no FailedScheduling event.
         del self._tracker.new_rows[arrivals:]
 
     def read_journal(self) -> None:
@@ -223,13 +252,14 @@ class JobScheduler(SchedulingController):
 
     def _read_journal(self) -> None:
         self._apply_interval()
-        changes, self._read_version = self._state.changes(self._read_version), self._state.version
+        changes = self._state.changes(self._read_version)
+        self._read_version = self._state.version
         for change in changes:
             self._update_model(change)
             self._tracker.apply(change)
-            self._needs_pass |= change.event_type in _PASS_EVENTS or (
-                change.event_type == "BOUND" and self._has_peer_constraints
-            )
+            # A binding takes capacity, but can satisfy the pod affinity of a waiting job.
+            if change.event_type in _PASS_EVENTS or (change.event_type == "BOUND" and self._has_peer_constraints):
+                self._needs_pass = True
 
     def _update_model(self, change: Change) -> None:
         rows = change.pod_rows
@@ -257,15 +287,19 @@ class JobScheduler(SchedulingController):
     # -- Passes ----------------------------------------------------------------------------
 
     def _make_pass(self, now_ns: int) -> None:
-        self._needs_pass, self._retry_ns = False, None
+        self._needs_pass = False
+        self._retry_ns = None
         tracker = self._tracker
         if self.progress is not None:
             self.progress.sync(now_ns)
         if self.plan is not None:
             self.planned_ns = self.plan(now_ns)
-            self._needs_pass, self._retry_ns = False, min(self._retry_ns or NEVER, self.planned_ns)
+            # The jobs that the pass has stopped are no reason for another one.
+            self._needs_pass = False
+            self._retry_ns = min(self._retry_ns or NEVER, self.planned_ns)
         elif tracker.waiting:
-            self._preempt_for(SchedulingPass(self.parts, self.order_inputs(now_ns)).run(), now_ns)
+            failed = SchedulingPass(self.parts, self.order_inputs(now_ns)).run()
+            self.preempt_by_priority(failed, now_ns)
         if self.progress is not None and self.parts.queue.allocate is None:
             self.progress.update_timed_speeds(now_ns)
         if tracker.waiting and not self._capacity_only:
@@ -303,12 +337,16 @@ class JobScheduler(SchedulingController):
     def _retry_by(self, at_ns: int) -> None:
         self._retry_ns = at_ns if self._retry_ns is None else min(self._retry_ns, at_ns)
 
-    def _preempt_for(self, jobs: Ints, now_ns: int) -> None:
-        """Let the pending single-pod jobs preempt. Victims for a part of a gang might be evicted in vain."""
+    def preempt_by_priority(self, jobs: Ints, now_ns: int) -> None:
+        """Let the pending single-pod jobs preempt pods of lower priority, as in kube-scheduler.
+
+        Gangs do not, because the victims for a part of a gang might be evicted in vain.
+        """
         if self.preempt is None:
             return
         table = self._table
-        rows = table.members[table.first[jobs[(table.size[jobs] == 1) & (table.min_count[jobs] == 1)]]]
+        is_single = (table.size[jobs] == 1) & (table.min_count[jobs] == 1)
+        rows = table.leaders(jobs[is_single])
         rows = rows[self.may_preempt(rows) & (self._state.pod_node[rows] < 0)]
         if len(rows):
             self.preempt(rows, now_ns)

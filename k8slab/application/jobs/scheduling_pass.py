@@ -66,17 +66,28 @@ class QueueParts:
 
     def expected_ends(self, inputs: OrderInputs) -> Ints:
         """Return int64[n]: when each pod of `tracker.running` is expected to end."""
-        running, now_ns = self.tracker.running, inputs.now_ns
+        running = self.tracker.running
+        now_ns = inputs.now_ns
         if inputs.progress is None:
             return np.fromiter(running.values(), dtype=np.int64, count=len(running))
         pods = np.fromiter(running, dtype=np.int64, count=len(running))
         left_ns = inputs.progress.time_left_ns(pods, self.table.estimate_ns[self.table.job_of[pods]], now_ns)
-        ends = left_ns < (NEVER - now_ns) // 2
-        return np.where(ends, now_ns + np.where(ends, left_ns, 0).astype(np.int64), NEVER)
+        # Half of the range leaves a margin for the rounding of float64, so that the sum cannot overflow.
+        is_finite = left_ns < (NEVER - now_ns) // 2
+        return np.where(is_finite, now_ns + np.where(is_finite, left_ns, 0).astype(np.int64), NEVER)
+
+
+class PlacedPods(NamedTuple):
+    """Pods and the nodes that the policy has chosen for them, int64[n]. They are not bound yet."""
+
+    pods: Ints
+    nodes: Ints
 
 
 class _Reservation(NamedTuple):
     """The head job's shadow time and the free capacity then.
+
+    The head is the first job that does not fit. Its shadow time is when it will fit, judging by the runtime estimates.
 
     has_spare : whether jobs may run past the shadow time on capacity that the head does not need. That requires an
                 exact capacity test for the head.
@@ -107,18 +118,24 @@ class SchedulingPass:
 
     def run(self) -> Ints:
         """Start jobs. Return those whose turn came but which did not fit, in order."""
-        jobs, failed = self._in_order(np.fromiter(self._waiting, dtype=np.int64)), []
+        jobs = self._in_order(np.fromiter(self._waiting, dtype=np.int64))
         if self._parts.queue.when_blocked == "skip":
             self._start_each(self._fitting(jobs), by_share=self._inputs.read_share)
             return jobs
+        failed = []
         while len(jobs):
-            if count := self._start_leading(jobs[:1] if self._inputs.read_share else jobs):
-                jobs = self._in_order(jobs[count:]) if self._inputs.read_share else jobs[count:]
+            # Each start changes a tenant's share, so an order that reads it must be evaluated again.
+            started = self._start_leading(jobs[:1] if self._inputs.read_share else jobs)
+            if started:
+                jobs = jobs[started:]
+                if self._inputs.read_share:
+                    jobs = self._in_order(jobs)
                 continue
-            job, jobs = jobs.item(0), jobs[1:]
-            failed.append(job)
-            if self._blocks(job):
-                self._backfill(job, jobs)
+            head = jobs.item(0)
+            jobs = jobs[1:]
+            failed.append(head)
+            if self._blocks(head):
+                self._backfill(head, jobs)
                 break
         return np.array(failed, dtype=np.int64)
 
@@ -140,16 +157,20 @@ class SchedulingPass:
 
         The capacity test does not see what nominated pods reserve, so a whole queue can pass it and then fail.
         """
-        parts, table = self._parts, self._parts.table
+        parts = self._parts
+        table = parts.table
         is_simple = (table.size[jobs] == 1) & (table.topology[jobs] < 0)
-        is_simple &= parts.state.plain(table.members[table.first[jobs]])
-        count = int(np.logical_and.accumulate(is_simple).sum())
-        if count < 2 or not parts.model.allows_batches or not len(batch := self._fitting(jobs[:count])):
+        is_simple &= parts.state.plain(table.leaders(jobs))
+        count = _leading_count(is_simple)
+        if count < 2 or not parts.model.allows_batches:
             return jobs
-        pods = table.members[table.first[batch]]
+        batch = self._fitting(jobs[:count])
+        if not len(batch):
+            return jobs
+        pods = table.leaders(batch)
         failed = parts.placer.place(pods) < 0
         parts.placer.forget(pods[~failed])
-        failures = int(np.logical_and.accumulate(failed).sum())
+        failures = _leading_count(failed)
         parts.attempts += failures
         return np.concatenate([batch[failures:], jobs[count:]])
 
@@ -157,10 +178,11 @@ class SchedulingPass:
         """Sort jobs by the queue's order, with preemptors that wait for their victims first and optional pods last."""
         if len(jobs) < 2:
             return jobs
-        parts, table = self._parts, self._parts.table
-        jobs = jobs[np.lexsort((jobs, table.submit_ns[jobs]))]
+        parts = self._parts
+        table = parts.table
+        jobs = table.by_submission(jobs)
         jobs = jobs[sort_positions(parts.queue.order, self._inputs, jobs)]
-        not_nominated = parts.state.pod_nominated[table.members[table.first[jobs]]] < 0
+        not_nominated = parts.state.pod_nominated[table.leaders(jobs)] < 0
         return jobs[np.lexsort((not_nominated, parts.tracker.is_extra[jobs]))]
 
     def _fitting(self, jobs: Ints) -> Ints:
@@ -169,12 +191,14 @@ class SchedulingPass:
             return jobs
         jobs = jobs[(self._parts.tracker.least[jobs] <= self._free.total).all(axis=1)]
         shapes = [*map(self._parts.model.shape, jobs.tolist())]
-        fits = {shape: self._may_fit(job) for shape, job in dict(zip(shapes, jobs.tolist(), strict=True)).items()}
+        job_of_shape = dict(zip(shapes, jobs.tolist(), strict=True))
+        fits = {shape: self._may_fit(job) for shape, job in job_of_shape.items()}
         return jobs[np.array([fits[shape] for shape in shapes], dtype=np.bool_)]
 
     def _blocks(self, job: int) -> bool:
         """Return whether later jobs must wait for a job that does not fit. They need not if waiting cannot help it."""
-        parts, waiting = self._parts, self._waiting[job]
+        parts = self._parts
+        waiting = self._waiting[job]
         if waiting.is_extra:
             return False
         if parts.tracker.running and parts.model.fits_drained(job):
@@ -191,13 +215,18 @@ class SchedulingPass:
 
     def _start_leading(self, jobs: Ints) -> int:
         """Try to start the first job, and after a series of starts also the next ones. Return how many started."""
-        count = self._start_batch(jobs[: _BATCH_FACTOR * self._in_a_row]) if self._in_a_row >= _BATCH_FACTOR else 0
-        count = count or int(self._try_start(jobs.item(0)))
+        count = 0
+        if self._in_a_row >= _BATCH_FACTOR:
+            count = self._start_batch(jobs[: _BATCH_FACTOR * self._in_a_row])
+        if not count and self._try_start(jobs.item(0)):
+            count = 1
         self._in_a_row = self._in_a_row + count if count else 0
         return count
 
     def _may_fit(self, job: int) -> bool:
-        parts, waiting = self._parts, self._waiting[job]
+        """Return False only if the capacity surely does not suffice. The placement policy has the last word."""
+        parts = self._parts
+        waiting = self._waiting[job]
         if parts.force:
             return True
         shape = parts.model.shape(job)
@@ -211,14 +240,15 @@ class SchedulingPass:
 
     def _start_batch(self, jobs: Ints) -> int:
         """Start the leading jobs that are single pods, up to the first that fails. Return how many started."""
-        parts, table = self._parts, self._parts.table
+        parts = self._parts
+        table = parts.table
         is_single = (table.size[jobs] == 1) & (table.topology[jobs] < 0)
         jobs = jobs[np.logical_and.accumulate(is_single)]
         if len(jobs) < 2 or not parts.model.allows_batches or not self._may_fit(jobs.item(0)):
             return 0
         pods = np.concatenate([self._waiting[job].pods for job in jobs.tolist()])
         nodes = parts.placer.place(pods)
-        count = int(np.logical_and.accumulate(nodes >= 0).sum())
+        count = _leading_count(nodes >= 0)
         parts.placer.forget(pods[count:][nodes[count:] >= 0])
         if count:
             parts.attempts += count
@@ -235,25 +265,27 @@ class SchedulingPass:
         self._unfit_shapes.clear()
         vars(self).pop("_free", None)
 
-    def _place(self, job: int, nodes: Mask | None = None) -> tuple[Ints, Ints] | None:
+    def _place(self, job: int, nodes: Mask | None = None) -> PlacedPods | None:
         """Return the pods that the policy places on these nodes, by default any, and where; None if too few."""
-        waiting, placer = self._waiting[job], self._parts.placer
+        waiting = self._waiting[job]
+        placer = self._parts.placer
         if self._parts.table.topology[job] >= 0:
             return self._place_in_domain(job, waiting, nodes)
         chosen = placer.place(waiting.pods) if nodes is None else placer.place_within(waiting.pods, nodes)
         return self._accept(waiting, chosen)
 
-    def _accept(self, waiting: WaitingJob, nodes: Ints) -> tuple[Ints, Ints] | None:
+    def _accept(self, waiting: WaitingJob, nodes: Ints) -> PlacedPods | None:
         self._parts.attempts += len(nodes)
         placed = nodes >= 0
         if np.count_nonzero(placed) >= waiting.needed:
-            return waiting.pods[placed], nodes[placed]
+            return PlacedPods(waiting.pods[placed], nodes[placed])
         self._parts.placer.forget(waiting.pods[placed])
         return None
 
-    def _place_in_domain(self, job: int, waiting: WaitingJob, nodes: Mask | None) -> tuple[Ints, Ints] | None:
+    def _place_in_domain(self, job: int, waiting: WaitingJob, nodes: Mask | None) -> PlacedPods | None:
         """Try the domains that are large enough, in the order of the policy's preference for the largest pod."""
-        model, placer = self._parts.model, self._parts.placer
+        model = self._parts.model
+        placer = self._parts.placer
         domains = model.domains(job, waiting)
         if model.is_exact(waiting) and not self._parts.force:
             candidates = model.fitting_domains(self._free, job, waiting)
@@ -277,7 +309,9 @@ class SchedulingPass:
 
     def _backfill(self, head: int, jobs: Ints) -> None:
         """Start the jobs that end by the head's shadow time, or that leave room for the head then."""
-        queue, now_ns, progress = self._parts.queue, self._inputs.now_ns, self._inputs.progress
+        queue = self._parts.queue
+        now_ns = self._inputs.now_ns
+        progress = self._inputs.progress
         if queue.when_blocked != "backfill":
             return
         jobs = self._fitting(jobs)
@@ -294,11 +328,18 @@ class SchedulingPass:
             time_ns = progress.time_left_ns(pods, time_ns, now_ns, progress.top_speed)
         overruns = time_ns > window_ns
         eligible = ~overruns | self._within_spare(reservation, head, jobs)
-        jobs, overruns, first = jobs[eligible], overruns[eligible], 0
-        for position in np.flatnonzero(overruns | (progress is not None)).tolist():
+        jobs = jobs[eligible]
+        overruns = overruns[eligible]
+        # Jobs that surely end in time need no further check, so each series of them can start as a batch.
+        needs_check = overruns if progress is None else np.ones(len(jobs), dtype=np.bool_)
+        first = 0
+        for position in np.flatnonzero(needs_check).tolist():
             self._start_each(jobs[first:position])
-            job, first = jobs.item(position), position + 1
-            if not self._may_fit(job) or (not overruns[position] and self._start_in_time(job, window_ns)):
+            first = position + 1
+            job = jobs.item(position)
+            if not self._may_fit(job):
+                continue
+            if not overruns[position] and self._start_in_time(job, window_ns):
                 continue
             if self._within_spare(reservation, head, job):
                 self._start_on_spare(reservation, head, job)
@@ -306,19 +347,22 @@ class SchedulingPass:
 
     def _start_in_time(self, job: int, window_ns: float) -> bool:
         """Start a job if it ends within this time at its speed on the nodes that the policy chooses."""
-        progress, now_ns = self._inputs.progress, self._inputs.now_ns
+        progress = self._inputs.progress
+        now_ns = self._inputs.now_ns
         if progress is None or (placed := self._place(job)) is None:
             return False
         speed = progress.speed_with(job, *placed, now_ns)
-        if progress.time_left_ns(placed[0], self._parts.table.estimate_ns[job], now_ns, speed).max() > window_ns:
-            self._parts.placer.forget(placed[0])
+        if progress.time_left_ns(placed.pods, self._parts.table.estimate_ns[job], now_ns, speed).max() > window_ns:
+            self._parts.placer.forget(placed.pods)
             return False
         self._bind(*placed)
         return True
 
     def _reserve(self, head: int) -> _Reservation:
-        parts, waiting, future = self._parts, self._waiting[head], self._parts.model.free()
+        parts = self._parts
         model = parts.model
+        waiting = self._waiting[head]
+        future = model.free()
         # If the capacity suffices already, then something else keeps the head waiting.
         is_exact = model.is_exact(waiting) and not model.fits(future, head, waiting)
         shadow_ns = kernels.capacity.shadow_time(
@@ -331,7 +375,8 @@ class SchedulingPass:
             model.running(parts.expected_ends(self._inputs)),
             self._inputs.now_ns,
         )
-        return _Reservation(shadow_ns, future, is_exact and bool(parts.state.plain(waiting.pods).all()))
+        has_spare = is_exact and bool(parts.state.plain(waiting.pods).all())
+        return _Reservation(shadow_ns, future, has_spare)
 
     def _within_spare(self, reservation: _Reservation, head: int, jobs: int | Ints) -> Mask:
         least = self._parts.tracker.least
@@ -339,7 +384,9 @@ class SchedulingPass:
 
     def _start_on_spare(self, reservation: _Reservation, head: int, job: int) -> None:
         """Start a job on nodes that the head does not need at its shadow time."""
-        parts, model, waiting = self._parts, self._parts.model, self._waiting[job]
+        parts = self._parts
+        model = parts.model
+        waiting = self._waiting[job]
         if model.shape(job) in self._shapes_without_spare:
             return
         spare = model.spare_nodes(self._free, reservation.future, head, waiting.pods.item(0))
@@ -364,9 +411,16 @@ class SchedulingPass:
 
     def _repels(self, job: int, head: int) -> bool:
         """Return whether a job's anti-affinity may keep the head off its nodes."""
-        state, pods = self._parts.state, self._waiting[job].pods
+        state = self._parts.state
+        pods = self._waiting[job].pods
         if state.plain(pods).all():
             return False
-        specs, heads = state.pod_columns(pods).specs, state.pod_columns(self._waiting[head].pods)
+        specs = state.pod_columns(pods).specs
+        heads = state.pod_columns(self._waiting[head].pods)
         terms = {term for code in set(specs.codes.tolist()) - {-1} for term in specs.values[code].anti_affinity}
         return any(selector_mask(term.selector, heads.labels, len(heads)).any() for term in terms)
+
+
+def _leading_count(flags: Mask) -> int:
+    """Return the number of true values before the first false one."""
+    return int(np.logical_and.accumulate(flags).sum())

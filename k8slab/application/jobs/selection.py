@@ -65,12 +65,14 @@ class _SelectingPass(PreemptivePass):
 
     def select(self, proposed: int) -> int:
         """Ask for a job, unless none fits."""
-        parts, inputs = self._parts, self._inputs
         jobs = self._in_order(np.fromiter(self._waiting, dtype=np.int64))[: self._queue.slots]
         if proposed != NO_JOB and proposed not in jobs:
             jobs[-1] = proposed
         fits = [job == proposed or (job not in self._rejected and self._may_fit(job)) for job in jobs.tolist()]
-        return self._queue.select(Candidates(parts, inputs, jobs, np.array(fits), proposed)) if any(fits) else NO_JOB
+        if not any(fits):
+            return NO_JOB
+        candidates = Candidates(self._parts, self._inputs, jobs=jobs, fits=np.array(fits), proposed=proposed)
+        return self._queue.select(candidates)
 
     def start(self, job: int) -> None:
         """Start a selected job."""
@@ -80,10 +82,10 @@ class _SelectingPass(PreemptivePass):
 
     def timer_ns(self) -> int:
         """Return the time of the next pass of a preemptive queue."""
-        return self._timer_ns(np.fromiter({*self._waiting, *self._progress.running}, dtype=np.int64))
+        return self._timer_ns(self._active_jobs())
 
     def _start_batch(self, jobs: Ints) -> int:
-        return 0
+        return 0  # each start is selected on its own
 
     def _bind(self, pods: Ints, nodes: Ints) -> None:
         proposed = self._parts.table.job_of.item(pods.item(0))
@@ -92,10 +94,10 @@ class _SelectingPass(PreemptivePass):
             raise _Overruled(job)
         super()._bind(pods, nodes)
 
-    def _start_in_place_of(self, job: int, victims: dict[int, Ints]) -> bool:
+    def _start_in_place_of(self, job: int, candidates: dict[int, Ints]) -> bool:
         # Only starts on free capacity are selected.
         self._asks = False
-        is_started = super()._start_in_place_of(job, victims)
+        is_started = super()._start_in_place_of(job, candidates)
         self._asks = True
         return is_started
 
@@ -106,7 +108,9 @@ def selecting_pass(scheduler: JobScheduler, queue: SelectingQueue, now_ns: int) 
         return NEVER
     rejected: set[int] = set()
     while True:
-        current, failed, next_ns = _SelectingPass(scheduler, queue, now_ns, rejected), None, None
+        current = _SelectingPass(scheduler, queue, now_ns, rejected)
+        # Both stay None if the pass is overruled.
+        failed = next_ns = None
         try:
             if queue.preemption is None:
                 failed = current.run()
@@ -122,8 +126,8 @@ def selecting_pass(scheduler: JobScheduler, queue: SelectingQueue, now_ns: int) 
         if job == NO_JOB:
             break
     if failed is not None:
-        scheduler._preempt_for(failed, now_ns)
+        scheduler.preempt_by_priority(failed, now_ns)
     if queue.preemption is None:
         # A start can satisfy the pod affinity of a waiting job.
-        return now_ns if scheduler._needs_pass else NEVER
+        return now_ns if scheduler.needs_pass else NEVER
     return current.timer_ns() if next_ns is None else next_ns

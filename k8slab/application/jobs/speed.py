@@ -59,8 +59,8 @@ class SpeedTable:
     def __call__(self, job: ActiveJob) -> float:
         columns = [self._values(job, name) for name in self.keys]
         keys = {tuple(map(_as_key, values)) for values in zip(*columns, strict=True)}
-        for key in keys - self.speeds.keys():
-            raise InputError(f"the speed table has no row with {self._text(key)}, which job {job.name} needs")
+        if missing := keys - self.speeds.keys():
+            raise InputError(f"the speed table has no row with {self._text(min(missing))}, which job {job.name} needs")
         return min(self.speeds[key] for key in keys)
 
     def _values(self, job: ActiveJob, name: str) -> list[Any]:
@@ -79,7 +79,9 @@ def _as_key(value: object) -> str:
 
 def as_speeds(speed: SpeedLike | None) -> tuple[Speed, ...]:
     """Return the functions for the argument `speed` of a simulation. Raises InputError if it is invalid."""
-    items: Sequence[Any] = () if speed is None else speed if isinstance(speed, list | tuple) else [speed]
+    if speed is None:
+        return ()
+    items: Sequence[Any] = speed if isinstance(speed, list | tuple) else [speed]
     items = [SpeedTable(item.to_dict("list")) if hasattr(item, "columns") else item for item in items]
     for item in items:
         if not callable(item):
@@ -112,21 +114,30 @@ class JobSpeeds:
         self.without_effect = list(range(len(functions)))
 
     def speed(self, job: int, now_ns: int) -> float:
-        inputs, view = self._inputs, ActiveJob(self._inputs, job)
-        inputs.now_ns, inputs.read_time, inputs.read_neighbors = now_ns, False, False
+        inputs = self._inputs
+        inputs.now_ns = now_ns
+        inputs.read_time = inputs.read_neighbors = False
+        view = ActiveJob(inputs, job)
         speeds = [_checked(function, view) for function in self._functions]
         self.without_effect = [index for index in self.without_effect if speeds[index] == 1]
-        (self.timed.add if inputs.read_time else self.timed.discard)(job)
-        for node in view.node_rows.tolist() if inputs.read_neighbors else ():
-            self._watched.setdefault(node, set()).add(job)
+        if inputs.read_time:
+            self.timed.add(job)
+        else:
+            self.timed.discard(job)
+        if inputs.read_neighbors:
+            for node in view.node_rows.tolist():
+                self._watched.setdefault(node, set()).add(job)
         return self._product(speeds, view)
 
     def speed_on(self, job: int, pod_rows: Ints, node_rows: Ints, now_ns: int) -> float:
-        self._inputs.now_ns, view = now_ns, ActiveJob(self._inputs, job, (pod_rows, node_rows))
+        self._inputs.now_ns = now_ns
+        view = ActiveJob(self._inputs, job, trial=(pod_rows, node_rows))
         return self._product([_checked(function, view) for function in self._functions], view)
 
     def _product(self, speeds: list[float], job: ActiveJob) -> float:
-        return 0.0 if 0 in speeds else float(np.prod(speeds)) * (job.scale if self._scales else 1.0)
+        if 0 in speeds:  # also if another is infinite
+            return 0.0
+        return float(np.prod(speeds)) * (job.scale if self._scales else 1.0)
 
     def affected(self, node_rows: set[int]) -> list[int]:
         return [job for node in node_rows for job in self._watched.pop(node, ())]

@@ -72,6 +72,14 @@ class JobTable:
         self.job_of = with_room(self.job_of, int(pod_rows.max(initial=-1)) + 1, -1)
         return self.job_of[pod_rows]
 
+    def by_submission(self, jobs: Ints) -> Ints:
+        """Sort jobs by submit time and then by number. A stable sort by a queue's order keeps this for its ties."""
+        return jobs[np.lexsort((jobs, self.submit_ns[jobs]))]
+
+    def leaders(self, jobs: Ints) -> Ints:
+        """Return the row of each job's first pod, which is its largest."""
+        return self.members[self.first[jobs]]
+
     def column(self, name: str) -> npt.NDArray[Any]:
         """Return an array or a label of each job's first pod, with NaN or None where it is missing.
 
@@ -110,15 +118,17 @@ class JobTable:
         """Like `per_job`, including the pods that were replaced."""
         if not self._joined:
             return self.per_job(operation, values)
-        jobs, result = self.jobs_of(np.arange(len(values))), np.full(self.count, initial, dtype=values.dtype)
+        jobs = self.jobs_of(np.arange(len(values)))
+        result = np.full(self.count, initial, dtype=values.dtype)
         operation.at(result, jobs[jobs >= 0], values[jobs >= 0])
         return result
 
     def set_pods(self, job: int, pods: PodColumns) -> None:
         """Make these the pods of a job. Its other pods count as replaced."""
         self._joined[job] = pods.rows[np.lexsort(-_size_keys(pods))]
-        self.size[job], self.total[job] = len(pods), pods.requests.sum(axis=0)
-        self.jobs_of(pods.rows)
+        self.size[job] = len(pods)
+        self.total[job] = pods.requests.sum(axis=0)
+        self.job_of = with_room(self.job_of, int(pods.rows.max(initial=-1)) + 1, -1)
         self.job_of[pods.rows] = job
 
     def add(self, pods: PodColumns, arrival_ns: Ints, duration_ns: Ints, *, gangs: bool) -> None:
@@ -144,7 +154,8 @@ class JobTable:
         unnamed = np.flatnonzero(tenant < 0)
         tenant[unnamed] = _renumber(pods.namespaces, leader[unnamed], self.tenants)
         topology = _renumber(pods.labels.get(TOPOLOGY_KEY), np.arange(len(pods)), self.topology_keys)
-        nominal, total = np.nan_to_num(_array(pods, NOMINAL_PODS)[leader]), per_job(np.add, pods.requests)
+        nominal = np.nan_to_num(_array(pods, NOMINAL_PODS)[leader])
+        total = per_job(np.add, pods.requests)
         if nominal.any():
             total = np.where(nominal[:, None] > 0, pods.requests[leader] * nominal.astype(np.int64)[:, None], total)
         self._batches.append((pods, leader))
@@ -165,7 +176,8 @@ class JobTable:
         self._append(self.member_count, members=pods.rows[order])
         self.job_of = with_room(self.job_of, int(pods.rows.max()) + 1, -1)
         self.job_of[pods.rows] = job + self.count
-        self.count, self.member_count = self.count + len(size), self.member_count + len(pods)
+        self.count += len(size)
+        self.member_count += len(pods)
 
     def _append(self, start: int, **columns: npt.NDArray[Any]) -> None:
         for name, values in columns.items():
@@ -187,7 +199,8 @@ def gang_keys(labels: Codes[str] | None, namespaces: Codes[str]) -> Ints:
 
 def job_numbers(pods: PodColumns) -> Ints:
     """Number the jobs in the order of their first pods."""
-    keys, leader = gang_keys(pods.labels.get(GANG), pods.namespaces), np.arange(len(pods))
+    keys = gang_keys(pods.labels.get(GANG), pods.namespaces)
+    leader = np.arange(len(pods))
     in_gang = np.flatnonzero(keys >= 0)
     _, first, inverse = np.unique(keys[in_gang], return_index=True, return_inverse=True)
     leader[in_gang] = in_gang[first][inverse]
@@ -210,7 +223,8 @@ def _label(pods: PodColumns, key: str, rows: Ints) -> npt.NDArray[Any]:
 
 def _min_counts(pods: PodColumns) -> Floats:
     """Return each pod's minimum count from its array or else its label, or NaN."""
-    counts, label = _array(pods, MIN_COUNT), pods.labels.get(MIN_COUNT_LABEL)
+    counts = _array(pods, MIN_COUNT)
+    label = pods.labels.get(MIN_COUNT_LABEL)
     if label is None:
         return counts
     for text in label.values:
@@ -220,7 +234,8 @@ def _min_counts(pods: PodColumns) -> Floats:
 
 
 def _check(pods: PodColumns, leader: Ints, name: str, values: Floats, invalid: Mask, expected: str) -> None:
-    for job in np.flatnonzero(invalid)[:1].tolist():
+    if invalid.any():
+        job = invalid.argmax()
         raise InputError(f"pod {pods.names[leader[job]]!r}: {name} is {values[job]:g}; expected {expected}")
 
 
@@ -236,7 +251,8 @@ def _renumber(column: Codes[str] | None, rows: Ints, numbers: dict[str, int]) ->
     """Return the number of each row's value, or -1 for none. New values are added to `numbers`."""
     if column is None:
         return np.full(len(rows), -1)
-    codes, translation = column.codes[rows], np.full(len(column.values) + 1, -1)
+    codes = column.codes[rows]
+    translation = np.full(len(column.values) + 1, -1)
     for code in np.flatnonzero(np.bincount(codes + 1)[1:]).tolist():
         translation[code] = numbers.setdefault(column.values[code], len(numbers))
     return translation[codes]

@@ -61,7 +61,8 @@ class JobTracker:
         self.least = np.zeros((table.count, len(state.schema)), dtype=np.int64)
         self.is_extra = np.zeros(table.count, dtype=np.bool_)
         self.used = np.zeros((len(table.tenants), len(state.schema)), dtype=np.int64)
-        bound, pending = np.flatnonzero(state.pod_node >= 0), state.pending_rows()
+        bound = np.flatnonzero(state.pod_node >= 0)
+        pending = state.pending_rows()
         self.apply(Change(0, "BOUND", bound, state.pod_node[bound].astype(np.int64), 0))
         self.apply(Change(0, "POD_ADDED", pending, np.full(len(pending), -1), 0))
 
@@ -71,10 +72,13 @@ class JobTracker:
             return
         table = self._table
         jobs = table.jobs_of(change.pod_rows)
-        pods, jobs = change.pod_rows[jobs >= 0], jobs[jobs >= 0].tolist()
+        in_job = jobs >= 0
+        pods = change.pod_rows[in_job]
+        jobs = jobs[in_job].tolist()
         if change.event_type in ("POD_ADDED", "UNBOUND"):
             self.new_rows.append(pods[[job not in self.held for job in jobs]] if self.held and jobs else pods)
-            self.least, self.is_extra = with_room(self.least, table.count), with_room(self.is_extra, table.count)
+            self.least = with_room(self.least, table.count)
+            self.is_extra = with_room(self.is_extra, table.count)
             self.used = with_room(self.used, len(table.tenants))
         is_loss = _is_loss(change)
         for pod, job in zip(pods.tolist(), jobs, strict=True):
@@ -92,21 +96,26 @@ class JobTracker:
 
     def apply_interval(self, events: Record) -> set[int]:
         """Apply the net effect of a fast-forward interval, and return the jobs that started in it."""
-        added, bound = (events.event_type == EVENT_TYPES.index(event_type) for event_type in ("POD_ADDED", "BOUND"))
-        jobs, tenant = self._table.job_of[events.pod], self._table.tenant
-        last = np.empty(self._state.pod_count, dtype=np.int64)
-        last[events.pod] = positions = np.arange(len(jobs))
-        is_last = last[events.pod] == positions
-        for pod in self.running.keys() & events.pod[~added & ~bound].tolist():
+        is_added = events.event_type == EVENT_TYPES.index("POD_ADDED")
+        is_bound = events.event_type == EVENT_TYPES.index("BOUND")
+        jobs = self._table.job_of[events.pod]
+        # Only the last event of each pod decides its state after the interval.
+        positions = np.arange(len(jobs))
+        last_position = np.empty(self._state.pod_count, dtype=np.int64)
+        last_position[events.pod] = positions
+        is_last = last_position[events.pod] == positions
+        for pod in self.running.keys() & events.pod[~is_added & ~is_bound].tolist():
             del self.running[pod]
-            self.used[tenant[self._table.job_of[pod]]] -= self._charged.pop(pod)
-        for start in np.column_stack([events.pod, jobs, events.at_ns])[bound & is_last].tolist():
-            self._record_start(*start)
-        started = set(jobs[bound].tolist())
+            tenant = self._table.tenant[self._table.job_of[pod]]
+            self.used[tenant] -= self._charged.pop(pod)
+        for pod, job, at_ns in np.column_stack([events.pod, jobs, events.at_ns])[is_bound & is_last].tolist():
+            self._record_start(pod, job, at_ns)
+        started = set(jobs[is_bound].tolist())
         for job in self.waiting.keys() & started:
             del self.waiting[job]
         # A job is refreshed once for each time at which its pods arrive, which decides its place in `waiting`.
-        for _, job in dict.fromkeys(map(tuple, np.column_stack([events.at_ns, jobs])[added & is_last].tolist())):
+        arrivals = np.column_stack([events.at_ns, jobs])[is_added & is_last].tolist()
+        for _, job in dict.fromkeys(map(tuple, arrivals)):
             self._refresh(job)
         return started
 
@@ -129,7 +138,10 @@ class JobTracker:
 
     def set_held(self, jobs: Collection[int], is_held: bool) -> list[Ints]:
         """Take jobs out of the queue, or let them enter. Return the pods of each that then waits."""
-        (self.held.update if is_held else self.held.difference_update)(jobs)
+        if is_held:
+            self.held.update(jobs)
+        else:
+            self.held.difference_update(jobs)
         for job in jobs:
             self.waiting.pop(job, None)
             self._refresh(job)
@@ -138,24 +150,29 @@ class JobTracker:
     def _refresh(self, job: int) -> None:
         if job in self.held:
             return
-        state, pods = self._state, self._table.pods_of(job)
+        state = self._state
+        pods = self._table.pods_of(job)
         self.waiting.pop(job, None)
         if len(pods) == 1 and self._table.min_count.item(job) == 1:  # most jobs, and NumPy is slow for one pod
             pod = pods.item(0)
             is_pending = state.pod_node.item(pod) < 0 and state.pod_phase.item(pod) == _PENDING
             if is_pending and state.pod_alive.item(pod) and not is_terminating(state, pod):
-                self.waiting[job] = WaitingJob(pods.copy(), 1, False, -1)
-                self.is_extra[job], self.least[job] = False, state.pod_request[pod]
+                self.waiting[job] = WaitingJob(pods.copy(), needed=1, is_extra=False, peer_node=-1)
+                self.is_extra[job] = False
+                self.least[job] = state.pod_request[pod]
             return
-        phase, nodes = state.pod_phase[pods], state.pod_node[pods]
+        phase = state.pod_phase[pods]
+        nodes = state.pod_node[pods]
         stays = ~is_terminating(state, pods)
         pending = pods[state.pod_alive[pods] & (phase == _PENDING) & (nodes < 0) & stays]
         if not len(pending):
             return
         peer_node = int(nodes[stays].max())
         needed = self._table.min_count.item(job) - int(np.count_nonzero(phase == _SUCCEEDED))
-        self.is_extra[job] = is_extra = peer_node >= 0 or needed <= 0
-        needed = 1 if is_extra else needed
+        is_extra = peer_node >= 0 or needed <= 0
+        self.is_extra[job] = is_extra
+        if is_extra:
+            needed = 1
         if len(pending) >= needed:
             self.waiting[job] = WaitingJob(pending, needed, is_extra, peer_node)
             requests = state.pod_request[pending]
@@ -171,7 +188,9 @@ class JobTracker:
         They become pending. Bare pods fail instead if too few are left to reach the minimum count, because no
         controller replaces the lost ones.
         """
-        state, broken, self._broken = self._state, self._broken, {}
+        state = self._state
+        broken = self._broken
+        self._broken = {}
         for job in broken:
             pods = self._table.pods_of(job)
             was_removed = ~state.pod_alive[pods] & (state.pod_last_node[pods] >= 0)
