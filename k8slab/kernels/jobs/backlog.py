@@ -54,32 +54,48 @@ def _precedes(keys: Floats, submit_ns: Ints, job: int, other: int) -> bool:
 @inlined_kernel
 def last_position(backlog: Backlog, index: int) -> int:
     """Return the place that a job of the backlog had in the whole queue at the end of the last pass."""
-    low, high = 0, backlog.counts[OTHERS]
+    low = 0
+    high = backlog.counts[OTHERS]
     while low < high:
         middle = (low + high) >> 1
-        low, high = (middle + 1, high) if backlog.last_before[middle] <= index else (low, middle)
+        if backlog.last_before[middle] <= index:
+            low = middle + 1
+        else:
+            high = middle
     return index + low
 
 
 @no_refcount_kernel
 def sort_others(backlog: Backlog, submit_ns: Ints, jobs: Ints) -> None:
     """Sort the other jobs, int64[m], and fill `before`. Few change places between passes, so they are inserted."""
-    keys, size, index, refreshed = backlog.keys, backlog.counts[SIZE], 0, -1
+    keys = backlog.keys
+    size = backlog.counts[SIZE]
+    index = 0
+    refreshed = -1
     for at in range(1, jobs.shape[0]):
         if _precedes(keys, submit_ns, jobs[at], jobs[at - 1]):
-            low, high = 0, at - 1
+            low = 0
+            high = at - 1
             while low < high:
                 middle = (low + high) >> 1
-                low, high = (low, middle) if _precedes(keys, submit_ns, jobs[at], jobs[middle]) else (middle + 1, high)
+                if _precedes(keys, submit_ns, jobs[at], jobs[middle]):
+                    high = middle
+                else:
+                    low = middle + 1
             _insert(jobs[low : at + 1], jobs[at])
+    # A galloping search finds the place of each of them in the backlog.
     for at in range(jobs.shape[0]):
         step = 1
         while step > 0 and index < size:
             probe = min(index + step, size) - 1
             if probe != refreshed and backlog.steady[backlog.jobs[probe]] == BY_POSITION:
-                keys[backlog.jobs[probe], -1], refreshed = last_position(backlog, probe), probe
-            comes_first = _precedes(keys, submit_ns, backlog.jobs[probe], jobs[at])
-            index, step = (probe + 1, 2 * step) if comes_first else (index, step // 2)
+                keys[backlog.jobs[probe], -1] = last_position(backlog, probe)
+                refreshed = probe
+            if _precedes(keys, submit_ns, backlog.jobs[probe], jobs[at]):
+                index = probe + 1
+                step *= 2
+            else:
+                step //= 2
         backlog.before[at] = index
     backlog.before[jobs.shape[0]] = size
 
@@ -97,7 +113,8 @@ def add(backlog: Backlog, index: int, job: int, shape: int) -> None:
 @no_refcount_kernel
 def take_out(backlog: Backlog, index: int, jobs: Ints, at: int) -> None:
     """Move a job whose shape has not failed to this place among the other jobs, int64[m + 1]."""
-    counts, shape = backlog.counts, backlog.shapes[index]
+    counts = backlog.counts
+    shape = backlog.shapes[index]
     _insert(jobs[at:], backlog.jobs[index])
     for later in range(jobs.shape[0], at, -1):
         backlog.before[later] = backlog.before[later - 1] - 1

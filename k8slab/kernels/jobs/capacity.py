@@ -218,9 +218,11 @@ def shadow_time(
 
     least : int64[R]  a lower bound on the total request of `needed` of the pods
     """
-    count, may_fit = running.row.shape[0], True
+    count = running.row.shape[0]
+    may_fit = True
     for i in range(count):
-        end_ns, row = max(running.end_ns[i], now_ns), running.row[i]
+        end_ns = max(running.end_ns[i], now_ns)
+        row = running.row[i]
         add_pod(future, needs, running.pod[row], running.node[row], running.units[row], 1)
         # After a failed test, only a node that fits one of the pods can change the answer.
         may_fit = may_fit or fits_any(future, needs, pods, running.node[row])
@@ -251,7 +253,8 @@ def spare_nodes(
 
     out : int64[N]  output: the nodes, ascending
     """
-    front, back = 0, domain.shape[0]
+    front = 0
+    back = domain.shape[0]
     for node in domain:
         if _pod_fits(free, needs, pod, node):
             back -= 1
@@ -260,7 +263,9 @@ def spare_nodes(
             out[front] = node
             front += 1
     _, tried = _pack(future, needs, head, needed, out[: domain.shape[0]])
-    count, fits_others, has_all_nodes = 0, False, domain.shape[0] == out.shape[0]
+    count = 0
+    fits_others = False
+    has_all_nodes = domain.shape[0] == out.shape[0]
     # If the domain has all nodes, then those that fit the pod are known already, in descending order.
     for i in range((out.shape[0] - back) // 2 if has_all_nodes else 0):
         out[back + i], out[-1 - i] = out[-1 - i], out[back + i]

@@ -51,7 +51,8 @@ def _apply(operation: int, a: Floats, b: Floats, c: Floats, out: Floats) -> None
     """Fill `out`. The common operations have loops without branches, which the compiler vectorizes."""
     if operation == WHERE:
         for i in range(out.shape[0]):
-            chosen, other = b[i], c[i]
+            chosen = b[i]
+            other = c[i]
             out[i] = chosen if a[i] != 0 else other
     elif operation <= SUBTRACT:
         sign = 1.0 if operation == ADD else -1.0
@@ -61,7 +62,8 @@ def _apply(operation: int, a: Floats, b: Floats, c: Floats, out: Floats) -> None
         for i in range(out.shape[0]):
             out[i] = a[i] * b[i]
     elif LESS <= operation <= EQUAL:
-        if_less, if_equal = 0.0 if operation == EQUAL else 1.0, 0.0 if operation == LESS else 1.0
+        if_less = 0.0 if operation == EQUAL else 1.0
+        if_equal = 0.0 if operation == LESS else 1.0
         for i in range(out.shape[0]):
             out[i] = (if_less if a[i] < b[i] else 0.0) + (if_equal if a[i] == b[i] else 0.0)
     else:
@@ -72,9 +74,13 @@ def _apply(operation: int, a: Floats, b: Floats, c: Floats, out: Floats) -> None
 @no_refcount_kernel
 def evaluate(program: Program, jobs: Ints) -> bool:
     """Compute the first n entries of each register for the jobs, int64[n]. Return False if a result is NaN."""
-    code, registers, count = program.code, program.registers, jobs.shape[0]
+    code = program.code
+    registers = program.registers
+    count = jobs.shape[0]
     for at in range(code.shape[0]):
-        operation, first, out = code[at, 0], code[at, 1], registers[at]
+        operation = code[at, 0]
+        first = code[at, 1]
+        out = registers[at]
         if operation == COLUMN:
             for i in range(count):
                 out[i] = program.columns[first, jobs[i]]

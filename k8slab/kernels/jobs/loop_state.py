@@ -34,12 +34,25 @@ from k8slab.kernels.scheduling.score_index import ScoreIndex, best_node, charge,
 # What a pass does at a job that does not fit. BY_SHARE skips it too, and orders the jobs by tenant share.
 BLOCK, SKIP, BACKFILL, BY_SHARE = range(4)
 # Indices into LoopState.counts.
-EVENTS, ARRIVED, TIMERS, HEADS, RUNNING, DELAYED, ATTEMPTS, RELEASED, QUEUED = range(9)
-# CHANGES counts time steps and starts. STOPPED is set in a time step that Python must run. The function that sorts the
-# queue reads NOW, and sets SORTED and READS_SHARE.
-CHANGES, STOPPED, NOW, SORTED, READS_SHARE = range(9, 14)
-# STEPS counts the time steps of a call. The gate sets the ends of the two parts of `gated`, and its next time or 0.
-STEPS, WITHDRAWN, ENTERING, GATE_NS, COUNTERS = range(14, 19)
+EVENTS = 0  # the entries of `Loop.events`
+ARRIVED = 1  # the pods of `Conditions.arriving` that have arrived
+TIMERS = 2  # the entries of `timers`
+HEADS = 3  # the entries of `heads`
+RUNNING = 4  # the running pods of jobs
+DELAYED = 5  # the entries of `delayed`
+ATTEMPTS = 6  # the pods that the placement policy has tried in this call
+RELEASED = 7  # the entries of `released`
+QUEUED = 8  # the entries of `queue`
+CHANGES = 9  # the time steps and starts so far
+STOPPED = 10  # 1 in a time step that Python must run
+NOW = 11  # the time of the current step
+SORTED = 12  # 1 if the function that sorts the queue has succeeded
+READS_SHARE = 13  # 1 if that function has read the shares of tenants
+STEPS = 14  # the time steps of this call
+WITHDRAWN = 15  # set by the gate: the end of the first part of `gated`
+ENTERING = 16  # set by the gate: the end of the second part
+GATE_NS = 17  # set by the gate: the time of its next call, or 0
+COUNTERS = 18
 # The event type after those of `fast_forward_columns` that the job loops emit.
 UNBOUND = 3
 # The rarer shapes share this bit of the waiting tree.
@@ -215,14 +228,27 @@ def add_time(now_ns: int, duration_ns: int) -> int:
 
 @inlined_kernel
 def emit(loop: Loop, at_ns: int, event_type: int, pod: int, node: int) -> None:
-    events, k = loop.events, loop.state.counts[EVENTS]
-    events.at_ns[k], events.event_type[k], events.pod[k], events.node[k] = at_ns, event_type, pod, node
+    k = loop.state.counts[EVENTS]
+    loop.events.at_ns[k] = at_ns
+    loop.events.event_type[k] = event_type
+    loop.events.pod[k] = pod
+    loop.events.node[k] = node
     loop.state.counts[EVENTS] = k + 1
 
 
 @inlined_kernel
+def record_delay(state: LoopState, pod: int, now_ns: int) -> None:
+    """Record that a pod was not bound when it entered the queue."""
+    k = state.counts[DELAYED]
+    state.delayed[0, k] = now_ns
+    state.delayed[1, k] = pod
+    state.counts[DELAYED] = k + 1
+
+
+@inlined_kernel
 def push(heap: Ints, counts: Ints, counter: int, key: int, value: int) -> None:
-    heap[0, counts[counter]], heap[1, counts[counter]] = key, value
+    heap[0, counts[counter]] = key
+    heap[1, counts[counter]] = value
     sift_up(heap, counts[counter])
     counts[counter] += 1
 
@@ -250,10 +276,13 @@ def job_fits(loop: Loop, free: FreeCapacity, job: int) -> bool:
 @no_refcount_kernel
 def fits_now(loop: Loop, job: int) -> bool:
     """Like `job_fits` on the free capacity. A shape that failed is tested again only once a freed node fits a pod."""
-    jobs, state, shape = loop.jobs, loop.state, loop.jobs.shape[job]
+    jobs = loop.jobs
+    state = loop.state
+    shape = loop.jobs.shape[job]
     if not covers(loop.free.total, jobs.total[job]):
         return False
-    seen, count = state.failed_at[shape] - 1, state.counts[RELEASED]
+    seen = state.failed_at[shape] - 1
+    count = state.counts[RELEASED]
     if seen >= 0 and count - seen < loop.nodes.shape[0]:
         # The last pod is the smallest.
         smallest = jobs.members[member_span(jobs, job)][-1:]
@@ -269,7 +298,8 @@ def fits_now(loop: Loop, job: int) -> bool:
 
 @no_refcount_kernel
 def _charge_index(loop: Loop, placing: Placing, pod: int, sign: float) -> None:
-    node, column = placing.position[loop.running.node[pod]], placing.column[pod]
+    node = placing.position[loop.running.node[pod]]
+    column = placing.column[pod]
     charge(placing.scores, node, column, sign)
     charge_gpus(placing.scores.gpus, pod, column, node, sign)
     if not placing.scans:
@@ -286,7 +316,9 @@ def release_pods(loop: Loop, placing: Placing, pods: Ints) -> None:
 @no_refcount_kernel
 def _choose_node(placing: Placing, pod: int, nodes: Ints) -> int:
     """Return the one of `nodes`, ascending, that the policy chooses for a pod, or -1."""
-    index, column, draw = placing.scores, placing.column[pod], draw_for(pod, (placing.random_ties, placing.seed))
+    index = placing.scores
+    column = placing.column[pod]
+    draw = draw_for(pod, (placing.random_ties, placing.seed))
     if placing.scans or nodes.shape[0] < placing.position.shape[0]:
         node = scan_best_node(
             index, placing.single, placing.single_scratch, placing.tied, placing.position, nodes, column, draw
@@ -316,7 +348,8 @@ def _mark_fitting_domains(loop: Loop, job: int, domain_of: Ints) -> None:
     """Write each node's domain to `domain_of`, int64[N], or -1 if that domain does not fit the job."""
     for node in range(domain_of.shape[0]):
         domain_of[node] = -1
-    bounds, domain = loop.domains.bounds[bounds_span(loop, job)], fitting_domain(loop, loop.free, job, 0)
+    bounds = loop.domains.bounds[bounds_span(loop, job)]
+    domain = fitting_domain(loop, loop.free, job, 0)
     while domain >= 0:
         for node in loop.domains.nodes[bounds[domain] : bounds[domain + 1]]:
             domain_of[node] = domain
@@ -359,7 +392,9 @@ def place_job(loop: Loop, placing: Placing, job: int, nodes: Ints) -> bool:
 
 @no_refcount_kernel
 def _add_usage(loop: Loop, pod: int, sign: int) -> None:
-    state, capacity, share = loop.state, loop.conditions.capacity, 0.0
+    state = loop.state
+    capacity = loop.conditions.capacity
+    share = 0.0
     tenant = loop.jobs.tenant[loop.jobs.job_of[pod]]
     for r in range(capacity.shape[0]):
         state.used[tenant, r] += sign * loop.needs.request[pod, r]
@@ -370,7 +405,8 @@ def _add_usage(loop: Loop, pod: int, sign: int) -> None:
 @no_refcount_kernel
 def _position(running: RunningPods, count: int, end_ns: int, pod: int) -> int:
     """Return the position of a pod among the first `count` running pods, which are sorted by end and then by row."""
-    low, high = 0, count
+    low = 0
+    high = count
     while low < high:
         middle = (low + high) >> 1
         if (running.end_ns[middle], running.row[middle]) < (end_ns, pod):
@@ -397,9 +433,13 @@ def _drop_first(column: Ints) -> None:
 @no_refcount_kernel
 def start_job(loop: Loop, job: int, now_ns: int) -> None:
     """Bind the pods of a placed job."""
-    jobs, state, running, counts = loop.jobs, loop.state, loop.running, loop.state.counts
+    jobs = loop.jobs
+    state = loop.state
+    running = loop.running
+    counts = loop.state.counts
     remove(state.waiting, jobs.scan_rank[job])
-    state.started[job], expected_ns = True, add_time(now_ns, jobs.estimate_ns[job])
+    state.started[job] = True
+    expected_ns = add_time(now_ns, jobs.estimate_ns[job])
     state.waiting_count[jobs.shape[job]] -= 1
     counts[CHANGES] += 1
     for pod in jobs.members[member_span(jobs, job)]:
@@ -419,7 +459,9 @@ def start_job(loop: Loop, job: int, now_ns: int) -> None:
 @no_refcount_kernel
 def stop_pod(loop: Loop, placing: Placing, pod: int, event_type: int, now_ns: int) -> None:
     """Release the node of a pod whose timer has been removed."""
-    jobs, running, counts = loop.jobs, loop.running, loop.state.counts
+    jobs = loop.jobs
+    running = loop.running
+    counts = loop.state.counts
     _charge_index(loop, placing, pod, -1.0)
     add_pod(loop.free, loop.needs, pod, running.node[pod], running.units[pod], 1)
     emit(loop, now_ns, event_type, pod, running.node[pod])
@@ -434,7 +476,8 @@ def stop_pod(loop: Loop, placing: Placing, pod: int, event_type: int, now_ns: in
 
 @no_refcount_kernel
 def complete_due(loop: Loop, placing: Placing, now_ns: int) -> None:
-    state, counts = loop.state, loop.state.counts
+    state = loop.state
+    counts = loop.state.counts
     while counts[TIMERS] > 0 and state.timers[0, 0] == now_ns:
         pod = state.timers[1, 0]
         if loop.conditions.stop_pods[pod]:

@@ -49,7 +49,8 @@ def scan_best_node(
         _score(single, node, single.scoring, single.fused, scratch)
         score = scratch[3][0, 0] + (index.class_bonus[node, c] if index.class_bonus.shape[0] else 0)
         if score > best:
-            best, count = score, 0
+            best = score
+            count = 0
         if score == best:
             tied[count] = node
             count += 1

@@ -1,7 +1,8 @@
 """A compiled event loop for preemptive queues whose jobs run at speed 1.
 
-It makes the decisions of `application.jobs.preemptive_pass`, and keeps the accounts of `application.jobs.progress`.
-Each pass evaluates the order for the running jobs, and for the waiting jobs that are not in the `backlog`.
+It makes the decisions of `application.jobs.preemptive_pass`, which explains them, and keeps the accounts of
+`application.jobs.progress`. Each pass evaluates the order for the running jobs, and for the waiting jobs that are not
+in the `backlog`.
 """
 
 from __future__ import annotations
@@ -46,13 +47,17 @@ from k8slab.kernels.jobs.loop_state import (
     job_fits,
     member_span,
     place_job,
+    record_delay,
     release_pods,
 )
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ENDED
 
 # The attributes of `QueuedJob` that change, in the order of their numbers as inputs of a program.
 INPUTS = ("running", "wait_s", "attained_s", "attained_gpu_s", "position", "last_key", "done_s", "remaining_s")
-# The entry of `LoopState.counts` that holds the time of the queue's timer.
+IS_RUNNING, WAIT_S, ATTAINED_S, ATTAINED_GPU_S, POSITION, LAST_KEY, DONE_S, REMAINING_S = range(8)
+# An entry of `Queue.victims` for a job that may keep running after all.
+SPARED = -1
+# The entry of `LoopState.counts` that holds the time of the queue's timer. This loop has no heap of heads.
 TIMER_NS = HEADS
 
 
@@ -92,47 +97,59 @@ class Queue(NamedTuple):
 
     During `advance`, it holds only those that are not in the backlog.
 
-    order, timer : the queue's functions; `timer` has no results if there is none
-    fits         : int64[J]  1 for a running job if the total capacity suffices for it in this pass
-    slots, pods  : int64[J] and int64[P]  scratch
-    left, room   : int64[R]  scratch
+    order, timer    : the queue's functions; `timer` has no results if there is none
+    within_capacity : int64[J]  1 if the job fits when the cluster, taken as one pool, is emptied and filled in order
+    victims         : int64[J]  the result of `_select_victims`
+    pods            : int64[P]  scratch for the pods that finish
+    left            : int64[R]  the capacity that remains during that filling
+    reachable       : int64[R]  the free capacity, plus that of the running jobs after the pass's current job
     """
 
     order: Program
     timer: Program
     backlog: Backlog
-    fits: Ints
-    slots: Ints
+    within_capacity: Ints
+    victims: Ints
     pods: Ints
     left: Ints
-    room: Ints
+    reachable: Ints
+
+
+@inlined_kernel
+def _is_running(work: Work, job: int) -> bool:
+    return bool(work.since_ns[job] < NEVER)
 
 
 @inlined_kernel
 def _read(work: Work, number: int, job: int, now_ns: int) -> float:
     """Return one of the INPUTS of a job."""
-    held_ns = now_ns - work.since_ns[job] if work.since_ns[job] < NEVER else 0
-    if number <= 1:
-        return (now_ns - work.submit_ns[job]) / 1e9 if number else 1.0 if work.since_ns[job] < NEVER else 0.0
-    if number == 2:
+    if number == IS_RUNNING:
+        return 1.0 if _is_running(work, job) else 0.0
+    if number == WAIT_S:
+        return float((now_ns - work.submit_ns[job]) / 1e9)
+    if number == POSITION:
+        return float(work.position[job]) if work.position[job] < NEVER else np.inf
+    if number == LAST_KEY:
+        return float(work.last_key[job])
+    held_ns = now_ns - work.since_ns[job] if _is_running(work, job) else 0
+    if number == ATTAINED_S:
         return float((work.attained_ns[job] + held_ns) / 1e9)
-    if number == 3:
+    if number == ATTAINED_GPU_S:
         return float(work.attained_gpu_s[job] + held_ns / 1e9 * work.gpus[job])
-    if number <= 5:
-        position = work.position[job]
-        return float(work.last_key[job] if number == 5 else position if position < NEVER else np.inf)
     done_ns = float(work.done_ns[job]) + max(now_ns - max(work.since_ns[job], work.resume_ns[job]), 0)
     done_ns = min(done_ns, float(work.duration_ns[job]))
-    if number == 6:
+    if number == DONE_S:
         return done_ns / 1e9
     return float((work.duration_ns[job] - done_ns) / 1e9 if work.duration_ns[job] < NEVER else np.inf)
 
 
 @no_refcount_kernel
 def _run(program: Program, work: Work, jobs: Ints, now_ns: int) -> bool:
+    """Evaluate the order or the timer for some jobs. Return False if a result is NaN."""
     for at in range(program.code.shape[0]):
         if program.code[at, 0] == INPUT:
-            number, out = program.code[at, 1], program.registers[at]
+            number = program.code[at, 1]
+            out = program.registers[at]
             for i in range(jobs.shape[0]):
                 out[i] = _read(work, number, jobs[i], now_ns)
     return bool(evaluate(program, jobs))
@@ -144,7 +161,8 @@ def _sort(order: Program, backlog: Backlog, work: Work, jobs: Ints) -> None:
         job = jobs[slot]
         for k in range(order.results.shape[0]):
             backlog.keys[job, k] = order.registers[order.results[k], slot]
-        has_same_inputs = work.since_ns[job] == NEVER and work.last_key[job] == backlog.keys[job, 0]
+        # The next pass reads the first key as `last_key`, so a new value can change the order again.
+        has_same_inputs = not _is_running(work, job) and work.last_key[job] == backlog.keys[job, 0]
         backlog.steady[job] = order.registers[order.steady, slot] if has_same_inputs else CHANGING
         work.last_key[job] = backlog.keys[job, 0]
     sort_others(backlog, work.submit_ns, jobs)
@@ -153,7 +171,8 @@ def _sort(order: Program, backlog: Backlog, work: Work, jobs: Ints) -> None:
 @no_refcount_kernel
 def _stop(work: Work, job: int, now_ns: int) -> None:
     """Bring the accounts of a running job up to date, and mark it as not running."""
-    since_ns, resume_ns = work.since_ns[job], work.resume_ns[job]
+    since_ns = work.since_ns[job]
+    resume_ns = work.resume_ns[job]
     work.attained_ns[job] += now_ns - since_ns
     work.attained_gpu_s[job] += (now_ns - since_ns) / 1e9 * work.gpus[job]
     work.overhead_ns[job] += max(min(now_ns, resume_ns) - max(since_ns, resume_ns - work.cost_ns[job]), 0)
@@ -168,6 +187,7 @@ def _stop(work: Work, job: int, now_ns: int) -> None:
 
 @no_refcount_kernel
 def _preempt(loop: Loop, placing: Placing, work: Work, job: int, now_ns: int) -> None:
+    """Unbind all pods of a running job, and return it to its saved work."""
     pods = loop.jobs.members[member_span(loop.jobs, job)]
     release_pods(loop, placing, pods)
     for pod in pods:
@@ -189,47 +209,75 @@ def _start(loop: Loop, placing: Placing, work: Work, job: int, now_ns: int) -> b
         emit(loop, now_ns, BOUND, pod, loop.running.node[pod])
     has_run = work.attained_ns[job] > 0 or work.done_ns[job] > 0
     work.cost_ns[job] = work.restart_cost_ns if has_run else work.start_cost_ns
-    work.since_ns[job], work.resume_ns[job] = now_ns, add_time(now_ns, work.cost_ns[job])
+    work.since_ns[job] = now_ns
+    work.resume_ns[job] = add_time(now_ns, work.cost_ns[job])
     left_ns = work.duration_ns[job] - work.done_ns[job]
     work.end_ns[job] = add_time(work.resume_ns[job], left_ns) if work.duration_ns[job] < NEVER else NEVER
     return True
 
 
 @inlined_kernel
-def _add_victim(loop: Loop, job: int, victim: int, sign: int) -> bool:
-    """Release a victim in `loop.free` (sign 1) or charge it (-1). Return whether its nodes fit a pod of `job`."""
-    smallest, has_room = loop.jobs.members[member_span(loop.jobs, job)][-1:], False
+def _release_on_trial(loop: Loop, job: int, victim: int) -> bool:
+    """Release a victim in `loop.free` only. Return whether one of its nodes then fits a pod of `job`."""
+    smallest = loop.jobs.members[member_span(loop.jobs, job)][-1:]
+    fits_a_pod = False
     for pod in loop.jobs.members[member_span(loop.jobs, victim)]:
-        add_pod(loop.free, loop.needs, pod, loop.running.node[pod], loop.running.units[pod], sign)
-        has_room = has_room or (sign > 0 and fits_any(loop.free, loop.needs, smallest, loop.running.node[pod]))
-    return has_room
+        node = loop.running.node[pod]
+        add_pod(loop.free, loop.needs, pod, node, loop.running.units[pod], 1)
+        fits_a_pod = fits_a_pod or fits_any(loop.free, loop.needs, smallest, node)
+    return fits_a_pod
+
+
+@inlined_kernel
+def _undo_release(loop: Loop, victim: int) -> None:
+    for pod in loop.jobs.members[member_span(loop.jobs, victim)]:
+        add_pod(loop.free, loop.needs, pod, loop.running.node[pod], loop.running.units[pod], -1)
 
 
 @no_refcount_kernel
-def _choose_victims(loop: Loop, queue: Queue, work: Work, job: int, later: Ints) -> int:
-    """Write those of the later jobs that must stop for a job to `queue.slots`, and return their number.
+def _select_victims(loop: Loop, queue: Queue, work: Work, job: int, later: Ints) -> int:
+    """Write those of the later jobs that must stop for a job to `queue.victims`, and return the number of entries.
 
-    Entries of -1 are to be skipped. The result is 0 if stopping all of them does not help.
+    Some entries may be SPARED. The result is 0 if stopping all later jobs does not help. `loop.free` ends unchanged.
     """
-    victims, count, fits = queue.slots, 0, False
-    for has_room in range(2):
+    victims = queue.victims
+    count = 0
+    fits = False
+    # The jobs beyond the total capacity go first, and in each group the last in the queue.
+    for within_capacity in range(2):
         at = later.shape[0] - 1
         while at >= 0 and not fits:
-            if work.since_ns[later[at]] < NEVER and queue.fits[later[at]] == has_room:
-                victims[count] = later[at]
-                fits = _add_victim(loop, job, later[at], 1) and job_fits(loop, loop.free, job)
+            candidate = later[at]
+            if _is_running(work, candidate) and queue.within_capacity[candidate] == within_capacity:
+                victims[count] = candidate
                 count += 1
+                # The full test can succeed only if the freed nodes fit a pod.
+                fits = _release_on_trial(loop, job, candidate) and job_fits(loop, loop.free, job)
             at -= 1
-    for k in range(count - 2 if fits else -1, -1, -1):
-        _add_victim(loop, job, victims[k], -1)
-        if job_fits(loop, loop.free, job):
-            victims[k] = -1
-        else:
-            _add_victim(loop, job, victims[k], 1)
+    if fits:
+        # The last victim is needed, but earlier ones may have freed nodes that the job does not use.
+        for k in range(count - 2, -1, -1):
+            _undo_release(loop, victims[k])
+            if job_fits(loop, loop.free, job):
+                victims[k] = SPARED
+            else:
+                _release_on_trial(loop, job, victims[k])
     for victim in victims[:count]:
-        if victim >= 0:
-            _add_victim(loop, job, victim, -1)
+        if victim != SPARED:
+            _undo_release(loop, victim)
     return count if fits else 0
+
+
+@inlined_kernel
+def _make_room(loop: Loop, placing: Placing, queue: Queue, work: Work, job: int, later: Ints, now_ns: int) -> bool:
+    """Preempt the later jobs that a waiting job needs, if any. Return whether it then fits."""
+    if job_fits(loop, loop.free, job):
+        return True
+    count = _select_victims(loop, queue, work, job, later)
+    for victim in queue.victims[:count]:
+        if victim != SPARED:
+            _preempt(loop, placing, work, victim, now_ns)
+    return bool(count > 0)
 
 
 @inlined_kernel
@@ -240,25 +288,27 @@ def _add_total(amounts: Ints, total: Ints, job: int, sign: int) -> None:
 
 @inlined_kernel
 def _fill(loop: Loop, queue: Queue, job: int) -> None:
-    queue.fits[job] = 1 if covers(queue.left, loop.jobs.total[job]) else 0
-    if queue.fits[job]:
+    queue.within_capacity[job] = 1 if covers(queue.left, loop.jobs.total[job]) else 0
+    if queue.within_capacity[job]:
         _add_total(queue.left, loop.jobs.total, job, -1)
     else:
         mark_failed(queue.backlog, loop.jobs.shape[job])
 
 
 @no_refcount_kernel
-def _mark_fits(loop: Loop, queue: Queue, work: Work, jobs: Ints) -> None:
-    """Set `room` to the capacity without jobs, and fill that with the jobs in order."""
-    backlog, room, index = queue.backlog, queue.room, 0
-    for r in range(room.shape[0]):
-        room[r] = loop.free.total[r]
+def _mark_within_capacity(loop: Loop, queue: Queue, work: Work, jobs: Ints) -> None:
+    """Set `reachable` to the capacity without jobs, and fill a copy of it with the jobs in order."""
+    backlog = queue.backlog
+    reachable = queue.reachable
+    for r in range(reachable.shape[0]):
+        reachable[r] = loop.free.total[r]
     for job in jobs:
-        if work.since_ns[job] < NEVER:
-            _add_total(room, loop.jobs.total, job, 1)
-    for r in range(room.shape[0]):
-        queue.left[r] = room[r]
+        if _is_running(work, job):
+            _add_total(reachable, loop.jobs.total, job, 1)
+    for r in range(reachable.shape[0]):
+        queue.left[r] = reachable[r]
     begin_visit(backlog)
+    index = 0
     for at in range(jobs.shape[0]):
         index = next_open(backlog, index, at)
         while index < backlog.before[at]:
@@ -269,50 +319,65 @@ def _mark_fits(loop: Loop, queue: Queue, work: Work, jobs: Ints) -> None:
 
 @no_refcount_kernel
 def _start_in_order(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -> None:
-    # `room` is the free capacity, plus that of the running jobs after the current place. Since that only shrinks on
-    # each node, a shape that has failed fails for the rest of the pass.
-    jobs, counts, total, backlog = loop.state.queue, loop.state.counts, loop.jobs.total, queue.backlog
+    """Visit the queue in order, and start each waiting job that fits or can preempt.
+
+    The capacity that a job can reach only shrinks on each node, so a shape that has failed fails for the whole pass.
+    """
+    jobs = loop.state.queue
+    counts = loop.state.counts
+    total = loop.jobs.total
+    backlog = queue.backlog
     begin_visit(backlog)
-    at, index = 0, next_open(backlog, 0, 0)
+    # The queue is the merge of `jobs` from `at` on, and of the backlog from `index` on.
+    at = 0
+    index = next_open(backlog, 0, 0)
     while at < counts[QUEUED] or index < backlog.before[at]:
         in_backlog = index < backlog.before[at]
         job = backlog.jobs[index] if in_backlog else jobs[at]
-        shape, later = loop.jobs.shape[job], jobs[at : counts[QUEUED]]
-        if work.since_ns[job] == NEVER and not has_failed(backlog, shape) and covers(queue.room, total[job]):
-            count = -1 if job_fits(loop, loop.free, job) else _choose_victims(loop, queue, work, job, later)
-            for victim in queue.slots[: max(count, 0)]:
-                if victim >= 0:
-                    _preempt(loop, placing, work, victim, now_ns)
-            if count != 0 and _start(loop, placing, work, job, now_ns) and in_backlog:
+        shape = loop.jobs.shape[job]
+        if not _is_running(work, job) and not has_failed(backlog, shape) and covers(queue.reachable, total[job]):
+            fits = _make_room(loop, placing, queue, work, job, jobs[at : counts[QUEUED]], now_ns)
+            is_started = fits and _start(loop, placing, work, job, now_ns)
+            if is_started and in_backlog:
                 counts[QUEUED] += 1
                 take_out(backlog, index, jobs[: counts[QUEUED]], at)
                 in_backlog = False
-        if work.since_ns[job] < NEVER:
-            _add_total(queue.room, total, job, -1)
+        if _is_running(work, job):
+            _add_total(queue.reachable, total, job, -1)
         elif loop.jobs.mode == BLOCK and job_fits(loop, loop.drained, job):
             return
         else:
             mark_failed(backlog, shape)
-        at += 0 if in_backlog else 1
+        if not in_backlog:
+            at += 1
         index = next_open(backlog, index, at)
 
 
 @no_refcount_kernel
 def _end_pass(loop: Loop, queue: Queue, work: Work) -> float:
     """Record the positions, move the steady waiting jobs to the backlog, and return the least value of the timer."""
-    jobs, backlog, timer, kept = loop.state.queue, queue.backlog, queue.timer, 0
+    jobs = loop.state.queue
+    backlog = queue.backlog
+    timer = queue.timer
     least_s = backlog.delay_s[0] if backlog.counts[SIZE] else np.inf
+    kept = 0
     for at in range(loop.state.counts[QUEUED]):
-        job, index, delay_s = jobs[at], backlog.before[at] + at - kept, np.inf
+        job = jobs[at]
+        # The job's place in the backlog, which has gained `at - kept` jobs in this loop.
+        index = backlog.before[at] + at - kept
+        work.position[job] = kept + index
+        delay_s = np.inf
         for result in timer.results:
             delay_s = min(delay_s, timer.registers[result, at])
-        work.position[job], least_s = kept + index, min(least_s, delay_s)
+        least_s = min(least_s, delay_s)
         is_steady = backlog.steady[job] != CHANGING and timer.registers[timer.steady, at] == CONSTANT_RESULTS
-        if is_steady and work.since_ns[job] == NEVER and (delay_s == backlog.delay_s[0] or not backlog.counts[SIZE]):
+        shares_delay = delay_s == backlog.delay_s[0] or not backlog.counts[SIZE]
+        if is_steady and shares_delay and not _is_running(work, job):
             backlog.delay_s[0] = delay_s
             add(backlog, index, job, loop.jobs.shape[job])
         else:
-            jobs[kept], backlog.last_before[kept] = job, index
+            jobs[kept] = job
+            backlog.last_before[kept] = index
             kept += 1
     loop.state.counts[QUEUED] = backlog.counts[OTHERS] = kept
     return float(least_s)
@@ -320,11 +385,17 @@ def _end_pass(loop: Loop, queue: Queue, work: Work) -> float:
 
 @no_refcount_kernel
 def _empty_backlog(backlog: Backlog, position: Ints, jobs: Ints, counts: Ints) -> None:
-    for at in range(counts[QUEUED] - 1 if backlog.counts[SIZE] else -1, -1, -1):
-        jobs[position[jobs[at]]] = jobs[at]
+    """Merge the backlog into `jobs`, so that the caller sees the whole queue in order."""
+    if backlog.counts[SIZE]:
+        # From the back, because each job moves to a later place.
+        for at in range(counts[QUEUED] - 1, -1, -1):
+            jobs[position[jobs[at]]] = jobs[at]
     for index in range(backlog.counts[SIZE]):
-        job, at = backlog.jobs[index], last_position(backlog, index)
-        jobs[at], position[job], backlog.per_shape[backlog.shapes[index]] = job, at, 0
+        job = backlog.jobs[index]
+        at = last_position(backlog, index)
+        jobs[at] = job
+        position[job] = at
+        backlog.per_shape[backlog.shapes[index]] = 0
     counts[QUEUED] += backlog.counts[SIZE]
     backlog.counts[SIZE] = backlog.counts[SHAPES] = 0
 
@@ -332,7 +403,9 @@ def _empty_backlog(backlog: Backlog, position: Ints, jobs: Ints, counts: Ints) -
 @no_refcount_kernel
 def _finish_due(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -> None:
     """End the due jobs, with their pods in the order of the rows."""
-    counts, pods, kept, count = loop.state.counts, queue.pods, 0, 0
+    counts = loop.state.counts
+    pods = queue.pods
+    kept = count = 0
     for job in loop.state.queue[: counts[QUEUED]]:
         if work.end_ns[job] != now_ns:
             loop.state.queue[kept] = job
@@ -344,7 +417,8 @@ def _finish_due(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: 
             while at > 0 and pods[at - 1] > pod:
                 pods[at] = pods[at - 1]
                 at -= 1
-            pods[at], count = pod, count + 1
+            pods[at] = pod
+            count += 1
     counts[QUEUED] = kept
     release_pods(loop, placing, pods[:count])
     for pod in pods[:count]:
@@ -354,7 +428,9 @@ def _finish_due(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: 
 @no_refcount_kernel
 def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -> bool:
     """End the due jobs, admit the due pods, and make one pass. Return False if a function's value is invalid."""
-    state, counts, arriving = loop.state, loop.state.counts, loop.conditions.arriving
+    state = loop.state
+    counts = state.counts
+    arriving = loop.conditions.arriving
     first_arrival = counts[ARRIVED]
     _finish_due(loop, placing, queue, work, now_ns)
     while counts[ARRIVED] < arriving.shape[0] and loop.conditions.arrival_ns[counts[ARRIVED]] == now_ns:
@@ -369,15 +445,18 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -
     if not _run(queue.order, work, jobs, now_ns):
         return False
     _sort(queue.order, queue.backlog, work, jobs)
-    _mark_fits(loop, queue, work, jobs)
+    _mark_within_capacity(loop, queue, work, jobs)
     _start_in_order(loop, placing, queue, work, now_ns)
     for pod in arriving[first_arrival : counts[ARRIVED]]:
-        if work.since_ns[loop.jobs.job_of[pod]] == NEVER:
-            state.delayed[0, counts[DELAYED]], state.delayed[1, counts[DELAYED]] = now_ns, pod
-            counts[DELAYED] += 1
+        if not _is_running(work, loop.jobs.job_of[pod]):
+            record_delay(state, pod, now_ns)
     is_valid = _run(queue.timer, work, state.queue[: counts[QUEUED]], now_ns)
     delay_s = _end_pass(loop, queue, work)
-    counts[TIMER_NS] = add_time(now_ns, max(int(np.rint(delay_s * 1e9)), 1)) if 0 < delay_s < NEVER / 1e9 else NEVER
+    if 0 < delay_s < NEVER / 1e9:
+        delay_ns = max(int(np.rint(delay_s * 1e9)), 1)
+        counts[TIMER_NS] = add_time(now_ns, delay_ns)
+    else:
+        counts[TIMER_NS] = NEVER
     return bool(is_valid and delay_s > 0)
 
 
@@ -387,7 +466,8 @@ def advance(loop: Loop, placing: Placing, queue: Queue, work: Work, before_ns: i
 
     The counts NOW and STOPPED are then the time of the last step, and whether a function's value was invalid in it.
     """
-    counts, arrival_ns = loop.state.counts, loop.conditions.arrival_ns
+    counts = loop.state.counts
+    arrival_ns = loop.conditions.arrival_ns
     counts[EVENTS] = counts[DELAYED] = counts[ATTEMPTS] = 0
     for _ in range(max_steps):
         now_ns = arrival_ns[counts[ARRIVED]] if counts[ARRIVED] < arrival_ns.shape[0] else NEVER

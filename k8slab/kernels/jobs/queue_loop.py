@@ -63,6 +63,7 @@ from k8slab.kernels.jobs.loop_state import (
     member_span,
     place_job,
     push,
+    record_delay,
     release_pods,
     start_job,
     stop_pod,
@@ -93,7 +94,10 @@ def _add_to_tree(loop: Loop, job: int) -> None:
 @no_refcount_kernel
 def _enqueue(loop: Loop, job: int) -> None:
     """Let a job wait. The caller adds it to the tree, unless it starts at once."""
-    jobs, state, counts, shape = loop.jobs, loop.state, loop.state.counts, loop.jobs.shape[job]
+    jobs = loop.jobs
+    state = loop.state
+    counts = loop.state.counts
+    shape = loop.jobs.shape[job]
     if state.fits_drained[shape] == 0:
         state.fits_drained[shape] = 1 if job_fits(loop, loop.drained, job) else -1
     counts[STOPPED] |= state.fits_drained[shape] < 0 and loop.conditions.may_grow[job]
@@ -108,7 +112,8 @@ def _enqueue(loop: Loop, job: int) -> None:
 
 @no_refcount_kernel
 def _arrive_due(loop: Loop, now_ns: int) -> None:
-    conditions, counts = loop.conditions, loop.state.counts
+    conditions = loop.conditions
+    counts = loop.state.counts
     while counts[ARRIVED] < conditions.arriving.shape[0] and conditions.arrival_ns[counts[ARRIVED]] == now_ns:
         pod = conditions.arriving[counts[ARRIVED]]
         counts[STOPPED] |= conditions.stop_pods[pod]
@@ -143,7 +148,10 @@ def _discard(heap: Ints, counts: Ints, counter: int, value: int) -> bool:
 @no_refcount_kernel
 def _withdraw(loop: Loop, placing: Placing, job: int, now_ns: int) -> None:
     """Take a job whose pods all wait or all run out of the queue and off its nodes. It then counts as started."""
-    jobs, state, counts, waits = loop.jobs, loop.state, loop.state.counts, True
+    jobs = loop.jobs
+    state = loop.state
+    counts = loop.state.counts
+    waits = True
     for pod in jobs.members[member_span(jobs, job)]:
         counts[STOPPED] |= loop.conditions.stop_pods[pod]
         if not counts[STOPPED] and _discard(state.timers, counts, TIMERS, pod):
@@ -153,7 +161,8 @@ def _withdraw(loop: Loop, placing: Placing, job: int, now_ns: int) -> None:
     if waits:
         remove(state.waiting, jobs.scan_rank[job])
         state.waiting_count[jobs.shape[job]] -= 1
-    state.started[job], state.arrived[job] = True, 0
+    state.started[job] = True
+    state.arrived[job] = 0
     for shape in range(state.failed_at.shape[0]):
         state.failed_at[shape] = 0
 
@@ -161,8 +170,11 @@ def _withdraw(loop: Loop, placing: Placing, job: int, now_ns: int) -> None:
 @no_refcount_kernel
 def _reorder(loop: Loop, sort: Sort) -> None:
     """Fill the heap and the tree in the current order of the waiting jobs, or empty them if none of the jobs fits."""
-    jobs, state, counts = loop.jobs, loop.state, loop.state.counts
-    count, any_fits = 0, False
+    jobs = loop.jobs
+    state = loop.state
+    counts = loop.state.counts
+    count = 0
+    any_fits = False
     for position in range(counts[QUEUED]):
         job = state.queue[position]
         remove(state.waiting, position)
@@ -170,7 +182,9 @@ def _reorder(loop: Loop, sort: Sort) -> None:
             state.queue[count] = jobs.scan_order[count] = job
             count += 1
             any_fits = any_fits or fits_now(loop, job)
-    counts[QUEUED], counts[HEADS], counts[SORTED] = count, 0, count < 2
+    counts[QUEUED] = count
+    counts[HEADS] = 0
+    counts[SORTED] = count < 2
     if not any_fits:
         return
     if count > 1:
@@ -194,7 +208,8 @@ def _try_start(loop: Loop, placing: Placing, job: int, now_ns: int) -> bool:
 @no_refcount_kernel
 def _start_heads(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> int:
     """Start jobs in order while they fit. Return the first that does not, or -1."""
-    state, counts = loop.state, loop.state.counts
+    state = loop.state
+    counts = loop.state.counts
     while counts[HEADS] > 0:
         job = state.heads[1, 0]
         if state.started[job]:
@@ -209,7 +224,8 @@ def _start_heads(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> int:
 
 @no_refcount_kernel
 def _reset_future(loop: Loop) -> None:
-    free, future = loop.free, loop.future
+    free = loop.free
+    future = loop.future
     _copy(free.total, future.total)
     _copy(free.resources.reshape(free.resources.size), future.resources.reshape(free.resources.size))
     _copy(free.gpus.reshape(free.gpus.size), future.gpus.reshape(free.gpus.size))
@@ -224,10 +240,12 @@ def _copy(source: Ints, target: Ints) -> None:
 @no_refcount_kernel
 def _reserve(loop: Loop, head: int, now_ns: int) -> int:
     """Return the head's shadow time, and set `loop.future` to the free capacity at that time."""
-    running, count = loop.running, loop.state.counts[RUNNING]
+    running = loop.running
+    count = loop.state.counts[RUNNING]
     _reset_future(loop)
     ending = RunningPods(running.end_ns[:count], running.row[:count], running.pod, running.node, running.units)
-    pods, total = loop.jobs.members[member_span(loop.jobs, head)], loop.jobs.total[head]
+    pods = loop.jobs.members[member_span(loop.jobs, head)]
+    total = loop.jobs.total[head]
     domains = Domains(loop.domains.nodes, loop.domains.bounds[bounds_span(loop, head)])
     return int(shadow_time(loop.future, loop.needs, pods, pods.shape[0], total, domains, ending, now_ns))
 
@@ -241,7 +259,8 @@ def _update_spare(loop: Loop, head: int) -> None:
 @no_refcount_kernel
 def _keeps_reservation(loop: Loop, head: int, job: int) -> bool:
     """Charge a placed job at the shadow time, unless the head would then no longer fit."""
-    running, pods = loop.running, loop.jobs.members[member_span(loop.jobs, job)]
+    running = loop.running
+    pods = loop.jobs.members[member_span(loop.jobs, job)]
     for pod in pods:
         add_pod(loop.future, loop.needs, pod, running.node[pod], running.units[pod], -1)
     if job_fits(loop, loop.future, head):
@@ -254,10 +273,12 @@ def _keeps_reservation(loop: Loop, head: int, job: int) -> bool:
 @no_refcount_kernel
 def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: int) -> bool:
     """Try to start a job on nodes that the head does not need at its shadow time. Return False if those are too few."""
-    jobs, state = loop.jobs, loop.state
+    jobs = loop.jobs
+    state = loop.state
     if state.no_spare_at[jobs.shape[job]] == state.counts[CHANGES]:
         return False
-    pods, head_pods = jobs.members[member_span(jobs, job)], jobs.members[member_span(jobs, head)]
+    pods = jobs.members[member_span(jobs, job)]
+    head_pods = jobs.members[member_span(jobs, head)]
     bounds = loop.domains.bounds[bounds_span(loop, head)]
     domain = max(fitting_domain(loop, loop.future, head, 0), 0) if bounds.shape[0] > 2 else 0
     count, is_restricted = spare_nodes(
@@ -291,9 +312,13 @@ def _without_shape(shapes: int, loop: Loop, job: int) -> int:
 @no_refcount_kernel
 def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> None:
     """Start every waiting job that fits and does not delay `head`, which is -1 if there is no reservation."""
-    jobs, state = loop.jobs, loop.state
+    jobs = loop.jobs
+    state = loop.state
+    # The reservation is costly, so it is -1 until a job fits.
     shadow_ns = NEVER if head < 0 else -1
-    position, shapes, spare_shapes = -1, ALL_SHAPES, ALL_SHAPES
+    position = -1
+    shapes = ALL_SHAPES
+    spare_shapes = ALL_SHAPES
     while True:
         window_ns = NEVER if shadow_ns in (-1, NEVER) else shadow_ns - now_ns
         position = next_waiting(
@@ -301,7 +326,8 @@ def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> N
         )
         if position < 0:
             return
-        job, changes = jobs.scan_order[position], state.counts[CHANGES]
+        job = jobs.scan_order[position]
+        changes = state.counts[CHANGES]
         if job == head or not fits_now(loop, job):
             shapes = _without_shape(shapes, loop, job)
             continue
@@ -323,29 +349,41 @@ def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> N
 @no_refcount_kernel
 def _start_by_share(loop: Loop, placing: Placing, now_ns: int) -> None:
     """Keep starting the first job that fits of the tenants with the lowest share that have one."""
-    jobs, state, free, shapes = loop.jobs, loop.state, loop.free.total, ALL_SHAPES
-    best, lowest, position = -1, (np.inf, 0), 0
+    jobs = loop.jobs
+    state = loop.state
+    free = loop.free.total
+    shapes = ALL_SHAPES
+    best = -1
+    lowest = (np.inf, 0)
+    position = 0
     while True:
         position = next_waiting(state.waiting, position, free, free, NEVER, shapes, shapes)
         if position < 0:
             if best < 0 or not _try_start(loop, placing, best, now_ns):
                 return
-            best, lowest, position = -1, (np.inf, 0), 0
+            best = -1
+            lowest = (np.inf, 0)
+            position = 0
             continue
         job = jobs.scan_order[position]
         key = state.share[jobs.tenant[job]], jobs.rank[job]
         if key < lowest and not fits_now(loop, job):
-            shapes, position = _without_shape(shapes, loop, job), position + 1
+            shapes = _without_shape(shapes, loop, job)
+            position = position + 1
             continue
         if key < lowest:
-            best, lowest = job, key
+            best = job
+            lowest = key
         position = jobs.tenant_end[jobs.tenant[job]]
 
 
 @no_refcount_kernel
 def _may_preempt(loop: Loop, head: int) -> bool:
     """Return whether a waiting pod whose turn may have come would fit a node without the pods of lower priority."""
-    jobs, state, running, priority = loop.jobs, loop.state, loop.running, loop.conditions.priority
+    jobs = loop.jobs
+    state = loop.state
+    running = loop.running
+    priority = loop.conditions.priority
     released_below = -NEVER
     for preemptor in loop.conditions.preemptors:
         job = jobs.job_of[preemptor]
@@ -367,8 +405,12 @@ def _may_preempt(loop: Loop, head: int) -> bool:
 @no_refcount_kernel
 def _step(loop: Loop, placing: Placing, sort: Sort, gate: Gate, now_ns: int) -> None:
     """End the due pods, admit the due arrivals, and make one pass."""
-    jobs, state, counts = loop.jobs, loop.state, loop.state.counts
-    first_arrival, first_event, counts[NOW] = counts[ARRIVED], counts[EVENTS], now_ns
+    jobs = loop.jobs
+    state = loop.state
+    counts = loop.state.counts
+    first_arrival = counts[ARRIVED]
+    first_event = counts[EVENTS]
+    counts[NOW] = now_ns
     counts[CHANGES] += 1
     complete_due(loop, placing, now_ns)
     _arrive_due(loop, now_ns)
@@ -401,8 +443,7 @@ def _step(loop: Loop, placing: Placing, sort: Sort, gate: Gate, now_ns: int) -> 
     counts[STOPPED] |= _may_preempt(loop, head)
     for pod in arrived:
         if not state.started[jobs.job_of[pod]]:
-            state.delayed[0, counts[DELAYED]], state.delayed[1, counts[DELAYED]] = now_ns, pod
-            counts[DELAYED] += 1
+            record_delay(state, pod, now_ns)
 
 
 @no_refcount_kernel
@@ -423,7 +464,8 @@ def advance(
     waiting       : int64[W]  the jobs that already wait, in the first call
     allow_pending : if False, a pod that is not bound on arrival sets STOPPED
     """
-    conditions, counts = loop.conditions, loop.state.counts
+    conditions = loop.conditions
+    counts = loop.state.counts
     counts[EVENTS] = counts[DELAYED] = counts[ATTEMPTS] = counts[STEPS] = 0
     for job in waiting:
         _enqueue(loop, job)
@@ -437,7 +479,11 @@ def advance(
             now_ns = min(now_ns, counts[GATE_NS])
         if now_ns >= before_ns or (counts[EVENTS] >= max_events and now_ns > counts[NOW]):
             return
-        events, arrived, delayed, attempts = counts[EVENTS], counts[ARRIVED], counts[DELAYED], counts[ATTEMPTS]
+        # To undo the step.
+        events = counts[EVENTS]
+        arrived = counts[ARRIVED]
+        delayed = counts[DELAYED]
+        attempts = counts[ATTEMPTS]
         _step(loop, placing, sort, gate, now_ns)
         counts[STOPPED] |= counts[DELAYED] > delayed and not allow_pending
         counts[STEPS] += counts[STOPPED] == 0
@@ -446,4 +492,7 @@ def advance(
             for k in range(events, counts[EVENTS]):
                 if loop.events.event_type[k] == BOUND:
                     release_pods(loop, placing, loop.events.pod[k : k + 1])
-            counts[EVENTS], counts[ARRIVED], counts[DELAYED], counts[ATTEMPTS] = events, arrived, delayed, attempts
+            counts[EVENTS] = events
+            counts[ARRIVED] = arrived
+            counts[DELAYED] = delayed
+            counts[ATTEMPTS] = attempts

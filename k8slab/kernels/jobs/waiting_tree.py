@@ -16,11 +16,13 @@ ALL_SHAPES = -1
 
 @no_refcount_kernel
 def _update_ancestors(tree: Ints, row: int) -> None:
-    changed, last = True, tree.shape[1] - 1
+    changed = True
+    last = tree.shape[1] - 1
     while changed and row > 1:
         row >>= 1
         # If one child is empty, the other is read twice.
-        left, right = 2 * row + (tree[2 * row, last] == 0), 2 * row + (tree[2 * row + 1, last] != 0)
+        left = 2 * row + (tree[2 * row, last] == 0)
+        right = 2 * row + (tree[2 * row + 1, last] != 0)
         bits = tree[left, last] | tree[right, last]
         changed = bits != tree[row, last]
         tree[row, last] = bits
@@ -36,14 +38,16 @@ def insert(tree: Ints, position: int, total: Ints, estimate_ns: int, bit: int) -
     row = tree.shape[0] // 2 + position
     for r in range(total.shape[0]):
         tree[row, r] = total[r]
-    tree[row, total.shape[0]], tree[row, total.shape[0] + 1] = estimate_ns, bit
+    tree[row, total.shape[0]] = estimate_ns
+    tree[row, total.shape[0] + 1] = bit
     _update_ancestors(tree, row)
 
 
 @no_refcount_kernel
 def remove(tree: Ints, position: int) -> None:
     """Mark the job at a position as not waiting."""
-    row, last = tree.shape[0] // 2 + position, tree.shape[1] - 1
+    row = tree.shape[0] // 2 + position
+    last = tree.shape[1] - 1
     if tree[row, last]:
         tree[row, last] = 0
         _update_ancestors(tree, row)

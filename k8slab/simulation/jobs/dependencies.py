@@ -22,7 +22,8 @@ class Dependencies:
     rank: int = Rank.ARRIVALS - 1
 
     def __init__(self, world: World) -> None:
-        self._state, self._arrivals = world.state, world.arrivals
+        self._state = world.state
+        self._arrivals = world.arrivals
         names: list[str] = []
         cells: list[tuple[int, str]] = []
         for trace in (part for part in world.workload_parts if isinstance(part, Workload)):

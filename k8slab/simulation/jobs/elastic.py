@@ -34,13 +34,16 @@ def _expanded(part: Part) -> Workload:
     if not isinstance(part, Workload):
         raise InputError(f"stream {part.name!r} has a range of sizes, but only the jobs of a Workload can be elastic")
     job = job_numbers(part.columns(part.schema))
-    count, first = np.bincount(job), np.unique(job, return_index=True)[1]
+    count = np.bincount(job)
+    first = np.unique(job, return_index=True)[1]
     total = np.zeros((len(count), len(part.schema)), dtype=np.int64)
     np.add.at(total, job, part.requests)
-    sizes = count, total @ milli_units(part.schema.names) / MILLI_PER_GPU, total[:, part.schema.index(CPU)] / 1000
+    gpus = total @ milli_units(part.schema.names) / MILLI_PER_GPU
+    cores = total[:, part.schema.index(CPU)] / 1000
 
     def reject(invalid: Mask, problem: str) -> None:
-        for row in first[invalid][:1].tolist():
+        if invalid.any():
+            row = first.item(invalid.argmax())
             values = [f"{name}={part.arrays[name][row]:g}" for name in SIZE_RANGES if name in part.arrays]
             raise InputError(f"the job of pod {part.names[row]!r} has {', '.join(values)}: {problem}")
 
@@ -48,23 +51,28 @@ def _expanded(part: Part) -> Workload:
         return np.asarray(part.arrays.get(name, np.full(len(job), np.nan)), dtype=np.float64)[first]
 
     nominal, low, high = np.zeros((3, len(count)))
-    for unit, size in zip(SIZE_UNITS, sizes, strict=True):
-        least, most = bound(f"min_{unit}"), bound(f"max_{unit}")
+    for unit, size in zip(SIZE_UNITS, (count, gpus, cores), strict=True):
+        least = bound(f"min_{unit}")
+        most = bound(f"max_{unit}")
         given = ~(np.isnan(least) & np.isnan(most))
         reject(given & (nominal > 0), "expected a range in only one unit")
         reject(given & ((size < 1) | (size % 1 > 0)), f"expected a job that requests a whole number of {unit}")
         if unit == "pods":
             reject(given & (part.requests[first] * count[:, None] != total).any(axis=1), "expected equal pods")
         nominal[given] = size[given]
-        low[given], high[given] = (np.where(np.isnan(side), size, side)[given] for side in (least, most))
+        low[given] = np.where(np.isnan(least), size, least)[given]
+        high[given] = np.where(np.isnan(most), size, most)[given]
     elastic = nominal > 0
     is_valid = (low >= 1) & (low <= high) & (np.floor(low) == low) & (np.floor(high) == high) & np.isfinite(high)
     reject(elastic & ~is_valid, "expected whole numbers with 1 <= min <= max. A missing one is the job's size")
+    # An elastic job keeps only its first pod, repeated up to its largest size.
     copies = np.where(elastic[job], 0.0, 1.0)
     copies[first[elastic]] = high[elastic]
     limits.PODS.check(copies.sum(), "the elastic jobs at their largest sizes")
     rows = np.repeat(np.arange(len(job)), copies.astype(np.int64))
-    pods, of_row, is_elastic = part.take(rows), job[rows], elastic[job[rows]]
+    pods = part.take(rows)
+    of_row = job[rows]
+    is_elastic = elastic[job[rows]]
     shares = total // np.maximum(nominal, 1).astype(np.int64)[:, None]
     shares[:, part.schema.index(PODS)] = 1
     gangs = part.labels.get(GANG, Codes.none(len(job))).to_array()

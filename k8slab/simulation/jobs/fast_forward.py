@@ -29,17 +29,16 @@ from k8slab.kernels.jobs import loop_state, queue_loop
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ScanSchedule
 from k8slab.kernels.scheduling.score_index import rescore
 from k8slab.policies.incremental.service import PlacementService
-from k8slab.simulation.jobs.loop_inputs import MODES, LoopInputs, sort_jobs
+from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, MODES, LoopInputs, sort_jobs
 from k8slab.simulation.runtime.world import World
-from k8slab.state import EVENT_TYPES
 
-_EVENT_CODES: Final = np.array([*map(EVENT_TYPES.index, ("POD_ADDED", "BOUND", "FINISHED", "UNBOUND"))], dtype=np.int8)
 _NO_GATE: Final = CFUNCTYPE(None)(lambda: None)
 # Events per call, so that progress callbacks run regularly.
 MAX_EVENTS: Final = 32_768
 # Loading the loop costs as much as _LEAST_EVENTS events in Python, and one more for every _PODS_PER_EVENT pods. After
 # each load that is followed by fewer events, one more load is skipped, up to _MAX_SKIPS in a row.
-_LEAST_EVENTS, _PODS_PER_EVENT = 3, 1000
+_LEAST_EVENTS: Final = 3
+_PODS_PER_EVENT: Final = 1000
 _MAX_SKIPS: Final = 32
 
 
@@ -80,18 +79,23 @@ class QueueFastForwarder:
         scans: ScanSchedule | None = None,
     ) -> bool:
         """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none is simulated."""
-        world, now_ns = self._world, self._world.clock.now()
+        world = self._world
+        now_ns = world.clock.now()
         controllers: list[ControllerPort] = [world.workloads, self._scheduler, *lookahead]
         for controller in controllers:
             if (due_ns := controller.next_ns(now_ns)) is not None:
                 before_ns = min(before_ns, due_ns)
-        events_ns = (world.arrivals.next_ns(now_ns), world.kubelets.next_ns(now_ns))
-        if all(at_ns is None or at_ns >= before_ns for at_ns in events_ns) or events_ns[1] == now_ns:
+        arrival_ns = world.arrivals.next_ns(now_ns)
+        completion_ns = world.kubelets.next_ns(now_ns)
+        has_events = any(at_ns is not None and at_ns < before_ns for at_ns in (arrival_ns, completion_ns))
+        if not has_events or completion_ns == now_ns:
             return False
         if not allow_pending and self._scheduler.waiting:
             return False
-        if self._conditions != (conditions := self._current_conditions(watched_nodes)):
-            self._conditions, self._loaded = conditions, self._load(watched_nodes) if self._is_worth_loading() else None
+        conditions = self._current_conditions(watched_nodes)
+        if conditions != self._conditions:
+            self._conditions = conditions
+            self._loaded = self._load(watched_nodes) if self._is_worth_loading() else None
         if self._loaded is None:
             return False
         advanced = self._advance(self._loaded, before_ns, allow_pending)
@@ -117,37 +121,53 @@ class QueueFastForwarder:
         state = self._world.state
         if not self._scheduler.can_fast_forward() or not self._world.kubelets.predictable or not state.node_alive.any():
             return None
-        waiting = None if np.count_nonzero(state.pod_nominated >= 0) else self._inputs.waiting_jobs()
-        view = None if waiting is None or not len(self._inputs.rows) else self._service.index_for(self._inputs.rows)
-        if waiting is None or view is None:
+        if np.count_nonzero(state.pod_nominated >= 0):
+            return None  # the loop does not reserve capacity for preemptors
+        waiting = self._inputs.waiting_jobs()
+        if waiting is None or not len(self._inputs.rows):
+            return None
+        view = self._service.index_for(self._inputs.rows)
+        if view is None:
             return None
         paid_off = self._events >= _LEAST_EVENTS + state.pod_count // _PODS_PER_EVENT
         self._failures = 0 if paid_off else self._failures + 1
-        self._events, self._skips = 0, min(self._failures // 2, _MAX_SKIPS)
+        self._skips = min(self._failures // 2, _MAX_SKIPS)
+        self._events = 0
         loop = self._inputs.new_loop(watched_nodes, MAX_EVENTS)
         sort = CFUNCTYPE(None)(partial(_sort_queue, self._scheduler.parts, loop))
-        return Loaded(loop, self._inputs.new_placing(view, loop.running), sort, _NO_GATE, waiting)
+        placing = self._inputs.new_placing(view, loop.running)
+        return Loaded(loop=loop, placing=placing, sort=sort, gate=_NO_GATE, waiting=waiting)
 
     def _advance(self, loaded: Loaded, before_ns: int, allow_pending: bool) -> bool:
         queue_loop.advance(*loaded, before_ns, MAX_EVENTS, allow_pending)
-        loop, placing, counts = loaded.loop, loaded.placing, loaded.loop.state.counts
+        loop = loaded.loop
+        placing = loaded.placing
+        counts = loop.state.counts
         count = counts.item(loop_state.EVENTS)
         if count:
             self._apply(loop, count)
             if placing.scans:
-                rescore(placing.position[np.flatnonzero(np.bincount(loop.events.node[:count] + 1)[1:])], placing.scores)
+                # Scans leave the index stale. Counting finds the changed nodes without a sort; arrivals have node -1.
+                events_per_node = np.bincount(loop.events.node[:count] + 1)[1:]
+                rescore(placing.position[np.flatnonzero(events_per_node)], placing.scores)
         is_done = not counts[loop_state.RUNNING] and self._world.arrivals.next_ns(0) is None
-        self._loaded = None if counts[loop_state.STOPPED] or is_done else loaded._replace(waiting=loaded.waiting[:0])
+        if counts[loop_state.STOPPED] or is_done:
+            self._loaded = None
+        else:
+            self._loaded = loaded._replace(waiting=loaded.waiting[:0])  # the loop now has them in its queue
         self._events += count
         return count > 0
 
     def _apply(self, loop: loop_state.Loop, count: int) -> None:
         """Replay the events into the state, and update the covered controllers."""
-        world, counts = self._world, loop.state.counts
-        at_ns, pods, nodes = (column[:count] for column in (loop.events.at_ns, loop.events.pod, loop.events.node))
+        world = self._world
+        counts = loop.state.counts
+        at_ns = loop.events.at_ns[:count]
+        pods = loop.events.pod[:count]
+        nodes = loop.events.node[:count]
         event_type = loop.events.event_type[:count]
         world.kubelets.take_before(at_ns.item(-1) + 1)
-        world.state.apply_events(at_ns, _EVENT_CODES.take(event_type), pods, nodes)
+        world.state.apply_events(at_ns, EVENT_CODES.take(event_type), pods, nodes)
         world.clock.sleep_until(at_ns.item(-1))
         (bound,) = (event_type == BOUND).nonzero()
         world.kubelets.skip_journal()
@@ -157,26 +177,32 @@ class QueueFastForwarder:
         world.workloads.skip_journal()
         world.arrivals.advance(int(np.count_nonzero(event_type == ADDED)))
         attempts = counts.item(loop_state.ATTEMPTS)
-        self._scheduler.record_fast_forward(attempts, *loop.state.delayed[:, : counts[loop_state.DELAYED]])
+        delayed_ns, delayed_pods = loop.state.delayed[:, : counts[loop_state.DELAYED]]
+        self._scheduler.record_fast_forward(attempts, delayed_ns, delayed_pods)
         self._service.record_fast_forward(attempts)
         self._service.mark_synced()
 
 
 def _sort_queue(parts: QueueParts, loop: loop_state.Loop) -> None:
     """Sort the waiting jobs for the kernel. After an error, Python repeats the time step and raises it."""
-    state, counts = loop.state, loop.state.counts
+    state = loop.state
+    counts = state.counts
     inputs = OrderInputs(parts.table, counts.item(loop_state.NOW), state.share.copy)
     queue = state.queue[: counts[loop_state.QUEUED]]
     try:
-        queue[:], loop.jobs.scan_order[: len(queue)] = sort_jobs(parts, inputs, queue)
+        in_order, scan_order = sort_jobs(parts, inputs, queue)
     except PluginError:
         return
-    counts[loop_state.SORTED], counts[loop_state.READS_SHARE] = True, inputs.read_share
+    queue[:] = in_order
+    loop.jobs.scan_order[: len(queue)] = scan_order
+    counts[loop_state.SORTED] = True
+    counts[loop_state.READS_SHARE] = inputs.read_share
 
 
 def queue_fast_forwarder(world: World, kind: type[QueueFastForwarder] = QueueFastForwarder) -> FastForwardPort | None:
     """Return the fast-forwarder of a world with a job queue, or None if the run must go step by step."""
-    scheduler, service = world.scheduler, world.scheduler.placer
+    scheduler = world.scheduler
+    service = scheduler.placer
     if not isinstance(scheduler, JobScheduler) or not isinstance(service, PlacementService):
         return None
     parts = scheduler.parts

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -24,10 +24,22 @@ from k8slab.kernels.scheduling.score_index import scratch_for
 from k8slab.policies.engine.compiled import group_equal_rows
 from k8slab.policies.incremental.indexed_placer import IndexView
 from k8slab.simulation.runtime.world import World
+from k8slab.state import EVENT_TYPES
 
 MODES: Final = {"wait": loop_state.BLOCK, "skip": loop_state.SKIP, "backfill": loop_state.BACKFILL}
+# The journal's code for each event type of the loops: ADDED, BOUND, ENDED and UNBOUND.
+EVENT_CODES: Final = np.array([*map(EVENT_TYPES.index, ("POD_ADDED", "BOUND", "FINISHED", "UNBOUND"))], dtype=np.int8)
 # From this many request classes per node on, scoring all nodes for each pod costs less than updating the index.
 SCAN_CLASSES_PER_NODE: Final = 1.0
+
+
+class _InitialOrder(NamedTuple):
+    """How the loop orders the jobs. See `LoopJobs`; `jobs` is in the queue's order."""
+
+    mode: int
+    jobs: Ints
+    scan_order: Ints
+    reorders: bool
 
 
 class LoopInputs:
@@ -42,189 +54,277 @@ class LoopInputs:
     """
 
     def __init__(self, world: World, scheduler: JobScheduler) -> None:
-        self._world, self._scheduler, self._parts = world, scheduler, scheduler.parts
-        state, table, model = world.state, self._parts.table, self._parts.model
-        jobs, members, all_rows = slice(table.count), table.members[: table.member_count], np.arange(state.pod_count)
-        first, size, job_of = table.first[jobs].copy(), table.size[jobs].copy(), table.jobs_of(all_rows)
-        is_odd = state.pod_owner >= 0
-        is_odd[members] |= model.irregular_pods(members, first)
-        self.handled: Mask = (table.min_count[jobs] == size) & ~table.per_job(np.logical_or, is_odd)
+        self._world = world
+        self._scheduler = scheduler
+        self._parts = scheduler.parts
+        state = world.state
+        table = self._parts.table
+        all_rows = np.arange(state.pod_count)
+        job_of = table.jobs_of(all_rows)
+        members = table.members[: table.member_count]
+        # Copies, because the table changes if a controller adds pods to a gang.
+        first = table.first[: table.count].copy()
+        size = table.size[: table.count].copy()
+
+        needs_python = state.pod_owner >= 0
+        needs_python[members] |= self._parts.model.irregular_pods(members, first)
+        self.handled: Mask = (table.min_count[: table.count] == size) & ~table.per_job(np.logical_or, needs_python)
         self.rows: Ints = members[self.handled[job_of[members]]]
-        at_ns, arriving = world.arrivals.ahead(NEVER)
-        arrival_ns = np.full(len(all_rows), -1)
-        arrival_ns[arriving] = at_ns
-        is_staggered = table.per_job(np.minimum, arrival_ns) < table.per_job(np.maximum, arrival_ns)
-        self.staggered = self.rows[is_staggered[job_of[self.rows]]]
-        leader, last = members[first], members[np.minimum(first + size, len(members)) - 1]
-        keys = [*table.total[jobs].T, model.needs.node_class[leader], table.topology[jobs], table.priority[jobs]]
-        keys += [self.handled, *(state.pod_request[last].T if len(members) > len(first) else ())]
-        shape, samples = group_equal_rows(np.column_stack([size, *(key for key in keys if (key != key[0]).any())]))
-        singles = leader[samples[(size[samples] == 1) & self.handled[samples]]]
+        self.staggered = self.rows[self._staggered_jobs()[job_of[self.rows]]]
+
+        shape, samples = self._group_by_shape(members, first, size)
+        singles = table.leaders(samples[(size[samples] == 1) & self.handled[samples]])
+        # One pod for each shape of a single pod, by ascending priority. Only these can preempt.
         self._singles = singles[np.argsort(state.pod_priority[singles], kind="stable")]
-        bits = 1 << np.minimum(_ranks(np.argsort(-np.bincount(shape))), loop_state.SHARED_BIT.bit_length() - 1)
-        mode, order, scan_order, reorders = _initial_order(self._parts)
-        tenant_end = np.cumsum(np.bincount(table.tenant[jobs], minlength=len(table.tenants)))
+        order = _initial_order(self._parts)
         self._jobs = LoopJobs(
-            job_of,
-            world.kubelets.lifetime(all_rows),
-            members,
-            first,
-            size,
-            table.estimate_ns,
-            table.tenant,
-            table.topology,
-            shape.astype(np.int64),
-            table.total,
-            bits,
-            _ranks(order),
-            scan_order,
-            _ranks(scan_order),
-            tenant_end,
-            mode,
-            reorders,
+            job_of=job_of,
+            lifetime_ns=world.kubelets.lifetime(all_rows),
+            members=members,
+            first=first,
+            size=size,
+            estimate_ns=table.estimate_ns,
+            tenant=table.tenant,
+            topology=table.topology,
+            shape=shape,
+            total=table.total,
+            shape_bit=_shape_bits(shape),
+            rank=_ranks(order.jobs),
+            scan_order=order.scan_order,
+            scan_rank=_ranks(order.scan_order),
+            tenant_end=np.cumsum(np.bincount(table.tenant[: table.count], minlength=len(table.tenants))),
+            mode=order.mode,
+            reorders=order.reorders,
         )
+
+    def _staggered_jobs(self) -> Mask:
+        """Return bool[J]: the jobs whose pods arrive at different times."""
+        table = self._parts.table
+        at_ns, arriving = self._world.arrivals.ahead(NEVER)
+        arrival_ns = np.full(self._world.state.pod_count, -1)
+        arrival_ns[arriving] = at_ns
+        return table.per_job(np.minimum, arrival_ns) < table.per_job(np.maximum, arrival_ns)
+
+    def _group_by_shape(self, members: Ints, first: Ints, size: Ints) -> tuple[Ints, Ints]:
+        """Return the shape of each job, int64[J], and one job of each shape, int64[S]."""
+        table = self._parts.table
+        jobs = slice(table.count)
+        node_class = self._parts.model.needs.node_class[members[first]]
+        keys = [*table.total[jobs].T, node_class, table.topology[jobs], table.priority[jobs], self.handled]
+        if len(members) > len(first):
+            # Only the last pod of a handled gang can differ, so it and the total determine all requests.
+            last = members[np.minimum(first + size, len(members)) - 1]
+            keys += list(self._world.state.pod_request[last].T)
+        varying = [key for key in keys if (key != key[0]).any()]
+        shape, samples = group_equal_rows(np.column_stack([size, *varying]))
+        return shape.astype(np.int64), samples
 
     def waiting_jobs(self) -> Ints | None:
         """Return the waiting jobs, or None unless the loop handles each of them and all their pods wait."""
         if len(self._scheduler.queue):
             return None  # pods that belong to no job get freed capacity first
-        table, waiting, changed = self._parts.table, self._parts.tracker.waiting, self._parts.model.changed_jobs
+        changed = self._parts.model.changed_jobs
         self.handled[[job for job in changed if job < len(self.handled)]] = False
         changed.clear()
+        waiting = self._parts.tracker.waiting
         jobs = np.fromiter(waiting, dtype=np.int64, count=len(waiting))
         if jobs.max(initial=-1) >= len(self.handled) or not self.handled[jobs].all():
             return None
-        return jobs if sum([len(item.pods) for item in waiting.values()]) == table.size[jobs].sum() else None
+        waiting_pods = sum([len(item.pods) for item in waiting.values()])
+        return jobs if waiting_pods == self._parts.table.size[jobs].sum() else None
 
     def new_loop(self, watched_nodes: Collection[int], max_events: int) -> Loop:
         """Return a loop with the current pods and nodes, in which no job waits yet."""
-        state, model, jobs = self._world.state, self._parts.model, self._jobs
-        pods, bound = state.pod_count, np.flatnonzero(state.pod_node >= 0)
-        running = RunningPods(_ints(pods), _ints(pods), np.arange(pods), _ints(pods), _ints(pods, model.device_count))
-        running.node[bound], running.units[bound] = model.held(bound)
-        keys = [model.domains_by(key)[0] for key in range(-1, len(self._parts.table.topology_keys))]
-        bounds = [item.bounds + number * state.node_count for number, item in enumerate(keys)]
-        domains = Domains(np.concatenate([item.nodes for item in keys]), np.concatenate(bounds))
-        stop_nodes = self._world.kubelets.unreachable(keys[0].nodes)
+        state = self._world.state
+        model = self._parts.model
+        bound = np.flatnonzero(state.pod_node >= 0)
+        running = self._running_pods(bound)
+        # The first entry is for jobs without a topology key, and has one domain with all nodes.
+        by_key = [model.domains_by(key)[0] for key in range(-1, len(self._parts.table.topology_keys))]
+        all_nodes = by_key[0].nodes
+        bounds = [domains.bounds + number * state.node_count for number, domains in enumerate(by_key)]
+        stop_nodes = self._world.kubelets.unreachable(all_nodes)
         stop_nodes[list(watched_nodes)] = True
+        arrival_ns, arriving = self._world.arrivals.ahead(NEVER)
         conditions = Conditions(
-            *self._world.arrivals.ahead(NEVER),
-            self._stop_pods(bound, stop_nodes),
-            stop_nodes,
-            self._scheduler.may_wait_for_nodes(),
-            self._singles[self._scheduler.may_preempt(self._singles)],
-            state.pod_priority.astype(np.int32),
-            np.cumsum([0, *map(len, bounds)]),
-            share_capacity(state),
-            self._scheduler.tenant_weights(),
+            arrival_ns=arrival_ns,
+            arriving=arriving,
+            stop_pods=self._stop_pods(bound, stop_nodes),
+            stop_nodes=stop_nodes,
+            may_grow=self._scheduler.may_wait_for_nodes(),
+            preemptors=self._singles[self._scheduler.may_preempt(self._singles)],
+            priority=state.pod_priority.astype(np.int32),
+            first_bound=np.cumsum([0, *map(len, bounds)]),
+            capacity=share_capacity(state),
+            weight=self._scheduler.tenant_weights(),
         )
-        # A call stops after the time at which it reaches the limit, and each pod has at most three events.
-        size, free = max_events + 3 * pods, model.free()
-        events = EventBuffer(_ints(size), np.zeros(size, dtype=np.int8), _ints(size), _ints(size))
-        future, loop_state_ = FreeCapacity(*map(np.copy, free)), self._new_state(conditions, bound, running)
+        free = model.free()
         return Loop(
-            jobs,
-            conditions,
-            loop_state_,
-            model.needs,
-            free,
-            future,
-            model.drained(),
-            keys[0].nodes,
-            domains,
-            running,
-            events,
+            jobs=self._jobs,
+            conditions=conditions,
+            state=self._new_state(conditions, bound),
+            needs=model.needs,
+            free=free,
+            future=FreeCapacity(*map(np.copy, free)),
+            drained=model.drained(),
+            nodes=all_nodes,
+            domains=Domains(nodes=np.concatenate([domains.nodes for domains in by_key]), bounds=np.concatenate(bounds)),
+            running=running,
+            # A call stops after the time at which it reaches the limit, and each pod has at most three events.
+            events=_event_buffer(max_events + 3 * state.pod_count),
         )
+
+    def _running_pods(self, bound: Ints) -> RunningPods:
+        """Return the nodes of the bound pods, and the pods of jobs sorted by their expected ends."""
+        pods = self._world.state.pod_count
+        model = self._parts.model
+        running = RunningPods(
+            end_ns=zeros(pods),
+            row=zeros(pods),
+            pod=np.arange(pods),
+            node=zeros(pods),
+            units=zeros(pods, model.device_count),
+        )
+        running.node[bound], running.units[bound] = model.held(bound)
+        rows, end_ns = self._expected_ends()
+        order = np.lexsort((rows, end_ns))
+        running.end_ns[: len(rows)] = end_ns[order]
+        running.row[: len(rows)] = rows[order]
+        return running
+
+    def _expected_ends(self) -> tuple[Ints, Ints]:
+        """Return the running pods of jobs, and when their estimates say that they end."""
+        running = self._parts.tracker.running
+        return np.fromiter(running, dtype=np.int64), np.fromiter(running.values(), dtype=np.int64)
 
     def _stop_pods(self, bound: Ints, stop_nodes: Mask) -> Mask:
-        state, kubelets, job_of = self._world.state, self._world.kubelets, self._jobs.job_of
-        # A gang that has started in part cannot wait as a whole.
-        started = self.staggered[state.pod_last_node[self.staggered] >= 0]
+        """Return bool[P]: the pods whose events Python must handle."""
+        state = self._world.state
+        job_of = self._jobs.job_of
+        # Pods that were added after these inputs stay True. Those without a job index the appended entry.
         stops = np.ones(state.pod_count, dtype=np.bool_)
         stops[: len(job_of)] = ~np.append(self.handled, False)[job_of]
+        # A gang that has started in part cannot wait as a whole.
+        started = self.staggered[state.pod_last_node[self.staggered] >= 0]
         stops[self.staggered[np.isin(job_of[self.staggered], job_of[started])]] = True
-        stops |= is_terminating(state) | (kubelets.at_risk() & (state.pod_node < 0))
+        stops |= is_terminating(state)
+        stops |= self._world.kubelets.at_risk() & (state.pod_node < 0)
         if stop_nodes.any():
-            jobs, is_watched = self._parts.table.jobs_of(bound), stop_nodes[state.pod_node[bound]]
-            stops[bound[np.isin(jobs, jobs[is_watched])]] = True
+            jobs = self._parts.table.jobs_of(bound)
+            on_stop_node = stop_nodes[state.pod_node[bound]]
+            stops[bound[np.isin(jobs, jobs[on_stop_node])]] = True
         return stops
 
-    def _new_state(self, conditions: Conditions, bound: Ints, running: RunningPods) -> LoopState:
-        """Return the state of the bound pods, and sort the jobs' pods into `running`."""
-        state, tracker, jobs = self._world.state, self._parts.tracker, self._jobs
-        count, pods, resources = len(jobs.rank), state.pod_count, len(conditions.capacity)
-        used = tracker.used[: len(conditions.weight)].copy()
+    def _new_state(self, conditions: Conditions, bound: Ints) -> LoopState:
+        """Return the state with the bound pods."""
+        state = self._world.state
+        jobs = len(self._jobs.rank)
+        shapes = len(self._jobs.shape_bit)
+        pods = state.pod_count
+        resources = len(conditions.capacity)
+        used = self._parts.tracker.used[: len(conditions.weight)].copy()
         new = LoopState(
-            _ints(loop_state.COUNTERS),
-            _ints(count),
-            np.zeros(count, dtype=np.bool_),
-            _ints(2, pods),
-            _ints(2, count),
-            _ints(2 << count.bit_length(), resources + 2),
-            _ints(count),
-            _ints(resources),
-            _ints(pods),
-            used,
-            (used / conditions.capacity).max(axis=1) / conditions.weight,
-            _ints(2, pods),
-            _ints(pods),
-            _ints(0),
-            *_ints(4, len(jobs.shape_bit)),
+            counts=zeros(loop_state.COUNTERS),
+            arrived=zeros(jobs),
+            started=np.zeros(jobs, dtype=np.bool_),
+            timers=zeros(2, pods),
+            heads=zeros(2, jobs),
+            waiting=zeros(2 << jobs.bit_length(), resources + 2),
+            queue=zeros(jobs),
+            spare=zeros(resources),
+            expected_ns=zeros(pods),
+            used=used,
+            share=(used / conditions.capacity).max(axis=1) / conditions.weight,
+            delayed=zeros(2, pods),
+            released=zeros(pods),
+            gated=zeros(0),
+            waiting_count=zeros(shapes),
+            fits_drained=zeros(shapes),
+            failed_at=zeros(shapes),
+            no_spare_at=zeros(shapes),
         )
-        np.add.at(new.arrived, jobs.job_of[np.intersect1d(self.staggered, state.pending_rows())], 1)
+        arrived_early = np.intersect1d(self.staggered, state.pending_rows())
+        np.add.at(new.arrived, self._jobs.job_of[arrived_early], 1)
+        # A sorted array is a heap.
         due_ns = self._world.kubelets.due_ns(bound)
         order = np.argsort(due_ns, kind="stable")
-        new.timers[:, : len(bound)] = due_ns[order], bound[order]
-        rows = np.fromiter(tracker.running, dtype=np.int64)
-        new.expected_ns[rows] = end_ns = np.fromiter(tracker.running.values(), dtype=np.int64)
-        order = np.lexsort((rows, end_ns))
-        running.end_ns[: len(rows)], running.row[: len(rows)] = end_ns[order], rows[order]
-        new.counts[[loop_state.TIMERS, loop_state.RUNNING]] = len(bound), len(rows)
+        new.timers[0, : len(bound)] = due_ns[order]
+        new.timers[1, : len(bound)] = bound[order]
+        new.counts[loop_state.TIMERS] = len(bound)
+        rows, end_ns = self._expected_ends()
+        new.expected_ns[rows] = end_ns
+        new.counts[loop_state.RUNNING] = len(rows)
         return new
 
     def new_placing(self, view: IndexView, running: RunningPods) -> Placing:
         """Return the score index as the loop reads it. `view` has the columns of `rows`."""
-        index, state = view.scores, self._world.state
+        state = self._world.state
+        index = view.scores
         if index.gpus is not None:
-            held, bound = _ints(state.pod_count, index.gpus.free.shape[1]), state.pod_node >= 0
+            bound = state.pod_node >= 0
+            held = zeros(state.pod_count, index.gpus.free.shape[1])
             held[bound, : running.units.shape[1]] = running.units[bound]
             index = index._replace(gpus=index.gpus._replace(held=held))
-        position, column = np.full(state.node_count, -1), _ints(state.pod_count)
-        position[view.node_rows], column[self.rows] = np.arange(len(view.node_rows)), view.columns
+        position = np.full(state.node_count, -1)
+        position[view.node_rows] = np.arange(len(view.node_rows))
+        column = zeros(state.pod_count)
+        column[self.rows] = view.columns
         single = index._replace(amount=index.amount[:, :, :1].copy())
-        scans = index.amount.shape[2] >= SCAN_CLASSES_PER_NODE * len(view.node_rows)
+        random_ties, seed = view.tie_break
         return Placing(
-            index,
-            view.node_rows,
-            position,
-            column,
-            *view.tie_break,
-            scans,
-            single,
-            scratch_for(single),
-            scratch_for(index),
-            *_ints(5, state.node_count),
+            scores=index,
+            rows=view.node_rows,
+            position=position,
+            column=column,
+            random_ties=random_ties,
+            seed=seed,
+            scans=index.amount.shape[2] >= SCAN_CLASSES_PER_NODE * len(view.node_rows),
+            single=single,
+            single_scratch=scratch_for(single),
+            scratch=scratch_for(index),
+            tied=zeros(state.node_count),
+            spare=zeros(state.node_count),
+            domain_of=zeros(state.node_count),
+            outside=zeros(state.node_count),
+            inside=zeros(state.node_count),
         )
 
 
-def _initial_order(parts: QueueParts) -> tuple[int, Ints, Ints, bool]:
-    """Return the kernel's mode, the jobs in queue and in scan order, and whether a function must sort them anew."""
-    queue, table, mode = parts.queue, parts.table, MODES[parts.queue.when_blocked]
+def _shape_bits(shape: Ints) -> Ints:
+    """Return int64[S]: a bit of its own for each of the most frequent shapes, and SHARED_BIT for the others."""
+    frequency_rank = _ranks(np.argsort(-np.bincount(shape)))
+    return np.asarray(1 << np.minimum(frequency_rank, loop_state.SHARED_BIT.bit_length() - 1))
+
+
+def _event_buffer(size: int) -> EventBuffer:
+    return EventBuffer(at_ns=zeros(size), event_type=np.zeros(size, dtype=np.int8), pod=zeros(size), node=zeros(size))
+
+
+def _initial_order(parts: QueueParts) -> _InitialOrder:
+    queue = parts.queue
+    table = parts.table
     jobs = np.argsort(table.submit_ns[: table.count], kind="stable")
     if queue.order is dominant_share and queue.when_blocked == "skip":
-        return loop_state.BY_SHARE, jobs, jobs[np.argsort(table.tenant[jobs], kind="stable")], False
+        by_tenant = jobs[np.argsort(table.tenant[jobs], kind="stable")]
+        return _InitialOrder(loop_state.BY_SHARE, jobs, scan_order=by_tenant, reorders=False)
+    mode = MODES[queue.when_blocked]
+    # Evaluate the order with a made-up time and shares. If it reads neither, the result holds for the whole run.
     inputs = OrderInputs(table, NEVER, lambda: np.ones(len(table.tenants)))
     try:
-        return mode, *sort_jobs(parts, inputs, jobs), inputs.read_time or inputs.read_share
-    except PluginError:
-        return mode, jobs, jobs, True  # the made-up time may be the cause; a real pass reports a real error
+        in_order, scan_order = sort_jobs(parts, inputs, jobs)
+    except PluginError:  # the made-up time may be the cause; a real pass reports a real error
+        return _InitialOrder(mode, jobs, scan_order=jobs, reorders=True)
+    return _InitialOrder(mode, in_order, scan_order, reorders=inputs.read_time or inputs.read_share)
 
 
 def sort_jobs(parts: QueueParts, inputs: OrderInputs, jobs: Ints) -> tuple[Ints, Ints]:
     """Return the jobs in the queue's order, and in the order of backfilling."""
-    jobs = jobs[np.lexsort((jobs, parts.table.submit_ns[jobs]))]
-    jobs, backfill_order = jobs[sort_positions(parts.queue.order, inputs, jobs)], parts.queue.backfill_order
-    return jobs, jobs if backfill_order is None else jobs[sort_positions(backfill_order, inputs, jobs)]
+    queue = parts.queue
+    jobs = parts.table.by_submission(jobs)
+    jobs = jobs[sort_positions(queue.order, inputs, jobs)]
+    if queue.backfill_order is None:
+        return jobs, jobs
+    return jobs, jobs[sort_positions(queue.backfill_order, inputs, jobs)]
 
 
 def _ranks(order: Ints) -> Ints:
@@ -233,5 +333,6 @@ def _ranks(order: Ints) -> Ints:
     return ranks
 
 
-def _ints(*shape: int) -> Ints:
+def zeros(*shape: int) -> Ints:
+    """Return an int64 array of zeros."""
     return np.zeros(shape, dtype=np.int64)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from functools import cached_property
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -26,16 +26,28 @@ from k8slab.kernels.jobs.preemptive_loop import TIMER_NS, Queue, Work
 from k8slab.kernels.runtime.fast_forward_columns import ADDED
 from k8slab.kernels.scheduling.score_index import rescore
 from k8slab.policies.incremental.service import PlacementService
-from k8slab.simulation.jobs.loop_inputs import LoopInputs
+from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, LoopInputs, zeros
 from k8slab.simulation.jobs.recording import record
 from k8slab.simulation.runtime.world import World
-from k8slab.state import EVENT_TYPES
 
-_EVENT_CODES: Final = np.array([*map(EVENT_TYPES.index, ("POD_ADDED", "BOUND", "FINISHED", "UNBOUND"))], dtype=np.int8)
 # The limits of one call, so that progress callbacks run regularly.
 MAX_EVENTS: Final = 131_072
 MAX_STEPS: Final = 32_768
-_Loaded = tuple[loop_state.Loop, loop_state.Placing, Queue, Work]
+
+
+class _Loaded(NamedTuple):
+    """The arguments of `preemptive_loop.advance` that persist between intervals."""
+
+    loop: loop_state.Loop
+    placing: loop_state.Placing
+    queue: Queue
+    work: Work
+
+    @property
+    def active_jobs(self) -> Ints:
+        """The jobs that wait or run."""
+        state = self.loop.state
+        return state.queue[: state.counts[loop_state.QUEUED]]
 
 
 class PreemptiveFastForwarder:
@@ -45,9 +57,12 @@ class PreemptiveFastForwarder:
         self, world: World, scheduler: JobScheduler, service: PlacementService, order: Program, timer: Program
     ) -> None:
         assert scheduler.progress is not None
-        self._world, self._scheduler, self._service = world, scheduler, service
+        self._world = world
+        self._scheduler = scheduler
+        self._service = service
         self._progress: JobProgress = scheduler.progress
-        self._programs = order, timer
+        self._order = order
+        self._timer = timer
         self._loaded: _Loaded | None = None
         self._version = -1
         self.covers: tuple[ControllerPort, ...] = (
@@ -69,120 +84,170 @@ class PreemptiveFastForwarder:
         scans: Any = None,
     ) -> bool:
         """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none is simulated."""
-        world, now_ns = self._world, self._world.clock.now()
+        world = self._world
+        now_ns = world.clock.now()
         if lookahead or watched_nodes or scans is not None or not allow_pending or world.kubelets.nodes_down.any():
             return False
-        if any(part.next_ns(now_ns) == now_ns for part in self.covers[1:]):
+        # The loop can begin with arrivals, but Python must finish any other work of the current time step.
+        if any(part.next_ns(now_ns) == now_ns for part in self.covers if part is not world.arrivals):
             return False
         if self._version != world.state.version:
-            self._version, self._loaded = world.state.version, self._load()
-        if self._loaded is None:
+            self._version = world.state.version
+            self._loaded = self._load()
+        loaded = self._loaded
+        if loaded is None:
             return False
-        counts = self._loaded[0].state.counts
-        counts[loop_state.NOW], counts[TIMER_NS] = -1, self._scheduler.planned_ns
-        self._progress.export_work(*self._active(self._loaded))
-        preemptive_loop.advance(*self._loaded, before_ns, MAX_STEPS)
+        counts = loaded.loop.state.counts
+        counts[loop_state.NOW] = -1
+        counts[TIMER_NS] = self._scheduler.planned_ns
+        self._progress.export_work(loaded.active_jobs, loaded.work.saved_ns, loaded.work.end_ns)
+        preemptive_loop.advance(*loaded, before_ns, MAX_STEPS)
         if counts[loop_state.STOPPED]:
             raise PluginError(
                 f"queue {self._scheduler.parts.queue.name}: at {counts[loop_state.NOW] / 1e9:g} s, the order or the "
                 "timer returned NaN, or the timer returned 0 or less"
             )
-        if counts[loop_state.NOW] >= 0:
-            self._apply(self._loaded)
-        return bool(counts[loop_state.NOW] >= 0)
+        if counts[loop_state.NOW] < 0:
+            return False
+        self._apply(loaded)
+        return True
 
     @cached_property
     def _inputs(self) -> LoopInputs | None:
         """The constant inputs, or None unless the loop handles every job and its pods end together."""
-        table, inputs = self._scheduler.parts.table, LoopInputs(self._world, self._scheduler)
-        shortest_ns = table.per_job(np.minimum, self._world.kubelets.lifetime(np.arange(self._world.state.pod_count)))
-        return inputs if inputs.handled.all() and (shortest_ns == table.duration_ns[: table.count]).all() else None
+        table = self._scheduler.parts.table
+        inputs = LoopInputs(self._world, self._scheduler)
+        lifetime_ns = self._world.kubelets.lifetime(np.arange(self._world.state.pod_count))
+        end_together = table.per_job(np.minimum, lifetime_ns) == table.duration_ns[: table.count]
+        return inputs if inputs.handled.all() and end_together.all() else None
 
     def _load(self) -> _Loaded | None:
-        state, table, progress, inputs = self._world.state, self._scheduler.parts.table, self._progress, self._inputs
+        """Read the current state, or return None if the loop cannot continue from it."""
+        state = self._world.state
+        table = self._scheduler.parts.table
+        progress = self._progress
+        inputs = self._inputs
         if inputs is None or not self._scheduler.can_fast_forward() or is_terminating(state).any():
             return None
-        waiting, pending = inputs.waiting_jobs(), state.pending_rows()
+        waiting = inputs.waiting_jobs()
+        pending = state.pending_rows()
         if waiting is None or not inputs.handled.all() or (table.jobs_of(pending) < 0).any():
             return None
         if any(len(pods) < table.size[job] for job, pods in progress.running.items()) or not state.node_alive.any():
             return None
-        if (view := self._service.index_for(inputs.rows)) is None:
+        view = self._service.index_for(inputs.rows)
+        if view is None:
             return None
-        loop, count = inputs.new_loop((), MAX_EVENTS), table.count
+        loop = inputs.new_loop(watched_nodes=(), max_events=MAX_EVENTS)
         jobs = np.array([*progress.running, *waiting], dtype=np.int64)
         loop.state.queue[: len(jobs)] = jobs[np.argsort(progress.position[jobs])]
         loop.state.counts[loop_state.QUEUED] = len(jobs)
-        loop.state.arrived[:] = np.bincount(table.job_of[pending], minlength=count)
-        checkpoints, preemption = progress.checkpoints, self._scheduler.parts.queue.preemption or "restart"
-        work = Work._make(
-            [
-                *(getattr(progress, name) for name in Work._fields[: Work._fields.index("saved_ns")]),
-                np.zeros(count, dtype=np.int64),
-                np.full(count, NEVER),
-                table.submit_ns,
-                table.duration_ns,
-                table.total @ milli_units(table.resources) / MILLI_PER_GPU,
-                -1 if checkpoints.interval_ns is None else checkpoints.interval_ns,
-                *checkpoints.costs_ns,
-                checkpoints.saves_on(preemption),
-            ]
+        loop.state.arrived[:] = np.bincount(table.job_of[pending], minlength=table.count)
+        return _Loaded(
+            loop=loop,
+            placing=inputs.new_placing(view, loop.running),
+            queue=self._new_queue(shapes=len(loop.jobs.shape_bit)),
+            work=self._new_work(),
         )
-        shapes = len(loop.jobs.shape_bit)
-        empty = backlog.Backlog._make(
-            [
-                *_zeros(backlog.COUNTERS, count, count, count + 1, count, shapes, shapes),
-                np.zeros((count, len(self._programs[0].results))),
-                np.zeros(count),
-                np.zeros(1),
-            ]
-        )
-        queue = Queue(*self._programs, empty, *_zeros(count, count, state.pod_count, *[len(state.schema)] * 2))
-        return loop, inputs.new_placing(view, loop.running), queue, work
 
-    @staticmethod
-    def _active(loaded: _Loaded) -> tuple[Ints, Ints, Ints]:
-        """Return the jobs that wait or run, and the columns with the saved work and the end of each job."""
-        state, work = loaded[0].state, loaded[3]
-        return state.queue[: state.counts[loop_state.QUEUED]], work.saved_ns, work.end_ns
+    def _new_work(self) -> Work:
+        """Return the accounts of the jobs. The loop updates the columns of `JobProgress` in place."""
+        parts = self._scheduler.parts
+        table = parts.table
+        progress = self._progress
+        checkpoints = progress.checkpoints
+        start_cost_ns, restart_cost_ns = checkpoints.costs_ns
+        return Work(
+            done_ns=progress.done_ns,
+            attained_ns=progress.attained_ns,
+            attained_gpu_s=progress.attained_gpu_s,
+            since_ns=progress.since_ns,
+            resume_ns=progress.resume_ns,
+            cost_ns=progress.cost_ns,
+            overhead_ns=progress.overhead_ns,
+            lost_ns=progress.lost_ns,
+            requeues=progress.requeues,
+            preemptions=progress.preemptions,
+            position=progress.position,
+            last_key=progress.last_key,
+            saved_ns=zeros(table.count),
+            end_ns=np.full(table.count, NEVER),
+            submit_ns=table.submit_ns,
+            duration_ns=table.duration_ns,
+            gpus=table.total @ milli_units(table.resources) / MILLI_PER_GPU,
+            interval_ns=-1 if checkpoints.interval_ns is None else checkpoints.interval_ns,
+            start_cost_ns=start_cost_ns,
+            restart_cost_ns=restart_cost_ns,
+            saves=checkpoints.saves_on(parts.queue.preemption or "restart"),
+        )
+
+    def _new_queue(self, shapes: int) -> Queue:
+        state = self._world.state
+        jobs = self._scheduler.parts.table.count
+        empty_backlog = backlog.Backlog(
+            counts=zeros(backlog.COUNTERS),
+            jobs=zeros(jobs),
+            shapes=zeros(jobs),
+            before=zeros(jobs + 1),
+            last_before=zeros(jobs),
+            per_shape=zeros(shapes),
+            failed_in=zeros(shapes),
+            keys=np.zeros((jobs, len(self._order.results))),
+            steady=np.zeros(jobs),
+            delay_s=np.zeros(1),
+        )
+        return Queue(
+            order=self._order,
+            timer=self._timer,
+            backlog=empty_backlog,
+            within_capacity=zeros(jobs),
+            victims=zeros(jobs),
+            pods=zeros(state.pod_count),
+            left=zeros(len(state.schema)),
+            reachable=zeros(len(state.schema)),
+        )
 
     def _apply(self, loaded: _Loaded) -> None:
         """Replay the events into the state, and update the covered controllers."""
-        world, (loop, placing, *_) = self._world, loaded
-        counts, active = loop.state.counts, self._active(loaded)
-        events, used = loop.events, slice(counts[loop_state.EVENTS])
-        pods, nodes, event_type = events.pod[used], events.node[used], events.event_type[used]
-        if len(pods):
-            world.state.apply_events(events.at_ns[used], _EVENT_CODES.take(event_type), pods, nodes)
-            if placing.scans:
-                rescore(placing.position[np.unique(nodes[nodes >= 0])], placing.scores)
+        world = self._world
+        loop = loaded.loop
+        counts = loop.state.counts
+        count = counts.item(loop_state.EVENTS)
+        nodes = loop.events.node[:count]
+        event_type = loop.events.event_type[:count]
+        if count:
+            codes = EVENT_CODES.take(event_type)
+            world.state.apply_events(loop.events.at_ns[:count], codes, loop.events.pod[:count], nodes)
+            if loaded.placing.scans:  # they leave the index stale
+                rescore(loaded.placing.position[np.unique(nodes[nodes >= 0])], loaded.placing.scores)
         world.clock.sleep_until(counts.item(loop_state.NOW))
         world.kubelets.skip_journal()
         world.workloads.skip_journal()
         world.arrivals.advance(int(np.count_nonzero(event_type == ADDED)))
-        self._progress.import_work(*active)
-        attempts, delayed = counts.item(loop_state.ATTEMPTS), loop.state.delayed[:, : counts[loop_state.DELAYED]]
-        self._scheduler.record_fast_forward(attempts, *delayed)
-        self._scheduler.reload(active[0], counts.item(TIMER_NS))
+        self._progress.import_work(loaded.active_jobs, loaded.work.saved_ns, loaded.work.end_ns)
+        attempts = counts.item(loop_state.ATTEMPTS)
+        delayed_ns, delayed_pods = loop.state.delayed[:, : counts[loop_state.DELAYED]]
+        self._scheduler.record_fast_forward(attempts, delayed_ns, delayed_pods)
+        self._scheduler.reload(loaded.active_jobs, counts.item(TIMER_NS))
         self._service.record_fast_forward(attempts)
         self._service.mark_synced()
         self._version = world.state.version
-
-
-def _zeros(*sizes: int) -> list[Ints]:
-    return [np.zeros(size, dtype=np.int64) for size in sizes]
 
 
 def preemptive_fast_forwarder(
     world: World, scheduler: JobScheduler, service: PlacementService
 ) -> PreemptiveFastForwarder | None:
     """Return the fast-forwarder of a world with a preemptive queue, or None if the run must go step by step."""
-    parts, progress = scheduler.parts, scheduler.progress
+    parts = scheduler.parts
+    progress = scheduler.progress
     if PREEMPTIVE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.preemption is None:
         return None
     if progress is None or progress.speeds is not None or parts.table.nominal.any() or not parts.table.count:
         return None
     if parts.force or world.arrivals.gate is not None or world.workloads.names or world.kubelets.watched:
         return None
-    order, timer = record(parts.queue.order, parts.table), record(parts.queue.timer, parts.table)
-    return None if order is None or timer is None else PreemptiveFastForwarder(world, scheduler, service, order, timer)
+    order = record(parts.queue.order, parts.table)
+    timer = record(parts.queue.timer, parts.table)
+    if order is None or timer is None:
+        return None
+    return PreemptiveFastForwarder(world, scheduler, service, order, timer)

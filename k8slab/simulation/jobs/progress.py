@@ -23,7 +23,8 @@ from k8slab.simulation.runtime.world import World
 
 def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequence[Speed]) -> None:
     """Let a `JobProgress` finish the pods of jobs in place of the kubelets."""
-    scheduler, state = world.scheduler, world.state
+    scheduler = world.scheduler
+    state = world.state
     assert isinstance(scheduler, JobScheduler)
     parts = scheduler.parts
     progress = JobProgress(state, parts.table, world.kubelets, checkpoints or Checkpoints())
@@ -41,7 +42,8 @@ def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequen
 
 
 def _time_left_s(clock: VirtualClock, table: JobTable, progress: JobProgress, pod_rows: Ints, work_s: Floats) -> Floats:
-    left_s, in_job = np.full(len(pod_rows), np.nan), table.jobs_of(pod_rows) >= 0
+    left_s = np.full(len(pod_rows), np.nan)
+    in_job = table.jobs_of(pod_rows) >= 0
     left_s[in_job] = progress.time_left_ns(pod_rows[in_job], work_s[in_job] * SECOND_NS, clock.now()) / SECOND_NS
     return left_s
 

@@ -6,7 +6,7 @@ The function is called once. The attributes that never change are real arrays of
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.lib.mixins import NDArrayOperatorsMixin
@@ -40,17 +40,39 @@ _LOGICAL: Final = {
 }
 
 
+class _Instruction(NamedTuple):
+    """One row of `Program.code`. For INPUT, CONSTANT and COLUMN, `first` is a number and not a register."""
+
+    operation: int
+    first: int
+    second: int = 0
+    third: int = 0
+
+    @property
+    def registers(self) -> tuple[int, ...]:
+        """The registers that the instruction reads."""
+        if self.operation <= expressions.COLUMN:
+            return ()
+        if self.operation == expressions.WHERE:
+            return self.first, self.second, self.third
+        return (self.first,) if self.operation >= expressions.FLOOR else (self.first, self.second)
+
+    def is_input(self, *names: str) -> bool:
+        """Return whether the instruction loads one of these attributes of the job."""
+        return self.operation == expressions.INPUT and INPUTS[self.first] in names
+
+
 class _Recorder:
     """The instructions so far. Equal ones share a register."""
 
     def __init__(self, jobs: int) -> None:
         self.jobs = jobs
-        self.code: dict[tuple[int, ...], int] = {}
+        self.code: dict[_Instruction, int] = {}
         self.constants: dict[float, int] = {}
         self.columns: list[Any] = []
 
-    def add(self, *instruction: int) -> int:
-        return self.code.setdefault((*instruction, 0, 0)[:4], len(self.code))
+    def add(self, operation: int, *operands: int) -> int:
+        return self.code.setdefault(_Instruction(operation, *operands), len(self.code))
 
     def register(self, value: Any) -> int:
         if isinstance(value, _Symbol):
@@ -59,27 +81,29 @@ class _Recorder:
             raise TypeError("not one number per job")
         if not array.shape:
             return self.add(expressions.CONSTANT, self.constants.setdefault(float(array), len(self.constants)))
-        known = [number for number, column in enumerate(self.columns) if np.array_equal(column, array)]
-        self.columns += [] if known else [array]
-        return self.add(expressions.COLUMN, known[0] if known else len(self.columns) - 1)
+        for number, column in enumerate(self.columns):
+            if np.array_equal(column, array):
+                return self.add(expressions.COLUMN, number)
+        self.columns.append(array)
+        return self.add(expressions.COLUMN, len(self.columns) - 1)
 
     def steady(self, results: list[int]) -> int:
-        """Return the register for `Program.steady`."""
-        code, changes = list(self.code), list[bool]()
-        for operation, *operands in code:
-            count = 3 if operation == expressions.WHERE else 1 if operation >= expressions.FLOOR else 2
-            changes.append(
-                any(changes[operand] for operand in operands[:count])
-                if operation > expressions.COLUMN
-                else operation == expressions.INPUT and INPUTS[operands[0]] in ("wait_s", "position")
-            )
+        """Return the register for `Program.steady`, which says whether a job's results change while it waits."""
+        code = list(self.code)
+        # For each register. Of a waiting job's attributes, only these two change.
+        changes: list[bool] = []
+        for instruction in code:
+            reads_change = any(changes[register] for register in instruction.registers)
+            changes.append(reads_change or instruction.is_input("wait_s", "position"))
 
         def by_position(register: int) -> int:
-            operation, first, *branches = code[register]
-            if operation == expressions.WHERE and not changes[first]:
-                return self.add(operation, first, *map(by_position, branches))
-            is_position = operation == expressions.INPUT and INPUTS[first] == "position"
-            return self.register(expressions.BY_POSITION if is_position else expressions.CHANGING)
+            """Return a register that holds BY_POSITION for the jobs whose value in `register` is their position."""
+            instruction = code[register]
+            if instruction.operation == expressions.WHERE and not changes[instruction.first]:
+                if_true = by_position(instruction.second)
+                if_false = by_position(instruction.third)
+                return self.add(expressions.WHERE, instruction.first, if_true, if_false)
+            return self.register(expressions.BY_POSITION if instruction.is_input("position") else expressions.CHANGING)
 
         if not any(changes[result] for result in results):
             return self.register(expressions.CONSTANT_RESULTS)
@@ -91,7 +115,9 @@ class _Symbol(NDArrayOperatorsMixin):
     """A value that changes during the run. Any operation that the kernel lacks raises TypeError."""
 
     def __init__(self, recorder: _Recorder, register: int, is_bool: bool) -> None:
-        self.recorder, self.register, self.is_bool = recorder, register, is_bool
+        self.recorder = recorder
+        self.register = register
+        self.is_bool = is_bool
 
     def _apply(self, name: str, operands: tuple[Any, ...], is_bool: bool) -> _Symbol:
         register = self.recorder.add(getattr(expressions, name.upper()), *map(self.recorder.register, operands))
@@ -127,12 +153,14 @@ class _SymbolicJob:
     """Stands in for a `QueuedJob` of all jobs."""
 
     def __init__(self, recorder: _Recorder, jobs: QueuedJob) -> None:
-        self._recorder, self._jobs = recorder, jobs
+        self._recorder = recorder
+        self._jobs = jobs
 
     def __getattr__(self, name: str) -> Any:
         if name not in INPUTS:
             return getattr(self._jobs, name)
-        return _Symbol(self._recorder, self._recorder.add(expressions.INPUT, INPUTS.index(name)), name == "running")
+        register = self._recorder.add(expressions.INPUT, INPUTS.index(name))
+        return _Symbol(self._recorder, register, is_bool=name == "running")
 
     def __getitem__(self, name: str) -> Any:
         return self._jobs[name]
@@ -140,7 +168,8 @@ class _SymbolicJob:
 
 def record(function: Callable[[Any], Any] | None, table: JobTable) -> Program | None:
     """Return the program of an order or timer, or None if it needs Python. A missing function has no results."""
-    recorder, inputs = _Recorder(table.count), OrderInputs(table, 0, lambda: np.ones(len(table.tenants)))
+    recorder = _Recorder(table.count)
+    inputs = OrderInputs(table, 0, lambda: np.ones(len(table.tenants)))
     try:
         with np.errstate(all="ignore"):
             job = _SymbolicJob(recorder, QueuedJob(inputs, np.arange(table.count)))
@@ -148,11 +177,13 @@ def record(function: Callable[[Any], Any] | None, table: JobTable) -> Program | 
         results = [recorder.register(value) for value in (values if isinstance(values, tuple | list) else [values])]
     except Exception:  # a pass in Python reports a real error
         return None
-    if inputs.read_share or bool(results) != (function is not None):
+    if inputs.read_share or (function is not None and not results):
         return None
     steady = recorder.steady(results)
     code = np.array(list(recorder.code), dtype=np.int64).reshape(-1, 4)
     columns = np.array(recorder.columns, dtype=np.float64).reshape(-1, table.count)
     registers = np.empty((len(code), table.count))
     registers[code[:, 0] == expressions.CONSTANT] = np.array(list(recorder.constants))[:, None]
-    return Program(code, columns, np.array(results, dtype=np.int64), registers, steady)
+    return Program(
+        code=code, columns=columns, results=np.array(results, dtype=np.int64), registers=registers, steady=steady
+    )

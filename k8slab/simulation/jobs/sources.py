@@ -41,11 +41,14 @@ class JobSources:
 
     def new_table(self, *, with_running_peers: bool = False) -> JobTable:
         """Return a table with the jobs of all bare pods. At time 0, gangs can include the cluster's bound pods."""
-        state, table = self.state, JobTable(self.state.schema.names)
-        for rows, arrival_ns, is_trace, _ in self.bare:
-            if is_trace and with_running_peers and len(peers := self._running_peers(rows, table)):
-                rows, arrival_ns = np.concatenate([peers, rows]), np.concatenate([np.zeros_like(peers), arrival_ns])
-            table.add(state.pod_columns(rows), arrival_ns, self.kubelets.lifetime(rows), gangs=is_trace)
+        table = JobTable(self.state.schema.names)
+        for bare in self.bare:
+            rows = bare.rows
+            arrival_ns = bare.arrival_ns
+            if bare.is_trace and with_running_peers and len(peers := self._running_peers(rows, table)):
+                rows = np.concatenate([peers, rows])
+                arrival_ns = np.concatenate([np.zeros_like(peers), arrival_ns])
+            table.add(self.state.pod_columns(rows), arrival_ns, self.kubelets.lifetime(rows), gangs=bare.is_trace)
         return table
 
     def _running_peers(self, rows: Ints, table: JobTable) -> Ints:
@@ -66,7 +69,8 @@ class JobSources:
     def register(self, table: JobTable, rows: Ints, arrival_ns: Ints | int) -> Ints:
         """Add those of the new pods that belong to a workload and form jobs, and return their rows."""
         added = self.owned_job_pods(rows)
-        at_ns, pods = np.full(len(rows), arrival_ns)[np.isin(rows, added)], self.state.pod_columns(added)
+        at_ns = np.full(len(rows), arrival_ns)[np.isin(rows, added)]
+        pods = self.state.pod_columns(added)
         keys = gang_keys(pods.labels.get(GANG), pods.namespaces)
         for key in np.unique(keys).tolist():
             (group,) = (keys == key).nonzero()
@@ -81,7 +85,8 @@ class JobSources:
 
     def _join(self, table: JobTable, job: int, rows: Ints) -> None:
         """Add pods to a gang, each in place of a lost one if there is any."""
-        state, members = self.state, table.pods_of(job)
+        state = self.state
+        members = table.pods_of(job)
         is_lost = ~state.pod_alive[members] | (state.pod_phase[members] == FAILED) | is_terminating(state, members)
         kept = np.delete(members, np.flatnonzero(is_lost)[: len(rows)])
         pods = state.pod_columns(np.concatenate([kept, rows]))
