@@ -14,7 +14,7 @@ import numpy as np
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.workloads.pods import MIN_STEP_NS
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import PodColumns
+from k8slab.domain.columns import Codes, PodColumns
 from k8slab.domain.health.node_lifecycle.zones import EvictionRates, zone_key
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
@@ -87,6 +87,7 @@ class SteadyState:
         pods = state.pod_columns(np.array(rows, dtype=np.int64))
         snapshots: dict[int, SchedulingSnapshot] = {}
         messages: dict[object, str] = {}
+        gang_reasons: dict[object, str] = {}
         reasons = []
         for index, row in enumerate(rows):
             if row in self.unattached:
@@ -98,8 +99,12 @@ class SteadyState:
                 if id(profile) not in snapshots:
                     snapshots[id(profile)] = profile.snapshot(nodes, pods)
                 evaluation = profile.evaluate_snapshot(snapshots[id(profile)], index)
-                is_held_by_gang = evaluation.chosen >= 0 and _label(pods, GANG, index)
-                messages[key] = self._gang_reason(pods, index) if is_held_by_gang else evaluation.message()
+                messages[key] = evaluation.message()
+                if evaluation.chosen >= 0 and (name := _label(pods, GANG, index)):
+                    gang = pods.namespaces[index], name
+                    if gang not in gang_reasons:
+                        gang_reasons[gang] = self._gang_reason(pods, index)
+                    messages[key] = gang_reasons[gang]
             reasons.append(messages[key])
         return reasons
 
@@ -117,11 +122,7 @@ class SteadyState:
         name = _label(pods, GANG, index)
         alive = np.flatnonzero(state.pod_alive)
         columns = state.pod_columns(alive)
-        is_member = [
-            _label(columns, GANG, other) == name and columns.namespaces[other] == pods.namespaces[index]
-            for other in range(len(alive))
-        ]
-        members = alive[np.array(is_member, dtype=np.bool_)]
+        members = alive[_equals(columns.labels[GANG], name) & _equals(columns.namespaces, pods.namespaces[index])]
         needed = int(_label(pods, MIN_COUNT_LABEL, index) or len(members))
         start = f"Pod group {name} needs a minimum of {counted(needed, 'pod')} at once"
         if len(members) < needed:
@@ -138,6 +139,10 @@ class SteadyState:
         if key := _label(pods, TOPOLOGY_KEY, index):
             return f"{start}, and they do not fit in one domain of {key}."
         return f"{start}, and they were not placed together."
+
+
+def _equals(column: Codes[str], value: str | None) -> Mask:
+    return np.isin(column.codes, [code for code, other in enumerate(column.values) if other == value])
 
 
 def _label(pods: PodColumns, key: str, index: int) -> str:
@@ -165,10 +170,12 @@ def run_to_steady_state(
         and of waiting and new pods
     unattached_drivers : the CSI drivers whose volumes need no attachment
     """
+    reverses_workloads = order % 2 == 1
+    pending_pods_go_first = order % 4 < 2
     outages = [{"node": node, "at": _START_NS // SECOND_NS, "duration": FOREVER} for node in lost]
     simulation = Simulation(
         adoption.cluster,
-        adoption.parts[:: -1 if order % 2 else 1],
+        adoption.parts[::-1] if reverses_workloads else adoption.parts,
         faults=[ListedFailures(events=outages)] if outages else [],
         # Tainting one node at a time would retry all pending pods once per node, on the way to the same state.
         health=Health(node_eviction_rate=math.inf),
@@ -178,11 +185,12 @@ def run_to_steady_state(
         seed=seed ^ order,
     )
     world = assemble(simulation, _END_NS, continues_dump=True, delays=False)
-    state, (evictor, _) = world.state, ensure_evictor(world)
-    world.calendar.add(attachments := Attachments(world, unattached_drivers))
-    if order % 4 < 2:  # A pod that has been Pending for long is not in backoff, so it precedes new pods.
+    evictor, _ = ensure_evictor(world)
+    attachments = Attachments(world, unattached_drivers)
+    world.calendar.add(attachments)
+    if pending_pods_go_first:  # A pod that has been Pending for long is not in backoff, so it precedes new pods.
         world.scheduler.set_backoff(Backoff(max_ns=0))
-    lost_rows = np.array([*map(state.node_row, lost)], dtype=np.int64)
+    lost_rows = np.array([world.state.node_row(node) for node in lost], dtype=np.int64)
     workloads = world.workloads
     # New containers start instantly, so those that a rollout replaces stop promptly too.
     workloads.terminate = partial(evictor.delete, grace_ns=MIN_STEP_NS)
@@ -193,26 +201,41 @@ def run_to_steady_state(
     bar.advance()
     if drains and not lost:
         _run_until_quiet(world, bar, quiet_ns)
-    start_ns, stopped_at = world.clock.now(), ""
+    start_ns = world.clock.now()
+    drained, stopped_at = _drain_in_turn(world, evictor, drains, bar, uncordon=uncordon)
+    evicting = np.union1d(lost_rows, evicting_nodes(world))
+    settled = _run_until_quiet(world, bar, quiet_ns + _longest_toleration_ns(world, evicting))
+    return SteadyState(
+        world=world,
+        drained=np.array(drained, dtype=np.int64),
+        lost=lost_rows,
+        start_ns=start_ns,
+        stopped_at=stopped_at,
+        settled=settled,
+        unattached=attachments.waiting,
+    )
+
+
+def _drain_in_turn(
+    world: World, evictor: Evictor, drains: Sequence[Sequence[str]], bar: ProgressBar, *, uncordon: bool
+) -> tuple[list[int], str]:
+    """Run drain commands. Return the rows of the drained nodes, and the node whose drain did not finish or ""."""
     drained: list[int] = []
     for nodes in drains:
-        rows = [*map(state.node_row, nodes)]
+        rows = [world.state.node_row(node) for node in nodes]
         drained += rows
         for row in rows:
             evictor.drain(row, "maintenance", world.clock.now(), owner="maintenance")
-        if len(drains) == 1 and not uncordon:
+        if len(drains) == 1 and not uncordon:  # Nothing waits for this drain.
             break
         if not _run_until_drained(world, evictor, rows):
-            stopped_at = nodes[0]
-            break
+            return drained, nodes[0]
         bar.advance()
-        for row in rows if uncordon else ():
-            evictor.uncordon(row, world.clock.now(), owner="maintenance")
-            _run_until_quiet(world, bar, _POLL_NS)
-    evicting = np.union1d(lost_rows, evicting_nodes(world))
-    settled = _run_until_quiet(world, bar, quiet_ns + _longest_toleration_ns(world, evicting))
-    drained_rows = np.array(drained, dtype=np.int64)
-    return SteadyState(world, drained_rows, lost_rows, start_ns, stopped_at, settled, attachments.waiting)
+        if uncordon:
+            for row in rows:
+                evictor.uncordon(row, world.clock.now(), owner="maintenance")
+                _run_until_quiet(world, bar, _POLL_NS)
+    return drained, ""
 
 
 def evicting_nodes(world: World) -> Ints:
@@ -224,7 +247,8 @@ def evicting_nodes(world: World) -> Ints:
 
 def _run_until_quiet(world: World, bar: ProgressBar, quiet_ns: int) -> bool:
     """Run until the state has not changed for `quiet_ns`. Return False if that does not happen within the limit."""
-    deadline_ns, version = min(world.clock.now() + max(_MAX_WAIT_NS, 3 * quiet_ns), _END_NS), -1
+    deadline_ns = min(world.clock.now() + max(_MAX_WAIT_NS, 3 * quiet_ns), _END_NS)
+    version = -1
     while world.state.version != version:
         if world.clock.now() + quiet_ns > deadline_ns:
             return False
@@ -237,11 +261,13 @@ def _run_until_drained(world: World, evictor: Evictor, nodes: list[int]) -> bool
     """Run until the evicted pods of the nodes are gone. Return False if the drain makes no more progress."""
     started_ns = changed_ns = world.clock.now()
     while any(map(evictor.draining, nodes)):
-        now_ns, version = world.clock.now(), world.state.version
+        now_ns = world.clock.now()
+        version = world.state.version
         if now_ns > min(changed_ns + _QUIET_NS, started_ns + _MAX_WAIT_NS, _END_NS - _POLL_NS):
             return False
         world.calendar.run_until(now_ns + _POLL_NS)
-        changed_ns = changed_ns if world.state.version == version else now_ns
+        if world.state.version != version:
+            changed_ns = now_ns
     return True
 
 
