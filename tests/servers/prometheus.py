@@ -58,10 +58,25 @@ class Prometheus:
         times_s = int(time.time()) + np.arange(-8 * DAY_S, 300, 60)
         rates = 600 + 400 * np.cos(2 * np.pi * (times_s - times_s[0]) / DAY_S)
         self._write("http_requests_total", times_s, np.cumsum(rates * 60))
+        self._store_cpu_usage(times_s, rates)
 
-    def _write(self, name, times_s, values):
+    def _store_cpu_usage(self, times_s, rates):
+        """Store what cAdvisor and kubernetes-mixin record for two pods of a Deployment and one of a StatefulSet."""
+        for pod, kind in (("web-a", "deployment"), ("web-b", "deployment"), ("db-0", "statefulset")):
+            labels = {"namespace": "shop", "pod": pod}
+            for container in ("main", ""):  # The series without a container is the pod's total.
+                self._write(
+                    "container_cpu_usage_seconds_total", times_s, np.cumsum(rates * 0.06), container=container, **labels
+                )
+            owner = {"workload": pod.partition("-")[0], "workload_type": kind}
+            self._write(
+                "namespace_workload_pod:kube_pod_owner:relabel", times_s, np.ones(len(times_s)), **labels, **owner
+            )
+
+    def _write(self, name, times_s, values, **labels):
         """Send one series in the remote write protocol: a protocol buffer in a Snappy block of one literal."""
-        series = [_field(1, _field(1, b"__name__") + _field(2, name.encode()))]
+        pairs = sorted({"__name__": name, **labels}.items())
+        series = [_field(1, _field(1, key.encode()) + _field(2, value.encode())) for key, value in pairs if value]
         for time_s, value in zip(times_s.tolist(), values.tolist(), strict=True):
             series.append(_field(2, b"\x09" + struct.pack("<d", value) + b"\x10" + _varint(time_s * 1000)))
         message = _field(1, b"".join(series))

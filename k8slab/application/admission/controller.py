@@ -10,14 +10,14 @@ from typing import Any, Final
 import numpy as np
 import numpy.typing as npt
 
-from k8slab.application.disruption.evictor import GRACE_NS
+from k8slab.application.disruption.evictor import GRACE_NS, own_grace_ns
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.admission.limit_range import LimitRangeItem, admit_pod, request_bounds
 from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_requests
 from k8slab.domain.admission.quota import AdmissionRequest, ResourceQuota, admit
 from k8slab.domain.admission.resource_lists import Amount, add, subtract_floor_zero
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
-from k8slab.domain.admission.usage import consumes_quota, pod_usage
+from k8slab.domain.admission.usage import pod_usage
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
@@ -70,7 +70,7 @@ class AdmissionController:
     priority_classes : name -> value, in addition to the system classes; a pod's class is found from its priority
     released         : called when quota has been freed
     limits_of        : existing pod row -> its limits; by default they are read from the pod's spec
-    grace_ns         : termination grace period
+    grace_ns         : termination grace period of the pods that have none of their own
 
     Limits are (resource, amount) pairs, as in `PodSpec`. A pod is modeled as one container with the requests of its
     row, where 0 means unspecified. Admission precedes creation, so a rejected pod never exists.
@@ -100,7 +100,7 @@ class AdmissionController:
         self._charged: dict[int, tuple[str, AdmittedPod]] = {}
         self._pod_cache: dict[tuple[str, int, bytes, Limits], tuple[AdmittedPod, str]] = {}
         self._grace_seconds = -(-grace_ns // SECOND_NS)
-        # Terminating pod row -> its deletion timestamp, earliest first.
+        # Terminating pod row -> the time until which it counts: one grace period after its deletion timestamp.
         self._terminating: dict[int, int] = {}
         self._seen = state.version
         # Whether quota has been freed since `released` was last called.
@@ -198,10 +198,9 @@ class AdmissionController:
         self._quotas = {entry.namespace: entry.quotas for entry in self._rules.values()}
         self._seen = state.version
         self.charge_pods(np.flatnonzero(state.pod_alive))
-        grace_ns = self._grace_seconds * SECOND_NS
-        self._terminating = {
-            row: at_ns + grace_ns for row, at_ns in self._deletion_times().items() if row in self._charged
-        }
+        self._terminating = {}
+        for row, at_ns in self._deletion_times().items():
+            self._begin_termination(row, at_ns)
 
     def _deletion_times(self) -> dict[int, int]:
         """Return when each pod began to terminate, earliest first."""
@@ -292,26 +291,32 @@ class AdmissionController:
 
     def _resync_ns(self) -> int:
         """Return the time of the first resync that will find a pod past its grace period."""
-        counts_until_ns = next(iter(self._terminating.values())) + self._grace_seconds * SECOND_NS
-        return (counts_until_ns // RESYNC_NS + 1) * RESYNC_NS
+        return (min(self._terminating.values()) // RESYNC_NS + 1) * RESYNC_NS
 
     def _track_terminating(self, change: Change) -> None:
         for row in change.pod_rows.tolist():
             self._terminating.pop(row, None)
-            if change.value and row in self._charged:
-                self._terminating[row] = change.time_ns + self._grace_seconds * SECOND_NS
+            if change.value:
+                self._begin_termination(row, change.time_ns)
+
+    def _begin_termination(self, row: int, at_ns: int) -> None:
+        if row in self._charged:
+            # The deletion timestamp is one grace period ahead, and upstream adds the period to it once more.
+            self._terminating[row] = at_ns + 2 * self._grace_seconds_of(row) * SECOND_NS
+
+    def _grace_seconds_of(self, row: int) -> int:
+        own_ns = int(own_grace_ns(self._state, np.array([row], dtype=np.int64))[0])
+        return self._grace_seconds if own_ns < 0 else own_ns // SECOND_NS
 
     def _release_expired(self, now_ns: int) -> None:
         """Release everything except count/pods for pods that are past their grace period."""
-        for row, deleted_ns in list(self._terminating.items()):
+        for row in [row for row, until_ns in self._terminating.items() if until_ns < now_ns]:
             namespace, pod = self._charged[row]
-            expired = replace(pod, deleted_ns=deleted_ns, deletion_grace_seconds=self._grace_seconds)
-            if consumes_quota(expired, now_ns):
-                break
+            seconds = self._grace_seconds_of(row)
+            deleted_ns = self._terminating.pop(row) - seconds * SECOND_NS
             self._quota_freed = True
-            del self._terminating[row]
             self._charge(namespace, pod, release=True)
-            self._hold(row, namespace, expired)
+            self._hold(row, namespace, replace(pod, deleted_ns=deleted_ns, deletion_grace_seconds=seconds))
 
     def _catch_up(self) -> None:
         """Read the journal, and release the quota of finished and removed pods."""

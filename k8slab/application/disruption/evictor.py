@@ -79,6 +79,15 @@ class _Drain:
 DrainProgress = _Drain
 
 
+def own_grace_ns(state: ClusterStatePort, pod_rows: Ints) -> Ints:
+    """Return int64[n]: the grace periods in the pods' labels, or -1."""
+    labels = state.pod_columns(pod_rows).labels.get(GRACE_SECONDS)
+    if labels is None:
+        return np.full(len(pod_rows), -1)
+    by_code = [int(text) * SECOND_NS if re.fullmatch("[0-9]{1,9}", text) else -1 for text in labels.values]
+    return np.array([*by_code, -1], dtype=np.int64)[labels.codes]
+
+
 class Evictor:
     """Terminates pods with a grace period, and drains nodes.
 
@@ -147,7 +156,7 @@ class Evictor:
 
     def grace_periods_ns(self, pod_rows: Ints) -> Ints:
         """Return int64[n]: the termination grace periods of pods."""
-        own_ns = self._own_grace_ns(pod_rows)
+        own_ns = own_grace_ns(self._state, pod_rows)
         return np.where(own_ns < 0, self.grace_ns, own_ns)
 
     def take_over(self, now_ns: int) -> None:
@@ -341,7 +350,7 @@ class Evictor:
             rows = np.array([*dict.fromkeys(expired)], dtype=np.int64)
             rows = rows[is_terminating(self._state, rows)]  # the pods of a gang are requeued before their deadline
             if self._unreachable:
-                rows = rows[~self._on_unreachable_node(rows) | (self._own_grace_ns(rows) == 0)]
+                rows = rows[~self._on_unreachable_node(rows) | (own_grace_ns(self._state, rows) == 0)]
             self._finish(rows)
         for drain in sorted(self._drains.values(), key=lambda item: (item.since_ns, item.node_row)):
             if drain.next_ns <= now_ns:
@@ -374,14 +383,6 @@ class Evictor:
         periods_ns = self.grace_periods_ns(rows) if grace_ns is None else np.full(len(rows), grace_ns)
         for period_ns in sorted(set(periods_ns.tolist())):
             self._schedule_finish(rows[periods_ns == period_ns], now_ns + period_ns)
-
-    def _own_grace_ns(self, rows: Ints) -> Ints:
-        """Return int64[n]: the grace periods in the pods' labels, or -1."""
-        labels = self._state.pod_columns(rows).labels.get(GRACE_SECONDS)
-        if labels is None:
-            return np.full(len(rows), -1)
-        by_code = [int(text) * SECOND_NS if re.fullmatch("[0-9]{1,9}", text) else -1 for text in labels.values]
-        return np.array([*by_code, -1], dtype=np.int64)[labels.codes]
 
     def _is_stateful(self, rows: Ints) -> Mask:
         """Return which pods name a StatefulSet as their controller. Two pods of one name must never run at once."""

@@ -5,7 +5,7 @@ import pytest
 import k8slab
 from k8slab.errors import InputWarning
 from k8slab.simulation import Drain, Health, ListedFailures
-from tests.support.kubernetes.cluster_objects import node, pod_spec, running
+from tests.support.kubernetes.cluster_objects import node, pod_spec, quota, running
 
 NODES = [node("a"), node("b"), node("c")]
 
@@ -34,8 +34,10 @@ def ready_steps(frames):
 
 
 def unreachable(name, tainted_s=None):
-    taint = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}
-    item = node(name, taints=[] if tainted_s is None else [{**taint, "timeAdded": at(tainted_s)}])
+    taints = [{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}]
+    if tainted_s is not None:
+        taints.append({**taints[0], "effect": "NoExecute", "timeAdded": at(tainted_s)})
+    item = node(name, taints=taints)
     item["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
     return item
 
@@ -113,3 +115,9 @@ def test_terminating_pod_is_gone_at_its_deletion_timestamp():
     controller, pod = running("StatefulSet", "db", ["a"])
     pod["metadata"]["deletionTimestamp"] = at(500)
     assert simulate(snapshot([*NODES, controller, pod], 100)).pods["bound_s"].tolist() == [0, 400]
+
+
+def test_pod_keeps_its_quota_for_its_own_grace_period():
+    web = running("Deployment", "web", ["a"], pod_spec(terminationGracePeriodSeconds=900))
+    frames = simulate([*NODES, *web, quota({"pods": 1})], health=Health(drains=[Drain(node="a", at=60)]))
+    assert frames.pods["bound_s"].tolist() == [0, 960]
