@@ -69,7 +69,7 @@ def load_trace(
     drop_negative_times: bool = False,
     repair_dependencies: bool = False,
 ) -> Trace:
-    """Read a trace of jobs. docs/guides/traces.md describes the formats.
+    """Read a trace of jobs. docs/reference/trace-formats.md describes the formats.
 
     Parameters
     ----------

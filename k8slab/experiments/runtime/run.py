@@ -127,7 +127,7 @@ class Run(RunRecord):
         -------
         dict of str to (float, str)
             The value and unit of each metric: job counts, wait time, JCT, bounded slowdown, makespan, utilization,
-            Jain's fairness index and lost work. docs/guides/traces.md defines them.
+            Jain's fairness index and lost work. docs/reference/job-metrics.md defines them.
 
         Raises
         ------
