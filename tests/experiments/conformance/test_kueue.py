@@ -10,18 +10,20 @@ from k8slab.cli import app
 from k8slab.experiments.conformance.runner import conform
 from tests.support.paths import ROOT
 
-SAMPLE = ROOT / "tests" / "recorded" / "kueue" / "sample.jsonl.gz"
+RECORDED = ROOT / "tests" / "recorded" / "kueue"
+FAMILIES = ("single-queue", "flavors", "cohort-limits", "preemption", "hierarchy", "fair-sharing")
 
 
 def recorded(index):
-    with gzip.open(SAMPLE, "rt") as file:
+    with gzip.open(RECORDED / "single-queue.jsonl.gz", "rt") as file:
         return json.loads(file.readlines()[index])
 
 
 @pytest.mark.long
-def test_sample_of_every_family_passes():
-    result = conform("kueue", [SAMPLE], progress=False)
-    assert (result.differences(), result.passed, len(result.categories())) == ([], 18, 6)
+@pytest.mark.parametrize("family", FAMILIES)
+def test_every_recorded_case_passes(family):
+    result = conform("kueue", [RECORDED / f"{family}.jsonl.gz"], progress=False)
+    assert (result.differences(), result.passed) == ([], 30)
 
 
 @pytest.mark.parametrize("change", [{"flavors": {}}, {"time": 10**6}, {"workload": "other"}])
