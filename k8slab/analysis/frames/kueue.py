@@ -11,6 +11,7 @@ _JOB: Final = Column("job", "string", "", "job name")
 _QUEUE: Final = Column("cluster_queue", "string", "", "name of the ClusterQueue")
 _TIME: Final = Column("time_s", "float64", "s", "simulated time")
 _PREEMPTIONS: Final = [Column(reason, "int64", "count", "preemptions suffered for this reason") for reason in REASONS]
+_TIMEOUTS: Final = Column("pods_ready_timeouts", "int64", "count", "evictions by waitForPodsReady")
 _AMOUNT: Final = "milli-CPU, bytes or count"
 
 KUEUE: Final[dict[str, tuple[Column, ...]]] = {
@@ -24,6 +25,7 @@ KUEUE: Final[dict[str, tuple[Column, ...]]] = {
         Column("no_room", "int64", "count", "jobs that had quota but no room on the nodes for some time"),
         Column("node_wait_mean_s", "float64", "s", "mean of the jobs' total waits for room"),
         *_PREEMPTIONS,
+        _TIMEOUTS,
     ),
     # Run.frames.kueue_jobs: one row per job that arrived in a LocalQueue.
     "run_kueue_jobs": (
@@ -38,17 +40,20 @@ KUEUE: Final[dict[str, tuple[Column, ...]]] = {
         Column("node_wait_s", "float64", "s", "total time with quota but without room on the nodes"),
         Column("flavors", "string", "", "flavors of the last admission"),
         *_PREEMPTIONS,
+        _TIMEOUTS,
     ),
     # Run.frames.kueue_events: one row per change to a job, in order.
     "run_kueue_events": (
         _TIME,
-        Column("event", "string", "", "submit, admit, preempt, evict (the victim releases its quota), finish or cycle"),
+        Column(
+            "event", "string", "", "submit, admit, preempt, evict (it releases its quota), requeue, finish or cycle"
+        ),
         _JOB,
         _QUEUE,
         Column("flavors", "string", "", "flavors of an admission; otherwise empty"),
         Column("preemptor", "string", "", "job that preempts this one; otherwise empty"),
         Column("preemptor_queue", "string", "", "its ClusterQueue"),
-        Column("reason", "string", "", "reason of a preemption; otherwise empty"),
+        Column("reason", "string", "", "reason of a preemption or of a timeout; otherwise empty"),
     ),
     # Run.frames.kueue_usage: one row per quota at the start, after each change, and at the end.
     "run_kueue_usage": (

@@ -12,6 +12,7 @@ import pandas as pd
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.analysis.runtime.time_axis import scale_time_axis
+from k8slab.domain.arrays import Floats
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.kueue.preemption import REASONS
 from k8slab.domain.notices import Notice
@@ -25,11 +26,19 @@ if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
 KUEUE_FRAMES: Final = ("kueue_queues", "kueue_jobs", "kueue_events", "kueue_usage")
+_TIMEOUTS: Final = "pods_ready_timeouts"
 _HEADINGS: Final = {
-    "cluster_queue": "ClusterQueue", "pending": "pending at the end", "quota_wait_mean_s": "mean wait for quota",
-    "quota_wait_p95_s": "p95 wait for quota", "no_room": "had quota but no room",
+    "cluster_queue": "ClusterQueue",
+    "queue": "configuration",
+    "pending": "pending at the end",
+    "quota_wait_mean_s": "mean wait for quota",
+    "quota_wait_p95_s": "p95 wait for quota",
+    "no_room": "had quota but no room",
     "node_wait_mean_s": "mean wait for room",
-}  # fmt: skip
+    _TIMEOUTS: "waitForPodsReady timeouts",
+}
+# The part of its row that the larger of a quota and its peak usage fills.
+_LANE_HEIGHT: Final = 0.85
 _MAX_LANES: Final = 60
 _BINS: Final = 240
 
@@ -40,13 +49,12 @@ class KueueReporter(Reporter):
     def frames(self, run: RunRecord) -> Frames:
         if run.world.parts.kueue is None:
             return {}
-        builders = (
-            lambda: queues_frame(run.kueue_outcomes.jobs),
-            lambda: run.kueue_outcomes.jobs,
-            lambda: run.kueue_outcomes.events(),
-            lambda: run.kueue_outcomes.usage(),
-        )
-        return dict(zip(KUEUE_FRAMES, builders, strict=True))
+        return {
+            "kueue_queues": lambda: queues_frame(run.kueue_outcomes.jobs),
+            "kueue_jobs": lambda: run.kueue_outcomes.jobs,
+            "kueue_events": lambda: run.kueue_outcomes.events(),
+            "kueue_usage": lambda: run.kueue_outcomes.usage(),
+        }
 
     def metrics(self, run: RunRecord) -> Metrics:
         if run.world.parts.kueue is None:
@@ -69,6 +77,7 @@ class KueueReporter(Reporter):
 def queues_frame(jobs: pd.DataFrame) -> pd.DataFrame:
     """Summarize `KueueOutcomes.jobs` by ClusterQueue. Waits include those that the end of the run cut short."""
     groups = jobs.assign(pending=jobs["state"] == "pending", no_room=jobs["node_wait_s"] > 0).groupby("cluster_queue")
+    counts = [name for name in (*REASONS, _TIMEOUTS) if name in jobs]  # Results of 0.2.0 have no timeouts.
     return pd.DataFrame(
         {
             "jobs": groups.size(),
@@ -77,7 +86,7 @@ def queues_frame(jobs: pd.DataFrame) -> pd.DataFrame:
             "quota_wait_p95_s": groups["quota_wait_s"].quantile(0.95),
             "no_room": groups["no_room"].sum(),
             "node_wait_mean_s": groups["node_wait_s"].mean(),
-            **{reason: groups[reason].sum() for reason in REASONS},
+            **{name: groups[name].sum() for name in counts},
         }
     ).reset_index()
 
@@ -104,16 +113,17 @@ def kueue_sections(frames: Mapping[str, pd.DataFrame]) -> list[Section]:
 def queue_tables(queues: pd.DataFrame) -> tuple[pd.DataFrame, pd.DataFrame]:
     """Return the waits of all queues and the preemptions of those that had any, as text."""
     queues = queues.sort_values("cluster_queue", kind="stable")
-    keys, reasons = [key for key in ("cluster_queue", "queue") if key in queues], list(REASONS)
-    text = queues[keys].assign(
-        **{
-            name: [format_metric(value, "s" if name.endswith("_s") else "count") for value in queues[name]]
-            for name in queues.columns.drop(keys)
-        }
-    )
-    headings = {**_HEADINGS, "queue": "configuration"}
-    tables = text.drop(columns=reasons), text.loc[queues[reasons].any(axis=1), [*keys, *reasons]]
-    return tables[0].rename(columns=headings), tables[1].rename(columns=headings)
+    if _TIMEOUTS in queues and not queues[_TIMEOUTS].any():
+        queues = queues.drop(columns=_TIMEOUTS)
+    keys = [key for key in ("cluster_queue", "queue") if key in queues]
+    reasons = list(REASONS)
+    text = queues[keys].copy()
+    for name in queues.columns.drop(keys):
+        unit = "s" if name.endswith("_s") else "count"
+        text[name] = [format_metric(value, unit) for value in queues[name]]
+    waits = text.drop(columns=reasons)
+    preemptions = text.loc[queues[reasons].any(axis=1), [*keys, *reasons]]
+    return waits.rename(columns=_HEADINGS), preemptions.rename(columns=_HEADINGS)
 
 
 def quota_usage(run: RunRecord, ax: Axes | None = None) -> Axes:
@@ -132,27 +142,39 @@ def _plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> 
     ax = style.new_axes(ax, 10.0, _height(usage))
     edges_s = np.linspace(0, max([1.0, *usage["time_s"].nlargest(1)]), _BINS + 1)
     edges, unit = scale_time_axis(edges_s[:-1] * SECOND_NS, edges_s[1:] * SECOND_NS)
-    labels, handles = [], []
+    labels = []
+    handles = []
     for row, lane in enumerate(shown):
-        queue, flavor, resource, nominal = lane.iloc[0][["cluster_queue", "flavor", "resource", "nominal"]]
-        peak, times = lane["usage"].max(), lane["time_s"].to_numpy()
-        scale, levels = 0.85 / max(nominal, peak, 1), lane[["usage", "borrowed"]].shift(fill_value=0).to_numpy().T
-        areas = np.cumsum(np.diff(times, prepend=0.0) * levels, axis=1)
-        total, borrowed = (np.diff(np.interp(edges_s, times, area)) / np.diff(edges_s) * scale for area in areas)
+        first = lane.iloc[0]
+        nominal = first["nominal"]
+        peak = lane["usage"].max()
+        scale = _LANE_HEIGHT / max(nominal, peak, 1)
+        total = _bin_means(lane, "usage", edges_s) * scale
+        borrowed = _bin_means(lane, "borrowed", edges_s) * scale
         own = total - borrowed - row
         handles = [
             ax.stairs(own, edges, baseline=-row, fill=True, color=style.ACCENT, label="within nominal quota"),
             ax.stairs(total - row, edges, baseline=own, fill=True, color=style.SECOND, label="borrowed"),
             *ax.plot(edges[[0, -1]], [nominal * scale - row] * 2, "--", color=style.INK, lw=0.8, label="nominal quota"),
         ]
+        resource = first["resource"]
         amounts = f"nominal {format_amount(resource, nominal)}, peak {format_amount(resource, peak)}"
-        labels.append(f"{queue}, {flavor}\n{resource}: {amounts}")
+        labels.append(f"{first['cluster_queue']}, {first['flavor']}\n{resource}: {amounts}")
     ax.set_yticks(0.42 - np.arange(len(shown)), labels, fontsize=8)
     ax.set(xlim=edges[[0, -1]], ylim=(0.95 - max(len(shown), 1), 1))
     if handles:
         style.legend(ax, handles=handles)
-    note = f"{name}{': ' * bool(name)}{len(shown):,} of {len(lanes):,} quotas, without unused ones. Means per time bin."
+    note = f"{len(shown):,} of {len(lanes):,} quotas, without unused ones. Means per time bin."
+    if name:
+        note = f"{name}: {note}"
     return style.finish(ax, "Quota usage", f"Simulated time ({unit})", "", note=note, grid="x")
+
+
+def _bin_means(lane: pd.DataFrame, column: str, edges_s: Floats) -> Floats:
+    """Return the mean of a step function between each two edges."""
+    times_s = lane["time_s"].to_numpy()
+    areas = np.cumsum(np.diff(times_s, prepend=0.0) * lane[column].shift(fill_value=0).to_numpy())
+    return np.asarray(np.diff(np.interp(edges_s, times_s, areas)) / np.diff(edges_s))
 
 
 def _height(usage: pd.DataFrame) -> float:

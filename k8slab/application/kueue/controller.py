@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import repeat
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Tolerations
+from k8slab.domain.columns import NEVER, Tolerations
+from k8slab.domain.kueue.pods_ready import PodsReadyTimers
 from k8slab.domain.kueue.quota import Flavors, PodSet, Workload
-from k8slab.domain.kueue.scheduler import Event, KueueScheduler
+from k8slab.domain.kueue.scheduler import Event, EventKind, KueueScheduler
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
@@ -20,18 +20,30 @@ from k8slab.domain.ports.state import is_terminating
 _POD_EVENTS: Final = ("POD_ADDED", "FINISHED", "POD_REMOVED")
 
 
+# Whether a pod has arrived or else ended, the pod, and its job.
+PodChange = tuple[bool, int, int]
+
+
+class QuotaResource(NamedTuple):
+    """A column of the pods' requests that needs quota, its name in the quotas, and its units per unit of quota."""
+
+    column: int
+    name: str
+    unit: int
+
+
 class Template(NamedTuple):
     """What the pods of one class have in common before admission.
 
-    name      : that of their pod set, or ""
-    resources : for each column of the requests that counts, its index, its name in the quotas, and the divisor
+    name       : that of their pod set, or ""
+    unsuitable : the flavors whose taints or node labels exclude the pods
     """
 
     name: str
     tolerations: Tolerations
     spec: PodSpec
     unsuitable: frozenset[str]
-    resources: list[tuple[int, str, int]]
+    resources: list[QuotaResource]
 
 
 class ManagedJobs(NamedTuple):
@@ -46,14 +58,26 @@ class ManagedJobs(NamedTuple):
     templates: list[Template]
 
 
+class _JobShape(NamedTuple):
+    """The pod sets of a job in the order of their first pods, and the name of the pod set of each pod, by row."""
+
+    pod_sets: tuple[PodSet, ...]
+    names_by_pod: list[str]
+
+
 def net_effect(events: Iterable[Event]) -> tuple[list[int], dict[int, Flavors]]:
     """Return the jobs that lose their earlier admission in a time step, and the flavors of those that gain one."""
-    evicted, admitted = [], {}
+    evicted = []
+    admitted = {}
     for event in events:
-        if event.kind == "admit":
-            admitted[event.workload.number] = event.flavors or {}
-        elif event.kind == "evict" and admitted.pop(event.workload.number, None) is None:
-            evicted.append(event.workload.number)
+        job = event.workload.number
+        if event.kind is EventKind.ADMIT:
+            admitted[job] = event.flavors or {}
+        elif event.kind is EventKind.EVICT:
+            if job in admitted:
+                del admitted[job]
+            else:
+                evicted.append(job)
     return evicted, admitted
 
 
@@ -76,35 +100,58 @@ class KueueController:
     def __init__(self, kueue: KueueScheduler, scheduler: JobScheduler, jobs: ManagedJobs) -> None:
         self.kueue = kueue
         self.jobs = jobs
-        self._scheduler = scheduler
-        self._state, self._table = scheduler.parts.state, scheduler.parts.table
-        self._seen = self._state.version
         self.arrival_ns: dict[int, int] = {}
         self.stopped: list[int] = []
         self.applied = 0
+        self.edits_pods = any(flavor.labels or flavor.tolerations for flavor in kueue.config.flavors.values())
+        self._scheduler = scheduler
+        self._state = scheduler.parts.state
+        self._table = scheduler.parts.table
+        self._seen = self._state.version
+        self._timers = PodsReadyTimers(kueue, kueue.config.pods_ready) if kueue.config.pods_ready else None
         self._live_pods: dict[int, set[int]] = {}
         self._workloads: dict[int, Workload] = {}
-        self._pod_sets: dict[int, list[str]] = {}
-        self._shapes: dict[tuple[tuple[int, ...], ...], tuple[tuple[PodSet, ...], list[str]]] = {}
-        self.edits_pods = any(flavor.labels or flavor.tolerations for flavor in kueue.config.flavors.values())
+        self._shape_of: dict[int, _JobShape] = {}
+        self._shapes: dict[tuple[tuple[int, ...], ...], _JobShape] = {}
         scheduler.set_held(jobs.queues, True)
+
+    @property
+    def pods_ready_ns(self) -> int | None:
+        """When the next timeout or backoff of waitForPodsReady ends."""
+        return self._timers.next_ns if self._timers else None
+
+    @property
+    def next_timer_ns(self) -> int | None:
+        """When Kueue acts next, unless a pod arrives or ends before."""
+        eviction_ns = self.kueue.next_ns
+        pods_ready_ns = self.pods_ready_ns
+        if eviction_ns is None or pods_ready_ns is None:
+            return pods_ready_ns if eviction_ns is None else eviction_ns
+        return min(eviction_ns, pods_ready_ns)
 
     def next_ns(self, now_ns: int) -> int | None:
         if self._state.version != self._seen:
             return now_ns
-        return self.kueue.log[self.applied].time_ns if self.applied < len(self.kueue.log) else self.kueue.next_ns
+        if self.applied < len(self.kueue.log):
+            return self.kueue.log[self.applied].time_ns
+        return self.next_timer_ns
 
     def run_once(self, now_ns: int) -> None:
-        self.decide(self._read_journal(), now_ns)
-        events, self.applied = self.kueue.log[self.applied :], len(self.kueue.log)
+        changes, changed_jobs = self._read_journal()
+        self.decide(changes, now_ns)
+        events = self.kueue.log[self.applied :]
+        self.applied = len(self.kueue.log)
         # More pods of a finished job may arrive.
-        self._scheduler.set_held([event.workload.number for event in events if event.kind == "finish"], True)
+        self._scheduler.set_held([event.workload.number for event in events if event.kind is EventKind.FINISH], True)
         evicted, admitted = net_effect(events)
         for job in evicted:
             self._stop(job, now_ns)
-        for job, flavors in admitted.items() if self.edits_pods else ():
-            self._apply_flavors(job, flavors)
+        if self.edits_pods:
+            for job, flavors in admitted.items():
+                self._apply_flavors(job, flavors)
         self._scheduler.set_held(admitted, False)
+        for job in changed_jobs & self._workloads.keys():
+            self.set_ready(job, self._is_ready(job), now_ns)
         self.skip_journal()
 
     def skip_journal(self) -> None:
@@ -115,13 +162,44 @@ class KueueController:
         """Return whether all pods of a job have arrived and none has ended."""
         return len(self._live_pods[job]) == self._table.size.item(job)
 
-    def decide(self, changes: Iterable[tuple[bool, int, int]], now_ns: int) -> None:
-        """Run Kueue for a time step. Each change says whether a pod has arrived or ended, with the pod and its job."""
-        kueue, live, queues, logged = self.kueue, self._live_pods, self.jobs.queues, len(self.kueue.log)
+    def set_ready(self, job: int, is_ready: bool, now_ns: int) -> None:
+        """Record whether the pods of a job are ready, for waitForPodsReady."""
+        if self._timers and job in self._workloads:
+            self._timers.set_ready(self._workloads[job], is_ready, now_ns)
+
+    def may_admit_untried(self, since_ns: int, now_ns: int) -> bool:
+        """Return whether waitForPodsReady may yet pass quota to a job that has had none since a time."""
+        return self._timers is not None and self._timers.may_admit_untried(self._workloads.values(), since_ns, now_ns)
+
+    def decide(self, changes: Iterable[PodChange], now_ns: int) -> None:
+        """Run Kueue for a time step."""
+        kueue = self.kueue
+        logged = len(kueue.log)
+        for job in self._track_pods(changes, now_ns):
+            self._submit(job, now_ns)
+        if self._timers:
+            if len(kueue.log) > logged:
+                self._timers.observe(kueue.log[logged:])  # A job that has finished must not time out.
+            self._timers.run(now_ns)
+        if len(kueue.log) > logged or (kueue.next_ns is not None and kueue.next_ns <= now_ns):
+            logged = len(kueue.log)
+            kueue.run(now_ns)
+            if self._timers:
+                self._timers.observe(kueue.log[logged:])
+
+    def _is_ready(self, job: int) -> bool:
+        """Return whether a job has started, and none of its pods on nodes has failed. A gang starts as a whole."""
+        state = self._state
+        bound = [pod for pod in self._live_pods[job] if state.pod_node[pod] >= 0]
+        return bool(bound) and all(state.pod_ready_ns[pod] < NEVER for pod in bound)
+
+    def _track_pods(self, changes: Iterable[PodChange], now_ns: int) -> list[int]:
+        """Finish the workloads whose last pod has ended, and return the jobs whose first pod has arrived."""
+        live = self._live_pods
         arrived = []
         for has_arrived, pod, job in changes:
             if job not in live:
-                if has_arrived and job in queues:
+                if has_arrived and job in self.jobs.queues:
                     live[job] = {pod}
                     arrived.append(job)
             elif has_arrived:
@@ -131,59 +209,86 @@ class KueueController:
                 if not live[job]:
                     del live[job]
                     if job in self._workloads:
-                        kueue.finish(self._workloads.pop(job), now_ns)
-        for job in arrived:
-            name, priority = queues[job]
-            self.arrival_ns.setdefault(job, now_ns)
-            local_queue = kueue.config.local_queues[name]
-            if job in live and job not in self._workloads and not local_queue.blocked:
-                pod_sets, self._pod_sets[job] = self._shape(self._table.pods_of(job))
-                queue = kueue.queues[local_queue.cluster_queue]
-                self._workloads[job] = Workload(job, queue, priority, now_ns, pod_sets)
-                kueue.submit(self._workloads[job], now_ns)
-        if len(kueue.log) > logged or (kueue.next_ns is not None and kueue.next_ns <= now_ns):
-            kueue.run(now_ns)
+                        self.kueue.finish(self._workloads.pop(job), now_ns)
+        return arrived
 
-    def _read_journal(self) -> Iterator[tuple[bool, int, int]]:
+    def _submit(self, job: int, now_ns: int) -> None:
+        name, priority = self.jobs.queues[job]
+        self.arrival_ns.setdefault(job, now_ns)
+        local_queue = self.kueue.config.local_queues[name]
+        if job not in self._live_pods or job in self._workloads or local_queue.blocked:
+            return
+        shape = self._shape(self._table.pods_of(job))
+        workload = Workload(job, self.kueue.queues[local_queue.cluster_queue], priority, now_ns, shape.pod_sets)
+        self._shape_of[job] = shape
+        self._workloads[job] = workload
+        self.kueue.submit(workload, now_ns)
+
+    def _read_journal(self) -> tuple[list[PodChange], set[int]]:
+        """Return the new arrivals and ends of pods, and the jobs with a pod that has changed in any way."""
+        changes = []
+        changed_jobs = set()
         for change in self._state.changes(self._seen):
+            jobs = self._table.jobs_of(change.pod_rows).tolist()
+            changed_jobs.update(jobs)
             if change.event_type in _POD_EVENTS:
-                jobs = self._table.jobs_of(change.pod_rows).tolist()
-                yield from zip(repeat(change.event_type == "POD_ADDED"), change.pod_rows.tolist(), jobs)
+                has_arrived = change.event_type == "POD_ADDED"
+                changes += [(has_arrived, pod, job) for pod, job in zip(change.pod_rows.tolist(), jobs, strict=True)]
+        return changes, changed_jobs
 
-    def _shape(self, pods: Ints) -> tuple[tuple[PodSet, ...], list[str]]:
-        """Return the pod sets of a job in the order of their first pods, and the pod set of each pod by row."""
-        templates, requests = self.jobs.template, self._state.pod_request
+    def _shape(self, pods: Ints) -> _JobShape:
+        """Group the pods of a job into pod sets. The kind of a pod is its template, followed by its requests."""
+        templates = self.jobs.template
+        requests = self._state.pod_request
         kinds = tuple([(templates.item(pod), *requests[pod].tolist()) for pod in sorted(pods.tolist())])
         if kinds not in self._shapes:
-            sets: dict[tuple[int, ...], PodSet] = {}
+            pod_sets: dict[tuple[int, ...], PodSet] = {}
             for kind, size in Counter(kinds).items():
-                template, request = self.jobs.templates[kind[0]], kind[1:]
+                template = self.jobs.templates[kind[0]]
                 name = template.name or "main"
-                name += f"-{len(sets) + 1}" if any(other.name == name for other in sets.values()) else ""
-                totals = [(key, -(-request[at] // unit) * size) for at, key, unit in template.resources if request[at]]
-                sets[kind] = PodSet(name, size, tuple(totals), template.unsuitable)
-            self._shapes[kinds] = tuple(sets.values()), [sets[kind].name for kind in kinds]
+                if any(other.name == name for other in pod_sets.values()):
+                    name += f"-{len(pod_sets) + 1}"
+                pod_sets[kind] = PodSet(name, size, _total_requests(template, kind[1:], size), template.unsuitable)
+            self._shapes[kinds] = _JobShape(tuple(pod_sets.values()), [pod_sets[kind].name for kind in kinds])
         return self._shapes[kinds]
 
     def _apply_flavors(self, job: int, flavors: Flavors) -> None:
         state: Any = self._state  # the released port updates only requests
-        for pod, pod_set in zip(sorted(self._table.pods_of(job).tolist()), self._pod_sets[job], strict=True):
-            _, tolerations, spec, _, _ = self.jobs.templates[self.jobs.template[pod]]
+        pods = sorted(self._table.pods_of(job).tolist())
+        for pod, pod_set in zip(pods, self._shape_of[job].names_by_pod, strict=True):
+            template = self.jobs.templates[self.jobs.template[pod]]
+            tolerations = template.tolerations
+            spec = template.spec
             for name in dict.fromkeys(flavors[pod_set].values()):
                 tolerations, spec = self.kueue.config.flavors[name].applied_to(tolerations, spec)
             if pod in self._live_pods[job]:
                 state.update_pod(pod, tolerations=tolerations, spec=spec)
 
     def _stop(self, job: int, now_ns: int) -> None:
-        state, pods, progress = self._state, self._table.pods_of(job), self._scheduler.progress
+        """Take an evicted job off its nodes and out of the job queue."""
+        state = self._state
+        progress = self._scheduler.progress
+        pods = self._table.pods_of(job)
         self._scheduler.set_held([job], True)
         if progress is not None:
             progress.sync(now_ns)
         # The evictor completes the eviction of terminating pods.
-        state.unbind(bound := pods[(state.pod_node[pods] >= 0) & ~is_terminating(state, pods)])
+        bound = pods[(state.pod_node[pods] >= 0) & ~is_terminating(state, pods)]
+        state.unbind(bound)
         if len(bound) and (state.pod_node[pods] < 0).all():
             self.stopped.append(job)
             if progress is not None:
                 progress.stop(job, "restart", now_ns)
-        if len(nominated := pods[state.pod_nominated[pods] >= 0]):
+        nominated = pods[state.pod_nominated[pods] >= 0]
+        if len(nominated):
             state.nominate(nominated, -1)
+
+
+def _total_requests(template: Template, request: tuple[int, ...], size: int) -> tuple[tuple[str, int], ...]:
+    """Return the quota that equal pods need. The request of each pod is rounded up to whole units."""
+    totals = []
+    for resource in template.resources:
+        if request[resource.column]:
+            units = (request[resource.column] + resource.unit - 1) // resource.unit
+            totals.append((resource.name, units * size))
+    return tuple(totals)

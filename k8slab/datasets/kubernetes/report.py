@@ -20,11 +20,19 @@ _MESSAGES: Final = {
     "immovable": ("running pod", "Kept {0} in place: {1}."),
     "unknown-field": ("unknown field", "Ignored {0}: {1}."),
     "unknown-kind": ("object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}."),
-    "kueue-object": ("Kueue object", "The {0} in the input affect only Kueue's admission of new Jobs: {1}."),
+    "kueue-object": ("Kueue object", "The {0} in the input affect only Kueue's decisions on applied changes: {1}."),
     "kueue-incomplete": (
         "", "Kueue's admission cannot be evaluated, because the dump lacks {1}. `k8slab snapshot` saves these objects."
     ),
     "kueue-cycle": ("", "Kueue would preempt and admit workloads of the ClusterQueues {1} in an endless cycle."),
+    "kueue-gated": ("workload", "Kueue could hold back the pods of {0}, which is not simulated: {1}."),
+    "kueue-change": ("change", "Did not simulate the effect of {0} to Kueue's objects: {1}."),
+    "kueue-victim": (
+        "workload", "Kueue evicts {0} whose pods cannot all be found in the dump, so those keep their nodes here: {1}."
+    ),
+    "kueue-refused": ("object", "Kueue would refuse {0}: {1}."),
+    "kueue-inactive": ("queue", "Kueue admits nothing from {0}: {1}."),
+    "kueue-limited": ("", "Kueue keeps the admitted workloads running, but new ones wait in {1}."),
     "kueue-other": ("object", "Ignored {0} that Kueue's quotas and queues do not include: {1}."),
     "kueue-defaults": (
         "", "The input has no Kueue Configuration, so its defaults apply. Judging by the status of the ClusterQueues, "

@@ -1,188 +1,279 @@
-"""Assign a flavor to each resource group of a workload. Source: pkg/scheduler/flavorassigner."""
+"""Assign a flavor to each resource group of a workload. Source: pkg/scheduler/flavorassigner.
+
+All resources that a pod set requests from one resource group get the same flavor. There are three levels:
+
+1. `_fit_resource` finds how one resource fits one flavor: at once, after a preemption, or not at all.
+2. `_choose_flavor` scans a group's flavors in the ClusterQueue's order. A flavor fits as its worst resource does. The
+   scan takes the first flavor that flavorFungibility accepts, or else the best of all.
+3. `assign` does that for each group of each pod set, and then searches victims for the whole workload.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from enum import IntEnum
 from typing import Final, NamedTuple
 
-from k8slab.domain.kueue.config import NEVER
-from k8slab.domain.kueue.pending import Shape
-from k8slab.domain.kueue.preemption import Victims, find_victims, may_have_victims, shift
+from k8slab.domain.kueue.config import ClusterQueue, FairStrategy, PreemptionPolicy
+from k8slab.domain.kueue.preemption import Victims, find_victims, remove_usage, restore_usage
 from k8slab.domain.kueue.quota import Demand, Flavors, Option, PodSet, Queue, Usage, Workload
 from k8slab.domain.resources import PODS
 
-# How a request fits, from worst to best. Only the last three can end a scan.
-NO_FIT, NO_CANDIDATES, PREEMPT, RECLAIM, FIT = range(5)
+
+class FitMode(IntEnum):
+    """How a request fits, from worst to best."""
+
+    # The queue may not use that much, or may not preempt for it.
+    NO_FIT = 0
+    # It would fit if other workloads left, but those that the queue may preempt do not free enough.
+    NO_CANDIDATES = 1
+    # It fits after a preemption. For one resource, this means that a victim is in the workload's own queue.
+    PREEMPT = 2
+    # One resource fits after a preemption in other queues only.
+    RECLAIM = 3
+    FIT = 4
+
+
+class Fit(NamedTuple):
+    """How one resource fits one flavor. `borrowing_level` is the height of the cohort that it borrows from, or 0."""
+
+    mode: FitMode
+    borrowing_level: int
+
+
+class FlavorFit(NamedTuple):
+    """How the resources of one group fit one flavor.
+
+    worst           : the fit of the worst resource, by which flavors are compared
+    borrowing_level : the highest of all resources
+    lacking         : the slots that do not fit without preemption
+    """
+
+    option: Option
+    worst: Fit
+    borrowing_level: int
+    lacking: list[int]
 
 
 class Assignment(NamedTuple):
     """The result of one attempt to admit a workload.
 
-    mode   : NO_FIT, NO_CANDIDATES, PREEMPT or FIT
-    level  : the height of the cohort that it borrows from, or 0
-    usage  : for NO_FIT, that of the pod sets before the one that does not fit
+    mode   : any but RECLAIM
+    usage  : for NO_FIT, that of the pod sets before the one that does not fit; likewise the other fields
     resume : see `Workload`
     """
 
     workload: Workload
-    mode: int
-    level: int
+    mode: FitMode
+    borrowing_level: int
     usage: Usage
     flavors: Flavors
     victims: Victims
     resume: tuple[int, ...]
 
 
-# How one resource fits one flavor: three numbers that rank the better fit higher, and then its mode and level.
-_Fit = tuple[int, int, int, int, int]
-_NO_FIT: Final = (NO_FIT, 0, 0, NO_FIT, 0)
+_NO_FIT: Final = Fit(FitMode.NO_FIT, 0)
+
+
+def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignment:
+    """Choose flavors, starting at the workload's resume positions, and victims if it does not fit.
+
+    strategies : those of fair sharing; () if it is off
+    """
+    mode = FitMode.FIT
+    level = 0
+    usage: Usage = {}
+    flavors: dict[str, Mapping[str, str]] = {}
+    lacking: list[int] = []
+    resume: tuple[int, ...] = ()
+    for name, groups in workload.demand.pod_sets:
+        choices = []
+        positions = resume
+        for options in groups:
+            start = workload.resume[len(positions)] if len(positions) < len(workload.resume) else 0
+            choice, next_position = _choose_flavor(workload, options, start, usage, strategies)
+            if choice is None:
+                # Kueue keeps the results of the earlier pod sets, and they affect the order of its cycle.
+                return Assignment(workload, FitMode.NO_FIT, level, usage, flavors, {}, resume if any(resume) else ())
+            choices.append(choice)
+            positions += (next_position,)
+        resume = positions
+        assigned: dict[str, str] = {}
+        for choice in choices:
+            # Only the worst resource counts, as in Kueue. Under PreemptionOverBorrowing that can be one that fits by
+            # borrowing, so the workload counts as fitting and searches no victims although another resource needs them.
+            if choice.worst.mode is not FitMode.FIT:
+                mode = FitMode.PREEMPT
+            level = max(level, choice.borrowing_level)
+            lacking += choice.lacking
+            assigned.update(choice.option.flavors)
+            usage = _total(usage, choice.option.usage)
+        flavors[name] = assigned
+    victims: Victims = {}
+    if mode is FitMode.PREEMPT:
+        if workload.queue.preempts:
+            victims = find_victims(workload, _without_pods(workload.queue, usage, flavors), set(lacking), strategies)
+        if not victims:
+            mode = FitMode.NO_CANDIDATES
+    return Assignment(workload, mode, level, usage, flavors, victims, resume if any(resume) else ())
+
+
+def _total(usage: Usage, more: Usage) -> Usage:
+    if not usage:
+        return more
+    return {**usage, **{slot: amount + usage.get(slot, 0) for slot, amount in more.items()}}
+
+
+def _without_pods(queue: Queue, usage: Usage, flavors: Flavors) -> Usage:
+    """Return the usage for which victims are searched.
+
+    Kueue derives it from the containers' requests, which lack the resource `pods`. The victims may therefore free too
+    few pods, and the cycle then skips the workload.
+    """
+    pod_slots = {queue.slots[assigned[PODS], PODS] for assigned in flavors.values() if PODS in assigned}
+    return {slot: amount for slot, amount in usage.items() if slot not in pod_slots}
+
+
+def _choose_flavor(
+    workload: Workload, options: list[Option], start: int, earlier: Usage, strategies: tuple[FairStrategy, ...]
+) -> tuple[FlavorFit | None, int]:
+    """Return the flavor for one resource group, or None, and the position at which the next attempt starts.
+
+    If the scan stops early and the workload is then not admitted, the next attempt goes on with the later flavors.
+
+    start   : the position of the first flavor to try. The scan does not wrap around
+    earlier : the usage of the workload's earlier pod sets
+    """
+    config = workload.queue.config
+    best = None
+    for option in options:
+        if option.position < start:
+            continue
+        candidate = _fit_flavor(workload, option, earlier, strategies)
+        if candidate is None:
+            continue
+        if _stops_search(candidate.worst, config):
+            return candidate, option.next_position  # Kueue takes it even if an earlier flavor was better.
+        if best is None or is_better(candidate.worst, best.worst, config):
+            best = candidate
+    return best, 0
+
+
+def _stops_search(fit: Fit, config: ClusterQueue) -> bool:
+    """Return whether flavorFungibility accepts a flavor without trying the next."""
+    if fit.borrowing_level and not config.stops_at_borrowing:
+        return False
+    return fit.mode is FitMode.FIT or (fit.mode >= FitMode.PREEMPT and config.stops_at_preemption)
+
+
+def is_better(fit: Fit, other: Fit, config: ClusterQueue) -> bool:
+    """Compare by mode and then by borrowing, or the other way round if the queue would rather preempt than borrow."""
+    borrowing_first = config.prefers_preemption and min(fit.mode, other.mode) >= FitMode.PREEMPT
+    if fit.mode is other.mode or (borrowing_first and fit.borrowing_level != other.borrowing_level):
+        return fit.borrowing_level < other.borrowing_level
+    return fit.mode > other.mode
+
+
+def _fit_flavor(
+    workload: Workload, option: Option, earlier: Usage, strategies: tuple[FairStrategy, ...]
+) -> FlavorFit | None:
+    """Return how the resources of a group fit a flavor, or None if one is NO_FIT."""
+    worst = None
+    level = 0
+    lacking = []
+    for slot, amount in option.usage.items():
+        fit = _fit_resource(workload, slot, amount + earlier.get(slot, 0), strategies)
+        if fit is _NO_FIT:
+            return None
+        if worst is None or is_better(worst, fit, workload.queue.config):
+            worst = fit
+        level = max(level, fit.borrowing_level)
+        if fit.mode is not FitMode.FIT:
+            lacking.append(slot)
+    assert worst is not None
+    return FlavorFit(option, worst, level, lacking)
+
+
+def _fit_resource(workload: Workload, slot: int, amount: int, strategies: tuple[FairStrategy, ...]) -> Fit:
+    """Return how an amount of one resource fits one flavor."""
+    queue = workload.queue
+    if amount > queue.potential[slot]:
+        return _NO_FIT
+    level, may_reclaim = queue.borrowing_level(slot, amount)
+    if amount <= queue.available(slot):
+        return Fit(FitMode.FIT, level)
+    if not (amount <= queue.quota[slot] or may_reclaim or _may_preempt_to_borrow(queue.config, strategies)):
+        return _NO_FIT
+    # This search only ranks the flavor, so it ignores the other resources. `assign` searches again for all of them.
+    victims = find_victims(workload, {slot: amount}, (slot,), strategies) if queue.preempts else {}
+    if not victims:
+        # Not NO_FIT, even for a queue that never preempts: such a workload reserves quota in the cycle.
+        return Fit(FitMode.NO_CANDIDATES, level)
+    remove_usage(victims)
+    level, _ = queue.borrowing_level(slot, amount)
+    restore_usage(victims)
+    has_own_victim = any(victim.queue is queue for victim in victims)
+    return Fit(FitMode.PREEMPT if has_own_victim else FitMode.RECLAIM, level)
+
+
+def _may_preempt_to_borrow(config: ClusterQueue, strategies: tuple[FairStrategy, ...]) -> bool:
+    return config.borrow_threshold is not None or (bool(strategies) and config.reclaim != PreemptionPolicy.NEVER)
+
+
+# -- The options of a workload, which do not depend on the usage -------------------------------------------------------
 
 
 def grouped_requests(queue: Queue, pod_set: PodSet) -> list[tuple[tuple[str, ...], dict[str, int]]]:
-    """Return the flavors and the requests of each group that a pod set uses. Uncovered resources have no flavors."""
-    requests, groups = {**dict(pod_set.requests), PODS: pod_set.size}, []
+    """Return the flavors and the requests of each group that a pod set uses.
+
+    If the queue does not cover all requested resources, return only those that it lacks, without flavors.
+    """
+    uncovered = {**dict(pod_set.requests), PODS: pod_set.size}
+    groups = []
     for resources, flavors in queue.config.groups:
-        if covered := {name: requests.pop(name) for name in resources if name in requests}:
+        covered = {name: uncovered.pop(name) for name in resources if name in uncovered}
+        if covered:
             groups.append((flavors, covered))
-    requests.pop(PODS, None)
-    return [((), requests)] if requests else groups
+    uncovered.pop(PODS, None)  # Pods are counted only if the queue has a quota for them.
+    return [((), uncovered)] if uncovered else groups
 
 
 def demand_of(queue: Queue, pod_sets: tuple[PodSet, ...]) -> Demand:
     """Return the options of pod sets in a queue."""
-    scans, counts = [], []
+    by_pod_set = []
+    flavor_counts = []
     for pod_set in pod_sets:
         groups = []
         for flavors, requests in grouped_requests(queue, pod_set):
-            counts.append(len(flavors))
-            groups.append(
-                [
-                    Option(
-                        position,
-                        (position + 1) % len(flavors),
-                        {queue.slots[flavor, name]: amount for name, amount in requests.items()},
-                        dict.fromkeys(requests, flavor),
-                    )
-                    for position, flavor in enumerate(flavors)
-                    if flavor not in pod_set.unsuitable
-                ]
-            )
-        scans.append((pod_set.name, groups))
-    if len(counts) > 1 and max(counts) > 1:
-        return Demand(scans)
-    return Demand(scans, [[[*one.usage.items()] for one in options] for _, groups in scans for options in groups])
+            flavor_counts.append(len(flavors))
+            groups.append(_options(queue, flavors, requests, pod_set.unsuitable))
+        by_pod_set.append((pod_set.name, groups))
+    if len(flavor_counts) > 1 and max(flavor_counts) > 1:  # One scan can stop early while another fails.
+        return Demand(by_pod_set)
+    all_groups = [options for _, groups in by_pod_set for options in groups]
+    return Demand(by_pod_set, usages=[[list(option.usage.items()) for option in options] for options in all_groups])
 
 
-def leading_failures(queue: Queue, shapes: list[Shape]) -> int:
-    """Count the first shapes of a queue for whose heads `assign` surely finds no room, victims or resume position.
-
-    This is much faster than `assign`, and may stop early.
-    """
-    count, available, without_victims = 0, {}, None
-    for shape in shapes:
-        workload = shape[0][3]
-        for options in workload.demand.usages:
-            for usage in options:
-                for slot, amount in usage:
-                    if slot not in available:
-                        available[slot] = queue.available(slot)
-                    if amount > available[slot] and amount:
-                        break
-                else:
-                    break  # The group fits this flavor.
-            else:
-                break  # The group fits no flavor.
-        else:
-            return count
-        if queue.preempts and workload.priority != without_victims:
-            if may_have_victims(workload):
-                return count
-            without_victims = workload.priority
-        count += 1
-    return count
+def _options(
+    queue: Queue, flavors: tuple[str, ...], requests: dict[str, int], unsuitable: frozenset[str]
+) -> list[Option]:
+    return [
+        Option(
+            position=position,
+            next_position=(position + 1) % len(flavors),
+            usage={queue.slots[flavor, name]: amount for name, amount in requests.items()},
+            flavors=dict.fromkeys(requests, flavor),
+        )
+        for position, flavor in enumerate(flavors)
+        if flavor not in unsuitable
+    ]
 
 
-def assign(workload: Workload, strategies: tuple[str, ...]) -> Assignment:
-    """Choose flavors, starting at the workload's resume positions, and victims if it does not fit."""
-    queue, mode, level = workload.queue, FIT, 0
-    usage: Usage = {}
-    flavors: dict[str, Mapping[str, str]] = {}
-    need: list[int] = []
-    resume: tuple[int, ...] = ()
-    for name, groups in workload.demand.scans:
-        earlier, earlier_level, earlier_resume = usage, level, resume
-        assigned: Mapping[str, str] = {}
-        for options in groups:
-            start = workload.resume[len(resume)] if len(resume) < len(workload.resume) else 0
-            option, worst, highest, short, position = _scan(workload, options, start, earlier, strategies)
-            if option is None:
-                resume = earlier_resume if any(earlier_resume) else ()
-                return Assignment(workload, NO_FIT, earlier_level, earlier, flavors, {}, resume)
-            mode, level = mode if worst == FIT else PREEMPT, highest if highest > level else level
-            resume += (position,)
-            need += short
-            assigned = {**assigned, **option.flavors} if assigned else option.flavors
-            usage = {**usage, **_on_top(option.usage, usage)} if usage else option.usage
-        flavors[name] = assigned
-    victims: Victims = {}
-    if mode == PREEMPT and queue.preempts:
-        pods = {queue.slots[assigned[PODS], PODS] for assigned in flavors.values() if PODS in assigned}
-        victims = find_victims(workload, {slot: usage[slot] for slot in usage.keys() - pods}, set(need), strategies)
-    mode = mode if mode == FIT or victims else NO_CANDIDATES
-    return Assignment(workload, mode, level, usage, flavors, victims, resume if any(resume) else ())
+def may_ever_fit(queue: Queue, pod_sets: tuple[PodSet, ...]) -> bool:
+    """Return False if a pod set needs more than the queue could use even if no other workload ran."""
 
+    def is_within_reach(option: Option) -> bool:
+        return all(amount <= queue.potential[slot] for slot, amount in option.usage.items())
 
-def _on_top(usage: Usage, earlier: Usage) -> Usage:
-    return {slot: amount + earlier.get(slot, 0) for slot, amount in usage.items()}
-
-
-def _scan(
-    workload: Workload, options: list[Option], start: int, earlier: Usage, strategies: tuple[str, ...]
-) -> tuple[Option | None, int, int, list[int], int]:
-    """Choose the option for one group.
-
-    Return it or None, the mode of its worst resource, its highest level, the slots that do not fit, and the next resume
-    position.
-    """
-    config, best_fit = workload.queue.config, _NO_FIT
-    best: tuple[Option | None, int, int, list[int], int] = None, NO_FIT, 0, [], 0
-    for option in options:
-        if option.position < start:
-            continue
-        worst, highest, short = None, 0, []
-        for slot, amount in (_on_top(option.usage, earlier) if earlier else option.usage).items():
-            if (fit := _fit(workload, slot, amount, strategies)) is _NO_FIT:
-                break
-            if worst is None or fit < worst:
-                worst = fit
-            if fit[4] > highest:
-                highest = fit[4]
-            if fit[3] != FIT:
-                short.append(slot)
-        else:
-            assert worst is not None
-            mode = worst[3]
-            may_stop = mode == FIT or (mode >= PREEMPT and config.stops_at_preemption)
-            if may_stop and (config.stops_at_borrowing or not worst[4]):
-                return option, mode, highest, short, option.resume
-            if worst > best_fit:
-                best, best_fit = (option, mode, highest, short, 0), worst
-    return best
-
-
-def _fit(workload: Workload, slot: int, amount: int, strategies: tuple[str, ...]) -> _Fit:
-    queue, config, mode = workload.queue, workload.queue.config, FIT
-    if amount > queue.potential[slot]:
-        return _NO_FIT
-    level, may_reclaim = queue.borrow_level(slot, amount)
-    if amount > queue.available(slot):
-        preempts_to_borrow = config.borrow_threshold is not None or (strategies and config.reclaim != NEVER)
-        if not (amount <= queue.quota[slot] or may_reclaim or preempts_to_borrow):
-            return _NO_FIT
-        if not (queue.preempts and (victims := find_victims(workload, {slot: amount}, (slot,), strategies))):
-            return NO_CANDIDATES, 0, -level, NO_CANDIDATES, level
-        mode = PREEMPT if any(victim.queue is queue for victim in victims) else RECLAIM
-        shift(victims, -1)
-        level = queue.borrow_level(slot, amount)[0]
-        shift(victims, 1)
-    return (PREEMPT, -level, mode, mode, level) if config.prefers_preemption else (PREEMPT, mode, -level, mode, level)
+    demand = demand_of(queue, pod_sets)
+    return all(any(map(is_within_reach, options)) for _, groups in demand.pod_sets for options in groups)

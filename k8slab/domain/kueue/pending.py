@@ -3,20 +3,33 @@
 from __future__ import annotations
 
 from bisect import bisect_left, insort
+from typing import NamedTuple
 
+from k8slab.domain.kueue.preemption import may_have_victims
 from k8slab.domain.kueue.quota import PodSet, Queue, Workload
 
-# The pending workloads of one shape, sorted, each after its sort key. Shapes compare as their first workloads do.
-Shape = list[tuple[int, int, int, Workload]]
+
+class Entry(NamedTuple):
+    """A pending workload after its sort key, which is unique."""
+
+    minus_priority: int
+    queued_ns: int
+    number: int
+    workload: Workload
+
+
+# The pending workloads of one shape, sorted. Shapes compare as their first workloads do.
+Shape = list[Entry]
 
 
 class PendingWorkloads:
-    """Orders workloads by priority and creation time. Those of equal priority and pod sets have one shape.
+    """Orders workloads by priority and then by `queued_ns`. Those of equal priority and pod sets have one shape.
 
     A shape that does not fit is parked as a whole until quota is released, so the cost of a release does not grow with
     the number of equal jobs. Each shape that is not empty is either in `active`, which is sorted, or in `parked`.
 
-    sticky : the workload that has preempted others. It is first unless it is parked
+    sticky : the workload that has preempted others. It is first unless it is parked, so that no other workload of its
+             queue takes the quota that it has freed
     """
 
     def __init__(self, queue: Queue) -> None:
@@ -27,56 +40,99 @@ class PendingWorkloads:
         self._shape_of: dict[Workload, Shape] = {}
         self._shapes: dict[tuple[int, tuple[PodSet, ...]], Shape] = {}
 
+    def __contains__(self, workload: Workload) -> bool:
+        return workload in self._shape_of
+
     def head(self) -> Workload:
         """Return the next workload to try. `active` must not be empty."""
         if self.sticky is not None and self._position(self._shape_of[self.sticky]) >= 0:
             return self.sticky
-        return self.active[0][0][3]
+        return self.active[0][0].workload
 
     def add(self, workload: Workload) -> None:
         """Add a workload, which is parked if its shape is."""
-        shape = self._shape_of[workload] = self._shapes.setdefault((workload.priority, workload.pod_sets), [])
-        is_active = not shape or self._deactivate(shape)
-        insort(shape, (-workload.priority, workload.created_ns, workload.number, workload))
+        shape = self._shapes.setdefault((workload.priority, workload.pod_sets), [])
+        self._shape_of[workload] = shape
+        # The shape's position depends on its first workload, so it is taken out and inserted again.
+        is_active = not shape or self._take_from_active(shape)
+        insort(shape, Entry(-workload.priority, workload.queued_ns, workload.number, workload))
         if is_active:
             insort(self.active, shape)
 
     def remove(self, workload: Workload) -> None:
         """Remove a pending workload."""
         shape = self._shape_of.pop(workload)
-        is_active = self._deactivate(shape)
-        del shape[bisect_left(shape, (-workload.priority, workload.created_ns, workload.number))]
+        is_active = self._take_from_active(shape)
+        del shape[bisect_left(shape, (-workload.priority, workload.queued_ns, workload.number))]
         if is_active and shape:
             insort(self.active, shape)
-        elif not (is_active or shape):
+        elif not is_active and not shape:
             self.parked.remove(shape)
         if self.sticky is workload:
             self.sticky = None
 
     def park(self, workload: Workload) -> None:
         """Set aside all workloads of the shape of an active one."""
-        self.parked.append(self.active.pop(self._position(self._shape_of[workload])))
+        position = self._position(self._shape_of[workload])
+        self.parked.append(self.active.pop(position))
 
     def park_first(self, count: int) -> None:
         """Set aside the first shapes, as after failed attempts. No sticky workload may be active."""
         for shape in self.active[:count]:
-            shape[0][3].resume = ()
+            shape[0].workload.resume = ()
             self.parked.append(shape)
         del self.active[:count]
 
     def flush(self) -> None:
         """Make all parked workloads active."""
-        self.parked += self.active
-        self.parked.sort()
-        self.active, self.parked = self.parked, []
+        self.active = sorted(self.parked + self.active)
+        self.parked = []
 
     def _position(self, shape: Shape) -> int:
         """Return the position in `active` of a shape that is not empty, or -1."""
         active = self.active
-        position = bisect_left(active, shape[:1]) if active and active[0] is not shape else 0
+        if active and active[0] is shape:
+            return 0
+        position = bisect_left(active, shape[:1])
         return position if position < len(active) and active[position] is shape else -1
 
-    def _deactivate(self, shape: Shape) -> bool:
-        if (position := self._position(shape)) >= 0:
+    def _take_from_active(self, shape: Shape) -> bool:
+        """Remove a shape from `active`, and return whether it was there."""
+        position = self._position(shape)
+        if position >= 0:
             del self.active[position]
         return position >= 0
+
+
+def leading_failures(queue: Queue, shapes: list[Shape]) -> int:
+    """Count the first shapes of a queue for whose heads `assign` surely finds no room, victims or resume position.
+
+    This is much faster than `assign`, and may stop early.
+    """
+    available: dict[int, int] = {}
+    priority_without_victims = None
+    for count, shape in enumerate(shapes):
+        workload = shape[0].workload
+        if not _lacks_quota(workload, available):
+            return count
+        if queue.preempts and workload.priority != priority_without_victims:
+            if may_have_victims(workload):
+                return count
+            priority_without_victims = workload.priority
+    return len(shapes)
+
+
+def _lacks_quota(workload: Workload, available: dict[int, int]) -> bool:
+    """Return whether one of a workload's resource groups fits no flavor. `available` caches the amounts by slot."""
+    for options in workload.demand.usages:
+        for usage in options:
+            for slot, amount in usage:
+                if slot not in available:
+                    available[slot] = workload.queue.available(slot)
+                if amount > available[slot] and amount:
+                    break  # Try the next flavor.
+            else:
+                break  # The group fits this flavor.
+        else:
+            return True
+    return False

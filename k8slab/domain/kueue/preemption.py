@@ -1,211 +1,338 @@
 """Select the workloads to preempt, by the classical rules or by fair sharing. Source: pkg/scheduler/preemption.
 
-The searches remove the usage of candidates from the tree, and restore it before they return.
+Both searches have three steps:
+
+1. `_candidates` lists the admitted workloads that the preemptor's policies allow and that hold quota which it lacks.
+2. The usage of one candidate after another is removed until the preemptor fits. The searches differ in this order.
+3. `_fill_back` spares those of the removed workloads that turn out not to be needed.
+
+A search restores all usage before it returns.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import Final
+from collections.abc import Collection, Iterable, Iterator
+from enum import IntEnum, StrEnum
+from typing import Final, NamedTuple
 
-from k8slab.domain.kueue.config import FAIR_STRATEGIES, NEVER
-from k8slab.domain.kueue.quota import Node, Queue, Usage, Workload
-
-REASONS: Final = ("InClusterQueue", "InCohortReclamation", "InCohortReclaimWhileBorrowing", "InCohortFairSharing")
-IN_QUEUE, RECLAMATION, WHILE_BORROWING, FAIR_SHARING = REASONS
-# The reason for each victim.
-Victims = dict[Workload, str]
-# The groups of classical candidates, in the order in which they are taken.
-_HIERARCHY, _PRIORITY, _OWN = range(3)
+from k8slab.domain.kueue.config import FairStrategy, PreemptionPolicy
+from k8slab.domain.kueue.quota import Node, Queue, Share, Usage, Workload
 
 
-def find_victims(preemptor: Workload, wanted: Usage, need: Collection[int], strategies: tuple[str, ...]) -> Victims:
-    """Return workloads without which `wanted` fits, or none. Each holds one of the slots in `need`.
+class Reason(StrEnum):
+    """Why a workload is preempted."""
 
+    IN_CLUSTER_QUEUE = "InClusterQueue"
+    RECLAMATION = "InCohortReclamation"
+    RECLAIM_WHILE_BORROWING = "InCohortReclaimWhileBorrowing"
+    FAIR_SHARING = "InCohortFairSharing"
+
+
+REASONS: Final = tuple(reason.value for reason in Reason)
+Victims = dict[Workload, Reason]
+
+
+def find_victims(
+    preemptor: Workload, wanted: Usage, lacking: Collection[int], strategies: tuple[FairStrategy, ...]
+) -> Victims:
+    """Return workloads without which `wanted` fits, or none.
+
+    lacking    : the slots that do not fit now. Each victim holds one of them
     strategies : those of fair sharing; () for classical preemption
     """
     if strategies:
-        return _fair_victims(preemptor, wanted, need, strategies)
-    return _classical_victims(preemptor, wanted, need)
+        return _fair_victims(preemptor, wanted, lacking, strategies)
+    return _classical_victims(preemptor, wanted, lacking)
 
 
 def may_have_victims(preemptor: Workload) -> bool:
-    """Return False if the policies and the lowest priority in each queue leave no candidate."""
+    """Return False if the policies and the lowest priority in each queue leave no candidate. This is a quick test."""
     own = preemptor.queue
-    for queue in own.root.queues if own.config.reclaim != NEVER else [own]:
-        policy = own.config.within_queue if queue is own else own.config.reclaim
-        if policy != NEVER and queue.admitted:
-            lowest = queue.admitted[0].priority + (policy == "LowerPriority")
-            if (policy == "Any" or lowest <= preemptor.priority) and (
-                queue is own or queue.borrows(queue.slots.values())
-            ):
-                return True
+    if own.admitted and _may_preempt_priority(own.config.within_queue, preemptor, own.admitted[0].priority):
+        return True
+    policy = own.config.reclaim
+    if policy == PreemptionPolicy.NEVER:
+        return False
+    for queue in own.root.queues:
+        if queue is own or not queue.admitted:
+            continue
+        if _may_preempt_priority(policy, preemptor, queue.admitted[0].priority) and queue.borrows(queue.slots.values()):
+            return True
     return False
 
 
-def shift(workloads: Iterable[Workload], sign: int) -> None:
-    """Remove the usage of admitted workloads from the tree with a sign of -1, or put it back with 1."""
+def remove_usage(workloads: Iterable[Workload]) -> None:
+    """Take the usage of admitted workloads out of their tree, to see what would fit without them."""
     for workload in workloads:
-        workload.queue.add(workload.usage or {}, sign)
+        workload.queue.add(workload.usage or {}, -1)
 
 
-def _candidates(preemptor: Workload, queue: Queue, need: Collection[int]) -> list[Workload]:
-    config, found = preemptor.queue.config, []
+def restore_usage(workloads: Iterable[Workload]) -> None:
+    """Undo `remove_usage`."""
+    for workload in workloads:
+        workload.queue.add(workload.usage or {})
+
+
+def _may_preempt_priority(policy: PreemptionPolicy, preemptor: Workload, priority: int) -> bool:
+    if priority < preemptor.priority:
+        return policy != PreemptionPolicy.NEVER
+    if priority == preemptor.priority and policy == PreemptionPolicy.LOWER_OR_NEWER_EQUAL_PRIORITY:
+        return True
+    return policy == PreemptionPolicy.ANY
+
+
+def _candidates(preemptor: Workload, queue: Queue, lacking: Collection[int]) -> list[Workload]:
+    """Return the workloads of a queue that the preemptor may preempt, in `VictimOrder`."""
+    if not queue.config.is_active:  # Kueue's scheduler does not see an inactive queue, although its usage counts.
+        return []
+    config = preemptor.queue.config
     policy = config.within_queue if queue is preemptor.queue else config.reclaim
-    for other in () if policy == NEVER else queue.admitted:
-        if other.priority >= preemptor.priority and policy != "Any":
-            if policy == "LowerPriority" or other.priority > preemptor.priority:
-                break
-            if other.created_ns <= preemptor.created_ns:
-                continue
-        if other.usage and not other.usage.keys().isdisjoint(need):
+    spares_older = policy == PreemptionPolicy.LOWER_OR_NEWER_EQUAL_PRIORITY
+    found = []
+    for other in queue.admitted:
+        if not _may_preempt_priority(policy, preemptor, other.priority):
+            break  # The priorities ascend.
+        if spares_older and other.priority == preemptor.priority and other.queued_ns <= preemptor.queued_ns:
+            continue
+        if other.usage and not other.usage.keys().isdisjoint(lacking):
             found.append(other)
     return found
 
 
 def _fill_back(queue: Queue, wanted: Usage, removed: Victims, *, may_borrow: bool) -> Victims:
     """Spare the removed workloads that need not go, latest first, and restore the usage of all."""
+    # The last one made the preemptor fit, so it is needed.
     for workload in reversed(list(removed)[:-1]):
-        shift([workload], 1)
+        restore_usage([workload])
         if queue.fits(wanted, may_borrow=may_borrow):
             del removed[workload]
         else:
-            shift([workload], -1)
-    shift(removed, 1)
+            remove_usage([workload])
+    restore_usage(removed)
     return removed
 
 
 # -- Classical preemption ----------------------------------------------------------------------------------------------
 
 
-def _classical_victims(preemptor: Workload, wanted: Usage, need: Collection[int]) -> Victims:
-    queue, threshold = preemptor.queue, preemptor.queue.config.borrow_threshold
-    candidates = list(_cohort_candidates(preemptor, wanted, need)) if queue.config.reclaim != NEVER else []
-    attempts = [True, False]
-    if not candidates or (threshold is None and any(queue.usage[slot] >= queue.quota[slot] for slot in need)):
-        attempts = [True]
-    elif threshold is None and all(group != _HIERARCHY for _, group, _ in candidates):
-        attempts = [False, True]
-    candidates += [(workload, _OWN, ()) for workload in _candidates(preemptor, queue, need)]
-    candidates.sort(key=lambda item: (not item[0].is_evicting, item[1], item[0].victim_order))
-    for may_borrow in attempts:
+class _Group(IntEnum):
+    """The groups of candidates, in the order in which they are taken."""
+
+    # In another queue, whose subtree borrows quota that belongs to the preemptor's subtree.
+    HIERARCHY = 0
+    # In another queue, but the preemptor's subtree would itself borrow, so it has no claim by the hierarchy.
+    PRIORITY = 1
+    OWN_QUEUE = 2
+
+
+class _Candidate(NamedTuple):
+    """`borrowers` are its queue and the cohorts above it, up to but without the one shared with the preemptor."""
+
+    workload: Workload
+    group: _Group
+    borrowers: tuple[Node, ...] = ()
+
+
+def _classical_victims(preemptor: Workload, wanted: Usage, lacking: Collection[int]) -> Victims:
+    queue = preemptor.queue
+    in_cohort = _cohort_candidates(preemptor, wanted, lacking)
+    in_queue = [_Candidate(workload, _Group.OWN_QUEUE) for workload in _candidates(preemptor, queue, lacking)]
+    candidates = sorted(in_cohort + in_queue, key=_candidate_order)
+    for may_borrow in _borrowing_attempts(queue, in_cohort, lacking):
         removed: Victims = {}
-        for workload, group, borrowers in candidates:
-            reason = IN_QUEUE if group == _OWN else RECLAMATION
-            if group == _PRIORITY:
-                if threshold is not None and workload.priority <= min(threshold, preemptor.priority - 1):
-                    reason = WHILE_BORROWING
-                elif may_borrow:
-                    continue
-            if all(node.borrows(need) for node in borrowers):
-                shift([workload], -1)
-                removed[workload] = reason
-                if queue.fits(wanted, may_borrow=may_borrow):
-                    return _fill_back(queue, wanted, removed, may_borrow=may_borrow)
-        shift(removed, 1)
+        for candidate in candidates:
+            reason = _classical_reason(preemptor, candidate, may_borrow=may_borrow)
+            # Earlier removals may have brought the candidate's queue back within its quota, which protects the rest.
+            if reason is None or not all(node.borrows(lacking) for node in candidate.borrowers):
+                continue
+            remove_usage([candidate.workload])
+            removed[candidate.workload] = reason
+            if queue.fits(wanted, may_borrow=may_borrow):
+                return _fill_back(queue, wanted, removed, may_borrow=may_borrow)
+        restore_usage(removed)
     return {}
 
 
-def _cohort_candidates(
-    preemptor: Workload, wanted: Usage, need: Collection[int]
-) -> Iterator[tuple[Workload, int, tuple[Node, ...]]]:
-    """Yield the candidates of other queues, each with its group and the nodes that must borrow for it to be taken."""
-    has_advantage = False
+def _candidate_order(candidate: _Candidate) -> tuple[object, ...]:
+    """Workloads that are already being evicted come first, because taking them costs nothing."""
+    return not candidate.workload.is_evicting, candidate.group, candidate.workload.victim_order
+
+
+def _borrowing_attempts(queue: Queue, in_cohort: list[_Candidate], lacking: Collection[int]) -> tuple[bool, ...]:
+    """Return for each attempt whether the preemptor may borrow in it. The first attempt that succeeds is used.
+
+    Borrowing needs fewer victims, but under borrowWithinCohort: Never it rules out the candidates of `_Group.PRIORITY`.
+    """
+    if not in_cohort:
+        return (True,)
+    if queue.config.borrow_threshold is None:
+        if any(queue.usage[slot] >= queue.quota[slot] for slot in lacking):
+            return (True,)  # The queue has no unused nominal quota to reclaim.
+        if all(candidate.group is _Group.PRIORITY for candidate in in_cohort):
+            return False, True  # With borrowing, all victims would be the queue's own, so reclaiming goes first.
+    return True, False
+
+
+def _classical_reason(preemptor: Workload, candidate: _Candidate, *, may_borrow: bool) -> Reason | None:
+    """Return the reason for preempting a candidate, or None if this attempt must spare it."""
+    if candidate.group is _Group.OWN_QUEUE:
+        return Reason.IN_CLUSTER_QUEUE
+    if candidate.group is _Group.HIERARCHY:
+        return Reason.RECLAMATION
+    threshold = preemptor.queue.config.borrow_threshold
+    priority = candidate.workload.priority
+    if threshold is not None and priority <= threshold and priority < preemptor.priority:
+        return Reason.RECLAIM_WHILE_BORROWING
+    # Without borrowWithinCohort, a queue may take from others only to get back its own nominal quota.
+    return None if may_borrow else Reason.RECLAMATION
+
+
+def _cohort_candidates(preemptor: Workload, wanted: Usage, lacking: Collection[int]) -> list[_Candidate]:
+    """Return the candidates of other queues, going up from the preemptor's queue one cohort at a time."""
+    if preemptor.queue.config.reclaim == PreemptionPolicy.NEVER:
+        return []
+    found = []
+    group = _Group.PRIORITY
     for node in preemptor.queue.path[:-1]:
-        assert node.parent is not None
-        has_advantage = has_advantage or node.within_quota(wanted)
-        wanted = {slot: max(0, value - max(0, node.local[slot] - node.usage[slot])) for slot, value in wanted.items()}
-        unvisited = [child for child in node.parent.children if child is not node]
-        for other in unvisited:
-            if not other.borrows(need):
-                continue
-            unvisited += other.children
-            if isinstance(other, Queue):
-                group, borrowers = _HIERARCHY if has_advantage else _PRIORITY, other.path[: -len(node.parent.path)]
-                for workload in _candidates(preemptor, other, need):
-                    yield workload, group, borrowers
+        cohort = node.parent
+        assert cohort is not None
+        # Once a subtree's own quota holds the request, it has a claim against all borrowers outside that subtree.
+        if node.within_quota(wanted):
+            group = _Group.HIERARCHY
+        wanted = _beyond_local_quota(node, wanted)
+        for queue in _borrowing_queues([child for child in cohort.children if child is not node], lacking):
+            borrowers = queue.path[: -len(cohort.path)]
+            found += [_Candidate(workload, group, borrowers) for workload in _candidates(preemptor, queue, lacking)]
+    return found
+
+
+def _beyond_local_quota(node: Node, wanted: Usage) -> Usage:
+    """Return the part of a request that a node's parent sees. The quota that the node never lends serves it first."""
+    rest = {}
+    for slot, amount in wanted.items():
+        unused_local = max(0, node.local[slot] - node.usage[slot])
+        rest[slot] = max(0, amount - unused_local)
+    return rest
+
+
+def _borrowing_queues(nodes: list[Node], lacking: Collection[int]) -> Iterator[Queue]:
+    """Yield the borrowing queues in these subtrees. A cohort within its quota protects all queues below it."""
+    for node in nodes:
+        if not node.borrows(lacking):
+            continue
+        if isinstance(node, Queue):
+            yield node
+        else:
+            yield from _borrowing_queues(node.children, lacking)
 
 
 # -- Fair sharing ------------------------------------------------------------------------------------------------------
 
+# The candidates of each queue, in the order in which they are taken.
+_ByQueue = dict[Node, list[Workload]]
 
-def _fair_victims(preemptor: Workload, wanted: Usage, need: Collection[int], strategies: tuple[str, ...]) -> Victims:
+
+def _fair_victims(
+    preemptor: Workload, wanted: Usage, lacking: Collection[int], strategies: tuple[FairStrategy, ...]
+) -> Victims:
     own = preemptor.queue
-    candidates: dict[Node, list[Workload]] = {
-        queue: sorted(found, key=lambda workload: not workload.is_evicting)
-        for queue in own.root.queues
-        if (queue is own or queue.borrows(need)) and (found := _candidates(preemptor, queue, need))
-    }
+    candidates: _ByQueue = {}
+    for queue in own.root.queues:
+        if (queue is own or queue.borrows(lacking)) and (found := _candidates(preemptor, queue, lacking)):
+            candidates[queue] = sorted(found, key=lambda workload: not workload.is_evicting)
     if not candidates:
         return {}
     removed: Victims = {}
+    # Shares are compared as they would be after the admission, so `wanted` counts as used, except in the test of fit.
     own.add(wanted)
-    for workload, reason in _fair_choices(own, candidates, strategies, is_nominal=not own.borrows(need)):
-        shift([workload], -1)
+    for workload, reason in _fair_choices(own, candidates, strategies, is_nominal=not own.borrows(lacking)):
+        remove_usage([workload])
         removed[workload] = reason
         own.add(wanted, -1)
         if own.fits(wanted):
             return _fill_back(own, wanted, removed, may_borrow=True)
         own.add(wanted)
     own.add(wanted, -1)
-    shift(removed, 1)
+    restore_usage(removed)
     return {}
 
 
 def _fair_choices(
-    own: Queue, candidates: dict[Node, list[Workload]], strategies: tuple[str, ...], *, is_nominal: bool
-) -> Iterator[tuple[Workload, str]]:
-    """Yield victims and reasons. The caller removes the usage of each before it asks for the next."""
-    retry: dict[Node, list[Workload]] = {}
+    own: Queue, candidates: _ByQueue, strategies: tuple[FairStrategy, ...], *, is_nominal: bool
+) -> Iterator[tuple[Workload, Reason]]:
+    """Yield victims and reasons. The caller removes the usage of each before it asks for the next.
+
+    is_nominal : whether the preemptor stays within its nominal quota, which it may reclaim whatever the shares are
+    """
+    rejected: _ByQueue = {}
     for target in _targets(own, candidates):
-        waiting = candidates[target]
-        if target is own or is_nominal:
-            yield waiting.pop(0), IN_QUEUE if target is own else RECLAMATION
-            continue
-        is_fair = _fairness_test(own, target, strategies[0])
-        while waiting and not is_fair(waiting[0]):
-            retry.setdefault(target, []).append(waiting.pop(0))
-        if waiting:
-            yield waiting.pop(0), FAIR_SHARING
-    for target in _targets(own, retry) if len(strategies) > 1 else ():
-        workload = retry.pop(target)[0]
-        if _fairness_test(own, target, FAIR_STRATEGIES[1])(workload):
-            yield workload, FAIR_SHARING
+        remaining = candidates[target]
+        if target is own:
+            yield remaining.pop(0), Reason.IN_CLUSTER_QUEUE
+        elif is_nominal:
+            yield remaining.pop(0), Reason.RECLAMATION
+        else:
+            shares = _compared_shares(own, target)
+            while remaining and not _is_fair(strategies[0], shares, remaining[0]):
+                rejected.setdefault(target, []).append(remaining.pop(0))
+            if remaining:
+                yield remaining.pop(0), Reason.FAIR_SHARING
+    if len(strategies) == 1:
+        return
+    # The second strategy is always INITIAL_SHARE. Kueue lets it take at most one workload from each queue.
+    for target in _targets(own, rejected):
+        workload = rejected.pop(target)[0]
+        if _is_fair(FairStrategy.INITIAL_SHARE, _compared_shares(own, target), workload):
+            yield workload, Reason.FAIR_SHARING
 
 
-def _fairness_test(own: Node, target: Node, strategy: str) -> Callable[[Workload], bool]:
-    """Return a test of a target's workloads, which compares the two children of the lowest common ancestor."""
-    ours, theirs = next(pair for pair in zip(own.path[::-1], target.path[::-1], strict=False) if pair[0] is not pair[1])
-    our_share = ours.share()
-    is_lower = our_share < theirs.share()
+class _Shares(NamedTuple):
+    """The shares that decide a preemption between two queues. `target_side` is the node whose share is `target`."""
 
-    def keeps_larger_share(workload: Workload) -> bool:
-        shift([workload], -1)
-        final_share = theirs.share()
-        shift([workload], 1)
-        return our_share <= final_share
-
-    return keeps_larger_share if strategy == FAIR_STRATEGIES[0] else lambda _: is_lower
+    preemptor: Share
+    target: Share
+    target_side: Node
 
 
-def _targets(own: Queue, candidates: dict[Node, list[Workload]]) -> Iterator[Node]:
+def _compared_shares(own: Node, target: Node) -> _Shares:
+    """Return the shares of the two children of the queues' lowest common cohort. Only siblings share the same quota."""
+    from_root = zip(reversed(own.path), reversed(target.path), strict=False)
+    own_side, target_side = next((ours, theirs) for ours, theirs in from_root if ours is not theirs)
+    return _Shares(own_side.share(), target_side.share(), target_side)
+
+
+def _is_fair(strategy: FairStrategy, shares: _Shares, victim: Workload) -> bool:
+    if strategy == FairStrategy.INITIAL_SHARE:
+        return shares.preemptor < shares.target
+    remove_usage([victim])
+    final_share = shares.target_side.share()
+    restore_usage([victim])
+    return shares.preemptor <= final_share
+
+
+def _targets(own: Queue, candidates: _ByQueue) -> Iterator[Node]:
     """Yield the queue with candidates that the highest shares lead to from the root, until there is none."""
-    dropped: set[Node] = set()
+    exhausted: set[Node] = set()
 
     def is_eligible(node: Node) -> bool:
-        has_candidates = bool(candidates.get(node)) or not isinstance(node, Queue)
-        return has_candidates and node not in dropped and (node in own.path or node.borrows(node.slots.values()))
+        if node in exhausted or (isinstance(node, Queue) and not candidates.get(node)):
+            return False
+        return node in own.path or node.borrows(node.slots.values())
 
     def rank(node: Node) -> tuple[object, ...]:
-        if not isinstance(node, Queue):
-            return node.share(), True
+        """On equal shares, a cohort beats a queue, and of two queues that whose first candidate is taken earlier."""
+        is_cohort = not isinstance(node, Queue)
+        if is_cohort:
+            return node.share(), is_cohort
         first = candidates[node][0]
-        return node.share(), False, first.is_evicting, node is not own, [-key for key in first.victim_order]
+        earliness = [-key for key in first.victim_order]
+        return node.share(), is_cohort, (first.is_evicting, node is not own, earliness)
 
-    while is_eligible(node := own.root):
+    while is_eligible(own.root):
+        node = own.root
         while children := list(filter(is_eligible, node.children)):
             node = max(children, key=rank)
         if isinstance(node, Queue):
             yield node
         else:
-            dropped.add(node)
+            exhausted.add(node)

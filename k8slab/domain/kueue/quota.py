@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from k8slab.domain.kueue.config import NEVER, ClusterQueue, Cohort, KueueConfig
+from k8slab.domain.kueue.config import ClusterQueue, Cohort, KueueConfig, PreemptionPolicy
 
 # Amounts by slot.
 Usage = Mapping[int, int]
@@ -30,10 +30,14 @@ class PodSet(NamedTuple):
 
 
 class Option(NamedTuple):
-    """A flavor that suits the requests of a pod set in one resource group. `resume` is the position of the next."""
+    """A flavor that suits the requests of a pod set in one resource group.
+
+    position, next_position : those of this flavor and the next in the group; the next is 0 after the last
+    flavors                 : the flavor's name for each requested resource
+    """
 
     position: int
-    resume: int
+    next_position: int
     usage: Usage
     flavors: Mapping[str, str]
 
@@ -41,23 +45,36 @@ class Option(NamedTuple):
 class Demand(NamedTuple):
     """The options of a workload in its queue.
 
-    scans  : the name of each pod set, and the options of each of its groups
-    usages : the usage of each option of each group; empty if a failed attempt can leave a resume position
+    pod_sets : the name of each pod set, and the options of each of its resource groups
+    usages   : the usage of each option of each group, for `leading_failures`; empty if a failed attempt can leave a
+               resume position
     """
 
-    scans: Sequence[tuple[str, list[list[Option]]]] = ()
+    pod_sets: Sequence[tuple[str, list[list[Option]]]] = ()
     usages: Sequence[list[Iterable[tuple[int, int]]]] = ()
+
+
+class VictimOrder(NamedTuple):
+    """The order in which admitted workloads are preempted: lowest priority first, then the latest admitted."""
+
+    priority: int = 0
+    minus_admitted_ns: int = 0
+    number: int = 0
 
 
 @dataclass(eq=False, slots=True)
 class Workload:
     """A job as Kueue sees it. `number` is unique, and breaks ties as the UID does.
 
-    usage  : the quota that it holds; None unless it is admitted
-    resume : the flavor at which each scan of its next attempt starts; () for the first flavors
-    resume_stamp : the cycle and the generation of its queue when `resume` was recorded
-    victim_order : its sort key among candidates for preemption, while it is admitted
-    demand : set when it is submitted
+    usage        : the quota that it holds; None unless it is admitted
+    victim_order : valid while it is admitted
+    is_evicting  : whether it has been preempted, but still holds its quota
+    resume       : for each resource group of each pod set, the position of the flavor at which the next attempt starts;
+                   () for the first flavors
+    resume_cycle, resume_generation : the cycle and the generation of its queue when `resume` was recorded
+    demand       : set when it is submitted
+    queued_ns    : the time that orders it among equal priorities. That is `created_ns`, except between an eviction by
+                   waitForPodsReady and the next admission
     """
 
     number: int
@@ -66,11 +83,16 @@ class Workload:
     created_ns: int
     pod_sets: tuple[PodSet, ...]
     usage: Usage | None = None
-    victim_order: tuple[int, ...] = ()
+    victim_order: VictimOrder = VictimOrder()  # noqa: RUF009  # immutable
     is_evicting: bool = False
     resume: tuple[int, ...] = ()
-    resume_stamp: tuple[int, int] = (0, 0)
+    resume_cycle: int = 0
+    resume_generation: int = 0
     demand: Demand = Demand()  # noqa: RUF009  # immutable
+    queued_ns: int = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.queued_ns = self.created_ns
 
 
 class Node:
@@ -87,13 +109,19 @@ class Node:
     """
 
     def __init__(self, config: Cohort, parent: Node | None, slots: Mapping[tuple[str, str], int]) -> None:
-        self.name, self.weight, self.parent, self.slots = config.name, config.weight, parent, slots
+        self.name = config.name
+        self.weight = config.weight
+        self.parent = parent
+        self.slots = slots
         self.path: tuple[Node, ...] = (self, *(parent.path if parent else ()))
         self.root = self.path[-1]
         self.children: list[Node] = []
         self.queues: list[Queue] = []
         self.height = 0
-        self.quota, self.local, self.usage, self.potential = ([0] * len(slots) for _ in range(4))
+        self.quota = [0] * len(slots)
+        self.local = [0] * len(slots)
+        self.usage = [0] * len(slots)
+        self.potential = [0] * len(slots)
         self.ceiling: list[float] = [math.inf] * len(slots)
         self.lendable: list[tuple[list[int], int]] = []
         self.memo: dict[Any, Any] = {}
@@ -108,7 +136,7 @@ class Node:
             for node in self.path:
                 before = node.usage[slot]
                 node.usage[slot] = before + change
-                if local := node.local[slot]:
+                if local := node.local[slot]:  # The parent counts only the usage beyond the part that is never lent.
                     change = max(before + change, local) - max(before, local)
 
     def available(self, slot: int) -> int:
@@ -119,12 +147,14 @@ class Node:
         amount = self.parent.available(slot)
         if self.local[slot] > used:
             amount += self.local[slot] - used
-        return amount if used + amount <= self.ceiling[slot] else int(self.ceiling[slot]) - used
+        if used + amount > self.ceiling[slot]:
+            return int(self.ceiling[slot]) - used
+        return amount
 
     def fits(self, usage: Usage, *, may_borrow: bool = True) -> bool:
         """Return whether usage can be added without preemption."""
         for slot, amount in usage.items():
-            if amount > self.available(slot) and amount:
+            if amount and amount > self.available(slot):  # An amount of 0 also fits an overdrawn quota.
                 return False
         return may_borrow or self.within_quota(usage)
 
@@ -139,7 +169,7 @@ class Node:
                 return True
         return False
 
-    def borrow_level(self, slot: int, amount: int) -> tuple[int, bool]:
+    def borrowing_level(self, slot: int, amount: int) -> tuple[int, bool]:
         """Return the height of the lowest node whose quota holds an amount, and whether that node has a parent."""
         for node in self.path:
             used = node.usage[slot]
@@ -158,7 +188,9 @@ class Node:
                 if self.usage[slot] > self.quota[slot]:
                     borrowed += self.usage[slot] - self.quota[slot]
             ratio = max(ratio, borrowed * 1000.0 / lendable)
-        return (False, ratio / self.weight) if self.weight else (ratio > 0, ratio)
+        if self.weight:
+            return False, ratio / self.weight
+        return ratio > 0, ratio
 
     def _sum_quotas(self) -> None:
         for child in self.children:
@@ -168,7 +200,8 @@ class Node:
             self.quota = [
                 own + quota - local for own, quota, local in zip(self.quota, child.quota, child.local, strict=True)
             ]
-        self.height = max(self.height, int(not isinstance(self, Queue)))
+        if not isinstance(self, Queue):
+            self.height = max(self.height, 1)
         for slot, declared in self._declared.items():
             self.quota[slot] += declared.nominal
             if declared.lending_limit is not None:
@@ -195,10 +228,11 @@ class Queue(Node):
 
     def __init__(self, config: ClusterQueue, parent: Node | None, slots: Mapping[tuple[str, str], int]) -> None:
         super().__init__(config, parent, slots)
-        self.config, self.queues = config, [self]
+        self.config = config
+        self.queues = [self]
         self.admitted: list[Workload] = []
         self.generation = 0
-        self.preempts = config.within_queue != NEVER or config.reclaim != NEVER
+        self.preempts = config.within_queue != PreemptionPolicy.NEVER or config.reclaim != PreemptionPolicy.NEVER
 
 
 def build_queues(config: KueueConfig) -> dict[str, Queue]:

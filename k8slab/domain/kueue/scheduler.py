@@ -1,34 +1,51 @@
-"""Kueue's scheduling cycles, which admit and preempt workloads. Source: pkg/scheduler/scheduler.go."""
+"""Kueue's scheduling cycles, which admit and preempt workloads. Source: pkg/scheduler/scheduler.go.
+
+A cycle takes the head of each ClusterQueue, and assigns flavors and victims to all heads against the same usage. It
+then goes through them in order, and admits each that still fits or evicts its victims. A preemptor gets no reservation:
+it competes again in a later cycle.
+"""
 
 from __future__ import annotations
 
 from bisect import insort
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator
+from enum import StrEnum
 from functools import cache
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from k8slab.domain.kueue.config import KueueConfig
-from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, demand_of, leading_failures
-from k8slab.domain.kueue.pending import PendingWorkloads
-from k8slab.domain.kueue.preemption import shift
-from k8slab.domain.kueue.quota import Flavors, Node, Queue, Usage, Workload, build_queues
+from k8slab.domain.kueue.config import KueueConfig, PreemptionPolicy
+from k8slab.domain.kueue.flavors import Assignment, FitMode, assign, demand_of
+from k8slab.domain.kueue.pending import PendingWorkloads, leading_failures
+from k8slab.domain.kueue.preemption import remove_usage, restore_usage
+from k8slab.domain.kueue.quota import Flavors, Node, Queue, Usage, VictimOrder, Workload, build_queues
 
 # A workload that preempts the same victim this often is in a preemption cycle.
 CYCLE_REPEATS: Final = 10
 _VICTIM_ORDER: Final = attrgetter("victim_order")
 
 
-class Event(NamedTuple):
-    """A change to a workload.
+class EventKind(StrEnum):
+    """What happens to a workload."""
 
-    kind : "submit", "admit", "preempt", "evict" (the victim releases its quota), "finish", or "cycle" (the workload
-           is stopped from preempting)
-    """
+    SUBMIT = "submit"
+    ADMIT = "admit"
+    # It is chosen as a victim, and keeps its quota until it is evicted.
+    PREEMPT = "preempt"
+    # It releases its quota. A victim returns to its queue at once; after an eviction with a reason, REQUEUE does that.
+    EVICT = "evict"
+    REQUEUE = "requeue"
+    FINISH = "finish"
+    # It is stopped from preempting, to end a preemption cycle.
+    CYCLE = "cycle"
+
+
+class Event(NamedTuple):
+    """A change to a workload. `usage` is the quota that it gains or releases."""
 
     time_ns: int
-    kind: str
+    kind: EventKind
     workload: Workload
     usage: Usage | None = None
     flavors: Flavors | None = None
@@ -53,6 +70,7 @@ class KueueScheduler:
         self._evictions: deque[tuple[int, Workload]] = deque()
         self._cycle = 0
         self._demand_of = cache(demand_of)
+        # By the root of a tree: how often each (preemptor, victim) has occurred, and the preemptors that are stopped.
         self._repeats: defaultdict[Node, Counter[tuple[Workload, Workload]]] = defaultdict(Counter)
         self._stopped: defaultdict[Node, set[Workload]] = defaultdict(set)
 
@@ -66,160 +84,178 @@ class KueueScheduler:
         workload.demand = self._demand_of(workload.queue, workload.pod_sets)
         self.pending[workload.queue].add(workload)
         self._repeats.pop(workload.queue.root, None)
-        self.log.append(Event(now_ns, "submit", workload))
+        self.log.append(Event(now_ns, EventKind.SUBMIT, workload))
 
     def admit(self, workload: Workload, usage: Usage, flavors: Flavors, now_ns: int) -> None:
         """Give quota to a pending workload."""
         queue = workload.queue
         self.pending[queue].remove(workload)
-        workload.usage, workload.resume = usage, ()
-        workload.victim_order = workload.priority, -now_ns, workload.number
+        workload.usage = usage
+        workload.resume = ()
+        workload.queued_ns = workload.created_ns
+        workload.victim_order = VictimOrder(workload.priority, -now_ns, workload.number)
         insort(queue.admitted, workload, key=_VICTIM_ORDER)
         self._charge(queue, usage, 1)
-        self.log.append(Event(now_ns, "admit", workload, usage, flavors))
+        self.log.append(Event(now_ns, EventKind.ADMIT, workload, usage, flavors))
 
     def finish(self, workload: Workload, now_ns: int) -> None:
-        """Remove a workload, whether it is admitted or pending."""
+        """Remove a workload, whatever its state."""
         self._repeats.pop(workload.queue.root, None)
         self._stopped.pop(workload.queue.root, None)
-        if workload.usage is None:
+        if workload in self.pending[workload.queue]:
             self.pending[workload.queue].remove(workload)
-        self._release(workload, "finish", now_ns)
+        self.log.append(Event(now_ns, EventKind.FINISH, workload, workload.usage))
+        self._release(workload)
 
-    def evict(self, workload: Workload, now_ns: int) -> None:
-        """Return an admitted workload to its queue."""
+    def evict(self, workload: Workload, now_ns: int, reason: str = "") -> None:
+        """Release the quota of an admitted workload.
+
+        reason : none for a victim, which returns to its queue at once. Any other workload stays out until `requeue`
+        """
+        if not reason:
+            self.pending[workload.queue].add(workload)
+        self.log.append(Event(now_ns, EventKind.EVICT, workload, workload.usage, reason=reason))
+        self._release(workload)
+
+    def requeue(self, workload: Workload, now_ns: int, queued_ns: int) -> None:
+        """Return a workload that was evicted with a reason to its queue, where `queued_ns` orders it."""
+        workload.queued_ns = queued_ns
         self.pending[workload.queue].add(workload)
-        self._release(workload, "evict", now_ns)
+        self.log.append(Event(now_ns, EventKind.REQUEUE, workload))
 
     def run(self, now_ns: int) -> None:
         """Run cycles until no workload is active, or the state repeats without an admission or a preemption."""
         seen: set[tuple[object, ...]] = set()
-        active: Iterable[PendingWorkloads] = self.pending.values()
+        queues: Iterable[PendingWorkloads] = self.pending.values()
         while True:
             while self._evictions and self._evictions[0][0] <= now_ns:
-                active = self.pending.values()
-                if (victim := self._evictions.popleft()[1]).is_evicting:
+                _, victim = self._evictions.popleft()
+                if victim.is_evicting:  # It may have finished meanwhile.
                     self.evict(victim, now_ns)
-            if not (active := self._skip_failing_cycles([pending for pending in active if pending.active])):
+                queues = self.pending.values()
+            queues = self._skip_failing_cycles([pending for pending in queues if pending.active])
+            if not queues:
                 return
             state: list[object] = []
-            trees: dict[Node, list[Workload]] = {}
-            for pending in active:
+            heads_by_tree: dict[Node, list[Workload]] = {}
+            for pending in queues:
                 head = pending.head()
                 state += head, head.resume, len(pending.active)
-                trees.setdefault(head.queue.root, []).append(head)
+                heads_by_tree.setdefault(head.queue.root, []).append(head)
             if seen and tuple(state) in seen:
                 return
             self._cycle += 1
             logged = len(self.log)
-            for heads in trees.values():
-                self._process(heads, now_ns)
+            for heads in heads_by_tree.values():
+                self._run_cycle(heads, now_ns)
             if len(self.log) > logged:
                 seen.clear()
             else:
                 seen.add(tuple(state))
 
-    def _skip_failing_cycles(self, active: list[PendingWorkloads]) -> list[PendingWorkloads]:
+    def _skip_failing_cycles(self, queues: list[PendingWorkloads]) -> list[PendingWorkloads]:
         """Run at once the next cycles in which all heads fail, and return the queues that stay active.
 
-        After a release, most of a backlog fails.
+        This changes no decision. It saves time because most of a backlog fails again after each release.
         """
-        cycles = 0
-        for pending in active:
-            if len(pending.active) > cycles and not pending.queue.config.is_strict:
-                cycles = len(pending.active)
-        for pending in active:
-            if not cycles or (pending.sticky and pending.head() is pending.sticky):
-                return active
-            tried = pending.active[: 1 if pending.queue.config.is_strict else cycles]
-            if (failing := leading_failures(pending.queue, tried)) < len(tried):
-                cycles = failing
+        cycles = _failing_cycles(queues)
         if not cycles:
-            return active
+            return queues
         self._cycle += cycles
-        left = []
-        for pending in active:
+        for pending in queues:
             if pending.queue.config.is_strict:
                 pending.head().resume = ()
             else:
                 pending.park_first(cycles)
-            if pending.active:
-                left.append(pending)
-        return left
+        return [pending for pending in queues if pending.active]
 
     def _charge(self, queue: Queue, usage: Usage, sign: int) -> None:
         queue.add(usage, sign)
         queue.generation += 1
         queue.root.memo.clear()
 
-    def _release(self, workload: Workload, kind: str, now_ns: int) -> None:
-        self.log.append(Event(now_ns, kind, workload, workload.usage))
+    def _release(self, workload: Workload) -> None:
+        """Release a workload's quota, if it has any, and retry the parked workloads of its tree."""
         if workload.usage is not None:
             workload.queue.admitted.remove(workload)
             self._charge(workload.queue, workload.usage, -1)
-        workload.usage, workload.is_evicting = None, False
+        workload.usage = None
+        workload.is_evicting = False
         for queue in workload.queue.root.queues:
-            if (pending := self.pending[queue]).parked:
+            pending = self.pending[queue]
+            if pending.parked:
                 pending.flush()
 
-    def _nominate(self, workload: Workload) -> Assignment:
-        queue, (cycle, generation) = workload.queue, workload.resume_stamp
-        if self._cycle - cycle > 1 and generation != queue.generation:
-            workload.resume = ()
-        memo, key = queue.root.memo, (workload, workload.resume)
-        entry: Assignment = memo.get(key) or memo.setdefault(key, assign(workload, self.config.fair_strategies))
-        workload.resume, workload.resume_stamp = entry.resume, (self._cycle, queue.generation)
-        if entry.victims and workload in self._stopped[queue.root]:
-            return entry._replace(mode=NO_CANDIDATES, victims={})
-        return entry
-
-    def _process(self, heads: list[Workload], now_ns: int) -> None:
-        """Decide on the heads of one tree, and park those that fail in all flavors."""
-        entries, hopeful = [], 0
+    def _run_cycle(self, heads: list[Workload], now_ns: int) -> None:
+        """Decide on the heads of one tree, and park those that have failed in all flavors."""
+        entries = []
+        viable = 0
         for head in heads:
-            entries.append(entry := self._nominate(head))
-            if entry.mode >= PREEMPT:
-                hopeful += 1
-            elif not entry.resume and not head.queue.config.is_strict:
+            entry = self._nominate(head)
+            entries.append(entry)
+            if entry.mode >= FitMode.PREEMPT:
+                viable += 1
+            elif not entry.resume and not head.queue.config.is_strict:  # The head of a StrictFIFO queue blocks it.
                 self.pending[head.queue].park(head)
-        for entry in self._decide(entries, hopeful) if hopeful else ():
-            if entry.mode == FIT:
+        if not viable:
+            return
+        for entry in self._accepted(entries, viable):
+            if entry.mode is FitMode.FIT:
                 self.admit(entry.workload, entry.usage, entry.flavors, now_ns)
             else:
                 self._preempt(entry, now_ns)
 
-    def _decide(self, entries: list[Assignment], hopeful: int) -> list[Assignment]:
+    def _nominate(self, workload: Workload) -> Assignment:
+        """Assign flavors and victims to the head of a queue."""
+        queue = workload.queue
+        # After a change in its queue, an earlier flavor may fit. Kueue still resumes in the very next cycle, so that a
+        # busy queue reaches its later flavors at all.
+        if self._cycle - workload.resume_cycle > 1 and workload.resume_generation != queue.generation:
+            workload.resume = ()
+        key = workload, workload.resume
+        entry: Assignment | None = queue.root.memo.get(key)
+        if entry is None:
+            entry = assign(workload, self.config.fair_strategies)
+            queue.root.memo[key] = entry
+        workload.resume = entry.resume
+        workload.resume_cycle = self._cycle
+        workload.resume_generation = queue.generation
+        if entry.victims and workload in self._stopped[queue.root]:
+            return entry._replace(mode=FitMode.NO_CANDIDATES, victims={})
+        return entry
+
+    def _accepted(self, entries: list[Assignment], viable: int) -> list[Assignment]:
         """Return the entries that still fit when their turn comes. Each sets quota aside from the later ones.
 
-        hopeful : the number of entries that fit or have victims
+        viable : the number of entries that fit or have victims
         """
-        accepted, set_aside = [], []
-        taken: set[Workload] = set()
-        for entry in _by_share(entries) if self.config.fair_strategies else sorted(entries, key=_classical_order):
-            queue = entry.workload.queue
+        accepted = []
+        set_aside = []
+        victims: set[Workload] = set()
+        ordered = _by_share(entries) if self.config.fair_strategies else sorted(entries, key=_classical_order)
+        for entry in ordered:
             usage: Usage = {}
-            if entry.mode == NO_CANDIDATES and queue.config.reclaim != "Any":
-                limit = queue.ceiling if entry.level else queue.quota
-                usage = {s: int(max(0, min(amount, limit[s] - queue.usage[s]))) for s, amount in entry.usage.items()}
-            elif entry.mode >= PREEMPT and taken.isdisjoint(entry.victims):
-                shift(leaving := [*taken, *entry.victims], -1)
-                if queue.fits(entry.usage):
+            if entry.mode is FitMode.NO_CANDIDATES:
+                usage = _reservation(entry)
+            elif entry.mode >= FitMode.PREEMPT:
+                if _still_fits(entry, victims):
                     usage = entry.usage
                     accepted.append(entry)
-                    taken.update(entry.victims)
-                shift(leaving, 1)
-            if not (hopeful := hopeful - (entry.mode >= PREEMPT)):
-                break
+                    victims.update(entry.victims)
+                viable -= 1
+                if not viable:
+                    break
             if usage:
-                queue.add(usage)
-                set_aside.append((queue, usage))
+                entry.workload.queue.add(usage)
+                set_aside.append((entry.workload.queue, usage))
         for queue, usage in set_aside:
             queue.add(usage, -1)
         return accepted
 
     def _preempt(self, entry: Assignment, now_ns: int) -> None:
-        preemptor, root = entry.workload, entry.workload.queue.root
-        preemptor.resume = ()
+        preemptor = entry.workload
+        root = preemptor.queue.root
+        preemptor.resume = ()  # The next attempt must come to the flavor in which the victims release quota.
         if not preemptor.queue.config.is_strict:
             self.pending[preemptor.queue].sticky = preemptor
         for victim, reason in entry.victims.items():
@@ -228,33 +264,83 @@ class KueueScheduler:
             victim.is_evicting = True
             root.memo.clear()
             self._evictions.append((now_ns + self._delay_ns, victim))
-            self.log.append(Event(now_ns, "preempt", victim, preemptor=preemptor, reason=reason))
+            self.log.append(Event(now_ns, EventKind.PREEMPT, victim, preemptor=preemptor, reason=reason.value))
             self._repeats[root][preemptor, victim] += 1
             if self._repeats[root][preemptor, victim] >= CYCLE_REPEATS and preemptor not in self._stopped[root]:
                 self._stopped[root].add(preemptor)
-                self.log.append(Event(now_ns, "cycle", preemptor))
+                self.log.append(Event(now_ns, EventKind.CYCLE, preemptor))
 
 
-def _classical_order(entry: Assignment) -> tuple[int, ...]:
-    return entry.level, -entry.workload.priority, entry.workload.created_ns, entry.workload.number
+def _failing_cycles(queues: list[PendingWorkloads]) -> int:
+    """Return a number of cycles in which the heads of all these queues surely fail. Each failure parks one shape."""
+    cycles = 0
+    for pending in queues:
+        if len(pending.active) > cycles and not pending.queue.config.is_strict:
+            cycles = len(pending.active)
+    for pending in queues:
+        if not cycles or (pending.sticky and pending.head() is pending.sticky):
+            return 0
+        tried = pending.active[: 1 if pending.queue.config.is_strict else cycles]
+        failing = leading_failures(pending.queue, tried)
+        if failing < len(tried):
+            cycles = failing
+    return cycles
+
+
+def _still_fits(entry: Assignment, earlier_victims: set[Workload]) -> bool:
+    """Return whether an entry fits after the earlier entries of its cycle. A victim counts for one preemptor only."""
+    if not earlier_victims.isdisjoint(entry.victims):
+        return False
+    victims = [*earlier_victims, *entry.victims]
+    remove_usage(victims)
+    fits = entry.workload.queue.fits(entry.usage)
+    restore_usage(victims)
+    return fits
+
+
+def _reservation(entry: Assignment) -> Usage:
+    """Return the quota that a workload without victims keeps from the later entries of its cycle.
+
+    Otherwise those could borrow the quota as it becomes free, and the workload would starve. A queue that may reclaim
+    from any workload needs no such protection.
+    """
+    queue = entry.workload.queue
+    if queue.config.reclaim == PreemptionPolicy.ANY:
+        return {}
+    limit = queue.ceiling if entry.borrowing_level else queue.quota
+    return {slot: int(max(0, min(amount, limit[slot] - queue.usage[slot]))) for slot, amount in entry.usage.items()}
+
+
+def _queue_order(workload: Workload) -> tuple[int, int, int]:
+    return -workload.priority, workload.queued_ns, workload.number
+
+
+def _classical_order(entry: Assignment) -> tuple[object, ...]:
+    return entry.borrowing_level, _queue_order(entry.workload)
 
 
 def _by_share(entries: list[Assignment]) -> Iterator[Assignment]:
-    """Yield each entry when it wins the tournament of fair sharing on the current usage."""
-    left: dict[Node, Assignment] = {entry.workload.queue: entry for entry in entries}
+    """Yield each entry when it wins the tournament of fair sharing on the current usage.
+
+    Each cohort passes on the winner among its children: the one whose share is lowest with its entry admitted.
+    """
+    remaining: dict[Node, Assignment] = {entry.workload.queue: entry for entry in entries}
 
     def rank(child: Node, entry: Assignment) -> tuple[object, ...]:
         entry.workload.queue.add(entry.usage)
-        key = child.borrows(entry.usage), child.share(), _classical_order(entry)[1:]
+        key = child.borrows(entry.usage), child.share(), _queue_order(entry.workload)
         entry.workload.queue.add(entry.usage, -1)
         return key
 
     def winner(node: Node) -> Assignment | None:
-        found = [(child, entry) for child in node.children if (entry := winner(child))]
-        if len(found) > 1:
-            return min(found, key=lambda pair: rank(*pair))[1]
-        return found[0][1] if found else left.get(node)
+        finalists = [(child, entry) for child in node.children if (entry := winner(child))]
+        if not finalists:
+            return remaining.get(node)
+        if len(finalists) == 1:
+            return finalists[0][1]
+        _, best = min(finalists, key=lambda finalist: rank(*finalist))
+        return best
 
     while entry := winner(entries[0].workload.queue.root):
-        del left[entry.workload.queue]
+        del remaining[entry.workload.queue]
         yield entry

@@ -178,8 +178,8 @@ class ChangeAnswer(Answer):
         replicas on the way. An unfinished one also has serving (the ready pods), reason, and remedy, a change with
         which it finishes in a further simulation.
     admissions : pandas.DataFrame, optional
-        One row per decision of Kueue: workload, cluster_queue, decision ("admitted", "not admitted" or "preempted"),
-        flavors and reason.
+        One row per decision of Kueue: workload, cluster_queue, decision ("admitted", "not admitted", "preempted" or
+        "evicted"), flavors and reason.
     """
 
     pods: pd.DataFrame

@@ -39,6 +39,7 @@ from k8slab.experiments.cluster_what_if.outcomes import (
 from k8slab.experiments.cluster_what_if.rollouts import rollout_table
 from k8slab.experiments.cluster_what_if.steady_state import FOREVER, SteadyState, run_to_steady_state
 from k8slab.experiments.cluster_what_if.tables import node_table, workload_table
+from k8slab.experiments.kueue.gating import report_gated_pods
 from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy
 from k8slab.policies.claims.view import claim_ledger
@@ -170,9 +171,14 @@ class Evaluation:
         after = self._baseline.settle(self._change, self._dump, adoption)
         checks = self._pod_checks()
         checks.check(target.name)
+        running = (pod for item in adoption.workloads if item.part.name == target.name for pod in item.pods)
+        example = next((pod.full_name for pod in running), "")
+        report_gated_pods([(example, target.name)], self._dump, checks.report)
         if not self._change.is_empty:  # The pods that the change creates take up room too.
             comparison = Comparison(self._baseline.steady_state(), after)
-            checks.check_pods(comparison.created_pods(comparison.outcomes()))
+            outcomes = comparison.outcomes()
+            checks.check_pods(comparison.created_pods(outcomes))
+            self._report_gated(outcomes, checks.report)
         per_node, limit = add_replicas(after, target.name)
         nodes = pd.DataFrame(per_node.most_common(), columns=["node", "new_pods"]).astype({"new_pods": np.int64})
         condition = "" if self._change.is_empty else f" if we {self._change}"
@@ -200,6 +206,7 @@ class Evaluation:
         created = comparison.created_pods(outcomes)
         checks = self._pod_checks()
         checks.check_pods(created)
+        self._report_gated(outcomes, checks.report)
         _report_claims(after, created, checks.report)
         return ChangeAnswer(
             question=f"What if we {self._change}?",
@@ -217,6 +224,15 @@ class Evaluation:
 
     def _pod_checks(self) -> AffectedPodChecks:
         return AffectedPodChecks(self._dump, self._adoption, self._schedulers)
+
+    def _report_gated(self, outcomes: Iterable[Outcome], report: Report) -> None:
+        """Report the new and the evicted pods that Kueue gates. A pod that was Pending before has passed its gate."""
+        changed = []
+        for outcome in outcomes:
+            is_new = outcome.replacement or not self._baseline.dump.get("Pod", outcome.pod)
+            if outcome.outcome != ALREADY_PENDING and (is_new or outcome.from_node):
+                changed.append((outcome.pod, outcome.workload))
+        report_gated_pods(changed, self._dump, report)
 
     def _is_news(self, notice: Notice) -> bool:
         """Return whether a notice about the changed objects says more than the answer and the first notices."""

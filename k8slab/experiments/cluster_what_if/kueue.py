@@ -1,30 +1,39 @@
-"""Let Kueue decide on applied Jobs and quotas, given the Workloads of a dump, and apply its decisions to the dump."""
+"""Let Kueue decide on applied Jobs and quotas, given the Workloads of a dump, and apply its decisions to the dump.
+
+What this does not decide is reported: by `kueue.gating` for pods, and by `kueue.changes` for Kueue's own objects.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 import pandas as pd
 
-from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import KUEUE_KINDS, Dump
-from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
-from k8slab.datasets.kubernetes.pods import PodReader, priority
+from k8slab.datasets.kubernetes.kinds.merging import merged
+from k8slab.datasets.kubernetes.pods import is_finished
 from k8slab.datasets.kubernetes.replicas import desired_job_pods, inactive_reason
-from k8slab.datasets.kubernetes.requests import integer_amount
+from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.templates import template_pod
-from k8slab.datasets.kueue.manifests import read_config
+from k8slab.datasets.kueue.manifests import read_config, stop_policy
 from k8slab.domain.kueue.config import PRIORITY_LABEL, QUEUE_LABEL
 from k8slab.domain.kueue.explanation import flavor_text, why_pending
-from k8slab.domain.kueue.quota import Flavors, PodSet, Workload
-from k8slab.domain.kueue.scheduler import KueueScheduler
-from k8slab.domain.resources import PODS
+from k8slab.domain.kueue.flavors import may_ever_fit
+from k8slab.domain.kueue.quota import Flavors, Workload
+from k8slab.domain.kueue.scheduler import Event, EventKind
 from k8slab.errors import UnknownName
-from k8slab.units import counted, joined
+from k8slab.experiments.kueue.changes import Applied, applied_objects, report_unsimulated, why_evicted
+from k8slab.experiments.kueue.gating import DEFAULT_QUEUE, MANAGED_LABEL, Scope
+from k8slab.experiments.kueue.job_pods import resume_job, stop_pods
+from k8slab.experiments.kueue.queues import DumpQueues, condition_of, holds_quota, job_title, owners_of
+from k8slab.units import counted, format_amount, joined
 
-ADMITTED, NOT_ADMITTED, PREEMPTED = "admitted", "not admitted", "preempted"
+ADMITTED, NOT_ADMITTED, PREEMPTED, EVICTED = "admitted", "not admitted", "preempted", "evicted"
+_VERBS: Final = {NOT_ADMITTED: "does not admit", PREEMPTED: "preempts", EVICTED: "evicts"}
 _INT32: Final = 2**31 - 1
 _MAX_NAMED: Final = 5
 
@@ -47,25 +56,56 @@ def decisions_table(decisions: list[Decision] | None = None) -> pd.DataFrame:
 def describe_decisions(table: pd.DataFrame) -> list[str]:
     """Return a sentence on each of the first decisions."""
     sentences = []
-    for name, queue, decision, flavors, reason in table.head(_MAX_NAMED).to_numpy().tolist():
-        if decision == ADMITTED:
-            sentences.append(f"Kueue admits {name} to ClusterQueue {queue}{f' with flavor {flavors}' * bool(flavors)}.")
+    for row in map(Decision._make, table.head(_MAX_NAMED).to_numpy().tolist()):
+        if row.decision == ADMITTED:
+            flavors = f" with flavor {row.flavors}" if row.flavors else ""
+            sentences.append(f"Kueue admits {row.workload} to ClusterQueue {row.cluster_queue}{flavors}.")
         else:
-            sentences.append(f"Kueue {'preempts' if decision == PREEMPTED else 'does not admit'} {name}. {reason}")
-    rest = len(table) - _MAX_NAMED
-    return sentences + [f"It decides on {counted(rest, 'other workload')} too."] * (rest > 0)
+            sentences.append(f"Kueue {_VERBS[row.decision]} {row.workload}. {row.reason}")
+    if len(table) > _MAX_NAMED:
+        sentences.append(f"It decides on {counted(len(table) - _MAX_NAMED, 'other workload')} too.")
+    return sentences
 
 
 def admit_applied(before: Dump, dump: Dump) -> list[Decision]:
-    """Run Kueue with instant evictions if a queued Job or one of its objects was applied, and edit `dump` to match."""
-    jobs = [job for job in dump.of("Job") if QUEUE_LABEL in job.labels and job is not before.get("Job", job.full_name)]
+    """Run Kueue with instant evictions if a change concerns it, and edit `dump` to match."""
+    jobs = _queued_jobs(before, dump)
+    applied = applied_objects(before, dump)
     if not dump.kueue_objects("ClusterQueue"):
-        for job in jobs:
-            dump.report.add("kueue-incomplete", f"the ClusterQueue of {_title(job)}")
+        for title in (*jobs, *(change.new.title for change in applied if change.is_change)):
+            dump.report.add("kueue-incomplete", f"the ClusterQueues for {title}")
         return []
-    if not jobs and dump.kueue_objects(*KUEUE_KINDS) == before.kueue_objects(*KUEUE_KINDS):
+    if not (jobs or applied or _relabels_namespace(before, dump)):
         return []
-    return _Cluster(before, dump).decide(jobs)
+    return _Admission(before, dump, applied, jobs).decide()
+
+
+def _queued_jobs(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
+    """Return the applied Jobs that are in a queue, by `_title`. Add the label of a default queue, as Kueue does."""
+    scope = Scope(dump)
+    jobs: dict[str, list[ApiObject]] = {}
+    for job in dump.of("Job"):
+        old = before.get("Job", job.full_name)
+        if job is old:
+            continue
+        is_plain_new_job = old is None and _title(job) == job.title
+        if not job.labels.get(QUEUE_LABEL) and is_plain_new_job and scope.has_default_queue(job.namespace):
+            labeled = replace(job, content=merged(job.content, {"metadata": {"labels": {QUEUE_LABEL: DEFAULT_QUEUE}}}))
+            dump.put(labeled)
+            jobs[job.title] = [labeled]
+        elif job.labels.get(QUEUE_LABEL) or (old is not None and old.labels.get(QUEUE_LABEL)):
+            jobs.setdefault(_title(job), []).append(job)
+    return jobs
+
+
+def _relabels_namespace(before: Dump, dump: Dump) -> bool:
+    """Return whether a namespace with a LocalQueue has new labels, which a namespaceSelector may select."""
+    for queue in dump.kueue_objects("LocalQueue"):
+        old = before.get("Namespace", queue.namespace)
+        new = dump.get("Namespace", queue.namespace)
+        if new is not None and (old is None or old.labels != new.labels):
+            return True
+    return False
 
 
 def _title(job: ApiObject) -> str:
@@ -74,183 +114,175 @@ def _title(job: ApiObject) -> str:
     return f"{kind} {job.namespace}/{name}" if name else job.title
 
 
-def _owners(obj: ApiObject) -> list[str]:
-    references = obj.metadata.items("ownerReferences")
-    return [f"{owner.text('kind')} {obj.namespace}/{owner.text('name')}" for owner in references]
+def _sentence(text: str) -> str:
+    return f"{text[0].upper()}{text[1:]}."
 
 
-def _condition(obj: ApiObject, kind: str) -> Fields | None:
-    conditions = obj.status.items("conditions")
-    return next((one for one in conditions if one.text("type") == kind and one.get("status") in ("True", True)), None)
+class _Admission:
+    """One run of Kueue after a change.
 
+    _changes   : the applied objects of Kueue that differ from the earlier ones
+    _jobs      : the applied Jobs; one for a Job, and one for each replicated Job of a JobSet
+    _concerned : the workloads that get a decision even if they stay pending
+    """
 
-class _Cluster:
-    """Kueue's queues, with the Workloads of a dump. `_names` has the Job or other owner of each workload."""
+    def __init__(self, before: Dump, dump: Dump, applied: list[Applied], jobs: dict[str, list[ApiObject]]) -> None:
+        self._before = before
+        self._dump = dump
+        self._jobs = jobs
+        self._changes = [change for change in applied if change.is_change]
+        existing = {*before.kueue_objects(*KUEUE_KINDS), *(one.new for one in applied if not one.is_change)}
+        self._queues = DumpQueues(dump, read_config(dump, dump.report, existing=existing))
+        self._kueue = self._queues.scheduler
+        self._concerned: list[Workload] = []
+        self._decisions: list[Decision] = []
 
-    def __init__(self, before: Dump, dump: Dump) -> None:
-        self._before, self._dump, self._admission = before, dump, Admission(dump.copy())
-        self._kueue = KueueScheduler(read_config(dump, dump.report))
-        self._names: list[str] = []
-        self._objects: list[ApiObject] = []
-        self._applied: list[Workload] = []
-        self._jobs: dict[str, list[ApiObject]] = {}
-        self._blocked: list[Decision] = []
-        self._now_ns = dump.taken_ns or 0
-
-    def decide(self, jobs: list[ApiObject]) -> list[Decision]:
-        dump, kueue, existing = self._dump, self._kueue, set(self._before.kueue_objects("Workload"))
-        for obj in dump.kueue_objects("Workload"):
-            if obj.spec.get("active") is not False and not _condition(obj, "Finished"):
-                self._add_workload(obj, is_applied=obj not in existing)
-        self._report_missing_workloads()
-        self._now_ns, logged = self._now_ns + 1, len(kueue.log)
-        kueue.run(self._now_ns)
-        for job in jobs:
-            self._jobs.setdefault(_title(job), []).append(job)
-        for title, parts in self._jobs.items():
-            if title in self._names:
-                dump.report.add("unmodeled-field", f"the change to {title}, which Kueue already manages")
+    def decide(self) -> list[Decision]:
+        for change in self._changes:
+            report_unsimulated(change, self._before, self._dump)
+        self._add_workloads()
+        for missing in self._missing_workloads():
+            self._dump.report.add("kueue-incomplete", missing)
+        for limit in self._new_limits():
+            self._dump.report.add("kueue-limited", limit)
+        now_ns = self._queues.now_ns + 1
+        logged = len(self._kueue.log)
+        self._kueue.run(now_ns)  # The waiting Workloads come before the applied Jobs.
+        for title, jobs in self._jobs.items():
+            if title in self._queues.titles or not jobs[0].labels.get(QUEUE_LABEL):
+                self._dump.report.add("unmodeled-field", f"the change to {title}, which Kueue already manages")
             else:
-                self._add_jobs(parts)
-        kueue.run(self._now_ns)
-        return [*self._blocked, *self._apply(logged)]
+                self._submit_jobs(title, jobs, now_ns)
+        self._kueue.run(now_ns)
+        self._apply_events(self._kueue.log[logged:])
+        return self._decisions
 
-    def _report_missing_workloads(self) -> None:
+    def _add_workloads(self) -> None:
+        """Add the Workloads as they are after the change, and evict those that it stops."""
+        changed = {one.new.title: one.new for one in self._changes if one.new.kind == "Workload"}
+        could_be_admitted = self._admissible_before()
+        for old in self._before.kueue_objects("Workload"):
+            obj = changed.pop(old.title, old)
+            if reason := why_evicted(old, self._changes):
+                queue = old.status.inside("admission").text("clusterQueue")
+                self._decisions.append(Decision(job_title(old), queue, EVICTED, reason=reason))
+                stop_pods(old, self._dump, keep_job=False)
+            elif not condition_of(obj, "Finished"):
+                self._add_workload(obj, is_applied=obj is not old, could_be_admitted=old in could_be_admitted)
+        for obj in changed.values():
+            self._check_local_queue(obj, obj.spec.text("queueName"))
+            self._add_workload(obj, is_applied=True, could_be_admitted=False)
+
+    def _admissible_before(self) -> set[ApiObject]:
+        """Return the pending Workloads that could have been admitted at some time without the change."""
+        before = self._before
+        pending = [obj for obj in before.kueue_objects("Workload") if not holds_quota(obj)]
+        if not pending or not before.kueue_objects("ClusterQueue"):
+            return set()
+        queues = DumpQueues(before, read_config(before, Report(), existing=set(before.kueue_objects(*KUEUE_KINDS))))
+        return {obj for obj in pending if queues.can_be_admitted(obj)}
+
+    def _add_workload(self, obj: ApiObject, *, is_applied: bool, could_be_admitted: bool) -> None:
+        workload = self._queues.add_workload(obj)
+        if holds_quota(obj):
+            return
+        if workload is not None:
+            if is_applied or (could_be_admitted and not may_ever_fit(workload.queue, workload.pod_sets)):
+                self._concerned.append(workload)
+        elif is_applied or could_be_admitted:
+            reason = _sentence(self._queues.why_blocked(obj))
+            queue = self._queues.cluster_queue_of(obj)
+            self._decisions.append(Decision(job_title(obj), queue, NOT_ADMITTED, reason=reason))
+
+    def _missing_workloads(self) -> Iterator[str]:
+        """Yield the Workloads that other objects of the dump show to exist, but that it lacks."""
+        workloads = self._before.kueue_objects("Workload")
+        with_admission = {obj.status.inside("admission").text("clusterQueue") for obj in workloads}
         for queue in self._before.kueue_objects("ClusterQueue"):
             stated = max(queue.status.integer(key, 0, _INT32, 0) for key in ("reservingWorkloads", "admittedWorkloads"))
-            is_missing = stated > 0 and not self._kueue.queues[queue.name].admitted
-            self._dump.report.add("kueue-incomplete", f"the Workloads of {queue.title}", is_missing)
-        known = {owner for obj in self._dump.kueue_objects("Workload") for owner in _owners(obj)}
+            if stated and queue.name not in with_admission:
+                yield f"the Workloads of {queue.title}"
+        known = {owner for obj in workloads for owner in owners_of(obj)}
+
+        def is_known(obj: ApiObject) -> bool:
+            return obj.title in known or not known.isdisjoint(owners_of(obj))
+
         for job in self._before.of("Job"):
-            if QUEUE_LABEL in job.labels and job.title not in known and not inactive_reason(job, []):
-                self._dump.report.add("kueue-incomplete", f"the Workload of {job.title}")
+            if QUEUE_LABEL in job.labels and not is_known(job) and not inactive_reason(job, []):
+                yield f"the Workload of {job.title}"
+        for pod in self._before.of("Pod"):
+            if MANAGED_LABEL in pod.labels and not is_known(pod) and not is_finished(pod):
+                yield f"the Workload of {pod.title}"
 
-    def _pod_set(self, name: str, count: int, pod: ApiObject) -> PodSet:
-        config, parsed = self._kueue.config, PodReader().read(next(self._admission.admit([pod]), pod))
-        totals = [(key, value * count) for key, value in sorted(parsed.request.items()) if key != PODS and value]
-        unsuitable = [
-            key for key, flavor in config.flavors.items() if not flavor.suits(parsed.tolerations, parsed.spec)
-        ]
-        requests = tuple(total for total in totals if not total[0].startswith(config.excluded_prefixes))
-        return PodSet(name, count, requests, frozenset(unsuitable))
+    def _new_limits(self) -> Iterator[str]:
+        """Yield the changed queues that keep their admitted workloads, although they would not admit them now."""
+        for obj, _ in self._changes:
+            if obj.kind in ("ClusterQueue", "LocalQueue") and stop_policy(obj) == "Hold":
+                yield f"{obj.title} (stopPolicy Hold)"
+            elif obj.kind == "ClusterQueue":
+                queue = self._kueue.queues[obj.name]
+                for (flavor, resource), slot in queue.slots.items():
+                    if queue.usage[slot] and queue.available(slot) < 0:
+                        excess = format_amount(resource, -queue.available(slot))
+                        yield f"{obj.title} (the usage of {resource} in flavor {flavor} is {excess} above the quota)"
 
-    def _submit(self, obj: ApiObject, queue: str, level: int, created_ns: int, pod_sets: list[PodSet]) -> Workload:
-        workload = Workload(len(self._names), self._kueue.queues[queue], level, created_ns, tuple(pod_sets))
-        self._names.append(_title(obj) if obj.kind == "Job" else (*_owners(obj), obj.title)[0])
-        self._objects.append(obj)
-        self._kueue.submit(workload, created_ns)
-        return workload
+    def _check_local_queue(self, obj: ApiObject, name: str) -> None:
+        known = self._kueue.config.local_queues
+        if f"{obj.namespace}/{name}" not in known:
+            raise UnknownName("LocalQueue", f"{obj.namespace}/{name}", known, f"Found in {obj}.")
 
-    def _open_queue(self, obj: ApiObject, name: str) -> str:
-        """Return the ClusterQueue of an applied object, or "" if its LocalQueue admits nothing."""
-        queues, full_name = self._kueue.config.local_queues, f"{obj.namespace}/{name}"
-        if full_name not in queues:
-            raise UnknownName("LocalQueue", full_name, queues, f"Found in {obj}.")
-        queue, reason = queues[full_name]
-        if reason:
-            self._blocked.append(Decision(_title(obj), queue, NOT_ADMITTED, reason=f"{reason[0].upper()}{reason[1:]}."))
-        return "" if reason else queue
-
-    def _add_workload(self, obj: ApiObject, *, is_applied: bool) -> None:
-        admission, name = obj.status.inside("admission"), obj.spec.text("queueName")
-        local = self._kueue.config.local_queues.get(f"{obj.namespace}/{name}")
-        queue = admission.text("clusterQueue") or (local.cluster_queue if local and not local.blocked else "")
-        if (queue := self._open_queue(obj, name) if is_applied else queue) not in self._kueue.queues:
-            return
-        done = {one.text("name"): one.integer("count", 0, _INT32) for one in obj.status.items("reclaimablePods")}
-        pod_sets = []
-        for one in obj.spec.items("podSets"):
-            pod = replace(
-                obj,
-                kind="Pod",
-                content={"metadata": obj.metadata.content, "spec": one.inside("template", "spec").content},
-            )
-            key = one.text("name") or "main"
-            pod_sets.append(self._pod_set(key, one.integer("count", 0, _INT32, 1) - done.get(key, 0), pod))
-        created_ns = obj.metadata.timestamp_ns("creationTimestamp") or self._now_ns
-        workload = self._submit(obj, queue, obj.spec.integer("priority", -_INT32 - 1, _INT32, 0), created_ns, pod_sets)
-        self._applied += [workload] * is_applied
-        reserved = _condition(obj, "QuotaReserved")
-        admitted_ns = (reserved and reserved.timestamp_ns("lastTransitionTime")) or created_ns
-        self._now_ns = max(self._now_ns, created_ns, admitted_ns)
-        if admission.content and not is_applied:
-            self._kueue.admit(workload, self._usage(workload, admission), {}, admitted_ns)
-            if _condition(obj, "Evicted"):
-                self._kueue.evict(workload, admitted_ns)
-
-    def _usage(self, workload: Workload, admission: Fields) -> dict[int, int]:
-        """Return the quota that an admitted Workload holds, without that of its reclaimable pods."""
-        usage: dict[int, int] = {}
-        for assigned, pod_set in zip(admission.items("podSetAssignments"), workload.pod_sets, strict=False):
-            count, stated = assigned.integer("count", 0, _INT32, pod_set.size), assigned.quantities("resourceUsage")
-            amounts = {**dict(pod_set.requests), PODS: pod_set.size}
-            for resource, value in stated.items():
-                amounts[resource] = (
-                    integer_amount(admission.owner, resource, value) * min(count, pod_set.size) // max(count, 1)
-                )
-            for resource, flavor in (assigned.pairs("flavors") or {}).items():
-                if (slot := workload.queue.slots.get((flavor, resource))) is not None:
-                    usage[slot] = usage.get(slot, 0) + amounts.get(resource, 0)
-        return usage
-
-    def _add_jobs(self, jobs: list[ApiObject]) -> None:
+    def _submit_jobs(self, title: str, jobs: list[ApiObject], now_ns: int) -> None:
         """Submit one workload, with a pod set for each Job."""
-        job, classes, pods = jobs[0], self._kueue.config.priority_classes, [*map(template_pod, jobs)]
-        for key in (key for obj in (job, *pods) for key in obj.metadata.inside("annotations").content):
-            self._dump.report.add("unmodeled-field", f"{key} in {_title(job)}", str(key).startswith("kueue.x-k8s.io/"))
-        if (name := job.labels.get(PRIORITY_LABEL)) and name not in classes:
-            raise UnknownName("WorkloadPriorityClass", name, classes, f"Found in {job}.")
-        for one in jobs:
-            self._dump.patch(one, {"suspend": True})
-        if queue := self._open_queue(job, job.labels[QUEUE_LABEL]):
-            pod = next((pod for pod in pods if pod.spec.text("priorityClassName")), pods[0])
-            level = classes[name] if name else priority(next(self._admission.admit([pod]), pod))
-            pod_sets = [self._pod_set(one.name, desired_job_pods(one, []), template_pod(one)) for one in jobs]
-            self._applied.append(self._submit(job, queue, level, self._now_ns, pod_sets))
+        first = jobs[0]
+        level = self._priority(jobs)
+        self._check_local_queue(first, first.labels[QUEUE_LABEL])
+        for job in jobs:
+            self._dump.patch(job, {"suspend": True})
+        queue, blocked = self._kueue.config.local_queues[f"{first.namespace}/{first.labels[QUEUE_LABEL]}"]
+        if blocked:
+            self._decisions.append(Decision(title, queue, NOT_ADMITTED, reason=_sentence(blocked)))
+            return
+        pod_sets = [self._queues.pod_set(job.name, desired_job_pods(job, []), template_pod(job)) for job in jobs]
+        self._concerned.append(self._queues.submit(first, title, queue, level, now_ns, pod_sets))
 
-    def _apply(self, logged: int) -> list[Decision]:
+    def _priority(self, jobs: list[ApiObject]) -> int:
+        """Return the value of the WorkloadPriorityClass, or else the priority of the first pod that names a class."""
+        classes = self._kueue.config.priority_classes
+        if name := jobs[0].labels.get(PRIORITY_LABEL):
+            if name not in classes:
+                raise UnknownName("WorkloadPriorityClass", name, classes, f"Found in {jobs[0]}.")
+            return classes[name]
+        pods = [template_pod(job) for job in jobs]
+        return self._queues.pod_priority(next((pod for pod in pods if pod.spec.text("priorityClassName")), pods[0]))
+
+    def _apply_events(self, events: list[Event]) -> None:
         """Start and stop the pods of the workloads whose admission has changed."""
-        names, log = self._names, self._kueue.log[logged:]
-        flavors = {event.workload: event.flavors or {} for event in log if event.kind == "admit"}
-        preemptions = {event.workload: event for event in log if event.preemptor}
-        if any(event.kind == "cycle" for event in log):
+        titles = self._queues.titles
+        flavors = {event.workload: event.flavors or {} for event in events if event.kind is EventKind.ADMIT}
+        preemptions = {event.workload: event for event in events if event.kind is EventKind.PREEMPT}
+        if any(event.kind is EventKind.CYCLE for event in events):
             self._dump.report.add("kueue-cycle", joined(sorted({one.queue.name for one in (*flavors, *preemptions)})))
-        decisions = []
-        for workload in dict.fromkeys([*self._applied, *preemptions, *flavors]):
-            name, queue, event = names[workload.number], workload.queue.name, preemptions.get(workload)
-            if event and event.preemptor and self._objects[workload.number].status.get("admission"):
-                self._remove_pods(self._objects[workload.number], keep_job=workload.usage is not None)
-                reason = f"{names[event.preemptor.number]} takes its quota ({event.reason})."
-                decisions.append(Decision(name, queue, PREEMPTED, reason=reason))
+        for workload in dict.fromkeys([*self._concerned, *preemptions, *flavors]):
+            title = titles[workload.number]
+            obj = self._queues.objects[workload.number]
+            queue = workload.queue.name
+            preemption = preemptions.get(workload)
+            if preemption and preemption.preemptor and obj.status.get("admission"):
+                stop_pods(obj, self._dump, keep_job=workload.usage is not None)
+                reason = f"{titles[preemption.preemptor.number]} takes its quota ({preemption.reason})."
+                self._decisions.append(Decision(title, queue, PREEMPTED, reason=reason))
             if workload.usage is not None:
-                self._start(name, flavors[workload], is_applied=self._objects[workload.number].kind == "Job")
-                decisions.append(Decision(name, queue, ADMITTED, flavor_text(flavors[workload])))
-            elif workload in self._applied:
-                decisions.append(Decision(name, queue, NOT_ADMITTED, reason=why_pending(self._kueue, workload, names)))
-        return decisions
+                self._start(title, obj, flavors[workload])
+                self._decisions.append(Decision(title, queue, ADMITTED, flavor_text(flavors[workload])))
+            elif workload in self._concerned:
+                reason = why_pending(self._kueue, workload, titles)
+                self._decisions.append(Decision(title, queue, NOT_ADMITTED, reason=reason))
 
-    def _remove_pods(self, workload: ApiObject, *, keep_job: bool) -> None:
-        owners = set(_owners(workload))
-        for kind in ("Job", "StatefulSet", "Pod"):
-            for obj in self._dump.of(kind):
-                if obj.title in owners or not owners.isdisjoint(_owners(obj)):
-                    owners.add(obj.title)
-                    if not (keep_job and kind == "Job"):
-                        self._dump.restore(obj, Dump())
-
-    def _start(self, name: str, flavors: Flavors, *, is_applied: bool) -> None:
-        names = [job.full_name for job in self._jobs[name]] if is_applied else [name.removeprefix("Job ")]
-        for full_name, chosen in zip(names, flavors.values(), strict=False):
-            if (job := self._dump.get("Job", full_name)) is None:
-                self._dump.report.add("unexpanded", f"{name} (Kueue admits it, but only the pods of Jobs are placed)")
-            else:
-                self._resume(job, set(chosen.values()))
-
-    def _resume(self, job: ApiObject, chosen: set[str]) -> None:
-        spec = job.spec.inside("template", "spec")
-        selector, tolerations = spec.pairs("nodeSelector") or {}, spec.items("tolerations")
-        for flavor in (obj for obj in self._dump.kueue_objects("ResourceFlavor") if obj.name in chosen):
-            selector |= flavor.spec.pairs("nodeLabels") or {}
-            tolerations += flavor.spec.items("tolerations")
-        edited = {"nodeSelector": selector, "tolerations": [toleration.content for toleration in tolerations]}
-        self._dump.patch(job, {"suspend": False, "template": {"spec": edited}})
+    def _start(self, title: str, obj: ApiObject, flavors: Flavors) -> None:
+        """Resume the Jobs of an admitted workload. `obj` is its Workload or an applied Job."""
+        names = [job.full_name for job in self._jobs[title]] if obj.kind == "Job" else [title.removeprefix("Job ")]
+        jobs = [job for name in names if (job := self._dump.get("Job", name))]
+        if not jobs:
+            self._dump.report.add("unexpanded", f"{title} (Kueue admits it, but only the pods of Jobs are placed)")
+        for job, chosen in zip(jobs, flavors.values(), strict=False):
+            resume_job(job, set(chosen.values()), self._dump)

@@ -19,6 +19,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if import argo
 from k8slab.experiments.cluster_what_if.checks.applied_objects import check_manifest, check_update
 from k8slab.experiments.cluster_what_if.checks.workloads import check_new_pods, refusal
+from k8slab.experiments.kueue.gating import report_gated_manifests
 from k8slab.units import joined
 
 _INT32: Final = 2**31 - 1
@@ -45,6 +46,7 @@ def apply_manifests(dump: Dump, source: Source, namespace: str | None, scheduler
     """
     files = _read_files(source, dump)
     namespace = namespace or _likely_namespace(dump, _objects(files))
+    as_given = [item for file in files for item in file.items]
     files = [
         _File(file.origin, [_prepared(item, file.origin, namespace, dump) for item in file.items]) for file in files
     ]
@@ -57,6 +59,7 @@ def apply_manifests(dump: Dump, source: Source, namespace: str | None, scheduler
         check_update(obj, before, dump.report)
     check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)
     _enforce_autoscaler_bounds(dump, {obj.title for obj in applied})
+    report_gated_manifests(as_given, namespace, dump)
 
 
 def _read_files(source: Source, dump: Dump) -> list[_File]:
@@ -178,8 +181,6 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     is_batch = item.api_version.partition("/")[0] in ("", "batch")
     if QUEUE_LABEL in obj.labels and item.kind == "JobSet" and item.api_version.startswith("jobset.x-k8s.io/"):
         content["spec"] = {**obj.spec.content, "suspend": False}  # Kueue decides.
-    elif QUEUE_LABEL in obj.labels and not (is_batch and item.kind in ("Job", "CronJob")):
-        dump.report.add("unmodeled-field", f"the label {QUEUE_LABEL} in {item.kind} {obj.metadata.get('name') or ''}")
     is_cron_job = is_batch and item.kind == "CronJob"
     is_hook = is_batch and item.kind == "Job" and any(map(obj.metadata.inside("annotations").get, _HOOKS))
     if (is_cron_job or is_hook) and dump.get("Job", f"{namespace}/{obj.metadata.get('name')}"):

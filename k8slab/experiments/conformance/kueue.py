@@ -7,7 +7,7 @@ import warnings
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -16,6 +16,7 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import GANG
 from k8slab.domain.kueue.config import POD_SET_LABEL, QUEUE_LABEL
+from k8slab.domain.kueue.scheduler import EventKind
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.conformance.runner import Case, Difference, Outcome, records
@@ -53,19 +54,30 @@ class KueueSuite:
         actual = simulate(case.given)
         if "log" not in case.given or "pending" not in case.given:
             return Outcome(False, actual, (Difference("the case has no recorded log or pending workloads", "", ""),))
-        expected, got = (Counter(map(_key, result["log"])) for result in (case.given, actual))
-        differences = [Difference(f"at {key[0]} s", key[-1], "nothing") for key in expected - got]
-        differences += [Difference(f"at {key[0]} s", "nothing", key[-1]) for key in got - expected]
-        differences.sort(key=lambda difference: float(difference.where.split()[1]))
+        expected = Counter(map(_log_entry, case.given["log"]))
+        got = Counter(map(_log_entry, actual["log"]))
+        timed = [(entry.time_s, entry.text, "nothing") for entry in expected - got]
+        timed += [(entry.time_s, "nothing", entry.text) for entry in got - expected]
+        timed.sort(key=lambda difference: difference[0])
+        differences = [Difference(f"at {time_s} s", recorded, simulated) for time_s, recorded, simulated in timed]
         if sorted(case.given["pending"]) != sorted(actual["pending"]):
             differences.append(Difference("pending", str(case.given["pending"]), str(actual["pending"])))
-        compared, equal = (Counter(key[1] for key in keys.elements()) for keys in (expected, expected & got))
+        compared = Counter(entry.category for entry in expected.elements())
+        equal = Counter(entry.category for entry in (expected & got).elements())
         return Outcome(not differences, actual, tuple(differences), compared, equal)
 
 
-def _key(entry: Mapping[str, Any]) -> tuple[int, tuple[str, str], str]:
+class _LogEntry(NamedTuple):
+    """An entry of a log in a form that can be compared. `category` is its reason and its event."""
+
+    time_s: int
+    category: tuple[str, str]
+    text: str
+
+
+def _log_entry(entry: Mapping[str, Any]) -> _LogEntry:
     text = json.dumps({key: value for key, value in entry.items() if key not in ("time", "cycle")}, sort_keys=True)
-    return entry["time"], (entry.get("reason", ""), entry["event"]), text
+    return _LogEntry(entry["time"], (entry.get("reason", ""), entry["event"]), text)
 
 
 def simulate(case: Mapping[str, Any]) -> dict[str, Any]:
@@ -78,11 +90,13 @@ def simulate(case: Mapping[str, Any]) -> dict[str, Any]:
         kueue = Kueue([*case["manifests"], {**settings, "fairSharing": case.get("fairSharing")}])
         run = Simulation(cluster, pods, kueue=kueue, gpu_model="pooled").run("completion", progress=False)
     assert run.world.parts.kueue is not None
-    outcomes, log = run.frames.job_outcomes, []
+    outcomes = run.frames.job_outcomes
+    log = []
     names = outcomes.names(np.arange(outcomes.table.count))
     for event in run.world.parts.kueue.kueue.log:
-        entry = {"time": event.time_ns // SECOND_NS, "event": event.kind, "workload": names[event.workload.number]}
-        if event.kind == "admit":
+        name = names[event.workload.number]
+        entry = {"time": event.time_ns // SECOND_NS, "event": event.kind.value, "workload": name}
+        if event.kind is EventKind.ADMIT:
             log.append({**entry, "flavors": event.flavors})
         elif event.preemptor is not None:
             log.append({**entry, "preemptor": names[event.preemptor.number], "reason": event.reason})

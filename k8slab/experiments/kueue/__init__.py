@@ -1,1 +1,1 @@
-"""Replays under Kueue."""
+"""Kueue in replays and in what-if questions."""

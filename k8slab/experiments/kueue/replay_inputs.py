@@ -13,6 +13,7 @@ import numpy as np
 from k8slab import limits
 from k8slab.datasets import Cluster, Trace, Workload
 from k8slab.datasets.kubernetes import Source
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
 from k8slab.domain.devices import INDEX_LABEL, SPEC_LABEL, milli_units
 from k8slab.domain.job_columns import TOPOLOGY_KEY
@@ -35,9 +36,10 @@ def configurations(given: KueueLike | Sequence[KueueLike], *, has_cluster: bool)
     is_list = isinstance(given, list | tuple) and not any(isinstance(item, dict) for item in given)
     items: Any = given if is_list else [given]
     found = [copy(as_kueue(item)) for item in items]
-    for kueue in () if has_cluster else found:
-        unlabeled = {name: replace(flavor, labels={}) for name, flavor in kueue.config.flavors.items()}
-        kueue.config = replace(kueue.config, flavors=unlabeled)
+    if not has_cluster:
+        for kueue in found:
+            unlabeled = {name: replace(flavor, labels={}) for name, flavor in kueue.config.flavors.items()}
+            kueue.config = replace(kueue.config, flavors=unlabeled)
     return found
 
 
@@ -49,34 +51,45 @@ def quota_pool(
     `processors` and `gpus` replace the node's amounts. A resource that no quota covers has no limit.
     """
     pods = trace.workload(memory_per_core=0) if isinstance(trace, Trace) else trace
-    pods = replace(pods, requests=pods.requests * ~np.isin(pods.schema.names, pods.imputed_resources))
-    names, labels = (
-        pods.schema.names,
-        {key: column for key, column in pods.labels.items() if key not in _CONSTRAINT_LABELS},
-    )
+    names = pods.schema.names
+    pods = replace(pods, requests=np.where(np.isin(names, pods.imputed_resources), 0, pods.requests))
+    labels = {key: column for key, column in pods.labels.items() if key not in _CONSTRAINT_LABELS}
     constrained = any(spec.node_selector or spec.node_required or spec.spread for spec in pods.specs.values)
-    notices = [_UNCONSTRAINED] * (constrained or len(labels) < len(pods.labels))
+    notices = [_UNCONSTRAINED] if constrained or len(labels) < len(pods.labels) else []
     emit_warnings(notices)
+    capacity = _total_quota(pods, variants)
+    capacity[names.index(PODS)] = limits.PODS.maximum
+    capacity = _with_size(capacity, processors, (np.array(names) == CPU).astype(np.int64), "processors")
+    capacity = _with_size(capacity, gpus, milli_units(names), "GPUs")
+    source = "one pool of the size of all quotas"
+    if processors or gpus:
+        source += " or as given"
+    cluster = Cluster.of(["pool"], capacity[:, None], pods.schema, source=source, notices=notices)
+    return cluster, replace(pods, labels=labels, specs=Codes.none(len(pods)))
+
+
+def _total_quota(pods: Workload, variants: Sequence[Kueue]) -> Ints:
+    """Return for each resource the largest total quota of a configuration, or without one, enough for all pods."""
+    names = pods.schema.names
     unlimited = np.minimum(pods.requests.sum(axis=0, dtype=np.float64), _LARGEST_TOTAL).astype(np.int64)
     unlimited[names.index(MEMORY)] += 1  # Scores divide by it.
-    capacity = np.zeros_like(unlimited)
+    capacity: Ints = np.zeros_like(unlimited)
     for kueue in variants:
         totals: Counter[str] = Counter()
         for quota in kueue.config.quotas:
             totals[quota.resource] += quota.nominal
         sizes = unlimited.copy()
-        for column, name, unit in quota_resources(names, kueue.config):
-            if name not in pods.imputed_resources:
-                sizes[column] = min(totals[name] * unit, _LARGEST_TOTAL) or unlimited[column]
+        for resource in quota_resources(names, kueue.config):
+            if totals[resource.name] and resource.name not in pods.imputed_resources:
+                sizes[resource.column] = min(totals[resource.name] * resource.unit, _LARGEST_TOTAL)
         capacity = np.maximum(capacity, sizes)
-    capacity[names.index(PODS)] = limits.PODS.maximum
-    for size, units, name in (
-        (processors, (np.array(names) == CPU) * 1, "processors"),
-        (gpus, milli_units(names), "GPUs"),
-    ):
-        if size is not None and not (isinstance(size, int) and 0 < size <= 2**40):
-            raise InputError(f"the number of {name} is {size!r}; expected a whole number of 1 or more")
-        capacity = capacity if size is None else np.where(units > 0, size * 1000 // np.maximum(units, 1), capacity)
-    source = "one pool of the size of all quotas" + " or as given" * bool(processors or gpus)
-    cluster = Cluster.of(["pool"], capacity[:, None], pods.schema, source=source, notices=notices)
-    return cluster, replace(pods, labels=labels, specs=Codes.none(len(pods)))
+    return capacity
+
+
+def _with_size(capacity: Ints, size: int | None, units: Ints, what: str) -> Ints:
+    """Set some resources to `size` cores or GPUs. `units` has their thousandths per unit, and 0 for the others."""
+    if size is None:
+        return capacity
+    if not (isinstance(size, int) and 0 < size <= 2**40):
+        raise InputError(f"the number of {what} is {size!r}; expected a whole number of 1 or more")
+    return np.where(units > 0, size * 1000 // np.maximum(units, 1), capacity)

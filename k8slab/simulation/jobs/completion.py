@@ -119,6 +119,7 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
     timeout_ns = 0 if world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare) else STALL_TIMEOUT_NS
     has_jobs = any(isinstance(part, Job) for part in parts)
     check, steps = _RestartCheck(world), 0
+    idle_since_ns: int | None = None  # since when no pod runs and no further capacity is expected
     while True:
         yield min(target_ns, world.until_ns)
         if (steps := steps + 1) % 64 == 0:  # the check reads all pods
@@ -136,10 +137,18 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
         target_ns = max(_latest_end_ns(world, active), next_ns or 0)
         if now_ns >= world.until_ns:
             return target_ns <= now_ns
+        if target_ns > now_ns or (world.parts.kueue is not None and _expects_room(world)):
+            idle_since_ns = None
+        elif idle_since_ns is None:
+            idle_since_ns = now_ns
         if target_ns > now_ns:
             stalled_ns = 0
         elif stalled_ns >= max(timeout_ns, _planned_timeout_ns(world)) and not _expects_room(world):
-            return True
+            kueue = world.parts.kueue
+            if kueue is None or idle_since_ns is None or not kueue.may_admit_untried(idle_since_ns, now_ns):
+                return True
+            target_ns = kueue.pods_ready_ns or now_ns
+            stalled_ns = 0
         else:
             step_ns = max(_POLL_NS, stalled_ns // 10)
             if world.parts.progress is not None:

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Final
 
 import numpy as np
 
 from k8slab.application.jobs.scheduler import JobScheduler
-from k8slab.application.kueue.controller import KueueController, ManagedJobs, Template
+from k8slab.application.kueue.controller import KueueController, ManagedJobs, QuotaResource, Template
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.columns import Codes, PodColumns, Tolerations
 from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS, SPEC_LABEL
 from k8slab.domain.kueue.config import POD_SET_LABEL, PRIORITY_LABEL, QUEUE_LABEL, KueueConfig
 from k8slab.domain.kueue.scheduler import KueueScheduler
@@ -32,8 +32,19 @@ _PRIORITY_COLUMNS: Final = (PRIORITY_LABEL, "priority_class")
 
 def build_kueue(world: World, settings: Kueue) -> None:
     """Let Kueue manage the jobs of traces and streams. Raises InputError if one has no LocalQueue."""
-    scheduler, state, config = world.scheduler, world.state, settings.config
-    assert isinstance(scheduler, JobScheduler)
+    assert isinstance(world.scheduler, JobScheduler)
+    _check_workloads(world)
+    pods = world.state.pod_columns(np.arange(world.state.pod_count))
+    queues, used_keys = _queues_of_jobs(world, world.scheduler, pods, settings)
+    template, templates = _templates(pods, world.jobs.bare, settings.config)
+    kueue = KueueScheduler(settings.config, settings.eviction_delay_ns)
+    controller = KueueController(kueue, world.scheduler, ManagedJobs(queues, template, templates))
+    controller.notices = tuple(_unused_notices(world, settings, used_keys))
+    world.parts.kueue = controller
+    world.calendar.add(controller)
+
+
+def _check_workloads(world: World) -> None:
     for owner, name in enumerate(world.workloads.names):
         if QUEUE_LABEL in world.workloads.spec(owner).labels:
             raise InputError(
@@ -41,43 +52,58 @@ def build_kueue(world: World, settings: Kueue) -> None:
             )
     if any(map(has_size_ranges, world.workload_parts)):
         raise InputError("elastic jobs are not modeled under Kueue. Remove their size ranges")
-    table, pods = scheduler.parts.table, state.pod_columns(np.arange(state.pod_count))
-    jobs = np.flatnonzero(~table.per_job(np.logical_or, state.pod_alive))
-    leaders, tenants = table.members[table.first[jobs]], list(table.tenants)
-    local_queue_of, queues = cache(settings.local_queue_of), {}
-    known = {
-        *settings.local_queues,
-        *config.priority_classes,
-        *(name.partition("/")[2] for name in config.local_queues),
-    }
-    named = zip(*(_texts(pods, leaders, keys, known) for keys in (_QUEUE_COLUMNS, _PRIORITY_COLUMNS)), strict=True)
-    unused = set(settings.local_queues) - {"*"}
-    for job, (queue, priority_class) in zip(jobs.tolist(), named, strict=True):
-        unused.discard(queue or tenants[table.tenant[job]])
+
+
+def _queues_of_jobs(
+    world: World, scheduler: JobScheduler, pods: PodColumns, settings: Kueue
+) -> tuple[dict[int, tuple[str, int]], set[str]]:
+    """Return `ManagedJobs.queues`, and the queues and tenants that the jobs name."""
+    config = settings.config
+    table = scheduler.parts.table
+    jobs = np.flatnonzero(~table.per_job(np.logical_or, world.state.pod_alive))
+    first_pods = table.members[table.first[jobs]]
+    tenants = list(table.tenants)
+    short_names = (name.partition("/")[2] for name in config.local_queues)
+    known = {*settings.local_queues, *config.priority_classes, *short_names}
+    queue_names = _texts(pods, first_pods, _QUEUE_COLUMNS, known)
+    class_names = _texts(pods, first_pods, _PRIORITY_COLUMNS, known)
+    local_queue_of = cache(settings.local_queue_of)
+    queues = {}
+    used_keys = set()
+    for job, queue, priority_class in zip(jobs.tolist(), queue_names, class_names, strict=True):
+        tenant = tenants[table.tenant[job]]
+        used_keys.add(queue or tenant)
         if priority_class and priority_class not in config.priority_classes:
-            hint = f"Pod {state.pod_name(table.pods_of(job).item(0))} names it."
+            hint = f"Pod {world.state.pod_name(table.pods_of(job).item(0))} names it."
             raise UnknownName("WorkloadPriorityClass", priority_class, config.priority_classes, hint)
-        if local_queue := local_queue_of(tenants[table.tenant[job]], queue):
-            queues[job] = local_queue, config.priority_classes.get(priority_class or "", table.priority.item(job))
-    managed = ManagedJobs(queues, *_templates(pods, world.jobs.bare, config))
-    world.parts.kueue = KueueController(KueueScheduler(config, settings.eviction_delay_ns), scheduler, managed)
-    world.calendar.add(world.parts.kueue)
-    bypassing = [part.name for part in world.workload_parts if isinstance(part, Job)]
-    for names, text in (
-        (sorted(unused), "Ignored the LocalQueue given for {}, which is not the queue or tenant of any job."),
-        (bypassing, "No quota limits the Job workload {}. Kueue manages only the jobs of traces and streams."),
-    ):
-        if names:
-            world.parts.kueue.notices += (Notice("kueue-unused", text.format(joined(names)), len(names)),)
+        if local_queue := local_queue_of(tenant, queue):
+            priority = config.priority_classes[priority_class] if priority_class else table.priority.item(job)
+            queues[job] = local_queue, priority
+    return queues, used_keys
 
 
-def quota_resources(names: Sequence[str], config: KueueConfig) -> list[tuple[int, str, int]]:
+def _unused_notices(world: World, settings: Kueue, used_keys: set[str]) -> Iterable[Notice]:
+    if unused := sorted(set(settings.local_queues) - used_keys - {"*"}):
+        text = f"Ignored the LocalQueue given for {joined(unused)}, which is not the queue or tenant of any job."
+        yield Notice("kueue-unused", text, len(unused))
+    if bypassing := [part.name for part in world.workload_parts if isinstance(part, Job)]:
+        text = (
+            f"No quota limits the Job workload {joined(bypassing)}. Kueue manages only the jobs of traces and streams."
+        )
+        yield Notice("kueue-unused", text, len(bypassing))
+
+
+def quota_resources(names: Sequence[str], config: KueueConfig) -> list[QuotaResource]:
     """Return `Template.resources`. The milli-GPUs of traces count as whole units of the quotas' GPU resource."""
     covered = dict.fromkeys(quota.resource for quota in config.quotas)
     gpus = sorted(filter(is_gpu, covered), key=lambda name: name != "nvidia.com/gpu")
-    renamed = {GPU: (gpus[0], MILLI_PER_GPU)} if gpus and GPU not in covered else {}
-    resources = [(column, *renamed.get(name, (name, 1))) for column, name in enumerate(names) if name != PODS]
-    return [entry for entry in resources if not entry[1].startswith(config.excluded_prefixes)]
+    resources = []
+    for column, name in enumerate(names):
+        if name == GPU and gpus and GPU not in covered:
+            resources.append(QuotaResource(column, gpus[0], MILLI_PER_GPU))
+        elif name != PODS:
+            resources.append(QuotaResource(column, name, 1))
+    return [resource for resource in resources if not resource.name.startswith(config.excluded_prefixes)]
 
 
 def _texts(pods: PodColumns, rows: Ints, keys: Sequence[str], known: set[str]) -> list[str | None]:
@@ -97,21 +123,37 @@ def _texts(pods: PodColumns, rows: Ints, keys: Sequence[str], known: set[str]) -
 
 
 def _templates(pods: PodColumns, sources: Sequence[BarePods], config: KueueConfig) -> tuple[Ints, list[Template]]:
-    names, models = (pods.labels.get(key, Codes.none(len(pods))) for key in (POD_SET_LABEL, SPEC_LABEL))
-    resources, source = quota_resources(pods.schema.names, config), np.full(len(pods), -1)
+    """Return the template of each pod, and the distinct templates."""
+    names = pods.labels.get(POD_SET_LABEL, Codes.none(len(pods)))
+    models = pods.labels.get(SPEC_LABEL, Codes.none(len(pods)))
+    resources = quota_resources(pods.schema.names, config)
+    source = np.full(len(pods), -1)
     for number, bare in enumerate(sources):
         source[bare.rows] = number
-    keys = np.column_stack([source, *(column.codes for column in (names, models, pods.tolerations, pods.specs))])
+    keys = np.column_stack([source, names.codes, models.codes, pods.tolerations.codes, pods.specs.codes])
     _, first, inverse = np.unique(keys, axis=0, return_index=True, return_inverse=True)
     templates = []
     for row in first.tolist():
-        tolerations, spec, accepted = pods.tolerations[row] or (), pods.specs[row] or PodSpec(), models[row]
-        rules = [Requirement(key, "In", tuple(accepted.split("|"))) for key in MODEL_LABELS] if accepted else []
-        specs = spec, PodSpec(node_required=(NodeTerm(tuple(rules)),))
-        unsuitable = [
-            name for name, flavor in config.flavors.items() if not all(flavor.suits(tolerations, one) for one in specs)
-        ]
+        tolerations = pods.tolerations[row] or ()
+        spec = pods.specs[row] or PodSpec()
         imputed = sources[source[row]].imputed_resources if source[row] >= 0 else ()
-        stated = [entry for entry in resources if entry[1] not in imputed]
-        templates.append(Template(names[row] or "", tolerations, spec, frozenset(unsuitable), stated))
+        template = Template(
+            name=names[row] or "",
+            tolerations=tolerations,
+            spec=spec,
+            unsuitable=_unsuitable_flavors(config, tolerations, spec, models[row]),
+            resources=[resource for resource in resources if resource.name not in imputed],
+        )
+        templates.append(template)
     return inverse.reshape(-1), templates
+
+
+def _unsuitable_flavors(
+    config: KueueConfig, tolerations: Tolerations, spec: PodSpec, gpu_models: str | None
+) -> frozenset[str]:
+    """Return the flavors that exclude a pod. Its GPU models, joined by "|", count as a node affinity."""
+    unsuitable = config.unsuitable_flavors(tolerations, spec)
+    if gpu_models:
+        rules = tuple(Requirement(key, "In", tuple(gpu_models.split("|"))) for key in MODEL_LABELS)
+        unsuitable |= config.unsuitable_flavors(tolerations, PodSpec(node_required=(NodeTerm(rules),)))
+    return unsuitable

@@ -1,19 +1,21 @@
 """Run the compiled queue loop with Kueue as its gate.
 
 The loop moves the pods, and calls the controller in each time step. Kueue's decisions cannot be undone, so if the loop
-discards a time step, the controller keeps them until Python repeats that step.
+discards a time step, the controller keeps them until Python repeats that step. The loop stops before
+a time step in which waitForPodsReady evicts or requeues a job.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from ctypes import CFUNCTYPE
 from functools import cached_property, partial
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from k8slab.application.kueue.controller import net_effect
+from k8slab.domain.kueue.scheduler import EventKind
 from k8slab.kernels.jobs.loop_state import (
     DELAYED,
     ENTERING,
@@ -26,9 +28,38 @@ from k8slab.kernels.jobs.loop_state import (
     WITHDRAWN,
     Loop,
 )
-from k8slab.kernels.runtime.fast_forward_columns import ADDED, ENDED
+from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ENDED
 from k8slab.simulation.jobs.fast_forward import Loaded, QueueFastForwarder
 from k8slab.simulation.runtime.world import World
+
+_HOLD_CHANGES: Final = (EventKind.ADMIT, EventKind.EVICT, EventKind.FINISH)
+
+
+class _Decision(NamedTuple):
+    """The gate's answer for one time step.
+
+    logged, events : the lengths of Kueue's log and of the loop's event buffer after the decision
+    withdrawn      : the jobs that leave the job queue or their nodes
+    entering       : the pods that enter the job queue
+    next_call_ns   : when the gate must be called even if no pod arrives or ends, or 0
+    stops_loop     : whether Python must run this time step
+    """
+
+    logged: int
+    events: int
+    withdrawn: Sequence[int] = ()
+    entering: Sequence[int] = ()
+    next_call_ns: int = 0
+    stops_loop: bool = False
+
+
+class _JobLists(NamedTuple):
+    """Columns of the job table as lists, from which Python reads single values faster than from arrays."""
+
+    job_of: list[int]
+    members: list[int]
+    first: list[int]
+    size: list[int]
 
 
 class KueueFastForwarder(QueueFastForwarder):
@@ -39,88 +70,141 @@ class KueueFastForwarder(QueueFastForwarder):
         assert world.parts.kueue is not None
         self._controller = world.parts.kueue
         self.covers += (self._controller,)
-        # For the start of a call and each of its time steps: the number of log entries and of events so far, the values
-        # of WITHDRAWN, GATE_NS and STOPPED, and `gated`. A call that the interpreter gives up reads them again.
-        self._answers: list[tuple[int, int, int, int, bool, list[int]]] = []
+        # One for the start of a call, and one for each of its time steps. A call that the interpreter gives up and
+        # repeats in compiled code reads them again.
+        self._decisions: list[_Decision] = []
         self._error: BaseException | None = None
 
     def fast_forward(self, before_ns: int, *args: Any, **options: Any) -> bool:
-        controller, now_ns = self._controller, self._world.clock.now()
+        controller = self._controller
+        now_ns = self._world.clock.now()
         if controller.edits_pods or self._world.kubelets.watched or controller.applied < len(controller.kueue.log):
             return False
-        return controller.next_ns(now_ns) != now_ns and super().fast_forward(before_ns, *args, **options)
+        if controller.next_ns(now_ns) == now_ns:
+            return False
+        return super().fast_forward(min(before_ns, controller.pods_ready_ns or before_ns), *args, **options)
 
     def _current_conditions(self, watched_nodes: Collection[int]) -> tuple[int, ...]:
         return self._controller.applied, *super()._current_conditions(watched_nodes)
 
     @cached_property
-    def _job_columns(self) -> tuple[list[int], ...]:
+    def _jobs(self) -> _JobLists:
         table = self._scheduler.parts.table
-        return table.job_of.tolist(), table.members.tolist(), table.first.tolist(), table.size.tolist()
+        return _JobLists(
+            job_of=table.job_of.tolist(),
+            members=table.members.tolist(),
+            first=table.first.tolist(),
+            size=table.size.tolist(),
+        )
 
     def _load(self, watched_nodes: Collection[int]) -> Loaded | None:
-        if (self._world.state.pod_nominated >= 0).any() or (loaded := super()._load(watched_nodes)) is None:
+        if (self._world.state.pod_nominated >= 0).any():
+            return None
+        loaded = super()._load(watched_nodes)
+        if loaded is None:
             return None
         loop = loaded.loop
         loop.conditions.stop_pods[self._inputs.staggered] = True
-        # A withdrawn pod can be delayed again.
-        gated, delayed = (np.zeros(shape, np.int64) for shape in (2 * len(loop.jobs.job_of), (2, len(loop.events.pod))))
+        gated = np.zeros(2 * len(loop.jobs.job_of), np.int64)
+        delayed = np.zeros((2, len(loop.events.pod)), np.int64)  # A withdrawn pod can be delayed again.
         loop = loop._replace(state=loop.state._replace(gated=gated, delayed=delayed))
-        views = (array.data for array in (loop.state.counts, gated, loop.events.event_type, loop.events.pod))
-        return loaded._replace(loop=loop, gate=CFUNCTYPE(None)(partial(self._gate, *views)))
+        gate = partial(
+            self._gate, loop.state.counts.data, gated.data, loop.events.event_type.data, loop.events.pod.data
+        )
+        return loaded._replace(loop=loop, gate=CFUNCTYPE(None)(gate))
 
     def _gate(self, counts: memoryview, gated: memoryview, event_types: memoryview, pods: memoryview) -> None:
+        step = counts[STEPS] + 1
         try:
-            if counts[STEPS] + 1 == len(self._answers):
-                self._decide(counts[NOW], counts[EVENTS], event_types, pods)
+            if step == len(self._decisions):
+                self._decisions.append(self._decide(counts[NOW], counts[EVENTS], event_types, pods))
         except BaseException as error:  # ctypes would print it, even KeyboardInterrupt, and go on
-            self._error, counts[STOPPED] = error, True
+            self._error = error
+            counts[STOPPED] = True
             return
-        _, _, counts[WITHDRAWN], counts[GATE_NS], counts[STOPPED], rows = self._answers[counts[STEPS] + 1]
-        counts[ENTERING] = len(rows)
-        for position, row in enumerate(rows):
+        decision = self._decisions[step]
+        counts[WITHDRAWN] = len(decision.withdrawn)
+        counts[ENTERING] = len(decision.withdrawn) + len(decision.entering)
+        counts[GATE_NS] = decision.next_call_ns
+        counts[STOPPED] = decision.stops_loop
+        for position, row in enumerate((*decision.withdrawn, *decision.entering)):
             gated[position] = row
 
-    def _decide(self, now_ns: int, count: int, event_types: memoryview, pods: memoryview) -> None:
-        controller, (job_of, members, first, size) = self._controller, self._job_columns
-        logged, seen, _, _, _, _ = self._answers[-1]
-        changes, bypassing, kueue = [], [], controller.kueue
-        for event in range(seen, count):
-            if (event_type := event_types[event]) == ADDED or event_type == ENDED:
-                pod = pods[event]
-                changes.append((event_type == ADDED, pod, job_of[pod]))
-                if event_type == ADDED and job_of[pod] not in controller.jobs.queues:
-                    bypassing.append(pod)
+    def _decide(self, now_ns: int, count: int, event_types: memoryview, pods: memoryview) -> _Decision:
+        """Pass the bindings of the previous time step and the arrivals and completions of this one to Kueue."""
+        controller = self._controller
+        jobs = self._jobs
+        previous = self._decisions[-1]
+        changes = []
+        entering = []
+        for event in range(previous.events, count):
+            event_type = event_types[event]
+            pod = pods[event]
+            job = jobs.job_of[pod]
+            if event_type == BOUND:
+                controller.set_ready(job, True, now_ns)
+            elif event_type == ENDED:
+                changes.append((False, pod, job))
+            elif event_type == ADDED:
+                changes.append((True, pod, job))
+                if job not in controller.jobs.queues:
+                    entering.append(pod)
+        if controller.pods_ready_ns == now_ns:
+            return _Decision(previous.logged, count, stops_loop=True)
         controller.decide(changes, now_ns)
-        evicted, admitted = net_effect(kueue.log[logged:])
-        rows, stops = evicted + bypassing, False
+        evicted, admitted = net_effect(controller.kueue.log[previous.logged :])
         for job in admitted:
-            rows += members[first[job] : first[job] + size[job]]
+            entering += jobs.members[jobs.first[job] : jobs.first[job] + jobs.size[job]]
+        stops_loop = False
         for job in (*evicted, *admitted):
-            stops = stops or (size[job] > 1 and not controller.is_whole(job))
-        self._answers.append((len(kueue.log), count, len(evicted), kueue.next_ns or 0, stops, rows))
+            if jobs.size[job] > 1 and not controller.is_whole(job):
+                stops_loop = True
+        return _Decision(
+            logged=len(controller.kueue.log),
+            events=count,
+            withdrawn=evicted,
+            entering=entering,
+            next_call_ns=controller.next_timer_ns or 0,
+            stops_loop=stops_loop,
+        )
 
     def _advance(self, loaded: Loaded, before_ns: int, allow_pending: bool) -> bool:
-        controller, counts = self._controller, loaded.loop.state.counts
-        self._answers, counts[GATE_NS] = [(controller.applied, 0, 0, 0, False, [])], controller.kueue.next_ns or 0
+        controller = self._controller
+        counts = loaded.loop.state.counts
+        logged = controller.applied
+        self._decisions = [_Decision(logged, events=0)]
+        counts[GATE_NS] = controller.next_timer_ns or 0
         advanced = super()._advance(loaded, before_ns, allow_pending)
         if self._error is not None:
             raise self._error
-        logged, controller.applied = controller.applied, self._answers[counts[STEPS]][0]
+        controller.applied = self._decisions[counts[STEPS]].logged
         if advanced:
-            self._record(loaded.loop, logged)
+            controller.skip_journal()
+            self._record_bindings(loaded.loop)
+            self._record_holds(loaded.loop, logged)
         return advanced
 
-    def _record(self, loop: Loop, logged: int) -> None:
+    def _record_bindings(self, loop: Loop) -> None:
+        """Report the jobs that the loop has stopped, and those that it has started after the gate's last call."""
+        controller = self._controller
+        jobs = loop.jobs
+        count = loop.state.counts[EVENTS]
+        pods = loop.events.pod[:count]
+        event_types = loop.events.event_type[:count]
+        unbound = pods[event_types == UNBOUND]
+        is_first_of_job = jobs.members[jobs.first[jobs.job_of[unbound]]] == unbound
+        controller.stopped += jobs.job_of[unbound[is_first_of_job]].tolist()
+        unseen = slice(self._decisions[-1].events, None)
+        for job in jobs.job_of[pods[unseen][event_types[unseen] == BOUND]].tolist():
+            controller.set_ready(job, True, self._world.clock.now())
+
+    def _record_holds(self, loop: Loop, logged: int) -> None:
         """Update the holds of jobs after the log entries from `logged` on."""
-        controller, counts, jobs = self._controller, loop.state.counts, loop.jobs
-        controller.skip_journal()
-        pods = loop.events.pod[: counts[EVENTS]][loop.events.event_type[: counts[EVENTS]] == UNBOUND]
-        controller.stopped += jobs.job_of[pods[jobs.members[jobs.first[jobs.job_of[pods]]] == pods]].tolist()
+        controller = self._controller
         events = controller.kueue.log[logged : controller.applied]
-        last = {event.workload.number: event.kind for event in events if event.kind in ("admit", "evict", "finish")}
-        held = {job for job, kind in last.items() if kind != "admit"}
-        delayed = jobs.job_of[loop.state.delayed[1, : counts[DELAYED]]].tolist()
+        last = {event.workload.number: event.kind for event in events if event.kind in _HOLD_CHANGES}
+        held = {job for job, kind in last.items() if kind is not EventKind.ADMIT}
+        delayed = loop.jobs.job_of[loop.state.delayed[1, : loop.state.counts[DELAYED]]].tolist()
         # The last time that a job entered the queue decides its place among the waiting jobs.
         released = [job for job in dict.fromkeys(reversed([*last, *delayed])) if job not in held]
         self._scheduler.record_held(held, released[::-1])

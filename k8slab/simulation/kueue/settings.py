@@ -10,6 +10,7 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.sources import UNNAMED, Source
 from k8slab.datasets.kueue.manifests import CONFIG_KINDS, read_config
+from k8slab.domain.kueue.config import WaitForPodsReady
 from k8slab.domain.kueue.quota import build_queues
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, UnknownName
@@ -49,7 +50,8 @@ class Kueue:
     Raises
     ------
     InputError
-        If an object is invalid, or refers to a missing one. The message names the object.
+        If an object is invalid, or a manifest refers to a missing object. The message names the object. In a snapshot,
+        such a reference only makes its queue inactive.
 
     Warns
     -----
@@ -71,7 +73,8 @@ class Kueue:
         if not isinstance(local_queues, Mapping | None):
             raise InputError(f"local_queues={local_queues!r}; expected a mapping such as {{'alice': 'team-a'}}")
         self.eviction_delay_ns = duration_ns(eviction_delay, "eviction_delay")
-        dump, report = Dump.read(source), Report()
+        dump = Dump.read(source)
+        report = Report()
         self.config = read_config(dump, report, fair_sharing)
         self.name = name or ("kueue" if dump.origin == UNNAMED else dump.origin.partition(",")[0].rsplit(".", 1)[0])
         self.local_queues = {
@@ -79,7 +82,8 @@ class Kueue:
             for key, value in (local_queues or {}).items()
         }
         for kind, count in dump.kind_counts().items():
-            report.add("kueue-other", kind, count * (kind not in (*CONFIG_KINDS, "Namespace")))
+            if kind not in (*CONFIG_KINDS, "Namespace"):
+                report.add("kueue-other", kind, count)
         self.notices = (*(notice for notice in dump.report.notices() if notice.code in _KEPT), *report.notices())
         if fair_sharing and all(len(queue.root.queues) == 1 for queue in build_queues(self.config).values()):
             text = "Fair sharing has no shares to compare, because no two ClusterQueues are in one cohort tree."
@@ -111,8 +115,10 @@ class Kueue:
             return self.local_queues[key]
         in_namespace = [name for name in self.config.local_queues if name.startswith(f"{tenant}/")]
         if not queue and in_namespace and not self._named(tenant, tenant):
-            if len(in_namespace) == 1 or f"{tenant}/default" in in_namespace:
-                return in_namespace[0] if len(in_namespace) == 1 else f"{tenant}/default"
+            if len(in_namespace) == 1:
+                return in_namespace[0]
+            if f"{tenant}/default" in in_namespace:
+                return f"{tenant}/default"
         elif _OTHERS in self.local_queues and not self._named(key, tenant):
             return self.local_queues[_OTHERS]
         remedy = f"Map it with --local-queue {key}=NAME, or all others with '*=NAME' (in Python, local_queues)."
@@ -145,17 +151,21 @@ class Kueue:
             The name, a hash of the configuration, the eviction delay, `local_queues`, and the
             `imputed_resources` of each workload, which its hash omits.
         """
+        text = repr(self.config)
+        if self.config.pods_ready != WaitForPodsReady():  # The default is left out, so that hashes of 0.2.0 stay valid.
+            text += repr(self.config.pods_ready)
         return {
             "name": self.name,
-            "sha256": hashlib.sha256(repr(self.config).encode()).hexdigest(),
+            "sha256": hashlib.sha256(text.encode()).hexdigest(),
             "eviction_delay_ns": self.eviction_delay_ns,
             "local_queues": dict(self.local_queues),
             "imputed_resources": [list(getattr(getattr(one, "pods", one), "imputed_resources", ())) for one in parts],
         }
 
     def __repr__(self) -> str:
-        queues, flavors = len(self.config.cluster_queues), len(self.config.flavors)
-        return f"<Kueue {self.name}: {counted(queues, 'ClusterQueue')}, {counted(flavors, 'flavor')}>"
+        queues = counted(len(self.config.cluster_queues), "ClusterQueue")
+        flavors = counted(len(self.config.flavors), "flavor")
+        return f"<Kueue {self.name}: {queues}, {flavors}>"
 
 
 def as_kueue(value: Kueue | Source) -> Kueue:

@@ -6,15 +6,14 @@ import pytest
 
 from k8slab import Kueue
 from k8slab.datasets.kubernetes.pruning import redact
+from k8slab.domain.kueue.config import WaitForPodsReady
 from k8slab.errors import InputError, InputWarning
-from tests.support.kueue.manifests import group, kueue_object, team, two_teams
+from tests.support.kueue.manifests import configuration, group, kueue_object, team, two_teams
 
 FLAVOR = kueue_object("ResourceFlavor", "std")
 QUOTA = group(std=4)
-
-
-def configuration(version, **fields):
-    return {"apiVersion": f"config.kueue.x-k8s.io/{version}", "kind": "Configuration", **fields}
+FAIR_SHARING = configuration(fairSharing={"preemptionStrategies": ["LessThanInitialShare"]})
+SECOND = 10**9
 
 
 def test_both_api_versions_give_the_same_configuration():
@@ -55,6 +54,14 @@ def test_invalid_object_is_named(objects, message):
         (two_teams(admissionChecksStrategy={"admissionChecks": [{"name": "x"}]}), "not modeled.*ClusterQueue a"),
         ([*two_teams(), kueue_object("ResourceFlavor", "racks", topologyName="t")], "topologyName"),
         (two_teams(premption={}), "did you mean preemption"),
+        (two_teams(cohortName="Lab_1"), "Kueue would refuse.*'Lab_1' is not a lowercase DNS name"),
+        (two_teams(flavorFungibility={"whenCanBorrow": "Borrow"}), "Kueue would refuse.*Borrow is called"),
+        (two_teams(flavorFungibility={"whenCanPreempt": "Preempt"}), "Kueue would refuse.*Preempt is called"),
+        ([*two_teams(fairSharing={"weight": "1n"}), FAIR_SHARING], "Kueue would refuse.*more than 1n"),
+        ([*two_teams(), configuration(fairSharing={})], "Kueue would refuse.*preemptionStrategies is required"),
+        ([*two_teams(), configuration(featureGates={"PriorityBoost": False})], "featureGates.PriorityBoost"),
+        ([*two_teams(), configuration(waitForPodsReady={"blockAdmission": True})], "blockAdmission"),
+        ([*two_teams(), configuration("v1beta1", waitForPodsReady={"enable": True})], "blockAdmission"),
         (two_teams(fairSharing={"weight": 2}), "turns fair sharing on: a"),
         (two_teams(namespaceSelector={"matchLabels": {"team": "a"}}), "Assumed that the namespaceSelector"),
         ([*two_teams(), kueue_object("Clusterqueue", "c")], "Ignored 1 object.*Clusterqueue"),
@@ -87,3 +94,42 @@ def test_snapshot_drops_the_environment_of_workloads():
     )
     assert "secret" not in text
     assert '"cpu": "1"' in text
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        (configuration(), WaitForPodsReady(1800 * SECOND, 1800 * SECOND, 60 * SECOND, 3600 * SECOND, None, True)),
+        (configuration(waitForPodsReady={"timeout": "5m"}), WaitForPodsReady(300 * SECOND, 300 * SECOND)),
+        (configuration(waitForPodsReady={"recoveryTimeout": "0s"}), WaitForPodsReady(recovery_timeout_ns=None)),
+        (configuration(featureGates={"DisableWaitForPodsReady": True}), None),
+        (configuration("v1beta1"), None),
+        (configuration("v1beta1", waitForPodsReady={"enable": True, "blockAdmission": False}), WaitForPodsReady()),
+    ],
+)
+def test_wait_for_pods_ready_has_the_defaults_of_kueue(settings, expected):
+    assert Kueue([*two_teams(), settings]).config.pods_ready == expected
+
+
+def test_hash_is_that_of_the_last_release_unless_wait_for_pods_ready_is_set():
+    def sha256(*more):
+        return Kueue([*two_teams(), *more]).describe()["sha256"]
+
+    assert sha256() == "4065f12b9be4f32a9b05a2f273f7467b3772b0e7da6514de024216f6fa43ff19"
+    assert sha256(configuration(waitForPodsReady={"timeout": "5m"})) != sha256()
+
+
+@pytest.mark.filterwarnings("ignore:The input has no Kueue Configuration")
+@pytest.mark.parametrize(
+    ("objects", "reason"),
+    [
+        (team("c", group(gone=4)), "the ResourceFlavor gone does not exist"),
+        ([kueue_object("LocalQueue", "c", clusterQueue="gone")], "the ClusterQueue gone does not exist"),
+        ([*team("c", QUOTA, cohortName="x"), kueue_object("Cohort", "x", parentName="x")], "form a cycle"),
+    ],
+)
+def test_dangling_object_of_a_snapshot_blocks_only_its_own_queue(objects, reason):
+    live = [{**obj, "metadata": {**obj["metadata"], "uid": "1"}} for obj in objects]
+    with pytest.warns(InputWarning, match=reason):
+        queues = Kueue([*two_teams(), *live]).config.local_queues
+    assert [name for name, queue in queues.items() if queue.blocked] == ["default/c"]

@@ -87,6 +87,10 @@ def scenario(features, seed):
         settings["controllers"] = [Meddler("web", ())]
     if "kueue" in features:
         settings["kueue"] = random_kueue(random, ["t0", "t1", "t2"])
+    if "timeouts" in features:
+        strategy = {"backoffBaseSeconds": random.choice([0, 20]), "backoffLimitCount": random.choice([None, 2])}
+        waiting = {"timeout": random.choice(["20s", "2m"]), "requeuingStrategy": strategy}
+        settings["kueue"] = random_kueue(random, ["t0", "t1", "t2"], waitForPodsReady=waiting)
     if settings["faults"] or "autoscalers" in settings or "controllers" in settings:
         settings["until"] = "40m"
     return settings
@@ -127,6 +131,14 @@ def test_loop_equals_a_step_by_step_run_with_several_features(seed):
 @pytest.mark.parametrize(("seed", "feature"), [pair for pair in enumerate(FEATURES) if pair[1] != "crashes"])
 def test_loop_runs_under_kueue_and_equals_a_step_by_step_run(seed, feature):
     assert compiled_attempts((feature, "kueue"), seed) > 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "feature"), list(enumerate(["topology", "priorities", "faults", "staggered"])))
+def test_loop_equals_a_step_by_step_run_with_timeouts_of_kueue(seed, feature):
+    features = (feature, "kueue", "timeouts")
+    assert compiled_attempts(features, seed) > 0
+    assert run(**scenario(features, seed)).frames.kueue_jobs["pods_ready_timeouts"].any()
 
 
 @pytest.mark.long

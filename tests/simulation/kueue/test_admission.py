@@ -14,14 +14,15 @@ from k8slab import Kueue
 from k8slab import simulation as sim
 from k8slab.cli import app
 from k8slab.datasets import load_trace
+from k8slab.domain.kueue.config import FAIR_STRATEGIES
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.kernels._numba.interpreter import _writable_arrays
 from k8slab.kernels.jobs import queue_loop
 from tests.support.kubernetes.dumps import node
-from tests.support.kueue.manifests import group, jobs, kueue_object, team, two_teams
+from tests.support.kueue.manifests import configuration, group, jobs, kueue_object, team, two_teams
 
-FAIR_SHARING = {"apiVersion": "config.kueue.x-k8s.io/v1beta2", "kind": "Configuration", "fairSharing": {}}
+FAIR_SHARING = configuration(fairSharing={"preemptionStrategies": list(FAIR_STRATEGIES)})
 RECLAIM = (("borrower", "b", 0, 1000, 8), ("owner", "a", 100, 50, 4))
 
 

@@ -10,6 +10,10 @@ def kueue_object(kind, name, namespace=None, version="v1beta2", **spec):
     return {"apiVersion": f"kueue.x-k8s.io/{version}", "kind": kind, "metadata": metadata, "spec": spec}
 
 
+def configuration(version="v1beta2", **fields):
+    return {"apiVersion": f"config.kueue.x-k8s.io/{version}", "kind": "Configuration", **fields}
+
+
 def group(resource="cpu", limits=None, **nominal):
     """Return a resource group with a nominal quota for each flavor."""
     flavors = [
@@ -32,7 +36,7 @@ def two_teams(resource="cpu", **spec):
     return [kueue_object("ResourceFlavor", "std"), *reclaiming, *team("b", quota)]
 
 
-def random_kueue(random, tenants):
+def random_kueue(random, tenants, **settings):
     """Return random quotas on CPU in one cohort. The jobs of the last tenant may bypass them."""
     pick, objects = random.choice, [kueue_object("ResourceFlavor", name) for name in "xy"]
     for name in tenants:
@@ -44,7 +48,7 @@ def random_kueue(random, tenants):
         strategy = pick(["StrictFIFO", "BestEffortFIFO", "BestEffortFIFO"])
         objects += team(name, quotas, preemption=preemption, queueingStrategy=strategy)
     resources = {"excludeResourcePrefixes": ["memory", "gpu"]}
-    objects.append({"apiVersion": "config.kueue.x-k8s.io/v1beta2", "kind": "Configuration", "resources": resources})
+    objects.append(configuration(resources=resources, **settings))
     bypassing = pick([{}, {}, {tenants[-1]: None}])
     return k8slab.Kueue(objects, eviction_delay=pick([0, 15]), fair_sharing=pick([False, True]), local_queues=bypassing)
 

@@ -277,10 +277,16 @@ _CLUSTER_QUEUE: Final = _QUOTAS | classify(
     ),
 )
 _KUEUE_CONFIGURATION: Final = classify(
-    irrelevant="namespace internalCertManagement clientConnection integrations objectRetentionPolicies webhook tls "
-    "visibilityServer queueVisibility leaderElection metrics health pprofBindAddress controller "
-    "managedJobsNamespaceSelector",
-    not_modeled="manageJobsWithoutQueueName waitForPodsReady multiKueue admissionFairSharing featureGates",
+    "namespace integrations managedJobsNamespaceSelector",
+    irrelevant="internalCertManagement clientConnection objectRetentionPolicies webhook tls visibilityServer "
+    "queueVisibility leaderElection metrics health pprofBindAddress controller",
+    not_modeled="manageJobsWithoutQueueName multiKueue admissionFairSharing",
+    reported="featureGates",
+    waitForPodsReady=classify(
+        "enable timeout recoveryTimeout",
+        reported="blockAdmission",
+        requeuingStrategy=classify("timestamp backoffLimitCount backoffBaseSeconds backoffMaxSeconds"),
+    ),
     fairSharing=classify("enable preemptionStrategies"),
     resources=classify("excludeResourcePrefixes", not_modeled="quotaCheckStrategy transformations deviceClassMappings"),
 )

@@ -12,7 +12,8 @@ IN_ANSWER: Final = frozenset({"scaled-down", "unchanged", "rejected", "replaced"
 # Notices that describe what the simulation does, or an assumption that the documentation states.
 _DESCRIPTIVE: Final = frozenset({
     "argo-update", "assumed-namespace", "attach-limits", "autoscaled", "cron-job", "expanded", "finished", "helm-hook",
-    "inactive", "injected", "kueue-defaults", "missing-label", "missing-replicas", "new-namespace", "no-controller",
+    "inactive", "injected", "kueue-defaults", "kueue-inactive", "kueue-limited",
+    "missing-label", "missing-replicas", "new-namespace", "no-controller",
     "not-ready", "not-rolled-out", "other-file", "quota", "removed-field", "reset-replicas", "resized-replacement",
     "resized", "scheduler-alias", "security-context", "unused-kind", "unused-weight", "vertical-autoscaler",
 })  # fmt: skip

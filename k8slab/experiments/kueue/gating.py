@@ -1,0 +1,189 @@
+"""Find the pods that Kueue could hold back, other than those of the Jobs and JobSets whose admission is simulated.
+
+Kueue suspends a job of any supported kind, or gates each single pod, if it has the label kueue.x-k8s.io/queue-name. It
+adds that label in a namespace with a LocalQueue named "default". Source: pkg/controller/jobframework/defaults.go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Any, Final
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.kinds.kind_table import api_group
+from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
+from k8slab.datasets.kubernetes.pods import owner_of
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.datasets.kubernetes.sources import Item
+from k8slab.datasets.kubernetes.templates import template_pod
+from k8slab.datasets.kueue.configuration import configuration_of
+from k8slab.datasets.kueue.manifests import selects_namespace
+from k8slab.domain.api_parsing import parse_selector
+from k8slab.domain.kueue.config import POD_SET_LABEL, PRIORITY_LABEL, QUEUE_LABEL
+from k8slab.experiments.kueue.queues import owners_of
+
+DEFAULT_QUEUE: Final = "default"
+_DOMAIN: Final = "kueue.x-k8s.io/"
+# Kueue puts this label on each pod that it admits by itself, and not as a part of a job.
+MANAGED_LABEL: Final = "kueue.x-k8s.io/managed"
+# By kind and API group, the integration through which Kueue manages the jobs whose admission is simulated.
+_SIMULATED: Final = {
+    ("Job", "batch"): "batch/job",
+    ("CronJob", "batch"): "batch/job",
+    ("JobSet", "jobset.x-k8s.io"): "jobset.x-k8s.io/jobset",
+}
+# Each of these integrations turns on the webhook for pods.
+_POD_INTEGRATIONS: Final = ("pod", "deployment", "statefulset", "leaderworkerset.x-k8s.io/leaderworkerset")
+
+
+class Scope:
+    """What the Kueue installation in a dump manages. Without a Configuration, that is taken to be every kind."""
+
+    def __init__(self, dump: Dump) -> None:
+        self._dump = dump
+        self._settings = configuration_of(dump)
+
+    def manages(self, *integrations: str) -> bool:
+        """Return whether any of these integrations is on."""
+        if not self._settings.content:
+            return True
+        enabled = self._settings.inside("integrations").texts("frameworks") or ("batch/job",)
+        return any(name in enabled for name in integrations)
+
+    def manages_namespace(self, name: str) -> bool | None:
+        """Return whether Kueue manages the jobs of a namespace, or None if the dump lacks the labels to tell."""
+        key = "managedJobsNamespaceSelector"
+        if self._settings.get(key) is None:
+            return name not in ("kube-system", self._settings.text("namespace") or "kueue-system")
+        selector = parse_selector(self._settings.get(key), self._settings.where(key))
+        return selects_namespace(selector or (), self._dump, name)
+
+    def has_default_queue(self, namespace: str) -> bool:
+        """Return whether Kueue may put the jobs without a queue label of a namespace into its default LocalQueue."""
+        return namespace in self._default_namespaces and self.manages_namespace(namespace) is not False
+
+    def why_unlabeled_wait(self, namespace: str) -> str:
+        """Return why Kueue holds back the jobs and pods without a queue label in a namespace, or ""."""
+        if self.has_default_queue(namespace):
+            return f"its namespace has a LocalQueue named {DEFAULT_QUEUE}"
+        if self._settings.flag("manageJobsWithoutQueueName") and self.manages_namespace(namespace) is not False:
+            return "manageJobsWithoutQueueName is on"
+        return ""
+
+    @cached_property
+    def _default_namespaces(self) -> set[str]:
+        if queues := self._dump.kueue_objects("LocalQueue"):
+            return {queue.namespace for queue in queues if queue.name == DEFAULT_QUEUE}
+        # The dump lacks Kueue's objects, but its Jobs and pods can still show such a queue.
+        members = (*self._dump.of("Job"), *self._dump.of("Pod"))
+        return {obj.namespace for obj in members if obj.metadata.inside("labels").get(QUEUE_LABEL) == DEFAULT_QUEUE}
+
+
+def report_gated_manifests(items: Iterable[Item], namespace: str, dump: Dump) -> None:
+    """Report the manifests whose pods Kueue could hold back in a way that is not simulated.
+
+    namespace : for the manifests without one
+    dump      : already has the manifests
+    """
+    scope = Scope(dump)
+    for item in items:
+        group = api_group(item.api_version)
+        if _DOMAIN in f"{group}/" or not (item.kind in CONTROLLER_KINDS or _has_list(item.content, "containers")):
+            continue
+        obj = ApiObject(item.kind, item.content)
+        name = obj.metadata.get("name") or obj.metadata.get("generateName")
+        home = str(obj.metadata.get("namespace") or namespace)
+        if integration := _SIMULATED.get((item.kind, group or "batch")):
+            reason = _why_job_is_gated(obj, home, integration, scope)
+        else:
+            reason = ", ".join(_kueue_keys(item.content)) or scope.why_unlabeled_wait(home)
+        if reason:
+            dump.report.add("kueue-gated", f"{item.kind} {home}/{name} ({reason})")
+
+
+def _why_job_is_gated(obj: ApiObject, namespace: str, integration: str, scope: Scope) -> str:
+    """Return why the simulated admission does not tell whether the pods of a Job, CronJob or JobSet start, or ""."""
+    job = obj.spec.inside("jobTemplate") if obj.kind == "CronJob" else obj.root
+    labels = job.inside("metadata", "labels")
+    is_labeled = bool(labels.get(QUEUE_LABEL))
+    if not is_labeled and (obj.kind == "JobSet" or not scope.has_default_queue(namespace)):
+        return ", ".join(_kueue_keys(obj.content)) or scope.why_unlabeled_wait(namespace)
+    # A copy of such a label elsewhere, as in the pod template, has no effect once the job itself has it.
+    simulated = [key for key in (QUEUE_LABEL, PRIORITY_LABEL) if labels.get(key)]
+    if others := [key for key in _kueue_keys(obj.content) if key not in simulated]:
+        return ", ".join(others)
+    if not scope.manages(integration):
+        return f"the Configuration lacks the integration {integration}"
+    if not scope.manages_namespace(namespace):
+        return "managedJobsNamespaceSelector may exclude its namespace"
+    if _has_list(obj.content, "resourceClaims"):
+        return "the quota for its resourceClaims"
+    if owner_of(obj):
+        return "Kueue may manage its owner instead"
+    return ""
+
+
+def report_gated_pods(pods: Iterable[tuple[str, str]], dump: Dump, report: Report) -> None:
+    """Report the workloads whose new pods, or whose replacements of evicted pods, Kueue could hold back.
+
+    pods : the name and the workload of each pod that a change creates or evicts. Either may be ""
+    """
+    scope = Scope(dump)
+    with_workload = {owner for workload in dump.kueue_objects("Workload") for owner in owners_of(workload)}
+    reasons: dict[str, str] = {}
+    for name, workload in pods:
+        sources = [(obj, template_pod(obj)) for kind in CONTROLLER_KINDS if (obj := dump.get(kind, workload))]
+        pod = dump.get("Pod", name)
+        if pod is not None and sources:
+            sources.append((sources[0][0], pod))  # A webhook may have labeled the pod, and not its template.
+        elif pod is not None and owner_of(pod):
+            sources.append((pod, pod))
+        for owner, example in sources:
+            if not reasons.get(owner.title):
+                is_job = owner.kind == "Job" and (QUEUE_LABEL in owner.labels or owner.title in with_workload)
+                reasons[owner.title] = _why_pod_is_gated(owner, example, scope, is_in_queued_job=is_job)
+    for title, reason in reasons.items():
+        if reason:
+            report.add("kueue-gated", f"{title} ({reason})")
+
+
+def _why_pod_is_gated(owner: ApiObject, pod: ApiObject, scope: Scope, *, is_in_queued_job: bool) -> str:
+    keys = _kueue_keys([owner.metadata.content, pod.content])
+    if MANAGED_LABEL not in keys and (is_in_queued_job or POD_SET_LABEL in keys):
+        # The job keeps its quota, so its replacement pods need no admission. Only a topology assignment gates them.
+        return ", ".join(key for key in keys if "topology" in key or key.endswith("/tas"))
+    if keys:
+        return QUEUE_LABEL if QUEUE_LABEL in keys else keys[0]
+    return scope.why_unlabeled_wait(owner.namespace) if scope.manages(*_POD_INTEGRATIONS) else ""
+
+
+def _kueue_keys(content: Any) -> list[str]:
+    """Return Kueue's labels, annotations and scheduling gates in an object and in the templates that it holds."""
+    return sorted({key for key in _metadata_keys(content) if _DOMAIN in key})
+
+
+def _metadata_keys(value: Any) -> Iterator[str]:
+    if isinstance(value, list):
+        for item in value:
+            yield from _metadata_keys(item)
+    elif isinstance(value, Mapping):
+        for key, child in value.items():
+            if key in ("labels", "annotations") and isinstance(child, Mapping):
+                yield from map(str, child)
+            elif key == "schedulingGates" and isinstance(child, list):
+                yield from (str(gate.get("name")) for gate in child if isinstance(gate, Mapping))
+            else:
+                yield from _metadata_keys(child)
+
+
+def _has_list(value: Any, key: str) -> bool:
+    """Return whether an object has a list of this name that is not empty, at any depth."""
+    if isinstance(value, list):
+        return any(_has_list(item, key) for item in value)
+    if not isinstance(value, Mapping):
+        return False
+    if isinstance(value.get(key), list) and value[key]:
+        return True
+    return any(_has_list(child, key) for child in value.values())

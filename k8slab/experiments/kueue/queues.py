@@ -1,0 +1,168 @@
+"""Rebuild the state of Kueue's queues from the Workloads of a dump."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from k8slab.datasets.kubernetes.admission import Admission
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.pods import PodReader, priority
+from k8slab.datasets.kubernetes.requests import integer_amount
+from k8slab.domain.kueue.config import KueueConfig
+from k8slab.domain.kueue.flavors import may_ever_fit
+from k8slab.domain.kueue.quota import PodSet, Workload
+from k8slab.domain.kueue.scheduler import KueueScheduler
+from k8slab.domain.resources import PODS
+
+_INT32: Final = 2**31 - 1
+
+
+def owners_of(obj: ApiObject) -> list[str]:
+    """Return the titles of an object's owners."""
+    references = obj.metadata.items("ownerReferences")
+    return [f"{owner.text('kind')} {obj.namespace}/{owner.text('name')}" for owner in references]
+
+
+def job_title(workload: ApiObject) -> str:
+    """Return the title of the job for which a Workload stands, or its own if it has no owner."""
+    return next(iter(owners_of(workload)), workload.title)
+
+
+def condition_of(workload: ApiObject, name: str) -> Fields | None:
+    """Return a condition of a Workload if it is true."""
+    for condition in workload.status.items("conditions"):
+        if condition.text("type") == name and condition.get("status") in ("True", True):
+            return condition
+    return None
+
+
+def is_active(workload: ApiObject) -> bool:
+    """Return whether a Workload is neither deactivated nor finished."""
+    is_deactivated = workload.spec.get("active") is not None and not workload.spec.flag("active")
+    return not is_deactivated and not condition_of(workload, "Finished")
+
+
+def holds_quota(workload: ApiObject) -> bool:
+    """Return whether a Workload has an admission that Kueue has not revoked."""
+    return is_active(workload) and bool(workload.status.get("admission")) and not condition_of(workload, "Evicted")
+
+
+def pod_counts(workload: ApiObject) -> dict[str, int]:
+    """Return the number of pods in each pod set of a Workload, without those that are no longer needed."""
+    done = {one.text("name"): one.integer("count", 0, _INT32) for one in workload.status.items("reclaimablePods")}
+    counts = {}
+    for pod_set in workload.spec.items("podSets"):
+        name = pod_set.text("name") or "main"
+        counts[name] = pod_set.integer("count", 0, _INT32, 1) - done.get(name, 0)
+    return counts
+
+
+class DumpQueues:
+    """A scheduler whose workloads come from the objects of a dump.
+
+    titles  : by workload number, the title of its job
+    objects : by workload number, its Workload, or the first of its applied Jobs
+    now_ns  : the latest time in the dump and in the Workloads added so far
+    """
+
+    def __init__(self, dump: Dump, config: KueueConfig) -> None:
+        self.scheduler = KueueScheduler(config)
+        self.titles: list[str] = []
+        self.objects: list[ApiObject] = []
+        self.now_ns = dump.taken_ns or 0
+        self._admission = Admission(dump.copy())
+
+    def add_workload(self, obj: ApiObject) -> Workload | None:
+        """Add a Workload with the quota that it holds. Return None if it holds none and `why_blocked` has a reason."""
+        admission = obj.status.inside("admission")
+        is_admitted = holds_quota(obj)
+        if is_admitted:
+            queue = admission.text("clusterQueue") or self.cluster_queue_of(obj)
+        else:
+            queue = "" if self.why_blocked(obj) else self.cluster_queue_of(obj)
+        if queue not in self.scheduler.queues:
+            return None
+        counts = pod_counts(obj)
+        pod_sets = []
+        for fields in obj.spec.items("podSets"):
+            name = fields.text("name") or "main"
+            content = {"metadata": obj.metadata.content, "spec": fields.inside("template", "spec").content}
+            pod_sets.append(self.pod_set(name, counts[name], replace(obj, kind="Pod", content=content)))
+        created_ns = obj.metadata.timestamp_ns("creationTimestamp") or self.now_ns
+        level = obj.spec.integer("priority", -_INT32 - 1, _INT32, 0)
+        workload = self.submit(obj, job_title(obj), queue, level, created_ns, pod_sets)
+        reserved = condition_of(obj, "QuotaReserved")
+        admitted_ns = (reserved and reserved.timestamp_ns("lastTransitionTime")) or created_ns
+        self.now_ns = max(self.now_ns, created_ns, admitted_ns)
+        if is_admitted:
+            self.scheduler.admit(workload, _held_usage(workload, admission), {}, admitted_ns)
+        return workload
+
+    def submit(
+        self, obj: ApiObject, title: str, queue: str, level: int, created_ns: int, pod_sets: Sequence[PodSet]
+    ) -> Workload:
+        """Add a pending workload with the priority `level` to a ClusterQueue."""
+        workload = Workload(len(self.titles), self.scheduler.queues[queue], level, created_ns, tuple(pod_sets))
+        self.titles.append(title)
+        self.objects.append(obj)
+        self.scheduler.submit(workload, created_ns)
+        return workload
+
+    def cluster_queue_of(self, obj: ApiObject) -> str:
+        """Return the ClusterQueue to which the LocalQueue of a Workload points, or "" if that is missing."""
+        local_queue = self.scheduler.config.local_queues.get(local_queue_of(obj))
+        return local_queue.cluster_queue if local_queue else ""
+
+    def why_blocked(self, obj: ApiObject) -> str:
+        """Return why Kueue does not consider a Workload for admission, or ""."""
+        if not is_active(obj):
+            return f"{obj.title} is deactivated"
+        local_queue = self.scheduler.config.local_queues.get(local_queue_of(obj))
+        return local_queue.blocked if local_queue else f"LocalQueue {local_queue_of(obj)} does not exist"
+
+    def can_be_admitted(self, obj: ApiObject) -> bool:
+        """Add a pending Workload, and return whether it could be admitted once other workloads have finished."""
+        workload = self.add_workload(obj)
+        return workload is not None and may_ever_fit(workload.queue, workload.pod_sets)
+
+    def pod_set(self, name: str, count: int, pod: ApiObject) -> PodSet:
+        """Return the pod set of equal pods, with the defaults of their namespace."""
+        config = self.scheduler.config
+        parsed = PodReader().read(self._admitted(pod))
+        totals = []
+        for resource, amount in sorted(parsed.request.items()):
+            if amount and resource != PODS and not resource.startswith(config.excluded_prefixes):
+                totals.append((resource, amount * count))
+        return PodSet(name, count, tuple(totals), config.unsuitable_flavors(parsed.tolerations, parsed.spec))
+
+    def pod_priority(self, pod: ApiObject) -> int:
+        """Return the priority that the API server gives to a pod."""
+        return priority(self._admitted(pod))
+
+    def _admitted(self, pod: ApiObject) -> ApiObject:
+        return next(self._admission.admit([pod]), pod)
+
+
+def local_queue_of(workload: ApiObject) -> str:
+    """Return NAMESPACE/NAME of the LocalQueue that a Workload names."""
+    return f"{workload.namespace}/{workload.spec.text('queueName')}"
+
+
+def _held_usage(workload: Workload, admission: Fields) -> dict[int, int]:
+    """Return the quota that an admitted Workload holds, without that of its reclaimable pods."""
+    usage: dict[int, int] = {}
+    for assigned, pod_set in zip(admission.items("podSetAssignments"), workload.pod_sets, strict=False):
+        admitted_pods = assigned.integer("count", 0, _INT32, pod_set.size)
+        remaining_pods = min(admitted_pods, pod_set.size)
+        amounts = {**dict(pod_set.requests), PODS: pod_set.size}
+        for resource, value in assigned.quantities("resourceUsage").items():
+            total = integer_amount(admission.owner, resource, value)
+            amounts[resource] = total * remaining_pods // max(admitted_pods, 1)
+        for resource, flavor in (assigned.pairs("flavors") or {}).items():
+            slot = workload.queue.slots.get((flavor, resource))
+            if slot is not None:
+                usage[slot] = usage.get(slot, 0) + amounts.get(resource, 0)
+    return usage
