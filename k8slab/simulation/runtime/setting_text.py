@@ -7,7 +7,6 @@ from its name (`_ns`, `_s`, `_seconds`, `_milli`, `_bytes`, `_percent`) or from 
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import MISSING, Field, fields, is_dataclass
@@ -30,6 +29,7 @@ _MAX_ENTRIES: Final = 20
 # The attributes of a custom object can refer to each other without end.
 _MAX_DEPTH: Final = 6
 _MAX_TEXT_LENGTH: Final = 200
+_MAX_NUMBER: Final = 1e30
 _UNIT_SUFFIX: Final = re.compile(r"_(ns|s|seconds|milli|bytes|percent)$")
 _DURATION_TYPE: Final = re.compile(r"Duration|Range|str \| float")
 # The keys of durations in untyped tables, such as the events of ListedFailures.
@@ -87,7 +87,9 @@ def value_row(label: str, value: object, name: str = "") -> Row:
 
 def custom_text(item: object, attributes: Mapping[str, Any]) -> str:
     """Describe a custom controller or reporter by its class and its attributes."""
-    return _with_entries(item, [_entry(name, value, depth=1) for name, value in attributes.items()])
+    # They can hold any object, such as a trained model, so only two further levels are shown.
+    entries = [_shortened(_entry(name, value, depth=_MAX_DEPTH - 1)) for name, value in attributes.items()]
+    return _with_entries(item, entries)
 
 
 def value_text(value: object, name: str = "", annotation: str = "", depth: int = 0) -> str:
@@ -179,7 +181,7 @@ def _collection_text(values: Any, name: str, annotation: str, depth: int) -> str
         return "none"
     if isinstance(values, Mapping):
         entries = list(values.items())[:_MAX_ENTRIES]
-        texts = [f"{key}: {_mapping_value_text(key, item, annotation, depth)}" for key, item in entries]
+        texts = [f"{key}: {_mapping_value_text(key, item, name, annotation, depth)}" for key, item in entries]
         return f"({_listing(texts, len(values))})"
     texts = [value_text(item, name, annotation, depth + 1) for item in values[:_MAX_ITEMS]]
     if "Range" in annotation and len(values) == 2:
@@ -187,11 +189,11 @@ def _collection_text(values: Any, name: str, annotation: str, depth: int) -> str
     return _listing(texts, len(values))
 
 
-def _mapping_value_text(key: object, value: object, annotation: str, depth: int) -> str:
+def _mapping_value_text(key: object, value: object, name: str, annotation: str, depth: int) -> str:
     if key in _DURATION_KEYS and "Any" in annotation:
         return value_text(value, "", "Duration", depth + 1)
     # Only the keys of quantities name a unit. Others, such as tenants, are the user's own words.
-    return value_text(value, str(key) if "Quantity" in annotation else "", annotation, depth + 1)
+    return value_text(value, str(key) if "Quantity" in annotation else name, annotation, depth + 1)
 
 
 def _listing(texts: Iterable[str], total: int) -> str:
@@ -209,8 +211,8 @@ def _scalar_text(value: Any, name: str, annotation: str) -> str:
             return str(value)
     if isinstance(value, str):
         return _shortened(value)
-    if not math.isfinite(value):
-        return str(value)
+    if not abs(value) < _MAX_NUMBER:  # also NaN
+        return _shortened(str(value))
     if name.endswith("_ns"):
         return _duration_text(value / SECOND_NS)
     if name.endswith(("_s", "_seconds")) or _DURATION_TYPE.search(annotation):

@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass
 from functools import cache
 
+import numpy as np
 import pandas as pd
 import pytest
 
@@ -191,6 +192,17 @@ def test_custom_object_that_refers_to_itself_is_described():
     controller.peer = controller
     view = k8slab.Simulation(**BASE, controllers=[controller])._repr_html_()
     assert "peer: Idle (peer: Idle" in view
+
+
+def test_attributes_of_a_custom_controller_can_be_anything():
+    controller = Idle()
+    controller.delays_ns = {"web": 2 * 10**9}
+    controller.others = [pd.DataFrame({"a": [1]}), np.zeros((2, 3)), np.random.default_rng(0), 10**400, float("nan")]
+    controller.policy = k8slab.policy("kube-default")
+    view = k8slab.Simulation(**BASE, controllers=[controller])._repr_html_()
+    assert "delays: (web: 2s)" in view
+    assert "6 values" in view
+    assert " at 0x" not in view
 
 
 def test_rows_of_an_earlier_release_are_completed_from_the_manifest():
