@@ -68,7 +68,8 @@ def horizons(parts: Sequence[Part], *, draws_ahead: bool) -> Iterator[int]:
 
 def run_to_completion(world: World, on_step: Callable[[int], None]) -> bool:
     """Advance until no pod of a trace or Job can still finish. Return False if the world's time limit came first."""
-    targets, forwarder = completion_targets(world), world.calendar.fast_forwarder
+    targets = completion_targets(world)
+    forwarder = world.calendar.fast_forwarder
     if isinstance(world.scheduler, JobScheduler) and forwarder is not None and _has_only_traces(world):
         check = _RestartCheck(world)
         # Every event belongs to a trace, so the queue loop cannot pass the end.
@@ -89,17 +90,23 @@ class _RestartCheck:
     """Raises InputError if a run without a time limit keeps stopping its jobs before they save any work."""
 
     def __init__(self, world: World) -> None:
-        self._world, self._last_arrival_ns = world, last_arrival_ns(world.workload_parts)
+        self._world = world
+        self._last_arrival_ns = last_arrival_ns(world.workload_parts)
+        # The number of unfinished pods and their saved work, and each job's number of stops when those last changed.
         self._saved = (-1, 0.0)
         self._stops: Ints = np.zeros(0, dtype=np.int64)
 
     def __call__(self) -> None:
-        world, progress = self._world, self._world.parts.progress
+        world = self._world
+        progress = self._world.parts.progress
         if progress is None or world.until_ns < LATEST_NS or world.clock.now() < self._last_arrival_ns:
             return
-        pods, stops = _unfinished(world, np.arange(world.state.pod_count)), progress.preemptions + progress.resizes
-        if (saved := (len(pods), progress.saved_ns(pods))) != self._saved or len(stops) != len(self._stops):
-            self._saved, self._stops = saved, stops
+        pods = _unfinished(world, np.arange(world.state.pod_count))
+        saved = (len(pods), progress.saved_ns(pods))
+        stops = progress.preemptions + progress.resizes
+        if saved != self._saved or len(stops) != len(self._stops):
+            self._saved = saved
+            self._stops = stops
         elif progress.running and (stops - self._stops)[list(progress.running)].min() >= _MAX_FUTILE_STOPS:
             raise InputError(
                 f"the run does not end: the queue has stopped each running job {_MAX_FUTILE_STOPS} times in a row "
@@ -114,22 +121,31 @@ def _has_only_traces(world: World) -> bool:
 
 def completion_targets(world: World) -> Generator[int, None, bool]:
     """Yield the times to which the caller must advance the world. The result is that of `run_to_completion`."""
-    parts, rows = world.workload_parts, _finite_trace_pods(world)
-    target_ns, stalled_ns = max(last_arrival_ns(parts), world.clock.now(), 1), 0
-    timeout_ns = 0 if world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare) else STALL_TIMEOUT_NS
+    parts = world.workload_parts
     has_jobs = any(isinstance(part, Job) for part in parts)
-    check, steps = _RestartCheck(world), 0
+    # If only the pods of traces cause events, nothing can make room once none of them runs.
+    is_self_contained = world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare)
+    timeout_ns = 0 if is_self_contained else STALL_TIMEOUT_NS
+    rows = _finite_trace_pods(world)
+    check = _RestartCheck(world)
+    target_ns = max(last_arrival_ns(parts), world.clock.now(), 1)
+    stalled_ns = 0
     idle_since_ns: int | None = None  # since when no pod runs and no further capacity is expected
+    steps = 0
     while True:
         yield min(target_ns, world.until_ns)
-        if (steps := steps + 1) % 64 == 0:  # the check reads all pods
+        steps += 1
+        if steps % 64 == 0:  # the check reads all pods
             check()
-        now_ns, active, next_ns = world.clock.now(), _unfinished(world, rows), None
+        now_ns = world.clock.now()
+        active = _unfinished(world, rows)
         rows = np.concatenate([active, _held(world, rows)])
+        next_ns = None
         if has_jobs:
             owned = np.flatnonzero(world.state.pod_owner >= 0)
             owned = owned[world.kubelets.lifetime(owned) < LATEST_NS]
-            active, next_ns = np.concatenate([active, _unfinished(world, owned)]), world.workloads.next_ns(now_ns)
+            active = np.concatenate([active, _unfinished(world, owned)])
+            next_ns = world.workloads.next_ns(now_ns)
         if not len(active) and next_ns is None:
             return True
         if world.parts.kueue is not None:
@@ -153,16 +169,20 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
             step_ns = max(_POLL_NS, stalled_ns // 10)
             if world.parts.progress is not None:
                 step_ns = min(step_ns, world.calendar.next_ns() - now_ns)
-            target_ns, stalled_ns = now_ns + step_ns, stalled_ns + step_ns
+            target_ns = now_ns + step_ns
+            stalled_ns += step_ns
 
 
 def _expects_room(world: World) -> bool:
     """Return whether a repair, an uncordon, an update or the end of a wait for nodes may yet let a job start."""
-    health, updater = world.parts.health, world.parts.updater
+    health = world.parts.health
+    updater = world.parts.updater
     drains = () if health is None else health.drains
     times = [duration_ns(drain.at) + duration_ns(drain.uncordon) for drain in drains if drain.uncordon is not None]
-    times += [updater.last_ns + STALL_TIMEOUT_NS] if updater is not None and updater.last_ns else []
-    times += [world.scheduler.waits_for_nodes_until_ns] if isinstance(world.scheduler, JobScheduler) else []
+    if updater is not None and updater.last_ns:
+        times.append(updater.last_ns + STALL_TIMEOUT_NS)
+    if isinstance(world.scheduler, JobScheduler):
+        times.append(world.scheduler.waits_for_nodes_until_ns)
     return world.clock.now() < max(times, default=0) or bool(world.kubelets.nodes_down.any())
 
 

@@ -69,12 +69,12 @@ def _rows(item: object) -> list[Row]:
     for field in _shown_fields(item):
         value = getattr(item, field.name)
         if _is_default(field, value):
-            defaults.append(_entry(field.name, value, str(field.type)))
+            defaults.append(entry_text(field.name, value, str(field.type)))
         elif isinstance(value, list | tuple) and value and all(map(_is_settings_object, value)):
             chosen.append(f"{_label(field.name)}: {len(value):,}, listed below")
             nested += object_rows(value)
         else:
-            chosen.append(_entry(field.name, value, str(field.type)))
+            chosen.append(entry_text(field.name, value, str(field.type)))
     return [Row(kind, "; ".join(chosen) or "default settings", "; ".join(defaults)), *nested]
 
 
@@ -88,7 +88,7 @@ def value_row(label: str, value: object, name: str = "") -> Row:
 def custom_text(item: object, attributes: Mapping[str, Any]) -> str:
     """Describe a custom controller or reporter by its class and its attributes."""
     # They can hold any object, such as a trained model, so only two further levels are shown.
-    entries = [_shortened(_entry(name, value, depth=_MAX_DEPTH - 1)) for name, value in attributes.items()]
+    entries = [_shortened(entry_text(name, value, depth=_MAX_DEPTH - 1)) for name, value in attributes.items()]
     return _with_entries(item, entries)
 
 
@@ -113,14 +113,14 @@ def value_text(value: object, name: str = "", annotation: str = "", depth: int =
         return "..."
     if _is_settings_object(value):
         shown = _shown_fields(value)
-        return _with_entries(value, [_entry(f.name, getattr(value, f.name), str(f.type), depth + 1) for f in shown])
+        return _with_entries(value, [entry_text(f.name, getattr(value, f.name), str(f.type), depth + 1) for f in shown])
     if type(value).__module__.startswith("k8slab.") and type(value).__repr__ is not object.__repr__:
         return _summary(value, name, annotation, depth)
     if isinstance(value, Mapping | list | tuple | Set | np.ndarray):
         return _collection_text(value, name, annotation, depth)
     if type(value).__repr__ is object.__repr__:
         attributes = getattr(value, "__dict__", {}).items()
-        return _with_entries(value, [_entry(k, v, depth=depth + 1) for k, v in attributes if not k.startswith("_")])
+        return _with_entries(value, [entry_text(k, v, depth=depth + 1) for k, v in attributes if not k.startswith("_")])
     return _shortened(_ADDRESS.sub("", str(value)))
 
 
@@ -147,7 +147,8 @@ def _is_default(field: Field[Any], value: object) -> bool:
     return default is not MISSING and (value is default or repr(value) == repr(default))
 
 
-def _entry(name: str, value: object, annotation: str = "", depth: int = 0) -> str:
+def entry_text(name: str, value: object, annotation: str = "", depth: int = 0) -> str:
+    """Return "label: value" for a field."""
     if name.endswith("_ratio"):
         annotation = ""  # the ratios of a LimitRange are quantities by resource, but have no unit
     return f"{_label(name)}: {value_text(value, name, annotation, depth)}"
@@ -166,7 +167,7 @@ def _with_entries(item: object, entries: Sequence[str]) -> str:
 def _summary(value: object, name: str, annotation: str, depth: int) -> str:
     """Describe a value of k8slab that is no dataclass. Data, such as a cluster, summarizes itself in its repr."""
     if isinstance(value, tuple) and hasattr(value, "_asdict"):
-        return _with_entries(value, [_entry(key, item, depth=depth + 1) for key, item in value._asdict().items()])
+        return _with_entries(value, [entry_text(key, item, depth=depth + 1) for key, item in value._asdict().items()])
     match = _SUMMARY_REPR.fullmatch(repr(value))
     return repr(value) if match is None else match[1] or match[2] or type(value).__name__
 
