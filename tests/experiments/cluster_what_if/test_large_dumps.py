@@ -6,7 +6,7 @@ import pytest
 import k8slab
 from benchmarks.generated import constraint, dump
 from k8slab import simulation as sim
-from k8slab.experiments.cluster_what_if import questions
+from k8slab.experiments.cluster_what_if import evaluation
 from k8slab.policies.feasibility import with_required_filters
 from k8slab.policies.incremental import indexed_placer, resident_scan
 from k8slab.policies.trial_placement import SeparateDrains, drain_by_policy
@@ -55,20 +55,22 @@ def test_separate_drains_equal_drains_on_new_snapshots():
     ],
 )
 def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, converted):
-    names, convert, adopt = [], workloads._Converter.convert, questions._adopt
+    names = []
+    convert = workloads._Converter.convert
+    adopt = evaluation.adopt_without_autoscalers
 
     def recorded(self, name, *arguments):
         names.append(name)
         return convert(self, name, *arguments)
 
     monkeypatch.setattr(workloads._Converter, "convert", recorded)
-    monkeypatch.setattr(questions, "_MAX_ORDERS", 1)
+    monkeypatch.setattr(evaluation, "_MAX_ORDERS", 1)
     what_if = k8slab.ClusterWhatIf(dump(6, load=0.3))
     everything = set(names)
     names.clear()
     answer = what_if.change(**change)
     assert set(names) == (everything if converted is None else converted)
-    monkeypatch.setattr(questions, "_adopt", lambda edited, earlier=None, **_: adopt(edited))
+    monkeypatch.setattr(evaluation, "adopt_without_autoscalers", lambda edited, earlier=None, **_: adopt(edited))
     assert tables(answer) == tables(k8slab.ClusterWhatIf(dump(6, load=0.3)).change(**change))
 
 
