@@ -134,13 +134,29 @@ def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mappin
         if policy is None:
             continue
         actual, recorded = json_round_trip(policy.arguments()), _without(entry, "summary")
-        if actual != recorded:
+        if recorded not in (actual, _with_merged_arguments(actual)):
             changed = _changed_code(actual, recorded)
             detail = (
                 f"the code of its plugin {changed!r} has changed" if changed else f"got {actual}, expected {recorded}"
             )
             raise InputError(f"the policy {policy.name!r} does not match the manifest: {detail}")
     return entries
+
+
+def _with_merged_arguments(entry: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a policy's entry as releases up to 0.2.0 wrote it, where a plugin's arguments could replace its weight."""
+
+    def merged(plugin: Mapping[str, Any]) -> Mapping[str, Any]:
+        if not isinstance(plugin.get("arguments"), dict) or "code_sha256" not in plugin:
+            return plugin
+        return {**_without(plugin, "arguments"), **plugin["arguments"], "code_sha256": plugin["code_sha256"]}
+
+    earlier = {**entry, **{key: [merged(plugin) for plugin in entry[key]] for key in ("filters", "scores")}}
+    if entry["post_filter"]:
+        earlier["post_filter"] = merged(entry["post_filter"])
+    if "profiles" in entry:
+        earlier["profiles"] = [_with_merged_arguments(profile) for profile in entry["profiles"]]
+    return earlier
 
 
 def _changed_code(actual: Mapping[str, Any], recorded: Mapping[str, Any]) -> str | None:

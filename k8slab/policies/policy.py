@@ -406,10 +406,7 @@ class Policy:
         return {
             "name": self.name,
             "filters": [_describe_plugin(item) for item in self.filters],
-            "scores": [
-                {"name": score.name, "weight": np.asarray(weight).item(), **_describe_plugin(score)}
-                for score, weight in self.scores
-            ],
+            "scores": [_describe_plugin(score, weight=np.asarray(weight).item()) for score, weight in self.scores],
             "post_filter": None if self.post_filter is None else _describe_plugin(self.post_filter),
             "ties": self.ties,
             **({} if self.sampling is None else {"sampling": self.sampling.arguments()}),
@@ -718,11 +715,15 @@ class Policy:
         return place(self, nodes, pods, check_seed(seed), rule, path, progress, departures, search_start, beside)
 
 
-def _describe_plugin(plugin: Any) -> dict[str, Any]:
+def _describe_plugin(plugin: Any, **settings: Any) -> dict[str, Any]:
     """Return a plugin's name and arguments, plus a hash of its code if it is not built in."""
-    arguments = getattr(plugin, "arguments", dict)
-    built_in = type(plugin).__module__.startswith("k8slab.")
-    return {"name": plugin.name, **arguments(), **({} if built_in else {"code_sha256": code_hash(plugin)})}
+    arguments = getattr(plugin, "arguments", dict)()
+    head = {"name": plugin.name, **settings}
+    code = {} if type(plugin).__module__.startswith("k8slab.") else {"code_sha256": code_hash(plugin)}
+    if any(arguments.get(key, value) != value for key, value in {**head, **code}.items()):
+        # A custom plugin's own "name" or "weight" must not replace the policy's.
+        return {**head, "arguments": arguments, **code}
+    return {**head, **arguments, **code}
 
 
 def _check_plugin(plugin: object, kind: str, method: str) -> None:
