@@ -4,12 +4,30 @@ import re
 
 import pytest
 
+from tests.servers.databases import SentinelGroup
 from tests.support.documentation import ADAPTERS_PAGE, blocks, read, run_examples
 
 pytestmark = pytest.mark.servers
 
 # An example gets a server by reading one of these environment variables, which the named fixture supplies.
 FIXTURES = {"DATABASE_URL": "postgres_url", "REDIS_URL": "redis_url", "PROMETHEUS_URL": "prometheus_url"}
+FIXTURES |= {"REDIS_SERVICE": "service_url", "REDIS_SENTINELS": "sentinel_urls"}
+
+
+@pytest.fixture
+def sentinel_group(tmp_path_factory):
+    with SentinelGroup(tmp_path_factory.mktemp("sentinel"), replicas=1, sentinels=1) as started:
+        yield started
+
+
+@pytest.fixture
+def service_url(sentinel_group):
+    return sentinel_group.url
+
+
+@pytest.fixture
+def sentinel_urls(sentinel_group):
+    return " ".join(sentinel_group.sentinel_urls)
 
 
 def examples_by_section():
