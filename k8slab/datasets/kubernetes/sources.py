@@ -166,12 +166,14 @@ def _archive_files(chunks: Iterator[bytes], origin: str) -> Iterator[_File]:
 
 
 def _read_files(files: Iterable[_File], report: Report, kinds: Collection[str]) -> Iterator[tuple[str, Iterable[Item]]]:
+    files = list(files)
+    is_insights = any(_insights_kind(file.path) == "Node" and _holds_objects(file) for file in files)
     for file in files:
         if file.path.name in _KUSTOMIZATIONS:
             _check_kustomization(file)
             report.add("kustomization", file.origin)
         elif _holds_objects(file):
-            items = _read_file(file, report, kinds)
+            items = _read_file(file, report, kinds, is_insights=is_insights)
             if _insights_kind(file.path) == "Node":
                 report.add("insights-archive", count=len(items))
             yield file.origin, items
@@ -194,8 +196,11 @@ def _insights_kind(path: PurePath) -> str:
     return next((kind for pattern, kind in _INSIGHTS_KINDS.items() if re.search(pattern, path.as_posix())), "")
 
 
-def _read_file(file: _File, report: Report, kinds: Collection[str]) -> list[Item]:
-    """Return the objects in one file of a folder or archive, which may be a support bundle with files of any sort."""
+def _read_file(file: _File, report: Report, kinds: Collection[str], *, is_insights: bool) -> list[Item]:
+    """Return the objects in one file of a folder or archive, which may be a support bundle with files of any sort.
+
+    In an Insights archive, an object whose kind is neither stated nor implied by the path is reported and skipped.
+    """
     kind, origin = _kind_named_by(file.path, kinds), file.origin
     must_be_whole = kind in ("Node", "Pod")
     try:
@@ -204,12 +209,23 @@ def _read_file(file: _File, report: Report, kinds: Collection[str]) -> list[Item
             raise InputError(f"{origin} is empty or holds an API error; expected {kind}s. Collect the file again.")
         # Insights archives and older support bundles hold objects without their kind.
         documents = [{**item, "kind": kind} if kind and _lacks_kind(item) else item for item in documents]
+        if is_insights and kind == "PodDisruptionBudget":
+            documents = list(map(_as_current_budget, documents))
+        if is_insights and not kind:
+            report.add("other-document", origin, sum(not _kind_of(item) for item in documents))
+            documents = list(filter(_kind_of, documents))
         return list(_items(documents, origin, report))
     except InputError as error:
         if must_be_whole or isinstance(error.__cause__, PermissionError) or _may_hold(file, kinds):
             raise
         report.add("damaged-file", origin)
         return []
+
+
+def _as_current_budget(document: Any) -> Any:
+    """Convert a budget of policy/v1beta1 to policy/v1, in which only an empty selector has another meaning."""
+    spec = document.get("spec") if is_object(document) and document.get("apiVersion") == "policy/v1beta1" else None
+    return {**document, "apiVersion": "policy/v1"} if is_object(spec) and spec.get("selector") else document
 
 
 def _kind_of(document: Any) -> Any:

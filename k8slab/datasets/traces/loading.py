@@ -230,8 +230,8 @@ class _Reader:
         line = text[:_SNIFFED_BYTES].lstrip("\r\n").partition("\n")[0].partition("\r")[0]
         is_unquoted = self.format in FORMATS and FORMATS[self.format].is_unquoted and "\t" in line
         separator = "\t" if is_unquoted else max(",;\t|", key=line.count)
-        quoting = csv.QUOTE_NONE if is_unquoted else csv.QUOTE_MINIMAL
-        cells = [cell.strip() for cell in next(csv.reader([line], delimiter=separator, quoting=quoting), [])]
+        written = line.split(separator) if is_unquoted else next(csv.reader([line], delimiter=separator), [])
+        cells = [cell.strip() for cell in written]
         is_data = any(map(NUMBER.fullmatch, cells))
         for name, format in FORMATS.items():
             headings = format.header.split()

@@ -113,7 +113,7 @@ class _Copier:
             if _are_same(parts, copies):
                 return value
             keywords = dict(zip(value.keywords, copies[1 + len(value.args) :], strict=True))
-            return functools.partial(*copies[: 1 + len(value.args)], **keywords)
+            return functools.partial(copies[0], *copies[1 : 1 + len(value.args)], **keywords)
         owner = self.visit(value.__self__, is_owned=True) if is_owned else self._referenced(value.__self__)
         if owner is value.__self__:
             return value

@@ -99,8 +99,9 @@ class Runner:
                 placement.explain(0)
 
     def _run(self, settings: Settings) -> Measurement:
-        own_settings, metrics = copy_for_run((tuple(settings), self.metrics))
-        return measure(self._place(Task(*own_settings)), metrics)
+        task = Task(*settings)
+        own_policy, metrics = copy_for_run((task.policy, self.metrics))
+        return measure(self._place(task._replace(policy=own_policy)), metrics)
 
     def _place(self, task: Task) -> Placement:
         cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from k8slab import Cluster, Workload, read_inputs
+from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.errors import InputError, InputWarning
 from tests.support.kubernetes.dumps import dump, node, pod
 from tests.support.paths import ROOT
@@ -105,6 +106,7 @@ def test_insights_archive_takes_kinds_from_paths_and_says_that_pods_are_missing(
     source = shutil.copytree(INSIGHTS, tmp_path / "archive")
     (source / "config/node/logs").mkdir()
     (source / "config/node/logs/alder.log").write_text("started")
+    (source / "config/crd.json").write_text('{"metadata": {"uid": "1"}, "spec": {"names": {"kind": "Pod"}}}')
     for file in list(source.rglob("*.json")) if form == "without suffixes" else []:
         file.rename(file.with_suffix(""))
     source = packed(source, tmp_path / "insights.tar.gz") if form == "tar.gz" else source
@@ -156,3 +158,13 @@ def test_aliases_of_the_default_scheduler_are_placed_with_a_notice(running):
     assert list(workload.names) == ["default/gke"]
     assert [notice.count for notice in workload.notices if notice.code == "scheduler-alias"] == [1]
     assert list(read_inputs(dump(node("a"), *pods), schedulers=["volcano"])[1].names) == ["default/batch"]
+
+
+@pytest.mark.parametrize("header", [{}, {"kind": "PodDisruptionBudget", "apiVersion": "policy/v1beta1"}])
+def test_insights_archive_has_disruption_budgets(tmp_path, header):
+    source = shutil.copytree(INSIGHTS, tmp_path / "archive")
+    spec = {"minAvailable": 2, "selector": {"matchLabels": {"app": "router"}}}
+    budget = {**header, "metadata": {"name": "router", "namespace": "edge", "uid": "1"}, "spec": spec}
+    (source / "config/pdbs/edge").mkdir(parents=True)
+    (source / "config/pdbs/edge/router.json").write_text(json.dumps(budget))
+    assert [item.full_name for item in Dump.read(source).of("PodDisruptionBudget")] == ["edge/router"]

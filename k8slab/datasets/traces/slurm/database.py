@@ -82,7 +82,7 @@ def _per_cell(table: TraceTable, heading: str, parse: Any, expected: str) -> Num
             values[code] = np.nan if text in _NULL else parse(text)
         except (ValueError, ArithmeticError):
             table.cells(heading).reject(codes == code, expected)
-    return values[codes]
+    return np.asarray(values[codes])
 
 
 def _tres(table: TraceTable, heading: str, identifier: int) -> Numbers:

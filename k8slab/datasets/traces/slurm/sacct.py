@@ -71,10 +71,10 @@ def _got_nothing(table: TraceTable) -> Mask:
         return unallocated
     # Slurm before 15.08 left AllocTRES empty for every job, so the time decides.
     if heading := table.find("Elapsed", "ElapsedRaw"):
-        return unallocated & (_seconds(table, heading, "s") == 0)
+        return np.asarray(unallocated & (_seconds(table, heading, "s") == 0))
     if table.find("Start") and table.find("End"):
         start, end = (table.texts(heading, keep=True) for heading in ("Start", "End"))
-        return unallocated & (start == end).to_numpy(dtype=np.bool_, na_value=False)
+        return np.asarray(unallocated & (start == end).to_numpy(dtype=np.bool_, na_value=False))
     return np.zeros(len(table.rows), dtype=np.bool_)
 
 
