@@ -7,8 +7,11 @@ import time
 
 import pytest
 import yaml
+from typer.testing import CliRunner
 
+import k8slab
 from k8slab.application.cluster_scheduler import bindings, loop
+from k8slab.cli import app
 from k8slab.infrastructure.kubernetes.api import KubernetesApi
 from tests.servers.control_plane import ControlPlane
 from tests.servers.fault_proxy import FaultProxy
@@ -411,6 +414,19 @@ def test_pod_that_has_had_a_conflict_is_bound_at_any_version(cluster, monkeypatc
     with running_scheduler(account(cluster)) as scheduler:
         assert wait_for_binding(cluster, "busy") == {"busy": "a"}
     assert scheduler.attempts["error"] >= 1
+
+
+# -- The server's version ----------------------------------------------------------------
+
+
+def test_default_policy_follows_the_server_and_its_snapshot(cluster, tmp_path):
+    version = cluster.request("GET", "/version")["gitVersion"].removeprefix("v")
+    login, out = ["--kubeconfig", str(cluster.kubeconfig)], tmp_path / "cluster.json"
+    dry_run = CliRunner().invoke(app, ["scheduler", *login, "--scheduler-name", SCHEDULER, "--once"])
+    assert f"follows Kubernetes {version}, the version of the server" in dry_run.output
+    assert CliRunner().invoke(app, ["snapshot", *login, "-o", str(out)]).exit_code == 0
+    answer = k8slab.ClusterWhatIf(out, progress=False).cordon("a")
+    assert answer.inputs["policy_follows"] == f"Kubernetes {version}, the server version in the snapshot"
 
 
 # -- GPUs --------------------------------------------------------------------------------
