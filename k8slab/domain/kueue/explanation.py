@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from k8slab.domain.kueue.flavors import Assignment, FitMode, assign, grouped_requests
+from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, grouped_requests
 from k8slab.domain.kueue.quota import Flavors, PodSet, Queue, Workload
 from k8slab.domain.kueue.scheduler import EventKind, KueueScheduler
 from k8slab.units import counted, format_amount, joined
@@ -57,15 +57,15 @@ def why_pending(scheduler: KueueScheduler, workload: Workload, names: Sequence[s
     head = scheduler.pending[queue].head() if queue.config.is_strict else workload
     if head is not workload:
         sentences.append(f"It is behind job {names[head.number]} in ClusterQueue {queue.name}, which is StrictFIFO.")
-    if entry.mode is not FitMode.FIT:
+    if entry.mode is not FIT:
         sentences += _shortfalls(entry)
-    if entry.mode is FitMode.NO_CANDIDATES:
+    if entry.mode is NO_CANDIDATES:
         policies = f"withinClusterQueue is {queue.config.within_queue}, reclaimWithinCohort is {queue.config.reclaim}"
         sentences.append(f"Preemption cannot free enough ({policies}).")
-    elif entry.mode is FitMode.PREEMPT and all(victim.is_evicting for victim in entry.victims):
+    elif entry.mode is PREEMPT and all(victim.is_evicting for victim in entry.victims):
         sentences.append(f"It waits for the eviction of {counted(len(entry.victims), 'job')}.")
-    elif entry.mode >= FitMode.PREEMPT and head is workload:
-        how = "fits" if entry.mode is FitMode.FIT else "fits after preemption"
+    elif entry.mode >= PREEMPT and head is workload:
+        how = "fits" if entry.mode is FIT else "fits after preemption"
         sentences.append(f"It {how}, but other jobs of its queue or cohort take precedence or preempt in a cycle.")
     return " ".join(dict.fromkeys(sentences))
 

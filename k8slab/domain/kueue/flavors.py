@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from k8slab.domain.kueue.config import ClusterQueue, FairStrategy, PreemptionPolicy
+from k8slab.domain.kueue.config import NEVER, ClusterQueue, FairStrategy
 from k8slab.domain.kueue.preemption import Victims, find_victims, remove_usage, restore_usage
 from k8slab.domain.kueue.quota import Demand, Flavors, Option, PodSet, Queue, Usage, Workload
 from k8slab.domain.resources import PODS
@@ -32,6 +32,10 @@ class FitMode(IntEnum):
     # One resource fits after a preemption in other queues only.
     RECLAIM = 3
     FIT = 4
+
+
+# Python 3.11 reads a member from its enum ten times as slowly as from the module.
+NO_FIT, NO_CANDIDATES, PREEMPT, RECLAIM, FIT = FitMode
 
 
 class Fit(NamedTuple):
@@ -72,7 +76,8 @@ class Assignment(NamedTuple):
     resume: tuple[int, ...]
 
 
-_NO_FIT: Final = Fit(FitMode.NO_FIT, 0)
+_NO_FIT: Final = Fit(NO_FIT, 0)
+_FIT_WITHOUT_BORROWING: Final = Fit(FIT, 0)
 
 
 def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignment:
@@ -80,7 +85,7 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignme
 
     strategies : those of fair sharing; () if it is off
     """
-    mode = FitMode.FIT
+    mode = FIT
     level = 0
     usage: Usage = {}
     flavors: dict[str, Mapping[str, str]] = {}
@@ -94,7 +99,7 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignme
             choice, next_position = _choose_flavor(workload, options, start, usage, strategies)
             if choice is None:
                 # Kueue keeps the results of the earlier pod sets, and they affect the order of its cycle.
-                return Assignment(workload, FitMode.NO_FIT, level, usage, flavors, {}, resume if any(resume) else ())
+                return Assignment(workload, NO_FIT, level, usage, flavors, {}, resume if any(resume) else ())
             choices.append(choice)
             positions += (next_position,)
         resume = positions
@@ -102,19 +107,19 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignme
         for choice in choices:
             # Only the worst resource counts, as in Kueue. Under PreemptionOverBorrowing that can be one that fits by
             # borrowing, so the workload counts as fitting and searches no victims although another resource needs them.
-            if choice.worst.mode is not FitMode.FIT:
-                mode = FitMode.PREEMPT
+            if choice.worst.mode is not FIT:
+                mode = PREEMPT
             level = max(level, choice.borrowing_level)
             lacking += choice.lacking
             assigned.update(choice.option.flavors)
             usage = _total(usage, choice.option.usage)
         flavors[name] = assigned
     victims: Victims = {}
-    if mode is FitMode.PREEMPT:
+    if mode is PREEMPT:
         if workload.queue.preempts:
             victims = find_victims(workload, _without_pods(workload.queue, usage, flavors), set(lacking), strategies)
         if not victims:
-            mode = FitMode.NO_CANDIDATES
+            mode = NO_CANDIDATES
     return Assignment(workload, mode, level, usage, flavors, victims, resume if any(resume) else ())
 
 
@@ -163,12 +168,12 @@ def _stops_search(fit: Fit, config: ClusterQueue) -> bool:
     """Return whether flavorFungibility accepts a flavor without trying the next."""
     if fit.borrowing_level and not config.stops_at_borrowing:
         return False
-    return fit.mode is FitMode.FIT or (fit.mode >= FitMode.PREEMPT and config.stops_at_preemption)
+    return fit.mode is FIT or (fit.mode >= PREEMPT and config.stops_at_preemption)
 
 
 def is_better(fit: Fit, other: Fit, config: ClusterQueue) -> bool:
     """Compare by mode and then by borrowing, or the other way round if the queue would rather preempt than borrow."""
-    borrowing_first = config.prefers_preemption and min(fit.mode, other.mode) >= FitMode.PREEMPT
+    borrowing_first = config.prefers_preemption and min(fit.mode, other.mode) >= PREEMPT
     if fit.mode is other.mode or (borrowing_first and fit.borrowing_level != other.borrowing_level):
         return fit.borrowing_level < other.borrowing_level
     return fit.mode > other.mode
@@ -185,10 +190,11 @@ def _fit_flavor(
         fit = _fit_resource(workload, slot, amount + earlier.get(slot, 0), strategies)
         if fit is _NO_FIT:
             return None
-        if worst is None or is_better(worst, fit, workload.queue.config):
+        if worst is None or (fit != worst and is_better(worst, fit, workload.queue.config)):
             worst = fit
-        level = max(level, fit.borrowing_level)
-        if fit.mode is not FitMode.FIT:
+        if fit.borrowing_level > level:
+            level = fit.borrowing_level
+        if fit.mode is not FIT:
             lacking.append(slot)
     assert worst is not None
     return FlavorFit(option, worst, level, lacking)
@@ -201,23 +207,23 @@ def _fit_resource(workload: Workload, slot: int, amount: int, strategies: tuple[
         return _NO_FIT
     level, may_reclaim = queue.borrowing_level(slot, amount)
     if amount <= queue.available(slot):
-        return Fit(FitMode.FIT, level)
+        return Fit(FIT, level) if level else _FIT_WITHOUT_BORROWING
     if not (amount <= queue.quota[slot] or may_reclaim or _may_preempt_to_borrow(queue.config, strategies)):
         return _NO_FIT
     # This search only ranks the flavor, so it ignores the other resources. `assign` searches again for all of them.
     victims = find_victims(workload, {slot: amount}, (slot,), strategies) if queue.preempts else {}
     if not victims:
         # Not NO_FIT, even for a queue that never preempts: such a workload reserves quota in the cycle.
-        return Fit(FitMode.NO_CANDIDATES, level)
+        return Fit(NO_CANDIDATES, level)
     remove_usage(victims)
     level, _ = queue.borrowing_level(slot, amount)
     restore_usage(victims)
     has_own_victim = any(victim.queue is queue for victim in victims)
-    return Fit(FitMode.PREEMPT if has_own_victim else FitMode.RECLAIM, level)
+    return Fit(PREEMPT if has_own_victim else RECLAIM, level)
 
 
 def _may_preempt_to_borrow(config: ClusterQueue, strategies: tuple[FairStrategy, ...]) -> bool:
-    return config.borrow_threshold is not None or (bool(strategies) and config.reclaim != PreemptionPolicy.NEVER)
+    return config.borrow_threshold is not None or (bool(strategies) and config.reclaim != NEVER)
 
 
 # -- The options of a workload, which do not depend on the usage -------------------------------------------------------

@@ -21,6 +21,8 @@ from k8slab.domain.kueue.scheduler import Event, EventKind, KueueScheduler
 TIMEOUT, DEACTIVATED = TIMEOUT_REASONS = ("PodsReadyTimeout", "Deactivated")
 # `may_admit_untried` gives up after this many rounds of the longest backoff and a timeout without a first admission.
 _FUTILE_ROUNDS: Final = 10
+_ADMIT: Final = EventKind.ADMIT
+_CANCELLING: Final = (EventKind.PREEMPT, EventKind.FINISH)
 
 
 class _Action(Enum):
@@ -66,9 +68,9 @@ class PodsReadyTimers:
     def observe(self, events: Iterable[Event]) -> None:
         """Start and cancel timeouts for new entries of the scheduler's log."""
         for event in events:
-            if event.kind is EventKind.ADMIT:
+            if event.kind is _ADMIT:
                 self._start(_Action.EVICT, event.workload, event.time_ns, self._settings.timeout_ns)
-            elif event.kind is EventKind.PREEMPT or event.kind is EventKind.FINISH:
+            elif event.kind in _CANCELLING:
                 self._timers.pop(event.workload, None)
 
     def set_ready(self, workload: Workload, is_ready: bool, now_ns: int) -> None:

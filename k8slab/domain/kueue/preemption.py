@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable, Iterator
 from enum import IntEnum, StrEnum
 from typing import Final, NamedTuple
 
-from k8slab.domain.kueue.config import FairStrategy, PreemptionPolicy
+from k8slab.domain.kueue.config import ANY, LOWER_OR_NEWER_EQUAL_PRIORITY, NEVER, FairStrategy, PreemptionPolicy
 from k8slab.domain.kueue.quota import Node, Queue, Share, Usage, Workload
 
 
@@ -51,7 +51,7 @@ def may_have_victims(preemptor: Workload) -> bool:
     if own.admitted and _may_preempt_priority(own.config.within_queue, preemptor, own.admitted[0].priority):
         return True
     policy = own.config.reclaim
-    if policy == PreemptionPolicy.NEVER:
+    if policy == NEVER:
         return False
     for queue in own.root.queues:
         if queue is own or not queue.admitted:
@@ -75,10 +75,10 @@ def restore_usage(workloads: Iterable[Workload]) -> None:
 
 def _may_preempt_priority(policy: PreemptionPolicy, preemptor: Workload, priority: int) -> bool:
     if priority < preemptor.priority:
-        return policy != PreemptionPolicy.NEVER
-    if priority == preemptor.priority and policy == PreemptionPolicy.LOWER_OR_NEWER_EQUAL_PRIORITY:
+        return policy != NEVER
+    if priority == preemptor.priority and policy == LOWER_OR_NEWER_EQUAL_PRIORITY:
         return True
-    return policy == PreemptionPolicy.ANY
+    return policy == ANY
 
 
 def _candidates(preemptor: Workload, queue: Queue, lacking: Collection[int]) -> list[Workload]:
@@ -87,7 +87,7 @@ def _candidates(preemptor: Workload, queue: Queue, lacking: Collection[int]) -> 
         return []
     config = preemptor.queue.config
     policy = config.within_queue if queue is preemptor.queue else config.reclaim
-    spares_older = policy == PreemptionPolicy.LOWER_OR_NEWER_EQUAL_PRIORITY
+    spares_older = policy == LOWER_OR_NEWER_EQUAL_PRIORITY
     found = []
     for other in queue.admitted:
         if not _may_preempt_priority(policy, preemptor, other.priority):
@@ -125,6 +125,9 @@ class _Group(IntEnum):
     OWN_QUEUE = 2
 
 
+_HIERARCHY, _PRIORITY, _OWN_QUEUE = _Group
+
+
 class _Candidate(NamedTuple):
     """`borrowers` are its queue and the cohorts above it, up to but without the one shared with the preemptor."""
 
@@ -136,7 +139,9 @@ class _Candidate(NamedTuple):
 def _classical_victims(preemptor: Workload, wanted: Usage, lacking: Collection[int]) -> Victims:
     queue = preemptor.queue
     in_cohort = _cohort_candidates(preemptor, wanted, lacking)
-    in_queue = [_Candidate(workload, _Group.OWN_QUEUE) for workload in _candidates(preemptor, queue, lacking)]
+    in_queue = [_Candidate(workload, _OWN_QUEUE) for workload in _candidates(preemptor, queue, lacking)]
+    if not in_cohort and not in_queue:
+        return {}
     candidates = sorted(in_cohort + in_queue, key=_candidate_order)
     for may_borrow in _borrowing_attempts(queue, in_cohort, lacking):
         removed: Victims = {}
@@ -161,23 +166,23 @@ def _candidate_order(candidate: _Candidate) -> tuple[object, ...]:
 def _borrowing_attempts(queue: Queue, in_cohort: list[_Candidate], lacking: Collection[int]) -> tuple[bool, ...]:
     """Return for each attempt whether the preemptor may borrow in it. The first attempt that succeeds is used.
 
-    Borrowing needs fewer victims, but under borrowWithinCohort: Never it rules out the candidates of `_Group.PRIORITY`.
+    Borrowing needs fewer victims, but under borrowWithinCohort: Never it rules out the candidates of `_PRIORITY`.
     """
     if not in_cohort:
         return (True,)
     if queue.config.borrow_threshold is None:
         if any(queue.usage[slot] >= queue.quota[slot] for slot in lacking):
             return (True,)  # The queue has no unused nominal quota to reclaim.
-        if all(candidate.group is _Group.PRIORITY for candidate in in_cohort):
+        if all(candidate.group is _PRIORITY for candidate in in_cohort):
             return False, True  # With borrowing, all victims would be the queue's own, so reclaiming goes first.
     return True, False
 
 
 def _classical_reason(preemptor: Workload, candidate: _Candidate, *, may_borrow: bool) -> Reason | None:
     """Return the reason for preempting a candidate, or None if this attempt must spare it."""
-    if candidate.group is _Group.OWN_QUEUE:
+    if candidate.group is _OWN_QUEUE:
         return Reason.IN_CLUSTER_QUEUE
-    if candidate.group is _Group.HIERARCHY:
+    if candidate.group is _HIERARCHY:
         return Reason.RECLAMATION
     threshold = preemptor.queue.config.borrow_threshold
     priority = candidate.workload.priority
@@ -189,20 +194,21 @@ def _classical_reason(preemptor: Workload, candidate: _Candidate, *, may_borrow:
 
 def _cohort_candidates(preemptor: Workload, wanted: Usage, lacking: Collection[int]) -> list[_Candidate]:
     """Return the candidates of other queues, going up from the preemptor's queue one cohort at a time."""
-    if preemptor.queue.config.reclaim == PreemptionPolicy.NEVER:
+    if preemptor.queue.config.reclaim == NEVER:
         return []
     found = []
-    group = _Group.PRIORITY
+    group = _PRIORITY
     for node in preemptor.queue.path[:-1]:
         cohort = node.parent
         assert cohort is not None
         # Once a subtree's own quota holds the request, it has a claim against all borrowers outside that subtree.
         if node.within_quota(wanted):
-            group = _Group.HIERARCHY
-        wanted = _beyond_local_quota(node, wanted)
-        for queue in _borrowing_queues([child for child in cohort.children if child is not node], lacking):
-            borrowers = queue.path[: -len(cohort.path)]
-            found += [_Candidate(workload, group, borrowers) for workload in _candidates(preemptor, queue, lacking)]
+            group = _HIERARCHY
+        if cohort.parent is not None:
+            wanted = _beyond_local_quota(node, wanted)
+        for queue in _borrowing_queues(cohort, lacking, without=node):
+            for workload in _candidates(preemptor, queue, lacking):
+                found.append(_Candidate(workload, group, queue.path[: -len(cohort.path)]))
     return found
 
 
@@ -215,15 +221,17 @@ def _beyond_local_quota(node: Node, wanted: Usage) -> Usage:
     return rest
 
 
-def _borrowing_queues(nodes: list[Node], lacking: Collection[int]) -> Iterator[Queue]:
-    """Yield the borrowing queues in these subtrees. A cohort within its quota protects all queues below it."""
-    for node in nodes:
-        if not node.borrows(lacking):
+def _borrowing_queues(cohort: Node, lacking: Collection[int], without: Node | None = None) -> list[Queue]:
+    """Return the borrowing queues below a cohort. A child cohort that does not borrow protects all its queues."""
+    found = []
+    for child in cohort.children:
+        if child is without or not child.borrows(lacking):
             continue
-        if isinstance(node, Queue):
-            yield node
+        if isinstance(child, Queue):
+            found.append(child)
         else:
-            yield from _borrowing_queues(node.children, lacking)
+            found += _borrowing_queues(child, lacking)
+    return found
 
 
 # -- Fair sharing ------------------------------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from k8slab.domain.kueue.config import ClusterQueue, Cohort, KueueConfig, PreemptionPolicy
+from k8slab.domain.kueue.config import NEVER, ClusterQueue, Cohort, KueueConfig
 
 # Amounts by slot.
 Usage = Mapping[int, int]
@@ -232,7 +232,7 @@ class Queue(Node):
         self.queues = [self]
         self.admitted: list[Workload] = []
         self.generation = 0
-        self.preempts = config.within_queue != PreemptionPolicy.NEVER or config.reclaim != PreemptionPolicy.NEVER
+        self.preempts = config.within_queue != NEVER or config.reclaim != NEVER
 
 
 def build_queues(config: KueueConfig) -> dict[str, Queue]:

@@ -15,8 +15,8 @@ from functools import cache
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from k8slab.domain.kueue.config import KueueConfig, PreemptionPolicy
-from k8slab.domain.kueue.flavors import Assignment, FitMode, assign, demand_of
+from k8slab.domain.kueue.config import ANY, KueueConfig
+from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, demand_of
 from k8slab.domain.kueue.pending import PendingWorkloads, leading_failures
 from k8slab.domain.kueue.preemption import remove_usage, restore_usage
 from k8slab.domain.kueue.quota import Flavors, Node, Queue, Usage, VictimOrder, Workload, build_queues
@@ -193,14 +193,14 @@ class KueueScheduler:
         for head in heads:
             entry = self._nominate(head)
             entries.append(entry)
-            if entry.mode >= FitMode.PREEMPT:
+            if entry.mode >= PREEMPT:
                 viable += 1
             elif not entry.resume and not head.queue.config.is_strict:  # The head of a StrictFIFO queue blocks it.
                 self.pending[head.queue].park(head)
         if not viable:
             return
         for entry in self._accepted(entries, viable):
-            if entry.mode is FitMode.FIT:
+            if entry.mode is FIT:
                 self.admit(entry.workload, entry.usage, entry.flavors, now_ns)
             else:
                 self._preempt(entry, now_ns)
@@ -221,7 +221,7 @@ class KueueScheduler:
         workload.resume_cycle = self._cycle
         workload.resume_generation = queue.generation
         if entry.victims and workload in self._stopped[queue.root]:
-            return entry._replace(mode=FitMode.NO_CANDIDATES, victims={})
+            return entry._replace(mode=NO_CANDIDATES, victims={})
         return entry
 
     def _accepted(self, entries: list[Assignment], viable: int) -> list[Assignment]:
@@ -235,9 +235,9 @@ class KueueScheduler:
         ordered = _by_share(entries) if self.config.fair_strategies else sorted(entries, key=_classical_order)
         for entry in ordered:
             usage: Usage = {}
-            if entry.mode is FitMode.NO_CANDIDATES:
+            if entry.mode is NO_CANDIDATES:
                 usage = _reservation(entry)
-            elif entry.mode >= FitMode.PREEMPT:
+            elif entry.mode >= PREEMPT:
                 if _still_fits(entry, victims):
                     usage = entry.usage
                     accepted.append(entry)
@@ -289,6 +289,8 @@ def _failing_cycles(queues: list[PendingWorkloads]) -> int:
 
 def _still_fits(entry: Assignment, earlier_victims: set[Workload]) -> bool:
     """Return whether an entry fits after the earlier entries of its cycle. A victim counts for one preemptor only."""
+    if not earlier_victims and not entry.victims:
+        return entry.workload.queue.fits(entry.usage)
     if not earlier_victims.isdisjoint(entry.victims):
         return False
     victims = [*earlier_victims, *entry.victims]
@@ -305,7 +307,7 @@ def _reservation(entry: Assignment) -> Usage:
     from any workload needs no such protection.
     """
     queue = entry.workload.queue
-    if queue.config.reclaim == PreemptionPolicy.ANY:
+    if queue.config.reclaim == ANY:
         return {}
     limit = queue.ceiling if entry.borrowing_level else queue.quota
     return {slot: int(max(0, min(amount, limit[slot] - queue.usage[slot]))) for slot, amount in entry.usage.items()}
