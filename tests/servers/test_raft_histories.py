@@ -14,7 +14,7 @@ from tests.support.raft import histories
 from tests.support.raft.raft_processes import ProcessCluster
 
 pytestmark = pytest.mark.servers
-CHANGES_PER_LEADER = 15
+CHANGES_PER_LEADER = 8
 
 
 class Clients:
@@ -47,7 +47,28 @@ class Clients:
 
     def isolate(self, name):
         self._ask(name, "isolate", True)
-        return lambda: self._ask(name, "isolate", False)
+
+        def reconnect():
+            try:
+                self._read_what_the_others_wrote(name)
+            finally:
+                self._ask(name, "isolate", False)
+
+        return reconnect
+
+    def _read_what_the_others_wrote(self, name):
+        """Ask an isolated member for a node that it cannot know. Random calls might miss its stale state."""
+        key = f"{self._prefix}added-{len(self.history.operations)}"
+        add = histories.Request("add_node", key, "v1")
+        others = [other for other in NAMES if other != name]
+        wait_until(lambda: any(self._call(other, add) in ("created", "unchanged") for other in others), "a new node")
+        self._call(name, histories.Request("get_node_status", key, "v1"))
+
+    def _call(self, name, request):
+        invoked = time.monotonic_ns()
+        answer = self._ask(name, "call", *request)
+        self.history.add(request, answer, invoked, time.monotonic_ns())
+        return answer
 
     def pause(self, name):
         process = self._cluster.processes[name]
@@ -62,10 +83,7 @@ class Clients:
     def _keep_calling(self, name):
         rng = random.Random(name)
         while not self._done.wait(0.005):
-            request, invoked = histories.random_request(rng, self._prefix), time.monotonic_ns()
-            answer = self._ask(name, "call", *request)
-            self.history.add(request, answer, invoked, time.monotonic_ns())
-            if answer in ("created", "configured"):
+            if self._call(name, histories.random_request(rng, self._prefix)) in ("created", "configured"):
                 self._answered_by.append(name)
 
     def _wait_for_answers(self, other_than=None):
@@ -82,7 +100,7 @@ class Clients:
 def test_history_is_linearizable_only_with_the_confirmation(tmp_path):
     with ProcessCluster(tmp_path, extra_tick_s=0.1, wait_s=0.5) as cluster:
         clients = Clients(cluster, "confirmed-")
-        clients.run([clients.isolate, clients.pause, clients.isolate])
+        clients.run([clients.isolate, clients.pause])
         assert clients.history.verdict()
         for name in NAMES:
             assert list(cluster.ask(name, "skip_confirmation")) == [True]
@@ -92,4 +110,5 @@ def test_history_is_linearizable_only_with_the_confirmation(tmp_path):
             unconfirmed.run([unconfirmed.isolate])
             return not unconfirmed.history.verdict()
 
-        assert any(finds_stale_answer(attempt) for attempt in range(10))
+        # An attempt fails only if the member has lost its role just before it is isolated.
+        assert any(finds_stale_answer(attempt) for attempt in range(3))

@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
 
@@ -99,7 +100,10 @@ class Commands:
         self._orchestrator, self._network = orchestrator, network
 
     def isolate(self, isolated):
+        """Cut this member off and stop its timers, so that a leader keeps its role however slow the others are."""
         self._network.isolated = isolated
+        node = self._orchestrator.consensus._node
+        node.tick = (lambda: None) if isolated else partial(type(node).tick, node)
         yield isolated
 
     def skip_confirmation(self):
@@ -164,11 +168,10 @@ def run_in_threads(target, count):
     return time.perf_counter() - start
 
 
-def tick_forever(consensus, network, interval_s):
+def tick_forever(consensus, interval_s):
     while True:
         time.sleep(interval_s)
-        if not network.isolated:  # An isolated leader keeps its role for longer than the others need to replace it.
-            consensus.tick()
+        consensus.tick()
 
 
 def serve(name, path, ports, snapshot_every, extra_tick_s, wait_s):
@@ -181,7 +184,7 @@ def serve(name, path, ports, snapshot_every, extra_tick_s, wait_s):
         ) as member,
     ):
         if extra_tick_s:
-            threading.Thread(target=tick_forever, args=(member.consensus, network, extra_tick_s), daemon=True).start()
+            threading.Thread(target=tick_forever, args=(member.consensus, extra_tick_s), daemon=True).start()
         for line in sys.stdin:
             command, *arguments = json.loads(line)
             with suppress(NotLeader):
