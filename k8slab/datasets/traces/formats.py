@@ -50,7 +50,7 @@ FORMATS: Final = {
         "Batsim or OAR jobs",
         "the job table of github.com/oar-team/evalys",
         f"{BATSIM_CITATION} Also cite the provider of the data.",
-        marker=r"^(?=.*\|execution_time\|).*\|requested_number_of_(?:resources|processors)\|",
+        marker=r"(?i)^(?=.*\|execution.?time\|).*\|requested.?number.?of.?(?:resources|processors)\|",
         columns={"job": "job_id", "submit": "submission_time", "tenant": "user"}
         | {"processors": "requested_number_of_resources|requested_number_of_processors"},
         units={"submit": "s"},

@@ -53,7 +53,7 @@ _SWF_START: Final = re.compile(r"\s*(?:;[^;\r\n]*(?:[\r\n]|\Z)|-?[0-9.]+(?:[ \t]
 _GAVEL_START: Final = re.compile(r"(?:[^\t\n]*\t){2,3}-[^\t\n]*\t[01]\t[0-9]+\t[0-9.]+\t")
 # Gavel's fields, with a mode after the GPUs and a duration before the arrival.
 _SHOCKWAVE_START: Final = re.compile(
-    r"\s*(?:[^\t\n]*\t){4}[01]\t[0-9]+\t[0-9]+\t[A-Za-z_]+(?:\t[-+.0-9eE]+){4}[ \t]*\r?$", re.MULTILINE
+    r"\s*(?:[^\t\n]*\t){4}[01]\t[0-9]+\t[0-9]+\t[^\t\n]+(?:\t[-+.0-9eE]+){4}[ \t]*\r?$", re.MULTILINE
 )
 _SLURM_JSON: Final = re.compile(r'"(?:[Ss]lurm"\s*:\s*\{|derived_exit_code")')
 _FILE_FORMATS: Final = ("swf", "batsim", "philly", "wfformat")

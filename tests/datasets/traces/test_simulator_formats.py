@@ -68,7 +68,7 @@ def test_evalys_table_of_any_batsim_version():
 1,0,2,-1.000000,COMPLETED_SUCCESSFULLY,5.5
 2,1,9,60,REJECTED,
 """
-    trace = read(text)
+    trace = read(text.replace("requested_number_of_processors", "Requested Number of Processors"))
     assert trace.jobs[["job", "pods", "duration_s"]].values.tolist() == [["1", 2, 5.5]]
     assert trace.jobs["estimate_s"].isna().all()
     assert "1 job that the scheduler rejected" in str(trace.card)

@@ -68,7 +68,7 @@ def test_truncated_row_does_not_take_in_the_next_job(position):
 @pytest.mark.parametrize("separator", ",;|")
 def test_sacct_output_that_was_saved_again_as_csv_is_read(separator):
     names = ['"big', f"a{separator}b", "c"]
-    frame = pd.DataFrame({"JobID": range(3), "JobName": names, **JOB})
+    frame = pd.DataFrame({"JobID": range(3), "JobName": names, **JOB, "Note": "x\ny"})
     trace = read(frame.to_csv(sep=separator, index=False))
     assert_has_jobs(trace, 3)
     assert trace.jobs["JobName"].tolist() == names

@@ -26,8 +26,10 @@ COMMAND: Final = "sacct -a -P -o JobID,User,Submit,Start,End,Elapsed,Timelimit,A
 _ALIGNED: Final = re.compile(r"\s*?^([^\n]*)\n(-+(?: -+)+) *\r?$", re.MULTILINE)
 _PASTED_COMMAND: Final = re.compile(r"(?:[^\n|,]{0,200}[$#%>] *)?sacct [^\n]*")
 _STEP: Final = re.compile(r"[0-9]\.(?:batch|extern)\b")
-_STATE: Final = re.compile(r"\|(?:COMPLETED|FAILED|CANCELLED|TIMEOUT|RUNNING|PENDING|OUT_OF_MEMORY|NODE_FAIL)\b")
-_JOB_ID_FIRST: Final = re.compile(r"[0-9][0-9_+]*(?:\.\w+)?\|")
+_STATE: Final = re.compile(
+    r"\|(?:COMPLETED|FAILED|CANCELLED|TIMEOUT|RUNNING|PENDING|NODE_FAIL|[0-9]+:[0-9]+\|[A-Z]{2})"
+)
+_JOB_ID_FIRST: Final = re.compile(r"[0-9][-0-9_+,%\[\]]*(?:\.\w+)?\|")
 _TRES_ITEM: Final = re.compile(r"([\w/:.-]+)=[0-9.]+[KMGTP]?")
 _FREE_TEXT: Final = (
     "JobName", "Constraints", "Comment", "AdminComment", "SystemComment", "SubmitLine", "WorkDir", "Extra", "Container",
@@ -93,7 +95,7 @@ def sacct_header(text: str, file: str) -> Header | None:
     delimiters = set(re.findall(r"\W+", first))
     if len(delimiters) == 1 and (delimiter := delimiters.pop()).strip(' "') and _has_marker(first.split(delimiter)):
         return Header(first.split(delimiter), delimiter, blank.count("\n") + 1, len(blank) + len(lines[0]) + 1)
-    if not _JOB_ID_FIRST.match(first) or not _STATE.search(first):
+    if not _JOB_ID_FIRST.match(first) or not _STATE.search(start):
         return None
     rows = [line.rstrip("\r").split("|") for line in lines]
     headings = max(_XDMOD_FIELDS, key=lambda fields: sum(_has_forms(fields, row[: len(fields)]) for row in rows))
@@ -160,7 +162,7 @@ class _RowSplitter:
         """Raise InputError for a row with too many or too few cells. The table's reader skips comments and totals."""
         width = len(self._headings)
         problem = f"{self._file}, line {self._first_line + at}: the row has {counted(len(cells), 'cell')}"
-        if cells[0].startswith(("#", "--", ":-")) or is_total_label(cells[0]):
+        if cells[0].startswith(("#", "--", ":-", "==", "```")) or is_total_label(cells[0]):
             return
         if any(cells[width:]):
             raise InputError(
@@ -173,17 +175,21 @@ class _RowSplitter:
 
     def _row_from(self, lines: list[str], first: int) -> tuple[list[str] | None, int]:
         """Return the row that starts in a line, if there is one, and the number of its lines."""
-        if cells := self._cells(lines[first]):
-            return cells, 1
         text = lines[first]
-        for count, line in enumerate(lines[first + 1 : first + _MAX_LINES_PER_ROW] if self._free else [], 2):
+        single = self._cells(text)
+        if single and text.count('"') % 2 == 0:  # otherwise, a quoted cell of CSV may go on
+            return single, 1
+        for count, line in enumerate(lines[first + 1 : first + _MAX_LINES_PER_ROW], 2):
             if self._starts_row(line):  # a truncated row must not take in the next job
                 break
             text += f"\n{line}"
             cells = self._cells(text)
-            if cells and _has_forms(self._headings, cells) and self._breaks_only_free_text(cells):
+            if not cells or not _has_forms(self._headings, cells):
+                continue
+            breaks_free_text = all(at in self._free for at, cell in enumerate(cells) if "\n" in cell)
+            if _csv_cells(text, self._delimiter) == cells or (breaks_free_text and not single):
                 return [cell.replace("\n", " ") for cell in cells], count
-        return None, 1
+        return single, 1
 
     def _starts_row(self, line: str) -> bool:
         if self._headings[0] in _FORMS:
@@ -191,9 +197,6 @@ class _RowSplitter:
             return bool(delimiter) and _has_forms(self._headings[:1], [first])
         cells = self._cells(line)
         return cells is not None and _has_forms(self._headings, cells)
-
-    def _breaks_only_free_text(self, cells: list[str]) -> bool:
-        return all(at in self._free for at, cell in enumerate(cells) if "\n" in cell)
 
     def _continues_last_cell(self, line: str) -> bool:
         may_be_truncated_row = self._starts_row(line) if self._headings[0] in _FORMS else self._delimiter in line
@@ -204,7 +207,7 @@ class _RowSplitter:
         pieces, width = text.split(self._delimiter), len(self._headings)
         if len(pieces) < width:
             return None
-        if '"' in text and len(self._delimiter) == 1:  # a spreadsheet or pandas may have saved the output again
+        if '"' in text:  # a spreadsheet or pandas may have saved the output again
             cells = _csv_cells(text, self._delimiter)
             if len(cells) == width:
                 return cells
@@ -240,6 +243,8 @@ def _has_forms(headings: list[str], cells: list[str]) -> bool:
 
 def _csv_cells(text: str, separator: str) -> list[str]:
     """Return the cells of a valid CSV row, or none."""
+    if len(separator) > 1:
+        return []
     try:
         return next(csv.reader([text], delimiter=separator, strict=True))
     except csv.Error:
