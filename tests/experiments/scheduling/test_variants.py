@@ -71,7 +71,7 @@ def test_variants_with_equal_requests_share_columns(monkeypatch: pytest.MonkeyPa
 
 
 def test_requests_are_multiplied_exactly() -> None:
-    pods = Workload.from_frame({"pod": ["a", "b"], "cpu": ["100m", "300m"], "memory": ["100Mi", 900]})
+    pods = Workload.from_frame({"pod": ["a", "b"], "cpu": ["100m", "300m"], "memory_bytes": [100 * 2**20, 900]})
     cpu = {1.1: [110, 330], 5 / 3: [167, 500], 1 / 3: [34, 100], 0.07: [7, 21], 1.0001: [101, 301], 0: [0, 0]}
     result = k8slab.what_if(CLUSTER, pods, {str(factor): {"requests": {"cpu": factor}} for factor in cpu})
     assert [each.workload.requests[:, 0].tolist() for each in result.placements.values()] == list(cpu.values())
