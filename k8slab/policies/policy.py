@@ -717,7 +717,7 @@ class Policy:
 
 def _describe_plugin(plugin: Any, **settings: Any) -> dict[str, Any]:
     """Return a plugin's name and arguments, plus a hash of its code if it is not built in."""
-    arguments = getattr(plugin, "arguments", dict)()
+    arguments: dict[str, Any] = getattr(plugin, "arguments", dict)()
     head = {"name": plugin.name, **settings}
     code = {} if type(plugin).__module__.startswith("k8slab.") else {"code_sha256": code_hash(plugin)}
     if any(arguments.get(key, value) != value for key, value in {**head, **code}.items()):
