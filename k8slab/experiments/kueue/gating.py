@@ -6,13 +6,14 @@ adds that label in a namespace with a LocalQueue named "default". Source: pkg/co
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from functools import cached_property
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
+from k8slab.datasets.kubernetes.kinds.nested import list_items, metadata_keys
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.datasets.kubernetes.report import Report
@@ -90,7 +91,7 @@ def report_gated_manifests(items: Iterable[Item], namespace: str, dump: Dump) ->
     scope = Scope(dump)
     for item in items:
         group = api_group(item.api_version)
-        if _DOMAIN in f"{group}/" or not (item.kind in CONTROLLER_KINDS or _has_list(item.content, "containers")):
+        if _DOMAIN in f"{group}/" or not (item.kind in CONTROLLER_KINDS or list_items(item.content, "containers")):
             continue
         obj = ApiObject(item.kind, item.content)
         name = obj.metadata.get("name") or obj.metadata.get("generateName")
@@ -118,7 +119,7 @@ def _why_job_is_gated(obj: ApiObject, namespace: str, integration: str, scope: S
         return f"the Configuration lacks the integration {integration}"
     if not scope.manages_namespace(namespace):
         return "managedJobsNamespaceSelector may exclude its namespace"
-    if _has_list(obj.content, "resourceClaims"):
+    if list_items(obj.content, "resourceClaims"):
         return "the quota for its resourceClaims"
     if owner_of(obj):
         return "Kueue may manage its owner instead"
@@ -161,29 +162,5 @@ def _why_pod_is_gated(owner: ApiObject, pod: ApiObject, scope: Scope, *, is_in_q
 
 def _kueue_keys(content: Any) -> list[str]:
     """Return Kueue's labels, annotations and scheduling gates in an object and in the templates that it holds."""
-    return sorted({key for key in _metadata_keys(content) if _DOMAIN in key})
-
-
-def _metadata_keys(value: Any) -> Iterator[str]:
-    if isinstance(value, list):
-        for item in value:
-            yield from _metadata_keys(item)
-    elif isinstance(value, Mapping):
-        for key, child in value.items():
-            if key in ("labels", "annotations") and isinstance(child, Mapping):
-                yield from map(str, child)
-            elif key == "schedulingGates" and isinstance(child, list):
-                yield from (str(gate.get("name")) for gate in child if isinstance(gate, Mapping))
-            else:
-                yield from _metadata_keys(child)
-
-
-def _has_list(value: Any, key: str) -> bool:
-    """Return whether an object has a list of this name that is not empty, at any depth."""
-    if isinstance(value, list):
-        return any(_has_list(item, key) for item in value)
-    if not isinstance(value, Mapping):
-        return False
-    if isinstance(value.get(key), list) and value[key]:
-        return True
-    return any(_has_list(child, key) for child in value.values())
+    gates = [str(gate.get("name")) for gate in list_items(content, "schedulingGates") if isinstance(gate, Mapping)]
+    return sorted({key for key in (*metadata_keys(content), *gates) if _DOMAIN in key})

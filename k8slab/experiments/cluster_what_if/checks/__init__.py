@@ -10,4 +10,6 @@ code is listed there as evaluated. So a new kind, field or notice is unevaluated
 | `object_quotas` | Quotas for storage and object counts |
 | `affected_pods` | Queues, other schedulers and webhooks that act on the pods which the change creates |
 | `pod_security` | The Pod Security Standards |
+
+The checks for Kueue are `gating` and `changes` in `experiments.kueue`.
 """

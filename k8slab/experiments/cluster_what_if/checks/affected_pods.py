@@ -6,7 +6,7 @@ These checks cover the replacements of evicted pods as well as the pods of appli
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
@@ -14,6 +14,7 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM, WORKLOAD_KINDS
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
+from k8slab.datasets.kubernetes.kinds.nested import metadata_keys
 from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS
 from k8slab.datasets.kubernetes.pods import owner_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
@@ -76,19 +77,7 @@ def is_queue_name(name: str) -> bool:
 
 def queue_keys(content: Any) -> list[str]:
     """Return the labels and annotations of such schedulers in an object and in the templates that it holds."""
-    return sorted({key for key in _metadata_keys(content) if is_queue_name(key)})
-
-
-def _metadata_keys(value: Any) -> Iterator[str]:
-    if isinstance(value, list):
-        for item in value:
-            yield from _metadata_keys(item)
-    elif isinstance(value, Mapping):
-        for key, child in value.items():
-            if key in ("labels", "annotations") and isinstance(child, Mapping):
-                yield from map(str, child)
-            else:
-                yield from _metadata_keys(child)
+    return sorted({key for key in metadata_keys(content) if is_queue_name(key)})
 
 
 class AffectedPodChecks:

@@ -11,6 +11,7 @@ from k8slab.datasets.kubernetes.kinds.custom_fields import CUSTOM_SPECS
 from k8slab.datasets.kubernetes.kinds.field_checks import check_spec
 from k8slab.datasets.kubernetes.kinds.field_table import CRON_JOB_SPEC, SCHEMAS, Field, Schema, Use
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
+from k8slab.datasets.kubernetes.kinds.nested import list_items
 from k8slab.datasets.kubernetes.kinds.template_form import canonical
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import is_finished
@@ -104,15 +105,9 @@ def check_manifest(item: Item, obj: ApiObject, report: Report) -> None:
         if is_queue_name(group):
             report.add("other-queue", f"{obj.title} (the queues of {group})")
     # The controllers that stand for such an object do not have its labels and annotations.
-    if schema is not None or (item.kind not in SCHEMAS and _has_containers(obj.spec.content)):
+    if schema is not None or (item.kind not in SCHEMAS and list_items(obj.spec.content, "containers")):
         for key in queue_keys(obj.content):
             report.add("other-queue", f"{obj.title} ({key})")
-
-
-def _has_containers(value: Any) -> bool:
-    if isinstance(value, Mapping):
-        return "containers" in value or any(map(_has_containers, value.values()))
-    return isinstance(value, list) and any(map(_has_containers, value))
 
 
 def check_update(new: ApiObject, before: Dump, report: Report) -> None:
