@@ -162,7 +162,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("detector", "string", "", "detector kind, or readiness for a probe"),
         Column("node", "string", "", "node name"),
         Column("pod", "string", "", "pod name; missing if the row does not concern a pod"),
-        Column("condition", "string", "", "new condition: Unknown or Ready for a node, NotReady or Ready for a pod"),
+        Column("condition", "string", "", "new condition: Ready or NotReady, or Unknown for a node"),
         Column("truth", "string", "", "actual state of the node, up or down; empty for a pod"),
         Column("since_ns", "int64", "ns", "time when the previous condition began"),
         Column("reason", "string", "", "NodeStatusUnknown, or the probe"),

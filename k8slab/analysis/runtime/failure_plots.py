@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def failures(run: RunRecord, ax: Axes | None = None) -> Axes:
-    """Plot the number of nodes that were down, and the number marked unreachable, over time.
+    """Plot the number of nodes that were down, and the number marked unreachable or not ready, over time.
 
     Raises InputError if no node was down or marked unreachable.
     """
@@ -30,16 +30,20 @@ def failures(run: RunRecord, ax: Axes | None = None) -> Axes:
     health = frames.health[frames.health["pod"].isna()]
     if not len(outages) and not len(health):
         raise InputError("nothing to plot: no node was down or marked unreachable. Pass faults to the Simulation")
-    unknown = health["condition"] == "Unknown"
+    is_marked = (health["condition"] != "Ready").astype(int)
+    # A node whose first change is a recovery was unhealthy from the start.
+    was_marked = is_marked.groupby(health["node"], observed=True).shift().fillna(1 - is_marked).astype(int)
+    initially_marked = int(was_marked[~health["node"].duplicated()].sum())
     edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
     unit = edges[-1] / run.until_ns
     ax = style.new_axes(ax, 9.0, 4.0)
     down_at = np.concatenate([outages["down_s"], outages["up_s"]]) * 1e9
     down_delta = np.repeat([1, -1], len(outages))
     removed_ns = _removed_while_unreachable(health, frames.node_intervals)
-    marked_at = np.concatenate([health["time_ns"].to_numpy(), removed_ns])
-    marked_delta = np.concatenate([np.where(unknown, 1, -1), np.full(len(removed_ns), -1)])
-    series = (("actually down", down_at, down_delta), ("marked unreachable", marked_at, marked_delta))
+    marked_at = np.concatenate([[0], health["time_ns"].to_numpy(), removed_ns])
+    marked_delta = np.concatenate([[initially_marked], is_marked - was_marked, np.full(len(removed_ns), -1)])
+    marked = "marked unreachable or not ready" if (health["condition"] == "NotReady").any() else "marked unreachable"
+    series = (("actually down", down_at, down_delta), (marked, marked_at, marked_delta))
     for position, (label, at, delta) in enumerate(series):
         order = np.argsort(at, kind="stable")
         times = np.concatenate([[0], at[order], [run.until_ns]]) * unit
@@ -86,7 +90,7 @@ def detectors(run: RunRecord, ax: Axes | None = None) -> Axes:
 def _removed_while_unreachable(health: pd.DataFrame, intervals: pd.DataFrame) -> npt.NDArray[np.float64]:
     """Return the removal times, in ns, of nodes that were removed while marked unreachable."""
     last = health.groupby("node", sort=False).tail(1)
-    lost = last.loc[last["condition"] == "Unknown", "node"]
+    lost = last.loc[last["condition"] != "Ready", "node"]
     ended = intervals[(intervals["end"] != "still there") & intervals["node"].isin(lost)]
     return np.asarray(ended["ended_s"] * SECOND_NS, dtype=np.float64)
 

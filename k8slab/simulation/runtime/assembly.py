@@ -23,6 +23,7 @@ from k8slab.domain.runtime.fast_paths import FAST_FORWARD
 from k8slab.errors import InputError
 from k8slab.policies.feasibility import effective_policy
 from k8slab.simulation.disruption.evictor import adopt_terminating_pods, ensure_evictor
+from k8slab.simulation.distributions import Duration
 from k8slab.simulation.health.fault_times import DELETE, PARTITION
 from k8slab.simulation.health.node_events import NodeEvents, listed_effects
 from k8slab.simulation.health.specs import build_health, build_preemption
@@ -52,7 +53,7 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
     """
     templates = map(pod_templates, filter(may_need_filters, inputs.parts))
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *templates)
-    parts = with_overrides(inputs.parts, inputs.loads, inputs.startups)
+    parts = with_overrides(inputs.parts, inputs.loads, _startups(inputs))
     parts = with_hash_labels(with_load_factor(with_elastic_pods(parts), inputs.load_factor), inputs.updates)
     # Under any name but its own, the default queue gets the job scheduler, which Kueue and progress need.
     needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)
@@ -96,6 +97,15 @@ def completion_limits(inputs: RunInputs) -> Iterator[int]:
 def launch_labels_of(inputs: RunInputs) -> dict[str, set[str]]:
     """Return the values of each label on the nodes that autoscalers and custom controllers can launch."""
     return launch_labels([*inputs.autoscalers, *map(read_settings, inputs.controllers)])
+
+
+def _startups(inputs: RunInputs) -> dict[str, Duration]:
+    """Return the startup times to override. Probes in the health settings replace those of a dump."""
+    probed = () if inputs.health is None else inputs.health.probes
+    imported = [part for part in inputs.parts if isinstance(part, ImportedWorkload) and part.name in probed]
+    # The delays of a dump's probes are numbers. A large ordered StatefulSet has a nominal "1s", which must stay.
+    without_probes: dict[str, Duration] = {part.name: 0 for part in imported if isinstance(part.startup, int)}
+    return {**without_probes, **inputs.startups}
 
 
 def _terminate_surplus(world: World, pod_rows: Ints, now_ns: int) -> None:

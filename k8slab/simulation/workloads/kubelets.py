@@ -81,6 +81,9 @@ class Kubelets:
         self._seen = state.version
         self._grow()  # for the pods that the cluster starts with
 
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        vars(self).update({"_partitioned": set(), "_unreported": {}, **attributes})  # Older pickles lack them.
+
     # -- calls from other controllers -----------------------------------------------
 
     def set_lifetime(self, pod_rows: Ints, lifetime_ns: Ints) -> None:

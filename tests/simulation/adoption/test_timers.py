@@ -3,6 +3,8 @@
 import pytest
 
 import k8slab
+from k8slab.domain.health.probe_times import Probes
+from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.errors import InputWarning
 from k8slab.simulation import Drain, Health, ListedFailures
 from tests.support.kubernetes.cluster_objects import node, pod_spec, quota, running
@@ -68,6 +70,12 @@ def test_only_new_pods_wait_for_their_startup(probes, startups, ready_s):
     objects = [*NODES, *running("Deployment", "web", ["a"], probed(**probes))]
     frames = simulate(objects, health=Health(drains=[Drain(node="a", at=60)]), startups=startups)
     assert ready_steps(frames) == [[0, 1], [60, 0], [ready_s, 1]]
+
+
+def test_probes_of_the_health_settings_replace_those_of_the_dump():
+    objects = [*NODES, *running("Deployment", "web", ["a"], probed(readinessProbe={"initialDelaySeconds": 90}))]
+    health = Health(drains=[Drain(node="a", at=60)], probes={"default/web": Probes(liveness=Probe(ProbeKind.LIVENESS))})
+    assert simulate(objects, health=health).availability["ready"].min() == 1
 
 
 def test_eviction_timer_continues_without_any_fault():
