@@ -108,6 +108,30 @@ def test_scale_creates_and_deletes_pods(play):
     assert (script.results[1:], recorded) == ([6, 1], ["Scale", "Scale"])
 
 
+@pytest.mark.long
+def test_deleted_node_is_gone_at_once_and_its_pods_are_replaced_later(play):
+    def delete(cluster, actions):
+        name = cluster.pod("web-0").node
+        actions.delete_node(name)
+        return cluster.node(name), cluster.pod("web-0").node == name
+
+    script, recorded = play(
+        delete, wait, lambda c, a: (c.pod("web-0"), c.workload("web").ready, len(c.nodes())), watches=["node_removed"]
+    )
+    assert (script.results[0], script.results[2], recorded) == ((None, True), (None, 4, 4), ["DeleteNode"])
+    assert [event.kind for event in script.events] == ["node_removed"]
+
+
+@pytest.mark.long
+def test_tainted_nodes_receive_no_pods_until_untainted(play):
+    script, _ = play(
+        lambda c, a: [[a.taint(node.name, "x=1:NoSchedule") for node in c.nodes()], a.scale("web", 5)],
+        lambda c, a: (c.workload("web").pending, a.untaint("pool-0", "x:NoSchedule"))[0],
+        lambda c, a: c.pod("web-4").node,
+    )
+    assert script.results[1:] == [1, "pool-0"]
+
+
 def test_evict_respects_the_budget(play):
     script, recorded = play(
         lambda c, a: [a.evict("web-0"), a.evict("web-1"), a.evict("web-0"), c.pod("web-0").terminating],

@@ -28,7 +28,7 @@ FEATURES = {
     "health": {"disruption", "runtime", "scheduling", "workloads"},
     "jobs": {"kueue", "node_autoscaling", "runtime", "scheduling", "workloads"},
     "kueue": {"jobs", "runtime", "workloads"},
-    "node_autoscaling": {"admission", "disruption", "runtime", "scheduling", "workloads"},
+    "node_autoscaling": {"admission", "disruption", "pod_autoscaling", "runtime", "scheduling", "workloads"},
     "pod_autoscaling": {"admission", "disruption", "runtime", "workloads"},
     "raft": {"health", "runtime", "workloads"},
     "runtime": {

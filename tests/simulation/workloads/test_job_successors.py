@@ -67,6 +67,7 @@ def fast_forwarded(run):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.filterwarnings("ignore:Pods used more CPU")
 def test_random_jobs_equal_step_by_step_run(seed, monkeypatch):
     quick = results(random_simulation(seed).run("40m", progress=False))
     monkeypatch.setattr("k8slab.simulation.runtime.placement.PlacementService", Placer)
