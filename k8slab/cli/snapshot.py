@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 from rich.console import Console
@@ -32,9 +33,11 @@ def snapshot_command(
 ) -> None:
     """Save a running cluster to a file that the other commands read.
 
-    The command only lists objects. It reads no Secrets or ConfigMaps, and
-    drops environment variables, commands, and annotations that scheduling
-    does not use. It names every kind that RBAC forbids.
+    The command only reads. It requests no Secrets, and of ConfigMaps only
+    cluster-autoscaler's status and priorities and the descheduler's policy,
+    by name. It drops environment variables, annotations that scheduling does
+    not use, and commands, except for the autoscaler's flags. It names every
+    kind and ConfigMap that RBAC forbids.
 
     [bold]Examples[/bold]
 
@@ -43,23 +46,41 @@ def snapshot_command(
     """
     from k8slab.application.cluster_scheduler.timestamps import second_time
     from k8slab.datasets.kubernetes.pruning import ObjectShrinker, redact
+    from k8slab.datasets.live.config_maps import ConfigMapFinder
     from k8slab.datasets.live.snapshot import write_snapshot
     from k8slab.infrastructure.clocks import WallClock
     from k8slab.infrastructure.kubernetes.api import KubernetesApi
     from k8slab.infrastructure.kubernetes.kinds import SNAPSHOT_KINDS
 
     shrink = ObjectShrinker()
-    with KubernetesApi(kubeconfig, context, transform=lambda body: shrink(redact(body))) as api:
+    finder = ConfigMapFinder()
+
+    def transform(body: Mapping[str, Any]) -> Any:
+        finder.observe(body)
+        return shrink(redact(body))
+
+    with KubernetesApi(kubeconfig, context, transform=transform) as api:
         check_output_file(out)
         with Console(stderr=True).status(plain(f"connecting to {api.server} ..."), spinner="line") as status:
             version = api.server_version()
             annotations = {"k8slab.io/server-version": version, "k8slab.io/time": second_time(WallClock().now())}
             summary = write_snapshot(
-                api, SNAPSHOT_KINDS, out, annotations, lambda kind: status.update(f"listing {kind} ...")
+                api,
+                SNAPSHOT_KINDS,
+                out,
+                annotations,
+                lambda kind: status.update(f"listing {kind} ..."),
+                lambda: finder.fetch(api.get),
             )
     if summary.forbidden:
         warn(
             f"RBAC forbids listing these kinds, so the snapshot lacks them: {', '.join(summary.forbidden)}. "
+            "docs/guides/kubernetes.md has the role that a snapshot needs."
+        )
+    if summary.forbidden_config_maps:
+        warn(
+            "RBAC forbids getting these ConfigMaps, so the snapshot lacks the settings of cluster-autoscaler or the "
+            f"descheduler, if the cluster runs them: {', '.join(summary.forbidden_config_maps)}. "
             "docs/guides/kubernetes.md has the role that a snapshot needs."
         )
     counts = ", ".join(f"{count:,} {kind}" for kind, count in summary.counts.items() if count)

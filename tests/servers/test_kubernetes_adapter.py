@@ -27,6 +27,7 @@ from tests.servers.control_plane import ControlPlane
 from tests.servers.fault_proxy import FaultProxy
 from tests.servers.processes import Server, wait_until
 from tests.servers.scheduling import account, documented, placement, wait_for_binding, wait_for_event
+from tests.support.kubernetes import autoscaled
 from tests.support.kubernetes.kubernetes_api import SCHEDULER, node_manifest, pod_manifest, running_scheduler
 from tests.support.orchestrator.object_store_contract import CHECKS
 from tests.support.paths import ROOT
@@ -107,8 +108,49 @@ def test_snapshot_and_its_reader_name_the_forbidden_kinds(cluster, tmp_path):
     assert result.exit_code == 0
     assert re.search("RBAC forbids .* Deployment, .* PodDisruptionBudget", result.output)
     assert "NodePool" not in result.output  # forbidden too, but not installed
-    with pytest.warns(InputWarning, match="PodDisruptionBudget"):
+    assert re.search("RBAC forbids getting .* kube-system/cluster-autoscaler-status", result.output)
+    with pytest.warns(InputWarning) as caught:
         k8slab.Cluster.from_kubernetes(tmp_path / "cluster.json")
+    assert "PodDisruptionBudget" in str(caught[0].message)
+    assert "kube-system/cluster-autoscaler-status" in str(caught[1].message)
+
+
+def test_snapshot_gets_three_config_maps_by_name_and_configures_the_autoscaler(cluster, proxy, tmp_path):
+    policy = "apiVersion: descheduler/v1alpha2\nkind: DeschedulerPolicy"
+    descheduler = {
+        "image": "registry.k8s.io/descheduler/descheduler:v0.34.0",
+        "args": ["--policy-config-file", "/policy-dir/policy.yaml"],
+        "volumeMounts": [{"name": "policy", "mountPath": "/policy-dir"}],
+    }
+    volumes = [{"name": "policy", "configMap": {"name": "descheduler"}}]
+    objects = [
+        autoscaled.autoscaler("--expander=priority", "--scan-interval=7s", "--cloud-config=hunter2"),
+        autoscaled.deployment("descheduler", descheduler, namespace="default", volumes=volumes),
+        autoscaled.status({"workers": (1, 2, 5)}),
+        autoscaled.config_map("cluster-autoscaler-priority-expander", {"priorities": "10: [workers]", "x": "hunter2"}),
+        autoscaled.config_map("descheduler", {"policy.yaml": policy}, "default"),
+        autoscaled.config_map("other", {"status": "hunter2"}),
+    ]
+    for item in objects:
+        cluster.create(item)
+    out = tmp_path / "cluster.json"
+    result = invoke("snapshot", account(cluster, "k8slab-snapshot", proxy.url), "-o", out)
+    for item in objects[:2]:
+        path = f"/apis/apps/v1/namespaces/{item['metadata']['namespace']}/deployments/{item['metadata']['name']}"
+        cluster.request("DELETE", path)
+    assert (result.exit_code, "warning" in result.output) == (0, False), result.output
+    assert [request.partition("/namespaces/")[2] for request in proxy.requests if "configmaps" in request] == [
+        "kube-system/configmaps/cluster-autoscaler-status",
+        "kube-system/configmaps/cluster-autoscaler-priority-expander",
+        "default/configmaps/descheduler",
+    ]
+    assert "hunter2" not in out.read_text()
+    assert "DeschedulerPolicy" in out.read_text()
+    with pytest.warns(InputWarning):
+        autoscalers = k8slab.Simulation.from_kubernetes(out).autoscalers
+    (scaler,) = (item for item in autoscalers if item.name == "cluster-autoscaler")
+    assert (scaler.scan_interval, scaler.expander, scaler.priorities) == ("7s", ("priority",), {10: ["workers"]})
+    assert [(group.name, group.initial, group.max_size) for group in scaler.groups] == [("workers", 2, 5)]
 
 
 def test_expired_paged_list_is_read_again_in_one_request(cluster, proxy):

@@ -16,11 +16,12 @@ import numpy as np
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
-from k8slab.application.node_autoscaling.cluster_snapshot import NO_RESERVATIONS, ClusterSnapshot, Reservations
+from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot, PendingPlacement
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
-from k8slab.application.node_autoscaling.new_pod_delay import NewPodDelay
 from k8slab.application.node_autoscaling.node_deletion import DeletionTimes, NodeDeletion
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
+from k8slab.application.node_autoscaling.pod_ages import NewPodDelay
+from k8slab.application.node_autoscaling.resource_totals import ResourceTotals
 from k8slab.application.node_autoscaling.running_pods import DrainClassifier
 from k8slab.application.node_autoscaling.scale_down import ScaleDownPlanner, ScaleDownRules
 from k8slab.application.node_autoscaling.scale_up import ScaleUpLimits, ScaleUpPlan, ScaleUpPlanner
@@ -117,6 +118,7 @@ class ClusterAutoscaler:
             trial_policy, state, [group.template for group in provider.groups], provider.group_of
         )
         self._snapshot = ClusterSnapshot(state, provider, self._feasibility, classifier)
+        totals = ResourceTotals(state, provider, self._snapshot, config.limits.resources)
         self._up = ScaleUpPlanner(
             state,
             provider,
@@ -126,6 +128,7 @@ class ClusterAutoscaler:
             self._backoff,
             expander,
             config.limits,
+            totals,
             NewPodDelay(state, config.new_pod_delay_ns),
         )
         self._deletion = NodeDeletion(state, provider, evictor, self._snapshot, classifier, config.times)
@@ -138,6 +141,7 @@ class ClusterAutoscaler:
             classifier,
             budgets,
             config.rules,
+            totals,
             self._deletion.deleting_nodes,
         )
         managed = np.flatnonzero(provider.group_of() >= 0).tolist()
@@ -256,7 +260,7 @@ class ClusterAutoscaler:
             if self._deferred.other_pods or has_requested:
                 self._evaluate(pending[at_ns == now_ns], now_ns)
             elif self._config.scale_down:
-                self._update_unneeded(now_ns, NO_RESERVATIONS)
+                self._update_unneeded(now_ns, None)
 
     def skip_repeated_scans(self, before_ns: int) -> bool:
         """Skip the scans before `before_ns` that would repeat the last one. Return whether there were any."""
@@ -303,31 +307,34 @@ class ClusterAutoscaler:
 
     def _scan(self, now_ns: int) -> None:
         self._last_scan = now_ns, self._state.version, self._scan_inputs()
-        if not self._evaluate(self._unschedulable(), now_ns):
+        plan = self._evaluate(self._unschedulable(), now_ns)
+        if plan is None or not self._config.scale_down:
             return
-        if now_ns >= self._cooldown_until_ns:
+        if now_ns >= self._cooldown_until_ns and not plan.too_early:
             self._scale_down(now_ns)
         self._tainter.update(self._down.unneeded_rows, self._deletion.deleting_nodes())
 
-    def _evaluate(self, unschedulable: Ints, now_ns: int) -> bool:
-        """Scale up, or else update the unneeded nodes. Return whether scale-down may follow."""
+    def _evaluate(self, unschedulable: Ints, now_ns: int) -> ScaleUpPlan | None:
+        """Scale up, and then update the unneeded nodes. Return the plan, or None if the autoscaler is halted."""
         self._handle_launch_failures(now_ns)
         counts = self._snapshot.counts()
         if self._is_halted(counts.unready, counts.total, now_ns):
-            return False
+            return None
         unready = [*map(self._too_many_unready, counts.unready_by_group, counts.by_group)]
         plan = self._up.plan(self._pods_to_schedule(unschedulable), now_ns, unready)
         if not plan.is_final:
             self._last_scan = None
-        if self._scale_up(plan, now_ns) or not self._config.scale_down:
-            return False
-        self._update_unneeded(now_ns, plan.reserved)
-        return not plan.too_early
+        self._scale_up(plan, now_ns)
+        if self._config.scale_down:
+            self._update_unneeded(now_ns, plan.pending)
+        if plan.increases:
+            self._is_unneeded_current = False  # The next scan sees the new nodes.
+        return plan
 
-    def _update_unneeded(self, now_ns: int, reserved: Reservations) -> None:
+    def _update_unneeded(self, now_ns: int, pending: PendingPlacement | None) -> None:
         # The result is unchanged unless the state changed or an unremovable node is due for a recheck.
         if not self._is_unneeded_current or self._down.next_recheck_ns() <= now_ns:
-            self._down.update_unneeded(now_ns, reserved, self._up.sizes())
+            self._down.update_unneeded(now_ns, pending or self._snapshot.without_pending_pods(), self._up.sizes())
             self._is_unneeded_current = True
 
     # -- scale-up -----------------------------------------------------------------------
@@ -375,18 +382,21 @@ class ClusterAutoscaler:
             rows = np.concatenate([rows, displaced])
         return rows[~self._classifier.expendable(rows)] if self._classifier.has_expendable else rows
 
-    def _scale_up(self, plan: ScaleUpPlan, now_ns: int) -> bool:
+    def _scale_up(self, plan: ScaleUpPlan, now_ns: int) -> None:
         self._report_no_scale_up(plan, now_ns)
-        if plan.count < 1:
-            return False
-        group = self._provider.groups[plan.group]
-        self._provider.launch(plan.group, plan.count, now_ns)
-        self._requested[plan.group] = self._requested.get(plan.group, 0) + plan.count
-        self._is_unneeded_current = False  # The group may now be above its minimum.
+        if not plan.increases:
+            return
+        self._is_unneeded_current = False  # A group may now be above its minimum.
         self._start_cooldown(self._config.delay_after_add_ns, now_ns)
-        reason = f"{counted(len(plan.helped), 'waiting pod')}; the best of {counted(plan.options, 'group')}"
-        self._record("scale-up", group.name, plan.count, len(plan.helped), reason, now_ns)
-        return True
+        pods = len(plan.helped)
+        reason = f"{counted(pods, 'waiting pod')}; the best of {counted(plan.options, 'group')}"
+        if len(plan.increases) > 1:
+            reason += f", balanced over {len(plan.increases)} similar groups"
+        for number, count in plan.increases.items():
+            self._provider.launch(number, count, now_ns)
+            self._requested[number] = self._requested.get(number, 0) + count
+            self._record("scale-up", self._provider.groups[number].name, count, pods, reason, now_ns)
+            pods = 0  # The first row counts the pods of all.
 
     def _report_no_scale_up(self, plan: ScaleUpPlan, now_ns: int) -> None:
         reason = plan.format_reasons() if len(plan.unhelped) else ""

@@ -22,6 +22,7 @@ from k8slab.application.node_autoscaling.running_pods import DrainClassifier, Dr
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32, NodeColumns, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS, ClusterStatePort, Record
 from k8slab.policies.trial_placement import without_pods
 
@@ -51,6 +52,37 @@ class Reservations(NamedTuple):
 
     pods: Ints
     nodes: Ints
+
+    def joined(self, other: Reservations) -> Reservations:
+        """Return these reservations, followed by the others."""
+        if not len(other.pods):
+            return self
+        return Reservations(np.concatenate([self.pods, other.pods]), np.concatenate([self.nodes, other.nodes]))
+
+
+class PendingPlacement(NamedTuple):
+    """Where a scan expects pending pods to run. They count for the rest of that scan.
+
+    reserved : the pods on existing nodes
+    booting  : the pods on upcoming nodes, whose rows follow the state's last row
+    upcoming : the template of each upcoming node
+    """
+
+    reserved: Reservations
+    booting: Reservations
+    upcoming: Sequence[NodeTemplate]
+
+    def all(self) -> Reservations:
+        """Return the pods on both kinds of nodes."""
+        return self.reserved.joined(self.booting)
+
+
+class BudgetUse(NamedTuple):
+    """The B disruption budgets of n pods. See `simulate_drains` in `kernels.cluster_snapshot` for the fields."""
+
+    protected: Mask
+    exempt: Mask
+    allowed: Ints
 
 
 _NO_PODS: Final[Ints] = np.zeros((2, 0), dtype=np.int64)
@@ -165,6 +197,15 @@ class ClusterSnapshot:
             return requested
         return requested + np.bincount(self._provider.group_of()[self._future_nodes], minlength=len(requested))
 
+    def upcoming_templates(self) -> list[NodeTemplate]:
+        """Return the template of each upcoming node, by group."""
+        groups = self._provider.groups
+        return [groups[k].template for k, count in enumerate(self.upcoming().tolist()) for _ in range(count)]
+
+    def without_pending_pods(self) -> PendingPlacement:
+        """Return the placement of a scan that has no pending pods."""
+        return PendingPlacement(NO_RESERVATIONS, NO_RESERVATIONS, self.upcoming_templates())
+
     def nodes(self) -> ScaleDownNodes:
         """Return the node arrays for the scale-down kernels."""
         return kernels.scale_down.ScaleDownNodes(
@@ -244,8 +285,7 @@ class ClusterSnapshot:
         kinds: DrainStatuses,
         excluded: Ints,
         reserved: Reservations,
-        protected: Mask,
-        allowed: Ints,
+        budgets: BudgetUse,
     ) -> Mask:
         """Return which nodes, bool[K], are removable when drained in order. See `kernels.cluster_snapshot`."""
         removable = np.empty(len(nodes), dtype=np.bool_)
@@ -256,8 +296,7 @@ class ClusterSnapshot:
             kinds,
             excluded,
             self._reserved_classes(reserved),
-            protected,
-            allowed,
+            *budgets,
             self._arrays,
             removable,
         )

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Protocol
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes32
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-
-# The node label whose value is the name of the node's group.
-GROUP_LABEL: Final = "node-group"
 
 
 @dataclass(frozen=True, eq=False)

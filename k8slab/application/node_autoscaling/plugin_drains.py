@@ -5,10 +5,14 @@ The rules match `simulate_drains` in kernels.node_autoscaling.cluster_snapshot.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 
+from k8slab.application.node_autoscaling.cluster_snapshot import PendingPlacement
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns
+from k8slab.domain.node_autoscaling.node_template import with_templates
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.policy import Policy
 from k8slab.policies.trial_placement import drain_by_policy
@@ -18,18 +22,25 @@ class PluginDrains:
     """Drains nodes one after another. Moves accumulate, so two nodes never count on the same capacity.
 
     excluded : the nodes that accept no pods
-    reserved : pod row -> node, for pods that already have capacity reserved
+    pending  : pods on upcoming nodes count for spread and anti-affinity, but no pod moves to such a node
     """
 
     def __init__(
-        self, state: ClusterStatePort, nodes: NodeColumns, policy: Policy, excluded: list[int], reserved: dict[int, int]
+        self,
+        state: ClusterStatePort,
+        nodes: NodeColumns,
+        policy: Policy,
+        excluded: list[int],
+        pending: PendingPlacement,
     ) -> None:
         self._state = state
-        self._nodes = nodes
+        full = [replace(template, overhead=template.allocatable) for template in pending.upcoming]
+        self._nodes = with_templates(nodes, full) if full else nodes
         self._policy = policy
-        self._removed: Mask = np.zeros(state.node_count, dtype=np.bool_)
+        self._removed: Mask = np.zeros(len(self._nodes), dtype=np.bool_)
         self._removed[excluded] = True
-        self._targets = dict(reserved)
+        placed = pending.all()
+        self._targets = dict(zip(placed.pods.tolist(), placed.nodes.tolist(), strict=True))
 
     def pods_to_move(self, node: int, own: Ints) -> list[int]:
         """Return a node's own pods, followed by those that earlier drains have moved to it."""

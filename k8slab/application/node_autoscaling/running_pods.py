@@ -45,6 +45,7 @@ class DrainClassifier:
     storage_block    : whether a pod with local storage blocks the drain
     system_block     : whether a kube-system pod without a disruption budget blocks the drain
     system_timeout_ns : see `release_old_system_pods`
+    created_before   : maps pod rows and a time to a mask of the pods created before it; by default, only starts count
     protected        : maps pod rows to a mask of pods with a disruption budget; kube-system pods block without one
     expendable_below : pods of a lower priority never block, and are deleted with their node
     """
@@ -59,6 +60,7 @@ class DrainClassifier:
         storage_block: bool = True,
         system_block: bool = True,
         system_timeout_ns: int = SYSTEM_POD_TIMEOUT_NS,
+        created_before: Callable[[Ints, int], npt.NDArray[np.bool_]] | None = None,
         protected: Callable[[Ints], npt.NDArray[np.bool_]] | None = None,
         expendable_below: int = -(2**31),
     ) -> None:
@@ -69,6 +71,7 @@ class DrainClassifier:
         self._storage_block = storage_block
         self._system_block = system_block
         self._system_timeout_ns = system_timeout_ns
+        self._created_before = created_before
         self._protected = protected
         self._expendable_below = expendable_below
         self._statuses: DrainStatuses = np.zeros(0, dtype=np.int8)
@@ -94,11 +97,19 @@ class DrainClassifier:
         return self.all_statuses()[rows]
 
     def release_old_system_pods(self, rows: Ints, statuses: DrainStatuses, now_ns: int) -> None:
-        """In `statuses`, int8[n], let the kube-system pods move that started longer ago than the timeout."""
+        """In `statuses`, int8[n], let the kube-system pods move that are older than the timeout."""
         (system,) = (statuses == SYSTEM_POD).nonzero()
-        if len(system):
-            is_old = self._state.pod_started[rows[system]] < now_ns - self._system_timeout_ns
-            statuses[system[is_old]] = MOVES
+        if not len(system):
+            return
+        cutoff_ns = now_ns - self._system_timeout_ns
+        is_old = self._state.pod_started[rows[system]] < cutoff_ns
+        if self._created_before is not None and not is_old.all():
+            is_old |= self._created_before(rows[system], cutoff_ns)
+        statuses[system[is_old]] = MOVES
+
+    def is_safe_to_evict(self, rows: Ints) -> npt.NDArray[np.bool_]:
+        """Return which pods, bool[n], have the annotation that decides before all rules, including that on budgets."""
+        return _has_label(self._state.pod_columns(rows), SAFE_TO_EVICT, "true")
 
     def needs_node(self, rows: Ints) -> npt.NDArray[np.bool_]:
         """Return which of these pods on draining nodes still need another node, bool[n].

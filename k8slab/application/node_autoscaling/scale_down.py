@@ -12,10 +12,16 @@ import numpy.typing as npt
 
 from k8slab import kernels
 from k8slab.application.disruption.budgets import DisruptionBudgets
-from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot, Reservations
+from k8slab.application.node_autoscaling.cluster_snapshot import (
+    BudgetUse,
+    ClusterSnapshot,
+    PendingPlacement,
+    Reservations,
+)
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
 from k8slab.application.node_autoscaling.plugin_drains import PluginDrains
+from k8slab.application.node_autoscaling.resource_totals import ResourceTotals
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS, DrainClassifier, DrainStatuses
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, with_room
@@ -51,6 +57,7 @@ class ScaleDownRules:
     unready_enabled : whether unready nodes may be removed
     ignored         : pods excluded from both usage and capacity
     recheck_ns      : delay before an unremovable node is simulated again
+    gpu_utilization_threshold : replaces `utilization_threshold` on nodes with GPUs
     """
 
     utilization_threshold: float = UTILIZATION_THRESHOLD
@@ -60,6 +67,7 @@ class ScaleDownRules:
     ignored: IgnoredPods = field(default_factory=IgnoredPods)
     recheck_ns: int = 300 * 10**9
     budget: DeletionBudget = field(default_factory=DeletionBudget)
+    gpu_utilization_threshold: float = UTILIZATION_THRESHOLD
 
 
 class ScaleDownPlanner:
@@ -75,6 +83,7 @@ class ScaleDownPlanner:
         classifier: DrainClassifier,
         budgets: DisruptionBudgets,
         rules: ScaleDownRules,
+        totals: ResourceTotals,
         deleting_nodes: Callable[[], list[int]],
     ) -> None:
         self._state = state
@@ -85,6 +94,7 @@ class ScaleDownPlanner:
         self._classifier = classifier
         self._budgets = budgets
         self._rules = rules
+        self._totals = totals
         self._deleting_nodes = deleting_nodes
         self._ignores_pods = rules.ignored != IgnoredPods()
         names = state.schema.names
@@ -92,9 +102,8 @@ class ScaleDownPlanner:
         gpus = [row for row, name in enumerate(names) if is_gpu(name)]
         self._gpu_rows = np.array(gpus, dtype=np.int64)
         self._resource_rows = np.array([names.index(name) for name in (CPU, MEMORY)], dtype=np.int64)
-        override = [group.utilization_threshold for group in provider.groups]
-        default = rules.utilization_threshold
-        self._threshold = np.array([default if value is None else value for value in override] or [default])
+        thresholds = [_threshold(group, rules) for group in provider.groups]
+        self._threshold = np.array(thresholds or [rules.utilization_threshold], dtype=np.float64)
         self._gpu = np.array([group.gpu for group in provider.groups], dtype=np.bool_)
         self._min_size: Ints = np.array([group.min_size for group in provider.groups], dtype=np.int64)
         # int64[G, 2]: how long an unready node and a ready node must be unneeded.
@@ -163,16 +172,15 @@ class ScaleDownPlanner:
             self._rules.unready_enabled, self._threshold, self._resource_rows, self._gpu, self._gpu_rows
         )
 
-    def update_unneeded(self, now_ns: int, reserved: Reservations, sizes: Ints) -> None:
+    def update_unneeded(self, now_ns: int, pending: PendingPlacement, sizes: Ints) -> None:
         """Recompute the unneeded nodes. A node that stays unneeded keeps its timer.
 
-        reserved : capacity reserved for pending pods
-        sizes    : int64[G]  target size of each group
+        sizes : int64[G]  target size of each group
         """
         if self.next_recheck_ns() <= now_ns:
             self._recheck_at_ns = {node: until for node, until in self._recheck_at_ns.items() if until > now_ns}
-        candidates = self._candidates(reserved, sizes)
-        removable = self._find_removable(candidates, reserved, now_ns) if len(candidates) else candidates
+        candidates = self._candidates(pending.reserved, sizes)
+        removable = self._find_removable(candidates, pending, now_ns) if len(candidates) else candidates
         if len(removable) or len(self._unneeded):
             since_ns = np.minimum(self._since_ns[removable], now_ns)
             self.reset()
@@ -241,43 +249,47 @@ class ScaleDownPlanner:
             by_policy or self._budgets.protect_bare_pods or self._ignores_pods or self._classifier.has_expendable
         )
 
-    def _find_removable(self, candidates: Ints, reserved: Reservations, now_ns: int) -> Ints:
+    def _find_removable(self, candidates: Ints, pending: PendingPlacement, now_ns: int) -> Ints:
         """Simulate drains in order and return the removable candidates. Delay the recheck of the others."""
-        candidates, rows, offsets = self._snapshot.list_pods_to_evict(candidates, reserved)
+        candidates, rows, offsets = self._snapshot.list_pods_to_evict(candidates, pending.reserved)
         statuses = self._classifier.base_statuses(rows)
         self._classifier.release_old_system_pods(rows, statuses, now_ns)
         removable = offsets[1:] == offsets[:-1]
         # An empty node is always removable, and a node with a pod that cannot move never is.
         if np.count_nonzero(statuses > STAYS) < len(rows):
-            removable = self._simulate_drains(candidates, offsets, rows, statuses, reserved, now_ns)
+            removable = self._simulate_drains(candidates, offsets, rows, statuses, pending, now_ns)
         self._recheck_at_ns.update(dict.fromkeys(candidates[~removable].tolist(), now_ns + self._rules.recheck_ns))
         return np.asarray(candidates[removable])
 
     def _simulate_drains(
-        self, candidates: Ints, offsets: Ints, rows: Ints, statuses: DrainStatuses, reserved: Reservations, now_ns: int
+        self,
+        candidates: Ints,
+        offsets: Ints,
+        rows: Ints,
+        statuses: DrainStatuses,
+        pending: PendingPlacement,
+        now_ns: int,
     ) -> Mask:
         """Return which candidates are removable, bool[K]."""
-        protected, allowed = self._disruption_budgets(rows, now_ns)
+        budgets = self._disruption_budgets(rows, now_ns)
         classes = self._feasibility.class_of(rows)
         if self._policy.scores or self._feasibility.any_relational(classes[statuses == MOVES]):
-            return self._simulate_with_plugins(candidates, offsets, rows, statuses, reserved, protected, allowed)
+            return self._simulate_with_plugins(candidates, offsets, rows, statuses, pending, budgets)
         excluded = np.array(self._deleting_nodes(), dtype=np.int64)
         return self._snapshot.simulate_drains(
-            candidates, offsets, classes, statuses, excluded, reserved, protected, allowed
+            candidates, offsets, classes, statuses, excluded, pending.reserved, budgets
         )
 
-    def _disruption_budgets(self, rows: Ints, now_ns: int) -> tuple[Mask, Ints]:
-        """Return the pods that each relevant disruption budget covers, and its allowed disruptions.
-
-        The shapes are bool[B, n] and int64[B], over the budgets that cover at least one of these pods.
-        """
+    def _disruption_budgets(self, rows: Ints, now_ns: int) -> BudgetUse:
+        """Return the disruption budgets that cover at least one of these pods."""
         pods_by_budget = self._budgets.group_by_budget(rows)
         protected = np.zeros((len(pods_by_budget), len(rows)), dtype=np.bool_)
         for k, places in enumerate(pods_by_budget.values()):
             for place in places:
                 protected[k, place] = True
         allowed = [self._budgets.status(number, now_ns).disruptions_allowed for number in pods_by_budget]
-        return protected, np.array(allowed, dtype=np.int64)
+        exempt = self._classifier.is_safe_to_evict(rows) if allowed else np.zeros(len(rows), dtype=np.bool_)
+        return BudgetUse(protected, exempt, np.array(allowed, dtype=np.int64))
 
     def _simulate_with_plugins(
         self,
@@ -285,18 +297,15 @@ class ScaleDownPlanner:
         offsets: Ints,
         rows: Ints,
         statuses: DrainStatuses,
-        reserved: Reservations,
-        protected: Mask,
-        allowed: Ints,
+        pending: PendingPlacement,
+        budgets: BudgetUse,
     ) -> Mask:
         """Return which candidates are removable, bool[K], using the policy's plugins.
 
         The arguments are as for `ClusterSnapshot.simulate_drains`, but with pod rows instead of classes.
         """
-        reservations = dict(zip(reserved.pods.tolist(), reserved.nodes.tolist(), strict=True))
-        drains = PluginDrains(
-            self._state, self._snapshot.node_columns(), self._policy, self._deleting_nodes(), reservations
-        )
+        protected, exempt, allowed = budgets
+        drains = PluginDrains(self._state, self._snapshot.node_columns(), self._policy, self._deleting_nodes(), pending)
         index_of = {row: index for index, row in enumerate(rows.tolist())}
         removable = np.zeros(len(candidates), dtype=np.bool_)
         for number, node in enumerate(candidates.tolist()):
@@ -304,10 +313,11 @@ class ScaleDownPlanner:
             if (statuses[own] > STAYS).any():
                 continue
             pods = drains.pods_to_move(node, rows[own][statuses[own] == MOVES])
-            evictions = protected[:, [index_of[pod] for pod in pods if pod in index_of]].sum(axis=1)
-            if not ((evictions > 0) & (allowed < 1)).any() and drains.drain(node, pods):
+            indices = [index_of[pod] for pod in pods if pod in index_of]
+            is_blocked = (protected[allowed < 1][:, indices] & ~exempt[indices]).any()
+            if not is_blocked and drains.drain(node, pods):
                 removable[number] = True
-                allowed -= evictions
+                allowed -= protected[:, indices].sum(axis=1)
         return removable
 
     # -- nodes that are due for deletion ----------------------------------------------------
@@ -332,7 +342,7 @@ class ScaleDownPlanner:
         )
 
     def select_deletions(self, overdue: Ints, sizes: Ints, ongoing: Ints, in_progress: tuple[int, int]) -> Deletions:
-        """Select the nodes to delete now, within the minimum group sizes and the deletion budget.
+        """Select the nodes to delete now, within the minimum sizes and resources, and the deletion budget.
 
         sizes, ongoing : int64[G]  target size and deletions in progress of each group
         in_progress    : numbers of empty-node deletions and drains in progress
@@ -358,22 +368,28 @@ class ScaleDownPlanner:
 
         remaining : how many nodes each group may lose
         """
-        groups, pod_counts = (
-            self._provider.group_of()[nodes].tolist(),
-            self._snapshot.count_pods_to_evict(nodes)[0].tolist(),
-        )
-        buckets: tuple[dict[int, list[int]], ...] = {}, {}
-        for node, number, pods in zip(nodes.tolist(), groups, pod_counts, strict=True):
-            buckets[pods > 0].setdefault(number, []).append(node)
-        parts: tuple[list[GroupNodes], list[GroupNodes]] = [], []
-        for part, by_group in zip(parts, buckets, strict=True):
-            for number, rows in by_group.items():
-                if remaining[number] > 0:
-                    part.append(
-                        GroupNodes(self._provider.groups[number].name, tuple(map(str, rows[: remaining[number]])))
-                    )
-                    remaining[number] -= len(rows)
-        return parts
+        group_of = self._provider.group_of()
+        has_pods = dict(zip(nodes.tolist(), self._snapshot.count_pods_to_evict(nodes)[0] > 0, strict=True))
+        within_sizes = []
+        for node in sorted(has_pods, key=has_pods.__getitem__):
+            if remaining[group_of[node]] > 0:
+                remaining[group_of[node]] -= 1
+                within_sizes.append(node)
+        removable = self._totals.above_minimum(within_sizes, self._deleting_nodes())
+        empty = [node for node in removable if not has_pods[node]]
+        return self._by_group(empty), self._by_group([node for node in removable if has_pods[node]])
+
+    def _by_group(self, nodes: list[int]) -> list[GroupNodes]:
+        members: dict[str, list[str]] = {}
+        for node, number in zip(nodes, self._provider.group_of()[nodes].tolist(), strict=True):
+            members.setdefault(self._provider.groups[number].name, []).append(str(node))
+        return [GroupNodes(name, tuple(rows)) for name, rows in members.items()]
+
+
+def _threshold(group: ManagedGroup, rules: ScaleDownRules) -> float:
+    if group.utilization_threshold is not None:
+        return group.utilization_threshold
+    return rules.gpu_utilization_threshold if group.gpu else rules.utilization_threshold
 
 
 def _unneeded_times(group: ManagedGroup, rules: ScaleDownRules) -> list[int]:

@@ -6,28 +6,38 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import Final
+from itertools import compress
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from k8slab import kernels
-from k8slab.application.node_autoscaling.cluster_snapshot import NO_RESERVATIONS, ClusterSnapshot, Reservations
+from k8slab.application.node_autoscaling.cluster_snapshot import (
+    NO_RESERVATIONS,
+    ClusterSnapshot,
+    PendingPlacement,
+    Reservations,
+)
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
-from k8slab.application.node_autoscaling.new_pod_delay import NewPodDelay
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
+from k8slab.application.node_autoscaling.pod_ages import NewPodDelay
+from k8slab.application.node_autoscaling.resource_totals import ResourceRange, ResourceTotals
+from k8slab.application.node_autoscaling.similar_groups import BalancingRules, SimilarGroups
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes32
 from k8slab.domain.devices import has_device_resources
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
+from k8slab.domain.node_autoscaling.cluster_autoscaler.balancing import balance
 from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import decreasing_order
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption
-from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import cluster_capacity_limit, min_limit
+from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import GroupSize, cluster_capacity_limit, min_limit
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
+from k8slab.domain.node_autoscaling.node_template import with_templates
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.kernels.runtime.fast_forward_columns import NO_UPCOMING_NODES, UpcomingNodes
 from k8slab.policies.policy import Policy
-from k8slab.policies.trial_placement import fill_by_policy, pack_by_policy
+from k8slab.policies.trial_placement import TrialCluster, fill_by_policy, fits_new_node, pack_by_policy
 
 _UNREADY: Final = "not ready for scale-up"
 _BACKOFF: Final = "in backoff after failed scale-up"
@@ -39,31 +49,37 @@ _NO_MATCH: Final = "node(s) didn't match the pod's tolerations or affinity"
 
 @dataclass(frozen=True)
 class ScaleUpLimits:
-    """The maximum cluster size (0 for no limit), and the maximum number of nodes in one scale-up."""
+    """Scale-up flags.
+
+    max_nodes_total : the maximum cluster size, or 0 for no limit
+    resources       : limits on the capacity of all nodes; scale-down respects their minimums
+    balancing       : None unless a scale-up is divided among similar groups
+    """
 
     max_nodes_total: int = 0
     max_nodes_per_scale_up: int = 1000
+    resources: tuple[ResourceRange, ...] = ()
+    balancing: BalancingRules | None = None
 
 
 @dataclass(frozen=True, eq=False)
 class ScaleUpPlan:
     """The result of scale-up planning.
 
-    group, count : the group and the number of nodes to add; -1 and 0 if there is no scale-up
-    helped       : int64[.]  pods that would run on the new nodes
-    reserved     : pods that fit on existing nodes, and those nodes; excludes pods that fit on upcoming nodes
-    unhelped     : int64[.]  pods that no group can run now
-    reasons      : by group index, why the group could not run a pod
-    options      : number of groups that could run some pod
-    too_early    : whether all pods are too new, which postpones both scale-up and scale-down
-    is_final     : whether the plan does nothing, and stays the same for as long as the pods and nodes do
+    pending   : the pods that need no scale-up, and their nodes
+    increases : by group index, the number of nodes to add; the expander's choice is first, if it gets any
+    helped    : int64[.]  pods that would run on the new nodes
+    unhelped  : int64[.]  pods that no group can run now
+    reasons   : by group index, why the group could not run a pod
+    options   : number of groups that could run some pod
+    too_early : whether all pods are too new, which postpones both scale-up and scale-down
+    is_final  : whether the plan does nothing, and stays the same for as long as the pods and nodes do
     """
 
-    group: int
-    count: int
-    helped: Ints
-    reserved: Reservations
-    unhelped: Ints
+    pending: PendingPlacement
+    increases: dict[int, int] = field(default_factory=dict)
+    helped: Ints = field(default_factory=lambda: _NO_PODS)
+    unhelped: Ints = field(default_factory=lambda: _NO_PODS)
     reasons: dict[int, str] = field(default_factory=dict)
     options: int = 0
     too_early: bool = False
@@ -75,7 +91,25 @@ class ScaleUpPlan:
         return ", ".join(f"{count} {reason}" for reason, count in sorted(counts.items(), key=lambda item: item[::-1]))
 
 
-_NO_PLAN: Final = ScaleUpPlan(-1, 0, _NO_PODS, NO_RESERVATIONS, _NO_PODS, is_final=True)
+class _Demand(NamedTuple):
+    """The pods that need new nodes.
+
+    members : by pod class, the indices of its pods
+    cluster : what the plugins need to place them, or None if the kernel does
+    """
+
+    pods: Ints
+    classes: Codes32
+    members: dict[int, list[int]]
+    cluster: TrialCluster | None
+
+
+class _Candidate(NamedTuple):
+    """An expansion option, the groups that would share its nodes (its own first) and the indices of its pods."""
+
+    option: ExpansionOption
+    groups: list[int]
+    helped: Ints
 
 
 def _available_capacity(groups: tuple[ManagedGroup, ...]) -> Ints:
@@ -96,6 +130,7 @@ class ScaleUpPlanner:
         backoff: GroupBackoff,
         expander: Callable[[Sequence[ExpansionOption]], ExpansionOption | None],
         limits: ScaleUpLimits,
+        totals: ResourceTotals,
         pod_delay: NewPodDelay,
     ) -> None:
         self._state = state
@@ -106,10 +141,13 @@ class ScaleUpPlanner:
         self._backoff = backoff
         self._expander = expander
         self._limits = limits
+        self._totals = totals
+        self._similar = SimilarGroups(state, provider, snapshot, limits.balancing)
         self._pod_delay = pod_delay
         self._has_devices = has_device_resources(state.schema.names)
         self._resource_rows = [state.schema.index(name) for name in (CPU, MEMORY, PODS)]
-        self._node_shapes = [self._node_shape(group) for group in provider.groups]
+        self._node_shapes = [self._node_shape(group, group.template.allocatable) for group in provider.groups]
+        self._capacities = [self._node_shape(group, group.template.capacity) for group in provider.groups]
         self._shapes: dict[int, PodShape] = {}
         self._available_of = lru_cache(maxsize=1)(_available_capacity)
 
@@ -123,25 +161,18 @@ class ScaleUpPlanner:
         unready : by group index, whether the group has too many unready nodes to scale up
         """
         if not len(pod_rows):
-            return _NO_PLAN
+            return ScaleUpPlan(self._snapshot.without_pending_pods(), is_final=True)
         pods, nominated = self._split_nominated(pod_rows)
         # Use ~ because negating the lowest int32 priority overflows.
         pods = pods[(~self._state.pod_priority[pods]).argsort(kind="stable")]
-        nodes = self._place_without_scale_up(pods, self._feasibility.class_of(pods), nominated)
-        unplaced = nodes < 0
-        on_existing = (nodes < self._state.node_count) ^ unplaced
-        reserved = Reservations(pods[on_existing], nodes[on_existing].astype(np.int64, copy=False))
-        if len(nominated.pods):
-            reserved = Reservations(
-                np.concatenate([nominated.pods, reserved.pods]), np.concatenate([nominated.nodes, reserved.nodes])
-            )
-        remaining = self._pod_delay.old_enough(pods[unplaced], now_ns)
-        is_final = len(remaining) == unplaced.sum() and not (self._policy.scores or self._feasibility.is_custom)
+        pending, unplaced = self._place_without_scale_up(pods, nominated)
+        remaining = self._pod_delay.old_enough(unplaced, now_ns)
+        is_final = len(remaining) == len(unplaced) and not (self._policy.scores or self._feasibility.is_custom)
         if not len(remaining):
-            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, _NO_PODS, is_final=is_final)
+            return ScaleUpPlan(pending, is_final=is_final)
         if self._pod_delay.are_all_new(remaining, now_ns):
-            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, _NO_PODS, too_early=True)
-        plan = self._best_plan(remaining, self._feasibility.class_of(remaining), reserved, now_ns, unready)
+            return ScaleUpPlan(pending, too_early=True)
+        plan = self._best_plan(self._demand(remaining, pending), pending, now_ns, unready)
         return replace(plan, is_final=is_final and not plan.options and _BACKOFF not in plan.reasons.values())
 
     # -- pods that need new nodes -------------------------------------------------------
@@ -168,99 +199,152 @@ class ScaleUpPlanner:
         nominated[nominated] = self._state.node_alive[nodes[nominated]]
         return pods[~nominated], Reservations(pods[nominated], nodes[nominated])
 
-    def _place_without_scale_up(self, pods: Ints, classes: Codes32, nominated: Reservations) -> Ints:
-        """Place the pods on existing nodes, then on upcoming nodes. Return each pod's node, or -1."""
-        upcoming = np.arange(len(self._provider.groups)).repeat(self._snapshot.upcoming())
+    def _place_without_scale_up(self, pods: Ints, nominated: Reservations) -> tuple[PendingPlacement, Ints]:
+        """Place the pods on existing nodes, then on upcoming nodes. Also return the pods that fit neither."""
+        classes, templates = self._feasibility.class_of(pods), self._snapshot.upcoming_templates()
         if self._needs_plugins(classes):
-            groups, state = self._provider.groups, self._state
-            templates = [groups[group].template for group in upcoming.tolist()]
-            return fill_by_policy(self._policy, self._snapshot.node_columns(), templates, state.pod_columns(pods))
-        return self._snapshot.simulate_first_fit(classes, nominated, upcoming, self._available)
+            columns = with_templates(self._snapshot.node_columns(), templates)
+            all_pods = self._state.pod_columns(np.concatenate([nominated.pods, pods]))
+            nodes = fill_by_policy(self._policy, columns, all_pods, nominated.nodes.tolist())[len(nominated.pods) :]
+            nodes = nodes.astype(np.int64, copy=False)
+        else:
+            upcoming = np.arange(len(self._provider.groups)).repeat(self._snapshot.upcoming())
+            nodes = self._snapshot.simulate_first_fit(classes, nominated, upcoming, self._available)
+        on_upcoming = nodes >= self._state.node_count
+        on_existing = (nodes >= 0) & ~on_upcoming
+        reserved = nominated.joined(Reservations(pods[on_existing], nodes[on_existing]))
+        booting = Reservations(pods[on_upcoming], nodes[on_upcoming])
+        return PendingPlacement(reserved, booting, templates), pods[nodes < 0]
 
     def _needs_plugins(self, classes: Codes32) -> bool:
         return bool(self._policy.scores) or self._feasibility.any_relational(classes)
 
-    # -- expansion options ----------------------------------------------------------------
-
-    def _best_plan(
-        self, pods: Ints, classes: Codes32, reserved: Reservations, now_ns: int, unready: Sequence[bool]
-    ) -> ScaleUpPlan:
+    def _demand(self, pods: Ints, pending: PendingPlacement) -> _Demand:
+        classes = self._feasibility.class_of(pods)
         members: dict[int, list[int]] = {}
         for index, pod_class in enumerate(classes.tolist()):
             members.setdefault(pod_class, []).append(index)
-        sizes = self.sizes()
-        reasons: dict[int, str] = {}
-        options: list[tuple[ExpansionOption, int, Ints]] = []
-        helped_by_any = np.zeros(len(pods), dtype=np.bool_)
-        for number, group in enumerate(self._provider.groups):
-            max_nodes, reasons[number] = (
-                (0, _UNREADY) if unready[number] else self._max_increase(group, number, sizes, now_ns)
-            )
-            if max_nodes < 1:
-                continue
-            count, helped = self._estimate(group, number, pods, members, max_nodes)
-            if group.all_or_nothing and count:
-                count = group.max_size
-            if not count or not len(helped):
-                reasons[number] = self._rejection_reason(group, number, int(classes[0]))
-                continue
-            helped_by_any[helped] = True
-            if len(helped) < len(pods):
-                remaining = np.ones(len(pods), dtype=np.bool_)
-                remaining[helped] = False
-                reason = self._rejection_reason(group, number, int(classes[np.argmax(remaining)]))
-                reasons[number] = _AT_MAX if count >= max_nodes else reason
-            options.append((self._option(group, number, count, classes[helped]), number, helped))
-        best = self._expander([option for option, _, _ in options]) if options else None
-        unhelped = pods[~helped_by_any]
+        if not self._needs_plugins(classes):
+            return _Demand(pods, classes, members, None)
+        placed = pending.all()
+        columns = self._state.pod_columns(np.concatenate([placed.pods, pods]))
+        cluster = TrialCluster(self._snapshot.node_columns(), pending.upcoming, columns, placed.nodes.tolist())
+        return _Demand(pods, classes, members, cluster)
+
+    # -- expansion options ----------------------------------------------------------------
+
+    def _best_plan(
+        self, demand: _Demand, pending: PendingPlacement, now_ns: int, unready: Sequence[bool]
+    ) -> ScaleUpPlan:
+        sizes, room = self.sizes(), self._totals.room()
+        reasons = {
+            number: _UNREADY if unready[number] else self._skip_reason(number, sizes, room, now_ns)
+            for number in range(len(sizes))
+        }
+        runnable = {number: self._runnable_classes(number, demand) for number, reason in reasons.items() if not reason}
+        candidates: list[_Candidate] = []
+        helped_by_any = np.zeros(len(demand.pods), dtype=np.bool_)
+        for number, classes in runnable.items():
+            similar = [k for k in self._similar.of(number) if k in runnable and {*classes} <= {*runnable[k]}]
+            candidate, reasons[number] = self._candidate([number, *similar], classes, demand, sizes)
+            if candidate is not None:
+                helped_by_any[candidate.helped] = True
+                candidates.append(candidate)
+        plan = ScaleUpPlan(pending, unhelped=demand.pods[~helped_by_any], reasons=reasons, options=len(candidates))
+        best = self._expander([candidate.option for candidate in candidates]) if candidates else None
         if best is None:
-            return ScaleUpPlan(-1, 0, _NO_PODS, reserved, unhelped, reasons, len(options))
-        _, number, helped = next(item for item in options if item[0] is best)
-        return ScaleUpPlan(number, best.node_count, pods[helped], reserved, unhelped, reasons, len(options))
+            return plan
+        chosen = next(candidate for candidate in candidates if candidate.option is best)
+        return replace(plan, increases=self._increases(chosen, sizes, room), helped=demand.pods[chosen.helped])
 
     def sizes(self) -> Ints:
         """Return the target size of each group, int64[G], which includes upcoming nodes."""
         return self._snapshot.upcoming() + self._snapshot.counts().by_group
 
-    def _max_increase(self, group: ManagedGroup, number: int, sizes: Ints, now_ns: int) -> tuple[int, str]:
-        """Return how many nodes may be added to the group, and the reason if that is 0."""
+    def _skip_reason(self, number: int, sizes: Ints, room: Ints, now_ns: int) -> str:
+        """Return why a group cannot grow now, or ""."""
+        group = self._provider.groups[number]
         if self._backoff.is_backed_off(group.name, now_ns):
-            return 0, _BACKOFF
-        headroom = group.max_size - int(sizes[number])
-        if group.limit is not None:
-            same_type = sum(int(sizes[k]) for k, other in enumerate(self._provider.groups) if other.kind == group.kind)
-            headroom = min(headroom, group.limit - same_type)
+            return _BACKOFF
+        least = group.max_size if group.all_or_nothing else 1
+        if self._headroom(number, sizes) < least:
+            return _AT_MAX
+        max_nodes = self._max_nodes_in_scan()
+        if max_nodes < 0 or 0 < max_nodes < least:
+            return _CLUSTER_FULL
+        exceeded = self._totals.exceeded_by(number, least, room)
+        return f"max cluster {', '.join(exceeded)} limit reached" if exceeded else ""
+
+    def _headroom(self, number: int, sizes: Ints) -> int:
+        """Return how many nodes a group lacks to its maximum size, or to the limit of its instance type."""
+        groups = self._provider.groups
+        group = groups[number]
+        headroom = group.max_size - sizes.item(number)
+        if group.limit is None:
+            return headroom
+        same_type = sum(sizes.item(k) for k, other in enumerate(groups) if other.kind == group.kind)
+        return min(headroom, group.limit - same_type)
+
+    def _max_nodes_in_scan(self) -> int:
+        """Return the most nodes that this scan may add, in the terms of `min_limit`."""
         cluster_size = self._snapshot.counts().total + sum(self._snapshot.upcoming().tolist())
         cluster_limit = cluster_capacity_limit(self._limits.max_nodes_total, cluster_size)
-        max_nodes = min_limit(self._limits.max_nodes_per_scale_up, cluster_limit)
-        if headroom < 1 or (group.all_or_nothing and headroom < group.max_size):
-            return 0, _AT_MAX
-        if max_nodes < 0 or (group.all_or_nothing and 0 < max_nodes < group.max_size):
-            return 0, _CLUSTER_FULL
-        return min_limit(max_nodes, headroom), ""
+        return min_limit(self._limits.max_nodes_per_scale_up, cluster_limit)
 
-    def _estimate(
-        self, group: ManagedGroup, number: int, pods: Ints, members: dict[int, list[int]], max_nodes: int
-    ) -> tuple[int, Ints]:
-        """Return the number of nodes needed, and the indices of the pods that they would run.
-
-        members : the pod indices of each class, in input order
-        """
-        classes = [*members]
-        order = [classes[k] for k in decreasing_order([*map(self._shape, classes)], self._node_shapes[number])]
-        class_ids, groups = np.array(order, dtype=np.int32), [members[c] for c in order]
-        if self._needs_plugins(class_ids):
-            count, placed = pack_by_policy(
-                self._policy,
-                self._snapshot.node_columns(),
-                group.template,
-                self._state.pod_columns(pods),
-                [np.array(indices) for indices in groups],
-                max_nodes,
-            )
+    def _runnable_classes(self, number: int, demand: _Demand) -> list[int]:
+        """Return the pod classes whose first pod passes the filters on a new node of a group."""
+        classes = [*demand.members]
+        if demand.cluster is None:
+            request = self._feasibility.request[classes]
+            has_room = ((request <= 0) | (request <= self._available[number])).all(axis=1)
+            fits = (has_room & self._feasibility.on_template[classes, number]).tolist()
         else:
-            count, placed = self._pack(number, class_ids, [*map(len, groups)], max_nodes)
-        helped = [index for indices, n in zip(groups, placed, strict=True) for index in indices[:n]]
+            first = [len(demand.cluster.reserved) + demand.members[pod_class][0] for pod_class in classes]
+            fits = fits_new_node(self._policy, demand.cluster, self._provider.groups[number].template, first)
+        return list(compress(classes, fits))
+
+    def _candidate(
+        self, groups: list[int], classes: list[int], demand: _Demand, sizes: Ints
+    ) -> tuple[_Candidate | None, str]:
+        """Return the option of the first group, if it helps a pod, and the reason why it does not help all."""
+        number = groups[0]
+        group = self._provider.groups[number]
+        max_nodes = min_limit(self._max_nodes_in_scan(), sum(self._headroom(k, sizes) for k in groups))
+        count, helped = self._estimate(number, classes, demand, max_nodes) if classes else (0, _NO_PODS)
+        reason = ""
+        if len(helped) < len(demand.pods):
+            first_left = int(np.delete(demand.classes, helped)[0])
+            is_at_max = count >= max_nodes or (count > 0 and group.all_or_nothing)
+            reason = _AT_MAX if is_at_max else self._rejection_reason(group, number, first_left)
+        if not count:
+            return None, reason
+        option = self._option(group, number, group.max_size if group.all_or_nothing else count, demand.classes[helped])
+        return _Candidate(option, groups, helped), reason
+
+    def _increases(self, chosen: _Candidate, sizes: Ints, room: Ints) -> dict[int, int]:
+        """Cut the chosen option to the limits on resources, and divide it among its groups."""
+        # As upstream, the expander has compared the options before this cut.
+        total, _ = self._totals.take(chosen.groups[0], chosen.option.node_count, room)
+        bounds = [GroupSize(sizes.item(k), self._provider.groups[k].max_size) for k in chosen.groups]
+        increases, new_sizes = {}, sizes.copy()
+        for number, share in zip(chosen.groups, balance(bounds, total), strict=True):
+            count, room = self._totals.take(number, min(share, self._headroom(number, new_sizes)), room)
+            if count > 0:
+                increases[number] = count
+                new_sizes[number] += count
+        return increases
+
+    def _estimate(self, number: int, classes: list[int], demand: _Demand, max_nodes: int) -> tuple[int, Ints]:
+        """Return the number of nodes that the pods of these classes need, and the indices of those that get one."""
+        order = [classes[k] for k in decreasing_order([*map(self._shape, classes)], self._node_shapes[number])]
+        members = [demand.members[pod_class] for pod_class in order]
+        if demand.cluster is None:
+            count, placed = self._pack(number, np.array(order, dtype=np.int32), [*map(len, members)], max_nodes)
+        else:
+            groups = [len(demand.cluster.reserved) + np.array(indices) for indices in members]
+            template = self._provider.groups[number].template
+            count, placed = pack_by_policy(self._policy, demand.cluster, template, groups, max_nodes)
+        helped = [index for indices, n in zip(members, placed, strict=True) for index in indices[:n]]
         return count, np.array(sorted(helped), dtype=np.int64)
 
     def _pack(self, number: int, class_ids: Codes32, counts: list[int], max_nodes: int) -> tuple[int, list[int]]:
@@ -289,15 +373,15 @@ class ScaleUpPlanner:
             )
         return self._shapes[pod_class]
 
-    def _node_shape(self, group: ManagedGroup) -> NodeShape:
-        allocatable = group.template.allocatable[self._resource_rows]
-        return NodeShape(int(allocatable[0]), int(allocatable[1]), int(allocatable[2]), group.template.labels)
+    def _node_shape(self, group: ManagedGroup, amounts: Ints) -> NodeShape:
+        cpu_milli, memory_bytes, pods = amounts[self._resource_rows].tolist()
+        return NodeShape(cpu_milli, memory_bytes, pods, group.template.labels)
 
     def _option(self, group: ManagedGroup, number: int, count: int, classes: Codes32) -> ExpansionOption:
         # Pods of one class share a shape, which avoids creating one per pod.
         class_ids = sorted(classes.tolist())
         names, shapes = tuple(f"class-{c}" for c in class_ids), tuple(self._shape(c) for c in class_ids)
-        return ExpansionOption(group.name, count, names, shapes, self._node_shapes[number], gpu=group.gpu)
+        return ExpansionOption(group.name, count, names, shapes, self._capacities[number], gpu=group.gpu)
 
     def _rejection_reason(self, group: ManagedGroup, number: int, pod_class: int) -> str:
         """Return why a pod class does not fit the group's nodes."""

@@ -11,6 +11,7 @@ from itertools import count
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.kinds.components import FORBIDDEN_CONFIG_MAPS, PRIORITY_CONFIG_MAP, STATUS_CONFIG_MAP
 from k8slab.datasets.kubernetes.kinds.custom import (
     EXPANDED_FROM,
     WORKLOAD_KIND,
@@ -129,6 +130,7 @@ class Dump:
         self.server_version = ""
         self._objects: dict[str, dict[str, ApiObject]] = {kind: {} for kind in API_VERSIONS}
         self._kueue: dict[tuple[str, str], ApiObject] = {}
+        self._config_maps: dict[str, ApiObject] = {}
         self._names: list[str] = []
         self._numbers = count()
         self._snapshot_ns: int | None = None
@@ -150,6 +152,7 @@ class Dump:
         other._objects |= {kind: dict(objects) for kind, objects in self._objects.items()}
         other._names, other._numbers = list(self._names), count(next(self._numbers))
         other._snapshot_ns, other._kueue = self._snapshot_ns, dict(self._kueue)
+        other._config_maps = dict(self._config_maps)
         other._custom_kinds, other._unknown_kinds = self._custom_kinds, self._unknown_kinds
         other.server_version = self.server_version
         return other
@@ -178,6 +181,8 @@ class Dump:
             if item.kind == SNAPSHOT_FORMAT:
                 self._snapshot_ns = obj.metadata.inside("annotations").timestamp_ns(SNAPSHOT_TIME)
                 self.server_version = obj.metadata.inside("annotations").text(SERVER_VERSION)
+                for name in filter(None, obj.metadata.inside("annotations").text(FORBIDDEN_CONFIG_MAPS).split(",")):
+                    self.report.add("forbidden-config-map", name)
             elif item.kind == WORKLOAD_KIND and item.api_version in ("", "k8slab.io/v1"):
                 self._define_kind(obj)
             elif not _is_read(item):
@@ -237,6 +242,10 @@ class Dump:
         """Return Kueue's objects of some of the `KUEUE_KINDS`, in input order. They also count among `others`."""
         return [obj for (kind, _), obj in self._kueue.items() if kind in kinds]
 
+    def config_maps(self) -> list[ApiObject]:
+        """Return the ConfigMaps that have a name, in input order. They also count among `others`."""
+        return [*self._config_maps.values()]
+
     def kind_counts(self) -> Counter[str]:
         """Return the number of objects of each kind."""
         return Counter({kind: len(found) for kind, found in self._objects.items()}) + self.others
@@ -263,11 +272,16 @@ class Dump:
         qualified = f"{obj.kind}.{api_version.partition('/')[0]}"
         entry = self._custom_kinds.get(qualified)
         name = f"{api_version} {obj.kind}" if obj.kind in API_VERSIONS else obj.kind
+        is_named_config_map = obj.kind == "ConfigMap" and _has_name(obj)
+        if is_named_config_map:
+            self._config_maps[obj.full_name] = obj
         if kueue_object := _as_kueue_object(obj, api_version):
             self._add_kueue_object(kueue_object)
             name = kueue_object.kind
         elif obj.kind == "ConfigMap" and (component := configured_component(obj)):
             self.report.add("component-settings", f"{obj.metadata.get('name')} ({component})")
+        elif is_named_config_map and obj.name in (STATUS_CONFIG_MAP, PRIORITY_CONFIG_MAP):
+            pass  # A simulation reads these, and every snapshot of an autoscaled cluster has them.
         elif is_admission_kind(obj.kind, api_version):
             self.report.add("admission-kind" if may_affect_pods(obj, self._modeled_groups()) else "unused-kind", name)
         elif has_no_effect(obj.kind, api_version) or (entry is not None and not entry["pods"]):
@@ -329,6 +343,13 @@ class Dump:
         if new.kind in ("Node", "PodDisruptionBudget") and not new.status.content:
             content = {**content, "status": old.status.content}
         objects[new.full_name] = replace(new, content=content, in_workload=in_workload, previous=previous)
+
+
+def _has_name(obj: ApiObject) -> bool:
+    metadata = obj.content.get("metadata")
+    if not isinstance(metadata, Mapping):
+        return False
+    return bool(metadata.get("name")) and all(isinstance(metadata.get(key) or "", str) for key in ("name", "namespace"))
 
 
 def _is_read(item: Item) -> bool:

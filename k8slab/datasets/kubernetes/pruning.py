@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from k8slab.datasets.kubernetes.kinds.components import COMPONENT_KINDS, FLAGS_ANNOTATION, autoscaler_flags
 from k8slab.datasets.kubernetes.kinds.merging import APPLIED_FIELDS, LAST_APPLIED, RESTARTED_AT, field_names
 from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS, canonical, digest
 from k8slab.domain.object_store import Body
@@ -32,12 +33,16 @@ _SCHEDULING_ANNOTATIONS: Final = (
     "alibabacloud.com/gpu-",
     "batch.kubernetes.io/job-completion-index",
     "cluster-autoscaler.kubernetes.io/",
+    "cluster.x-k8s.io/deployment-name",
+    "cluster.x-k8s.io/machine",
+    "cluster.x-k8s.io/owner-name",
     "controller.kubernetes.io/pod-deletion-cost",
     "k8slab.io/",
     "karpenter.sh/do-not-",
     "karpenter.sh/nodepool-hash",
     "kubernetes.io/config.mirror",
     "kubernetes.io/config.source",
+    "machine.openshift.io/machine",
     "openshift.io/node-selector",
     "pod-group.scheduling.sigs.k8s.io",
     "pv.kubernetes.io/",
@@ -203,13 +208,22 @@ _OTHER: Final = _without(metadata=_METADATA)
 def prune(body: Body, kind: str = "") -> dict[str, Any]:
     """Return an object without environment, commands, mounts, messages and managed fields.
 
-    `kind` applies if the object has none.
+    `kind` applies if the object has none. The flags of cluster-autoscaler that affect decisions become an annotation.
 
     >>> prune({"kind": "Pod", "spec": {"containers": [{"name": "web", "env": [{"name": "KEY", "value": "1"}]}]}})
     {'kind': 'Pod', 'spec': {'containers': [{'name': 'web'}]}}
     """
-    pruned: dict[str, Any] = _RULES.get(str(body.get("kind") or kind), _OTHER)(body)
-    return pruned
+    kind = str(body.get("kind") or kind)
+    pruned: dict[str, Any] = _RULES.get(kind, _OTHER)(body)
+    flags = autoscaler_flags(body) if kind in COMPONENT_KINDS else None
+    return pruned if flags is None else _annotated(pruned, FLAGS_ANNOTATION, json.dumps(flags.essential()))
+
+
+def _annotated(body: dict[str, Any], key: str, value: str) -> dict[str, Any]:
+    metadata = body.get("metadata")
+    if type(metadata) is not dict or type(metadata.get("annotations") or {}) is not dict:
+        return body
+    return {**body, "metadata": {**metadata, "annotations": {**(metadata.get("annotations") or {}), key: value}}}
 
 
 def redact(body: Body) -> dict[str, Any]:

@@ -16,6 +16,9 @@ _MESSAGES: Final = {
         "Deployments. Its {0} may run many more pods, so a result can be too optimistic. For all pods, use "
         "`k8slab snapshot`."
     ),
+    "forbidden-config-map": (
+        "ConfigMap", "RBAC did not allow the snapshot to get {0} of cluster-autoscaler or the descheduler: {1}."
+    ),
     "placed-again": ("running pod", "No pods are pending, so placing {0} again."),
     "immovable": ("running pod", "Kept {0} in place: {1}."),
     "unknown-field": ("unknown field", "Ignored {0}: {1}."),
@@ -156,6 +159,35 @@ _MESSAGES: Final = {
         "until the creation of the newest. A dump from `k8slab snapshot` or with node conditions has the time."
     ),
     "drifted-node": ("node", "Karpenter replaces {0} that drifted from their NodePool, as its budgets allow: {1}."),
+    "autoscaler-group": (
+        "node group", "The dump's cluster-autoscaler runs with {0}: {1}. Its timers and backoffs start anew."
+    ),
+    "autoscaler-off": ("", "The dump's cluster-autoscaler does not run, because {1}."),
+    "autoscaler-input": ("invalid input", "Ignored {0} of cluster-autoscaler: {1}."),
+    "autoscaler-version": (
+        "", "cluster-autoscaler {1} follows the rules of 1.36 here, with its own default expander and no time limit "
+        "on kube-system pods that block their node."
+    ),
+    "second-autoscaler": ("further cluster-autoscaler", "Ignored {0}: {1}."),
+    "default-flags": ("", "Assumed the default flags for cluster-autoscaler, because the dump has {1}."),
+    "no-priorities": ("", "The priority expander prefers no group, because the dump lacks the ConfigMap {1}."),
+    "assumed-sizes": (
+        "node group", "Assumed that {0} may have 1 to 1,000 nodes, because neither a status ConfigMap nor --nodes "
+        "lists any: {1}."
+    ),
+    "guessed-group": ("node group", "Matched {0} with nodes only by their number, since no label names them: {1}."),
+    "group-without-nodes": (
+        "node group", "Skipped {0} without a known node to copy: {1}. To use them, pass a ClusterAutoscaler with all "
+        "groups."
+    ),
+    "group-size": ("node group", "Widened the size limits of {0} to the present number of nodes: {1}."),
+    "mixed-group": ("node group", "Assumed the most common instance type and zone for all new nodes of {0}: {1}."),
+    "group-price": (
+        "node group", "Estimated the price, and assumed a boot time of 60 s, for {0} whose instance type is in no "
+        "catalog: {1}."
+    ),
+    "booting-node": ("node", "Left out {0} that cluster-autoscaler has requested but that have not joined: {1}."),
+    "static-node": ("worker node", "Found no group of cluster-autoscaler for {0}, which it never removes: {1}."),
     "unmanaged-node": ("node", "Karpenter does not manage {0} whose NodePool or instance type is unknown: {1}."),
     "scheduler-alias": (
         "pod", "Treated {0} of {1} as the default scheduler's. Such a profile can prefer other nodes than the policy."
@@ -172,6 +204,7 @@ _MAX_DETAILS: Final = 5
 _MAX_DETAILS_BY_CODE: Final = dict.fromkeys(
     (
         "forbidden-kind",
+        "autoscaler-input",
         "unknown-field",
         "unknown-kind",
         "unmodeled-field",

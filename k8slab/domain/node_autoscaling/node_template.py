@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Final
 
 import numpy as np
 
@@ -12,6 +13,11 @@ from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods, Taints,
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.resources import ResourceSchema
 
+# The node label whose value is the name of the node's group.
+GROUP_LABEL: Final = "node-group"
+# The same for the nodes of a dump that uses GROUP_LABEL for something of its own. It prevails.
+MEMBER_LABEL: Final = "k8slab.io/node-group"
+
 
 @dataclass(frozen=True, eq=False)
 class NodeTemplate:
@@ -19,6 +25,7 @@ class NodeTemplate:
 
     allocatable : int64[R]
     overhead    : int64[R]  requests of the DaemonSet pods that start on it
+    reserved    : int64[R]  capacity that the system keeps for itself, or None for none
     """
 
     name: str
@@ -26,6 +33,12 @@ class NodeTemplate:
     overhead: Ints
     labels: Mapping[str, str] = field(default_factory=dict)
     taints: Taints = ()
+    reserved: Ints | None = None
+
+    @property
+    def capacity(self) -> Ints:
+        """int64[R]: the resources before the system's reservations."""
+        return self.allocatable if self.reserved is None else self.allocatable + self.reserved
 
     @property
     def available(self) -> Ints:

@@ -80,8 +80,9 @@ PREEMPTIVE_LOOP: Final = FastPath(
 SCANS: Final = FastPath(
     AutoscalerConfig="scan_ns new_pod_delay_ns scoring scale_down delay_after_add_ns delay_after_failure_ns "
     "delay_after_delete_ns provision_ns max_unready_percent ok_unready limits rules times soft_taint_count",
-    ScaleUpLimits="max_nodes_total max_nodes_per_scale_up",
-    ScaleDownRules="utilization_threshold unneeded_ns unready_ns unready_enabled ignored recheck_ns budget",
+    ScaleUpLimits="max_nodes_total max_nodes_per_scale_up resources balancing",
+    ScaleDownRules="utilization_threshold unneeded_ns unready_ns unready_enabled ignored recheck_ns budget "
+    "gpu_utilization_threshold",
     DeletionTimes="delay_ns poll_ns terminating_ns eviction_timeout_ns timeout_ns",
     ManagedGroup="name template min_size max_size price_per_hour kind limit all_or_nothing gpu utilization_threshold "
     "unneeded_ns unready_ns",

@@ -34,6 +34,7 @@ from k8slab.simulation.adoption.inputs import Adoption, read_adoption
 from k8slab.simulation.distributions import DISTRIBUTIONS
 from k8slab.simulation.jobs.speed_file import load_speed
 from k8slab.simulation.kueue.settings import Kueue
+from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.pod_autoscaling.hpa_manifest import autoscaler_arguments
 from k8slab.simulation.raft.store import Store
 from k8slab.simulation.workloads.arrivals import ARRIVALS, Replay
@@ -210,7 +211,9 @@ class _Reader:
         if "job_duration" in table:
             options["job_duration"] = self.distribution(table["job_duration"], "[cluster] job_duration")
         paths = self.paths(table["file"], "[cluster] file")
-        adoption: Adoption = self.checked("[cluster] file", read_adoption, paths, **options)
+        given = self.build_by_kind(settings, "autoscaler", AUTOSCALERS)
+        replacing = [item for item in given if isinstance(item, ClusterAutoscaler)]
+        adoption: Adoption = self.checked("[cluster] file", read_adoption, paths, replacing, **options)
         return adoption
 
     def cluster_and_traces(self, settings: Table) -> tuple[Cluster, list[Workload]]:
@@ -402,7 +405,11 @@ class _Reader:
                 arguments["catalogue"] = str(self.folder / arguments["catalogue"])
             if name == "horizontal":
                 arguments = self.checked(where, autoscaler_arguments, arguments)
-            results.append(self.build(cls, arguments, where, extra=("kind",)))
+            if name == "cluster" and "flags" in arguments:
+                self.check_keys(table, ("kind", "flags", *(item.name for item in fields(cls))), where)
+                results.append(self.checked(where, cls.from_flags, **arguments))
+            else:
+                results.append(self.build(cls, arguments, where, extra=("kind",)))
         return results
 
     def namespaces(self, settings: Table) -> list[Namespace]:

@@ -233,7 +233,8 @@ class Simulation:
         """Continue a cluster dump, with its controllers and their running pods.
 
         Deployments, ReplicaSets, StatefulSets, DaemonSets and Jobs become workloads named NAMESPACE/NAME.
-        HorizontalPodAutoscalers, Karpenter NodePools, PodDisruptionBudgets and ResourceQuotas take effect.
+        HorizontalPodAutoscalers, Karpenter NodePools, PodDisruptionBudgets and ResourceQuotas take effect, and so does
+        cluster-autoscaler if the dump has its workload or its status ConfigMap.
         Pods keep their grace periods and the delays of their probes, and running timers continue.
 
         Parameters
@@ -245,7 +246,7 @@ class Simulation:
         job_duration : Distribution, str or float, default "10m"
             How long the pods of Jobs run. Those that are running start again at time 0.
         catalogue : InstanceCatalogue or str, optional
-            The instance types of NodePools. By default, those of the nodes, with estimated prices.
+            The instance types of NodePools and node groups. By default, those of the nodes, with estimated prices.
         **settings
             Other arguments of `Simulation`, such as `loads` or `faults`. `autoscalers`, `namespaces` and
             `priority_classes` add to those of the dump, and replace those for the same workload or with the same name.

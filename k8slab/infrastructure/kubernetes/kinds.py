@@ -76,10 +76,11 @@ RESOURCES: Final = {
     "LocalQueue": Resource("kueue.x-k8s.io/v1beta2", "localqueues"),
     "WorkloadPriorityClass": Resource("kueue.x-k8s.io/v1beta2", "workloadpriorityclasses"),
     "Workload.kueue.x-k8s.io": Resource("kueue.x-k8s.io/v1beta2", "workloads"),
+    "ConfigMap": Resource("v1", "configmaps"),
     "Event": Resource("events.k8s.io/v1", "events"),
     "Lease": Resource("coordination.k8s.io/v1", "leases"),
 }
-SNAPSHOT_KINDS: Final = tuple(kind for kind in RESOURCES if kind not in ("Event", "Lease"))
+SNAPSHOT_KINDS: Final = tuple(kind for kind in RESOURCES if kind not in ("ConfigMap", "Event", "Lease"))
 
 
 def resource_of(kind: str) -> Resource:

@@ -349,12 +349,12 @@ def _move_all(pod, next_pod, pod_class, snapshot, scratch):
 
 
 @no_refcount_kernel
-def _budgets_allow(pod, next_pod, protected, allowed):
+def _budgets_allow(pod, next_pod, protected, exempt, allowed):
     """Return whether no pod in the list that starts at `pod` has an exhausted disruption budget."""
     permitted = True
     while permitted and pod >= 0:
         for b in range(allowed.shape[0]):
-            permitted = permitted and not (protected[b, pod] and allowed[b] < 1)
+            permitted = permitted and not (protected[b, pod] and allowed[b] < 1 and not exempt[pod])
         pod = next_pod[pod]
     return permitted
 
@@ -375,7 +375,9 @@ def _set_open(nodes, values, is_open):
 
 
 @kernel
-def simulate_drains(nodes, offsets, pod_class, kinds, excluded, reserved, protected, allowed, snapshot, removable):
+def simulate_drains(
+    nodes, offsets, pod_class, kinds, excluded, reserved, protected, exempt, allowed, snapshot, removable
+):
     """Simulate draining nodes in order. A node is removable if all of its pods fit on other nodes.
 
     Moves accumulate: a pod that moved to a later candidate must move again when that candidate is drained. On return,
@@ -388,6 +390,7 @@ def simulate_drains(nodes, offsets, pod_class, kinds, excluded, reserved, protec
     excluded  : int64[X]      distinct nodes that accept no pods, even if they are schedulable
     reserved  : int64[2, H]   classes and nodes of the pods that already have a reservation
     protected : bool[B, n]    pods that each disruption budget covers
+    exempt    : bool[n]       pods that use up their budgets, but move even if those are exhausted
     allowed   : int64[B]      allowed disruptions; decremented for removable nodes, possibly below 0
     removable : bool[K]       output
     """
@@ -418,7 +421,7 @@ def simulate_drains(nodes, offsets, pod_class, kinds, excluded, reserved, protec
     for k in range(count):
         # A pod cannot move to the node that is being drained.
         is_open[nodes[k]] = False
-        removable[k] = removable[k] and _budgets_allow(head[k], next_pod, protected, allowed)
+        removable[k] = removable[k] and _budgets_allow(head[k], next_pod, protected, exempt, allowed)
         removable[k] = removable[k] and _move_all(head[k], next_pod, pod_class, snapshot, scratch)
         pod = head[k]
         if not removable[k]:

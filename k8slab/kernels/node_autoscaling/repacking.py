@@ -39,26 +39,29 @@ def pack_new(group_class, group_count, request, allowed, available, max_nodes, p
     placed      : int64[G]     output: pods placed from each group
     taken       : int64[R]     output: their total request
 
-    Implements `domain.node_autoscaling.cluster_autoscaler.estimator`. A group's pods first fill the nodes already
-    added, in order, and the rest go to new nodes. A new node that receives no pod is kept, and no further node is
-    added while it is empty.
+    Implements `domain.node_autoscaling.cluster_autoscaler.estimator`. A group's pods first go round the nodes
+    already added, each search starting after the last match, and the rest go to new nodes. A new node that receives no
+    pod is kept, and no further node is added while it is empty.
     """
     free = np.empty((max_nodes, available.shape[0]), dtype=np.int64)
     empty = np.ones(max_nodes, dtype=np.bool_)
-    added = used = 0
+    added = used = start = 0
     stop = False
     taken[:] = 0
     for g in range(group_class.shape[0]):
         c, remaining = group_class[g], group_count[g]
-        node = 0
-        while remaining > 0 and node < added and allowed[c]:
+        misses = 0
+        while remaining > 0 and misses < added and allowed[c]:
+            node = (start + misses) % added
             if _fits(request, c, free, node):
                 _charge(request, c, free, node, 1)
                 used += 1 if empty[node] else 0
                 empty[node] = False
                 remaining -= 1
+                start = node + 1
+                misses = 0
             else:
-                node += 1
+                misses += 1
         while remaining > 0 and not stop:
             if added and empty[added - 1]:
                 break  # Another empty node would reject the pod too.

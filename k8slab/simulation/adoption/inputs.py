@@ -26,8 +26,10 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.errors import InputError
+from k8slab.simulation.adoption.cluster_autoscaler import adopt_cluster_autoscaler, label_members
 from k8slab.simulation.adoption.horizontal import PodCounts, adopt_autoscalers, read_autoscaler
 from k8slab.simulation.adoption.node_pools import adopt_node_pools
+from k8slab.simulation.adoption.pod_ages import with_ages
 from k8slab.simulation.adoption.quotas import adopt_quotas, priority_classes
 from k8slab.simulation.adoption.timers import own_grace_label, timer_labels
 from k8slab.simulation.adoption.workloads import AdoptedWorkload, adopt_workloads
@@ -92,9 +94,10 @@ def adopt(
 ) -> Adoption:
     """Convert a dump, which is changed in the process. Raises InputError if an object is invalid or no node exists.
 
-    delays   : whether to read startup times, grace periods and running timers, which a steady state does not need
-    earlier  : the result for the dump before an edit. Only the workloads that the edit affects are converted again
-    progress : receives the approximate share of the work that is done
+    delays     : whether to read startup times, grace periods and running timers, which a steady state does not need
+    node_pools : whether to read Karpenter's NodePools and the configuration of cluster-autoscaler
+    earlier    : the result for the dump before an edit. Only the workloads that the edit affects are converted again
+    progress   : receives the approximate share of the work that is done
     """
     if not dump.of("Node"):
         pipeline.raise_no_nodes(dump)
@@ -115,6 +118,7 @@ def adopt(
     marker = _PodMarker(pods, workloads, namespaces)
     unfinished = [pod for pod in pods if not is_finished(pod)]
     if delays:
+        marker.now_ns = dump.taken_ns
         timers = timer_labels(dump, unfinished)
         marker.delays = {pod.full_name: own_grace_label(pod) | timers.get(pod.full_name, {}) for pod in unfinished}
     cluster = _cluster(pipeline.cluster_columns_of(dump, nodes, pods), marker)
@@ -128,6 +132,9 @@ def adopt(
     if node_pools and dump.of("NodePool"):
         karpenter, cluster = adopt_node_pools(dump, cluster, parts, catalogue)
         autoscalers += karpenter
+    if node_pools:
+        found, cluster = adopt_cluster_autoscaler(dump, cluster, catalogue)
+        autoscalers += found
     notices: list[Notice] = [notice for notice in dump.report.notices() if notice.code not in _SUPERSEDED]
     cluster = replace(cluster, notices=tuple(notices))
     return Adoption(cluster, parts, tuple(autoscalers), tuple(namespaces), priority_classes(dump), tuple(converted))
@@ -151,7 +158,13 @@ def read_adoption(
         catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue"),
         node_pools=all(_scaled_by(item) != "" for item in autoscalers),
     )
+    for item in autoscalers:
+        if isinstance(item, ClusterAutoscaler):
+            adoption = replace(adoption, cluster=label_members(dump, adoption.cluster, item))
     emit_warnings(adoption.cluster.notices)
+    for item in adoption.autoscalers:
+        if isinstance(item, ClusterAutoscaler):
+            emit_warnings(item.notices)
     return adoption
 
 
@@ -212,6 +225,8 @@ class _PodMarker:
         }
         # By pod name, the labels with its grace period and its timers.
         self.delays: dict[str, dict[str, str]] = {}
+        # The time at which the ages of the pods are taken, or None for no ages.
+        self.now_ns: int | None = None
         self._revision_of = {name: revision for item in workloads for name, revision in item.revisions.items()}
         self._with_limits = {
             namespace.name
@@ -235,7 +250,8 @@ class _PodMarker:
         for row, pod in enumerate(pods):
             if pod.namespace in self._with_limits:
                 specs[row] = replace(specs[row] or PLAIN, limits=limits_of(pod))
-        return replace(columns, labels=labels, specs=Codes.of(specs))
+        marked = replace(columns, labels=labels, specs=Codes.of(specs))
+        return marked if self.now_ns is None else with_ages(marked, pods, self.now_ns)
 
 
 def _may_own(controller: ApiObject, pod: ApiObject) -> bool:

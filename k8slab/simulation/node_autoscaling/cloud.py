@@ -20,7 +20,7 @@ from k8slab.application.workloads.controller import WorkloadSpec
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes, Codes32, Names, Taints
 from k8slab.domain.devices import device_capacity
-from k8slab.domain.node_autoscaling.node_template import NodeTemplate
+from k8slab.domain.node_autoscaling.node_template import MEMBER_LABEL, NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.resources import is_gpu
 from k8slab.errors import InputError
@@ -123,11 +123,13 @@ class Cloud:
         self._check_sizes()
 
     def _initial_groups(self) -> Codes32:
-        column = self._state.node_columns().labels.get(GROUP_LABEL)
-        if column is None:
-            return np.full(self._state.node_count, -1, dtype=np.int32)
-        numbers = [*(self._group_index.get(name, -1) for name in column.values), -1]
-        return np.array(numbers, dtype=np.int32)[column.codes]
+        groups = np.full(self._state.node_count, -1, dtype=np.int32)
+        for key in (GROUP_LABEL, MEMBER_LABEL):
+            if (column := self._state.node_label(key)) is not None:
+                numbers = [*(self._group_index.get(name, -1) for name in column.values), -1]
+                named = np.array(numbers, dtype=np.int32)[column.codes]
+                groups[named >= 0] = named[named >= 0]
+        return groups
 
     def _check_sizes(self) -> None:
         sizes = np.bincount(self._group_of[self._group_of >= 0], minlength=len(self.groups))
@@ -317,9 +319,11 @@ class Cloud:
 def _managed_group(group: NodeGroup, world: World) -> ManagedGroup:
     """Convert a group for the autoscalers."""
     instance_type, schema = group.instance_type, world.state.schema
-    template = NodeTemplate(
-        group.name, instance_type.vector(schema), _overhead(group, world), group.node_labels(), group.node_taints()
-    )
+    allocatable = instance_type.vector(schema)
+    capacity = schema.vector({key: n for key, n in instance_type.capacity_amounts().items() if key in schema.names})
+    reserved = np.maximum(capacity - allocatable, 0)
+    overhead = _overhead(group, world)
+    template = NodeTemplate(group.name, allocatable, overhead, group.node_labels(), group.node_taints(), reserved)
     gpu = any(is_gpu(name) for name, value in instance_type.amounts().items() if value)
     unneeded_ns, unready_ns = (
         None if span is None else duration_ns(span, f"{group}, {key}")

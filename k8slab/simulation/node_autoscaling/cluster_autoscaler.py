@@ -5,28 +5,35 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
+from functools import partial
 from typing import Any, Final
 
 from k8slab.application.node_autoscaling.cluster_autoscaler import AutoscalerConfig
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
+from k8slab.application.node_autoscaling.pod_ages import created_before
+from k8slab.application.node_autoscaling.resource_totals import ResourceRange
 from k8slab.application.node_autoscaling.running_pods import DrainClassifier
 from k8slab.application.node_autoscaling.scale_down import ScaleDownRules
 from k8slab.application.node_autoscaling.scale_up import ScaleUpLimits
+from k8slab.application.node_autoscaling.similar_groups import BalancingRules
 from k8slab.domain.api_parsing import check_field_types, expect_integer, expect_list
 from k8slab.domain.node_autoscaling.cluster_autoscaler import expanders
 from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import DeletionBudget
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import Chain, ExpansionOption, Options, Pricing
+from k8slab.domain.node_autoscaling.cluster_autoscaler.flags import KNOWN_FLAGS, GroupBounds, parse_flags
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.ports import ControllerPort
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.node_autoscaling.cloud import Cloud
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
-from k8slab.simulation.node_autoscaling.instance_types import NodeGroup, check_groups
+from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, NodeGroup, check_groups
 from k8slab.simulation.runtime.fast_forward import FastForwarder
 from k8slab.simulation.runtime.world import World
-from k8slab.units import duration_ns
+from k8slab.units import counted, duration_ns
 from k8slab.validation import check_integer, check_number
 
 EXPANDERS: Final = ("least-waste", "most-pods", "least-nodes", "priority", "price", "random")
@@ -39,8 +46,11 @@ _CORE_PRICE: Final = 0.033174
 _GIB_PRICE: Final = 0.004446
 _DURATION_FIELDS: Final = (
     "scan_interval", "new_pod_delay", "delay_after_add", "delay_after_failure", "delay_after_delete", "unneeded_time",
-    "unready_time", "max_node_provision_time", "blocking_system_pod_timeout",
+    "unready_time", "max_node_provision_time", "blocking_system_pod_timeout", "unremovable_node_recheck_timeout",
 )  # fmt: skip
+# By argument: the resource that it limits, and its unit in base units.
+_TOTALS: Final = {"cores_total": (CPU, 1000), "memory_total": (MEMORY, 2**30)}
+_LARGEST_TOTAL: Final = 2**32
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -77,7 +87,7 @@ class ClusterAutoscaler:
         Whether unready nodes may be removed.
     utilization_threshold : float, default 0.5
         The highest utilization (requests / allocatable, from 0 to 1) at which a ready node is considered for
-        scale-down.
+        scale-down. Nodes with GPUs use `gpu_utilization_threshold`.
     ignore_daemonsets_utilization : bool, default False
         Whether to subtract the requests of DaemonSet pods from both the usage and the capacity of a node.
     ignore_mirror_pods_utilization : bool, default False
@@ -118,12 +128,30 @@ class ClusterAutoscaler:
     skip_nodes_with_system_pods : bool, default True
         Whether a kube-system pod without a disruption budget blocks the removal of its node.
     blocking_system_pod_timeout : str or float, default "1h"
-        How long after its start a kube-system pod without a disruption budget blocks the removal of its node.
+        How long after its creation a kube-system pod without a disruption budget blocks the removal of its node.
     max_bulk_soft_taint_count : int, default 10
         Unneeded nodes get the PreferNoSchedule taint ``DeletionCandidateOfClusterAutoscaler``, which steers new pods
         away from them. This is the most nodes that one scan taints or untaints. 0 disables the taint.
     name : str, default "cluster-autoscaler"
         The name of the autoscaler in results and error messages.
+    gpu_utilization_threshold : float, default 0.5
+        The highest share of requested GPUs at which a node with GPUs is considered for scale-down.
+    unremovable_node_recheck_timeout : str or float, default "5m"
+        How long a node that is blocked, or has no place for its pods, is not examined again.
+    cores_total : str or pair of int, optional
+        The least and the most cores of all nodes together, as ``(0, 64)`` or ``"0:64"``. They count capacity, and
+        include nodes in no group. A scale-up stops at the maximum, and a scale-down at the minimum.
+    memory_total : str or pair of int, optional
+        The same for memory, in GiB.
+    balance_similar_node_groups : bool, default False
+        Whether to give each new node to the smallest of the groups that are similar to the chosen one. Similar groups
+        have about the same resources and the same labels, apart from the zone, and can run the same pending pods.
+    balancing_ignore_labels : sequence of str, default ("node-group",)
+        Further labels in which similar groups may differ. The default is the label that holds a group's name.
+    balancing_labels : sequence of str, optional
+        If given, groups are similar if they agree in these labels, whatever their resources and other labels.
+    ignored_flags : sequence of str, optional
+        Flags of the real autoscaler that are not modeled, for the notices of each run. `from_flags` sets this.
 
     Raises
     ------
@@ -175,6 +203,14 @@ class ClusterAutoscaler:
     blocking_system_pod_timeout: Duration = "1h"
     max_bulk_soft_taint_count: int = 10
     name: str = "cluster-autoscaler"
+    gpu_utilization_threshold: float = 0.5
+    unremovable_node_recheck_timeout: Duration = "5m"
+    cores_total: str | Sequence[int] | None = None
+    memory_total: str | Sequence[int] | None = None
+    balance_similar_node_groups: bool = False
+    balancing_ignore_labels: Sequence[str] = (GROUP_LABEL,)
+    balancing_labels: Sequence[str] = ()
+    ignored_flags: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         check_field_types(self, f"{self}")
@@ -195,7 +231,11 @@ class ClusterAutoscaler:
         self._parse_priorities()
         for key in _DURATION_FIELDS:
             duration_ns(getattr(self, key), f"{self}: {key}", least_ns=int(key == "scan_interval"))
-        for key, maximum in (("utilization_threshold", 1), ("max_unready_percent", 100)):
+        for key, maximum in (
+            ("utilization_threshold", 1),
+            ("gpu_utilization_threshold", 1),
+            ("max_unready_percent", 100),
+        ):
             value = getattr(self, key)
             check_number(value, f"{self}: {key}", 0, maximum)
         cutoff = "expendable_pods_priority_cutoff"
@@ -203,9 +243,76 @@ class ClusterAutoscaler:
         for key in _INTEGER_FIELDS:
             value = getattr(self, key)
             check_integer(value, f"{self}: {key}", 0)
+        for key in ("balancing_ignore_labels", "balancing_labels", "ignored_flags"):
+            object.__setattr__(self, key, tuple(expect_list(getattr(self, key), f"{self}: {key}", "strings", str)))
+        self._resource_ranges()
 
     def __str__(self) -> str:
         return f"autoscaler {self.name!r}"
+
+    @classmethod
+    def from_flags(cls, flags: str | Sequence[str], **settings: Any) -> ClusterAutoscaler:
+        """Create an autoscaler from the command line of a real one.
+
+        Parameters
+        ----------
+        flags : str or sequence of str
+            The arguments, such as ``["--expander=priority", "--v=4"]``, or one string in shell syntax. The first may be
+            the program. Flags that cannot affect decisions, such as those for logs, are accepted.
+        **settings
+            Arguments of `ClusterAutoscaler`, which prevail over the flags. `groups` is required.
+
+        Returns
+        -------
+        ClusterAutoscaler
+            The autoscaler.
+
+        Raises
+        ------
+        UnknownName
+            If cluster-autoscaler 1.25 to 1.36 has no such flag.
+        InputError
+            If a value is invalid.
+
+        Warns
+        -----
+        InputWarning
+            If a flag can affect decisions but is not modeled. `Run.notices` repeats the message.
+
+        Examples
+        --------
+        >>> groups = [{"name": "web", "instance_type": "general-4"}]
+        >>> ClusterAutoscaler.from_flags("--v=4 --scale-down-unneeded-time 2m", groups=groups).unneeded_time
+        '2m'
+        """
+        parsed = parse_flags(flags)
+        for word in parsed.unknown:
+            hint = "" if word.startswith("-") else "A boolean flag takes its value after =, as in --flag=false."
+            raise UnknownName("flag", word.partition("=")[0], [f"--{name}" for name in KNOWN_FLAGS], hint)
+        if parsed.invalid:
+            raise InputError(parsed.invalid[0])
+        if "groups" not in settings:
+            raise InputError("from_flags needs groups=, because flags do not describe the nodes of a group")
+        groups = parse_groups(settings["groups"], settings.get("catalogue"), "from_flags")
+        declared = {GroupBounds(group.name, group.min_size, group.max_size) for group in groups}
+        others = [f"--nodes={group}" for group in parsed.groups if group not in declared]
+        autoscaler = cls(**{**parsed.settings, "ignored_flags": (*parsed.unmodeled, *others), **settings})
+        emit_warnings(autoscaler.notices)
+        return autoscaler
+
+    @property
+    def notices(self) -> tuple[Notice, ...]:
+        """The settings that have no effect on a run, although they would in a real cluster."""
+        notices = []
+        if count := len(self.ignored_flags):
+            message = f"Ignored {counted(count, 'flag')} of {self} whose effect is not modeled"
+            notices.append(Notice("autoscaler-flag", f"{message}: {', '.join(self.ignored_flags)}.", count))
+        if self.balance_similar_node_groups and not (
+            self.balancing_labels or GROUP_LABEL in self.balancing_ignore_labels
+        ):
+            message = f"No groups of {self} are similar, because the label {GROUP_LABEL} holds the name of each"
+            notices.append(Notice("never-balanced", f"{message}. Add it to the labels that balancing ignores."))
+        return tuple(notices)
 
     def config(self) -> AutoscalerConfig:
         """Convert the settings to the controller's configuration.
@@ -218,6 +325,7 @@ class ClusterAutoscaler:
         ns = {key: duration_ns(getattr(self, key)) for key in _DURATION_FIELDS}
         budget = DeletionBudget(self.max_scale_down_parallelism, self.max_drain_parallelism)
         ignored = IgnoredPods(self.ignore_daemonsets_utilization, self.ignore_mirror_pods_utilization)
+        balancing = BalancingRules(tuple(self.balancing_ignore_labels), tuple(self.balancing_labels))
         return AutoscalerConfig(
             scan_ns=ns["scan_interval"],
             new_pod_delay_ns=ns["new_pod_delay"],
@@ -230,14 +338,21 @@ class ClusterAutoscaler:
             max_unready_percent=self.max_unready_percent,
             ok_unready=self.ok_unready,
             soft_taint_count=self.max_bulk_soft_taint_count,
-            limits=ScaleUpLimits(self.max_nodes_total, self.max_nodes_per_scale_up),
+            limits=ScaleUpLimits(
+                self.max_nodes_total,
+                self.max_nodes_per_scale_up,
+                self._resource_ranges(),
+                balancing if self.balance_similar_node_groups else None,
+            ),
             rules=ScaleDownRules(
                 self.utilization_threshold,
                 ns["unneeded_time"],
                 ns["unready_time"],
                 self.scale_down_unready_enabled,
                 ignored,
+                recheck_ns=ns["unremovable_node_recheck_timeout"],
                 budget=budget,
+                gpu_utilization_threshold=self.gpu_utilization_threshold,
             ),
         )
 
@@ -267,6 +382,7 @@ class ClusterAutoscaler:
             lambda rows: daemon_pods(world, rows),
             bare_block=not self.evict_bare_pods,
             protected=budgets.protects,
+            created_before=partial(created_before, world.state),
             expendable_below=self.expendable_pods_priority_cutoff,
             custom_block=self.skip_nodes_with_custom_controller_pods,
             storage_block=self.skip_nodes_with_local_storage,
@@ -291,6 +407,14 @@ class ClusterAutoscaler:
             name=self.name,
         )
         return controller
+
+    def _resource_ranges(self) -> tuple[ResourceRange, ...]:
+        ranges = []
+        for key, (resource, unit) in _TOTALS.items():
+            if (value := getattr(self, key)) is not None:
+                minimum, maximum = _parse_range(value, f"{self}: {key}")
+                ranges.append(ResourceRange(resource, minimum * unit, maximum * unit))
+        return tuple(ranges)
 
     def _parse_priorities(self) -> dict[int, tuple[str, ...]]:
         parsed = {}
@@ -361,6 +485,14 @@ def parse_groups(
     except InputError as error:
         raise InputError(f"{where}: {error}") from error
     return tuple(groups)
+
+
+def _parse_range(value: object, where: str) -> tuple[int, int]:
+    text = ":".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
+    match = re.fullmatch(r"([0-9]+):([0-9]+)", text)
+    if match is None or int(match[1]) > int(match[2]):
+        raise InputError(f'{where}={value!r}; expected a minimum and a maximum, such as (0, 64) or "0:64"')
+    return min(int(match[1]), _LARGEST_TOTAL), min(int(match[2]), _LARGEST_TOTAL)
 
 
 def _pricing(options: Options, cloud: Cloud, cluster_size: int) -> Pricing:

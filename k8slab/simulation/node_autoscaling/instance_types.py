@@ -8,12 +8,12 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.application.node_autoscaling import node_provider
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.taints import TAINTS_EXPECTED, parse_taints
 from k8slab.domain.api_parsing import check_field_types, expect_list
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Taints
+from k8slab.domain.node_autoscaling import node_template
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import CPU, GPU, MEMORY, PODS, ResourceSchema, is_known
 from k8slab.errors import InputError
@@ -23,7 +23,7 @@ from k8slab.units import Quantity, amount, duration_ns, format_amount
 from k8slab.validation import check_integer, check_number
 
 # The label that assigns a node to a group. Autoscalers ignore nodes without it.
-GROUP_LABEL: Final = node_provider.GROUP_LABEL
+GROUP_LABEL: Final = node_template.GROUP_LABEL
 TYPE_LABEL: Final = "node.kubernetes.io/instance-type"
 # Every kubelet sets these labels, and the same values under the deprecated prefix "beta.".
 PLATFORM_LABELS: Final = {"kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64"}
@@ -56,8 +56,8 @@ class InstanceType:
     limit : int, optional
         The maximum number of simultaneous nodes of this type over all groups. The default is no limit.
     capacity : mapping of str to quantity, optional
-        The resources before the system's reservations, which the limits of a Karpenter node pool count. For a resource
-        that is not listed, it is the allocatable amount, with CPU rounded up to whole cores.
+        The resources before the system's reservations, which the autoscalers' limits and the least-waste expander
+        count. For a resource that is not listed, it is the allocatable amount, with CPU rounded up to whole cores.
 
     Raises
     ------

@@ -54,6 +54,10 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
     templates = map(pod_templates, filter(may_need_filters, inputs.parts))
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *templates)
     parts = with_overrides(inputs.parts, inputs.loads, _startups(inputs))
+    if inputs.continues_dump:
+        from k8slab.simulation.adoption.pod_ages import in_queue_order
+
+        parts = in_queue_order(parts, inputs.autoscalers)
     parts = with_hash_labels(with_load_factor(with_elastic_pods(parts), inputs.load_factor), inputs.updates)
     # Under any name but its own, the default queue gets the job scheduler, which Kueue and progress need.
     needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)

@@ -347,6 +347,7 @@ def draws_ahead(inputs: RunInputs) -> bool:
 
 
 def setting_notices(inputs: RunInputs) -> list[Notice]:
-    """Return the notices of the settings that were read from files."""
-    sources = [setting for setting in SETTINGS if setting.has_notices and setting.applies_to(inputs)]
-    return [notice for setting in sources for notice in getattr(inputs, setting.name).notices]
+    """Return the notices of the settings that were read from files, and of autoscalers."""
+    sources = [getattr(inputs, item.name) for item in SETTINGS if item.has_notices and item.applies_to(inputs)]
+    sources += [autoscaler for autoscaler in inputs.autoscalers if hasattr(autoscaler, "notices")]
+    return [notice for source in sources for notice in source.notices]

@@ -69,17 +69,17 @@ def naive_first_fit(classes, request, allowed, free, is_open, coming, on_templat
     return found
 
 
-def naive_drains(nodes, tried, where, moves, classes, request, allowed, free, takes, budget_of, left):
+def naive_drains(nodes, tried, where, moves, classes, request, allowed, free, takes, budget_of, left, exempt):
     """Return which nodes can be drained in turn. Moved pods stay moved, behind the pods already on their target.
 
-    `left` is the number of disruptions that each budget allows.
+    `left` is the number of disruptions that each budget allows. An `exempt` pod uses one, but does not need it.
     """
     left = list(left)
     free, takes, where, order, goes = [list(has) for has in free], list(takes), list(where), list(range(len(where))), []
     for node, may in zip(nodes, tried, strict=True):
         before, came, mine = [list(has) for has in free], [], [p for p in order if where[p] == node and moves[p]]
         others = [there and n != node for n, there in enumerate(takes)]
-        may = may and all(left[budget_of[pod]] > 0 for pod in mine)
+        may = may and all(left[budget_of[pod]] > 0 or exempt[pod] for pod in mine)
         for pod in mine if may else []:
             there = first_fitting_node(classes[pod], request, allowed, free, others)
             if there < 0:
@@ -145,6 +145,7 @@ def test_sequential_drains_match_reference_and_restore_snapshot(case, random, da
     # The last budget means "no budget".
     budget_of, left = [random.randrange(3) for _ in classes], [random.randrange(3), random.randrange(3), 99]
     guards = np.array([[budget_of[p] == b for pods in mine for p in pods] for b in (0, 1)], dtype=np.bool_)
+    exempt = [random.random() < 0.2 for _ in classes]
     kept, left_free = data.draw(reservations(request, free))
     for _ in range(2):
         goes = np.empty(len(nodes), dtype=np.bool_)
@@ -155,12 +156,13 @@ def test_sequential_drains_match_reference_and_restore_snapshot(case, random, da
             np.flatnonzero(shut),
             kept,
             guards,
+            np.array([exempt[p] for p in rows], dtype=np.bool_),
             np.array(left[:2]),
             snapshot,
             goes,
         )
         assert goes.tolist() == naive_drains(
-            nodes, tried, where, moves, classes, request, allowed, left_free, takes, budget_of, left
+            nodes, tried, where, moves, classes, request, allowed, left_free, takes, budget_of, left, exempt
         )
         assert snapshot.free.tolist() == free
         assert snapshot.is_open.tolist() == is_open

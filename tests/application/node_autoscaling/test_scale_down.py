@@ -127,8 +127,9 @@ def test_every_scan_agrees_with_the_reference_rules(seed, monkeypatch):
     )
     reasons, scan = set(), {}
 
-    def checked_update(planner, now_ns, reserved, sizes):
-        update(planner, now_ns, reserved, sizes)
+    def checked_update(planner, now_ns, pending, sizes):
+        update(planner, now_ns, pending, sizes)
+        reserved = pending.reserved
         groups, candidates = planner._provider.group_of(), set(planner._candidates(reserved, sizes).tolist())
         for row in np.flatnonzero(planner._state.node_alive).tolist():
             reason = reference_reason(planner, row, reserved, now_ns)

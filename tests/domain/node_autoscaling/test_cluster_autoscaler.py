@@ -63,7 +63,7 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import (
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import PodSpec, SpreadConstraint
 from k8slab.errors import InputError
-from k8slab.policies.trial_placement import filters_only, pack_by_policy
+from k8slab.policies.trial_placement import TrialCluster, filters_only, pack_by_policy
 
 ZONE = "zone"
 BIG = NodeShape(1000, 1000, 10, {ZONE: "new"})
@@ -128,7 +128,7 @@ def test_pack_by_policy_uses_existing_node_only_if_spread_rejects_last_node():
     pods = state.add_pods("abc", [(600, 1, 1)] * 3, specs=Codes.constant(PodSpec(spread=spread), 3))
     template = NodeTemplate("new", np.array([1000, 1000, 10]), np.zeros(3, dtype=np.int64))
     policy = filters_only(k8slab.policy("kube-default"), scoring=False)
-    found = pack_by_policy(policy, state.node_columns(), template, state.pod_columns(), [pods], 2)
+    found = pack_by_policy(policy, TrialCluster(state.node_columns(), [], state.pod_columns()), template, [pods], 2)
     group = PodGroup(PodShape(600, 1, spread=(TopologySpread(HOSTNAME, 1),)), 3)
     same = packed(group, existing={"old": NodeShape(1000, 1000, 10)}, max_nodes=2)
     # Each new node fits one pod. The third pod needs a third node, although it would fit on "old".

@@ -150,7 +150,7 @@ def test_node_can_become_unneeded_when_its_group_grows_above_minimum():
     assert steps(run, "time_ns", "action", "group")[:3] == [
         (1060 * S, "scale-up", "web"),
         (1150 * S, "joined", "web"),
-        (1680 * S, "scale-down", "web"),
+        (1670 * S, "scale-down", "web"),
     ]
 
 

@@ -63,8 +63,13 @@ def random_node_autoscaler(random: Random) -> sim.ClusterAutoscaler | sim.Karpen
     groups += some(random, [late])
     # Scans are deferred only without soft taints. A copy of the generator leaves the other draws unchanged.
     soft_taints = Random(copy(random).random()).choice([0, 0, 1, 10])
+    extras = Random(copy(random).random() + 1)
+    groups += some(extras, [replace(groups[0], name="twin", zone="b", initial=0, max_size=3)])
     return sim.ClusterAutoscaler(
         groups=groups,
+        balance_similar_node_groups=extras.random() < 0.7,
+        cores_total=extras.choice([None, (24, 50)]),
+        memory_total=extras.choice([None, None, (80, 170)]),
         evict_bare_pods=random.random() < 0.8,
         expander=random.choice(["least-waste", "price"]),
         unneeded_time=random.choice(["2m", "2m", 0]),

@@ -1,8 +1,8 @@
 """Estimate how many nodes of one template pending pods need, by first-fit decreasing bin packing.
 
 Follows estimator/binpacking_estimator.go and decreasing_pod_orderer.go, with two differences that make the result
-deterministic: groups of equal size keep their order, and the search starts at the first node (upstream resumes after
-the last node that fit).
+deterministic: groups of equal size keep their order, and the search goes round the new nodes in the order of their
+addition (upstream uses the order of a hash map).
 
 `estimate` is the reference implementation for conformance tests. Simulations use `kernels.repacking.pack_new`.
 """
@@ -97,6 +97,7 @@ class _Packing:
     added : the new nodes, in order
     used  : the nodes that received a pod; as upstream, this includes existing nodes
     full  : whether the limiter denied a node; later pods are tried only on the nodes already added
+    start : the index in `added` after the last match, where the next search begins
     """
 
     template: NodeShape
@@ -106,6 +107,7 @@ class _Packing:
     added: list[str] = field(default_factory=list)
     used: set[str] = field(default_factory=set)
     full: bool = False
+    start: int = 0
 
     def __post_init__(self) -> None:
         self.snapshot = EstimatorSnapshot()
@@ -115,11 +117,19 @@ class _Packing:
     def pack(self, group: PodGroup, workload: int) -> int:
         """Place as many pods of a group as possible, and return their number."""
         placed = 0
-        while placed < group.count and self._try_nodes(group.pod, workload, self.added):
+        while placed < group.count and self._try_added_nodes(group.pod, workload):
             placed += 1
         while placed < group.count and not self.full and self._try_new_node(group.pod, workload):
             placed += 1
         return placed
+
+    def _try_added_nodes(self, pod: PodShape, workload: int) -> bool:
+        for step in range(len(self.added)):
+            index = (self.start + step) % len(self.added)
+            if self._try_nodes(pod, workload, [self.added[index]]):
+                self.start = index + 1
+                return True
+        return False
 
     def _try_new_node(self, pod: PodShape, workload: int) -> bool:
         """Try the last added node, then any node that hostname spreading allows, then a new node."""

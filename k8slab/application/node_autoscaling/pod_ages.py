@@ -1,4 +1,4 @@
-"""Delay scale-up for new pods, because more pods of the same workload may be about to arrive."""
+"""The ages of pods, and the delay of a scale-up for new pods, more of which may be about to arrive."""
 
 from __future__ import annotations
 
@@ -6,14 +6,25 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import is_gpu
 
+# The custom array that holds the age of a dump's pods at the start of a run, in seconds.
+INITIAL_AGE_S: Final = "k8slab.io/initial-age-s"
 # The minimum age of the oldest pod, and of the oldest pod that requests GPUs.
 _BUFFER_NS: Final = 2 * SECOND_NS
 _GPU_BUFFER_NS: Final = 30 * SECOND_NS
+
+
+def created_before(state: ClusterStatePort, pods: Ints, at_ns: int) -> Mask:
+    """Return which pods of a run, bool[n], were created before a time, which may precede the start of the run."""
+    if at_ns > 0:
+        recent = set(state.came_since(at_ns).tolist())
+        return np.array([pod not in recent for pod in pods.tolist()], dtype=np.bool_)
+    ages_s = state.pod_columns(pods).arrays.get(INITIAL_AGE_S)
+    return np.zeros(len(pods), dtype=np.bool_) if ages_s is None else np.asarray(ages_s * SECOND_NS > -at_ns)
 
 
 class NewPodDelay:
@@ -26,7 +37,7 @@ class NewPodDelay:
 
     def old_enough(self, pods: Ints, now_ns: int) -> Ints:
         """Return the pods that are old enough to trigger a scale-up."""
-        return pods[~np.isin(pods, self._state.came_since(now_ns - self._delay_ns))] if self._delay_ns else pods
+        return pods[created_before(self._state, pods, now_ns - self._delay_ns)] if self._delay_ns else pods
 
     def are_all_new(self, pods: Ints, now_ns: int) -> bool:
         """Return whether to wait for more pods, as allPodsAreNew in static_autoscaler.go does."""
@@ -38,5 +49,4 @@ class NewPodDelay:
         return len(with_gpu) > 0 and self._all_created_within(_GPU_BUFFER_NS, with_gpu, now_ns)
 
     def _all_created_within(self, span_ns: int, pods: Ints, now_ns: int) -> bool:
-        recent = self._state.came_since(now_ns - span_ns + 1)
-        return len(recent) >= len(pods) and set(recent.tolist()).issuperset(pods.tolist())
+        return not created_before(self._state, pods, now_ns - span_ns + 1).any()

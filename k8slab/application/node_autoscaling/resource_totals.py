@@ -1,0 +1,89 @@
+"""The limits of cluster-autoscaler on the total CPU and memory of a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from k8slab import kernels
+from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot
+from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
+from k8slab.domain.arrays import Ints
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.resources import CPU
+
+
+@dataclass(frozen=True)
+class ResourceRange:
+    """The least and the most capacity of one resource over all nodes, in base units."""
+
+    resource: str
+    minimum: int
+    maximum: int
+
+
+class ResourceTotals:
+    """Compares the capacity of all nodes, including those in no group, with some ranges."""
+
+    def __init__(
+        self,
+        state: ClusterStatePort,
+        provider: NodeProviderPort,
+        snapshot: ClusterSnapshot,
+        ranges: Sequence[ResourceRange],
+    ) -> None:
+        self._snapshot = snapshot
+        self._names = [item.resource for item in ranges]
+        self._rows = [state.schema.index(name) for name in self._names]
+        self._minimum = np.array([item.minimum for item in ranges], dtype=np.int64)
+        self._maximum = np.array([item.maximum for item in ranges], dtype=np.int64)
+        # Upstream counts whole cores.
+        self._unit = np.array([1000 if name == CPU else 1 for name in self._names], dtype=np.int64)
+        templates = [group.template for group in provider.groups]
+        self._of_group = self._rounded(np.array([template.capacity for template in templates]))
+        # The last row is for nodes in no group, whose reservations are unknown.
+        reserved = [template.capacity - template.allocatable for template in templates]
+        self._reserved = np.array([*reserved, np.zeros(len(state.schema), dtype=np.int64)])
+
+    def room(self) -> Ints:
+        """Return how much may still be added, int64[K]. Upcoming nodes count as present."""
+        if not self._rows:
+            return self._maximum
+        return np.asarray(self._maximum - self._total() - self._snapshot.upcoming() @ self._of_group)
+
+    def exceeded_by(self, group: int, count: int, room: Ints) -> list[str]:
+        """Return the resources of which `count` nodes of a group have more than `room`."""
+        return [name for k, name in enumerate(self._names) if count * self._of_group.item(group, k) > room.item(k)]
+
+    def take(self, group: int, count: int, room: Ints) -> tuple[int, Ints]:
+        """Return how many of `count` nodes of a group fit in `room`, and the room that they leave."""
+        if not self._rows:
+            return count, room
+        allowed = max(int((room // self._of_group[group]).min(initial=count)), 0)
+        return allowed, room - allowed * self._of_group[group]
+
+    def above_minimum(self, nodes: list[int], deleting: list[int]) -> list[int]:
+        """Return those of these nodes, taken in order, that can go after `deleting` without breaching a minimum."""
+        if not self._minimum.any():
+            return nodes
+        surplus = self._total() - self._minimum - self._capacity(np.array(deleting, dtype=np.int64)).sum(axis=0)
+        removable = []
+        for node, capacity in zip(nodes, self._capacity(np.array(nodes, dtype=np.int64)), strict=True):
+            if (capacity <= surplus).all():
+                surplus -= capacity
+                removable.append(node)
+        return removable
+
+    def _total(self) -> Ints:
+        live = np.flatnonzero(self._snapshot.nodes().condition != kernels.cluster_snapshot.ABSENT)
+        return np.asarray(self._capacity(live).sum(axis=0))
+
+    def _capacity(self, rows: Ints) -> Ints:
+        nodes = self._snapshot.nodes()
+        return self._rounded(nodes.allocatable[rows] + self._reserved[nodes.group[rows]])
+
+    def _rounded(self, amounts: Ints) -> Ints:
+        """Select the limited resources of int64[n, R], and round them up to whole units."""
+        return np.asarray(-(-amounts[:, self._rows] // self._unit) * self._unit)
