@@ -225,7 +225,7 @@ def _read_file(file: _File, report: Report, kinds: Collection[str], *, is_insigh
 def _as_current_budget(document: Any) -> Any:
     """Convert a budget of policy/v1beta1 to policy/v1, in which only an empty selector has another meaning."""
     spec = document.get("spec") if is_object(document) and document.get("apiVersion") == "policy/v1beta1" else None
-    return {**document, "apiVersion": "policy/v1"} if is_object(spec) and spec.get("selector") else document
+    return {**document, "apiVersion": "policy/v1"} if isinstance(spec, Mapping) and spec.get("selector") else document
 
 
 def _kind_of(document: Any) -> Any:

@@ -62,6 +62,16 @@ def _period(autoscaler: Any) -> Duration:
     return period
 
 
+def _in_step_with_agent(autoscaler: _Autoscaler) -> _Autoscaler:
+    """Return an autoscaler that syncs at the multiples of its period, which is when the agent acts."""
+    if isinstance(autoscaler, ThresholdAutoscaler):
+        return autoscaler
+    if duration_ns(autoscaler.flags.sync_offset) not in (0, duration_ns(AutoscalerFlags.sync_offset)):
+        message = "The autoscaler's sync_offset is set to 0, because the agent acts at the multiples of the period."
+        emit_warnings([Notice("sync-offset", message)])
+    return replace(autoscaler, flags=replace(autoscaler.flags, sync_offset=0))
+
+
 def _check_requests(name: str, requests: Mapping[str, Any], default: Cluster | None) -> None:
     """Raise InputError if pods request no CPU, in which the load is measured, or fit no node of the default cluster."""
     amounts = {resource: amount(resource, value) for resource, value in requests.items()}
@@ -179,7 +189,8 @@ class AutoscalingEnv(SimulatedEnvironment):
         names = [part.name for part in inputs.parts if isinstance(part, Deployment) and part.load is not None]
         if not names:
             raise InputError("the workload has no Deployment with a load; pass load=Load(...) or a RecordedLoad to one")
-        self.autoscaler = autoscaler or HorizontalAutoscaler(names[0], 1, most, flags=AutoscalerFlags(period="1m"))
+        autoscaler = autoscaler or HorizontalAutoscaler(names[0], 1, most, flags=AutoscalerFlags(period="1m"))
+        self.autoscaler = _in_step_with_agent(autoscaler)
         if (target := self.autoscaler.deployment) not in names:
             raise UnknownName("Deployment with a load", target, names)
         requests = next(part.requests for part in inputs.parts if isinstance(part, Deployment) and part.name == target)

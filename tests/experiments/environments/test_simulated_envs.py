@@ -204,3 +204,9 @@ def test_last_period_is_measured_after_the_last_action(action, ready, cost):
     _, reward, _, truncated, info = env.step(action)
     assert (truncated, info["replicas"], info["ready"]) == (True, action, ready)
     assert reward == pytest.approx(-cost / 50 * 50 / 60)
+
+
+def test_sync_offset_of_the_baseline_is_removed_with_a_warning():
+    autoscaler = sim.HorizontalAutoscaler("web", 1, 5, flags=sim.AutoscalerFlags(sync_offset="3s"))
+    with pytest.warns(InputWarning, match="sync_offset is set to 0"):
+        assert make("Autoscaling", autoscaler=autoscaler).autoscaler.flags.sync_offset == 0

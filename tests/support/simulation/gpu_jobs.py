@@ -38,7 +38,9 @@ def gangs(submit_s, duration_s, gpus, pod_gpus=None, **columns):
 
 
 def jobs_of(cluster, workload, **settings):
-    return k8slab.Simulation(cluster, workload, **settings).run("completion", progress=False).frames.jobs
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", ".*Bounded slowdown")  # the work is in steps, and only times are compared
+        return k8slab.Simulation(cluster, workload, **settings).run("completion", progress=False).frames.jobs
 
 
 # -- Tiresias --------------------------------------------------------------------------------------------------------
