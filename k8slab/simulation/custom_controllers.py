@@ -19,7 +19,7 @@ from k8slab.application.custom_controllers.runner import ControllerRunner
 from k8slab.domain.api_parsing import expect_list
 from k8slab.errors import InputError, StateConflict
 from k8slab.simulation.disruption.evictor import ensure_evictor, node_bound_pods
-from k8slab.simulation.health.specs import node_changed
+from k8slab.simulation.health.specs import fail_node, node_changed
 from k8slab.simulation.node_autoscaling.cloud import Cloud
 from k8slab.simulation.node_autoscaling.instance_types import NodeGroup, check_groups
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
@@ -133,7 +133,16 @@ def ensure_components(
         )
         world.calendar.add(nodes)
     allow_rounds = partial(_allow_rounds, world, {})
-    return Components(world.state, world.sink, world.workloads, evictor, nodes, metrics_of(world, {}), allow_rounds)
+    return Components(
+        world.state,
+        world.sink,
+        world.workloads,
+        evictor,
+        nodes,
+        metrics_of(world, {}),
+        allow_rounds,
+        partial(fail_node, world),
+    )
 
 
 def _allow_rounds(world: World, allowed: dict[int, int], owner: int, replicas: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from typing import Final
 
 import numpy as np
 
@@ -10,10 +11,12 @@ from k8slab.application.custom_controllers.context import Call
 from k8slab.application.disruption.evictor import OPERATOR, is_cordoned
 from k8slab.application.health.node_changes import checked_taint, remove_taint
 from k8slab.domain.ports.state import is_terminating
-from k8slab.errors import InputError
+from k8slab.errors import InputError, UnknownName
 from k8slab.limits import REPLICAS
-from k8slab.units import counted
+from k8slab.units import counted, duration_ns, format_duration
 from k8slab.validation import check_integer
+
+_FAULT_EFFECTS: Final = ("down", "partition", "not_ready", "silent")
 
 
 class ClusterActions:
@@ -236,6 +239,33 @@ class ClusterActions:
         row = parts.node_row(node)
         parts.nodes.delete(row, call.now_ns, call.controller, self._reason(reason))
         self._emit("DeleteNode", reason, node_row=row)
+
+    def fail_node(self, node: str, duration: str | float, effect: str = "down") -> None:
+        """Give a node a fault that starts now. This needs a simulation with `health` or `faults`.
+
+        Parameters
+        ----------
+        node : str
+            The name of the node.
+        duration : str or float
+            How long the fault lasts, as text such as "10m" or in seconds.
+        effect : {"down", "partition", "not_ready", "silent"}, default "down"
+            What happens to the node; see `ListedFailures`.
+
+        Raises
+        ------
+        InputError
+            If an argument is invalid, or this is not such a simulation.
+        """
+        parts = self._call.parts()
+        row = parts.node_row(node)
+        if effect not in _FAULT_EFFECTS:
+            raise UnknownName("effect", effect, _FAULT_EFFECTS)
+        span_ns = duration_ns(duration, f"fail_node({node!r}): duration", least_ns=1)
+        if parts.fail_node is None:
+            raise InputError(f"cannot fail node {node!r}: only the nodes of a simulation can be given faults")
+        parts.fail_node(node, effect, span_ns, self._call.controller)
+        self._emit("FailNode", f"{effect} for {format_duration(span_ns)}", node_row=row)
 
     def taint(self, node: str, taint: str) -> None:
         """Give a node a taint, in place of any with the same key and effect.

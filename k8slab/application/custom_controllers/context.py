@@ -17,7 +17,11 @@ from k8slab.errors import InputError, StateConflict, UnknownName
 
 @dataclass(frozen=True, eq=False)
 class Components:
-    """The parts of a simulated or live cluster. `on_scale` is called with a workload's index and new replica count."""
+    """The parts of a simulated or live cluster.
+
+    on_scale  : called with a workload's index and new replica count
+    fail_node : in a simulation, takes a node's name, an effect, a duration in ns and the name of the fault
+    """
 
     state: ClusterStatePort
     sink: EventSinkPort
@@ -26,6 +30,7 @@ class Components:
     nodes: NodeManager
     metrics: MetricsPort
     on_scale: Callable[[int, int], None] | None = None
+    fail_node: Callable[[str, str, int, str], None] | None = None
 
     def node_row(self, name: str) -> int:
         """Return the row of a node. Raises UnknownName if it does not exist."""

@@ -65,7 +65,9 @@ def _recording(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _plain(value: object) -> object:
-    """Return an argument as an immutable value. Actions take integers and text."""
+    """Return an argument as an immutable value. Actions take numbers and text."""
+    if isinstance(value, float):
+        return float(value)
     return int(value) if isinstance(value, int | np.integer) else str(value)
 
 

@@ -93,6 +93,8 @@ class HorizontalScaler:
     rank: int = Rank.AUTOSCALING
     watches_pods = False
     watches_nodes = False
+    # The count of node outages when syncs were last skipped.
+    _idle_outages = 0
 
     def __init__(
         self,
@@ -195,8 +197,10 @@ class HorizontalScaler:
         if self._idle is None:
             return self._ticks.next_ns
         version, until_ns = self._idle
-        if self._state.version != version:
-            if self._targets_changed(version):
+        # A node that fails stops its metrics without a journal entry.
+        has_outage = self._outages() != self._idle_outages
+        if self._state.version != version or has_outage:
+            if has_outage or self._targets_changed(version):
                 # The skipped syncs, including one in this time step before the change, had the same inputs.
                 self._skip_to(self._tick_from(max(now_ns, self._polled_ns + 1)))
                 return self._ticks.next_ns
@@ -280,6 +284,10 @@ class HorizontalScaler:
             until_ns = self._metrics.steady_until_ns(now_ns)
             if until_ns > self._ticks.next_ns:
                 self._idle, self._polled_ns = (self._state.version, until_ns), now_ns
+                self._idle_outages = self._outages()
+
+    def _outages(self) -> int:
+        return getattr(self._metrics, "outages", 0)
 
     def _targets_changed(self, since: int) -> bool:
         """Return whether a pod of any target changed after state version `since`."""

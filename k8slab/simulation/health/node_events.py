@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -15,9 +15,11 @@ from k8slab.application.health.node_health import NodeHealthMonitor
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.columns import Taint
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.errors import InputError
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import DELETE, NOT_READY, PARTITION, TAINT, FaultTimes
 from k8slab.simulation.health.faults import ListedFailures
+from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.kubelets import Kubelets
 
 HANDLED_EFFECTS: Final = frozenset({PARTITION, NOT_READY, TAINT, DELETE})
@@ -39,6 +41,15 @@ class _Change(NamedTuple):
     sequence: int
     step: int
     condition: _Condition
+
+
+def check_partitions(world: World, effects: Container[int]) -> None:
+    """Raise InputError for a partition in a run whose jobs are finished by `JobProgress`, which cannot defer that."""
+    if PARTITION in effects and world.parts.progress is not None:
+        raise InputError(
+            'the effect "partition" is not modeled with checkpoints, speeds, elastic jobs or a preemptive queue. '
+            'Use "silent" or "down".'
+        )
 
 
 def listed_effects(faults: Sequence[Fault]) -> set[int]:
@@ -82,9 +93,8 @@ class NodeEvents:
         """Schedule faults, none of which may start in the past."""
         for index in np.flatnonzero(np.isin(times.effect, list(HANDLED_EFFECTS))).tolist():
             effect = int(times.effect[index])
-            fault = self._faults[times.source[index]]
             taint = _NO_TAINT
-            if effect == TAINT and isinstance(fault, ListedFailures):
+            if effect == TAINT and isinstance(fault := self._faults[times.source[index]], ListedFailures):
                 taint = fault.taint(int(times.value[index]))
             condition = _Condition(int(times.node_row[index]), effect, taint)
             start_ns = int(times.start_ns[index])

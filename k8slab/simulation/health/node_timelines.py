@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -23,7 +24,7 @@ from k8slab.simulation.health.fault_times import (
     FaultTimes,
     merge_intervals,
 )
-from k8slab.simulation.health.faults import CorrelatedFailures
+from k8slab.simulation.health.faults import CorrelatedFailures, ListedFailures
 from k8slab.simulation.health.heartbeats import Heartbeats
 from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
 from k8slab.simulation.health.simulated_heartbeats import SimulatedHeartbeats
@@ -92,10 +93,29 @@ class NodeTimelines:
     def _build_heartbeats(self, joined: Ints, faults: FaultTimes) -> Heartbeats:
         initial = self._initial
         if not len(joined):
-            return initial
+            return replace(initial, faults=faults)
         none = np.zeros(len(joined), dtype=np.int64)
         joined = np.concatenate([np.full(len(initial.phase_ns), -1), joined])
         return Heartbeats(np.append(initial.phase_ns, none), faults, initial.until_ns, initial.interval_ns, joined)
+
+    def inject(self, fault: ListedFailures, node_faults: NodeFaults) -> None:
+        """Add listed faults during the run. None of them may start in the past."""
+        world = self._world
+        drawn = fault.draw(targets_of(world), world.until_ns, np.random.default_rng(0))
+        drawn = drawn._replace(source=np.full(len(drawn.start_ns), len(self._enabled), dtype=np.int16))
+        self._enabled += (fault,)
+        if len(drawn.start_ns):
+            self._record(drawn, node_faults)
+            self._recompute_suspicions(np.unique(drawn.node_row), world.clock.now())
+
+    def _record(self, drawn: FaultTimes, node_faults: NodeFaults) -> None:
+        """Pass faults that were drawn during the run to the fault controller and the event sink."""
+        self._drawn.append(drawn)
+        node_faults.add(drawn)
+        self._world.sink.emit("faults", **truth_rows(self._enabled, drawn, self._world.until_ns))
+        affected = set(drawn.node_row.tolist())
+        for row in affected:
+            self._by_node.setdefault(row, []).append(drawn.take(drawn.node_row == row) if len(affected) > 1 else drawn)
 
     # -- Added nodes ----------------------------------------------------------------------------
 
@@ -119,13 +139,7 @@ class NodeTimelines:
         drawn = parts[0] if len(parts) == 1 else _by_start(parts)
         new, affected = set(node_rows.tolist()), set(drawn.node_row.tolist())
         if len(drawn.start_ns):
-            self._drawn.append(drawn)
-            node_faults.add(drawn)
-            self._world.sink.emit("faults", **truth_rows(self._enabled, drawn, self._world.until_ns))
-            for row in affected:
-                self._by_node.setdefault(row, []).append(
-                    drawn.take(drawn.node_row == row) if len(affected) > 1 else drawn
-                )
+            self._record(drawn, node_faults)
         if affected - new or not self._initial.cause_no_suspicion(drawn, self._detector):
             self._recompute_suspicions(np.array(sorted(new | affected), dtype=np.int64), now_ns)
 

@@ -31,9 +31,9 @@ from k8slab.simulation.disruption.drains import Drain, Drains
 from k8slab.simulation.disruption.evictor import budgets_of, ensure_evictor, node_bound_pods
 from k8slab.simulation.health.fault_base import Fault
 from k8slab.simulation.health.fault_times import SLOW, FaultTimes, combine_faults
-from k8slab.simulation.health.faults import OomKills, PodCrashes, PodHangs, SlowNodes
+from k8slab.simulation.health.faults import ListedFailures, OomKills, PodCrashes, PodHangs, SlowNodes
 from k8slab.simulation.health.heartbeats import Heartbeats
-from k8slab.simulation.health.node_events import HANDLED_EFFECTS, NodeEvents, listed_effects
+from k8slab.simulation.health.node_events import HANDLED_EFFECTS, NodeEvents, check_partitions, listed_effects
 from k8slab.simulation.health.node_faults import NodeFaults, truth_rows
 from k8slab.simulation.health.node_timelines import NodeTimelines, targets_of
 from k8slab.simulation.health.pod_faults import (
@@ -210,10 +210,7 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
     controllers = _HealthControllers(world, settings, drawn, timelines, slow=slow)
     controllers.add_pod_faults(enabled)
     if listed_effects(enabled) & HANDLED_EFFECTS:
-        events = NodeEvents(world.state, enabled, world.kubelets, controllers.evictor, controllers.monitor)
-        events.add(drawn)
-        controllers.node_faults.on_add = events.add
-        world.calendar.add(events)
+        _add_node_events(world, enabled, controllers.node_faults, controllers.evictor).add(drawn)
     if len(drawn.start_ns):
         world.sink.emit("faults", **truth_rows(enabled, drawn, world.until_ns))
     world.on_join.append(
@@ -221,6 +218,31 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
     )
     world.parts.health, world.parts.lives = settings, timelines
     world.parts.node_faults, world.parts.evictor = controllers.node_faults, controllers.evictor
+
+
+def _add_node_events(world: World, faults: Sequence[Fault], node_faults: NodeFaults, evictor: Evictor) -> NodeEvents:
+    monitor = world.find_controller(NodeHealthMonitor)
+    assert monitor is not None
+    events = NodeEvents(world.state, faults, world.kubelets, evictor, monitor)
+    node_faults.on_add = events.add
+    world.calendar.add(events)
+    return events
+
+
+def fail_node(world: World, node: str, effect: str, duration_ns: int, name: str) -> None:
+    """Give a node a fault from now on, under this name. Raises InputError if the run has no health controllers."""
+    timelines = world.parts.lives
+    node_faults = world.parts.node_faults
+    if timelines is None or node_faults is None:
+        raise InputError(
+            f"cannot fail node {node!r}: this run detects no failures. Pass health=Health() to Simulation."
+        )
+    event = {"at": f"{world.clock.now()}ns", "duration": f"{duration_ns}ns", "node": node, "effect": effect}
+    fault = ListedFailures(name=name, events=[event])
+    check_partitions(world, listed_effects([fault]))
+    if node_faults.on_add is None:
+        _add_node_events(world, (), node_faults, ensure_evictor(world)[0])
+    timelines.inject(fault, node_faults)
 
 
 def node_changed(world: World, node_row: int, now_ns: int) -> None:
@@ -312,7 +334,7 @@ class _HealthControllers:
             unhealthy_zone_threshold=settings.unhealthy_zone_threshold,
             daemons=self._daemons,
         )
-        self.monitor = monitor = NodeHealthMonitor(
+        monitor = NodeHealthMonitor(
             state,
             timelines.suspicion_feed,
             sink,

@@ -24,8 +24,8 @@ from k8slab.errors import InputError
 from k8slab.policies.feasibility import effective_policy
 from k8slab.simulation.disruption.evictor import adopt_terminating_pods, ensure_evictor
 from k8slab.simulation.distributions import Duration
-from k8slab.simulation.health.fault_times import DELETE, PARTITION
-from k8slab.simulation.health.node_events import NodeEvents, listed_effects
+from k8slab.simulation.health.fault_times import DELETE
+from k8slab.simulation.health.node_events import NodeEvents, check_partitions, listed_effects
 from k8slab.simulation.health.specs import build_health, build_preemption
 from k8slab.simulation.jobs.building import QueueSettings
 from k8slab.simulation.jobs.completion import horizons
@@ -148,12 +148,8 @@ def _progress(world: World, inputs: RunInputs) -> None:
     if _tracks_progress(inputs):
         from k8slab.simulation.jobs.progress import build_progress
 
-        if PARTITION in listed_effects(inputs.faults):
-            raise InputError(
-                'the effect "partition" is not modeled with checkpoints, speeds, elastic jobs or a preemptive queue. '
-                'Use "silent" or "down".'
-            )
         build_progress(world, inputs.checkpoints, inputs.speed)
+        check_partitions(world, listed_effects(inputs.faults))
 
 
 def _selection(world: World, inputs: RunInputs) -> None:

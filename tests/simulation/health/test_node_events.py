@@ -5,7 +5,16 @@ import pytest
 import k8slab
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.runtime.scenario import parse_scenario
-from k8slab.simulation import Deployment, Job, ListedFailures, StatefulSet, WorkloadUpdate
+from k8slab.simulation import (
+    Deployment,
+    Health,
+    HorizontalAutoscaler,
+    Job,
+    ListedFailures,
+    Load,
+    StatefulSet,
+    WorkloadUpdate,
+)
 from tests.support.kubernetes.cluster_objects import node
 
 CLUSTER = k8slab.Cluster.from_kubernetes([node("a"), node("b"), node("c")])
@@ -109,6 +118,25 @@ def test_pods_of_a_deleted_node_wait_for_the_garbage_collector():
             run.actions.delete_node("a")
         assert not [event for event in run.advance(100).view.events if event.kind.startswith("node")]
         assert times(run, "bound_s") == [0, 200]
+
+
+@pytest.mark.parametrize("effect", ["down", "partition", "not_ready", "silent"])
+def test_fault_as_an_action_equals_the_listed_one(effect):
+    web = Deployment("web", {"cpu": 1}, replicas=3, load=Load(2.3))
+    settings = {"health": Health(), "autoscalers": [HorizontalAutoscaler("web")]}
+    listed = start(web, {"at": 900.5, "duration": 600.5, "effect": effect}, **settings).finish()
+    run = start(web, **settings).advance(900.5)
+    run.actions.fail_node("a", 600.5, effect)
+    stepped = run.fork().finish()
+    assert len(listed.frames.healing)
+    for name in ("pods", "health", "healing", "scaling", "detections"):
+        assert stepped.frames[name].equals(listed.frames[name]), name
+    assert stepped.frames.faults[["fault", "detail"]].to_numpy().tolist() == [["manual", effect]]
+
+
+def test_fault_as_an_action_needs_health_controllers():
+    with pytest.raises(InputError, match=r"Pass health=Health\(\)"):
+        start(WEB).actions.fail_node("a", "5m")
 
 
 def test_scenario_lists_node_events():
