@@ -66,10 +66,12 @@ def _in_step_with_agent(autoscaler: _Autoscaler) -> _Autoscaler:
     """Return an autoscaler that syncs at the multiples of its period, which is when the agent acts."""
     if isinstance(autoscaler, ThresholdAutoscaler):
         return autoscaler
-    if duration_ns(autoscaler.flags.sync_offset) not in (0, duration_ns(AutoscalerFlags.sync_offset)):
+    flags = autoscaler.flags
+    assert isinstance(flags, AutoscalerFlags), "the autoscaler converts a mapping"
+    if duration_ns(flags.sync_offset) not in (0, duration_ns(AutoscalerFlags.sync_offset)):
         message = "The autoscaler's sync_offset is set to 0, because the agent acts at the multiples of the period."
         emit_warnings([Notice("sync-offset", message)])
-    return replace(autoscaler, flags=replace(autoscaler.flags, sync_offset=0))
+    return replace(autoscaler, flags=replace(flags, sync_offset=0))
 
 
 def _check_requests(name: str, requests: Mapping[str, Any], default: Cluster | None) -> None:
