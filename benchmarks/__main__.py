@@ -17,7 +17,7 @@ class Skips(list[str]):
     """A pytest plugin that collects the names of skipped benchmarks."""
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if report.skipped and not hasattr(report, "wasxfail"):
+        if report.skipped:
             self.append(report.nodeid)
 
 

@@ -9,7 +9,7 @@ import numba
 import numpy as np
 import pytest
 
-from benchmarks.measuring import FIGURES
+from benchmarks.figures import FIGURES
 
 # A warm-up round must compile the kernels, however small its input is.
 os.environ.setdefault("K8SLAB_INTERPRET", "0")

@@ -23,8 +23,6 @@ import k8slab
 # The keys of the rates (pods per second) in `extra_info`, slowest first.
 PATHS: Final = ("plain Python", "numpy", "full scan", "engine")
 ROUNDS: Final = 3
-# The section, measurement and result of each row of docs/performance.md that this process has measured.
-FIGURES: Final[list[tuple[str, str, str]]] = []
 
 
 class Baseline(NamedTuple):
@@ -36,9 +34,8 @@ class Baseline(NamedTuple):
     rounds: int = ROUNDS
 
 
-def publish(section: str, measurement: str, result: str) -> None:
-    """Print a figure and record it for docs/performance.md. Call this after asserting the computed answer."""
-    FIGURES.append((section, measurement, result))
+def report(measurement: str, result: str) -> None:
+    """Print a measurement that docs/performance.md does not show. Call this after asserting the computed answer."""
     print(f"\n{measurement}: {result}")
 
 

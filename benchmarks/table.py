@@ -1,6 +1,6 @@
-"""Turn the output of `pytest benchmarks --benchmark-json=FILE` into a Markdown table and a plot.
+"""Turn the output of `pytest benchmarks --benchmark-json=FILE` into Markdown tables and a plot.
 
-python -m benchmarks.table FILE ...              # print the table and write it into docs/performance.md
+python -m benchmarks.table FILE ...              # print placement rates, and write the figures into docs/performance.md
 python -m benchmarks.table FILE --picture PNG    # also plot throughput against nodes, classes and plugins
 python -m benchmarks.table FILE --print-only     # leave the page unchanged
 """
@@ -13,14 +13,15 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from benchmarks import figures as published
 from benchmarks.measuring import PATHS
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
-BEGIN, END = "<!-- speed table -->", "<!-- end of speed table -->"
-FIGURE_MARKERS: Final = "<!-- figures -->", "<!-- end of figures -->"
+BEGIN: Final = "<!-- figures -->"
+END: Final = "<!-- end of figures -->"
 PAGE: Final = Path(__file__).resolve().parents[1] / "docs" / "performance.md"
 Info = dict[str, Any]
 
@@ -63,12 +64,10 @@ def table(results: dict[str, Any]) -> str:
 
 
 def figures(results: dict[str, Any]) -> str:
-    """Return the published figures as one Markdown table per section, in alphabetical order of the sections."""
-    lines = []
-    for section in sorted({section for section, *_ in results["figures"]}):
-        rows = [f"| {name} | {result} |" for own, name, result in results["figures"] if own == section]
-        lines += ["", f"## {section}", "", "| Measurement | Result |", "|---|---|", *rows]
-    return "\n".join([*lines, ""])
+    """Return the hardware and versions, and the tables of the published figures."""
+    if not results["figures"]:
+        raise ValueError("the results have no published figure. Measure with `python -m benchmarks`.")
+    return f"{machine(results)}\n{published.tables([published.Figure(*values) for values in results['figures']])}"
 
 
 def _cells(info: Info) -> list[str]:
@@ -91,7 +90,7 @@ def machine(results: dict[str, Any]) -> str:
     info = results["machine_info"]
     versions = f"Python {info['python_version']}, NumPy {info.get('numpy', '?')}, numba {info.get('numba', '?')}"
     cpu = f"{info['cpu'].get('brand_raw', info['machine'])}, {info['cpu'].get('count', '?')} cores"
-    return f"Median CPU time on one core; {cpu}; {versions}."
+    return f"Measured on: {cpu}; {versions}."
 
 
 def picture(results: dict[str, Any]) -> Figure:
@@ -135,13 +134,13 @@ def _lines(ax: Axes, points: Sequence[Info]) -> None:
         ax.set_xticks(where, [info["x"] for info in points], rotation=30, ha="right")
 
 
-def replace_table(text: str, new: str, first: str = BEGIN, last: str = END) -> str:
-    """Replace the table between the two markers. Raises ValueError if they are missing."""
-    before, begin, rest = text.partition(first)
-    _, end, after = rest.partition(last)
+def replace_figures(text: str, new: str) -> str:
+    """Replace the text between the two markers. Raises ValueError if they are missing."""
+    before, begin, rest = text.partition(BEGIN)
+    _, end, after = rest.partition(END)
     if not begin or not end:
-        raise ValueError(f"the page has no place for the table: expected {first} followed by {last}")
-    return f"{before}{first}\n{new}\n{last}{after}"
+        raise ValueError(f"the page has no place for the figures: expected {BEGIN} followed by {END}")
+    return f"{before}{BEGIN}\n{new}\n{END}{after}"
 
 
 def main(arguments: Iterable[str] | None = None) -> None:
@@ -157,9 +156,7 @@ def main(arguments: Iterable[str] | None = None) -> None:
         if options.picture:
             picture(results).savefig(options.picture, dpi=130)
         if not options.print_only:
-            text = replace_table(options.page.read_text(encoding="utf-8"), table(results))
-            if results["figures"]:
-                text = replace_table(text, figures(results), *FIGURE_MARKERS)
+            text = replace_figures(options.page.read_text(encoding="utf-8"), figures(results))
             options.page.write_text(text, encoding="utf-8")
     except (OSError, ValueError) as error:
         parser.error(str(error))

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, publish
+from benchmarks.measuring import cpu_seconds, report
 from tests.support.claims import builders as make
 
 pytestmark = pytest.mark.filterwarnings("ignore:Bound 2,000 new pods")
@@ -41,7 +41,6 @@ def timed(objects):
     return cpu_seconds(partial(k8slab.schedule, *k8slab.read_inputs(objects), progress=False), rounds=5)
 
 
-@pytest.mark.published
 @pytest.mark.parametrize("claiming", [0, 1])
 def test_pods_without_claims_keep_their_speed(claiming):
     def workload(**claims):
@@ -51,13 +50,12 @@ def test_pods_without_claims_keep_their_speed(claiming):
     mixed, seconds = timed([*cluster_objects(True), *workload(volumes=[make.ephemeral()] * claiming)])
     assert (mixed.path, mixed.node_rows.tolist()) == (plain.path, plain.node_rows.tolist())
     name = f"20,000 pods on 1,000 nodes with volumes, {claiming} with a claim, against a cluster without volumes"
-    publish("Volumes and claims", name, f"{seconds / plain_seconds:.1f} times the time")
+    report(name, f"{seconds / plain_seconds:.1f} times the time")
     assert seconds < 2 * plain_seconds
 
 
-@pytest.mark.published
 @pytest.mark.parametrize("kind", CLAIMS)
 def test_pods_with_claims(kind):
     placement, seconds = timed([*cluster_objects(True), deployment("web", 500, **CLAIMS[kind])])
     assert placement.placed == 500
-    publish("Volumes and claims", f"A pod with a {kind}, on 1,000 nodes", f"{1000 * seconds / 500:.1f} ms")
+    report(f"A pod with a {kind}, on 1,000 nodes", f"{1000 * seconds / 500:.1f} ms")

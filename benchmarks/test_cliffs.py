@@ -1,7 +1,7 @@
 """Workloads that leave a fast path, each against a comparable one that stays on it, in CPU time.
 
-A case fails if its answer changes, and is an expected failure while its ratio is above the target. The `dump-` and
-`openb-` cases need the environment variable K8SLAB_DATA: a folder with the subfolders `kubernetes` and `openb`.
+A case fails if its answer changes, or its ratio exceeds the limit, which is about twice the usual ratio.
+The `dump-` and `openb-` cases need the environment variable K8SLAB_DATA: a folder with `kubernetes` and `openb`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, data_path, digest, publish
+from benchmarks.measuring import cpu_seconds, data_path, digest, report
 from k8slab import Cluster, Workload
 from k8slab import simulation as sim
 from k8slab.errors import InputWarning
@@ -118,38 +118,38 @@ class Cliff(NamedTuple):
     """build : returns the case and its base; answer : the number of placed pods, and a digest of their nodes"""
 
     build: Callable[[], tuple[Job, Job]]
-    target: float
+    limit: float
     answer: tuple[int, str]
 
 
 CLIFFS: Final = {
-    "sim-gpu": Cliff(lambda: (stream(gpu_milli=500), stream()), 10, (2083, "15b69f68bee3")),
-    "sim-plain-job": Cliff(lambda: (job({}), stream(pods=1000)), 10, (1000, "4c06c20b35ec")),
-    "sim-anti-job": Cliff(lambda: (job(ANTI_AFFINITY), job({}, CustomDurations())), 2, (1000, "4c06c20b35ec")),
-    "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({}, CustomDurations())), 2, (1000, "12022eb2243a")),
-    "openb-replay": Cliff(partial(openb, "kube-default", 2000), 25, (2000, "0ed6f6ac99e1")),
+    "sim-gpu": Cliff(lambda: (stream(gpu_milli=500), stream()), 2.5, (2083, "15b69f68bee3")),
+    "sim-plain-job": Cliff(lambda: (job({}), stream(pods=1000)), 3, (1000, "4c06c20b35ec")),
+    "sim-anti-job": Cliff(lambda: (job(ANTI_AFFINITY), job({}, CustomDurations())), 4.5, (1000, "4c06c20b35ec")),
+    "sim-spread-job": Cliff(lambda: (job(ZONE_SPREAD), job({}, CustomDurations())), 4, (1000, "12022eb2243a")),
+    "openb-replay": Cliff(partial(openb, "kube-default", 2000), 7, (2000, "0ed6f6ac99e1")),
     # The scan cannot fast-forward, so each event is a step in Python.
-    "openb-fgd": Cliff(partial(openb, "fgd", 300), 25, (300, "159373e5749a")),
+    "openb-fgd": Cliff(partial(openb, "fgd", 300), 60, (300, "159373e5749a")),
     # The kernel scans all nodes for each of 1,000 pods that are pinned to one.
-    "dump-schedule": Cliff(dump, 25, (2847, "b443abf79ea2")),
-    "plugin-kernel-1k": Cliff(partial(plugin, tetris_kernel), 10, (3000, "5dd600393010")),
-    "plugin-numpy-1k": Cliff(partial(plugin, tetris_numpy), 25, (3000, "5dd600393010")),
+    "dump-schedule": Cliff(dump, 45, (2847, "b443abf79ea2")),
+    "plugin-kernel-1k": Cliff(partial(plugin, tetris_kernel), 14, (3000, "5dd600393010")),
+    "plugin-numpy-1k": Cliff(partial(plugin, tetris_numpy), 24, (3000, "5dd600393010")),
     # Ten times the nodes and pods, so a ratio of 10 is linear.
-    "growth-overload": Cliff(lambda: (stream(100, 20_000), stream(10, 2000)), 15, (10923, "c72aaa8b5b62")),
+    "growth-overload": Cliff(lambda: (stream(100, 20_000), stream(10, 2000)), 9, (10923, "c72aaa8b5b62")),
     # The disruption scan runs in Python; its profile is flat.
-    "karpenter": Cliff(node_autoscalers, 10, (2980, "65e0c3807124")),
+    "karpenter": Cliff(node_autoscalers, 35, (2980, "65e0c3807124")),
 }
 
 DESCRIPTIONS: Final = {
     "sim-gpu": "2,000 arrivals that share GPUs, against the same without GPUs",
     "sim-plain-job": "A Job of 1,000 pods, against as many bare pods",
-    "sim-anti-job": "That Job with anti-affinity, against the plain Job without fast-forwarding",
-    "sim-spread-job": "That Job with hard zone spread, against the same",
+    "sim-anti-job": "A Job with anti-affinity, against the plain Job without fast-forwarding",
+    "sim-spread-job": "A Job with hard zone spread, against the plain Job without fast-forwarding",
     "openb-replay": "2,000 pods of openb with their timestamps, against `schedule()`",
-    "openb-fgd": "300 of those pods under `fgd`, against `schedule()`",
+    "openb-fgd": "300 pods of openb under `fgd`, against `schedule()`",
     "dump-schedule": "All pods of a cluster dump, against as many synthetic pods",
     "plugin-kernel-1k": "A compiled whole-array score on 1,000 nodes, against `dot-product`",
-    "plugin-numpy-1k": "The same score in NumPy",
+    "plugin-numpy-1k": "A whole-array score in NumPy on 1,000 nodes, against `dot-product`",
     "growth-overload": "An overloaded cluster, against a tenth of its nodes and pods",
     "karpenter": "Karpenter, against cluster-autoscaler without soft taints",
 }
@@ -163,7 +163,6 @@ def answer_of(result: Any) -> tuple[int, str]:
     return result.metrics["pods_placed"][0], digest(np.array([numbers.get(name, -1) for name in nodes]))
 
 
-@pytest.mark.published
 @pytest.mark.benchmark(timer=time.process_time)
 @pytest.mark.parametrize("name", CLIFFS)
 def test_cliff(benchmark, name):
@@ -174,6 +173,5 @@ def test_cliff(benchmark, name):
     base()
     seconds, base_seconds = benchmark.stats.stats.median, cpu_seconds(base, rounds=5)[1]
     ratio = benchmark.extra_info["ratio"] = round(seconds / base_seconds, 1)
-    publish("Leaving the fast paths", DESCRIPTIONS[name], f"{seconds:.2f} s; {ratio} times the time")
-    if ratio > cliff.target:
-        pytest.xfail(f"ratio {ratio} is above the target of {cliff.target}")
+    report(DESCRIPTIONS[name], f"{seconds:.2f} s; {ratio} times the time")
+    assert ratio <= cliff.limit

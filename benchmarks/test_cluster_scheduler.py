@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from benchmarks.measuring import publish
+from benchmarks.figures import publish_against
+from benchmarks.measuring import report
 from k8slab.domain.object_store import Create, ObjectKey
 from k8slab.infrastructure import KubernetesApi
 from tests.servers.control_plane import ControlPlane
@@ -86,7 +87,6 @@ def test_scheduler_binds_as_fast_as_kube_scheduler(tmp_path):
         finally:
             ours.kill()
     theirs, mine = ([statistics.mean(column) for column in zip(*turns, strict=True)] for turns in rates.values())
-    name = f"Bindings of `k8slab scheduler` against kube-scheduler: {NODES:,} nodes, {PODS:,} pods, no client limits"
-    result = f"{mine[0]:.0f}/s, {mine[0] / theirs[0]:.2f} times; {mine[1] / theirs[1]:.2f} counting the last Event"
-    publish("Orchestrator and adapters", f"{name} (wall time)", result)
-    assert mine[0] >= theirs[0]
+    report("Rate until the last Event is stored, against kube-scheduler", f"{mine[1] / theirs[1]:.2f} times")
+    case = f"Bind {PODS:,} pods to {NODES:,} nodes with `k8slab scheduler`, without client limits (wall time)"
+    publish_against("kube-scheduler", case, PODS / mine[0], PODS / theirs[0], limit=1.4)

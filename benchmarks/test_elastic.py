@@ -9,7 +9,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from benchmarks.measuring import publish
+from benchmarks.figures import publish_duration
+from benchmarks.measuring import report
 from benchmarks.test_simulation import CONCURRENT_PODS, full_simulation
 from k8slab import Cluster, Simulation, Workload, removable_nodes, schedule
 from k8slab.application.pod_autoscaling.vertical_recommender import VerticalRecommender
@@ -121,8 +122,10 @@ def test_cost_of_soft_taints(record_property):
     without = autoscaled(50_000, 0.7)
     default = without.replaced(autoscalers=[replace(without.autoscalers[0], max_bulk_soft_taint_count=10)])
     seconds = [timed(simulation, 0.7, record_property)[0] for simulation in (without, default)]
-    name = "17 hours and 50,000 pods under cluster-autoscaler, with its default soft taints"
-    publish("Simulation", name, f"{seconds[1]:.1f} s; {seconds[1] / seconds[0]:.1f} times the run without them")
+    report("Soft taints, against the run without them", f"{seconds[1] / seconds[0]:.1f} times the time")
+    publish_duration(
+        "Simulate 17 hours and 50,000 pods without constraints under cluster-autoscaler", seconds[1], limit=9999
+    )
     assert seconds[1] < 3 * seconds[0]
 
 

@@ -2,10 +2,9 @@
 
 import gymnasium
 import numpy as np
-import pytest
 
 import k8slab.envs  # noqa: F401
-from benchmarks.measuring import cpu_seconds, publish
+from benchmarks.measuring import cpu_seconds, report
 
 COPIES, EPISODES, VECTOR_STEPS = 256, 20, 1600
 
@@ -22,7 +21,6 @@ def run(env, actions):
     return rewards
 
 
-@pytest.mark.published
 def test_placement_steps():
     single, vector = gymnasium.make("k8slab/Placement-v0"), gymnasium.make_vec("k8slab/Placement-v0", COPIES)
     # Record valid actions first, so that the agent is not timed.
@@ -53,6 +51,6 @@ def test_placement_steps():
         "A step of `k8slab/Placement-v0`, 100 nodes": f"{step_us:.1f} µs, {cost:.1f} times `CartPole-v1`",
         "Its vector environment, 256 copies": f"{1 / vector_us:.1f} million steps/s, {speedup:.0f} times a single one",
     }.items():
-        publish("Environments", measurement, result)
+        report(measurement, result)
     assert cost <= 5
     assert speedup >= 10

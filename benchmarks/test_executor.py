@@ -13,7 +13,7 @@ import pandas as pd
 import pytest
 
 import k8slab
-from benchmarks.measuring import publish
+from benchmarks.measuring import report
 from k8slab.experiments.runtime.scenario import example_scenario, parse_scenario
 
 RUNS = 5_000
@@ -45,7 +45,6 @@ def timed(function: Any, grid: dict[str, Any], seeds: int, **options: Any) -> tu
     return frame, time.perf_counter() - start
 
 
-@pytest.mark.published
 def test_speedup_of_two_workers() -> None:
     """The serial sweep has its kernels loaded. The parallel times include the workers' imports and kernel loads."""
     simulation = parse_scenario(example_scenario()).simulation
@@ -62,21 +61,20 @@ def test_speedup_of_two_workers() -> None:
             frame, seconds = timed(simulate, grid, seeds, **options)
         pd.testing.assert_frame_equal(frame, expected, check_exact=True)
         name = f"{serial:.0f} s of simulations on two workers ({executor}), against one (wall time)"
-        publish("Sweeps", name, f"{serial / seconds:.2f} times as fast")
+        report(name, f"{serial / seconds:.2f} times as fast")
 
 
 def trivial(x: int, seed: int) -> dict[str, int]:
     return {"value": x + seed}
 
 
-@pytest.mark.published
 @pytest.mark.parametrize("executor", ["processes", "dask"])
 def test_overhead_is_under_10_ms_per_run(executor: str, tmp_path: Path) -> None:
     with two_workers(executor) as options:
         frame, seconds = timed(trivial, {"x": range(RUNS // 10)}, 10, out=tmp_path, **options)
     assert frame["value"].tolist() == [x + seed for x in range(RUNS // 10) for seed in range(10)]
     name = f"Overhead per run ({executor}) over {RUNS:,} runs, with the journal and the tables (wall time)"
-    publish("Sweeps", name, f"{1000 * seconds / RUNS:.1f} ms")
+    report(name, f"{1000 * seconds / RUNS:.1f} ms")
     assert seconds / RUNS < 0.010
 
 

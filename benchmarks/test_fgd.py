@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from benchmarks.measuring import publish
+from benchmarks.figures import publish_duration
+from benchmarks.measuring import report
 from k8slab.experiments.fgd.run import POLICIES, run_fgd
 from k8slab.experiments.fgd.trace import Shape, Trace, read_trace
 from tests.reference import naive_gpu as naive
@@ -70,6 +71,7 @@ def test_speedup_over_naive_reference(benchmark: Any, trace: Trace) -> None:
     assert [ranks[row] for row in run.node[:NAIVE_PODS].tolist()] == [node for node, *_ in expected]
     ratio = naive_seconds / (benchmark.stats.stats.median / len(run.pods))
     benchmark.extra_info["times_faster_than_naive"] = round(ratio)
-    name = f"One run of the FGD study, 1,213 nodes and {len(run.pods):,} pods, against the naive reference"
-    publish("GPUs", name, f"{benchmark.stats.stats.median:.2f} s; {round(ratio, -3):,.0f} times as fast")
+    report("The FGD study, against the naive reference", f"{round(ratio, -3):,.0f} times as fast")
+    case = f"One run of the FGD study: 1,213 nodes and {len(run.pods):,} pods"
+    publish_duration(case, benchmark.stats.stats.median, limit=9999)
     assert ratio > MIN_SPEEDUP

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, publish
+from benchmarks.measuring import cpu_seconds, report
 from k8slab.policies.plugins import GpuDevices
 from tests.support.gpus.gpu_checker import check_placement
 
@@ -16,7 +16,6 @@ MAX_RATIO = 5
 CASES = ["kube-default", "best-fit", "first-fit", "scan", "sampling", "preemption", "explicit filter"]
 
 
-@pytest.mark.published
 @pytest.mark.benchmark(timer=time.process_time)
 @pytest.mark.parametrize("case", CASES)
 def test_devices_against_pooled(benchmark, case):
@@ -35,5 +34,5 @@ def test_devices_against_pooled(benchmark, case):
     assert placement.allocated_percent()["gpu"] > 85
     ratio = benchmark.stats.stats.median / pooled_seconds
     benchmark.extra_info["times_pooled"] = round(ratio, 2)
-    publish("GPUs", f"openb per device, against pooled GPUs: {case}", f"{ratio:.1f} times the time")
+    report(f"openb per device, against pooled GPUs: {case}", f"{ratio:.1f} times the time")
     assert ratio < MAX_RATIO

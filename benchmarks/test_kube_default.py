@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from benchmarks.figures import publish_duration
 from benchmarks.measuring import Baseline, library_baseline, measure
 from benchmarks.objects import (
     HARD,
@@ -41,6 +42,7 @@ class Row(NamedTuple):
     with_services: bool = False
 
 
+PUBLISHED = "hard zone spread, soft hostname spread"
 ROWS = {
     "no constraints": Row(no_constraints, 20, 4_000, 10_000, 10_000, path="tree"),
     "system default spread": Row(no_constraints, 20, 4_000, 2_000, 2_000, with_services=True),
@@ -56,7 +58,7 @@ ROWS = {
 
 @pytest.mark.benchmark(timer=time.process_time)
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.published] * (row.pods == 100_000)) for name, row in ROWS.items()]
+    "name", [pytest.param(name, marks=pytest.mark.published if name == PUBLISHED else ()) for name in ROWS]
 )
 def test_kube_default_with_constraints(benchmark: Any, name: str) -> None:
     row = ROWS[name]
@@ -72,3 +74,6 @@ def test_kube_default_with_constraints(benchmark: Any, name: str) -> None:
     assert placement.placed == row.pods
     assert benchmark.extra_info["full scan"] > row.min_scan_rate
     assert benchmark.extra_info["engine"] > row.min_rate
+    if name == PUBLISHED:
+        case = f"Place {row.pods:,} pods with hard zone spread and soft hostname spread on {NODES:,} nodes"
+        publish_duration(case, benchmark.stats.stats.median, limit=9999)

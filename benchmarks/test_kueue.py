@@ -13,7 +13,8 @@ import pandas as pd
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, publish
+from benchmarks.figures import publish_duration
+from benchmarks.measuring import cpu_seconds, report
 
 pytestmark = pytest.mark.filterwarnings("ignore:Preemption cycle")
 QUEUES, CORES = 30, 16
@@ -74,8 +75,8 @@ def against_drf(policy: str, workload: k8slab.Workload, rounds: int) -> tuple[fl
 @pytest.mark.published
 def test_equal_priorities_against_the_compiled_drf() -> None:
     seconds, ratio = against_drf("Never", jobs(5000, priorities=1), rounds=5)
-    result = f"{5000 / seconds:,.0f} jobs/s; {ratio:.0f} times the time of the compiled `drf`"
-    publish("Job traces", f"Kueue with {QUEUES} queues, 5,000 jobs of equal priority", result)
+    report("Kueue, against the compiled `drf`", f"{ratio:.0f} times the time")
+    publish_duration(f"Replay 5,000 jobs of equal priority under Kueue with {QUEUES} queues", seconds, limit=9999)
     assert ratio <= 20
 
 

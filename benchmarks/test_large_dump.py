@@ -6,7 +6,8 @@ import sys
 
 import pytest
 
-from benchmarks.measuring import publish
+from benchmarks.figures import publish_duration
+from benchmarks.measuring import report
 from tests.support.kubernetes.kubernetes_api import node_manifest
 from tests.support.paths import ROOT
 
@@ -90,6 +91,8 @@ def test_streaming_needs_little_memory_and_no_more_time(tmp_path, pods):
         path.unlink()
     assert streamed == whole == [pods, whole[1]]
     result = f"{streamed_s:.0f} s and {streamed_gib:.2f} GiB; as one document {whole_s:.0f} s and {whole_gib:.1f} GiB"
-    publish("Reading input", f"A JSON dump of {pods:,} pods, {size_gb:.2f} GB", result)
+    report(f"A JSON dump of {pods:,} pods, {size_gb:.2f} GB", result)
+    if pods < PODS:
+        publish_duration(f"Read a JSON dump of {pods:,} pods ({size_gb:.2f} GB)", streamed_s, limit=9999)
     assert streamed_gib < 1.5
     assert streamed_s <= whole_s or pods < PODS  # The two take about equally long on the small dump.

@@ -11,7 +11,7 @@ import numpy.typing as npt
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, data_path, publish
+from benchmarks.measuring import cpu_seconds, data_path, report
 from k8slab.experiments.fgd.trace import TRACES, read_trace
 from k8slab.experiments.statistics import bootstrap_mean
 
@@ -25,7 +25,7 @@ def allocated(cluster: k8slab.Cluster, workload: k8slab.Workload, **options: obj
     return [run.allocated_percent()["gpu"] for run in runs]
 
 
-def report(title: str, rows: npt.ArrayLike) -> tuple[float, float]:
+def print_difference(title: str, rows: npt.ArrayLike) -> tuple[float, float]:
     """Print the means and the paired difference. Return the difference and the top of its 95 % interval."""
     fgd, ours = np.transpose(rows)
     interval = bootstrap_mean(ours - fgd)
@@ -38,7 +38,7 @@ def report(title: str, rows: npt.ArrayLike) -> tuple[float, float]:
 def test_is_not_below_fgd_on_the_traces_of_the_study(trace: str) -> None:
     cluster, workload = k8slab.datasets.openb(data_path("openb"), pods=trace)
     orders = (np.random.default_rng(seed).permutation(len(workload)) for seed in SEEDS)
-    difference, high = report(trace, [allocated(cluster, workload, order=order) for order in orders])
+    difference, high = print_difference(trace, [allocated(cluster, workload, order=order) for order in orders])
     assert high >= 0
     assert difference >= 0.6 or trace != "default"
 
@@ -53,7 +53,7 @@ def test_load_of_the_study(trace: str) -> None:
         arrivals = study.arrivals(42 + seed)
         ranked = k8slab.Cluster.from_frame(nodes.iloc[arrivals.node_rows])
         rows.append(allocated(ranked, workload.take(pods[arrivals.pod_rows])))
-    report(f"{trace}, 130 % load", rows)
+    print_difference(f"{trace}, 130 % load", rows)
     assert np.min(rows) > 75
 
 
@@ -61,7 +61,7 @@ def test_largest_nodes_first() -> None:
     cluster, workload = k8slab.datasets.openb(data_path("openb"))
     orders = (np.random.default_rng(seed).permutation(len(workload)) for seed in SEEDS)
     rows = [allocated(cluster, workload, order=order, node_order="largest-first") for order in orders]
-    assert report("largest nodes first", rows)[0] > 0.6
+    assert print_difference("largest nodes first", rows)[0] > 0.6
 
 
 def test_workload_estimated_in_a_simulation() -> None:
@@ -74,7 +74,7 @@ def test_workload_estimated_in_a_simulation() -> None:
         runs = (k8slab.Simulation(cluster, pods, policy=name).run(len(pods), progress=False) for name in POLICIES)
         request = pods.requests[:, pods.schema.index("gpu")]
         rows.append([100 * request[run.frames.pods["node"].notna()].sum() / gpus for run in runs])
-    assert report("simulation", rows)[0] > 0
+    assert print_difference("simulation", rows)[0] > 0
 
 
 def test_departures() -> None:
@@ -86,16 +86,15 @@ def test_departures() -> None:
         departures = np.arange(count) + 1 + rng.exponential(1.5 * len(trace), count).astype(np.int64)
         workload = trace.take(rng.permutation(count) % len(trace))
         rows.append(allocated(cluster, workload, departures=np.where(departures < count, departures, -1)))
-    report("departures", rows)
+    print_difference("departures", rows)
     assert np.min(rows) > 75
 
 
-@pytest.mark.published
 def test_takes_at_most_three_times_as_long_as_fgd() -> None:
     cluster, workload = k8slab.datasets.openb()
     runs = [partial(k8slab.schedule, cluster, workload, name, progress=False) for name in POLICIES]
     fgd, ours = (run().allocated_percent()["gpu"] for run in runs)
     assert ours > fgd + 0.5
     fgd_s, ours_s = np.median([[cpu_seconds(run, 1)[1] for run in runs] for _ in range(9)], axis=0)
-    publish("GPUs", "`least-stranded` on openb, against `fgd`", f"{ours_s:.2f} s; {ours_s / fgd_s:.1f} times the time")
+    report("`least-stranded` on openb, against `fgd`", f"{ours_s:.2f} s; {ours_s / fgd_s:.1f} times the time")
     assert ours_s < 3 * fgd_s

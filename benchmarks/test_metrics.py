@@ -8,7 +8,7 @@ from time import process_time
 
 import pytest
 
-from benchmarks.measuring import publish
+from benchmarks.measuring import report
 from k8slab import KubernetesOrchestrator
 from k8slab.domain.models import Node, NodeState
 from k8slab.infrastructure import PrometheusExporter, VirtualClock
@@ -40,7 +40,6 @@ def seconds_for_batch(orchestrator: KubernetesOrchestrator, batch: int) -> float
     return process_time() - start
 
 
-@pytest.mark.published
 @pytest.mark.parametrize("nodes", [3, 5_000])
 def test_metrics_add_under_five_percent(nodes: int) -> None:
     plain, measured = orchestrator_with(nodes), orchestrator_with(nodes)
@@ -62,5 +61,5 @@ def test_metrics_add_under_five_percent(nodes: int) -> None:
     assert [one.node_id for one in plain.pods.list_pods()] == [one.node_id for one in measured.pods.list_pods()]
     ratio = seconds[measured] / seconds[plain]
     name = f"`schedule_pod` in memory on {nodes:,} nodes, and the cost of metrics with a scrape every 2,000 pods"
-    publish("Orchestrator and adapters", name, f"{1e6 * seconds[plain] / calls:.0f} µs; {100 * (ratio - 1):+.1f} %")
+    report(name, f"{1e6 * seconds[plain] / calls:.0f} µs; {100 * (ratio - 1):+.1f} %")
     assert ratio < 1.05

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from benchmarks.measuring import publish
+from benchmarks.measuring import report
 from k8slab import simulation as sim
 
 
@@ -55,7 +55,6 @@ def numpy_tetris(cluster, requests):
     return chosen
 
 
-@pytest.mark.published
 @pytest.mark.parametrize("nodes", [5_000, 50_000])
 def test_schedule(nodes):
     cluster, workload = k8slab.Cluster.synthetic(nodes), k8slab.Workload.synthetic(10 * nodes)
@@ -64,11 +63,10 @@ def test_schedule(nodes):
     assert placement.node_rows[:checked].tolist() == numpy_tetris(cluster, workload.requests[:checked])
     assert (placement.node_rows >= 0).all()
     name = f"A per-node Tetris score on {nodes:,} nodes and {10 * nodes:,} pods, against `dot-product`"
-    publish("Plugins and profiles", name, f"{slowdown:.1f} times the time")
+    report(name, f"{slowdown:.1f} times the time")
     assert slowdown <= 2
 
 
-@pytest.mark.published
 def test_simulation():
     cluster, shapes = k8slab.Cluster.synthetic(500), k8slab.Workload.synthetic(200)
     pods = sim.PodStream("batch", shapes, sim.Poisson(1.8), sim.Exponential("10m"))
@@ -82,7 +80,7 @@ def test_simulation():
 
     result, slowdown = ratio(lambda: run(POLICY), lambda: run("dot-product"), 15)
     assert result.frames["pods"].equals(run(k8slab.policy("first-fit").with_score(whole_arrays)).frames["pods"])
-    publish("Plugins and profiles", "That score in a simulation of 500 nodes", f"{slowdown:.1f} times the time")
+    report("That score in a simulation of 500 nodes", f"{slowdown:.1f} times the time")
     assert slowdown <= 3
 
 
@@ -92,7 +90,6 @@ def in_new_process(code):
     return float(subprocess.run([sys.executable, "-c", setup + code], check=True, capture_output=True).stdout)
 
 
-@pytest.mark.published
 def test_compile_time():
     """The first call in a process that has already loaded numba and the kernels of a built-in policy."""
     code = """
@@ -103,11 +100,10 @@ assert k8slab.schedule(*inputs, POLICY, progress=False).path == "tree"
 print(time.process_time() - start)
 """
     seconds = min(in_new_process(code) for _ in range(2))  # the first may fill the kernels' disk cache
-    publish("Plugins and profiles", "Compiling that score, once per process", f"{seconds:.1f} s")
+    report("Compiling that score, once per process", f"{seconds:.1f} s")
     assert seconds < 3
 
 
-@pytest.mark.published
 @pytest.mark.skipif(sys.platform != "linux", reason="reads the peak memory from /proc")
 def test_memory_of_a_million_pods():
     code = """
@@ -116,5 +112,5 @@ assert (placement.node_rows >= 0).all()
 print(next(line for line in open("/proc/self/status") if line.startswith("VmHWM")).split()[1])
 """
     peak_bytes = 1024 * in_new_process(code)
-    publish("Plugins and profiles", "Process memory with that score and a million pods", f"{peak_bytes / 1e6:.0f} MB")
+    report("Process memory with that score and a million pods", f"{peak_bytes / 1e6:.0f} MB")
     assert peak_bytes < 1e9

@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, publish
+from benchmarks.measuring import cpu_seconds, report
 from k8slab.datasets import read_vbp
 from k8slab.experiments.bin_packing.heuristics import HEURISTICS
 from tests.support.paths import SHARED
@@ -40,9 +40,7 @@ def plain_first_fit(sizes, capacity):
     return bins
 
 
-@pytest.mark.parametrize(
-    ("smallest", "largest"), [pytest.param(1, 600, marks=pytest.mark.published), (100, 400), (1, 1000), (1, 100)]
-)
+@pytest.mark.parametrize(("smallest", "largest"), [(1, 600), (100, 400), (1, 1000), (1, 100)])
 def test_ffd_is_five_times_as_fast_as_a_plain_compiled_scan(smallest, largest):
     sizes, capacity = np.random.default_rng(0).integers(smallest, largest + 1, (100_000, 3)), np.full(3, 1000)
     order = np.argsort(-sizes.sum(axis=1), kind="stable")
@@ -52,7 +50,7 @@ def test_ffd_is_five_times_as_fast_as_a_plain_compiled_scan(smallest, largest):
     expected, plain = cpu_seconds(lambda: plain_first_fit(sizes[order], capacity), rounds=1)
     assert (result.assignment[order] == expected).all()
     name = f"`ffd-l1` on 100,000 items with three sizes of {smallest} to {largest} in 1,000, against a compiled scan"
-    publish("Bin packing", name, f"{seconds:.2f} s; {plain / seconds:.0f} times as fast")
+    report(name, f"{seconds:.2f} s; {plain / seconds:.0f} times as fast")
     assert plain > 5 * seconds
 
 
@@ -84,7 +82,7 @@ def test_search_and_bounds_beat_the_published_ones():
     assert found["bound"].sum() >= 1.03 * published["lower_bound"].sum()
 
 
-@pytest.mark.parametrize("name", [pytest.param("openb", marks=pytest.mark.published), "synthetic", "webshop"])
+@pytest.mark.parametrize("name", ["openb", "synthetic", "webshop"])
 def test_bound_takes_a_tenth_of_a_comparison_at_most(name):
     inputs = {
         "openb": k8slab.datasets.openb,
@@ -100,5 +98,5 @@ def test_bound_takes_a_tenth_of_a_comparison_at_most(name):
     print(f"\n{name}: {bound.metric} {bound.value}, best gap {gap[0]:.1f} %; {bound_s:.3f} s of {compare_s:.2f} s")
     assert (gap >= 0).all()
     result = f"{bound_s:.2f} s; {100 * bound_s / compare_s:.1f} % of the time of the runs"
-    publish("Bin packing", f"The bound of the default comparison on {name}", result)
+    report(f"The bound of the default comparison on {name}", result)
     assert bound_s < 0.1 * compare_s

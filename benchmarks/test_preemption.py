@@ -72,7 +72,7 @@ def placed(cluster: k8slab.Cluster, workload: k8slab.Workload, path: Any, ties: 
 
 # CPU time, so that other load on the machine does not change the ratios.
 @pytest.mark.benchmark(timer=time.process_time)
-@pytest.mark.parametrize("ties", [pytest.param("lowest", marks=pytest.mark.published), "random"])
+@pytest.mark.parametrize("ties", ["lowest", "random"])
 def test_preemption_on_a_full_cluster(benchmark: Any, objects: dict[str, list[Object]], ties: Any) -> None:
     cluster = k8slab.Cluster.from_kubernetes({"kind": "List", "items": [*objects["nodes"], *objects["pods"]]})
     workload = k8slab.Workload.from_kubernetes({"kind": "List", "items": objects["pending"]})

@@ -14,7 +14,8 @@ import pandas as pd
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, peak_bytes, publish
+from benchmarks.figures import publish_against
+from benchmarks.measuring import cpu_seconds, peak_bytes, report
 from benchmarks.test_cliffs import data_path
 from k8slab.datasets import Trace, load_trace
 
@@ -55,8 +56,11 @@ def test_pool_against_the_reference(queue: str) -> None:
     expected, reference_s = cpu_seconds(partial(reference_ends, trace, gpus, queue), rounds=1)
     jobs, pool_s = cpu_seconds(partial(simulate, queue, *trace.pool(gpus=gpus)))
     assert jobs["end_s"].tolist() == expected
-    result = f"{len(trace) / pool_s:,.0f} jobs/s; {reference_s / pool_s:.1f} times a plain Python pool scheduler"
-    publish("Job traces", f"`{queue}` on {len(trace):,} generated jobs, on a pool of {gpus} GPUs at 90 % load", result)
+    case = f"Replay {len(trace):,} generated jobs under `{queue}`, on a pool of {gpus} GPUs at 90 % load"
+    if queue == "tiresias":
+        publish_against("A scheduler in plain Python", case, pool_s, reference_s, limit=9999)
+    else:
+        report(case, f"{pool_s:.2f} s; {reference_s / pool_s:.1f} times as fast as a scheduler in plain Python")
     assert reference_s / pool_s >= 10
 
 

@@ -3,10 +3,9 @@
 from dataclasses import replace
 
 import numpy as np
-import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, publish
+from benchmarks.measuring import cpu_seconds, report
 from k8slab.domain.columns import Codes
 from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 
@@ -20,7 +19,6 @@ def inputs():
     return k8slab.Cluster.synthetic(NODES), replace(k8slab.Workload.synthetic(PODS), labels={SCHEDULER_NAME: names})
 
 
-@pytest.mark.published
 def test_schedule_with_two_profiles():
     cluster, workload = inputs()
     routed, routed_s = cpu_seconds(lambda: k8slab.schedule(cluster, workload, ROUTED), 5)
@@ -28,11 +26,10 @@ def test_schedule_with_two_profiles():
     single, index_s = cpu_seconds(lambda: k8slab.schedule(cluster, workload, SINGLE), 5)
     assert routed.node_rows.tolist() == single.node_rows.tolist()
     name = "`schedule` with two profiles, 1,000 nodes and 10,000 pods, against one profile"
-    publish("Plugins and profiles", name, f"{routed_s:.2f} s; {routed_s / index_s:.0f} times the time")
+    report(name, f"{routed_s:.2f} s; {routed_s / index_s:.0f} times the time")
     assert routed_s < 6 * scan_s
 
 
-@pytest.mark.published
 def test_simulation_with_two_profiles():
     cluster, workload = inputs()
     trace = workload.with_times(np.arange(PODS) * 10**9)
@@ -40,4 +37,4 @@ def test_simulation_with_two_profiles():
     single, single_s = cpu_seconds(lambda: k8slab.Simulation(cluster, trace, policy=SINGLE).run("3h"), 3)
     assert routed.frames["pods"].equals(single.frames["pods"])
     name = "A simulation with two profiles and one arrival per second, against one profile"
-    publish("Plugins and profiles", name, f"{routed_s:.1f} s; {routed_s / single_s:.0f} times the time")
+    report(name, f"{routed_s:.1f} s; {routed_s / single_s:.0f} times the time")

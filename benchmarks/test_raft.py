@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks.measuring import publish
+from benchmarks.measuring import report
 from k8slab import raft
 from k8slab.domain.raft import Raft, RaftConfig
 
@@ -57,18 +57,16 @@ class Cluster:
         return entries / seconds
 
 
-@pytest.mark.published
 def test_python_core_commit_rate() -> None:
     cluster = Cluster()
     one = max(cluster.commit(1000, 1) for _ in range(5))
     batches = max(cluster.commit(6400, 64) for _ in range(5))
-    publish("Raft", "The Python core, 3 members", f"{one:,.0f} single commits/s; {batches:,.0f}/s in batches of 64")
+    report("The Python core, 3 members", f"{one:,.0f} single commits/s; {batches:,.0f}/s in batches of 64")
     assert batches > COMMITS_IN_BATCHES
     # A commit takes about ten steps in Python. The compiled model covers higher rates.
     assert one > COMMITS / 6
 
 
-@pytest.mark.published
 def test_compiled_model_commit_rate(benchmark: Any) -> None:
     setup = raft.ReplicationSetup(members=3, clients=1, delay=(1.0, 5.0))
     raft.run_replication(setup, writes=10)  # compiles
@@ -77,11 +75,10 @@ def test_compiled_model_commit_rate(benchmark: Any) -> None:
     assert len(done.latency) == 100_000
     # The faster of two round trips, with one-way delays uniform from 1 to 5 ms, has a mean of 5.07 ms.
     assert done.mean == pytest.approx(5.07, abs=0.03)
-    publish("Raft", "The compiled replication model, 3 members", f"{speed:,.0f} single commits/s")
+    report("The compiled replication model, 3 members", f"{speed:,.0f} single commits/s")
     assert speed > COMMITS
 
 
-@pytest.mark.published
 def test_compiled_model_election_rate(benchmark: Any) -> None:
     raft.after_crash((150.0, 300.0), trials=1)  # compiles
     elections = benchmark.pedantic(raft.after_crash, ((150.0, 300.0),), {"trials": 10_000}, rounds=5)
@@ -93,16 +90,15 @@ def test_compiled_model_election_rate(benchmark: Any) -> None:
     print(f"\n5 servers: {speed:,.0f} elections/s; 10,000 simulated and plotted in {1e4 / speed + drawn:.2f} s")
     assert elections.quantile(0.5) == pytest.approx(171.3, rel=0.1)
     assert elections.term.min() >= 2
-    publish("Raft", "The compiled election model, 5 members", f"{speed:,.0f} elections/s")
+    report("The compiled election model, 5 members", f"{speed:,.0f} elections/s")
     assert speed > ELECTIONS
     assert 1e4 / speed + drawn < 5.0
 
 
-@pytest.mark.published
 def test_fault_schedule_rate() -> None:
     start = process_time()
     soak = raft.soak_raft(40, workers=1, progress=False)
     speed = 40 / (process_time() - start)
     assert soak.ok
-    publish("Raft", f"Fault schedules of {soak.events / 40:,.0f} events, all invariants checked", f"{speed:,.0f}/s")
+    report(f"Fault schedules of {soak.events / 40:,.0f} events, all invariants checked", f"{speed:,.0f}/s")
     assert speed > 5

@@ -16,9 +16,7 @@ from pathlib import Path
 from time import perf_counter, sleep
 from typing import Any
 
-import pytest
-
-from benchmarks.measuring import publish
+from benchmarks.measuring import report
 from k8slab.application import ConsensusManager
 from k8slab.infrastructure import SqliteLogStore
 from tests.servers.processes import Server, free_port, program, wait_until
@@ -85,7 +83,6 @@ def k8slab_rate(cluster: ProcessCluster, clients: int) -> float:
     return COMMITS / seconds
 
 
-@pytest.mark.published
 def test_commits_per_second_beside_etcd(tmp_path: Path) -> None:
     with ProcessCluster(tmp_path) as cluster, etcd_leader(tmp_path) as port:
         leader = cluster.leader()
@@ -93,7 +90,7 @@ def test_commits_per_second_beside_etcd(tmp_path: Path) -> None:
         for clients in CLIENTS:
             ours, theirs = k8slab_rate(cluster, clients), etcd_rate(port, clients)
             name = f"Three processes on disk, {clients} writing at a time, against three etcd members (wall time)"
-            publish("Raft", name, f"{ours:,.0f} commits/s; {ours / theirs:.2f} times as many")
+            report(name, f"{ours:,.0f} commits/s; {ours / theirs:.2f} times as many")
         assert ours >= theirs
         start = perf_counter()
         assert len(list(cluster.ask(leader, "schedule", "pod", PODS))) == PODS
@@ -117,9 +114,8 @@ def longest_commit_s(path: Path, state: list[Any], *, background: bool) -> float
     return max(later - earlier for earlier, later in pairwise(times))
 
 
-@pytest.mark.published
 def test_pause_for_a_snapshot(tmp_path: Path) -> None:
     state = [pod(f"pod-{number}") for number in range(20_000)]
     blocking, pause = (longest_commit_s(tmp_path / f"{mode}.db", state, background=mode) for mode in (False, True))
     name = "Longest time between commits during a snapshot of 20,000 `Pod` objects (wall time)"
-    publish("Raft", name, f"{pause * 1e3:.0f} ms; {pause / blocking:.2f} times the time of the snapshot")
+    report(name, f"{pause * 1e3:.0f} ms; {pause / blocking:.2f} times the time of the snapshot")

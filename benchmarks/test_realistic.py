@@ -16,8 +16,9 @@ import pytest
 from numba.core import event
 
 import k8slab
+from benchmarks.figures import publish_duration, publish_growth
 from benchmarks.generated import DAEMONS, constraint, dump, gpu_cluster, gpu_jobs, manifest
-from benchmarks.measuring import data_path, digest, publish
+from benchmarks.measuring import data_path, digest, report
 from k8slab import Cluster, Workload
 from k8slab import simulation as sim
 
@@ -289,61 +290,120 @@ WITH_TETRIS = k8slab.policy("kube-default").with_score(tetris, weight=500)
 
 
 class Case(NamedTuple):
-    """`measure` returns the timings of the base and of the case. A ratio above `required` is a failure."""
+    """`measure` returns the timings of the base and of the case. `limit` is about twice their usual ratio."""
 
     description: str
     measure: Callable[[], tuple[Timing, Timing]]
     answer: str
-    target: float = np.inf
-    required: float = np.inf
+    limit: float
 
 
 CASES = {
     "drain-growth": Case(
-        "Drain a tenth of 500 nodes, against 50 nodes", lambda: (drain(50), drain(500)), "faed7c603e36"),
+        "What-if: drain a tenth of the nodes of a dump of 50 nodes",
+        lambda: (drain(50), drain(500)),
+        "faed7c603e36",
+        limit=11,
+    ),
     "zone-growth": Case(
-        "Lose a zone of 500 nodes, against 50 nodes", lambda: (lose_zone(50), lose_zone(500)), "d3d063a93f35"),
+        "What-if: lose a zone of a dump of 50 nodes", lambda: (lose_zone(50), lose_zone(500)), "d3d063a93f35", limit=8
+    ),
     "add-nodes": Case(
-        "Add three nodes to 200, against draining one", lambda: (drain_one(200), add_nodes(200)), "cf811d59a378"),
+        "What-if: add three nodes to 200, against draining one",
+        lambda: (drain_one(200), add_nodes(200)),
+        "cf811d59a378",
+        limit=4,
+    ),
     "removable-growth": Case(
-        "Removable nodes among 200, against 20", lambda: (removable(20), removable(200)), "cc7a5139d6c8", 15),
+        "What-if: find the removable nodes of a dump of 20 nodes",
+        lambda: (removable(20), removable(200)),
+        "cc7a5139d6c8",
+        limit=20,
+    ),
     "dump-schedule": Case(
-        "`schedule()` all pods of a dump of 500 nodes, against synthetic pods", partial(schedule_dump, 500),
-        "f60c4b13d700", 30, 75),
+        "`schedule()` all pods of a dump of 500 nodes, against synthetic pods",
+        partial(schedule_dump, 500),
+        "f60c4b13d700",
+        limit=75,
+    ),
     "dump-jobs": Case(
         "An hour of a dump of 100 nodes with Jobs, against bare pods",
-        lambda: (batch_work(100, False), batch_work(100, True)), "f9ae5734c500"),
+        lambda: (batch_work(100, False), batch_work(100, True)),
+        "f9ae5734c500",
+        limit=2.5,
+    ),
     "dump-hpa-growth": Case(
-        "Six hours of a dump of 200 nodes with HPAs, against 20 nodes", lambda: (daily_load(20), daily_load(200)),
-        "041d0dccdad8"),
+        "Simulate six hours of a dump of 20 nodes, with HPAs, affinity and spread",
+        lambda: (daily_load(20), daily_load(200)),
+        "041d0dccdad8",
+        limit=10,
+    ),
     "dump-node-score": Case(
-        "The same on 50 nodes with a `node_score`, against none",
-        lambda: (daily_load(50), daily_load(50, policy=WITH_TETRIS)), "43a08a3d176c"),
+        "Six hours of a dump of 50 nodes with HPAs and a `node_score`, against none",
+        lambda: (daily_load(50), daily_load(50, policy=WITH_TETRIS)),
+        "43a08a3d176c",
+        limit=2.5,
+    ),
     "dump-karpenter": Case(
-        "Ten minutes of a dump of 50 nodes with a NodePool, against none", partial(karpenter, 50), "6d495866a75b", 15),
+        "Simulate ten minutes of a dump of 50 nodes that Karpenter consolidates",
+        partial(karpenter, 50),
+        "6d495866a75b",
+        limit=48,
+    ),
     "replay-faults": Case(
-        "500 GPU jobs with rare node failures, against plain `easy`", partial(against_easy, faults=FAULTS),
-        "54e57a3f8d19", 5, 15),
+        "500 GPU jobs with rare node failures, against plain `easy`",
+        partial(against_easy, faults=FAULTS),
+        "54e57a3f8d19",
+        limit=4.5,
+    ),
     "replay-own-order": Case(
-        "Those jobs with a custom order that reads `wait_s`", partial(against_easy, queue=AGING), "54e57a1465ea", 10),
+        "500 GPU jobs with a custom order that reads `wait_s`, against plain `easy`",
+        partial(against_easy, queue=AGING),
+        "54e57a1465ea",
+        limit=3.5,
+    ),
     "replay-topology": Case(
-        "Those jobs with each gang in one rack", partial(against_easy, columns=RACKS), "54e57a337920", 5),
+        "500 GPU jobs with each gang in one rack, against plain `easy`",
+        partial(against_easy, columns=RACKS),
+        "54e57a337920",
+        limit=2.5,
+    ),
     "replay-priorities": Case(
-        "Those jobs with three priorities and preemption",
-        partial(against_easy, columns=PRIORITIES, queue="kubernetes"), "54e57aeab921", 10),
-    "replay-autoscaler": Case("Those jobs under cluster-autoscaler", with_autoscaler, "54e57a7ed6a5", 15),
+        "500 GPU jobs with three priorities and preemption, against plain `easy`",
+        partial(against_easy, columns=PRIORITIES, queue="kubernetes"),
+        "54e57aeab921",
+        limit=8,
+    ),
+    "replay-autoscaler": Case(
+        "Replay 500 GPU jobs under `easy`, on up to 64 nodes of cluster-autoscaler",
+        with_autoscaler,
+        "54e57a7ed6a5",
+        limit=160,
+    ),
     "overload-faults": Case(
         "1,200 GPU jobs on 80 nodes at 150 % load with node failures, against none",
-        lambda: (overloaded(80, 1200), overloaded(80, 1200, faults=FAULTS)), "f1b834eab577", 5, 15),
+        lambda: (overloaded(80, 1200), overloaded(80, 1200, faults=FAULTS)),
+        "f1b834eab577",
+        limit=4,
+    ),
     "overload-growth": Case(
-        "10,000 such jobs on 640 nodes without failures, against a tenth of both",
-        lambda: (overloaded(64, 1000), overloaded(640, 10_000)), "4a4678653409", 25, 40),
+        "Replay 1,000 GPU jobs under `easy`, on 64 nodes at 150 % load",
+        lambda: (overloaded(64, 1000), overloaded(640, 10_000)),
+        "4a4678653409",
+        limit=32,
+    ),
     "preemption": Case(
-        "An overloaded hour of 30 nodes with three priorities, against one",
-        lambda: (preemption(30, (0, 0, 0)), preemption(30, (0, 10, 20))), "33a451f398e3", 30),
+        "Simulate an hour of 30 overloaded nodes, with preemption among three priorities",
+        lambda: (preemption(30, (0, 0, 0)), preemption(30, (0, 10, 20))),
+        "33a451f398e3",
+        limit=190,
+    ),
     "dlrm-easy": Case(
-        "The first instant of the DLRM trace under `easy`, against `schedule()`", dlrm, "95c64ffef60d", 5),
-}  # fmt: skip
+        "The first instant of the DLRM trace under `easy`, against `schedule()`", dlrm, "95c64ffef60d", limit=11
+    ),
+}
+# The performance page shows the growth cases, and the time of these cases, with these limits.
+DURATION_LIMITS = {"dump-karpenter": 9999, "replay-autoscaler": 9999, "preemption": 9999}
 
 
 @pytest.mark.published
@@ -352,9 +412,12 @@ def test_ratio(name):
     case = CASES[name]
     base, measured = case.measure()
     ratio = measured.seconds / base.seconds
-    print(f"\n{name}: base {base.seconds:.3f} s, case {measured.seconds:.3f} s, ratio {ratio:.1f}")
+    report(
+        f"{name}: {case.description}", f"base {base.seconds:.3f} s, case {measured.seconds:.3f} s, ratio {ratio:.1f}"
+    )
     assert base.answer + measured.answer == case.answer
-    publish("Realistic input", case.description, f"{measured.seconds:.2f} s; {ratio:.1f} times the time")
-    assert ratio <= case.required
-    if ratio > case.target:
-        pytest.xfail(f"ratio {ratio:.1f} is above the target of {case.target}")
+    if name.endswith("-growth"):
+        publish_growth(case.description, base.seconds, measured.seconds, limit=case.limit)
+    if name in DURATION_LIMITS:
+        publish_duration(case.description, measured.seconds, limit=DURATION_LIMITS[name])
+    assert ratio <= case.limit

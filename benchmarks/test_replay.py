@@ -14,7 +14,8 @@ import pandas as pd
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, peak_bytes, publish
+from benchmarks.figures import publish_against, publish_duration
+from benchmarks.measuring import cpu_seconds, peak_bytes
 from benchmarks.test_cliffs import data_path
 from k8slab.datasets import Trace, load_trace
 
@@ -50,9 +51,9 @@ def test_easy_against_the_reference() -> None:
     assert pool["start_s"].tolist() == expected
     assert pool["wait_s"].sum() == WAIT_SUM_S
     assert (nodes["status"] == "completed").all()
-    for name, seconds in (("one pool", pool_s), ("167 nodes of 12 cores", nodes_s)):
-        result = f"{len(trace) / seconds:,.0f} jobs/s; {reference_s / seconds:.1f} times a plain Python pool scheduler"
-        publish("Job traces", f"`easy` on the cleaned Gaia log, {len(trace):,} jobs, on {name}", result)
+    case = f"Replay the {len(trace):,} jobs of the cleaned Gaia log under `easy`"
+    publish_against("A scheduler in plain Python", f"{case}, on one pool", pool_s, reference_s, limit=9999)
+    publish_duration(f"{case}, on 167 nodes of 12 cores", nodes_s, limit=9999)
     assert reference_s / pool_s >= 10
     assert reference_s / nodes_s >= 2
 

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 import k8slab
-from benchmarks.measuring import cpu_seconds, publish
+from benchmarks.figures import publish_duration
+from benchmarks.measuring import cpu_seconds, report
 from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec, running
 
 NODES, DEPLOYMENTS = 100, 200
@@ -37,10 +38,7 @@ def test_rollout_of_every_deployment_costs_at_most_five_zone_losses(benchmark: A
     assert (lost.ok, rolled.ok) == (True, True)
     assert len(rolled.moved) == pods
     assert rolled.rollouts["rollout"].tolist() == ["complete"] * DEPLOYMENTS
-    publish(
-        "What-if",
-        f"Read a dump with {NODES} nodes, and roll out all {DEPLOYMENTS} Deployments ({pods:,} pods)",
-        f"{rolled_s:.2f} s, {rolled_s / lost_s:.1f} times as long as reading it and losing a zone ({lost_s:.2f} s, or "
-        f"{further_s:.2f} s as a further question)",
-    )
+    report("Read the dump and lose a zone", f"{lost_s:.2f} s, or {further_s:.2f} s as a further question")
+    case = f"What-if: read a dump of {NODES} nodes, and roll out its {DEPLOYMENTS} Deployments ({pods:,} pods)"
+    publish_duration(case, rolled_s, limit=9999)
     assert rolled_s <= 5 * lost_s

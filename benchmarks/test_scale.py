@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 
 import k8slab
+from benchmarks.figures import publish_duration
 from benchmarks.measuring import digest, peak_bytes
 from benchmarks.prototype import prototype
 from k8slab.experiments.scheduling.placement import build_columns
@@ -39,6 +40,7 @@ ROWS = {
     "all requests distinct": Row(100_000, 1_000_000, 1_000_000, False, 60.0, 1, 200),
     "50 % churn, 1,000 classes": Row(100_000, 1_000_000, 1_000, True, 8.0, 3, 200),
 }
+HEADLINE = ("100 classes, 100,000 nodes", "random")
 
 
 def inputs(row: Row) -> tuple[k8slab.Cluster, k8slab.Workload, np.ndarray | None]:
@@ -62,9 +64,9 @@ def timed(cluster: k8slab.Cluster, workload: k8slab.Workload, **options: Any) ->
 @pytest.mark.parametrize(
     ("name", "ties"),
     [
-        pytest.param(name, ties, marks=[pytest.mark.published] * (row.classes <= most_classes and not row.churn))
-        for name, row in ROWS.items()
-        for ties, most_classes in (("lowest", 1_000), ("random", 100))
+        pytest.param(name, ties, marks=pytest.mark.published if (name, ties) == HEADLINE else ())
+        for name in ROWS
+        for ties in ("lowest", "random")
     ],
 )
 def test_table(benchmark: Any, name: str, ties: Any) -> None:
@@ -93,6 +95,9 @@ def test_table(benchmark: Any, name: str, ties: Any) -> None:
     rates = ", ".join(f"{way} {rate:,.0f}" for way, rate in info.items())
     print(f"\n{name}, ties {ties}: {benchmark.stats.stats.median:.3f} s, target {row.target_s:.3f}", end="; ")
     print(f"pods/s: {rates}; {memory / 2**20:,.0f} MiB; {found}")
+    if (name, ties) == HEADLINE:
+        case = f"Place {row.pods:,} pods of {row.classes} sizes on {row.nodes:,} nodes with `kube-default`"
+        publish_duration(case, benchmark.stats.stats.median, limit=9999)
 
 
 # The prototype's seconds for the first three rows, on the machine for which the targets were set.

@@ -10,7 +10,7 @@ import pandas as pd
 import pytest
 
 import k8slab
-from benchmarks.measuring import publish
+from benchmarks.measuring import report
 from tests.support.paths import ROOT
 
 IMPORT = "import k8slab; assert k8slab.__version__"
@@ -28,24 +28,22 @@ def cpu_seconds_of(code, bytecode):
     return min(float(subprocess.check_output(command, cwd=ROOT, env=environment)) for _ in range(4))
 
 
-@pytest.mark.published
 @pytest.mark.parametrize(("code", "limit_s"), [(IMPORT, 0.5), (FIRST_POD, 1.0)], ids=["import", "first pod"])
 def test_startup(benchmark, tmp_path, code, limit_s):
     seconds = benchmark.pedantic(cpu_seconds_of, (code, tmp_path))
     benchmark.extra_info.update(cpu_s=seconds, ratio_to_numpy_import=seconds / cpu_seconds_of("import numpy", tmp_path))
     name = "`import k8slab`" if code == IMPORT else "The orchestrator's first `schedule_pod`"
-    publish("Start-up", f"{name} in a new process", f"{seconds:.2f} s")
+    report(f"{name} in a new process", f"{seconds:.2f} s")
     assert seconds < limit_s
 
 
-@pytest.mark.published
 def test_default_comparison(benchmark, tmp_path):
     command = [sys.executable, "-m", "k8slab", "compare", "--json", "--out", str(tmp_path)]
     output = benchmark.pedantic(subprocess.check_output, (command,), {"cwd": ROOT}, warmup_rounds=1)
     assert json.loads(output)["manifest"]["workload"]["pods"] == 8152
     assert len(pd.read_csv(tmp_path / "runs.csv")) >= 100
     name = "`k8slab compare` on all cores with compiled kernels, including the report (wall time)"
-    publish("Start-up", name, f"{benchmark.stats.stats.median:.0f} s")
+    report(name, f"{benchmark.stats.stats.median:.0f} s")
     assert benchmark.stats.stats.median < 300
 
 
@@ -70,13 +68,11 @@ def first_and_later_run(command, folder):
     return times[0], times[2]
 
 
-@pytest.mark.published
 @pytest.mark.parametrize(
-    ("command", "limit"), [("what-if dump.json --lose-zone us-east-1a", 1.5), ("replay", 1.5), ("compare", 2.5)]
+    ("command", "limit"), [("what-if dump.json --lose-zone us-east-1a", 2), ("replay", 2.5), ("compare", 5)]
 )
 def test_empty_kernel_cache(tmp_path, command, limit):
     cold, warm = first_and_later_run(command, tmp_path)
     name = f"`k8slab {command.split()[0]}` with an empty kernel cache, against a full one (wall time)"
-    publish("Start-up", name, f"{cold:.1f} s; {cold / warm:.1f} times the time")
-    if cold > limit * warm:
-        pytest.xfail(f"ratio {cold / warm:.1f} is above the target of {limit}")
+    report(name, f"{cold:.1f} s; {cold / warm:.1f} times the time")
+    assert cold <= limit * warm

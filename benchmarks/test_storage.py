@@ -17,7 +17,7 @@ import numpy as np
 import psycopg
 import pytest
 
-from benchmarks.measuring import publish
+from benchmarks.measuring import report
 from k8slab import KubernetesOrchestrator, Node, NodeState, Pod, PodPhase
 from k8slab.domain.columns import Codes
 from k8slab.infrastructure import SqlStorage
@@ -53,7 +53,6 @@ def add_nodes(orchestrator: KubernetesOrchestrator, count: int) -> None:
             orchestrator.nodes.save_node(Node(f"node-{number}", f"node-{number}", NodeState.READY, labels=labels))
 
 
-@pytest.mark.published
 @pytest.mark.parametrize("nodes", [500, 5_000])
 def test_schedule_pod(benchmark: Any, postgres: Postgres, nodes: int) -> None:
     """Target: at most twice the sum of the in-memory call and a one-row commit."""
@@ -83,7 +82,7 @@ def test_schedule_pod(benchmark: Any, postgres: Postgres, nodes: int) -> None:
     ratio = ms["on PostgreSQL"] / (ms["in memory"] + ms["commit"])
     benchmark.extra_info.update(ms, ratio=ratio)
     name = f"`schedule_pod` on PostgreSQL, {nodes:,} nodes, against the in-memory call and a one-row commit (wall time)"
-    publish("Orchestrator and adapters", name, f"{ms['on PostgreSQL']:.1f} ms; {ratio:.1f} times")
+    report(name, f"{ms['on PostgreSQL']:.1f} ms; {ratio:.1f} times")
 
 
 def fill(url: str, nodes: int, pods: int) -> None:
@@ -101,7 +100,6 @@ def fill(url: str, nodes: int, pods: int) -> None:
             state.bind(rows, numbers % nodes)
 
 
-@pytest.mark.published
 def test_restart(benchmark: Any, postgres: Postgres) -> None:
     """Target: at most 5 times a plain fetch of the rows, and under 1 GB."""
     url = postgres.new_database()
@@ -131,4 +129,4 @@ def test_restart(benchmark: Any, postgres: Postgres) -> None:
     peak_mb = int(subprocess.check_output([sys.executable, "-c", RESTART, url])) * 1024 / 1e6
     benchmark.extra_info.update(fetch_s=fetch_s, restart_s=restart_s, ratio=restart_s / fetch_s, peak_mb=peak_mb)
     name = "A restart on PostgreSQL with 5,000 nodes and 150,000 pods, against a fetch of their rows (wall time)"
-    publish("Orchestrator and adapters", name, f"{restart_s:.1f} s; {restart_s / fetch_s:.1f} times; {peak_mb:.0f} MB")
+    report(name, f"{restart_s:.1f} s; {restart_s / fetch_s:.1f} times; {peak_mb:.0f} MB")

@@ -4,13 +4,11 @@ import time
 import timeit
 
 import pandas as pd
-import pytest
 
-from benchmarks.measuring import publish
+from benchmarks.measuring import report
 from k8slab import Workload
 
 
-@pytest.mark.published
 def test_load_costs_a_small_multiple_of_parsing(tmp_path):
     file, workload = tmp_path / "pods.csv", Workload.synthetic(300_000)
     workload.save(file)
@@ -22,5 +20,5 @@ def test_load_costs_a_small_multiple_of_parsing(tmp_path):
         for read in (lambda: Workload.load(file), lambda: pd.read_csv(file, dtype=texts))
     )
     result = f"{load_s:.2f} s; {load_s / parse_s:.1f} times the time"
-    publish("Reading input", "`Workload.load` of 300,000 rows, against `pandas.read_csv`", result)
+    report("`Workload.load` of 300,000 rows, against `pandas.read_csv`", result)
     assert load_s < 4 * parse_s

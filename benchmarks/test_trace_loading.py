@@ -10,7 +10,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from benchmarks.measuring import cpu_seconds, publish
+from benchmarks.figures import publish_against
+from benchmarks.measuring import cpu_seconds, report
 from k8slab.datasets import load_trace
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -55,10 +56,10 @@ def write_trace(path, kind: str) -> tuple[str, int]:
     [
         "numbers",
         pytest.param("helios", marks=pytest.mark.published),
-        pytest.param("sacct", marks=pytest.mark.xfail(reason="takes about 6 times as long", strict=False)),
+        "sacct",
     ],
 )
-def test_million_rows_load_within_five_times_read_csv(tmp_path, kind) -> None:
+def test_million_rows_load_against_read_csv(tmp_path, kind) -> None:
     path = tmp_path / "trace.csv"
     separator, run_s = write_trace(path, kind)
     _, pandas_s = cpu_seconds(partial(pd.read_csv, path, sep=separator), rounds=2)
@@ -66,6 +67,10 @@ def test_million_rows_load_within_five_times_read_csv(tmp_path, kind) -> None:
     assert (len(trace), trace.jobs["duration_s"].sum()) == (ROWS, run_s)
     peak = int(subprocess.check_output([sys.executable, "-W", "ignore", "-c", PEAK_KIB, path])) * 1024
     result = f"{trace_s / pandas_s:.1f} times `pandas.read_csv` ({trace_s:.1f} s), peak {peak / 1e6:,.0f} MB"
-    publish("Job traces", f"Load 1,000,000 rows ({kind}, {path.stat().st_size / 1e6:.0f} MB)", result)
-    assert trace_s / pandas_s <= 5
+    report(f"Load 1,000,000 rows ({kind}, {path.stat().st_size / 1e6:.0f} MB)", result)
+    if kind == "helios":
+        case = f"Read a job trace of {ROWS:,} rows in the Helios format"
+        publish_against("`pandas.read_csv`, which only parses it", case, trace_s, pandas_s, limit=9999)
+    # sacct's durations and resource lists are text, which takes longer to parse.
+    assert trace_s / pandas_s <= (12 if kind == "sacct" else 5)
     assert peak < 1e9

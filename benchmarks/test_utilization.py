@@ -10,7 +10,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from benchmarks.measuring import publish
+from benchmarks.figures import publish_against
+from benchmarks.measuring import report
 from k8slab.kernels.utilization import usage
 
 PODS, NODES, ZONES, NAMESPACES, RESOURCES = 1_000_000, 100_000, 3, 200, 3
@@ -78,6 +79,8 @@ def test_usage_of_a_million_pods(benchmark: Any, columns: dict[str, Any]) -> Non
     )
     benchmark.extra_info.update(pandas_s=names, pandas_integer_keys_s=numbers)
     result = f"{1e3 * ours:.1f} ms; {names / ours:.0f} times as fast as by name, {numbers / ours:.0f} as by code"
-    publish("Utilization", "Requests of a million pods by node, zone and namespace, against pandas (wall time)", result)
+    report("Requests of a million pods by node, zone and namespace, against pandas (wall time)", result)
+    case = "Sum the requests of a million pods by node, zone and namespace (wall time)"
+    publish_against("pandas, with integer keys", case, ours, numbers, limit=9999)
     assert ours < 0.020, f"{1000 * ours:.1f} ms for a million pods; expected less than 20"
     assert names > 20 * ours, f"pandas took {names / ours:.1f} times as long; expected 20"

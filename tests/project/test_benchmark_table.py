@@ -8,10 +8,12 @@ from typing import Any
 
 import pytest
 
-from benchmarks import table
+from benchmarks import figures, table
+from benchmarks.figures import Figure, Question
 
 MACHINE = {"python_version": "3.11.7", "machine": "x86_64", "cpu": {"brand_raw": "CPU X", "count": 2}, "numpy": "2.4"}
 RATES = {"plain Python": 8.34, "numpy": 812.4, "full scan": 16_349.0, "engine": 1_503_211.0}
+DURATION = Figure(Question.DURATION, "A week", 40.4, 0.1, 800)
 
 
 def results_of(*infos: dict[str, Any], name: str | None = None) -> dict[str, Any]:
@@ -27,7 +29,7 @@ def test_table_has_one_row_per_workload() -> None:
     lines = table.table(results_of(row(), {"numpy_s": 1.0}, row(sweep="nodes", x=5_000))).splitlines()
     assert lines[2] == "| plain | 5,000 | 100,000 | 8.3 | 812 | 16,300 | 1,500,000 | 91.9 | tree | 3 MiB |"
     assert lines[3] == ""
-    assert lines[4] == "Median CPU time on one core; CPU X, 2 cores; Python 3.11.7, NumPy 2.4, numba ?."
+    assert lines[4] == "Measured on: CPU X, 2 cores; Python 3.11.7, NumPy 2.4, numba ?."
     assert len({line.count("|") for line in lines[:3]}) == 1
 
 
@@ -62,11 +64,12 @@ def test_plot_has_one_panel_per_sweep_and_one_line_per_implementation() -> None:
 @pytest.mark.long
 def test_command_writes_plot_and_replaces_table(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     results, page, plot = tmp_path / "r.json", tmp_path / "page.md", tmp_path / "speed.svg"
-    results.write_text(json.dumps(results_of(row(), row(sweep="classes", x=100))))
+    results.write_text(json.dumps(results_of(row(), row(sweep="classes", x=100)) | {"figures": [DURATION]}))
     page.write_text(f"before\n{table.BEGIN}\nold\n{table.END}\nafter\n")
     table.main([str(results), "--page", str(page), "--picture", str(plot)])
-    printed = capsys.readouterr().out
-    assert page.read_text() == f"before\n{table.BEGIN}\n{printed}{table.END}\nafter\n"
+    assert "| plain |" in capsys.readouterr().out
+    assert "old" not in page.read_text()
+    assert page.read_text().endswith(f"| A week | 40 s | 80 s |\n\n{table.END}\nafter\n")
     assert plot.read_text().startswith("<?xml")
 
 
@@ -74,14 +77,14 @@ def test_command_writes_plot_and_replaces_table(tmp_path: Path, capsys: pytest.C
     ("infos", "text", "message"),
     [
         ([{"numpy_s": 1.0}], "", "r.json has no placement rates. Pass the output of `pytest"),
-        ([row()], "no marks", "the page has no place for the table: expected <!-- speed table --> followed by"),
+        ([row()], "no marks", "the page has no place for the figures: expected <!-- figures --> followed by"),
     ],
 )
 def test_invalid_input_is_reported_and_page_is_unchanged(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], infos: list[Any], text: str, message: str
 ) -> None:
     results, page = tmp_path / "r.json", tmp_path / "page.md"
-    results.write_text(json.dumps(results_of(*infos)))
+    results.write_text(json.dumps(results_of(*infos) | {"figures": [DURATION]}))
     page.write_text(text)
     with pytest.raises(SystemExit):
         table.main([str(results), "--page", str(page)])
@@ -89,15 +92,29 @@ def test_invalid_input_is_reported_and_page_is_unchanged(
     assert page.read_text() == text
 
 
-def test_figures_replace_those_of_the_page_by_section(tmp_path: Path) -> None:
-    results, page = tmp_path / "r.json", tmp_path / "page.md"
-    figures = [["Raft", "Commits", "9/s"], ["GPUs", "One run", "1 s"], ["Raft", "Elections", "7/s"]]
-    results.write_text(json.dumps(results_of(row()) | {"figures": figures}))
-    page.write_text(table.PAGE.read_text(encoding="utf-8"), encoding="utf-8")
-    table.main([str(results), "--page", str(page)])
-    head = "| Measurement | Result |\n|---|---|"
-    expected = f"## GPUs\n\n{head}\n| One run | 1 s |\n\n## Raft\n\n{head}\n| Commits | 9/s |\n| Elections | 7/s |"
-    assert "\n\n".join([table.FIGURE_MARKERS[0], expected, table.FIGURE_MARKERS[1]]) in page.read_text("utf-8")
+def test_figures_are_grouped_by_question_and_give_seconds() -> None:
+    peer = Figure(Question.PEER, "Bind", 7.51, 10.9, 1.4, "kube-scheduler")
+    growth = Figure(Question.GROWTH, "Drain", 1.28, 0.237, 11)
+    lines = [line for line in figures.tables([peer, growth, DURATION]).splitlines() if line and "---" not in line]
+    assert lines == [
+        "## How long does my study take?",
+        "| Study | Time | Fails above |",
+        "| A week | 40 s | 80 s |",
+        "## How does the time grow?",
+        "| Study | Time | Ten times as large | Ratio | Fails above |",
+        "| Drain | 0.24 s | 1.3 s | 5.4 | 2.6 s |",
+        "## How does k8slab compare with a peer?",
+        "| Task | k8slab | Peer | Peer's time | Fails above |",
+        "| Bind | 7.5 s | kube-scheduler | 11 s | 15 s |",
+    ]
+
+
+def test_figure_above_its_limit_fails_and_is_still_recorded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(figures, "FIGURES", [])
+    figures.publish_growth("Drain", 1.0, 10.0, limit=10)
+    with pytest.raises(AssertionError, match="Drain: the ratio 11 is above the limit of 10"):
+        figures.publish_growth("Drain", 1.0, 11.0, limit=10)
+    assert [figure.seconds for figure in figures.FIGURES] == [10.0, 11.0]
 
 
 def test_plot_without_sweeps_raises() -> None:
