@@ -19,7 +19,7 @@ from k8slab.application.jobs.speed import SpeedTable, describe_speed
 from k8slab.datasets import Workload
 from k8slab.domain.notices import Notice
 from k8slab.simulation.jobs.building import needs_job_scheduler
-from k8slab.simulation.runtime.setting_text import Row, custom_text, object_rows, value_row, value_text
+from k8slab.simulation.runtime.setting_text import Row, custom_text, entry_text, object_rows, value_row, value_text
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -217,13 +217,10 @@ def _describe_kueue(inputs: RunInputs) -> dict[str, Any]:
 def _kueue_rows(inputs: RunInputs) -> list[Row]:
     kueue = inputs.kueue
     assert kueue is not None
-    entries = [
-        value_text(kueue),
-        f"fair sharing: {value_text(bool(kueue.config.fair_strategies))}",
-        f"eviction delay: {value_text(kueue.eviction_delay_ns, 'eviction_delay_ns')}",
-    ]
-    if kueue.local_queues:
-        entries.append(f"local queues: {value_text(kueue.local_queues)}")
+    entries = [value_text(kueue), entry_text("fair_sharing", bool(kueue.config.fair_strategies))]
+    for name, value in kueue.describe().items():
+        if name not in ("name", "sha256", "imputed_resources") and value != {}:
+            entries.append(entry_text(name, value))
     return [Row("Kueue", "; ".join(entries))]
 
 
