@@ -76,6 +76,9 @@ _MESSAGES: Final = {
         "workload", "A queue or a scheduler that is not simulated decides whether and where the pods of {0} run: {1}."
     ),
     "webhook-setting": ("workload", "Admission changes the pods of {0} in a way that no running pod shows: {1}."),
+    "other-replacement": ("workload", "The new pods of {0} may not run where their present pods would fit: {1}."),
+    "terminating-namespace": ("workload", "A terminating namespace rejects the new pods of {0}: {1}."),
+    "absent-group": ("workload", "The dump lacks the pod group of {0}, which can hold back their new pods: {1}."),
     "pod-security": (
         "workload", "Unless they are exempt, Pod Security admission rejects the new pods of {0}: {1}."
     ),
