@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.columns import Codes, Names
-from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME, SCRATCH_STORAGE
+from k8slab.domain.node_autoscaling.disruption_labels import DESCHEDULER_ANNOTATIONS, SCHEDULER_NAME, SCRATCH_STORAGE
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError
 from k8slab.units import format_amount
@@ -119,7 +119,7 @@ def codes_bytes(column: Codes[str]) -> Iterable[bytes]:
 def labels_bytes(labels: Mapping[str, Codes[str]]) -> Iterable[bytes]:
     """Yield all labels for hashing, sorted by key. Keys that no row has are skipped."""
     # Stored experiment manifests hold hashes that were computed without these.
-    for key in sorted(labels.keys() - {SCHEDULER_NAME, SCRATCH_STORAGE}):
+    for key in sorted(labels.keys() - {SCHEDULER_NAME, SCRATCH_STORAGE, *DESCHEDULER_ANNOTATIONS}):
         if (labels[key].codes >= 0).any():
             yield key.encode()
             yield from codes_bytes(labels[key])

@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+from bisect import bisect
+from collections import defaultdict
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 import pandas as pd
 
 from k8slab.analysis.frames import texts
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
+from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.simulation.runtime.world import World
+
+_ADDED: Final = EVENT_TYPES.index("POD_ADDED")
+_BOUND: Final = EVENT_TYPES.index("BOUND")
+_ENDS: Final = tuple(EVENT_TYPES.index(name) for name in ("LEAVING", "UNBOUND", "POD_REMOVED"))
 
 
 class DeschedulingReporter(Reporter):
@@ -53,29 +60,33 @@ def moves_frame(world: World) -> pd.DataFrame:
     )
 
 
-def _replacements(world: World, pods: Any, times: Any) -> tuple[np.ndarray, np.ndarray]:
+def _replacements(world: World, pods: Ints, times_ns: Ints) -> tuple[Ints, Ints]:
     """Return two int64[n] arrays: the replacement pod and its node, or -1 if there is none yet."""
-    state = world.state
-    journal = state.journal.columns()
-    added, bound = (journal["verb"] == EVENT_TYPES.index(event_type) for event_type in ("POD_ADDED", "BOUND"))
-    bindings: dict[int, list[tuple[int, int]]] = {}
-    columns = (journal[name][bound] for name in ("time_ns", "pod_row", "node_row"))
-    for at, pod, node in zip(*columns, strict=True):
-        bindings.setdefault(int(pod), []).append((int(at), int(node)))
-    created: dict[int, list[tuple[int, int]]] = {}
-    for at, pod in zip(journal["time_ns"][added], journal["pod_row"][added], strict=True):
-        owner = int(state.pod_owner[pod])
-        if owner >= 0:
-            created.setdefault(owner, []).append((int(at), int(pod)))
-    taken: set[int] = set()
-    replacements, target = np.full(len(pods), -1), np.full(len(pods), -1)
-    for index, (row, at) in enumerate(zip(pods.tolist(), times.tolist(), strict=True)):
-        owner = int(state.pod_owner[row])
-        if owner < 0:
-            replacement = row
+    replacements = np.full(len(pods), -1)
+    targets = np.full(len(pods), -1)
+    if not len(pods):
+        return replacements, targets
+    record = world.state.record(0)
+    owners = world.state.pod_owner
+    # Positions in the journal order the events of one instant, such as the first pods and an eviction at time 0.
+    created: dict[int, list[int]] = defaultdict(list)
+    bound: dict[int, list[int]] = defaultdict(list)
+    ended: dict[tuple[int, int], int] = {}
+    for position in np.flatnonzero(np.isin(record.event_type, (_ADDED, _BOUND, *_ENDS))).tolist():
+        pod = int(record.pod[position])
+        if record.event_type[position] == _ADDED:
+            created[int(owners[pod])].append(position)
+        elif record.event_type[position] == _BOUND:
+            bound[pod].append(position)
         else:
-            replacement = next((pod for when, pod in created.get(owner, ()) if when >= at and pod not in taken), -1)
-            taken.add(replacement)
+            ended.setdefault((pod, int(record.at_ns[position])), position)
+    for index, (pod, time_ns) in enumerate(zip(pods.tolist(), times_ns.tolist(), strict=True)):
+        evicted_at = ended[pod, time_ns]
+        replacement = pod
+        if owners[pod] >= 0:
+            unclaimed = created[int(owners[pod])]
+            first = bisect(unclaimed, evicted_at)
+            replacement = int(record.pod[unclaimed.pop(first)]) if first < len(unclaimed) else -1
         replacements[index] = replacement
-        target[index] = next((node for when, node in bindings.get(replacement, ()) if when >= at), -1)
-    return replacements, target
+        targets[index] = next((record.node[position] for position in bound[replacement] if position > evicted_at), -1)
+    return replacements, targets

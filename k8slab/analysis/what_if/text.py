@@ -56,6 +56,8 @@ def sections(answer: Answer) -> list[Section]:
         found = [*_rollout_sections(tables["rollouts"]), *_pod_sections(tables["pods"])]
         if (decisions := tables.get("admissions")) is not None:
             found.insert(0, table_section("Decisions of Kueue", decisions.drop(columns="reason"), decisions["reason"]))
+        if (evictions := tables.get("evictions")) is not None:
+            found.insert(0, _eviction_section(evictions))
     elif "moves" in tables:
         found = _removal_sections(tables["nodes"], tables["moves"])
     else:
@@ -80,6 +82,12 @@ def _pod_sections(pods: pd.DataFrame) -> list[Section]:
         table_section(_TITLES[str(outcome)], rows[["pod", "from_node", "to_node"]], rows["reason"])
         for outcome, rows in pods.groupby("outcome", sort=False)
     ]
+
+
+def _eviction_section(evictions: pd.DataFrame) -> Section:
+    shown = evictions[["pod", "node", "to_node"]].rename(columns={"node": "from_node"})
+    shown = shown.assign(later_cycles=evictions["repeats"].map({True: "keep evicting", False: ""}))
+    return table_section("Evictions of the descheduler's first cycle", shown, evictions["strategy"])
 
 
 def _rollout_sections(rollouts: pd.DataFrame) -> list[Section]:

@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, PodColumns, with_room
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import IgnoredPods
-from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE, SAFE_TO_EVICT, SCRATCH_STORAGE
+from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE, SAFE_TO_EVICT
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 from k8slab.domain.ports.state import is_terminating
@@ -186,19 +186,6 @@ class RunningPods(DrainClassifier):
         self._rows, self._any_unbound = rows, False
         self._bound.clear()
         return self._rows
-
-
-class DeschedulablePods(RunningPods):
-    """Statuses by the rules of the descheduler's DefaultEvictor, which has none for kube-system or safe-to-evict."""
-
-    def _classify(self, rows: Ints) -> DrainStatuses:
-        pods = self._state.pod_columns(rows)
-        status: DrainStatuses = np.zeros(len(rows), dtype=np.int8)
-        status[_has_label(pods, LOCAL_STORAGE, "true") | _has_label(pods, SCRATCH_STORAGE, "true")] = LOCAL
-        if self._bare_block:
-            status[(self._state.pod_owner[rows] < 0) & ~_has_controller(pods.specs)] = BARE
-        status[self._is_daemon(rows) | is_node_bound(pods.specs)] = STAYS
-        return status
 
 
 def is_node_bound(specs: Codes[PodSpec]) -> npt.NDArray[np.bool_]:

@@ -20,6 +20,7 @@ from k8slab.datasets.kubernetes.kinds.custom import (
     expand,
     read_entry,
 )
+from k8slab.datasets.kubernetes.kinds.descheduler import as_descheduler_policy
 from k8slab.datasets.kubernetes.kinds.field_checks import check_fields
 from k8slab.datasets.kubernetes.kinds.kind_table import (
     api_group,
@@ -122,12 +123,15 @@ class Dump:
         What was skipped or changed so far.
     server_version : str
         The version that a snapshot has recorded, or "".
+    descheduler_policy : ApiObject or None
+        The last DeschedulerPolicy of the inputs.
     """
 
     def __init__(self) -> None:
         self.others: Counter[str] = Counter()
         self.report = Report()
         self.server_version = ""
+        self.descheduler_policy: ApiObject | None = None
         self._objects: dict[str, dict[str, ApiObject]] = {kind: {} for kind in API_VERSIONS}
         self._kueue: dict[tuple[str, str], ApiObject] = {}
         self._config_maps: dict[str, ApiObject] = {}
@@ -155,6 +159,7 @@ class Dump:
         other._config_maps = dict(self._config_maps)
         other._custom_kinds, other._unknown_kinds = self._custom_kinds, self._unknown_kinds
         other.server_version = self.server_version
+        other.descheduler_policy = self.descheduler_policy
         return other
 
     @property
@@ -278,6 +283,8 @@ class Dump:
         if kueue_object := _as_kueue_object(obj, api_version):
             self._add_kueue_object(kueue_object)
             name = kueue_object.kind
+        elif policy := as_descheduler_policy(obj):
+            self._set_descheduler_policy(policy)
         elif obj.kind == "ConfigMap" and (component := configured_component(obj)):
             self.report.add("component-settings", f"{obj.metadata.get('name')} ({component})")
         elif is_named_config_map and obj.name in (STATUS_CONFIG_MAP, PRIORITY_CONFIG_MAP):
@@ -294,6 +301,14 @@ class Dump:
         elif self._expand(_named(obj), entry):
             return
         self.others[name] += 1
+
+    def _set_descheduler_policy(self, policy: ApiObject) -> None:
+        earlier = self.descheduler_policy
+        # A manifest updates the policy of a cluster, but two manifests, or two live policies, are two deschedulers.
+        if earlier is not None and earlier.is_live == policy.is_live and earlier.content != policy.content:
+            self.report.add("descheduler-setting", f"another policy in {earlier.origin or 'the input'}")
+        self.report.add("descheduler", policy.origin or "the input")
+        self.descheduler_policy = policy
 
     def _modeled_groups(self) -> set[str]:
         """Return the API groups of the kinds that are read or expanded."""

@@ -8,6 +8,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, scheduler_of
 from k8slab.domain.node_autoscaling.disruption_labels import (
     DELETION_COST,
+    DESCHEDULER_ANNOTATIONS,
     DO_NOT_DISRUPT,
     GUARANTEED,
     LOCAL_STORAGE,
@@ -19,7 +20,7 @@ from k8slab.domain.node_autoscaling.disruption_labels import (
 )
 
 _ANNOTATIONS: Final = {
-    "Pod": (SAFE_TO_EVICT, DO_NOT_DISRUPT, DELETION_COST),
+    "Pod": (SAFE_TO_EVICT, DO_NOT_DISRUPT, DELETION_COST, *DESCHEDULER_ANNOTATIONS),
     "Node": (SCALE_DOWN_DISABLED, DO_NOT_DISRUPT),
 }
 # A comma-separated list of local volumes that do not block eviction.

@@ -37,6 +37,7 @@ _SCHEDULING_ANNOTATIONS: Final = (
     "cluster.x-k8s.io/machine",
     "cluster.x-k8s.io/owner-name",
     "controller.kubernetes.io/pod-deletion-cost",
+    "descheduler.alpha.kubernetes.io/",
     "k8slab.io/",
     "karpenter.sh/do-not-",
     "karpenter.sh/nodepool-hash",

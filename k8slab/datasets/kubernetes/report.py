@@ -161,6 +161,13 @@ _MESSAGES: Final = {
         "node", "The dump does not say when it was taken, so the ages of {0}, which expireAfter limits, count only "
         "until the creation of the newest. A dump from `k8slab snapshot` or with node conditions has the time."
     ),
+    "descheduler": (
+        "DeschedulerPolicy file", "Only simulations, and what-if questions that apply it, run the descheduler of {1}."
+    ),
+    "descheduler-setting": ("part", "Left out {0} of the descheduler's policy that cannot be simulated: {1}."),
+    "descheduler-time": (
+        "", "The dump does not say when it was taken, so the descheduler counts ages from its latest timestamp."
+    ),
     "drifted-node": ("node", "Karpenter replaces {0} that drifted from their NodePool, as its budgets allow: {1}."),
     "autoscaler-group": (
         "node group", "The dump's cluster-autoscaler runs with {0}: {1}. Its timers and backoffs start anew."

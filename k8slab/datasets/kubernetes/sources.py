@@ -32,6 +32,7 @@ SNAPSHOT_FORMAT: Final = "k8slab.io/snapshot-format"
 SNAPSHOT_VERSION: Final = "1"
 SNAPSHOT_TIME: Final = "k8slab.io/time"
 SERVER_VERSION: Final = "k8slab.io/server-version"
+_SNAPSHOT_MARKS: Final = (SNAPSHOT_FORMAT, SNAPSHOT_TIME, SERVER_VERSION)
 FORBIDDEN_KINDS: Final = "k8slab.io/forbidden-kinds"
 _SUFFIXES: Final = (".json", ".jsonl", ".yaml", ".yml")
 _KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")
@@ -326,7 +327,7 @@ def _snapshot_header(document: Mapping[str, Any], origin: str, report: Report) -
     """
     metadata = document.get("metadata") if document.get("kind") == "List" else None
     annotations = metadata.get("annotations") if isinstance(metadata, Mapping) else None
-    if not isinstance(annotations, Mapping) or not (SNAPSHOT_FORMAT in annotations or SERVER_VERSION in annotations):
+    if not isinstance(annotations, Mapping) or annotations.keys().isdisjoint(_SNAPSHOT_MARKS):
         return
     if str(annotations.get(SNAPSHOT_FORMAT, SNAPSHOT_VERSION)) != SNAPSHOT_VERSION:
         raise InputError(f"{origin}: the snapshot has a newer format than {SNAPSHOT_VERSION}. Upgrade k8slab.")

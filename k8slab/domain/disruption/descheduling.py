@@ -28,6 +28,7 @@ class EvictablePod:
     priority: int = 0
     qos: int = 1
     tolerations: Tolerations = ()
+    prefers_to_stay: bool = False
 
 
 @dataclass(frozen=True)
@@ -53,8 +54,8 @@ class NodeUsage:
 
 
 def eviction_order(pods: Iterable[EvictablePod]) -> list[EvictablePod]:
-    """Sort pods by ascending priority, then by QoS class: BestEffort, Burstable, Guaranteed."""
-    return sorted(pods, key=lambda pod: (pod.priority, pod.qos))
+    """Sort pods by ascending priority, then by QoS class: BestEffort, Burstable, Guaranteed, then by preference."""
+    return sorted(pods, key=lambda pod: (pod.priority, pod.qos, pod.prefers_to_stay))
 
 
 def deviation_thresholds(nodes: Sequence[NodeUsage], low: Amounts, high: Amounts) -> tuple[list[float], list[float]]:
@@ -80,11 +81,13 @@ def low_node_utilization(
     targets: Amounts,
     number_of_nodes: int = 0,
     evict: Evict = _always_evict,
+    max_per_node: int | None = None,
 ) -> list[tuple[int, int]]:
     """Evict pods from nodes above any target, while the nodes under all thresholds have capacity.
 
     thresholds, targets : percentage per resource
     evict               : called for one pod at a time; if it returns False, the next pod is tried
+    max_per_node        : the most evictions from one node
 
     Returns the evicted (pod, node) pairs in order. Raises InputError if a threshold is above its target.
     """
@@ -104,6 +107,7 @@ def low_node_utilization(
         free,
         lambda node, used: any(used[r] > node.amount_at(r, targets[r]) for r in resources),
         evict,
+        max_per_node,
     )
 
 
@@ -134,24 +138,31 @@ def _evict_from_nodes(
     free: list[float],
     should_continue: Callable[[NodeUsage, list[float]], bool],
     evict: Evict,
+    max_per_node: int | None = None,
 ) -> list[tuple[int, int]]:
     """Evict pods from `nodes` while capacity remains. Skip pods that tolerate no destination's taints."""
     victims = []
     taints = {node.taints for node in destinations}
     for node in nodes:
         used = list(node.used)
+        evicted = 0
         for pod in eviction_order(node.pods):
-            if not should_continue(node, used) or min(free, default=0.0) <= 0:
+            if not should_continue(node, used) or min(free, default=0.0) <= 0 or evicted == max_per_node:
                 break
-            if all(any_untolerated(node_taints, pod.tolerations) for node_taints in taints) or not evict(
-                pod.pod, node.node
-            ):
+            has_destination = any(_tolerates(pod.tolerations, node_taints) for node_taints in taints)
+            if not has_destination or not evict(pod.pod, node.node):
                 continue
+            evicted += 1
             victims.append((pod.pod, node.node))
             for r, amount in enumerate(pod.request):
                 used[r] -= amount
                 free[r] -= amount
     return victims
+
+
+def _tolerates(tolerations: Tolerations, taints: Taints) -> bool:
+    # Upstream also rejects more taints than tolerations, even if one toleration covers them all.
+    return len(taints) <= len(tolerations) and not any_untolerated(taints, tolerations)
 
 
 def remove_duplicates(
@@ -188,8 +199,7 @@ def spread_evictions(domains: Sequence[Sequence[int]], max_skew: int) -> list[in
     low, high = 0, len(sizes) - 1
     while low < high:
         if len(sizes[high]) <= mean:
-            high -= 1
-            continue
+            high -= 1  # Upstream goes on with the next domain without testing it against the mean.
         skew = len(sizes[high]) - len(sizes[low])
         if skew <= max_skew:
             low += 1

@@ -17,6 +17,11 @@ SCALE_DOWN_DISABLED: Final = "cluster-autoscaler.kubernetes.io/scale-down-disabl
 # "true" on a pod or a node: Karpenter does not disrupt the node. On a pod, a duration such as "30m" protects
 # the node for that long after the pod's start.
 DO_NOT_DISRUPT: Final = "karpenter.sh/do-not-disrupt"
+# On a pod, with any value: the descheduler may evict it despite all protections.
+ALWAYS_DESCHEDULE: Final = "descheduler.alpha.kubernetes.io/evict"
+# On a pod, with any value: the descheduler evicts it last, or never under `noEvictionPolicy: Mandatory`.
+PREFER_NO_EVICTION: Final = "descheduler.alpha.kubernetes.io/prefer-no-eviction"
+DESCHEDULER_ANNOTATIONS: Final = (ALWAYS_DESCHEDULE, PREFER_NO_EVICTION)
 # The label or taint by which kubeadm, k3s, OpenShift and RKE mark their control-plane nodes.
 CONTROL_PLANE_ROLES: Final = frozenset(
     f"node-role.kubernetes.io/{role}" for role in ("control-plane", "controlplane", "master", "etcd")
@@ -30,7 +35,16 @@ GUARANTEED: Final = "Guaranteed"
 SCHEDULER_NAME: Final = "k8slab.io/scheduler-name"
 # Pod properties that are stored as labels. A pod with only these has no labels in the real cluster.
 POD_ANNOTATION_LABELS: Final = frozenset(
-    {SAFE_TO_EVICT, LOCAL_STORAGE, SCRATCH_STORAGE, DO_NOT_DISRUPT, DELETION_COST, QOS, SCHEDULER_NAME}
+    {
+        SAFE_TO_EVICT,
+        LOCAL_STORAGE,
+        SCRATCH_STORAGE,
+        DO_NOT_DISRUPT,
+        DELETION_COST,
+        QOS,
+        SCHEDULER_NAME,
+        *DESCHEDULER_ANNOTATIONS,
+    }
 )
 
 

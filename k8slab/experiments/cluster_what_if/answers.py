@@ -14,7 +14,7 @@ import pandas as pd
 from k8slab.application.workloads.rollouts import STUCK
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
-from k8slab.experiments.cluster_what_if import caveats, outcomes
+from k8slab.experiments.cluster_what_if import caveats, descheduling, outcomes
 from k8slab.experiments.cluster_what_if.kueue import ADMITTED, decisions_table, describe_decisions
 from k8slab.experiments.cluster_what_if.rollouts import as_table, describe_rollouts
 from k8slab.files.output import write_text
@@ -180,6 +180,12 @@ class ChangeAnswer(Answer):
     admissions : pandas.DataFrame, optional
         One row per decision of Kueue: workload, cluster_queue, decision ("admitted", "not admitted", "preempted" or
         "evicted"), flavors and reason.
+    evictions : pandas.DataFrame, optional
+        One row per eviction in the first cycle of an applied DeschedulerPolicy: pod, node, strategy, workload, to_node
+        (that of the replacement), returns (whether that is the same node), and repeats (whether later cycles keep
+        evicting pods of the workload).
+    later_cycles : LaterCycles, optional
+        If a DeschedulerPolicy is applied, the result of up to ten cycles. Evictions that never stop are not ok.
     """
 
     pods: pd.DataFrame
@@ -189,11 +195,15 @@ class ChangeAnswer(Answer):
     stopped_at: str = ""
     rollouts: pd.DataFrame = field(default_factory=as_table)
     admissions: pd.DataFrame = field(default_factory=decisions_table)
+    evictions: pd.DataFrame = field(default_factory=descheduling.no_evictions)
+    later_cycles: descheduling.LaterCycles | None = None
 
     @property
     def ok(self) -> bool:
         last_decisions = self.admissions.groupby("workload")["decision"].last()
         lacks_quota = (last_decisions != ADMITTED).any()
+        if self.later_cycles is not None and self.later_cycles.repeating:
+            return False
         return not (len(self.failed) or len(self.stuck) or self.unevaluated or self.stopped_at or lacks_quota)
 
     @property
@@ -225,11 +235,16 @@ class ChangeAnswer(Answer):
             summary["stopped_at"] = self.stopped_at
         if len(self.rollouts):
             summary["stuck_rollouts"] = len(self.stuck)
+        if self.later_cycles is not None:
+            summary["descheduled"] = len(self.evictions)
+            summary["evicted_without_end"] = len(self.later_cycles.repeating)
         return summary
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
         tables = {"pods": self.pods, "workloads": self.workloads, "rollouts": self.rollouts, "nodes": self.nodes}
+        if self.later_cycles is not None:
+            tables = {"evictions": self.evictions, **tables}
         return {"admissions": self.admissions, **tables} if len(self.admissions) else tables
 
     @property
@@ -248,6 +263,8 @@ class ChangeAnswer(Answer):
             sentences.append(f"No pod of {names} runs afterward.")
         if self.settled_s and len(self.moved):
             sentences.append(f"The last pod is scheduled within {format_duration(round(self.settled_s * SECOND_NS))}.")
+        if self.later_cycles is not None:
+            sentences = [*descheduling.describe(self.evictions, self.later_cycles), *sentences]
         return " ".join([*describe_decisions(self.admissions), *sentences, *self._caveats()])
 
     def plot(self, ax: Axes | None = None, resource: str = "cpu") -> Axes:

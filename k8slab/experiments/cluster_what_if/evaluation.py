@@ -18,7 +18,7 @@ from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.experiments import manifest
-from k8slab.experiments.cluster_what_if import caveats
+from k8slab.experiments.cluster_what_if import caveats, descheduling
 from k8slab.experiments.cluster_what_if.answers import ChangeAnswer, ReplicasAnswer
 from k8slab.experiments.cluster_what_if.change import Change, select_nodes
 from k8slab.experiments.cluster_what_if.checks import verdict
@@ -59,15 +59,23 @@ _PODS_IN_ALL_ORDERS: Final = 500
 
 
 def adopt_without_autoscalers(
-    dump: Dump, earlier: Adoption | None = None, progress: Callable[[float], None] = lambda share: None
+    dump: Dump,
+    earlier: Adoption | None = None,
+    progress: Callable[[float], None] = lambda share: None,
+    *,
+    descheduler: bool = False,
 ) -> Adoption:
-    """Convert a dump for a simulation in which no autoscaler acts and no Job ends."""
+    """Convert a dump for a simulation in which no autoscaler acts and no Job ends.
+
+    descheduler : whether one cycle of the dump's descheduler policy runs at the start
+    """
     return adopt(
         dump,
         job_duration=FOREVER,
         pod_autoscalers=False,
         node_pools=False,
         job_deadlines=False,
+        descheduler=descheduler,
         earlier=earlier,
         progress=progress,
     )
@@ -138,10 +146,12 @@ class Evaluation:
         self._dump = baseline.dump
         self._adoption = baseline.adoption
         self._decisions: list[Decision] = []
+        self._applies_policy = False
         if change.edits_objects:
             self._dump = change.edited(baseline.dump, self._schedulers)
             self._decisions = admit_applied(baseline.dump, self._dump)
-            self._adoption = adopt_without_autoscalers(self._dump, baseline.adoption)
+            self._applies_policy = self._dump.descheduler_policy is not baseline.dump.descheduler_policy
+            self._adoption = adopt_without_autoscalers(self._dump, baseline.adoption, descheduler=self._applies_policy)
             emit_warnings(filter(self._is_news, self._adoption.cluster.notices))
 
     def change_answer(self) -> ChangeAnswer:
@@ -208,7 +218,7 @@ class Evaluation:
         checks.check_pods(created)
         self._report_gated(outcomes, checks.report)
         _report_claims(after, created, checks.report)
-        return ChangeAnswer(
+        answer = ChangeAnswer(
             question=f"What if we {self._change}?",
             inputs=self._baseline.inputs(),
             notices=self._notices(checks.report, lacks_room=bool((pods["outcome"] == PENDING).any())),
@@ -221,6 +231,18 @@ class Evaluation:
             admissions=decisions_table(self._decisions),
             unevaluated=self._unevaluated(after, checks.report),
         )
+        return answer if after.descheduler is None else self._with_evictions(answer, after)
+
+    def _with_evictions(self, answer: ChangeAnswer, after: SteadyState) -> ChangeAnswer:
+        """Add the cycles of the descheduler. This continues the run, so it must be the last use of `after`."""
+        evictions = descheduling.first_evictions(after.world)
+        if not after.settled:  # The answer says so, and each further cycle would simulate another day.
+            return replace(answer, evictions=evictions, later_cycles=descheduling.LaterCycles(cycles=0))
+        show = self._baseline.progress
+        with progress_bar("simulating later cycles", descheduling.MAX_CYCLES, show=show, announce=False) as bar:
+            later = descheduling.run_later_cycles(after, bar)
+        evictions["repeats"] = evictions["workload"].isin(later.repeating)
+        return replace(answer, evictions=evictions, later_cycles=later)
 
     def _pod_checks(self) -> AffectedPodChecks:
         return AffectedPodChecks(self._dump, self._adoption, self._schedulers)
@@ -265,7 +287,7 @@ class Evaluation:
         if more_nodes:
             dump = dump.copy()
             add_nodes(dump, more_nodes, self._change.like)
-            adoption = adopt_without_autoscalers(dump, adoption)
+            adoption = adopt_without_autoscalers(dump, adoption, descheduler=self._applies_policy)
         adoption = replace(adoption, parts=_with_strategies(adoption.parts, strategies))
         return self._baseline.settle(self._change, dump, adoption, order)
 

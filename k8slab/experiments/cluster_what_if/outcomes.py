@@ -129,6 +129,8 @@ class Comparison:
         self._pending_reasons = dict(zip(pending, after.pending_reasons(pending), strict=True))
         self._preempted = _removed_pods(after, "preempt")
         self._evicted = _removed_pods(after, "evict")
+        descheduled = after.world.sink.columns("descheduling")["pod_row"].tolist()
+        self._descheduled = {after.world.state.pod_name(row) for row in descheduled}
         bound = before.world.cluster.bound
         self._bound_in_dump = set(() if bound is None else bound.names)
         self._drained = _node_names(after, after.drained)
@@ -200,6 +202,8 @@ class Comparison:
             return "node drained"
         if pod.name in self._preempted:
             return "preempted"
+        if pod.name in self._descheduled:
+            return "descheduled"
         return "node tainted" if pod.name in self._evicted and pod.node in self._tainted else _CHANGED
 
     def _has_local_data(self, pod: Pod) -> bool:

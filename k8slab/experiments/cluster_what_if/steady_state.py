@@ -11,6 +11,7 @@ from typing import Final
 
 import numpy as np
 
+from k8slab.application.disruption.descheduler import Descheduler as DeschedulerLoop
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.workloads.pods import MIN_STEP_NS
 from k8slab.domain.arrays import Ints, Mask
@@ -26,6 +27,7 @@ from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.policies import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.simulation.adoption.inputs import Adoption
+from k8slab.simulation.disruption.descheduling import Descheduler
 from k8slab.simulation.disruption.evictor import ensure_evictor
 from k8slab.simulation.health.faults import ListedFailures
 from k8slab.simulation.health.specs import Health
@@ -53,6 +55,7 @@ class SteadyState:
     stopped_at : the node whose drain did not finish, if nodes are drained one by one
     settled : False if pods were still changing when the run ended
     unattached : by row, the pods that have a node but wait for a volume, with the reason
+    descheduler : the controller of an applied policy, which has run one cycle
     """
 
     world: World
@@ -62,6 +65,7 @@ class SteadyState:
     stopped_at: str
     settled: bool
     unattached: dict[int, str]
+    descheduler: DeschedulerLoop | None = None
 
     def is_pending(self, rows: Ints) -> Mask:
         """Return which pods have no node or wait for a volume."""
@@ -196,6 +200,9 @@ def run_to_steady_state(
     workloads.terminate = partial(evictor.delete, grace_ns=MIN_STEP_NS)
     min_ready_ns = (workloads.spec(owner).strategy.min_ready_ns for owner in range(len(workloads.names)))
     quiet_ns = _QUIET_NS + max(min_ready_ns, default=0)
+    descheduler = next((item.build(world) for item in adoption.autoscalers if isinstance(item, Descheduler)), None)
+    if descheduler is not None:
+        descheduler.run_cycle(0)
     bar.advance()
     world.calendar.run_until(_START_NS, lambda _: bar.tick())
     bar.advance()
@@ -213,7 +220,17 @@ def run_to_steady_state(
         stopped_at=stopped_at,
         settled=settled,
         unattached=attachments.waiting,
+        descheduler=descheduler,
     )
+
+
+def run_later_cycle(steady: SteadyState, bar: ProgressBar) -> bool:
+    """Run another cycle of the descheduler, and let its pods settle. Return whether it evicted any."""
+    assert steady.descheduler is not None
+    if not steady.descheduler.run_cycle(steady.world.clock.now()):
+        return False
+    _run_until_quiet(steady.world, bar, _QUIET_NS)
+    return True
 
 
 def _drain_in_turn(

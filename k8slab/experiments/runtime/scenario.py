@@ -403,6 +403,8 @@ class _Reader:
             arguments = {k: v for k, v in table.items() if k != "kind"}
             if isinstance(arguments.get("catalogue"), str):
                 arguments["catalogue"] = str(self.folder / arguments["catalogue"])
+            if name == "descheduler" and isinstance(arguments.get("policy"), str):
+                arguments["policy"] = str(self.folder / arguments["policy"])
             if name == "horizontal":
                 arguments = self.checked(where, autoscaler_arguments, arguments)
             if name == "cluster" and "flags" in arguments:

@@ -27,12 +27,14 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.errors import InputError
 from k8slab.simulation.adoption.cluster_autoscaler import adopt_cluster_autoscaler, label_members
+from k8slab.simulation.adoption.descheduler import adopt_descheduler, history_labels
 from k8slab.simulation.adoption.horizontal import PodCounts, adopt_autoscalers, read_autoscaler
 from k8slab.simulation.adoption.node_pools import adopt_node_pools
 from k8slab.simulation.adoption.pod_ages import with_ages
 from k8slab.simulation.adoption.quotas import adopt_quotas, priority_classes
 from k8slab.simulation.adoption.timers import own_grace_label, timer_labels
 from k8slab.simulation.adoption.workloads import AdoptedWorkload, adopt_workloads
+from k8slab.simulation.disruption.descheduling import Descheduler
 from k8slab.simulation.distributions import Distribution, Duration
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
@@ -64,6 +66,7 @@ class Adoption:
         own = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
         namespaces = expect_list(settings.get("namespaces", ()), "namespaces", "Namespaces", Namespace)
         overridden, names = {_scaled_by(item) for item in own}, {namespace.name for namespace in namespaces}
+        overridden.discard(None)
         return {
             **settings,
             "autoscalers": (*(item for item in self.autoscalers if _scaled_by(item) not in overridden), *own),
@@ -74,6 +77,8 @@ class Adoption:
 
 def _scaled_by(autoscaler: object) -> str | None:
     """Return the workload whose replicas an autoscaler sets, "" if it scales nodes, and otherwise None."""
+    if isinstance(autoscaler, Descheduler):  # Any descheduler replaces that of the dump.
+        return "/descheduler"
     if isinstance(autoscaler, HorizontalAutoscaler | ThresholdAutoscaler):
         return autoscaler.deployment
     return "" if isinstance(autoscaler, ClusterAutoscaler | Karpenter) else None
@@ -89,6 +94,7 @@ def adopt(
     node_pools: bool = True,
     job_deadlines: bool = True,
     delays: bool = False,
+    descheduler: bool = False,
     earlier: Adoption | None = None,
     progress: Callable[[float], None] = lambda share: None,
 ) -> Adoption:
@@ -96,6 +102,7 @@ def adopt(
 
     delays     : whether to read startup times, grace periods and running timers, which a steady state does not need
     node_pools : whether to read Karpenter's NodePools and the configuration of cluster-autoscaler
+    descheduler : whether to read the descheduler's policy, and the ages and restarts of pods that it depends on
     earlier    : the result for the dump before an edit. Only the workloads that the edit affects are converted again
     progress   : receives the approximate share of the work that is done
     """
@@ -121,6 +128,9 @@ def adopt(
         marker.now_ns = dump.taken_ns
         timers = timer_labels(dump, unfinished)
         marker.delays = {pod.full_name: own_grace_label(pod) | timers.get(pod.full_name, {}) for pod in unfinished}
+    if descheduler:
+        for name, labels in history_labels(dump, unfinished).items():
+            marker.delays[name] = marker.delays.get(name, {}) | labels
     cluster = _cluster(pipeline.cluster_columns_of(dump, nodes, pods), marker)
     waiting = [pod for pod in unfinished if not node_of(pod) and cluster.names.row(nominated_node(pod)) < 0]
     _report_pods(unfinished, marker, dump.report)
@@ -135,7 +145,11 @@ def adopt(
     if node_pools:
         found, cluster = adopt_cluster_autoscaler(dump, cluster, catalogue)
         autoscalers += found
-    notices: list[Notice] = [notice for notice in dump.report.notices() if notice.code not in _SUPERSEDED]
+    superseded = set(_SUPERSEDED)
+    if descheduler:
+        autoscalers += adopt_descheduler(dump)
+        superseded.add("descheduler")
+    notices: list[Notice] = [notice for notice in dump.report.notices() if notice.code not in superseded]
     cluster = replace(cluster, notices=tuple(notices))
     return Adoption(cluster, parts, tuple(autoscalers), tuple(namespaces), priority_classes(dump), tuple(converted))
 
@@ -155,6 +169,7 @@ def read_adoption(
         dump,
         job_duration=job_duration,
         delays=True,
+        descheduler=dump.descheduler_policy is not None or any(isinstance(item, Descheduler) for item in autoscalers),
         catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue"),
         node_pools=all(_scaled_by(item) != "" for item in autoscalers),
     )
@@ -183,7 +198,7 @@ def simulation_arguments(
 
 
 def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Part]) -> tuple[tuple[Any, ...], Cluster]:
-    """Replace the HorizontalPodAutoscaler and NodePool manifests among `items`, given as paths or parsed objects.
+    """Replace the manifests of HPAs, NodePools and a DeschedulerPolicy among `items`, as paths or parsed objects.
 
     Returns the autoscalers, and the cluster with the nodes of the pools labeled.
     """
@@ -195,8 +210,12 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
                 f"path of a manifest, but there is no file {source!r}"
             )
         dump.add_source(source)
-    if not dump.of("HorizontalPodAutoscaler") and not dump.of("NodePool"):
-        raise InputError(f"autoscalers: no HorizontalPodAutoscaler or NodePool in {dump.origin}")
+    if not (dump.of("HorizontalPodAutoscaler") or dump.of("NodePool") or dump.descheduler_policy):
+        raise InputError(
+            f"autoscalers: no HorizontalPodAutoscaler or NodePool in {dump.origin}, nor a DeschedulerPolicy"
+        )
+    if dump.descheduler_policy is not None:
+        autoscalers.append(Descheduler(policy=dump.descheduler_policy.content))
     replicas = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
     for hpa in dump.of("HorizontalPodAutoscaler"):
         name = hpa.spec.inside("scaleTargetRef").required_text("name")
@@ -206,7 +225,7 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
     if dump.of("NodePool"):
         karpenter, cluster = adopt_node_pools(dump, cluster, parts, None)
         autoscalers += karpenter
-    emit_warnings(dump.report.notices())
+    emit_warnings(notice for notice in dump.report.notices() if notice.code != "descheduler")
     return tuple(autoscalers), cluster
 
 
@@ -223,7 +242,7 @@ class _PodMarker:
         self.workload_of = {
             pod.full_name: item.part.name for item in workloads for pod in item.pods if _may_own(item.controller, pod)
         }
-        # By pod name, the labels with its grace period and its timers.
+        # By pod name, the labels with its grace period, its timers and its history.
         self.delays: dict[str, dict[str, str]] = {}
         # The time at which the ages of the pods are taken, or None for no ages.
         self.now_ns: int | None = None

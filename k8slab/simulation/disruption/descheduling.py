@@ -2,21 +2,34 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
+from typing import Any, Final
 
-from k8slab.application.disruption.descheduler import STRATEGIES, EvictionLimits, Strategy
 from k8slab.application.disruption.descheduler import Descheduler as DeschedulerLoop
-from k8slab.application.node_autoscaling.running_pods import DeschedulablePods
+from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.domain.api_parsing import check_field_types, expect_list
-from k8slab.domain.ports import ControllerPort
+from k8slab.domain.disruption.descheduler_policy import (
+    BALANCE,
+    DeschedulerPolicy,
+    EvictionLimits,
+    Protections,
+    Strategy,
+)
+from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.disruption.descheduler_policy import read_policy
 from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.runtime.world import World
 from k8slab.units import duration_ns
 from k8slab.validation import check_integer
 
+# The strategies that can be configured without a policy.
+STRATEGIES: Final = BALANCE
+# The arguments that a policy does not replace.
+_BESIDE_POLICY: Final = ("policy", "period", "name")
 _LOW = {"cpu": 20.0, "memory": 20.0, "pods": 20.0}
 _HIGH = {"cpu": 50.0, "memory": 50.0, "pods": 50.0}
 
@@ -25,8 +38,9 @@ _HIGH = {"cpu": 50.0, "memory": 50.0, "pods": 50.0}
 class Descheduler:
     """A model of sigs.k8s.io/descheduler, which periodically evicts pods so that they are placed again.
 
-    Evictions respect disruption budgets. DaemonSet pods, static pods, system-critical pods and pods with an emptyDir or
-    hostPath volume are not evicted. All parameters are keyword-only.
+    Give a `policy`, or the other arguments for the four balancing strategies. Evictions respect disruption budgets.
+    By default, DaemonSet pods, static pods, system-critical pods and pods with an emptyDir or hostPath volume are not
+    evicted. All parameters are keyword-only.
 
     Parameters
     ----------
@@ -55,6 +69,9 @@ class Descheduler:
         Whether pods without a workload may be evicted.
     name : str, default "descheduler"
         Name used in error messages.
+    policy : str, path or mapping, optional
+        A DeschedulerPolicy (descheduler/v1alpha2) or its ConfigMap, as a file or parsed. It replaces all arguments
+        except `period` and `name`. A part that cannot be simulated is left out, with a warning.
 
     Raises
     ------
@@ -75,8 +92,11 @@ class Descheduler:
     max_total: int | None = None
     evict_bare_pods: bool = False
     name: str = "descheduler"
+    policy: Mapping[str, Any] | str | os.PathLike[str] | None = None
 
     def __post_init__(self) -> None:
+        if self.policy is not None:
+            self._load_policy(self.policy)
         check_field_types(self, f"{self}")
         if not expect_list(self.strategies, f"{self}: strategies", f"some of {', '.join(STRATEGIES)}"):
             raise InputError(f"{self}: no strategies; expected one or more of {', '.join(STRATEGIES)}")
@@ -106,10 +126,42 @@ class Descheduler:
             if not unlimited:
                 check_integer(value, f"{self}: {key}", 0)
 
+    def _load_policy(self, source: Any) -> None:
+        """Replace the argument by the content of the policy, so that manifests and workers do not depend on a file."""
+        defaults = Descheduler()
+        for item in fields(Descheduler):
+            if item.name not in _BESIDE_POLICY and getattr(self, item.name) != getattr(defaults, item.name):
+                raise InputError(f"{self}: got both policy and {item.name}; set that in the policy instead")
+        dump = Dump.read(source)
+        if dump.descheduler_policy is None:
+            raise InputError(f"{self}: policy has no DeschedulerPolicy (descheduler/v1alpha2), or ConfigMap with one")
+        content = {key: value for key, value in dump.descheduler_policy.content.items() if key != "metadata"}
+        for part in read_policy(content, dump.descheduler_policy.origin).unmodeled:
+            dump.report.add("descheduler-setting", part)
+        emit_warnings(notice for notice in dump.report.notices() if notice.code == "descheduler-setting")
+        object.__setattr__(self, "policy", content)
+
+    def _rules(self) -> DeschedulerPolicy:
+        if isinstance(self.policy, Mapping):
+            return read_policy(self.policy)
+        strategies = [
+            Strategy(
+                name,
+                protections=Protections(bare=not self.evict_bare_pods),
+                thresholds=self.thresholds,
+                targets=self.targets,
+                deviation=self.deviation,
+                number_of_nodes=self.number_of_nodes,
+            )
+            for name in self.strategies
+        ]
+        limits = EvictionLimits(self.max_per_node, self.max_per_namespace, self.max_total)
+        return DeschedulerPolicy(tuple(strategies), limits)
+
     def __str__(self) -> str:
         return f"descheduler {self.name!r}"
 
-    def build(self, world: World) -> ControllerPort:
+    def build(self, world: World) -> DeschedulerLoop:
         """Create the descheduler controller for a run.
 
         Parameters
@@ -128,25 +180,16 @@ class Descheduler:
             If `thresholds` names a resource that the cluster does not have.
         """
         evictor, _ = ensure_evictor(world)
-        schema = world.state.schema
-        for name in self.thresholds:
-            if name not in schema.names:
-                raise UnknownName("resource", name, schema.names, f"In {self}, thresholds.")
-        rows = tuple(schema.index(name) for name in self.thresholds)
-        low = tuple(float(value) for value in self.thresholds.values())
-        high = tuple(float(self.targets.get(name, 100.0)) for name in self.thresholds)
-        running = DeschedulablePods(
-            world.state, lambda pods: daemon_pods(world, pods), bare_block=not self.evict_bare_pods
-        )
-        strategies = [Strategy(name, rows, low, high, self.number_of_nodes, self.deviation) for name in self.strategies]
-        limits = EvictionLimits(self.max_per_node, self.max_per_namespace, self.max_total)
+        rules = self._rules()
+        known = world.state.schema.names
+        for name in (name for strategy in rules.strategies for name in strategy.thresholds):
+            if name not in known:
+                raise UnknownName("resource", name, known, f"In {self}, thresholds.")
         return DeschedulerLoop(
             world.state,
             world.sink,
-            world.policy,
             evictor,
-            running,
-            strategies,
+            lambda pods: daemon_pods(world, pods),
+            rules,
             period_ns=duration_ns(self.period),
-            limits=limits,
         )

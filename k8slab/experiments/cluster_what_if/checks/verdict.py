@@ -8,10 +8,11 @@ from typing import Final
 from k8slab.domain.notices import Notice
 
 # Notices that only repeat the question or the rows of the answer.
-IN_ANSWER: Final = frozenset({"scaled-down", "unchanged", "rejected", "replaced", "kueue-object"})
+IN_ANSWER: Final = frozenset({"scaled-down", "unchanged", "rejected", "replaced", "kueue-object", "descheduler"})
 # Notices that describe what the simulation does, or an assumption that the documentation states.
 _DESCRIPTIVE: Final = frozenset({
-    "argo-update", "assumed-namespace", "attach-limits", "autoscaled", "cron-job", "expanded", "finished", "helm-hook",
+    "argo-update", "assumed-namespace", "attach-limits", "autoscaled", "cron-job", "descheduler-time",
+    "expanded", "finished", "helm-hook",
     "inactive", "injected", "kueue-defaults", "kueue-inactive", "kueue-limited",
     "missing-label", "missing-replicas", "new-namespace", "no-controller",
     "not-ready", "not-rolled-out", "other-file", "quota", "removed-field", "reset-replicas", "resized-replacement",
