@@ -41,6 +41,17 @@ def group_reference(pod: ApiObject) -> tuple[str, ...]:
     return (name,) if name else ()
 
 
+def missing_group(pod: ApiObject, dump: Dump) -> str:
+    """Return the PodGroup or Workload that a pod names and the dump lacks, or ""."""
+    if (reference := pod.spec.child("workloadRef")) is not None:
+        kind = "Workload"
+        name = reference.text("name")
+    else:
+        kind = "PodGroup"
+        name = _group_name(pod)
+    return f"{kind} {name}" if name and dump.get(kind, f"{pod.namespace}/{name}") is None else ""
+
+
 def _gang_labels(pod: ApiObject, dump: Dump) -> dict[str, str]:
     if (reference := pod.spec.child("workloadRef")) is not None:
         return _workload_labels(pod, reference, dump)

@@ -60,6 +60,15 @@ _SCHEDULING_ANNOTATIONS: Final = (
     "volume.beta.kubernetes.io/storage-",
     "volume.kubernetes.io/",
 )
+# A snapshot also keeps these, but not in templates, where that would change the digests that earlier snapshots hold.
+_CONTROLLER_ANNOTATIONS: Final = (
+    "configmap.reloader.stakater.com/",
+    "downscaler/",
+    "goldilocks.fairwinds.com/vpa-",
+    "kueue.x-k8s.io/",
+    "reloader.stakater.com/auto",
+    "secret.reloader.stakater.com/",
+)
 
 
 def _for_objects(rule: Callable[[dict[str, Any]], dict[str, Any]]) -> Rule:
@@ -229,19 +238,23 @@ def _annotated(body: dict[str, Any], key: str, value: str) -> dict[str, Any]:
 
 def redact(body: Body) -> dict[str, Any]:
     """Like `prune`, but also drop every annotation that scheduling does not use, including those of templates."""
-    redacted: dict[str, Any] = _filter_annotations(prune(body))
+    pruned = prune(body)
+    redacted: dict[str, Any] = _filter_annotations(pruned)
+    if "metadata" in pruned:
+        kept = (*_SCHEDULING_ANNOTATIONS, *_CONTROLLER_ANNOTATIONS)
+        redacted["metadata"] = _filter_annotations(pruned["metadata"], kept)
     return redacted
 
 
-def _filter_annotations(value: Any) -> Any:
+def _filter_annotations(value: Any, prefixes: tuple[str, ...] = _SCHEDULING_ANNOTATIONS) -> Any:
     if type(value) is list:
-        return [_filter_annotations(item) for item in value]
+        return [_filter_annotations(item, prefixes) for item in value]
     if type(value) is not dict:
         return value
-    fields = {name: _filter_annotations(child) for name, child in value.items()}
+    fields = {name: _filter_annotations(child, prefixes) for name, child in value.items()}
     if type(annotations := fields.get("annotations")) is dict:
         del fields["annotations"]
-        if kept := {name: text for name, text in annotations.items() if name.startswith(_SCHEDULING_ANNOTATIONS)}:
+        if kept := {name: text for name, text in annotations.items() if name.startswith(prefixes)}:
             fields["annotations"] = kept
     return fields
 

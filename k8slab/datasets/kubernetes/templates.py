@@ -101,6 +101,13 @@ def same_template(new: ApiObject, old: ApiObject) -> bool:
     return _identity(new) == _identity(old)
 
 
+def same_pruned_annotations(new: ApiObject, old: ApiObject) -> bool:
+    """Return whether two template pods agree in the annotations of which a snapshot keeps only a digest."""
+    new_digests: str = _identity(new)[-1]
+    old_digests: str = _identity(old)[-1]
+    return new_digests.partition("-")[2] == old_digests.partition("-")[2]
+
+
 def _identity(pod: ApiObject) -> tuple[Any, ...]:
     assert pod.controller is not None
     labels = {key: value for key, value in pod.labels.items() if key != TEMPLATE_HASH}

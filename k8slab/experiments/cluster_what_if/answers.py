@@ -358,7 +358,10 @@ class RemovalAnswer(Answer):
 
     @property
     def text(self) -> str:
-        text = f"{len(self.removable):,} of {counted(len(self.nodes), 'node')} can be removed."
-        if len(self.removable) < 2:
-            return text
-        return f"{text} Each is considered separately; to check several at once, drain them together."
+        sentences = [f"{len(self.removable):,} of {counted(len(self.nodes), 'node')} can be removed."]
+        if len(self.removable) > 1:
+            sentences.append("Each is considered separately; to check several at once, drain them together.")
+        sentences += [notice.message for notice in caveats.among(self.notices)]
+        if self.unevaluated:
+            sentences.append("Removing a node with pods of the following workloads is not confirmed as safe.")
+        return " ".join([*sentences, *map(str, self.unevaluated)])

@@ -14,6 +14,7 @@ ONE_ORDER: Final = Notice("one-order", "Only one order of placing the pods was s
 _CODES: Final = (
     NO_BUDGETS.code,
     ONE_ORDER.code,
+    "insights-archive",
     "resized-replacement",
     "security-context",
     "node-autoscaler",

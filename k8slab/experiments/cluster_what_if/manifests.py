@@ -18,6 +18,7 @@ from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if import argo
 from k8slab.experiments.cluster_what_if.checks.applied_objects import check_manifest, check_update
+from k8slab.experiments.cluster_what_if.checks.components import check_components, check_reloads
 from k8slab.experiments.cluster_what_if.checks.workloads import check_new_pods, refusal
 from k8slab.experiments.kueue.gating import report_gated_manifests
 from k8slab.units import joined
@@ -57,6 +58,8 @@ def apply_manifests(dump: Dump, source: Source, namespace: str | None, scheduler
     applied = [obj for kind in API_VERSIONS for obj in dump.of(kind) if obj is not before.get(kind, obj.full_name)]
     for obj in applied:
         check_update(obj, before, dump.report)
+        check_components(obj, before, dump)
+    check_reloads(_objects(files), before, dump)
     check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)
     _enforce_autoscaler_bounds(dump, {obj.title for obj in applied})
     report_gated_manifests(as_given, namespace, dump)

@@ -16,10 +16,12 @@ from k8slab.errors import InputError
 from k8slab.experiments.cluster_what_if.answers import ChangeAnswer, RemovalAnswer, ReplicasAnswer
 from k8slab.experiments.cluster_what_if.change import Change, Names, as_names
 from k8slab.experiments.cluster_what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers
+from k8slab.experiments.cluster_what_if.removals import unevaluated_moves
 from k8slab.experiments.cluster_what_if.steady_state import SteadyState
 from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes
 from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
+from k8slab.policies.routing import scheduler_names
 from k8slab.policies.versions import following_cluster, version_notices
 
 
@@ -308,13 +310,21 @@ class ClusterWhatIf:
         Returns
         -------
         RemovalAnswer
-            The removable nodes and where their pods would move, and what blocks each other node.
+            The removable nodes and where their pods would move, and what blocks each other node. It is not `ok` if a
+            queue or admission could hold back, reject or enlarge the replacement of such a pod.
         """
         source = self.cluster if self.cluster.bound is not None else self.cluster.new_state()
         result = removable_nodes(source, self._policy, progress=self._progress, now=_time_of(self._dump))
         nodes = result.frame.sort_values("removable", ascending=False, kind="stable", ignore_index=True)
         notices = (*self.cluster.notices, *version_notices(self._policy, self.cluster.objects))
-        return RemovalAnswer("Which nodes can be removed?", self._baseline().inputs(), notices, nodes, result.moves)
+        return RemovalAnswer(
+            question="Which nodes can be removed?",
+            inputs=self._baseline().inputs(),
+            notices=notices,
+            nodes=nodes,
+            moves=result.moves,
+            unevaluated=unevaluated_moves(result.moves, self._dump, self._adoption, scheduler_names([self._policy])),
+        )
 
     def __repr__(self) -> str:
         return f"<ClusterWhatIf {self._policy.name}: {self.cluster!r}>"

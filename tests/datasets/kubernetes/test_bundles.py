@@ -8,6 +8,7 @@ import tarfile
 import pytest
 import yaml
 
+import k8slab
 from k8slab import Cluster, Workload, read_inputs
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.errors import InputError, InputWarning
@@ -168,3 +169,10 @@ def test_insights_archive_has_disruption_budgets(tmp_path, header):
     (source / "config/pdbs/edge").mkdir(parents=True)
     (source / "config/pdbs/edge/router.json").write_text(json.dumps(budget))
     assert [item.full_name for item in Dump.read(source).of("PodDisruptionBudget")] == ["edge/router"]
+
+
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_what_if_answers_repeat_that_an_insights_archive_lacks_pods():
+    cluster = k8slab.ClusterWhatIf(INSIGHTS)
+    assert "may run many more pods" in cluster.drain("alder").text
+    assert "may run many more pods" in cluster.removable_nodes().text

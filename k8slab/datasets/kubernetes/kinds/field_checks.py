@@ -48,6 +48,11 @@ def check_spec(obj: ApiObject, schema: Schema, report: Report) -> None:
         report.add(code, f"spec{path} in {obj.title}{hint}")
 
 
+def unknown_pod_fields(pod: ApiObject) -> list[str]:
+    """Return the paths of the unknown fields in a pod's spec."""
+    return [f"spec{path}" for code, path, _ in _findings(pod.spec.content, POD_SPEC) if code == "unknown-field"]
+
+
 def _findings(value: Any, schema: Schema) -> Iterator[tuple[str, str, str]]:
     """Yield the notice code, the relative path and a hint for each field to report."""
     if isinstance(value, list):

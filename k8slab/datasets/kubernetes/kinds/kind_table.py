@@ -82,6 +82,13 @@ _COMPONENT_SETTINGS: Final = {
     "timeSlicing:": "a GPU device plugin",
     "mig-configs:": "a GPU device plugin",
 }
+# The same for the ConfigMaps that a component finds by their name, which may have a revision as its suffix.
+_COMPONENT_CONFIG_MAPS: Final = {
+    "cluster-autoscaler-priority-expander": "cluster-autoscaler",
+    "istio-sidecar-injector": "Istio's sidecar injector",
+    "karpenter-global-settings": "Karpenter",
+    "linkerd-config": "Linkerd's sidecar injector",
+}
 
 
 def api_group(api_version: str) -> str:
@@ -123,6 +130,9 @@ def _matches_modeled_resource(rule: Fields, modeled_groups: Collection[str]) -> 
 
 def configured_component(config_map: ApiObject) -> str:
     """Return the scheduler or other such component whose settings a ConfigMap holds, or ""."""
+    for prefix, component in _COMPONENT_CONFIG_MAPS.items():
+        if str(config_map.metadata.get("name")).startswith(prefix):
+            return component
     data = config_map.content.get("data")
     if not isinstance(data, Mapping):
         return ""

@@ -7,6 +7,7 @@ code is listed there as evaluated. So a new kind, field or notice is unevaluated
 |---|---|
 | `applied_objects` | API versions, the fields of custom kinds, and updates of existing objects |
 | `workloads` | Controllers that the API server refuses, and references to what the dump lacks |
+| `components` | Autoscalers, schedulers and other controllers that a change installs or instructs |
 | `object_quotas` | Quotas for storage and object counts |
 | `affected_pods` | Queues, other schedulers and webhooks that act on the pods which the change creates |
 | `pod_security` | The Pod Security Standards |

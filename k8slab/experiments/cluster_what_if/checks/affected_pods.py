@@ -13,13 +13,16 @@ from typing import Any, Final, NamedTuple
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM, WORKLOAD_KINDS
+from k8slab.datasets.kubernetes.kinds.field_checks import unknown_pod_fields
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
 from k8slab.datasets.kubernetes.kinds.nested import metadata_keys
 from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS
+from k8slab.datasets.kubernetes.pod_groups import missing_group
 from k8slab.datasets.kubernetes.pods import owner_of, scheduler_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.selection import is_scheduled_by
-from k8slab.datasets.kubernetes.templates import same_template, template_pod
+from k8slab.datasets.kubernetes.templates import same_pruned_annotations, same_template, template_pod, with_metadata
+from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.experiments.cluster_what_if.checks.object_quotas import device_quotas
 from k8slab.experiments.cluster_what_if.checks.pod_security import ENFORCE_LABEL, violations
 from k8slab.experiments.cluster_what_if.outcomes import Pod
@@ -39,6 +42,12 @@ _QUEUE_NAME: Final = re.compile(
 _OPERATOR_GROUPS: Final = dict(name.split(".", 1) for name in WORKLOAD_KINDS)
 # Labels and annotations that make a webhook add containers, besides those with "inject" in their key.
 _SIDECAR_KEYS: Final = ("istio.io/rev", "dapr.io/enabled", "gke-gcsfuse/volumes")
+# The annotations that set the requests of injected containers.
+_SIDECAR_SIZE: Final = re.compile(
+    r"(istio\.io|linkerd\.io|dapr\.io|hashicorp\.com|kuma\.io|gke-gcsfuse)/.*(cpu|mem|ephemeral)", re.IGNORECASE
+)
+# For the Multus networks in this annotation, a webhook adds requests for devices such as SR-IOV functions.
+_NETWORKS_KEY: Final = "k8s.v1.cni.cncf.io/networks"
 _MESH_SIDECARS: Final = frozenset({"istio-proxy", "linkerd-proxy"})
 _TURNED_OFF: Final = ("false", "disabled", "")
 # The annotations of a namespace from which admission plugins give pods a node selector, or limit their tolerations.
@@ -114,9 +123,28 @@ class AffectedPodChecks:
         if setting := self._webhook_setting(source):
             self.report.add("webhook-setting", f"{title} ({setting})")
         self._check_pod_security(source)
+        self._check_existing_template(source)
+        namespace = self._dump.get("Namespace", source.owner.namespace)
+        if namespace is not None and namespace.status.text("phase") == "Terminating":
+            self.report.add("terminating-namespace", title)
         if source.template.spec.get("resourceClaims"):
             for resource in device_quotas(self._dump, source.owner.namespace):
                 self.report.add("unmodeled-field", f"the quota for {resource} in the namespace of {title}")
+
+    def _check_existing_template(self, source: PodSource) -> None:
+        """Report what the reader has only warned about, because it was in the dump and not in a manifest."""
+        if source.running is None:
+            return
+        template = source.template
+        for path in unknown_pod_fields(template):
+            self.report.add("unknown-field", f"{path} in the pods of {source.owner.title}")
+        priority_class = template.spec.text("priorityClassName")
+        # Every cluster has the system classes, so a dump that has them lists all classes.
+        has_all_classes = all(self._dump.get("PriorityClass", name) for name in SYSTEM_CLASSES)
+        if priority_class and has_all_classes and self._dump.get("PriorityClass", priority_class) is None:
+            self.report.add("absent-reference", f"{source.owner.title} (PriorityClass {priority_class})")
+        if missing := missing_group(template, self._dump):
+            self.report.add("absent-group", f"{source.owner.title} ({missing})")
 
     def _queue(self, source: PodSource) -> str:
         """Return what shows that a queue or a scheduler which is not simulated decides on the pods, or ""."""
@@ -125,6 +153,9 @@ class AffectedPodChecks:
             pods.append(source.running)
         keys = queue_keys([obj.metadata.content for obj in (source.owner, *pods)])
         others = [scheduler_of(pod) for pod in pods if not is_scheduled_by(pod, self._schedulers, Report())]
+        if source.running is not None:  # Something has removed the gates of that pod, and may not do so again.
+            gates = [gate.text("name") for gate in source.template.spec.items("schedulingGates")]
+            keys += [f"scheduling gate {gate}" for gate in gates if "kueue.x-k8s.io" not in gate]
         if keys or others:
             return ", ".join([*(f"scheduler {name}" for name in others[:1]), *keys])
         if source.running is not None:
@@ -173,8 +204,9 @@ class AffectedPodChecks:
         settings = _sidecar_settings(source.template)
         wanted = [key for key, value in settings.items() if value not in _TURNED_OFF]
         if source.running is not None:
-            earlier = _sidecar_settings(source.earlier_template)
-            return next((key for key in wanted if earlier.get(key, "") in _TURNED_OFF), "")
+            return _changed_webhook_setting(source)
+        if _NETWORKS_KEY in source.template.metadata.inside("annotations").content:
+            return _NETWORKS_KEY
         containers = {item.text("name") for item in source.template.spec.items("containers")}
         is_injected = not _MESH_SIDECARS.isdisjoint(containers)
         if wanted and not is_injected:
@@ -205,6 +237,26 @@ class AffectedPodChecks:
             self.report.add("pod-security", f"{source.owner.title} ({level}: {', '.join(forbidden)})")
         elif is_pruned:
             self.report.add("security-context", source.owner.title)
+
+
+def _changed_webhook_setting(source: PodSource) -> str:
+    """Return a label or an annotation with which a new template turns on injection or resizes what is injected."""
+    template = source.template
+    earlier = source.earlier_template
+    if template is earlier:
+        return ""
+    if same_pruned_annotations(template, earlier):  # A snapshot lacks them, so take them from the new template.
+        earlier = with_metadata(earlier, {}, annotations=template.metadata.get("annotations"))
+    earlier_settings = _sidecar_settings(earlier)
+    for key, value in _sidecar_settings(template).items():
+        if value not in _TURNED_OFF and earlier_settings.get(key, "") in _TURNED_OFF:
+            return key
+    earlier_annotations = earlier.metadata.inside("annotations").content
+    for key, value in template.metadata.inside("annotations").content.items():
+        is_size = key == _NETWORKS_KEY or _SIDECAR_SIZE.search(str(key))
+        if is_size and earlier_annotations.get(key) != value:
+            return str(key)
+    return ""
 
 
 def _has_digests(template: ApiObject) -> bool:

@@ -19,6 +19,7 @@ from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.sources import Item
 from k8slab.datasets.kubernetes.templates import matches_template
 from k8slab.experiments.cluster_what_if.checks.affected_pods import is_queue_name, queue_keys
+from k8slab.experiments.cluster_what_if.checks.components import changed_metadata_keys
 from k8slab.experiments.cluster_what_if.checks.pod_security import ENFORCE_LABEL
 from k8slab.simulation.adoption.hpa_versions import as_version_2
 from k8slab.simulation.adoption.mutations import only_recommends
@@ -89,8 +90,6 @@ _INERT_NAMESPACE_KEYS: Final = (
     "meta.helm.sh/",
     "pod-security.kubernetes.io/",
 )
-# NVIDIA's GPU operator changes the GPUs of a node when one of these labels changes.
-_NODE_SETTINGS: Final = ("nvidia.com/mig.config", "nvidia.com/device-plugin.config", "nvidia.com/gpu.workload.config")
 
 
 def check_manifest(item: Item, obj: ApiObject, report: Report) -> None:
@@ -144,8 +143,6 @@ def _unsimulated_updates(old: ApiObject, new: ApiObject) -> Iterator[str]:
         return
     if new.kind == "VerticalPodAutoscaler" and only_recommends(old) and only_recommends(new):
         return
-    if new.kind == "Node":
-        yield from (f"the label {key}" for key in _NODE_SETTINGS if old.labels.get(key) != new.labels.get(key))
     old_fields = _significant_fields(old)
     new_fields = _significant_fields(new)
     for key in {**old_fields, **new_fields}:
@@ -186,20 +183,11 @@ def _significant(value: Any, schema: Schema) -> Any:
 
 def _namespace_settings(old: ApiObject | None, new: ApiObject, before: Dump) -> Iterator[str]:
     """Yield the changed labels and annotations of a namespace by which admission may select it."""
-    old_settings = {} if old is None else _labels_and_annotations(old)
-    new_settings = _labels_and_annotations(new)
-    for key in {**old_settings, **new_settings}:
-        if old_settings.get(key) == new_settings.get(key):
-            continue
+    for key in changed_metadata_keys(old, new):
         if key == ENFORCE_LABEL:
             # Applied pods are checked against the new level. A snapshot lacks the fields to check the others.
             has_pods = any(pod.namespace == new.name for pod in before.of("Pod"))
-            if has_pods and new_settings.get(key) not in (None, "privileged"):
+            if has_pods and new.labels.get(key) not in (None, "privileged"):
                 yield key
         elif "inject" in key or ("/" in key and not key.startswith(_INERT_NAMESPACE_KEYS)):
             yield key
-
-
-def _labels_and_annotations(obj: ApiObject) -> dict[str, str]:
-    annotations = obj.metadata.inside("annotations").content
-    return {**{str(key): str(value) for key, value in annotations.items()}, **obj.labels}

@@ -38,6 +38,11 @@ _CONFINED: Final = ("RuntimeDefault", "Localhost")
 _APPARMOR_ANNOTATION: Final = "container.apparmor.security.beta.kubernetes.io/"
 
 
+def unsafe_sysctls(context: Fields) -> set[str]:
+    """Return the sysctls of a pod's security context that a kubelet does not allow by default."""
+    return {entry.text("name") for entry in context.items("sysctls")} - _SAFE_SYSCTLS
+
+
 def violations(pod: ApiObject, level: str, *, is_pruned: bool = False) -> list[str]:
     """Return the fields of a pod that a level forbids.
 
@@ -83,7 +88,7 @@ def _unconfined_settings(context: Fields) -> Iterator[str]:
         yield "capabilities.add"
     if context.text("procMount") not in ("", "Default"):
         yield "procMount"
-    if not _SAFE_SYSCTLS.issuperset(entry.text("name") for entry in context.items("sysctls")):
+    if unsafe_sysctls(context):
         yield "sysctls"
     selinux = context.inside("seLinuxOptions")
     if selinux.text("type") not in _SELINUX_TYPES or selinux.text("user") or selinux.text("role"):

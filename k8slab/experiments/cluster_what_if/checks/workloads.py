@@ -10,9 +10,10 @@ from k8slab.datasets.kubernetes.claims.objects import claim_objects
 from k8slab.datasets.kubernetes.claims.pods import pod_claims
 from k8slab.datasets.kubernetes.columns import node_table
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, node_of
+from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.selection import report_unmodeled
 from k8slab.datasets.kubernetes.templates import same_template, template_pod, with_metadata
 from k8slab.domain.admission.resource_lists import exceeded
@@ -20,6 +21,7 @@ from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.api_parsing import parse_selector
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.selectors import selects
+from k8slab.experiments.cluster_what_if.checks.pod_security import unsafe_sysctls
 from k8slab.units import joined
 
 # The fields of a spec that the API server does not allow to change, besides the selector, with their defaults.
@@ -46,7 +48,10 @@ def check_new_pods(pods: list[ApiObject], before: Dump, after: Dump, schedulers:
         _Reference("schedulerName", "scheduler", (DEFAULT_SCHEDULER, *schedulers)),
     ):
         _check_reference(reference, pods, before, after)
+    _check_sysctls(pods, before, report)
     for pod in pods:
+        if pod.controller is None and (reason := _invalid_resources(pod.spec)):
+            report.add("refused-manifest", f"{pod.title} ({reason})")
         if pod.controller is None and node_of(pod):  # The kubelet may reject it.
             report.add("unmodeled-field", f"spec.nodeName in {pod.title}")
         if after.of("Namespace") and not after.get("Namespace", pod.namespace):
@@ -55,6 +60,19 @@ def check_new_pods(pods: list[ApiObject], before: Dump, after: Dump, schedulers:
     # The claims of a StatefulSet's pod have its ordinal in their names.
     if claiming := [with_metadata(pod, {}, name=f"{pod.name}-0") for pod in pods if pod_claims(pod)]:
         report_missing_objects(claiming, claim_objects(after), report)
+
+
+def _check_sysctls(pods: list[ApiObject], before: Dump, report: Report) -> None:
+    """Report the unsafe sysctls that no running pod shows to be allowed. A kubelet rejects a pod that has one."""
+    for pod in pods:
+        names = unsafe_sysctls(pod.spec.inside("securityContext"))
+        if not names:
+            continue
+        for other in before.of("Pod"):
+            if other.status.text("phase") == "Running":
+                names -= unsafe_sysctls(other.spec.inside("securityContext"))
+        for name in sorted(names):
+            report.add("unsimulated-change", f"{pod.title} (the kubelet may forbid the unsafe sysctl {name})")
 
 
 def _check_reference(reference: _Reference, pods: list[ApiObject], before: Dump, after: Dump) -> None:
@@ -78,13 +96,30 @@ def refusal(obj: ApiObject) -> str:
         return "its template has no containers"
     if obj.kind != "Job" and not selects(_selector(obj), template_pod(obj).labels):
         return "its selector does not match the labels of its template"
-    pod = obj.spec.inside("template", "spec")
-    for container in (*pod.items("initContainers"), *pod.items("containers")):
-        resources = container.inside("resources")
-        if too_large := list(exceeded(resources.quantities("requests"), resources.quantities("limits"))):
-            return f"the {too_large[0]} request of container {container.text('name')} exceeds its limit"
+    restart_policy = obj.spec.inside("template", "spec").text("restartPolicy")
+    if restart_policy and (restart_policy == "Always") == (obj.kind == "Job"):
+        return f"a {obj.kind} cannot have the restartPolicy {restart_policy}"
+    if reason := _invalid_resources(obj.spec.inside("template", "spec")):
+        return reason
     changed = [] if obj.previous is None else list(_changed_immutable_fields(obj.previous, obj))
     return f"{joined(changed)} cannot be changed" if changed else ""
+
+
+def _invalid_resources(pod: Fields) -> str:
+    """Return why the API server refuses the requests and limits in a pod spec, or ""."""
+    for container in (*pod.items("initContainers"), *pod.items("containers")):
+        name = container.text("name")
+        requests = container.inside("resources").quantities("requests")
+        limits = container.inside("resources").quantities("limits")
+        if too_large := list(exceeded(requests, limits)):
+            return f"the {too_large[0]} request of container {name} exceeds its limit"
+        for resource, amount in {**limits, **requests}.items():
+            is_extended = "/" in resource and "kubernetes.io/" not in resource
+            if is_extended and amount.denominator != 1:
+                return f"the {resource} of container {name} must be an integer"
+            if (is_extended or resource.startswith("hugepages-")) and limits.get(resource) != amount:
+                return f"the {resource} request of container {name} needs an equal limit"
+    return ""
 
 
 def _selector(obj: ApiObject) -> Selector:
