@@ -201,6 +201,7 @@ COMPARING: Final[dict[str, tuple[Column, ...]]] = {
         Column("nodes_launched", "float64", "nodes", "nodes requested from the cloud provider"),
         Column("nodes_removed", "float64", "nodes", "nodes removed"),
         Column("pods_never_placed", "float64", "pods", "pods that were never scheduled"),
+        Column("overload_percent", "float64", "percent", "CPU demand above the serving pods' requests", optional=True),
     ),
     # Backtest.summary(): one row per autoscaler and metric.
     "backtest.summary": (

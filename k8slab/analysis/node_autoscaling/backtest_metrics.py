@@ -18,6 +18,10 @@ METRICS: Final[Mapping[str, str]] = {
     "pods_never_placed": "pods",
 }
 
+# Only simulations in which a workload has a load have this metric.
+OVERLOAD: Final = "overload_percent"
+UNITS: Final[Mapping[str, str]] = {**METRICS, OVERLOAD: "percent of CPU demand"}
+
 # metric -> (name, display unit)
 LABELS: Final[Mapping[str, tuple[str, str]]] = {
     "cost": ("node cost", "currency units"),
@@ -32,4 +36,5 @@ LABELS: Final[Mapping[str, tuple[str, str]]] = {
     "nodes_launched": ("nodes launched", "count"),
     "nodes_removed": ("nodes removed", "count"),
     "pods_never_placed": ("pods never scheduled", "count"),
+    OVERLOAD: ("overload", "% of CPU demand"),
 }

@@ -13,7 +13,8 @@ import pandas as pd
 
 from k8slab._lazy import lazy_getattr
 from k8slab.analysis.methods import backtest_methods
-from k8slab.analysis.node_autoscaling.backtest_metrics import LABELS, METRICS
+from k8slab.analysis.node_autoscaling.backtest_metrics import LABELS, METRICS, OVERLOAD, UNITS
+from k8slab.analysis.node_autoscaling.overload import overload_percent
 from k8slab.analysis.runtime.input_summary import summarize_inputs
 from k8slab.application.custom_controllers.protocol import read_settings
 from k8slab.domain.api_parsing import expect_list
@@ -91,7 +92,8 @@ def backtest(
     Returns
     -------
     Backtest
-        The metrics of each variant and seed.
+        The metrics of each variant and seed. If a workload has a load, they include `overload_percent`, the share of
+        the CPU demand that exceeded the requests of its serving pods.
 
     Raises
     ------
@@ -187,12 +189,14 @@ class Backtest(TrialResult):
     @cached_property
     def trials(self) -> Trials:
         """The runs by autoscaler and seed. Two identical runs show that the seed has no effect."""
-        return Trials.by_name(self.frame, "autoscaler", self.names, METRICS, exact=2)
+        metrics = [*METRICS, OVERLOAD] if OVERLOAD in self.frame else METRICS
+        return Trials.by_name(self.frame, "autoscaler", self.names, metrics, exact=2)
 
     @property
     def main_metrics(self) -> list[str]:
         """The metrics that tables and plots show by default."""
-        return ["cost", "pending_p95", "slo_missed_percent", "evictions", "pods_never_placed"]
+        metrics = ["cost", "pending_p95", "slo_missed_percent", "evictions", "pods_never_placed"]
+        return [*metrics, OVERLOAD] if OVERLOAD in self.frame else metrics
 
     def heading(self, metric: str) -> str:
         """Return the display name of a metric, with its unit."""
@@ -207,7 +211,7 @@ class Backtest(TrialResult):
             One row per autoscaler and metric. `low` and `high` bound the 95% bootstrap interval of the mean.
         """
         summary = self.trials.summary()
-        return summary.assign(unit=summary["metric"].map(METRICS))
+        return summary.assign(unit=summary["metric"].map(UNITS))
 
     @property
     def seeds_needed(self) -> int:
@@ -252,14 +256,28 @@ class Backtest(TrialResult):
         return BacktestPlots(self)
 
     def answer(self) -> str:
-        """Summarize cost and pending time, and whether there are enough seeds to test the differences.
+        """Summarize cost, pending time and overload, and whether there are enough seeds to test the differences.
 
         Returns
         -------
         str
             A few sentences.
         """
-        return self._cost_and_wait() + self._seed_note()
+        return self._cost_and_wait() + self._overload_note() + self._seed_note()
+
+    def _overload_note(self) -> str:
+        # A high HPA target looks cheap, and no pod waits, because it runs too few pods for the load.
+        if OVERLOAD not in self.frame:
+            return ""
+        means = self.frame.groupby("autoscaler", sort=False)[["cost", OVERLOAD]].mean()
+        overload = means[OVERLOAD]
+        cheapest = _lowest(overload[_lowest(means["cost"])])
+        if not cheapest or not overload[cheapest[0]]:
+            return ""
+        chosen = cheapest[0]
+        best = _lowest(means["cost"][_lowest(overload)])[0]
+        text = f" With {chosen}, {overload[chosen]:.2f} % of the CPU demand exceeded the requests of the serving pods"
+        return f"{text}." if best == chosen else f"{text}; with {best}, {overload[best]:.2f} %."
 
     def _seed_note(self) -> str:
         seeds, needed = self.frame["seed"].nunique(), self.seeds_needed
@@ -432,4 +450,7 @@ def _run_metrics(run: Run, slo_ns: int) -> dict[str, float]:
     result["slo_missed"] = float(missed)
     result["slo_missed_percent"] = 100.0 * missed / max(len(pending_s), 1)
     result["evictions"] = float(metrics.get("pods_evicted", 0.0))
+    overload = overload_percent(run.world)
+    if overload is not None:
+        result[OVERLOAD] = overload
     return result

@@ -8,6 +8,7 @@ import pytest
 
 import k8slab
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
+from k8slab.analysis.node_autoscaling.overload import overload_percent
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.node_autoscaling.backtest import Backtest
@@ -16,6 +17,7 @@ from k8slab.simulation import (
     Deployment,
     Exponential,
     InstanceType,
+    Load,
     NodeGroup,
     PodStream,
     Poisson,
@@ -174,3 +176,32 @@ def test_differences_are_exact_if_the_seed_has_no_effect():
     pairs = steady.run("1m", progress=False).counterfactual(policy="worst-fit", seeds=6, workers=1, progress=False)
     assert pairs.exact
     assert pairs.frame[["low", "high"]].isna().all(axis=None)
+
+
+def test_backtest_reports_the_overload_of_a_variant_with_too_few_replicas(tmp_path):
+    web = Deployment("web", {"cpu": "1"}, replicas=3, load=Load(cpu=4))
+    best_effort = Deployment("logs", {"memory": "1Gi"}, load=Load(cpu=9))
+    scaler = ClusterAutoscaler(groups=[NodeGroup(name="small", instance_type=FOUR, initial=1)])
+    loaded = k8slab.Simulation(cluster_of(scaler.groups), [web, best_effort], autoscalers=[scaler])
+    variants = {"three": HorizontalAutoscaler("web", 3, 3), "eight": HorizontalAutoscaler("web", 8, 8)}
+    found = k8slab.backtest(loaded, variants, until="20m", seeds=1, workers=1)
+    three, eight = found.frame["overload_percent"]
+    assert three == pytest.approx(25, abs=0.5)
+    assert eight < 1
+    assert f"With three, {three:.2f} % of the CPU demand exceeded the requests" in found.answer()
+    assert found.pareto(x="overload_percent") == ["three", "eight"]
+    found.save(tmp_path / "saved")
+    assert k8slab.load(tmp_path / "saved").answer() == found.answer()
+
+
+def test_overload_counts_the_requests_before_a_resize():
+    web = Deployment("web", {"cpu": "500m", "memory": "1Gi"}, replicas=2, load=Load(cpu=2))
+    scalers = [ClusterAutoscaler(groups=SMALL), VerticalAutoscaler("web", update_mode="in-place")]
+    run = k8slab.Simulation(cluster_of(SMALL), web, autoscalers=scalers).run("20m")
+    resizes = run.frames.right_sizing.query("action == 'resize'")
+    at_ns = np.arange(0, 1200 * S, 5 * S)
+    growth = (resizes["cpu_milli"] - resizes["cpu_milli_before"]).to_numpy()
+    requested = 1000 + (at_ns[:, None] >= resizes["time_ns"].to_numpy()) @ growth
+    expected = 100 * np.maximum(2000 - requested, 0).mean() / 2000
+    assert 0 < expected < 50
+    assert overload_percent(run.world) == pytest.approx(expected, abs=0.5)

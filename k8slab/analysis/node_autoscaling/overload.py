@@ -1,0 +1,66 @@
+"""Measure how much of the workloads' CPU demand exceeded the requests of their serving pods."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.resources import CPU
+from k8slab.simulation.runtime.history import Resizes
+from k8slab.simulation.workloads.availability import ready_intervals, serving_intervals
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.world import World
+
+_STEP_NS: Final = 5 * SECOND_NS
+
+
+def overload_percent(world: World) -> float | None:
+    """Return the percentage of CPU demand that exceeded the requests of the serving pods, sampled every 5 s.
+
+    Covers the workloads that have a load, unless their pods request no CPU. Returns None if there are none.
+    """
+    state, loads = world.state, world.usage.loads_by_owner
+    if not loads:
+        return None
+    cpu = state.schema.index(CPU)
+    owners = state.pod_owner
+    best_effort = set(owners.tolist()) - set(owners[state.pod_request[:, cpu] > 0].tolist())
+    loads = {owner: load for owner, load in loads.items() if owner not in best_effort}
+    if not loads:
+        return None
+    serving = _serving_requests(world, cpu)
+    at_ns = np.arange(0, world.clock.now(), _STEP_NS)
+    total = excess = 0
+    for owner, load in loads.items():
+        own = serving[owners[serving["pod_row"].to_numpy()] == owner]
+        demand = load.at(at_ns)
+        total += int(demand.sum())
+        excess += int(np.maximum(demand - _sum_at(own, at_ns), 0).sum())
+    return 100.0 * excess / total if total else 0.0
+
+
+def _serving_requests(world: World, cpu: int) -> pd.DataFrame:
+    """Return intervals whose amounts add up to the CPU request of each pod while it served."""
+    intervals = serving_intervals(world, ready_intervals(world))
+    spans = pd.DataFrame({"pod_row": intervals.pod_rows, "start_ns": intervals.start_ns, "end_ns": intervals.end_ns})
+    final = spans.assign(cpu_milli=world.state.pod_request[intervals.pod_rows, cpu])
+    # The state has only a pod's last request, so each resize is subtracted from the time before it.
+    resizes = Resizes.from_events(world.sink, world.state.schema)
+    changes = pd.DataFrame({"pod_row": resizes.pod_rows, "at_ns": resizes.at_ns, "cpu_milli": -resizes.growth[cpu]})
+    earlier = spans.merge(changes, on="pod_row")
+    earlier["end_ns"] = np.clip(earlier["at_ns"], earlier["start_ns"], earlier["end_ns"])
+    return pd.concat([final, earlier[final.columns]])
+
+
+def _sum_at(intervals: pd.DataFrame, at_ns: Ints) -> Ints:
+    """Return, for each time, the sum of the amounts of the intervals that contain it."""
+    changes = np.zeros(len(at_ns) + 1, dtype=np.int64)
+    amounts = intervals["cpu_milli"].to_numpy()
+    np.add.at(changes, np.searchsorted(at_ns, intervals["start_ns"].to_numpy()), amounts)
+    np.subtract.at(changes, np.searchsorted(at_ns, intervals["end_ns"].to_numpy()), amounts)
+    return np.cumsum(changes[:-1])
