@@ -200,3 +200,26 @@ def test_scans_with_soft_taints_and_gpus_are_skipped_while_nothing_changes(seed,
     monkeypatch.delattr(ClusterAutoscaler, "skip_repeated_scans")
     assert quick == run_tables(simulation)
     assert quick["node_scaling"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("soft_taints", [0, 10])
+def test_balanced_and_limited_scans_are_identical_without_fast_paths(soft_taints, monkeypatch):
+    groups = [sim.NodeGroup(name=zone, instance_type=KINDS[0], zone=zone, initial=1) for zone in "abc"]
+    autoscaler = sim.ClusterAutoscaler(
+        groups=groups,
+        balance_similar_node_groups=True,
+        cores_total=(16, 32),
+        evict_bare_pods=True,
+        unneeded_time="1m",
+        delay_after_add="2m",
+        max_bulk_soft_taint_count=soft_taints,
+    )
+    shapes = Workload.from_frame({"pod": ["a", "b"], "cpu": [1, 3], "memory": ["1Gi", "1Gi"]})
+    stream = sim.PodStream("batch", shapes, sim.Poisson("20s"), sim.Exponential("3m"))
+    simulation = Simulation(sim.cluster_of(groups), stream, autoscalers=[autoscaler])
+    quick = run_tables(simulation)
+    disable_fast_paths(monkeypatch)
+    assert quick == run_tables(simulation)
+    assert any("removed" in row for row in quick["node_scaling"])
+    assert any("max cluster cpu limit" in row for row in quick["events"])
