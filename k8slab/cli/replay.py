@@ -327,11 +327,13 @@ def replay_command(
     else:
         Console().print(plain(f"{jobs.card.credit}\n"))
         used = [name for name in comparison.main_metrics if name.endswith("_utilization")]
-        stops = ["job_preemptions", "total_wait_mean", "overhead_mean"] * any(comparison.frame["job_preemptions"])
+        has_preemptions = any(comparison.frame["job_preemptions"])
+        stops = ["job_preemptions", "total_wait_mean", "overhead_mean"] if has_preemptions else []
         print_table(metric_table(comparison, [*_SHOWN_METRICS, *stops, "deadline_misses", *used, "jain_slowdown"]))
-        for table in filter(len, () if by_queue is None else queue_tables(by_queue)):
-            print()
-            print_table(table, text_columns=2)
+        if by_queue is not None:
+            for table in filter(len, queue_tables(by_queue)):
+                print()
+                print_table(table, text_columns=2)
         for text in explanations:
             Console().print(plain(f"\n{text}"))
         show_answer(comparison.answer(), files["report"])

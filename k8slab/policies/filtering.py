@@ -90,7 +90,9 @@ def passing_nodes(filters: Sequence[Filter], decision: Decision) -> Mask:
     if (prefilter := _run_prefilters(filters, decision)) is not None:
         rejected |= prefilter.outside
     for item in filters:
-        for rejection in () if call_optional(item, "skips", decision) else item.refuse(decision):
+        if call_optional(item, "skips", decision):
+            continue
+        for rejection in item.refuse(decision):
             rejected |= rejection.nodes
     return ~rejected
 

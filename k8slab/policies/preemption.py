@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
@@ -32,6 +32,19 @@ _PREEMPTED: Final = LEAVING.index("preempted")
 _PRIORITY_OFFSET: Final = 2**31
 
 
+class Costs(NamedTuple):
+    """The criteria that rank candidates, in order of precedence. Lower is better.
+
+    minus_started_ns : of the earliest started victim with the highest priority, so that younger victims are preferred
+    """
+
+    violations: int
+    highest_priority: int
+    priority_sum: int
+    victims: int
+    minus_started_ns: int
+
+
 @dataclass(frozen=True, eq=False)
 class Candidate:
     """A node on which the pod fits after preemption.
@@ -43,12 +56,12 @@ class Candidate:
     victims: tuple[ResidentPod, ...]
     violations: int
 
-    def costs(self) -> tuple[int, ...]:
-        """Return the criteria that rank candidates, in order of precedence. Lower is better."""
+    def costs(self) -> Costs:
+        """Return the criteria that rank candidates."""
         first = self.victims[0].priority
         started = min(victim.started_ns for victim in self.victims if victim.priority == first)
         importance = sum(victim.priority + _PRIORITY_OFFSET for victim in self.victims)
-        return self.violations, first, importance, len(self.victims), -started
+        return Costs(self.violations, first, importance, len(self.victims), -started)
 
 
 @dataclass(frozen=True, eq=False)

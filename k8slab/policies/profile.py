@@ -324,8 +324,10 @@ class _EnabledPlugins:
 
 def _merge_defaults(custom: _PluginSet) -> Weighted:
     """Merge multiPoint into the default profile. A default plugin that is listed again keeps its position."""
+    if "*" in custom.disabled:
+        return dict(custom.enabled)
     merged: Weighted = {}
-    for name in EXTENSION_POINTS if "*" not in custom.disabled else ():
+    for name in EXTENSION_POINTS:
         if name not in custom.disabled:
             merged[name] = custom.enabled.get(name) or DEFAULT_WEIGHTS.get(name, 1)
     return {**merged, **custom.enabled}

@@ -290,8 +290,9 @@ class SchedulingSnapshot:
     def counters(self) -> tuple[DomainCounter, ...]:
         """The counters that the pods to schedule depend on."""
         for item in self._prepared:
-            for class_id in self.incoming_classes if hasattr(item, "class_state") else ():
-                item.class_state(self, class_id)
+            if hasattr(item, "class_state"):
+                for class_id in self.incoming_classes:
+                    item.class_state(self, class_id)
         return tuple(self._counters.values())
 
     # -- initial amounts and ports --------------------------------------------------
@@ -431,7 +432,9 @@ class SchedulingSnapshot:
 
     def clear_nominations(self, pods: Ints) -> None:
         """Clear the nominations of pods that were placed or cannot use their nominated node."""
-        for pod in pods.tolist() if self._nominees_by_node else ():
+        if not self._nominees_by_node:
+            return
+        for pod in pods.tolist():
             row = self.nominated.pods.names.row(self.pods.names[pod])
             for rows in self._nominees_by_node.values():
                 rows[:] = [other for other in rows if other != row]

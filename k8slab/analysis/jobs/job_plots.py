@@ -122,7 +122,8 @@ def gantt(run: RunRecord, first: int = 0, count: int = 100, ax: Axes | None = No
     ax.set_yticks(rows[::step], jobs["job"].iloc[::step].tolist())
     ax.set_ylim(len(jobs), -1)
     note = f"Queue {run.simulation.queue.name}: {len(jobs):,} of {counted(len(every), 'job')}, in order of submission."
-    note += " Thinner bars have fewer pods." * bool((size < 1).any())
+    if (size < 1).any():
+        note += " Thinner bars have fewer pods."
     return style.finish(ax, "Job schedule", f"Simulated time ({unit})", "Job", note=note, grid="x")
 
 

@@ -221,7 +221,12 @@ def timeline(
     style.names_on_y(ax)
     style.thousands(ax.xaxis)
     roles = [
-        Patch(facecolor=color, edgecolor="#999999", hatch="////" * (role == "down"), label=_ROLE_NAMES.get(role, role))
+        Patch(
+            facecolor=color,
+            edgecolor="#999999",
+            hatch="////" if role == "down" else "",
+            label=_ROLE_NAMES.get(role, role),
+        )
         for role, color in ROLE_COLORS.items()
     ]
     lines = [Line2D([], [], color=_MESSAGE_STYLES[kind][0], label=_MESSAGE_STYLES[kind][1]) for kind in kinds]
@@ -260,7 +265,7 @@ def _draw_roles(ax: Axes, run: LabRun, lanes: Mapping[str, float], from_ns: int,
                     facecolor=ROLE_COLORS[change.role],
                     edgecolor="#8a8a8a",
                     linewidth=0.5,
-                    hatch="////" * (change.role == "down"),
+                    hatch="////" if change.role == "down" else "",
                     zorder=2,
                 )
             )
@@ -373,7 +378,7 @@ def log_picture(run: LabRun, ax: Axes | None = None, *, entries: int = 40) -> Ax
                     edgecolor="white",
                     linewidth=1.2,
                     alpha=1.0 if committed or compacted else 0.4,
-                    hatch="////" * compacted,
+                    hatch="////" if compacted else "",
                 )
             )
             if not compacted and last - first < 60:

@@ -206,7 +206,9 @@ class AdmissionController:
         """Return when each pod began to terminate, earliest first."""
         version, times = self._checkpoint[0], dict(self._checkpoint[1])
         for change in self._state.changes(version):
-            for row in change.pod_rows.tolist() if change.event_type == "LEAVING" else ():
+            if change.event_type != "LEAVING":
+                continue
+            for row in change.pod_rows.tolist():
                 times.pop(row, None)
                 if change.value:
                     times[row] = change.time_ns

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -73,6 +73,16 @@ class LifecycleMemory:
     evicted_ns: int | None
 
 
+class _DueEviction(NamedTuple):
+    """Pods of one node that share a timer. `sequence` is unique, so sorting never compares the later fields."""
+
+    at_ns: int
+    sequence: int
+    node: int
+    timer: EvictionTimer
+    pods: Ints
+
+
 class NodeLifecycleController:
     """Taints nodes according to their state, and evicts pods from nodes with NoExecute taints.
 
@@ -130,7 +140,7 @@ class NodeLifecycleController:
         # Eviction timers by node and pod, and a heap of due times. A heap entry is stale if the pod's timer has
         # changed.
         self._timers: dict[int, dict[int, EvictionTimer]] = {}
-        self._due: list[tuple[int, int, int, EvictionTimer, Ints]] = []
+        self._due: list[_DueEviction] = []
         self._sequence = 0
         self._evicted_ns: int | None = None
         # Start from the result that earlier passes would have had, because passes without changes are skipped.
@@ -166,8 +176,8 @@ class NodeLifecycleController:
         self._read_journal(now_ns)
         self._seen = self._state.version
         self._timers = {node: rows.rekey(timers) for node, timers in self._timers.items()}
-        due = [(at_ns, number, node, timer, rows.renumber(pods)) for at_ns, number, node, timer, pods in self._due]
-        self._due = sorted(entry for entry in due if len(entry[-1]))
+        due = [entry._replace(pods=rows.renumber(entry.pods)) for entry in self._due]
+        self._due = sorted(entry for entry in due if len(entry.pods))
 
     def export(self) -> LifecycleMemory:
         """Return what a Raft member needs to taint the same nodes at the same times as the others."""
@@ -200,10 +210,10 @@ class NodeLifecycleController:
     def timers(self) -> dict[int, EvictionTimer]:
         """Return the running timers of the pods that are still on their tainted node, by row, in order."""
         return {
-            pod: timer
-            for _, _, node, timer, pods in sorted(self._due)
-            for pod in pods.tolist()
-            if self._state.pod_node[pod] == node and self._timers.get(node, {}).get(pod) == timer
+            pod: due.timer
+            for due in sorted(self._due)
+            for pod in due.pods.tolist()
+            if self._state.pod_node[pod] == due.node and self._timers.get(due.node, {}).get(pod) == due.timer
         }
 
     def restore_timers(self, timers: Mapping[int, EvictionTimer]) -> None:
@@ -216,7 +226,8 @@ class NodeLifecycleController:
         for (node, timer), pods in groups.items():
             self._timers.setdefault(node, {}).update(dict.fromkeys(pods, timer))
             self._sequence += 1
-            heapq.heappush(self._due, (timer.fires_ns, self._sequence, node, timer, np.array(pods, dtype=np.int64)))
+            entry = _DueEviction(timer.fires_ns, self._sequence, node, timer, np.array(pods, dtype=np.int64))
+            heapq.heappush(self._due, entry)
 
     # -- Control loop ----------------------------------------------------------------------
 
@@ -229,7 +240,7 @@ class NodeLifecycleController:
             return now_ns
         times = [] if self._pass_ns is None else [self._pass_ns]
         if self._due:
-            times.append(self._due[0][0])
+            times.append(self._due[0].at_ns)
         for queue in self._queues.values():
             token_ns = queue.next_ns(now_ns)
             if token_ns is not None:
@@ -463,7 +474,7 @@ class NodeLifecycleController:
         self._timers[row] = timers
         for timer, group in groups.items():
             self._sequence += 1
-            entry = (timer.fires_ns, self._sequence, row, timer, np.array(group, dtype=np.int64))
+            entry = _DueEviction(timer.fires_ns, self._sequence, row, timer, np.array(group, dtype=np.int64))
             heapq.heappush(self._due, entry)
 
     def _paced(self, timer: EvictionTimer, bound_ns: int) -> EvictionTimer:
@@ -473,7 +484,7 @@ class NodeLifecycleController:
         return EvictionTimer(timer.created_ns, max(timer.fires_ns, self._evicted_ns + REPEAT_EVICTION_NS))
 
     def _fire(self, now_ns: int) -> None:
-        while self._due and self._due[0][0] <= now_ns:
+        while self._due and self._due[0].at_ns <= now_ns:
             _, _, row, timer, pods = heapq.heappop(self._due)
             timers = self._timers.get(row, {})
             due_pods = np.array([pod for pod in pods.tolist() if timers.get(pod) == timer], dtype=np.int64)

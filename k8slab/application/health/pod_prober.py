@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -26,6 +26,16 @@ from k8slab.errors import InputError
 KILLED: Final = 137
 # The start and end of a pod's failure, and its coming transitions as (time, container start, action).
 ProbePlan = tuple[int, int, tuple[tuple[int, int, str], ...]]
+
+
+class _Transition(NamedTuple):
+    """A coming probe result. It is void once the pod has a later plan, or a container with another start time."""
+
+    at_ns: int
+    plan: int
+    row: int
+    start_ns: int
+    action: str
 
 
 def ready_after(probes: Probes, startup_ns: int, where: str) -> int:
@@ -79,7 +89,7 @@ class PodProber:
         self._report = report
         self._down = down
         # Heap of (time, plan number, pod row, container start, action). Only a pod's latest plan is valid.
-        self._due: list[tuple[int, int, int, int, str]] = []
+        self._due: list[_Transition] = []
         self._plan: dict[int, int] = {}
         self._unhealthy: dict[int, tuple[int, int]] = {}
         self._sequence = 0
@@ -100,18 +110,14 @@ class PodProber:
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the pods that fail their probes."""
         self._plan, self._unhealthy = rows.rekey(self._plan), rows.rekey(self._unhealthy)
-        self._due = sorted(
-            (at_ns, number, rows[row], start_ns, action)
-            for at_ns, number, row, start_ns, action in self._due
-            if row in rows
-        )
+        self._due = sorted(due._replace(row=rows[due.row]) for due in self._due if due.row in rows)
 
     def plans(self) -> dict[int, ProbePlan]:
         """Return the plan of each pod that fails its probes, by row."""
         coming: dict[int, list[tuple[int, int, str]]] = {}
-        for at_ns, number, row, start_ns, action in sorted(self._due):
-            if self._plan.get(row) == number:
-                coming.setdefault(row, []).append((at_ns, start_ns, action))
+        for due in sorted(self._due):
+            if self._plan.get(due.row) == due.plan:
+                coming.setdefault(due.row, []).append((due.at_ns, due.start_ns, due.action))
         return {row: (*failure, tuple(coming.get(row, ()))) for row, failure in self._unhealthy.items()}
 
     def restore_plans(self, plans: Mapping[int, ProbePlan]) -> None:
@@ -119,16 +125,16 @@ class PodProber:
         self._unhealthy = {row: (from_ns, until_ns) for row, (from_ns, until_ns, _) in plans.items()}
         self._plan = dict.fromkeys(plans, 0)
         self._due = sorted(
-            (at_ns, 0, row, start_ns, action) for row in plans for at_ns, start_ns, action in plans[row][2]
+            _Transition(at_ns, 0, row, start_ns, action) for row in plans for at_ns, start_ns, action in plans[row][2]
         )
 
     def next_ns(self, now_ns: int) -> int | None:
-        return self._due[0][0] if self._due else None
+        return self._due[0].at_ns if self._due else None
 
     def run_once(self, now_ns: int) -> None:
         state = self._state
         rows_by_action: dict[str, list[int]] = {}
-        while self._due and self._due[0][0] <= now_ns:
+        while self._due and self._due[0].at_ns <= now_ns:
             _, number, row, start_ns, action = heapq.heappop(self._due)
             same_container = state.pod_alive[row] and state.pod_node[row] >= 0 and state.pod_runs_ns[row] == start_ns
             if self._plan.get(row) == number and same_container:
@@ -181,6 +187,8 @@ class PodProber:
         for at_ns, ready in outcome.ready:
             # Transitions before the pod became unhealthy have already been applied.
             if at_ns >= now_ns and at_ns >= unhealthy_ns:
-                heapq.heappush(self._due, (at_ns, self._sequence, row, start_ns, "ready" if ready else "unready"))
+                action = "ready" if ready else "unready"
+                heapq.heappush(self._due, _Transition(at_ns, self._sequence, row, start_ns, action))
         if outcome.killed_by is not None and outcome.kills_ns >= now_ns:
-            heapq.heappush(self._due, (outcome.kills_ns, self._sequence, row, start_ns, outcome.killed_by.value))
+            kill = _Transition(outcome.kills_ns, self._sequence, row, start_ns, outcome.killed_by.value)
+            heapq.heappush(self._due, kill)

@@ -93,6 +93,7 @@ class PreemptivePass(SchedulingPass):
             if job not in self._waiting or self._waiting[job].is_extra:
                 continue
             is_started = self._try_start(job) or self._start_in_place_of(job, candidates)
+            # With "wait", no later job may overtake one that cannot start.
             if not is_started and self._parts.queue.when_blocked == "wait" and self._blocks(job):
                 return
         # The optional pods of jobs that already run get what is left, and stop no job.
@@ -121,7 +122,7 @@ class PreemptivePass(SchedulingPass):
     def _within_total_capacity(self, jobs: list[int], requests: dict[int, Ints]) -> set[int]:
         """Return the jobs that fit if the cluster, taken as one pool, is filled in order without the candidates."""
         running = self._progress.running
-        least = self._parts.tracker.least
+        minimum_requests = self._parts.tracker.least
         # Lists are faster than arrays for a few resources.
         left = (self._free.total + sum(requests.values())).tolist()
         fitting = set()
@@ -131,7 +132,7 @@ class PreemptivePass(SchedulingPass):
             elif job in running:
                 continue  # it is terminating, and keeps its capacity until then
             else:
-                request = least[job]
+                request = minimum_requests[job]
             after = [free - needed for free, needed in zip(left, request.tolist(), strict=True)]
             if min(after) >= 0:
                 fitting.add(job)
@@ -179,7 +180,8 @@ class PreemptivePass(SchedulingPass):
         if not candidates:
             return []
         total_without_candidates = self._free.total + sum(candidates.values())
-        if (self._parts.tracker.least[job] > total_without_candidates).any():
+        minimum_request = self._parts.tracker.least[job]
+        if (minimum_request > total_without_candidates).any():
             return []
         model = self._parts.model
         waiting = self._waiting[job]

@@ -18,7 +18,7 @@ COMMAND_KEY: Final = "intent"
 # Well below Python's recursion limit, so that the entry can still be encoded inside a message or from a deeper stack.
 MAX_ENTRY_NESTING: Final = 100
 _COMMAND_FIELDS: Final = frozenset({COMMAND_KEY, "arguments", "named", "at_ns", "by"})
-_QUOTE_VERB: Final = "k8slab.quote"
+_QUOTE_COMMAND: Final = "k8slab.quote"
 
 
 class Command(dict[str, Any]):
@@ -43,7 +43,7 @@ def to_stored(entry: Any) -> Any:
         return dict(entry)
     _check_nesting(entry)
     if isinstance(entry, MembershipChange) or (isinstance(entry, Mapping) and COMMAND_KEY in entry):
-        return {COMMAND_KEY: _QUOTE_VERB, "arguments": (entry,), "named": {}, "at_ns": 0, "by": ("", 0)}
+        return {COMMAND_KEY: _QUOTE_COMMAND, "arguments": (entry,), "named": {}, "at_ns": 0, "by": ("", 0)}
     return entry
 
 
@@ -54,7 +54,7 @@ def from_stored(data: Any) -> Any:
         return data
     if not _has_command_types(data):
         return data
-    return data["arguments"][0] if data[COMMAND_KEY] == _QUOTE_VERB else Command(data)
+    return data["arguments"][0] if data[COMMAND_KEY] == _QUOTE_COMMAND else Command(data)
 
 
 def _has_command_types(data: Mapping[str, Any]) -> bool:

@@ -151,8 +151,9 @@ class WorkloadPods:
 
     def templates_of(self, owner: int, rows: Ints) -> list[WorkloadSpec]:
         """Return the template that each of a workload's pods was created from."""
-        rollout, current = self._rollouts.get(owner), self._specs[owner]
-        old = {spec.revision: spec for spec in (rollout.old if rollout else ())}
+        rollout = self._rollouts.get(owner)
+        current = self._specs[owner]
+        old = {spec.revision: spec for spec in rollout.old} if rollout else {}
         return [old.get(revision, current) for revision in self.revisions(rows)]
 
     def is_updated(self, owner: int, rows: Ints) -> Mask:

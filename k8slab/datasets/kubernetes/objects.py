@@ -73,7 +73,9 @@ def _needs_scale(budget: ApiObject) -> bool:
 def _pods_without_scale(dump: Dump, namespaces: set[str]) -> defaultdict[str, list[_OwnedPod]]:
     """Return by namespace the pods whose controller may lack a scale subresource. Finished and future pods count."""
     found: defaultdict[str, list[_OwnedPod]] = defaultdict(list)
-    for pod in dump.of("Pod") if namespaces else ():
+    if not namespaces:
+        return found
+    for pod in dump.of("Pod"):
         if pod.namespace in namespaces and (owner := owner_of(pod)) and owner.kind not in _WITH_SCALE:
             found[pod.namespace].append((owner.kind, owner.name, pod.labels))
     for obj in (*dump.of("Job"), *dump.of("DaemonSet")):

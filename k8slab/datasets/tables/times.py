@@ -286,11 +286,12 @@ def _read_iso_dates(values: pd.Series[Any]) -> Numbers:
             return np.full(len(values), np.nan)
         values = values.where(values.str.len() >= 10)  # pandas would take "2024" for a date
         # Arrow is eight times faster, but reads all cells or none.
-        for kind in ("us", "us, tz=UTC") if getattr(values.dtype, "storage", "") == "pyarrow" else ():
-            with suppress(ValueError):
-                values.head(100).astype(f"timestamp[{kind}][pyarrow]")
-                stamps = values.astype(f"timestamp[{kind}][pyarrow]").astype("int64[pyarrow]")
-                return np.asarray(stamps.to_numpy(dtype=np.float64, na_value=np.nan) / 1e6)
+        if getattr(values.dtype, "storage", "") == "pyarrow":
+            for kind in ("us", "us, tz=UTC"):
+                with suppress(ValueError):
+                    values.head(100).astype(f"timestamp[{kind}][pyarrow]")
+                    stamps = values.astype(f"timestamp[{kind}][pyarrow]").astype("int64[pyarrow]")
+                    return np.asarray(stamps.to_numpy(dtype=np.float64, na_value=np.nan) / 1e6)
     dates = pd.to_datetime(values, format="ISO8601", utc=True, errors="coerce", cache=False)
     instants = dates.dt.tz_localize(None).to_numpy().astype("datetime64[us]")
     return np.where(np.isnat(instants), np.nan, instants.astype(np.int64) / 1e6)

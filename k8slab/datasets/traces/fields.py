@@ -142,7 +142,9 @@ def match_heading(heading: str) -> tuple[str, int, str] | None:
     (('submit', 0, 'ms'), ('memory', 0, 'gib'), None)
     """
     word = squash(heading)
-    for name, patterns in FIELDS.items() if len(word) < 100 else ():
+    if len(word) >= 100:
+        return None
+    for name, patterns in FIELDS.items():
         units = "|".join(_UNITS.get(name, ()))
         for rank, pattern in enumerate(patterns):
             if match := re.fullmatch(f"(?:{pattern})(?:in)?({units})?", word):

@@ -70,7 +70,9 @@ class TraceTable:
         check_extra_cells(frame, file, header)
         needed = max((at + 1 for at, heading in enumerate(headings) if heading), default=0)
         short = parsed.widths[parsed.widths < needed]
-        for line, width in short[short.index.isin(frame.index)].head(1).items() if len(short) else ():
+        short = short[short.index.isin(frame.index)]
+        if len(short):
+            line, width = next(iter(short.items()))
             raise InputError(f"{file}, line {line}: the row has {counted(width, 'cell')}; the header has {needed}")
         rows = JobRows(file, frame.index.to_numpy())
         for kind, lines in skipped.items():

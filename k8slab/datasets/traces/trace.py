@@ -171,8 +171,12 @@ class Trace:
         return cluster, self._completed(pods)
 
     def _completed(self, pods: Workload) -> Workload:
-        imputed = (CPU,) * (not self.states_cpu) + (MEMORY,) * bool(self.jobs["memory_bytes"].isna().all())
-        return replace(with_parents(pods, self.card.file), imputed_resources=imputed)
+        imputed = []
+        if not self.states_cpu:
+            imputed.append(CPU)
+        if self.jobs["memory_bytes"].isna().all():
+            imputed.append(MEMORY)
+        return replace(with_parents(pods, self.card.file), imputed_resources=tuple(imputed))
 
     def select(self, mask: npt.ArrayLike) -> Trace:
         """Keep some of the jobs. Their submit times do not change.

@@ -6,6 +6,8 @@ All resources that a pod set requests from one resource group get the same flavo
 2. `_choose_flavor` scans a group's flavors in the ClusterQueue's order. A flavor fits as its worst resource does. The
    scan takes the first flavor that flavorFungibility accepts, or else the best of all.
 3. `assign` does that for each group of each pod set, and then searches victims for the whole workload.
+
+A slot is one resource in one flavor, and an option is a flavor whose taints and node labels suit a pod set (`quota`).
 """
 
 from __future__ import annotations
@@ -64,7 +66,7 @@ class Assignment(NamedTuple):
 
     mode   : any but RECLAIM
     usage  : for NO_FIT, that of the pod sets before the one that does not fit; likewise the other fields
-    resume : see `Workload`
+    resume : for each resource group, the position of the flavor at which the next attempt starts; () for the first
     """
 
     workload: Workload
@@ -95,7 +97,8 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignme
         choices = []
         positions = resume
         for options in groups:
-            start = workload.resume[len(positions)] if len(positions) < len(workload.resume) else 0
+            group_number = len(positions)  # counted over all pod sets
+            start = workload.resume[group_number] if group_number < len(workload.resume) else 0
             choice, next_position = _choose_flavor(workload, options, start, usage, strategies)
             if choice is None:
                 # Kueue keeps the results of the earlier pod sets, and they affect the order of its cycle.
@@ -205,16 +208,20 @@ def _fit_resource(workload: Workload, slot: int, amount: int, strategies: tuple[
     queue = workload.queue
     if amount > queue.potential[slot]:
         return _NO_FIT
-    level, may_reclaim = queue.borrowing_level(slot, amount)
+    level, fits_below_root = queue.borrowing_level(slot, amount)
     if amount <= queue.available(slot):
         return Fit(FIT, level) if level else _FIT_WITHOUT_BORROWING
-    if not (amount <= queue.quota[slot] or may_reclaim or _may_preempt_to_borrow(queue.config, strategies)):
+    # A queue has a claim to its nominal quota, and to what is unused in a subtree around it, because others must have
+    # borrowed that. Beyond those, it preempts only if its policies let it do so while it borrows.
+    has_claim = amount <= queue.quota[slot] or fits_below_root
+    if not has_claim and not _may_preempt_to_borrow(queue.config, strategies):
         return _NO_FIT
     # This search only ranks the flavor, so it ignores the other resources. `assign` searches again for all of them.
     victims = find_victims(workload, {slot: amount}, (slot,), strategies) if queue.preempts else {}
     if not victims:
         # Not NO_FIT, even for a queue that never preempts: such a workload reserves quota in the cycle.
         return Fit(NO_CANDIDATES, level)
+    # Without the victims, the workload may need to borrow less.
     remove_usage(victims)
     level, _ = queue.borrowing_level(slot, amount)
     restore_usage(victims)

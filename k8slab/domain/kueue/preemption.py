@@ -6,7 +6,8 @@ Both searches have three steps:
 2. The usage of one candidate after another is removed until the preemptor fits. The searches differ in this order.
 3. `_fill_back` spares those of the removed workloads that turn out not to be needed.
 
-A search restores all usage before it returns.
+The preemptor is the workload that waits, and a slot is one resource in one flavor. Within a queue, the lowest priority
+goes first, and then the latest admitted (`VictimOrder`). A search restores all usage before it returns.
 """
 
 from __future__ import annotations
@@ -253,7 +254,7 @@ def _fair_victims(
     removed: Victims = {}
     # Shares are compared as they would be after the admission, so `wanted` counts as used, except in the test of fit.
     own.add(wanted)
-    for workload, reason in _fair_choices(own, candidates, strategies, is_nominal=not own.borrows(lacking)):
+    for workload, reason in _fair_choices(own, candidates, strategies, is_within_nominal=not own.borrows(lacking)):
         remove_usage([workload])
         removed[workload] = reason
         own.add(wanted, -1)
@@ -266,18 +267,18 @@ def _fair_victims(
 
 
 def _fair_choices(
-    own: Queue, candidates: _ByQueue, strategies: tuple[FairStrategy, ...], *, is_nominal: bool
+    own: Queue, candidates: _ByQueue, strategies: tuple[FairStrategy, ...], *, is_within_nominal: bool
 ) -> Iterator[tuple[Workload, Reason]]:
     """Yield victims and reasons. The caller removes the usage of each before it asks for the next.
 
-    is_nominal : whether the preemptor stays within its nominal quota, which it may reclaim whatever the shares are
+    is_within_nominal : whether the preemptor stays within its nominal quota, which it reclaims whatever the shares are
     """
     rejected: _ByQueue = {}
     for target in _targets(own, candidates):
         remaining = candidates[target]
         if target is own:
             yield remaining.pop(0), Reason.IN_CLUSTER_QUEUE
-        elif is_nominal:
+        elif is_within_nominal:
             yield remaining.pop(0), Reason.RECLAMATION
         else:
             shares = _compared_shares(own, target)
@@ -310,6 +311,7 @@ def _compared_shares(own: Node, target: Node) -> _Shares:
 
 
 def _is_fair(strategy: FairStrategy, shares: _Shares, victim: Workload) -> bool:
+    """Compare the preemptor's share with the target's: before the preemption (INITIAL_SHARE), or else after it."""
     if strategy == FairStrategy.INITIAL_SHARE:
         return shares.preemptor < shares.target
     remove_usage([victim])

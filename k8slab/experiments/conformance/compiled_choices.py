@@ -52,13 +52,14 @@ class CompiledChoices:
                 self._check_node(path, "choice", nodes, best, decisions.node_rows.item())
             self.check_sequence(cluster, workload, policy, [{"best": best}])
         preemption = recorded.get("preemption", {})
-        for path, decisions in _batch_decisions(policy, nodes, pods) if preemption.get("nominatedTies") else ():
-            assert cluster.bound is not None, "victims are bound pods"
-            node = _node_name(nodes, decisions.node_rows.item())
-            victims = sorted(cluster.bound.names[eviction.row] for eviction in decisions.evictions)
-            expected = node if node in preemption["nominatedTies"] else preemption["nominatedNode"]
-            recorded_victims = sorted(preemption["candidates"][expected]["victims"])
-            self._compare(path, "preemption", [expected, recorded_victims], [node, victims])
+        if preemption.get("nominatedTies"):
+            for path, decisions in _batch_decisions(policy, nodes, pods):
+                assert cluster.bound is not None, "victims are bound pods"
+                node = _node_name(nodes, decisions.node_rows.item())
+                victims = sorted(cluster.bound.names[eviction.row] for eviction in decisions.evictions)
+                expected = node if node in preemption["nominatedTies"] else preemption["nominatedNode"]
+                recorded_victims = sorted(preemption["candidates"][expected]["victims"])
+                self._compare(path, "preemption", [expected, recorded_victims], [node, victims])
 
     def check_sequence(
         self, cluster: Cluster, workload: Workload, policy: Policy, steps: Sequence[Mapping[str, Any]]
@@ -91,7 +92,9 @@ def _node_name(nodes: NodeColumns, row: int) -> str | None:
 
 def _batch_decisions(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> Iterator[tuple[str, Decisions]]:
     """Yield the result of each compiled path of `Policy.place` that supports the input."""
-    for path in _BATCH_PATHS if len(nodes) else ():
+    if not len(nodes):
+        return
+    for path in _BATCH_PATHS:
         try:
             decisions = policy.place(nodes, pods, ties="lowest", path=path)
         except InputError:  # The reference has accepted the input, so only the path can be unsupported.

@@ -110,8 +110,9 @@ class DaskPool:
             self._batch_size = min(2 * len(results), _MAX_BATCH) if seconds < _BATCH_S / 2 else 1
             for (_, future), result in zip(batch, results, strict=False):
                 future.set_result(result)
-            for task in () if self._closed else batch[len(results) :]:
-                self._send([task])
+            if not self._closed:
+                for task in batch[len(results) :]:
+                    self._send([task])
         except BaseException as error:
             for _, future in batch:
                 if not future.done():

@@ -214,7 +214,9 @@ class DynamicResources(ClaimFilter):
         for claim in (claim for _, claim in claims if claim is not None):
             if len(claim.consumers) >= _MAX_CONSUMERS and given.pod.name not in claim.consumers:
                 yield "resourceclaim in use"
-            for request in claim.spec.alternatives if claim.allocation is None else ():
+            if claim.allocation is not None:
+                continue
+            for request in claim.spec.alternatives:
                 if request.device_class not in given.ledger.index.objects.device_classes:
                     yield f"request {request.name}: device class {request.device_class} does not exist"
 

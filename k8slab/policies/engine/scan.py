@@ -380,8 +380,9 @@ class InterPodEncoder:
         counts = np.zeros(first[-1], dtype=np.int64)
         if placements is None or not self._numbers:
             return counts, np.zeros(0, dtype=np.int64)
-        for counter, number in self._numbers.items() if placements else ():
-            placements.tally(counter, counter.layout.slot, counts[first[number] : first[number + 1]])
+        if placements:
+            for counter, number in self._numbers.items():
+                placements.tally(counter, counter.layout.slot, counts[first[number] : first[number + 1]])
         return counts, np.add.reduceat(counts, first[:-1])
 
     def _counter(self) -> tuple[Ints, Mask]:

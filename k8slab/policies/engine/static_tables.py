@@ -95,7 +95,9 @@ def _allowed_nodes(policy: Policy, snapshot: SchedulingSnapshot, samples: list[i
         plugins.GpuModelFit: model_codes(pods)[samples].tolist(),
     }
     allowed: Mask = np.array([not spec.gates for spec in specs], dtype=np.bool_)[:, None] & snapshot.nodes.alive
-    for item in filter(is_static, policy.filters) if samples else ():
+    if not samples:
+        return allowed
+    for item in filter(is_static, policy.filters):
         key = keys.get(type(item), [None] * len(samples))
         passing = _once_per_key(samples, key, partial(_passing_nodes, item, snapshot))
         allowed &= passing[0] if all(mask is passing[0] for mask in passing) else np.array(passing)

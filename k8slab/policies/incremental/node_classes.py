@@ -77,7 +77,9 @@ def depends_on_other_pods(policy: Policy, snapshot: SchedulingSnapshot) -> Mask:
     items = [item for item in (*policy.filters, *(score for score, _ in policy.scores)) if not is_idle(item, snapshot)]
     items = [item for item in items if hasattr(item, "heeds_others")]
     dependent = np.zeros(len(snapshot.pods), dtype=np.bool_)
-    for pod in range(len(dependent)) if items else ():
+    if not items:
+        return dependent
+    for pod in range(len(dependent)):
         decision = Decision.on(snapshot, pod)
         dependent[pod] = any(call_optional(item, "heeds_others", decision) for item in items)
     return dependent

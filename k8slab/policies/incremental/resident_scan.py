@@ -232,8 +232,9 @@ class ResidentScan(DeviceScan):
             else:
                 self._place_with_device_scores(self._devices, samples, pods.rows)
         finally:
-            for pod in np.flatnonzero(run.chosen >= 0).tolist() if undoes else ():
-                self._count_pod(self._snapshot.incoming, samples.item(pod), run.chosen.item(pod), -1)
+            if undoes:
+                for pod in np.flatnonzero(run.chosen >= 0).tolist():
+                    self._count_pod(self._snapshot.incoming, samples.item(pod), run.chosen.item(pod), -1)
             self._usage = usage
         if self._node_plugins is not None and run.chosen.min() < -1:
             return None

@@ -65,9 +65,11 @@ class GpuDeviceFit:
 def has_accepted_model(nodes: NodeColumns, pods: PodColumns, pod: int) -> Mask:
     """Return which nodes, bool[N], have a GPU model that a pod accepts."""
     models = _models(pods, pod)
-    accepted = np.full(len(nodes), not models)
+    if not models:
+        return np.ones(len(nodes), dtype=np.bool_)
+    accepted = np.zeros(len(nodes), dtype=np.bool_)
     # Reversed, so that the first label that a node has decides.
-    for label in reversed(MODEL_LABELS) if models else ():
+    for label in reversed(MODEL_LABELS):
         if (column := nodes.labels.get(label)) is not None:
             named = np.array([*map(bool, column.values), False])[column.codes]
             accepted[named] = np.array([value in models for value in column.values])[column.codes[named]]

@@ -110,7 +110,7 @@ class InterPodAffinity:
         if not (existing or scoring or preferred or spec.affinity or spec.anti_affinity):
             return _NO_TERMS
         matched = [_matched(snapshot, term) for term in spec.affinity]
-        by_all = {other: 1 for other in (matched[0] if matched else ()) if all(other in each for each in matched)}
+        by_all = {other: 1 for other in matched[0] if all(other in each for each in matched)} if matched else {}
         keys = dict.fromkeys(term.topology_key for term in spec.affinity)
         return AffinityState(
             existing=tuple(existing),
@@ -201,7 +201,9 @@ def _existing_terms(
     table = spec_table(classes.specs.values)
     repelling: list[TermCount] = []
     scoring: list[TermCount] = []
-    for number in table.term_index.matching(labels) if NAMESPACE in labels else ():
+    if NAMESPACE not in labels:
+        return repelling, scoring
+    for number in table.term_index.matching(labels):
         (kind, weight, term), owners = table.terms[number]
         # An unknown namespace has no labels.
         namespace_labels = snapshot.nodes.objects.namespaces.get(labels[NAMESPACE], {})

@@ -145,10 +145,13 @@ def _concatenate(columns: Iterable[Codes[Any]]) -> Codes[Any]:
 def number_distinct_rows(columns: list[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.int32], Ints]:
     """Number the distinct rows in sorted order. Return each row's number, int32[P], and each number's first row."""
     count = len(columns[0])
+    if not count:
+        return np.zeros(0, dtype=np.int32), np.zeros(0, dtype=np.int64)
     # The columns become the digits of one key, which is renumbered only when another digit would not fit.
     key, size = np.zeros(count, dtype=np.int64), 1
-    for column in columns if count else ():
-        lowest, highest = column.min(), column.max()
+    for column in columns:
+        lowest = column.min()
+        highest = column.max()
         if lowest == highest:
             continue
         if column.dtype.kind in "bi" and (base := int(highest) - int(lowest) + 1) < 2**31:

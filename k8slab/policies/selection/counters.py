@@ -84,9 +84,11 @@ class ClassPlacements:
             parts += [self.bound[class_id], *self._batches.get(class_id, ())] * gain
         if parts:
             np.add.at(counts, slot[parts[0] if len(parts) == 1 else np.concatenate(parts)], 1)
-        for class_id in self._moves.keys() & counter.trial_gain.keys() if self._moves else ():
-            for (node_row, permanent), number in self._moves[class_id].items():
-                counts[slot[node_row]] += number * (counter.gain if permanent else counter.trial_gain).get(class_id, 0)
+        if self._moves:
+            for class_id in self._moves.keys() & counter.trial_gain.keys():
+                for (node_row, permanent), number in self._moves[class_id].items():
+                    gains = counter.gain if permanent else counter.trial_gain
+                    counts[slot[node_row]] += number * gains.get(class_id, 0)
         counts[0] = 0
 
     def follow(self, counter: DomainCounter) -> Ints:

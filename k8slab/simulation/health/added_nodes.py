@@ -157,8 +157,9 @@ class _CorrelatedSampler:
         # Use one stream per pair of nodes, so that the draw does not depend on which other nodes exist.
         for other, at in primaries:
             parts.append(self._follow(at[at >= node.at_ns], node.row, f"{other}/{node.name}"))
-        for row, name in node.neighbors(self.fault.label) if len(failures) else ():
-            parts.append(self._follow(failures, row, f"{node.name}/{name}"))
+        if len(failures):
+            for row, name in node.neighbors(self.fault.label):
+                parts.append(self._follow(failures, row, f"{node.name}/{name}"))
         primaries.append((node.name, failures))
         times = combine_faults(parts)
         return times.take(times.start_ns < self.initial.until_ns)

@@ -21,6 +21,16 @@ if TYPE_CHECKING:
     from k8slab.analysis.raft.plots import LabPlots
 
 
+class _Event(NamedTuple):
+    """A row of the frame of events."""
+
+    at_ns: int
+    event: str
+    member: str = ""
+    term: int = 0
+    detail: str = ""
+
+
 @dataclass(frozen=True)
 class Violation:
     """A violation of a safety or liveness property.
@@ -117,21 +127,21 @@ class LabRun:
         pandas.DataFrame
             Columns at_ns, event ("action", "role", "request" or "answer"), member, term and detail.
         """
-        rows = sorted(self._events(), key=lambda row: row[0])
-        return _frame(rows, ("at_ns", "event", "member", "term", "detail"))
+        rows = sorted(self._events(), key=lambda row: row.at_ns)
+        return _frame(rows, _Event._fields)
 
-    def _events(self) -> Iterator[tuple[int, str, str, int, str]]:
+    def _events(self) -> Iterator[_Event]:
         for action in self.schedule.actions:
             if not isinstance(action, Request):
                 member = str(getattr(action, "member", ""))
-                yield action.at_ns, "action", member, 0, type(action).__name__
+                yield _Event(action.at_ns, "action", member, detail=type(action).__name__)
         for change in self.record.roles:
-            yield change.at_ns, "role", change.member, change.term, change.role
+            yield _Event(change.at_ns, "role", change.member, change.term, change.role)
         for operation in self.history:
             request = f"client {operation.client}: {operation.kind} {operation.key}"
-            yield operation.invoked, "request", "", 0, request
+            yield _Event(operation.invoked, "request", detail=request)
             if operation.returned is not None:
-                yield operation.returned, "answer", "", 0, f"{request} = {operation.answer}"
+                yield _Event(operation.returned, "answer", detail=f"{request} = {operation.answer}")
 
     def roles(self) -> pd.DataFrame:
         """Return each change of a member's role or term.
@@ -152,7 +162,10 @@ class LabRun:
             Columns term, leader, stood_ns (start of the campaign), elected_ns and without_leader_ns (the preceding time
             without a leader).
         """
-        rows, campaign_start_ns, last_leader_ns, leaders = [], dict[str, int](), 0, set[str]()
+        rows = []
+        campaign_start_ns: dict[str, int] = {}
+        last_leader_ns = 0
+        leaders: set[str] = set()
         for change in self.record.roles:
             if change.member in leaders:
                 leaders.discard(change.member)

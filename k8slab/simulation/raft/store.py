@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from enum import StrEnum
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, NamedTuple
 
@@ -168,6 +169,29 @@ class LeaderlessInterval(NamedTuple):
     cause: str
 
 
+class _Kind(StrEnum):
+    """The kinds of events in the store's calendar."""
+
+    UP = "up"
+    DOWN = "down"
+    LOSS = "loss"
+    ELECTED = "elected"
+
+
+class _Event(NamedTuple):
+    """An event of the store's calendar. The fields are in the order by which events are sorted.
+
+    rank    : orders the events of one time: 0 for a recovery, 1 for a failure or a loss, 2 for an election
+    subject : the member; for a loss, the number of members; for an election, its number
+    """
+
+    at_ns: int
+    rank: int
+    kind: _Kind
+    subject: int
+    downtime_ns: int = 0
+
+
 class StoreRun:
     """The store of one run: precomputed intervals without a leader, and sampled commit latencies.
 
@@ -222,64 +246,67 @@ class StoreRun:
 
     def _simulate_failures(self, until_ns: int) -> None:
         members = set(range(self.store.members))
-        leader, since_ns, cause, elections = 0, -1, "", 0
+        leader = 0
+        since_ns = -1
+        cause = ""
+        elections = 0
         calendar = self._initial_events(until_ns)
         while calendar:
             at_ns, _, kind, subject, downtime_ns = heappop(calendar)
-            if kind == "loss":
+            if kind is _Kind.LOSS:
                 chosen = [leader, *sorted(members - {leader})] if leader >= 0 else sorted(members)
                 lost = members.intersection(chosen[:subject])
                 # Cancel pending failures of these members. Each draws a new failure time when it recovers.
-                calendar = [event for event in calendar if event[2] != "down" or event[3] not in lost]
-                calendar += [(at_ns, 1, "down", member, downtime_ns) for member in lost]
+                calendar = [event for event in calendar if event.kind is not _Kind.DOWN or event.subject not in lost]
+                calendar += [_Event(at_ns, 1, _Kind.DOWN, member, downtime_ns) for member in lost]
                 heapify(calendar)
                 continue
-            if kind == "down" and subject in members:
+            if kind is _Kind.DOWN and subject in members:
                 members.discard(subject)
-                heappush(calendar, (at_ns + downtime_ns, 0, "up", subject, 0))
-            elif kind == "up":
+                heappush(calendar, _Event(at_ns + downtime_ns, 0, _Kind.UP, subject))
+            elif kind is _Kind.UP:
                 members.add(subject)
                 self._schedule_failure(calendar, at_ns, until_ns, subject)
-            elif kind == "elected" and subject == elections and len(members) >= self.store.majority:
+            elif kind is _Kind.ELECTED and subject == elections and len(members) >= self.store.majority:
                 leader = sorted(members)[int(self._faults.integers(len(members)))]
                 self.leaderless.append(LeaderlessInterval(since_ns, at_ns, cause))
                 since_ns = -1
-            if kind != "elected":
+            if kind is not _Kind.ELECTED:
                 self.up.append((at_ns, len(members)))
             has_quorum = len(members) >= self.store.majority
             if leader >= 0 and (leader not in members or not has_quorum):
-                cause, leader, since_ns = "leader lost", -1, at_ns
+                cause = "leader lost"
+                leader = -1
+                since_ns = at_ns
             if leader < 0 and not has_quorum:
                 cause = "quorum lost"
-            if leader < 0 and kind != "elected":
+            if leader < 0 and kind is not _Kind.ELECTED:
                 # The number of live members has changed, so any election in progress starts over.
                 elections += 1
                 if has_quorum:
                     wait_ns = self._election_ns(self.store.members - len(members))
-                    heappush(calendar, (at_ns + wait_ns, 2, "elected", elections, 0))
+                    heappush(calendar, _Event(at_ns + wait_ns, 2, _Kind.ELECTED, elections))
         if leader < 0:
             self.leaderless.append(LeaderlessInterval(since_ns, NEVER, cause))
 
-    def _initial_events(self, until_ns: int) -> list[tuple[int, int, str, int, int]]:
-        calendar: list[tuple[int, int, str, int, int]] = []
+    def _initial_events(self, until_ns: int) -> list[_Event]:
+        calendar: list[_Event] = []
         for number in range(len(self.store.losses)):
             at_ns, downtime_ns, count = self.store.loss(number)
             if at_ns < until_ns:
-                calendar.append((at_ns, 1, "loss", count, downtime_ns))
+                calendar.append(_Event(at_ns, 1, _Kind.LOSS, count, downtime_ns))
         heapify(calendar)
         for member in range(self.store.members):
             self._schedule_failure(calendar, 0, until_ns, member)
         return calendar
 
-    def _schedule_failure(
-        self, calendar: list[tuple[int, int, str, int, int]], now_ns: int, until_ns: int, member: int
-    ) -> None:
+    def _schedule_failure(self, calendar: list[_Event], now_ns: int, until_ns: int, member: int) -> None:
         if self.store.mtbf is None:
             return
         at_ns = now_ns + round(self._faults.exponential(self.store.ns("mtbf")))
         downtime_ns = max(round(self._faults.exponential(self.store.ns("repair"))), 1)
         if at_ns < until_ns:
-            heappush(calendar, (at_ns, 1, "down", member, downtime_ns))
+            heappush(calendar, _Event(at_ns, 1, _Kind.DOWN, member, downtime_ns))
 
     def _election_ns(self, dead: int) -> int:
         """Sample the time from the loss of the leader until all live members know the new one."""

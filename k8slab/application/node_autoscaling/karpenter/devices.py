@@ -51,7 +51,9 @@ class SimulatedDevices:
 
     def add_to_claim(self, pod: int, claim: int, options: Mask) -> None:
         """Allocate devices to a pod on each of the claim's instance types."""
-        for option in np.flatnonzero(options).tolist() if self._filters else ():
+        if not self._filters:
+            return
+        for option in np.flatnonzero(options).tolist():
             self._claim(claim).assume(pod, option)
 
     def _claim(self, claim: int) -> SchedulingSnapshot:

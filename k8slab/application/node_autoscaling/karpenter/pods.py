@@ -161,7 +161,7 @@ class DisruptionClassifier(DrainClassifier):
     def _eviction_costs(self, pods: PodColumns) -> npt.NDArray[np.float64]:
         column = pods.labels.get(DELETION_COST)
         codes = np.full(len(pods), -1) if column is None else column.codes
-        costs = [0, *(_parse_deletion_cost(value) for value in (column.values if column is not None else ()))]
+        costs = [0] if column is None else [0, *map(_parse_deletion_cost, column.values)]
         keys = np.column_stack([codes + 1, pods.priority])
         inverse, first = group_equal_rows(keys.astype(np.int64))
         unique_costs = [eviction_cost(costs[code], priority) for code, priority in keys[first].tolist()]

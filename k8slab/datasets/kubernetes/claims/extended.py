@@ -67,8 +67,10 @@ class ExtendedResources:
             for node in self._dump.of("Node")
             if not node.status.quantities(_allocatable_key(node)).get(resource)
         ]
+        if not nodes:
+            return {}
         counts: Counter[str] = Counter()
-        for obj in self._dump.of("ResourceSlice") if nodes else ():
+        for obj in self._dump.of("ResourceSlice"):
             if drivers - {obj.spec.text("driver")}:
                 continue
             source = device_slice(obj.name, obj.spec)

@@ -245,7 +245,11 @@ def _device_claim(obj: ApiObject, dump: Dump) -> DeviceClaim:
 
 def _implied_templates(dump: Dump, claims: dict[str, DeviceClaim]) -> Iterator[tuple[str, DeviceClaimSpec]]:
     """Yield the templates that pods' claims were created from, for dumps that lack ResourceClaimTemplates."""
-    for pod in dump.of("Pod") if claims else ():
-        for use in device_uses(pod) if pod.spec.get("resourceClaims") else ():
+    if not claims:
+        return
+    for pod in dump.of("Pod"):
+        if not pod.spec.get("resourceClaims"):
+            continue
+        for use in device_uses(pod):
             if use.template and (claim := claims.get(f"{pod.namespace}/{use.claim}")):
                 yield f"{pod.namespace}/{use.template}", claim.spec

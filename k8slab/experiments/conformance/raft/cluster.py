@@ -192,8 +192,9 @@ class ScriptRunner:
             item for item in self.queue if item.target == target and kind in (None, getattr(item, "kind", None))
         ]
         self.queue = [item for item in self.queue if not any(item is other for other in selected)]
-        for item in selected if not drop else ():
-            self._dispatch(self.nodes[member], item)
+        if not drop:
+            for item in selected:
+                self._dispatch(self.nodes[member], item)
         return bool(selected)
 
     def _dispatch(self, node: Node, item: Message | ReadyAck) -> None:
