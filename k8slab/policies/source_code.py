@@ -7,6 +7,7 @@ import functools
 import hashlib
 import inspect
 import textwrap
+import tokenize
 import types
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -99,7 +100,7 @@ def _normalized_source(function: types.FunctionType) -> str:
     """Return the function's normalized source, or its bytecode if the source is unavailable."""
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(function)))
-    except (OSError, TypeError, SyntaxError):
+    except (OSError, TypeError, SyntaxError, tokenize.TokenError):  # The file may have changed since its import.
         return "\n".join(map(_byte_code, code_objects(function.__code__)))
     defined = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.Lambda)]
     definition = defined[0] if defined else tree

@@ -119,3 +119,12 @@ def test_hash_is_stable_across_processes(tmp_path: Any) -> None:
         for seed in ("1", "2")
     }
     assert len(hashes) == 1
+
+
+def test_function_whose_file_is_half_edited_is_hashed_by_its_bytecode(tmp_path):
+    file = tmp_path / "plugin.py"
+    namespace = {}
+    exec(compile("def score(x):\n    return x\n", file, "exec"), namespace)
+    without_source = code_hash(namespace["score"])
+    file.write_text("def score(x):\n    return min(x,\n")
+    assert code_hash(namespace["score"]) == without_source
