@@ -32,7 +32,9 @@ def draw(page: Path) -> None:
             Path(name).write_text(content, encoding="utf-8")
         for match in BLOCK_OR_IMAGE.finditer(text):
             if match["language"] == "python":
-                exec(compile(match["code"], page, "exec", dont_inherit=True), namespace)
+                # With the line numbers of the page, `inspect` finds the source of the example's functions.
+                padding = "\n" * text.count("\n", 0, match.start("code"))
+                exec(compile(padding + match["code"], page, "exec", dont_inherit=True), namespace)
             elif match["image"]:
                 if not plt.get_fignums():
                     sys.exit(f"{page}: no example draws a figure before {match['image']}")

@@ -39,8 +39,8 @@ def pack(
 ) -> Packing:
     """Pack items into as few identical bins as possible, without exceeding the capacity in any dimension.
 
-    Unlike `schedule`, this sees all items in advance and considers only their sizes. docs/guides/bin-packing.md defines
-    the algorithms and the bounds.
+    Unlike `schedule`, this sees all items in advance and considers only their sizes. docs/reference/bin-packing.md
+    defines the algorithms and the bounds.
 
     Parameters
     ----------

@@ -140,7 +140,7 @@ class _Proposals:
 class AutoscalingEnv(SimulatedEnvironment):
     """An agent sets the replicas of a Deployment at a fixed period, in place of an autoscaler.
 
-    docs/guides/environments.md describes the observations and the default reward.
+    docs/reference/environments.md describes the observations and the default reward.
 
     Parameters
     ----------

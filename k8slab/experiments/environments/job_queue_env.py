@@ -107,7 +107,7 @@ def _select(choose: Callable[[Any, Mask, int], int], slots: int, candidates: Can
 class JobQueueEnv(SimulatedEnvironment):
     """An agent chooses the waiting job to start, or none, whenever a job fits.
 
-    docs/guides/environments.md describes the observations and the default reward.
+    docs/reference/environments.md describes the observations and the default reward.
 
     Parameters
     ----------

@@ -39,7 +39,7 @@ _NO_LIMIT: Final = 2**62
 class PlacementEnv(Environment):
     """An agent chooses the node of each pod, as the scores of a policy do in `schedule`.
 
-    docs/guides/environments.md describes the observations and the default reward.
+    docs/reference/environments.md describes the observations and the default reward.
 
     Parameters
     ----------

@@ -1,4 +1,4 @@
-"""The score of the policy "least-stranded", written with `node_score`. docs/guides/gpus.md has the formula.
+"""The score of the policy "least-stranded", written with `node_score`. docs/reference/gpus.md has the formula.
 
 The constants were tuned on the default pod list of openb, and on resampled copies of it.
 """

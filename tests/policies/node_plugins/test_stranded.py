@@ -23,7 +23,7 @@ def random_input(seed, count=60):
 
 
 def stranded(nodes, pods, model, cpu, memory, free):
-    """The formula of docs/guides/gpus.md, pod by pod. `pods` are rows of (mCPU, bytes, GPUs, accepted models)."""
+    """The formula of docs/reference/gpus.md, pod by pod. `pods` are rows of (mCPU, bytes, GPUs, accepted models)."""
     largest = [max(pod[r] for pod in pods) for r in (0, 1)]
     demand, sharing = sum(pod[2] for pod in pods), [pod[2] for pod in pods if pod[2] < 1]
     able = [

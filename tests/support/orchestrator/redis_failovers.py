@@ -1,6 +1,6 @@
 """Count the acknowledged log entries that a failover of Redis loses.
 
-`python -m tests.support.orchestrator.redis_failovers` prints the table in docs/guides/adapters.md.
+`python -m tests.support.orchestrator.redis_failovers` prints the table in docs/reference/adapters.md.
 """
 
 import itertools

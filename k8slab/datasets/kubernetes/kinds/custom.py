@@ -1,7 +1,7 @@
 """Expand manifests of custom kinds into built-in controllers, from a table of paths to templates and replica counts.
 
-Users extend the table with WorkloadKind objects, whose spec has the form of an entry. docs/guides/inputs.md describes
-it.
+Users extend the table with WorkloadKind objects, whose spec has the form of an entry. docs/reference/manifests.md
+describes it.
 """
 
 from __future__ import annotations
