@@ -8,15 +8,15 @@ from k8slab.domain.ports import IntentPort
 from k8slab.domain.ports.storage import StoredPartPort
 
 
-def replicate(target: object, name: str, intents: IntentPort, *verbs: str) -> None:
+def replicate(target: object, name: str, intents: IntentPort, *methods: str) -> None:
     """Turn methods into commands, which the leader calls and all members apply to their own instance.
 
     Their effect must depend only on their arguments and on what snapshots hold. The names and parameters of the
     commands are stored in logs.
 
     >>> class LocalLog:
-    ...     def register(self, verb, act): self.act = act
-    ...     def decide(self, verb, *args): print(verb, *args); return self.act(*args)
+    ...     def register(self, command, act): self.act = act
+    ...     def decide(self, command, *args): print(command, *args); return self.act(*args)
     >>> class Notes:
     ...     def add(self, word): return len(word)
     >>> notes = Notes()
@@ -24,7 +24,7 @@ def replicate(target: object, name: str, intents: IntentPort, *verbs: str) -> No
     notes.add hello
     5
     """
-    for method in verbs:
+    for method in methods:
         intents.register(f"{name}.{method}", getattr(target, method))
         setattr(target, method, partial(intents.decide, f"{name}.{method}"))
 

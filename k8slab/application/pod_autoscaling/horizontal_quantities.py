@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -15,6 +15,16 @@ from k8slab.domain.resources import CPU
 from k8slab.kernels.pod_autoscaling.horizontal_columns import HpaMetrics
 
 _MILLI: Final = 1000
+
+
+class Readings(NamedTuple):
+    """The last five columns of `HpaPods`: resource usage and custom metrics, with their times."""
+
+    used: Ints
+    taken_ns: Ints
+    custom: Ints
+    custom_request: Ints
+    custom_taken_ns: Ints
 
 
 class MetricReader:
@@ -59,8 +69,8 @@ class MetricReader:
         owners: Codes32,
         targets: Sequence[int],
         now_ns: int,
-    ) -> tuple[Ints, Ints, Ints, Ints, Ints]:
-        """Return the five usage columns of the pods, and write values and failures to `metric_columns`."""
+    ) -> Readings:
+        """Return the usage columns of the pods, and write values and failures to `metric_columns`."""
         metric_columns.failed[:] = self._untargeted
         used, taken_ns = np.zeros((0, len(rows)), dtype=np.int64), np.zeros(0, dtype=np.int64)
         if self.resources:
@@ -69,7 +79,9 @@ class MetricReader:
             except MetricUnavailable:
                 metric_columns.failed[metric_columns.column >= 0] = True
         shape = (self._slots, len(rows))
-        custom, requested, custom_taken_ns = np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.full(shape, NEVER)
+        custom = np.zeros(shape, np.int64)
+        requested = np.zeros(shape, np.int64)
+        custom_taken_ns = np.full(shape, NEVER)
         for m, h, metric in self._custom_metrics:
             try:
                 if metric.type in ("Object", "External"):
@@ -86,7 +98,7 @@ class MetricReader:
                     )
             except MetricUnavailable:
                 metric_columns.failed[m] = True
-        return used, taken_ns, custom, requested, custom_taken_ns
+        return Readings(used, taken_ns, custom, requested, custom_taken_ns)
 
     def _read_container(
         self, metric: MetricSpec, metrics: MetricsPort, rows: Ints, now_ns: int

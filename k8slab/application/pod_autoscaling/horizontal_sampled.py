@@ -12,6 +12,7 @@ from typing import Final, Protocol, runtime_checkable
 
 import numpy as np
 
+from k8slab.application.pod_autoscaling.horizontal_quantities import Readings
 from k8slab.application.pod_autoscaling.horizontal_rules import CompiledHpaEngine
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes32
@@ -39,25 +40,27 @@ class SampledMetrics(MetricsPort, Protocol):
         """
 
 
-def hpa_pod_columns(
-    state: ClusterStatePort, target: Ints, rows: Ints, owners: Codes32, readings: tuple[Ints, Ints, Ints, Ints, Ints]
-) -> HpaPods:
-    """Return the pod columns of a sync. `readings` is the result of `MetricReader.read`."""
+def hpa_pod_columns(state: ClusterStatePort, target: Ints, rows: Ints, owners: Codes32, readings: Readings) -> HpaPods:
+    """Return the pod columns of a sync."""
     return HpaPods(
-        rows,
-        owners,
-        target,
-        _PENDING,
-        _RUNNING,
-        _FAILED,
-        state.pod_phase,
-        state.pod_leaving,
-        state.pod_alive,
-        state.pod_ready_ns,
-        state.pod_unready_ns,
-        state.pod_started,
-        state.pod_request,
-        *readings,
+        row=rows,
+        owner=owners,
+        target=target,
+        pending=_PENDING,
+        running=_RUNNING,
+        failed=_FAILED,
+        phase=state.pod_phase,
+        leaving=state.pod_leaving,
+        alive=state.pod_alive,
+        ready_ns=state.pod_ready_ns,
+        unready_ns=state.pod_unready_ns,
+        started_ns=state.pod_started,
+        request=state.pod_request,
+        used=readings.used,
+        taken_ns=readings.taken_ns,
+        custom=readings.custom,
+        custom_request=readings.custom_request,
+        custom_taken_ns=readings.custom_taken_ns,
     )
 
 
@@ -112,9 +115,9 @@ class SampledSyncs:
             now_ns, self._rows, self._pod_owners, rules, self._metric_columns, self._pods, self._sources
         )
 
-    def _allocate(self, pods: int) -> tuple[Ints, Codes32, tuple[Ints, Ints, Ints, Ints, Ints]]:
+    def _allocate(self, pods: int) -> tuple[Ints, Codes32, Readings]:
         """Allocate scratch buffers for the rows, owners and usage of `pods` pods."""
         numbers = np.empty(pods, dtype=np.int64)
         empty = np.empty((0, pods), dtype=np.int64)
         used = np.empty((len(self._resources), pods), dtype=np.int64)
-        return numbers, np.empty(pods, dtype=np.int32), (used, numbers.copy(), empty, empty, empty)
+        return numbers, np.empty(pods, dtype=np.int32), Readings(used, numbers.copy(), empty, empty, empty)

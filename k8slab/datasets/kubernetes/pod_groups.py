@@ -88,10 +88,11 @@ def _workload_labels(pod: ApiObject, reference: Fields, dump: Dump) -> dict[str,
     """Resolve a reference to a pod group inside a Workload, as in Kubernetes 1.35."""
     name, group_name = reference.required_text("name"), reference.required_text("podGroup")
     workload = dump.get("Workload", f"{pod.namespace}/{name}")
-    for group in () if workload is None else workload.spec.items("podGroups"):
-        if group.text("name") == group_name:
-            parts = name, group_name, reference.text("podGroupReplicaKey")
-            return _policy_labels("-".join(filter(None, parts)), group.inside("policy"))
+    if workload is not None:
+        for group in workload.spec.items("podGroups"):
+            if group.text("name") == group_name:
+                parts = name, group_name, reference.text("podGroupReplicaKey")
+                return _policy_labels("-".join(filter(None, parts)), group.inside("policy"))
     dump.report.add("missing-pod-group", f"{pod.namespace}/{name}/{group_name}", pod.count * is_pending(pod))
     return {}
 

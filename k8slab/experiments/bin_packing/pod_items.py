@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -32,8 +32,17 @@ _SPEC_CONSTRAINTS: Final[dict[str, Callable[[PodSpec], object]]] = {
 }
 
 
-def pod_items(workload: Workload, shape: Any) -> tuple[Ints, Ints, tuple[str, ...], tuple[Notice, ...]]:
-    """Return the sizes, the capacity, the names of the dimensions, and notices of what is not considered."""
+class PodItems(NamedTuple):
+    """Pods as items: their sizes, int64[n, D], the bin's capacity, int64[D], and notices of what is not considered."""
+
+    sizes: Ints
+    capacity: Ints
+    dimensions: tuple[str, ...]
+    notices: tuple[Notice, ...]
+
+
+def pod_items(workload: Workload, shape: Any) -> PodItems:
+    """Return the pods of a workload as items for nodes of one shape."""
     node = _node(shape)
     schema = workload.schema.union(node.schema)
     sizes, capacity = workload.with_schema(schema).requests, node.with_schema(schema).allocatable
@@ -49,7 +58,7 @@ def pod_items(workload: Workload, shape: Any) -> tuple[Ints, Ints, tuple[str, ..
         )
     used = sizes.any(axis=0) | (np.array(schema.names) == PODS)
     names = tuple(name for name, is_used in zip(schema.names, used, strict=True) if is_used)
-    return sizes[:, used], capacity[used], names, _ignored_constraints(workload, node)
+    return PodItems(sizes[:, used], capacity[used], names, _ignored_constraints(workload, node))
 
 
 def _node(shape: Any) -> Cluster:

@@ -8,7 +8,7 @@ from dataclasses import asdict, replace
 from functools import cached_property
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -50,8 +50,15 @@ if TYPE_CHECKING:
 DEFAULT_QUEUES: Final = ("fcfs", "easy")
 _MAX_CORES_PER_POD: Final = 16
 _MAX_ADDED_NODES: Final = 512  # per node group, for sizing pods
-# The queue, the seed, the job metrics and the final notices of a run with a further seed.
-Repeat = tuple[str, int, "Metrics", tuple[Notice, ...]]
+
+
+class Repeat(NamedTuple):
+    """The job metrics and the final notices of a queue's run with a further seed."""
+
+    queue: str
+    seed: int
+    metrics: Metrics
+    notices: tuple[Notice, ...]
 
 
 def replay(
@@ -147,8 +154,9 @@ def replay(
             return copy_for_run(simulation).run(until, progress=show)
 
     def repeat(task: tuple[QueuePolicy, int]) -> Repeat:
-        run = simulate(*task)
-        return task[0].name, task[1], _metrics(run, warmup), run.end_notices
+        policy, seed = task
+        run = simulate(policy, seed)
+        return Repeat(policy.name, seed, _metrics(run, warmup), run.end_notices)
 
     for policy in policies:
         try:
@@ -161,7 +169,7 @@ def replay(
         repeats = execute_all(repeat, tasks, list, "replaying more seeds", workers=workers, progress=progress)
     except Interrupted as error:
         raise Interrupted(f"{error} of further seeds", partial=QueueComparison(runs, warmup, error.partial)) from None
-    ends = [*(run.end_notices for run in runs.values()), *(notices for *_, notices in repeats)]
+    ends = [*(run.end_notices for run in runs.values()), *(item.notices for item in repeats)]
     emit_warnings(dict.fromkeys(notice for notices in ends for notice in notices))
     return QueueComparison(runs, warmup, repeats)
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property
 from html import escape
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -192,6 +192,15 @@ def _now_ns(state: ClusterStatePort, now: datetime | None) -> int:
     return to_ns(now)
 
 
+class _Protection(NamedTuple):
+    """Why a node is kept: the kind of blocker, the reason, and the row of the blocking pod or -1."""
+
+    node: int
+    held_by: str
+    reason: str
+    pod: int = -1
+
+
 class _DrainSimulator:
     """Simulates the drain of each node, with inputs that are computed once for all nodes."""
 
@@ -269,26 +278,28 @@ class _DrainSimulator:
                 reasons[index] = f"budget {budget.namespace}/{budget.name} allows no disruption"
         return held_by, reasons, blocking
 
-    def _protections(self) -> Iterator[tuple[int, str, str, int]]:
-        """Yield the nodes that a role or an annotation protects, with the kind of blocker, the reason and the pod."""
+    def _protections(self) -> Iterator[_Protection]:
+        """Yield the nodes that a role or an annotation protects."""
         state, pods = self._state, self._state.pod_columns(self._rows)
         roles = [column for key in CONTROL_PLANE_ROLES if (column := state.node_label(key)) is not None]
         for node in np.flatnonzero(state.node_alive).tolist():
             is_tainted = any(taint.key in CONTROL_PLANE_ROLES for taint in state.node_taints(node))
             if is_tainted or any(column[node] not in (None, "false") for column in roles):
-                yield node, NODE, _CONTROL_PLANE, -1
+                yield _Protection(node, NODE, _CONTROL_PLANE)
         if (component := pods.labels.get("component")) is not None:
             is_server = component.equals("kube-apiserver") & pods.namespaces.equals(SYSTEM_NAMESPACE)
-            yield from ((node, NODE, _CONTROL_PLANE, -1) for node in self._nodes[is_server].tolist())
+            for node in self._nodes[is_server].tolist():
+                yield _Protection(node, NODE, _CONTROL_PLANE)
         annotations = {SCALE_DOWN_DISABLED: "ScaleDownDisabledAnnotation", DO_NOT_DISRUPT: f"node has {DO_NOT_DISRUPT}"}
         for key, reason in annotations.items():
             if (column := state.node_label(key)) is not None:
-                yield from ((node, NODE, reason, -1) for node in np.flatnonzero(column.equals("true")).tolist())
+                for node in np.flatnonzero(column.equals("true")).tolist():
+                    yield _Protection(node, NODE, reason)
         if (column := pods.labels.get(DO_NOT_DISRUPT)) is not None:
             for k in np.flatnonzero((column.codes >= 0) & (pods.leaving == 0)).tolist():
                 span_ns, started_ns = protection_ns(column[k] or ""), int(state.pod_started[self._rows[k]])
                 if span_ns and (span_ns == NEVER or started_ns == NOT_STARTED or self._now_ns < started_ns + span_ns):
-                    yield int(self._nodes[k]), POD, f"pod has {DO_NOT_DISRUPT}", int(self._rows[k])
+                    yield _Protection(int(self._nodes[k]), POD, f"pod has {DO_NOT_DISRUPT}", int(self._rows[k]))
 
     def _block_undecidable(self, nodes: Ints, held_by: list[str], reasons: list[str], blocking: list[int]) -> None:
         """Block the nodes of pods whose claims need objects that the input lacks, and warn about them."""

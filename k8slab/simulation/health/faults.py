@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, Final, TypeAlias
+from typing import Any, ClassVar, Final, NamedTuple, TypeAlias
 
 import numpy as np
 
@@ -242,6 +242,15 @@ class CorrelatedFailures(Fault):
 _PERMANENT_NS: Final = 2**61
 
 
+class ListedEvent(NamedTuple):
+    """An event of `ListedFailures`. `effect` indexes EFFECTS. The `amount` of a taint is the number of its event."""
+
+    at_ns: int
+    duration_ns: int
+    effect: int
+    amount: float
+
+
 @dataclass(frozen=True, kw_only=True)
 class ListedFailures(Fault):
     """An explicit list of node faults.
@@ -292,8 +301,8 @@ class ListedFailures(Fault):
         times = combine_faults(parts)
         return times.take(times.start_ns < until_ns)
 
-    def event(self, number: int) -> tuple[int, int, int, float]:
-        """Validate ``events[number]`` and return (start in ns, duration in ns, effect code, amount)."""
+    def event(self, number: int) -> ListedEvent:
+        """Validate and return ``events[number]``."""
         event, where = self.events[number], f"fault {self.name!r}, events[{number}]"
         for key in event:
             if key not in self._KEYS:
@@ -316,7 +325,7 @@ class ListedFailures(Fault):
         if code == TAINT:
             self.taint(number)
             amount = number
-        return at, duration, code, amount
+        return ListedEvent(at, duration, code, amount)
 
     def taint(self, number: int) -> Taint:
         """Validate and return the taint of ``events[number]``."""

@@ -55,7 +55,7 @@ def check_partitions(world: World, effects: Container[int]) -> None:
 def listed_effects(faults: Sequence[Fault]) -> set[int]:
     """Return the effects of the events in the enabled `ListedFailures` among these faults."""
     listed = [fault for fault in faults if isinstance(fault, ListedFailures) and fault.enabled]
-    return {fault.event(number)[2] for fault in listed for number in range(len(fault.events))}
+    return {fault.event(number).effect for fault in listed for number in range(len(fault.events))}
 
 
 class NodeEvents:

@@ -146,7 +146,7 @@ class RaftLab:
         LabRun
             The trace of the run, and the first violation if there is one.
         """
-        return play(schedule, self.config, sessions=self.sessions)
+        return run_schedule(schedule, self.config, sessions=self.sessions)
 
     def search(self, seeds: range, *, churn: bool = True, any_switches: bool = True) -> Iterator[LabRun]:
         """Run one random schedule per seed, to search for violations.
@@ -167,7 +167,7 @@ class RaftLab:
         """
         for seed in seeds:
             config = random_switches(seed) if any_switches else self.config
-            yield play(random_schedule(seed, churn=churn), config, sessions=self.sessions)
+            yield run_schedule(random_schedule(seed, churn=churn), config, sessions=self.sessions)
 
     def shrink(self, run: LabRun) -> LabRun:
         """Minimize a failing run by removing actions.
@@ -182,7 +182,7 @@ class RaftLab:
         LabRun
             The run with the fewest actions found that violates the same rule.
         """
-        return shrink(run, lambda schedule: play(schedule, run.config, sessions=self.sessions))
+        return shrink(run, lambda schedule: run_schedule(schedule, run.config, sessions=self.sessions))
 
     def __repr__(self) -> str:
         return f"<RaftLab of {', '.join(self.schedule.members)}, seed {self.schedule.seed}>"
@@ -206,7 +206,7 @@ class RaftLab:
 DEFAULT_CONFIG: Final = RaftConfig(pre_vote=True, check_quorum=True, step_down_on_removal=True)
 
 
-def play(schedule: Schedule, config: RaftConfig = DEFAULT_CONFIG, *, sessions: bool = True) -> LabRun:
+def run_schedule(schedule: Schedule, config: RaftConfig = DEFAULT_CONFIG, *, sessions: bool = True) -> LabRun:
     """Run a schedule. The result depends only on the arguments."""
     world = SimulatedCluster(schedule, config, sessions=sessions)
     violation = None
@@ -297,3 +297,6 @@ def shrink(run: LabRun, replay: Callable[[Schedule], LabRun]) -> LabRun:
         if chunk == 1:
             return run
         chunk //= 2
+
+
+play = run_schedule  # released name

@@ -15,7 +15,7 @@ from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.raft import soak
 from k8slab.experiments.raft.soak import BrokenRule, Soak, run_block, soak_raft
 from k8slab.simulation.raft.faults import random_schedule, random_switches
-from k8slab.simulation.raft.lab import play as play_schedule
+from k8slab.simulation.raft.lab import run_schedule
 
 
 @pytest.fixture
@@ -93,8 +93,8 @@ def test_invalid_arguments_are_rejected(wrong):
 def test_ignoring_older_terms_can_violate_liveness():
     """A voter that was down while others joined campaigns in ever higher terms, which the others never learn."""
     schedule, config = random_schedule(2999), random_switches(2999)
-    assert play_schedule(schedule, config).violation is None
-    as_in_etcd = play_schedule(schedule, replace(config, answer_older_terms=False)).violation
+    assert run_schedule(schedule, config).violation is None
+    as_in_etcd = run_schedule(schedule, replace(config, answer_older_terms=False)).violation
     assert as_in_etcd is not None
     assert as_in_etcd.rule == "liveness"
 
@@ -111,7 +111,7 @@ def shifted_timeouts(monkeypatch):
 
 def test_voters_that_missed_a_membership_change_may_need_an_operator(shifted_timeouts):
     """Members that applied the change are not voters. The others need their votes, but have shorter logs."""
-    run = play_schedule(random_schedule(5280), random_switches(5280))
+    run = run_schedule(random_schedule(5280), random_switches(5280))
     assert run.violation is None
     assert run.record.helped
     assert str(run_block(range(5280, 5281))).endswith("; 1 needed an operator")

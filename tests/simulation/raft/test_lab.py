@@ -30,7 +30,7 @@ from k8slab.simulation.raft.faults import (
     random_schedule,
     random_switches,
 )
-from k8slab.simulation.raft.lab import RaftLab, play
+from k8slab.simulation.raft.lab import RaftLab, run_schedule
 
 
 def violations(seeds):
@@ -177,7 +177,7 @@ def test_shrink_reduces_violation_to_minimal_schedule():
     # No remaining action can be removed.
     for position in range(len(short.schedule.actions)):
         actions = short.schedule.actions[:position] + short.schedule.actions[position + 1 :]
-        again = play(replace(short.schedule, actions=actions), short.config, sessions=False)
+        again = run_schedule(replace(short.schedule, actions=actions), short.config, sessions=False)
         assert again.violation is None or again.violation.rule != run.violation.rule
 
 
