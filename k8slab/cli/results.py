@@ -31,8 +31,11 @@ def simulation_files(suffix: str, *, store: bool, differences: bool) -> list[str
     """Return the names of the files that `k8slab simulate` writes."""
     from k8slab.experiments.runtime.run import FRAME_NAMES, STORE_FRAMES
 
-    tables = [f"{name}{suffix}" for name in (*FRAME_NAMES, *(STORE_FRAMES if store else ()), "summary")]
-    return [*tables, *(["differences.csv"] if differences else []), "manifest.json", "result.json", REPORT]
+    frames = (*FRAME_NAMES, *STORE_FRAMES) if store else FRAME_NAMES
+    tables = [f"{name}{suffix}" for name in (*frames, "summary")]
+    if differences:
+        tables.append("differences.csv")
+    return [*tables, "manifest.json", "result.json", REPORT]
 
 
 @contextmanager

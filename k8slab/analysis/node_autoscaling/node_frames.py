@@ -95,7 +95,8 @@ def node_groups_frame(world: World, history: History, bins: int = BINS) -> pd.Da
     cloud: Any = world.parts.cloud
     edges = np.linspace(0, history.until_ns, bins + 1).astype(np.int64)
     parts = []
-    for number, group in enumerate(cloud.groups if cloud is not None else ()):
+    groups = () if cloud is None else cloud.groups
+    for number, group in enumerate(groups):
         leases = [lease for lease in cloud.leases if lease.group == number]
         launched = np.array([lease.launched_ns for lease in leases], dtype=np.int64)
         joined = np.array([lease.joined_ns for lease in leases], dtype=np.int64)

@@ -44,7 +44,8 @@ def _differing(path: str, first: Any, second: Any) -> Iterator[tuple[str, str, s
         only_first, only_second = ([item for item in side if repr(item) not in common] for side in (first, second))
         yield f"other {path}" if common else path, _text(only_first), _text(only_second)
     elif _text(first) != _text(second) or not is_dataclass(first) or path in ("policy", "queue"):
-        yield from [(path, _text(first), _text(second))] if repr(first) != repr(second) else ()
+        if repr(first) != repr(second):
+            yield path, _text(first), _text(second)
     elif type(first) is type(second):
         for field in fields(first):
             yield from _differing(f"{path}.{field.name}", getattr(first, field.name), getattr(second, field.name))

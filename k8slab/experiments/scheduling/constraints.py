@@ -206,11 +206,12 @@ class PodConstraints:
         failures = plugin.refuse(Decision.of(nodes, self._pods, 0)) if plugin is not None else ()
         rejected = np.logical_or.reduce([np.zeros_like(nodes.alive), *(failure.nodes for failure in failures)])
         masks = [(taint, rejected & (nodes.state == state)) for state, taint in TAINT_BY_STATE.items()]
-        for code, taints in enumerate(nodes.taints.values if self._filter(TaintToleration) is not None else ()):
-            blocking = [
-                taint for taint in taints if taint.hard and not any(item.tolerates(taint) for item in tolerations)
-            ]
-            masks += [(taint, nodes.taints.codes == code) for taint in blocking]
+        if self._filter(TaintToleration) is not None:
+            for code, taints in enumerate(nodes.taints.values):
+                blocking = [
+                    taint for taint in taints if taint.hard and not any(item.tolerates(taint) for item in tolerations)
+                ]
+                masks += [(taint, nodes.taints.codes == code) for taint in blocking]
         for taint, mask in masks:
             rows = np.flatnonzero(mask & nodes.alive)
             if len(rows):

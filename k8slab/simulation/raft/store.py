@@ -85,8 +85,10 @@ class Store:
             raise InputError(f"store, members: {members!r}; expected an odd number from 1 to 63")
         for key in ("fsync", "network"):
             self.ns_range(key)
-        for key in ("election_timeout", "heartbeat", "repair", *(("mtbf",) if self.mtbf is not None else ())):
+        for key in ("election_timeout", "heartbeat", "repair"):
             duration_ns(getattr(self, key), f"store, {key}", least_ns=1)
+        if self.mtbf is not None:
+            duration_ns(self.mtbf, "store, mtbf", least_ns=1)
         if self.ns("heartbeat") >= self.ns("election_timeout"):
             expected = f"expected less than election_timeout, {self.election_timeout!r}"
             raise InputError(f"store, heartbeat: {self.heartbeat!r}; {expected}")

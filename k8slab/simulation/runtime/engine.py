@@ -198,7 +198,8 @@ def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
         elif isinstance(part, PodStream):
             schema = schema.union(part.pods.schema)
         else:
-            for template in (part, *(part.earlier if isinstance(part, Imported) else ())):
+            templates = (part, *part.earlier) if isinstance(part, Imported) else (part,)
+            for template in templates:
                 schema = schema.union(ResourceSchema.of(template.requests))
     return schema
 
