@@ -105,10 +105,13 @@ def backtest(
 
     Notes
     -----
-    A variant starts on the run's cluster if that consists of the variant's node groups, and otherwise on the initial
-    nodes of its groups. In that case, pods that were bound at the start, such as those of a cluster dump, are pending
-    until there are nodes for them. This counts as pending time, so give the groups enough `initial` nodes. DaemonSets
-    that ran on most of the cluster's nodes run on all new nodes. Other DaemonSet pods and static pods are omitted.
+    A variant starts on the run's cluster if that consists of the variant's node groups. If this holds for all variants
+    apart from nodes outside any group, such as the control plane, they all keep those nodes, at no cost.
+
+    Otherwise, a variant starts on the initial nodes of its groups, and the report says so. Pods that were bound at the
+    start, such as those of a cluster dump, are then pending until there are nodes for them.
+    This counts as pending time, so give the groups enough `initial` nodes. DaemonSets that ran on most of the cluster's
+    nodes run on all new nodes. Other DaemonSet pods and static pods are omitted.
     """
     simulation = run.simulation if isinstance(run, Run) else run
     if until is None and not isinstance(run, Run):
@@ -117,7 +120,12 @@ def backtest(
     until_ns, slo_ns = duration_ns(span or 0, "until", least_ns=1), duration_ns(slo, "slo")
     variants = _named_variants(autoscalers)
     chosen = seed_list(seeds)
-    setups = {name: _setup(simulation, name, variant) for name, variant in variants.items()}
+    scalers = {name: _merged_autoscalers(simulation, variant) for name, variant in variants.items()}
+    groups = {name: _node_groups(name, scalers[name], variant) for name, variant in variants.items()}
+    relocated = _variants_on_own_nodes(simulation.cluster, groups)
+    setups = {
+        name: _setup(simulation, name, scalers[name], groups[name] if name in relocated else None) for name in variants
+    }
     tasks = [(name, seed) for seed in chosen for name in setups]
     described = {key: value for key, value in simulation.manifest().items() if key != "seed"}
     described["variants"] = {name: _autoscalers_of(setup.manifest()) for name, setup in setups.items()}
@@ -130,6 +138,9 @@ def backtest(
 
     def collect(runs: list[tuple[dict[str, Any], list[str]]]) -> Backtest:
         notices = list(dict.fromkeys(notice for _, texts in runs for notice in texts))
+        if relocated:
+            start = "These variants start on the initial nodes of their groups, not on the run's cluster"
+            notices.append(f"{start}: {', '.join(relocated)}.")
         result = Backtest.of([row for row, _ in runs], tuple(variants), slo_ns, until_ns)
         return replace(result, setup={**described, "notices": notices})
 
@@ -386,8 +397,8 @@ def _as_tuple(autoscaler: Autoscalers) -> tuple[Any, ...]:
     return tuple(autoscaler) if isinstance(autoscaler, list | tuple) else (autoscaler,)
 
 
-def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> Simulation:
-    """Return the simulation with these autoscalers, on its own cluster or on their groups' initial nodes."""
+def _merged_autoscalers(simulation: Simulation, autoscalers: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return the autoscalers and controllers of the simulation that a variant keeps, and then the variant's own."""
     scales_nodes = any(map(_groups_of, autoscalers))
     replaced = {_name_of(item) for item in autoscalers if _is_custom(item)}
     kept = [
@@ -398,20 +409,43 @@ def _setup(simulation: Simulation, name: str, autoscalers: tuple[Any, ...]) -> S
     # Two autoscalers of one workload would disable each other.
     targets = {item.deployment for item in autoscalers if isinstance(item, _REPLICA_SCALERS)}
     kept = [item for item in kept if not (isinstance(item, _REPLICA_SCALERS) and item.deployment in targets)]
-    items = (*kept, *autoscalers)
+    return (*kept, *autoscalers)
+
+
+def _node_groups(name: str, items: tuple[Any, ...], variant: tuple[Any, ...]) -> list[Any]:
+    """Return the groups of a variant's merged autoscalers. Raises InputError if there are none."""
     groups: list[Any] = []
     for item in items:
         # A custom controller may share its groups with another controller or with the node autoscaler.
         groups += [group for group in _groups_of(item) if group not in groups]
     if not groups:
-        type_names = ", ".join(type(autoscaler).__name__ for autoscaler in autoscalers) or "none"
+        type_names = ", ".join(type(autoscaler).__name__ for autoscaler in variant) or "none"
         raise InputError(
             f"{name}: no node autoscaler (found {type_names}), so node prices are unknown. Add one; for a fixed "
             "cluster, "
             "use a ClusterAutoscaler whose NodeGroups have min_size=max_size."
         )
+    return groups
+
+
+def _variants_on_own_nodes(cluster: Cluster, groups: Mapping[str, list[Any]]) -> list[str]:
+    """Return the variants that cannot start on the cluster."""
+    column = cluster.labels.get(GROUP_LABEL)
+    if column is None:
+        return list(groups)
+    of_nodes = set(column.to_array().tolist())
+    known = {name: {group.name for group in own} for name, own in groups.items()}
+    # Nodes outside any group cost nothing, so the comparison is fair only if all variants have them, or none.
+    grouped = {value for value in of_nodes if isinstance(value, str) and value}
+    if grouped and all(grouped <= names for names in known.values()):
+        return []
+    return [name for name, names in known.items() if not of_nodes <= names]
+
+
+def _setup(simulation: Simulation, name: str, items: tuple[Any, ...], groups: list[Any] | None) -> Simulation:
+    """Return the simulation with these autoscalers, on the initial nodes of `groups`, or else on its own cluster."""
     cluster, parts = simulation.cluster, simulation.parts
-    if not _consists_of_groups(cluster, {group.name for group in groups}):
+    if groups is not None:
         try:
             cluster, moved = relocate_workloads(cluster, cluster_of(groups))
             parts = (*moved, *parts)
@@ -435,11 +469,6 @@ def _name_of(item: object) -> str:
 
 def _groups_of(item: object) -> tuple[Any, ...]:
     return read_settings(item).groups if _is_custom(item) else tuple(getattr(item, "groups", ()))
-
-
-def _consists_of_groups(cluster: Cluster, names: set[str]) -> bool:
-    column = cluster.labels.get(GROUP_LABEL)
-    return column is not None and set(column.to_array().tolist()) <= names
 
 
 def _run_metrics(run: Run, slo_ns: int) -> dict[str, float]:

@@ -105,7 +105,7 @@ def new_world(
                 old = tuple(workload_spec(earlier, state.schema) for earlier in part.earlier)
                 workloads.continue_rollout(owner, replace(part.rollout, old=old))
         if isinstance(part, Deployment | StatefulSet) and isinstance(part.load, RecordedLoad):
-            warn_if_too_short(part.load, str(part).removeprefix("Imported"), until_ns)
+            warn_if_too_short(part.load, str(part), until_ns)
     assign_owners(state, workloads, parts, initializer)
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force, arrivals = policy.may_overfill, bare.arrivals()

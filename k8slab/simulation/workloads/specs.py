@@ -140,7 +140,8 @@ class _Template:
             raise InputError(f"{self}: spec: {error}") from error
 
     def __str__(self) -> str:
-        return f"{type(self).__name__} {self.name!r}"
+        # Users know the workloads of a dump by their Kubernetes kind, not by the class that adopts them.
+        return f"{type(self).__name__.removeprefix('Imported')} {self.name!r}"
 
     def _check_tolerations(self) -> None:
         is_sequence = not isinstance(self.tolerations, str) and isinstance(self.tolerations, Sequence)

@@ -10,7 +10,7 @@ import k8slab
 from k8slab.analysis.node_autoscaling.backtest_metrics import METRICS
 from k8slab.analysis.node_autoscaling.overload import overload_percent
 from k8slab.domain.instants import SECOND_NS as S
-from k8slab.errors import InputError, UnknownName
+from k8slab.errors import InputError, InputWarning, UnknownName
 from k8slab.experiments.node_autoscaling.backtest import Backtest
 from k8slab.simulation import (
     ClusterAutoscaler,
@@ -25,6 +25,7 @@ from k8slab.simulation import (
 )
 from k8slab.simulation.node_autoscaling.instance_types import cluster_of
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
+from tests.support.kubernetes.cluster_objects import node, pod_spec, running
 
 mpl.use("Agg")
 FOUR = InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot="90s")
@@ -205,3 +206,26 @@ def test_overload_counts_the_requests_before_a_resize():
     expected = 100 * np.maximum(2000 - requested, 0).mean() / 2000
     assert 0 < expected < 50
     assert overload_percent(run.world) == pytest.approx(expected, abs=0.5)
+
+
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_variants_keep_the_nodes_outside_groups_only_if_all_can():
+    pool = {"eks.amazonaws.com/nodegroup": "general", "node.kubernetes.io/instance-type": "four"}
+    scaler = {"containers": [{"name": "main", "command": ["./cluster-autoscaler", "--nodes=1:5:general"]}]}
+    dump = [
+        node("worker", cpu="4", labels=pool),
+        node("control", cpu="4", labels={"role": "control"}),
+        *running("Deployment", "cluster-autoscaler", ["control"], scaler, namespace="kube-system"),
+        *running("Deployment", "dns", ["control"], pod_spec("1", nodeSelector={"role": "control"})),
+    ]
+    run = k8slab.Simulation.from_kubernetes(dump).run("10m")
+    same_groups = {"current": [], "hpa": HorizontalAutoscaler("default/dns", 1, 1)}
+    kept = k8slab.backtest(run, same_groups, seeds=1, workers=1)
+    assert kept.frame["pods_never_placed"].tolist() == [0, 0]
+    assert kept.frame["cost"].tolist() == [run.metrics["cost"][0]] * 2
+    assert "start on the initial nodes" not in str(kept.manifest()["notices"])
+
+    with pytest.warns(InputWarning, match="^Deployment 'default/dns' has pods that will stay pending"):
+        moved = k8slab.backtest(run, {"current": [], "other": ClusterAutoscaler(groups=SMALL)}, seeds=1, workers=1)
+    assert moved.frame["pods_never_placed"].tolist() == [1, 1]
+    assert moved.manifest()["notices"][-1].endswith("not on the run's cluster: current, other.")
