@@ -10,7 +10,7 @@ from typing import Any
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.sources import Source, name_of, split_sources
+from k8slab.datasets.kubernetes.sources import UNNAMED, Source, name_of, split_sources
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import InputError, UnknownName
@@ -119,7 +119,9 @@ class Change:
         if self.add_nodes:
             steps.append(f"add {counted(self.add_nodes, 'node')}{f' like {self.like}' if self.like else ''}")
         if self.apply is not None:
-            steps.append(f"apply {_listed([name_of(source) for source in split_sources(self.apply)], 'input')}")
+            names = [name_of(source) for source in split_sources(self.apply)]
+            names = ["the given objects" if name == UNNAMED else name for name in names]
+            steps.append(f"apply {_listed(names, 'input')}")
         if self.restart:
             steps.append(f"restart {_listed(self.restart, 'workload')}")
         if self.cordon:

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from k8slab.analysis.runtime.descheduling_frames import moves_frame
 from k8slab.application.disruption.evictor import CORDONED
 from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.labels import WORKLOAD
@@ -129,8 +130,9 @@ class Comparison:
         self._pending_reasons = dict(zip(pending, after.pending_reasons(pending), strict=True))
         self._preempted = _removed_pods(after, "preempt")
         self._evicted = _removed_pods(after, "evict")
-        descheduled = after.world.sink.columns("descheduling")["pod_row"].tolist()
-        self._descheduled = {after.world.state.pod_name(row) for row in descheduled}
+        moves = moves_frame(after.world)
+        # The replacement of each descheduled pod.
+        self._descheduled = dict(zip(moves["pod"], moves["replacement"].fillna(""), strict=True))
         bound = before.world.cluster.bound
         self._bound_in_dump = set(() if bound is None else bound.names)
         self._drained = _node_names(after, after.drained)
@@ -139,7 +141,7 @@ class Comparison:
 
     def outcomes(self) -> list[Outcome]:
         """Return one entry per pod that the change affects, or that is pending, in the order of OUTCOMES."""
-        predecessors, departed = _match_replacements(self.pods_before, self.pods_after)
+        predecessors, departed = _match_replacements(self.pods_before, self.pods_after, self._descheduled)
         outcomes = []
         for pod in self.pods_after.values():
             old = self.pods_before.get(pod.name) or predecessors.get(pod.name)
@@ -284,14 +286,19 @@ def _with_new_workloads(pods: dict[str, Pod], after: SteadyState) -> dict[str, P
     return {name: pod._replace(workload=renamed.get(pod.workload, pod.workload)) for name, pod in pods.items()}
 
 
-def _match_replacements(before: dict[str, Pod], after: dict[str, Pod]) -> tuple[dict[str, Pod], dict[str, list[Pod]]]:
+def _match_replacements(
+    before: dict[str, Pod], after: dict[str, Pod], known: dict[str, str]
+) -> tuple[dict[str, Pod], dict[str, list[Pod]]]:
     """Pair new pods with pods of their workload that are gone, first those on the same node or on none.
 
+    `known` has the replacements that `answer.evictions` shows, which prevail so that both tables agree.
     Returns the predecessor of each new pod that has one, and by workload the pods that are gone without a replacement.
     """
     gone = [pod for pod in before.values() if pod.name not in after]
     new = [pod for pod in after.values() if pod.name not in before and pod.workload and not pod.is_stateful]
-    predecessors: dict[str, Pod] = {}
+    new_names = {pod.name for pod in new}
+    predecessors = {known[pod.name]: pod for pod in gone if known.get(pod.name) in new_names}
+    gone = [pod for pod in gone if known.get(pod.name) not in predecessors]
     for key in (attrgetter("workload", "node"), attrgetter("workload")):
         candidates: defaultdict[object, deque[Pod]] = defaultdict(deque)
         for pod in gone:

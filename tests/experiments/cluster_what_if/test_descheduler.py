@@ -152,3 +152,13 @@ def test_lifetime_counts_from_the_dump_and_then_from_each_replacement(tmp_path):
 def test_policy_replaces_the_other_arguments():
     with pytest.raises(InputError, match="got both policy and max_total"):
         Descheduler(policy=policy("RemoveDuplicates", {}), max_total=1)
+
+
+def test_evictions_and_moved_pods_name_the_same_targets():
+    nodes = [node(name, cpu="8") for name in "abcde"]
+    objects = [*nodes, *running("Deployment", "web", ["a"] * 6, pod_spec("1"))]
+    answer = apply(policy("RemoveDuplicates", {}), objects)
+    targets = answer.evictions.set_index("pod")["to_node"].to_dict()
+    assert "apply the given objects?" in answer.question
+    assert len(set(targets.values())) == 4
+    assert answer.moved.set_index("pod")["to_node"].to_dict() == targets
