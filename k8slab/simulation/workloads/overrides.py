@@ -19,7 +19,7 @@ from k8slab.units import duration_ns
 if TYPE_CHECKING:
     import pandas as pd
 
-LoadsLike: TypeAlias = "Mapping[str, Load | RecordedLoad | pd.Series[Any]] | pd.DataFrame | str | os.PathLike[str]"
+LoadsLike: TypeAlias = "Mapping[str, Any] | pd.DataFrame | str | os.PathLike[str]"
 _Controlled: TypeAlias = Deployment | StatefulSet | Job | DaemonSet
 _Value = TypeVar("_Value")
 
@@ -28,7 +28,7 @@ def checked_loads(loads: LoadsLike | None, parts: Sequence[Part]) -> dict[str, L
     """Return the argument `loads` by the names of the workloads. Raises InputError if it is invalid."""
     if loads is None:
         return {}
-    if isinstance(loads, str | os.PathLike) or hasattr(loads, "columns"):
+    if isinstance(loads, str | os.PathLike) or hasattr(loads, "columns") or _is_query_response(loads):
         loads = RecordedLoad.by_workload(loads)
     if not isinstance(loads, Mapping):
         raise InputError(f"loads is {describe_type(loads)}; expected a load by workload name, a data frame or a file")
@@ -38,6 +38,11 @@ def checked_loads(loads: LoadsLike | None, parts: Sequence[Part]) -> dict[str, L
             raise InputError(f"loads: {part.name!r} is not a Deployment or a StatefulSet, so its pods share no load")
         checked[part.name] = as_load(load, f"loads, {part.name!r}")
     return checked
+
+
+def _is_query_response(loads: object) -> bool:
+    """Return whether this is a parsed answer of Prometheus. The load of a workload named status is not text."""
+    return isinstance(loads, Mapping) and isinstance(loads.get("status"), str)
 
 
 def checked_startups(startups: Mapping[str, Duration] | None, parts: Sequence[Part]) -> dict[str, Duration]:

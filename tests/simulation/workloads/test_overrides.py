@@ -43,6 +43,7 @@ def final_replicas(simulation):
         {"shop/web": pd.Series([1, 4], index=[0, 300]), "shop/db": Load(cpu=2)},
         pd.DataFrame(CORES, index=[0, 300]),
         RecordedLoad.by_workload(QUERY),
+        QUERY,
     ],
 )
 def test_workloads_of_a_dump_follow_their_loads(loads):
