@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from k8slab.application.raft.consensus_manager import ConsensusManager
 
 # The version of the parts in a snapshot. Those of format 1 have no version.
-SNAPSHOT_FORMAT: Final = 2
+SNAPSHOT_FORMAT: Final = 3
 
 
 class _Restore(NamedTuple):
