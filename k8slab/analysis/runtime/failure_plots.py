@@ -40,8 +40,8 @@ def failures(run: RunRecord, ax: Axes | None = None) -> Axes:
     down_at = np.concatenate([outages["down_s"], outages["up_s"]]) * 1e9
     down_delta = np.repeat([1, -1], len(outages))
     removed_ns = _removed_while_unreachable(health, frames.node_intervals)
-    marked_at = np.concatenate([[0], health["time_ns"].to_numpy(), removed_ns])
-    marked_delta = np.concatenate([[initially_marked], is_marked - was_marked, np.full(len(removed_ns), -1)])
+    marked_at = np.concatenate([np.zeros(initially_marked), health["time_ns"].to_numpy(), removed_ns])
+    marked_delta = np.concatenate([np.ones(initially_marked), is_marked - was_marked, np.full(len(removed_ns), -1)])
     marked = "marked unreachable or not ready" if (health["condition"] == "NotReady").any() else "marked unreachable"
     series = (("actually down", down_at, down_delta), (marked, marked_at, marked_delta))
     for position, (label, at, delta) in enumerate(series):

@@ -15,6 +15,7 @@ _CODES: Final = (
     NO_BUDGETS.code,
     ONE_ORDER.code,
     "insights-archive",
+    "newer-kubernetes",
     "resized-replacement",
     "security-context",
     "node-autoscaler",
