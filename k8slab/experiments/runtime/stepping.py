@@ -29,6 +29,7 @@ from k8slab.application.custom_controllers.recording import (
     RecordingActions,
 )
 from k8slab.application.custom_controllers.view import ClusterView
+from k8slab.application.disruption.evictor import OPERATOR
 from k8slab.application.runtime.calendar import Calendar
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import emit_warnings
@@ -49,7 +50,8 @@ if TYPE_CHECKING:
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
 # The name of the user in frames.
-MANUAL: Final = "manual"
+# Actions between steps are the operator's, so an uncordon overrides all controllers.
+MANUAL: Final = OPERATOR
 
 
 class ManualActions(NamedTuple):

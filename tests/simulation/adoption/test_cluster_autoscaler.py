@@ -10,6 +10,7 @@ import pytest
 
 import k8slab
 from k8slab.datasets.kubernetes.pruning import redact
+from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.simulation import ClusterAutoscaler, InstanceCatalogue, InstanceType
 from tests.support.kubernetes.autoscaled import IMAGE, autoscaler, config_map, deployment, node, replicas, status
 
@@ -192,3 +193,22 @@ def test_given_autoscaler_replaces_that_of_the_dump_and_keeps_its_nodes():
     assert scaler is changed
     assert final_sizes(simulation) == {WEB: 1}
     assert "autoscaler-group" not in notices
+
+
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+@pytest.mark.parametrize(
+    ("table", "interval"),
+    [
+        ("", "7s"),
+        (
+            f'[[autoscaler]]\nkind = "cluster"\nflags = ["--scan-interval=9s"]\n'
+            f'groups = [{{name = "{WEB}", instance_type = "general-4", min_size = 2}}]',
+            "9s",
+        ),
+    ],
+)
+def test_scenario_adopts_the_autoscaler_or_gives_its_flags(table, interval, tmp_path):
+    (tmp_path / "dump.json").write_text(json.dumps([*NODES, STATUS, autoscaler("--scan-interval=7s")]))
+    (tmp_path / "run.toml").write_text(f'until = "1m"\n[cluster]\nfile = "dump.json"\nadopt = true\n{table}')
+    (scaler,) = load_scenario(tmp_path / "run.toml").simulation.autoscalers
+    assert scaler.scan_interval == interval
