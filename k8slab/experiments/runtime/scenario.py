@@ -213,7 +213,8 @@ class _Reader:
         paths = self.paths(table["file"], "[cluster] file")
         given = self.build_by_kind(settings, "autoscaler", AUTOSCALERS)
         replacing = [item for item in given if isinstance(item, ClusterAutoscaler)]
-        adoption: Adoption = self.checked("[cluster] file", read_adoption, paths, replacing, **options)
+        loaded = settings.get("loads", ())
+        adoption: Adoption = self.checked("[cluster] file", read_adoption, paths, replacing, loaded=loaded, **options)
         return adoption
 
     def cluster_and_traces(self, settings: Table) -> tuple[Cluster, list[Workload]]:

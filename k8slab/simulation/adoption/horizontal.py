@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from fractions import Fraction
 from typing import Any, Final, NamedTuple
@@ -46,9 +46,12 @@ def _pod_counts(replicas: int, pods: list[ApiObject]) -> PodCounts:
 
 
 def adopt_autoscalers(
-    dump: Dump, workloads: list[AdoptedWorkload]
+    dump: Dump, workloads: list[AdoptedWorkload], loaded: Collection[str] = ()
 ) -> tuple[list[HorizontalAutoscaler], list[AdoptedWorkload]]:
-    """Return the autoscalers of a dump, and the workloads with the load of those that are autoscaled."""
+    """Return the autoscalers of a dump, and the workloads with the load of those that are autoscaled.
+
+    `loaded` names the workloads whose CPU demand the caller gives.
+    """
     by_target = {(item.controller.kind, item.controller.full_name): item for item in workloads}
     autoscalers = []
     for hpa in map(as_version_2, dump.of("HorizontalPodAutoscaler")):
@@ -59,21 +62,22 @@ def adopt_autoscalers(
             dump.report.add("no-target", f"{hpa.full_name} ({' '.join(key)})")
             continue
         counts = _pod_counts(target.part.replicas, target.pods)
-        autoscalers.append(read_autoscaler(hpa, target.part.name, counts, dump.report))
+        modeled = (CPU,) if target.part.name in loaded else ()
+        autoscalers.append(read_autoscaler(hpa, target.part.name, counts, dump.report, modeled=modeled))
         by_target[key] = target._replace(part=_with_usage(target.part, hpa, counts))
     return autoscalers, list(by_target.values())
 
 
 def read_autoscaler(
-    hpa: ApiObject, workload: str, pods: PodCounts, report: Report, *, has_usage: bool = False
+    hpa: ApiObject, workload: str, pods: PodCounts, report: Report, *, modeled: Collection[str] = ()
 ) -> HorizontalAutoscaler:
     """Convert an object of any version for a workload that has these pods now.
 
-    Custom metrics keep the value in the status, or else the value that meets their target. `has_usage` means
-    that the workload models its own usage of resources.
+    Custom metrics keep the value in the status, or else the value that meets their target. `modeled` names
+    the resources whose usage the workload models itself.
     """
     hpa = as_version_2(hpa)
-    metrics = [_metric(hpa, entry, pods, report, has_usage) for entry in _metric_entries(hpa)]
+    metrics = [_metric(hpa, entry, pods, report, modeled) for entry in _metric_entries(hpa)]
     minimum, maximum = hpa.spec.integer("minReplicas", 0, _INT32, 1), hpa.spec.integer("maxReplicas", 1, _INT32)
     try:
         return HorizontalAutoscaler(
@@ -90,11 +94,13 @@ def _metric_entries(hpa: ApiObject) -> list[Fields]:
     return [Fields(hpa, {"type": "Resource", "resource": resource}, "spec.metrics[0]")]
 
 
-def _metric(hpa: ApiObject, entry: Fields, pods: PodCounts, report: Report, has_usage: bool) -> Mapping[str, Any]:
+def _metric(
+    hpa: ApiObject, entry: Fields, pods: PodCounts, report: Report, modeled: Collection[str]
+) -> Mapping[str, Any]:
     kind = entry.choice("type", tuple(SOURCES))
     source = entry.inside(SOURCES[kind])
     observed = _observed(hpa, kind, source)
-    if observed is None and not (has_usage and kind.endswith("Resource")):
+    if observed is None and not (kind.endswith("Resource") and source.get("name") in modeled):
         report.add("steady-metric", f"{_metric_name(source)} of {hpa.full_name}")
     if kind == "ContainerResource":
         report.add("container-metric", hpa.full_name)

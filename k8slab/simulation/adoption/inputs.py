@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
@@ -25,6 +25,7 @@ from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.columns import Codes
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.adoption.cluster_autoscaler import adopt_cluster_autoscaler, label_members
 from k8slab.simulation.adoption.descheduler import adopt_descheduler, history_labels
@@ -41,6 +42,7 @@ from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalo
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, ThresholdAutoscaler
 from k8slab.simulation.workloads.imported import NOT_READY, READY_IN, ExistingPods
+from k8slab.simulation.workloads.overrides import loads_by_name
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 
 Pods = TypeVar("Pods", bound=Workload)
@@ -94,6 +96,7 @@ def adopt(
     node_pools: bool = True,
     job_deadlines: bool = True,
     delays: bool = False,
+    loaded: Collection[str] = (),
     descheduler: bool = False,
     earlier: Adoption | None = None,
     progress: Callable[[float], None] = lambda share: None,
@@ -101,6 +104,7 @@ def adopt(
     """Convert a dump, which is changed in the process. Raises InputError if an object is invalid or no node exists.
 
     delays     : whether to read startup times, grace periods and running timers, which a steady state does not need
+    loaded     : the workloads whose CPU demand the caller gives, so that nothing is assumed about it
     node_pools : whether to read Karpenter's NodePools and the configuration of cluster-autoscaler
     descheduler : whether to read the descheduler's policy, and the ages and restarts of pods that it depends on
     earlier    : the result for the dump before an edit. Only the workloads that the edit affects are converted again
@@ -137,7 +141,7 @@ def adopt(
     selection.report_unmodeled(waiting, nodes, dump.report)
     autoscalers: list[Any] = []
     if pod_autoscalers:
-        autoscalers, workloads = adopt_autoscalers(dump, workloads)
+        autoscalers, workloads = adopt_autoscalers(dump, workloads, loaded)
     parts = (*_waiting_parts(waiting, marker, dump.origin), *(item.part for item in workloads))
     if node_pools and dump.of("NodePool"):
         karpenter, cluster = adopt_node_pools(dump, cluster, parts, catalogue)
@@ -159,6 +163,7 @@ def read_adoption(
     autoscalers: Sequence[Any] = (),
     job_duration: Distribution | Duration = DEFAULT_JOB_DURATION,
     catalogue: InstanceCatalogue | str | None = None,
+    loaded: Collection[str] = (),
 ) -> Adoption:
     """Read a dump and the manifests among `autoscalers`, and issue the warnings."""
     with pipeline.gc_paused():
@@ -169,6 +174,7 @@ def read_adoption(
         dump,
         job_duration=job_duration,
         delays=True,
+        loaded=loaded,
         descheduler=dump.descheduler_policy is not None or any(isinstance(item, Descheduler) for item in autoscalers),
         catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue"),
         node_pools=all(_scaled_by(item) != "" for item in autoscalers),
@@ -192,9 +198,10 @@ def simulation_arguments(
 ) -> dict[str, Any]:
     """Read a dump, and merge it with the caller's settings. See `Simulation.from_kubernetes`."""
     given = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
-    adoption = read_adoption(source, given, job_duration, catalogue)
+    loads = loads_by_name(settings.get("loads"))
+    adoption = read_adoption(source, given, job_duration, catalogue, loads)
     merged = adoption.merged_settings({**settings, "autoscalers": [item for item in given if not is_manifest(item)]})
-    return {**merged, "cluster": adoption.cluster, "workload": (*adoption.parts, *extra_parts)}
+    return {**merged, "loads": loads, "cluster": adoption.cluster, "workload": (*adoption.parts, *extra_parts)}
 
 
 def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Part]) -> tuple[tuple[Any, ...], Cluster]:
@@ -221,7 +228,8 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
         name = hpa.spec.inside("scaleTargetRef").required_text("name")
         name = f"{hpa.namespace}/{name}" if f"{hpa.namespace}/{name}" in replicas else name
         count = replicas.get(name, 1)
-        autoscalers.append(read_autoscaler(hpa, name, PodCounts(count, count, count), dump.report, has_usage=True))
+        counts = PodCounts(count, count, count)
+        autoscalers.append(read_autoscaler(hpa, name, counts, dump.report, modeled=(CPU, MEMORY)))
     if dump.of("NodePool"):
         karpenter, cluster = adopt_node_pools(dump, cluster, parts, None)
         autoscalers += karpenter

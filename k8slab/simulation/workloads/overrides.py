@@ -24,16 +24,21 @@ _Controlled: TypeAlias = Deployment | StatefulSet | Job | DaemonSet
 _Value = TypeVar("_Value")
 
 
-def checked_loads(loads: LoadsLike | None, parts: Sequence[Part]) -> dict[str, Load | RecordedLoad]:
-    """Return the argument `loads` by the names of the workloads. Raises InputError if it is invalid."""
+def loads_by_name(loads: LoadsLike | None) -> Mapping[str, Any]:
+    """Read any form of the argument `loads`. Its names and values are not checked yet."""
     if loads is None:
         return {}
     if isinstance(loads, str | os.PathLike) or hasattr(loads, "columns") or _is_query_response(loads):
         loads = RecordedLoad.by_workload(loads)
     if not isinstance(loads, Mapping):
         raise InputError(f"loads is {describe_type(loads)}; expected a load by workload name, a data frame or a file")
+    return loads
+
+
+def checked_loads(loads: LoadsLike | None, parts: Sequence[Part]) -> dict[str, Load | RecordedLoad]:
+    """Return the argument `loads` by the names of the workloads. Raises InputError if it is invalid."""
     checked = {}
-    for part, load in _by_workload(loads, parts, "loads"):
+    for part, load in _by_workload(loads_by_name(loads), parts, "loads"):
         if not isinstance(part, Deployment | StatefulSet):
             raise InputError(f"loads: {part.name!r} is not a Deployment or a StatefulSet, so its pods share no load")
         checked[part.name] = as_load(load, f"loads, {part.name!r}")
@@ -66,7 +71,10 @@ def _by_workload(values: Mapping[str, _Value], parts: Sequence[Part], where: str
     for name, value in values.items():
         part = by_name.get(name) or by_full_name.get(name)
         if part is None:
-            raise UnknownName("workload", str(name), by_name, f"In {where}.")
+            # A recording of a week has the workloads that were deleted meanwhile, so all are named at once.
+            unknown = [str(key) for key in values if key not in by_name and key not in by_full_name]
+            others = f" Also unknown: {', '.join(unknown[1:])}." if len(unknown) > 1 else ""
+            raise UnknownName("workload", str(name), by_name, f"In {where}.{others}")
         if part.name in found:
             raise InputError(f"{where} names the workload {part.name!r} twice")
         found[part.name] = part, value

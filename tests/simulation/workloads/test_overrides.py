@@ -118,3 +118,20 @@ def test_update_changes_the_grace_period_of_new_pods():
     ]
     run = k8slab.Simulation(k8slab.Cluster.synthetic(nodes=3), db, updates=updates).run("10m", progress=False)
     assert run.frames.pods["ended_s"].tolist() == [130, 205]
+
+
+def test_error_names_every_unknown_workload():
+    loads = pd.DataFrame({"shop/old": [1], "shop/web": [1], "shop/older": [1], "shop/oldest": [1]})
+    with pytest.raises(UnknownName, match=r"'shop/old'.*Also unknown: shop/older, shop/oldest\."):
+        k8slab.Simulation.from_kubernetes(DUMP, loads=loads)
+
+
+def test_nothing_is_assumed_about_the_cpu_of_a_workload_with_a_load():
+    def hpa(kind, name):
+        spec = {"scaleTargetRef": {"kind": kind, "name": name}, "maxReplicas": 5}
+        metadata = {"name": name, "namespace": "shop"}
+        return {"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "metadata": metadata, "spec": spec}
+
+    dump = [*DUMP, hpa("Deployment", "web"), hpa("StatefulSet", "db")]
+    with pytest.warns(InputWarning, match=r"1 autoscaler metric .* will start on target: cpu of shop/db\.$"):
+        k8slab.Simulation.from_kubernetes(dump, loads={"shop/web": Load(cpu=2)})
