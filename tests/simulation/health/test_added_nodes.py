@@ -66,8 +66,13 @@ def test_added_nodes_fail_at_same_rate_and_are_detected():
     found = run.frames.detections
     long = found[found["up_s"] - found["down_s"] > 61]
     assert set(long["node"]) - {"web-0"}
-    # The delay is 0 if the node was already suspected because of flapping.
-    assert long["delay_s"].between(0, 60).all(), long
+    # The delay is 0 if the node was already suspected because of flapping. A late heartbeat that is still on its way
+    # when the node fails postpones the detection.
+    late = faults[faults["fault"] == "late-heartbeats"]
+    arrival_s = late["end_ns"] / S + late["detail"].str.extract(r"late by (\S+) s", expand=False).astype(float)
+    for row in long.itertuples():
+        on_its_way = arrival_s[(late["node"] == row.node) & (late["start_ns"] / S < row.down_s)]
+        assert row.down_s <= row.found_s <= max([row.down_s, *on_its_way]) + 60, row
     # The conditions set during the run match the suspicions computed afterward.
     health = run.frames.health
     unknown_counts = health[health["condition"] == "Unknown"].groupby("node").size()
