@@ -73,5 +73,5 @@ def test_speedup_over_naive_reference(benchmark: Any, trace: Trace) -> None:
     benchmark.extra_info["times_faster_than_naive"] = round(ratio)
     report("The FGD study, against the naive reference", f"{round(ratio, -3):,.0f} times as fast")
     case = f"One run of the FGD study: 1,213 nodes and {len(run.pods):,} pods"
-    publish_duration(case, benchmark.stats.stats.median, limit=9999)
+    publish_duration(case, benchmark.stats.stats.median, limit=0.6)
     assert ratio > MIN_SPEEDUP

@@ -93,6 +93,6 @@ def test_streaming_needs_little_memory_and_no_more_time(tmp_path, pods):
     result = f"{streamed_s:.0f} s and {streamed_gib:.2f} GiB; as one document {whole_s:.0f} s and {whole_gib:.1f} GiB"
     report(f"A JSON dump of {pods:,} pods, {size_gb:.2f} GB", result)
     if pods < PODS:
-        publish_duration(f"Read a JSON dump of {pods:,} pods ({size_gb:.2f} GB)", streamed_s, limit=9999)
+        publish_duration(f"Read a JSON dump of {pods:,} pods ({size_gb:.2f} GB)", streamed_s, limit=95)
     assert streamed_gib < 1.5
     assert streamed_s <= whole_s or pods < PODS  # The two take about equally long on the small dump.

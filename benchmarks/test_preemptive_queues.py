@@ -58,7 +58,7 @@ def test_pool_against_the_reference(queue: str) -> None:
     assert jobs["end_s"].tolist() == expected
     case = f"Replay {len(trace):,} generated jobs under `{queue}`, on a pool of {gpus} GPUs at 90 % load"
     if queue == "tiresias":
-        publish_against("A scheduler in plain Python", case, pool_s, reference_s, limit=9999)
+        publish_against("A scheduler in plain Python", case, pool_s, reference_s, limit=0.075)
     else:
         report(case, f"{pool_s:.2f} s; {reference_s / pool_s:.1f} times as fast as a scheduler in plain Python")
     assert reference_s / pool_s >= 10

@@ -329,25 +329,25 @@ CASES = {
     "dump-jobs": Case(
         "An hour of a dump of 100 nodes with Jobs, against bare pods",
         lambda: (batch_work(100, False), batch_work(100, True)),
-        "f9ae5734c500",
+        "88352da92efb",
         limit=2.5,
     ),
     "dump-hpa-growth": Case(
         "Simulate six hours of a dump of 20 nodes, with HPAs, affinity and spread",
         lambda: (daily_load(20), daily_load(200)),
-        "041d0dccdad8",
+        "e869187474d6",
         limit=10,
     ),
     "dump-node-score": Case(
         "Six hours of a dump of 50 nodes with HPAs and a `node_score`, against none",
         lambda: (daily_load(50), daily_load(50, policy=WITH_TETRIS)),
-        "43a08a3d176c",
+        "84721aba9a50",
         limit=2.5,
     ),
     "dump-karpenter": Case(
         "Simulate ten minutes of a dump of 50 nodes that Karpenter consolidates",
         partial(karpenter, 50),
-        "6d495866a75b",
+        "e6cff8784cb2",
         limit=48,
     ),
     "replay-faults": Case(
@@ -377,7 +377,7 @@ CASES = {
     "replay-autoscaler": Case(
         "Replay 500 GPU jobs under `easy`, on up to 64 nodes of cluster-autoscaler",
         with_autoscaler,
-        "54e57a7ed6a5",
+        "54e57a82d869",
         limit=160,
     ),
     "overload-faults": Case(
@@ -403,7 +403,7 @@ CASES = {
     ),
 }
 # The performance page shows the growth cases, and the time of these cases, with these limits.
-DURATION_LIMITS = {"dump-karpenter": 9999, "replay-autoscaler": 9999, "preemption": 9999}
+DURATION_LIMITS = {"dump-karpenter": 60, "replay-autoscaler": 25, "preemption": 44}
 
 
 @pytest.mark.published

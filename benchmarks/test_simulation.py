@@ -180,7 +180,7 @@ def test_week_with_all_controllers(days, record_property):
     assert {"restart", "evict"} <= set(run.frames.healing["action"])
     if days == 7:
         case = "Simulate a week of 5,000 nodes and 500,000 pods without constraints, with 200 HPAs, probes and faults"
-        publish_duration(case, seconds, limit=9999)
+        publish_duration(case, seconds, limit=900)
     assert peak_gb < 2
     assert seconds < MAX_WEEK_S * max(1.0, days / 7)
 
@@ -207,5 +207,5 @@ def test_speedup_over_event_loop(model):
     assert run.frames.pods["node"].tolist()[:BASELINE_PODS] == [names[row] for row in pods.chosen]
     if model is simpy_model:
         case = f"Simulate {BASELINE_PODS:,} arrivals and completions on 5,000 nodes, at the mean cost per pod of a day"
-        publish_against("SimPy with NumPy", case, ours * BASELINE_PODS, theirs * BASELINE_PODS, limit=9999)
+        publish_against("SimPy with NumPy", case, ours * BASELINE_PODS, theirs * BASELINE_PODS, limit=0.033)
     assert times > MIN_SPEEDUP
