@@ -231,12 +231,14 @@ class Evaluation:
             admissions=decisions_table(self._decisions),
             unevaluated=self._unevaluated(after, checks.report),
         )
-        return answer if after.descheduler is None else self._with_evictions(answer, after)
+        return answer if after.descheduler is None else self._with_evictions(answer, after, order)
 
-    def _with_evictions(self, answer: ChangeAnswer, after: SteadyState) -> ChangeAnswer:
+    def _with_evictions(self, answer: ChangeAnswer, after: SteadyState, order: int) -> ChangeAnswer:
         """Add the cycles of the descheduler. This continues the run, so it must be the last use of `after`."""
         evictions = descheduling.first_evictions(after.world)
-        if not after.settled:  # The answer says so, and each further cycle would simulate another day.
+        # Further orders of placement test only the first cycle. If that has not settled, the answer says so, and each
+        # later cycle would simulate another day.
+        if order > 0 or not after.settled:
             return replace(answer, evictions=evictions, later_cycles=descheduling.LaterCycles(cycles=0))
         show = self._baseline.progress
         with progress_bar("simulating later cycles", descheduling.MAX_CYCLES, show=show, announce=False) as bar:
