@@ -85,7 +85,7 @@ def test_node_is_ready_only_when_it_is_both_reachable_and_reports_so():
 def test_plot_counts_a_node_once_whether_it_is_unreachable_or_not_ready():
     run = start(WEB, {"at": 30, "duration": 200, "effect": "not_ready"}, partition(40, 100)).finish()
     levels = run.plot.failures().patches[1].get_data().values
-    assert levels.tolist() == [0, 0, 1, 1, 1, 0]
+    assert levels.tolist() == [0, 1, 1, 1, 0]
 
 
 @pytest.mark.parametrize(("effect", "bound_s"), [("NoExecute", [0, 60]), ("NoSchedule", [0])])
