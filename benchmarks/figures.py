@@ -36,7 +36,7 @@ FIGURES: Final[list[Figure]] = []
 
 def publish_duration(case: str, seconds: float, *, limit: float) -> None:
     """Publish a time. The limit is a multiple of the calibration loop's time, so it holds on other machines too."""
-    _, calibration_s = cpu_seconds(_calibration_loop, rounds=5)
+    calibration_s = min(cpu_seconds(_calibration_loop, rounds=1)[1] for _ in range(9))
     _publish(Figure(Question.DURATION, case, seconds, calibration_s, limit))
 
 
