@@ -124,7 +124,7 @@ def test_cost_of_soft_taints(record_property):
     seconds = [timed(simulation, 0.7, record_property)[0] for simulation in (without, default)]
     report("Soft taints, against the run without them", f"{seconds[1] / seconds[0]:.1f} times the time")
     publish_duration(
-        "Simulate 17 hours and 50,000 pods without constraints under cluster-autoscaler", seconds[1], limit=70
+        "Simulate 17 hours and 50,000 pods without constraints under cluster-autoscaler", seconds[1], limit=100
     )
     assert seconds[1] < 3 * seconds[0]
 

@@ -76,4 +76,4 @@ def test_kube_default_with_constraints(benchmark: Any, name: str) -> None:
     assert benchmark.extra_info["engine"] > row.min_rate
     if name == PUBLISHED:
         case = f"Place {row.pods:,} pods with hard zone spread and soft hostname spread on {NODES:,} nodes"
-        publish_duration(case, benchmark.stats.stats.median, limit=14)
+        publish_duration(case, benchmark.stats.stats.median, limit=10)

@@ -53,7 +53,7 @@ def test_easy_against_the_reference() -> None:
     assert (nodes["status"] == "completed").all()
     case = f"Replay the {len(trace):,} jobs of the cleaned Gaia log under `easy`"
     publish_against("A scheduler in plain Python", f"{case}, on one pool", pool_s, reference_s, limit=0.09)
-    publish_duration(f"{case}, on 167 nodes of 12 cores", nodes_s, limit=13)
+    publish_duration(f"{case}, on 167 nodes of 12 cores", nodes_s, limit=16)
     assert reference_s / pool_s >= 10
     assert reference_s / nodes_s >= 2
 

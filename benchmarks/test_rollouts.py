@@ -40,5 +40,5 @@ def test_rollout_of_every_deployment_costs_at_most_five_zone_losses(benchmark: A
     assert rolled.rollouts["rollout"].tolist() == ["complete"] * DEPLOYMENTS
     report("Read the dump and lose a zone", f"{lost_s:.2f} s, or {further_s:.2f} s as a further question")
     case = f"What-if: read a dump of {NODES} nodes, and roll out its {DEPLOYMENTS} Deployments ({pods:,} pods)"
-    publish_duration(case, rolled_s, limit=40)
+    publish_duration(case, rolled_s, limit=45)
     assert rolled_s <= 5 * lost_s

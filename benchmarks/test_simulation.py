@@ -180,7 +180,7 @@ def test_week_with_all_controllers(days, record_property):
     assert {"restart", "evict"} <= set(run.frames.healing["action"])
     if days == 7:
         case = "Simulate a week of 5,000 nodes and 500,000 pods without constraints, with 200 HPAs, probes and faults"
-        publish_duration(case, seconds, limit=900)
+        publish_duration(case, seconds, limit=650)
     assert peak_gb < 2
     assert seconds < MAX_WEEK_S * max(1.0, days / 7)
 

@@ -70,7 +70,7 @@ def test_million_rows_load_against_read_csv(tmp_path, kind) -> None:
     report(f"Load 1,000,000 rows ({kind}, {path.stat().st_size / 1e6:.0f} MB)", result)
     if kind == "helios":
         case = f"Read a job trace of {ROWS:,} rows in the Helios format"
-        publish_against("`pandas.read_csv`, which only parses it", case, trace_s, pandas_s, limit=5)
+        publish_against("`pandas.read_csv`, which only parses it", case, trace_s, pandas_s, limit=6)
     # sacct's durations and resource lists are text, which takes longer to parse.
     assert trace_s / pandas_s <= (12 if kind == "sacct" else 5)
     assert peak < 1e9

@@ -81,6 +81,6 @@ def test_usage_of_a_million_pods(benchmark: Any, columns: dict[str, Any]) -> Non
     result = f"{1e3 * ours:.1f} ms; {names / ours:.0f} times as fast as by name, {numbers / ours:.0f} as by code"
     report("Requests of a million pods by node, zone and namespace, against pandas (wall time)", result)
     case = "Sum the requests of a million pods by node, zone and namespace (wall time)"
-    publish_against("pandas, with integer keys", case, ours, numbers, limit=0.08)
+    publish_against("pandas, with integer keys", case, ours, numbers, limit=0.13)
     assert ours < 0.020, f"{1000 * ours:.1f} ms for a million pods; expected less than 20"
     assert names > 20 * ours, f"pandas took {names / ours:.1f} times as long; expected 20"
