@@ -72,7 +72,7 @@ class ReplicatedCoordinator(Coordinator):
 
     @contextmanager
     def _controlling(self) -> Iterator[None]:
-        # A step answers nobody, and a replaced leader cannot commit its decisions, so it needs no confirmation.
+        # A step returns no result, and a replaced leader cannot commit its decisions, so it needs no confirmation.
         with self.commands.deciding():
             yield
             self._publish()

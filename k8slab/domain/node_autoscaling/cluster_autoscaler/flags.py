@@ -290,7 +290,7 @@ def _drop_grpc_expander(flags: Flags) -> None:
 def _add_balancing_labels(flags: Flags) -> None:
     ignored = [*flags.values.get("balancing-ignore-label", ())]
     if provider := flags.last("cloud-provider"):
-        # On a real provider, groups are not told apart by the label that k8slab gives them.
+        # Real nodes lack the label that k8slab gives each group, so it must not distinguish groups.
         ignored += [GROUP_LABEL, *_PROVIDER_LABELS.get(provider, ())]
     if ignored or flags.settings.get("balance_similar_node_groups"):
         flags.settings["balancing_ignore_labels"] = tuple(dict.fromkeys(ignored))
