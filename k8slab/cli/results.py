@@ -20,7 +20,10 @@ COMPARISON_FILES: Final = (
     REPORT, "runs.csv", "curves.csv", "summary.csv", "differences.csv", "manifest.json", PARTIAL_RUNS,
     "result.json", "inputs.zip",
 )  # fmt: skip
-REPLAY_FILES: Final = (REPORT, "jobs.csv", "runs.csv", "summary.csv", "differences.csv", "manifest.json", "result.json")
+REPLAY_FILES: Final = (
+    REPORT, "jobs.csv", "pod_intervals.csv", "runs.csv", "summary.csv", "differences.csv", "manifest.json",
+    "result.json",
+)  # fmt: skip
 REPRODUCTION_FILES: Final = (
     REPORT, "results.csv", "results.parquet", "curves.csv", "failures.csv", "differences.csv", "manifest.json",
     "result.json", *(f"figures/fig{number}.svg" for number in ("7a", "7b", "9a", "9c", "11", "12", "13", "14")),

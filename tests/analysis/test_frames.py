@@ -254,7 +254,7 @@ def simulation_frames() -> dict[str, Any]:
     of_jobs = k8slab.Simulation(run.simulation.cluster, k8slab.Workload.synthetic(3)).run("1m").frames
     queued = k8slab.Simulation(run.simulation.cluster, jobs(("j", "a", 0, 9, 1)), kueue=two_teams()).run("1m").frames
     return {
-        **{f"run_{name}": run.frames[name] for name in ("pods", "nodes", "utilization", "events")},
+        **{f"run_{name}": run.frames[name] for name in ("pods", "pod_intervals", "nodes", "utilization", "events")},
         **{f"run_{name}": queued[name] for name in queued if name.startswith("kueue_")},
         "run_rollouts": run.simulation.replaced(updates=[update]).run("10m").frames.rollouts,
         "run_jobs": of_jobs.jobs,

@@ -25,16 +25,38 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column(
             "workload", "string", "", "owning Deployment, StatefulSet, Job or DaemonSet; missing for standalone pods"
         ),
-        Column("node", "string", "", "last node of the pod; missing if it was never bound"),
+        Column(
+            "node", "string", "", "last node, which is that of bound_s only without evictions; missing if never bound"
+        ),
         Column("outcome", "string", "", "pending, running, succeeded, failed, or removed"),
         Column("arrived_s", "float64", "s", "arrival time"),
-        Column("bound_s", "float64", "s", "time of the first binding; missing if the pod was never bound"),
+        Column(
+            "bound_s", "float64", "s", "time of the first binding; missing if never bound. pod_intervals has them all"
+        ),
         Column("ended_s", "float64", "s", "time when the pod finished or was removed; missing if neither happened"),
         Column("pending_s", "float64", "s", "total time that the pod was pending"),
         Column("restarts", "int64", "count", "container restarts"),
         Column("evictions", "int64", "count", "times that the pod lost its node and became pending again"),
         Column("priority", "int64", "", "pod priority; higher values are scheduled first"),
         Column("<amount>", "int64", UNITS, "the pod's request, for every resource except pods"),
+    ),
+    # Run.frames.pod_intervals: one row per stay of a pod on a node, in order of binding.
+    "run_pod_intervals": (
+        Column("pod", "string", "", "the pod's name"),
+        Column("node", "string", "", "the node's name"),
+        Column("start_s", "float64", "s", "time of the binding"),
+        Column(
+            "end_s", "float64", "s", "time when the pod released the node, after any grace period, or the run ended"
+        ),
+        Column(
+            "ended_by",
+            "string",
+            "",
+            "succeeded, failed, evicted, preempted, node_removed, requeued by a job queue, deleted, or running",
+        ),
+        Column("reason", "string", "", "the reason of an eviction, preemption or failure, as in the frame healing"),
+        Column("wait_s", "float64", "s", "time that the pod was pending directly before this stay"),
+        Column("pod_row", "int64", "", "the pod's position in the frame of pods, in which names can repeat"),
     ),
     # Run.frames.jobs: one row per submitted job, in order of submission.
     "run_jobs": (

@@ -37,6 +37,7 @@ _RESERVED_FRAMES: Final = ("summary", "differences", "manifest", "result", "repo
 
 def built_in_reporters() -> tuple[Reporter, ...]:
     """Return the reporter of each feature, in the order of their frames, metrics and sections."""
+    from k8slab.analysis.explain.reporter import ExplanationReporter
     from k8slab.analysis.jobs.job_frames import JobReporter
     from k8slab.analysis.kueue.reporter import KueueReporter
     from k8slab.analysis.node_autoscaling.node_frames import NodeGroupReporter
@@ -57,6 +58,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
         JobReporter(),
         KueueReporter(),
         StoreReporter(),
+        ExplanationReporter(),
     )
 
 
@@ -68,7 +70,9 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
     Attributes
     ----------
     pods, nodes : pandas.DataFrame
-        One row per pod or node, over the whole run.
+        One row per pod or node, over the whole run. `pods` has the time of a pod's first binding, but its last node.
+    pod_intervals : pandas.DataFrame
+        One row per stay of a pod on a node, with the cause of its end. Use it to see what ran where, and when.
     jobs : pandas.DataFrame
         One row per job, with its wait, completion time and bounded slowdown. Every run has it, but it is listed and
         saved only if the run has gangs or a queue policy.

@@ -258,7 +258,8 @@ class QueueComparison(TrialResult):
     Attributes
     ----------
     runs : dict of str to Run
-        The run of each queue policy with the first seed. After `k8slab.load`, it has only `frames.jobs`.
+        The run of each queue policy with the first seed. After `k8slab.load`, it has only `frames.jobs` and
+        `frames.pod_intervals`.
     metrics : dict of str to dict
         The `Run.job_metrics` of each, followed by the metrics of custom reporters.
     frame : pandas.DataFrame
@@ -422,6 +423,8 @@ class QueueComparison(TrialResult):
         frames = {"jobs": self.jobs, "summary": self.summary, "runs": self.frame, "differences": self.differences()}
         if has_interruptions(self.jobs) and all(hasattr(run.frames, "job_segments") for run in self.runs.values()):
             frames["job_segments"] = self._by_queue("job_segments")
+        if all(hasattr(run.frames, "pod_intervals") for run in self.runs.values()):
+            frames["pod_intervals"] = self._by_queue("pod_intervals")
         return ResultWriter(output, "replay").write(
             frames | self.kueue_frames,
             self.manifest(),

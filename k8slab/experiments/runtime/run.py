@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
 DERIVED_FRAMES: Final = ("pods", "nodes", "utilization", "autoscaling", "availability", "detectors", "detections",
-                  "node_groups", "node_intervals", "descheduled", "rollouts")  # fmt: skip
+                  "node_groups", "node_intervals", "descheduled", "rollouts", "pod_intervals")  # fmt: skip
 FRAME_NAMES: Final = (*DERIVED_FRAMES, *TABLES)
 # The additional frames of a run that has a store.
 STORE_FRAMES: Final = ("commits", "leaderless")

@@ -212,8 +212,9 @@ class SavedReplay(QueueComparison, SavedTables):
             name, jobs = row["queue"], self.jobs[self.jobs["queue"] == row["queue"]].drop(columns="queue")
             self.metrics[name] = {metric: (row[metric], unit) for metric, unit in saved["units"].items()}
             views = SimpleNamespace(jobs=jobs.reset_index(drop=True), share_curves=curves and ShareCurves(**curves))
-            if (segments := frames.get("job_segments")) is not None:
-                views.job_segments = segments[segments["queue"] == name].drop(columns="queue")
+            for key in frames.keys() & {"job_segments", "pod_intervals"}:
+                own = frames[key][frames[key]["queue"] == name]
+                setattr(views, key, own.drop(columns="queue").reset_index(drop=True))
             run: Any = SimpleNamespace(frames=views, until_ns=queue["until_ns"])
             run.simulation, self.runs[name] = SimpleNamespace(queue=SimpleNamespace(name=name)), run
 
