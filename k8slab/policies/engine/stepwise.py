@@ -223,6 +223,11 @@ def _feasibility_classes(run: PlacementRun, start: int) -> Ints:
     builtin = {plugins.NodeResourcesFit, plugins.GpuDeviceFit, *STATIC_FILTERS, *INTER_POD_FILTERS}
     filters = {type(item) for profile in policy.profiles for item in profile.filters}
     stateful = policy.sampling is not None or policy.post_filter is not None or filters - builtin
-    if len(pods) - start < 2 or stateful or run.departures is not None or len(run.snapshot.nominated.pods):
+    if len(pods) - start < 2 or stateful or run.departures is not None:
         return np.arange(len(pods))
-    return filter_classes(pods).astype(np.int64)
+    classes = filter_classes(pods).astype(np.int64)
+    # A nominated pod does not leave room for its own nomination, so it differs from the others of its class.
+    for name in run.snapshot.nominated.pods.names:
+        if (pod := pods.names.row(name)) >= 0:
+            classes[pod] = len(pods) + pod
+    return classes

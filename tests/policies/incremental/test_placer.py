@@ -264,3 +264,14 @@ def test_equal_unschedulable_pods_are_evaluated_once_until_a_pod_is_placed(monke
     monkeypatch.setattr(Policy, "judge", lambda self, _, pod, **more: asked.append(pod) or judge(self, _, pod, **more))
     assert Placer(policy("kube-default"), state).place(pods).tolist() == [-1, -1, 0, 0, 0]
     assert asked == [0, 2, 3, 4]
+
+
+def test_a_nominated_pod_is_evaluated_although_equal_pods_were_unschedulable(monkeypatch) -> None:
+    state = ClusterState()
+    state.add_nodes(["n"], [[4000], [4000], [9]])
+    pods = state.add_pods([f"p{k}" for k in range(4)], [[3000, 0, 1]] * 4)
+    state.nominate(3, 0)
+    judge, asked = Policy.judge, []
+    monkeypatch.setattr(Policy, "judge", lambda self, _, pod, **more: asked.append(pod) or judge(self, _, pod, **more))
+    assert Placer(policy("kube-default"), state).place(pods).tolist() == [-1, -1, -1, 0]
+    assert asked == [0, 3]
