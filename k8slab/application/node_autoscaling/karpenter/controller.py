@@ -14,10 +14,10 @@ from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder, Candidates
 from k8slab.application.node_autoscaling.karpenter.disruption import (
-    DRIFT,
     METHODS,
     DisruptionCommand,
     DisruptionPlanner,
+    Method,
 )
 from k8slab.application.node_autoscaling.karpenter.launching import REGISTRATION_NS, Launcher
 from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
@@ -334,7 +334,7 @@ class Karpenter:
             loop.method = 0 if validated is not None and self._execute(validated, now_ns) else loop.method + 1
         loop.command = self._next_command(now_ns)
         # Upstream validates only consolidation, and scans again at once after a command.
-        while loop.command is not None and loop.command.method == DRIFT:
+        while loop.command is not None and loop.command.method == Method.DRIFT:
             loop.method = 0 if self._execute(loop.command, now_ns) else loop.method + 1
             loop.command = self._next_command(now_ns)
         wait_ns = self._config.poll_ns if loop.command is None else self._config.validation_ns

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from typing import Final
 
 import numpy as np
@@ -41,13 +42,25 @@ from k8slab.domain.node_autoscaling.karpenter.consolidation import (
 )
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import ConsolidationMove, approves, balanced_score
 
-EMPTINESS, DRIFT, MULTI, SINGLE = METHODS = (
-    "emptiness",
-    "drift",
-    "multi-node consolidation",
-    "single-node consolidation",
-)
-METHOD_REASONS: Final = {EMPTINESS: "Empty", DRIFT: "Drifted", MULTI: "Underutilized", SINGLE: "Underutilized"}
+
+class Method(StrEnum):
+    """A disruption method."""
+
+    EMPTINESS = "emptiness"
+    DRIFT = "drift"
+    MULTI_NODE = "multi-node consolidation"
+    SINGLE_NODE = "single-node consolidation"
+
+
+METHODS: Final = tuple(Method)
+# The released names of the methods.
+EMPTINESS, DRIFT, MULTI, SINGLE = METHODS
+METHOD_REASONS: Final = {
+    Method.EMPTINESS: "Empty",
+    Method.DRIFT: "Drifted",
+    Method.MULTI_NODE: "Underutilized",
+    Method.SINGLE_NODE: "Underutilized",
+}
 _KEEP_REASONS: Final = {
     NO_CAPACITY: "not all pods would find a node",
     MULTIPLE_CLAIMS: "can't be removed without launching more than one node",
@@ -70,7 +83,7 @@ class DisruptionCommand:
     destinations : int64[n]  the existing nodes that receive pods in the simulation
     """
 
-    method: str
+    method: Method
     nodes: Candidates
     savings: float
     cost: float
@@ -134,17 +147,20 @@ class DisruptionPlanner:
         self._scan_ns, self._cached_unplaced = now_ns, None
         return self._finder.find(now_ns, among)
 
-    def propose(self, method: str, candidates: Candidates, usable: Mask, now_ns: int) -> DisruptionCommand | None:
+    def propose(self, method: Method, candidates: Candidates, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command that a method proposes for these candidates, or None."""
-        if method == DRIFT:
+        if method == Method.DRIFT:
             return self._drift(usable, now_ns)
-        indices = candidates.empty.nonzero()[0] if method == EMPTINESS else self._finder.consolidatable(candidates)
+        if method == Method.EMPTINESS:
+            (indices,) = candidates.empty.nonzero()
+        else:
+            indices = self._finder.consolidatable(candidates)
         if not len(indices):
             return None
         allowed = self._finder.allowed(METHOD_REASONS[method], now_ns)
-        if method == EMPTINESS:
+        if method == Method.EMPTINESS:
             return self._emptiness(candidates, allowed)
-        if method == SINGLE:
+        if method == Method.SINGLE_NODE:
             indices = indices[interleave_pools(candidates.pool[indices])]
             open_pools = np.array([allowed[number] > 0 for number in range(len(self._pools))], dtype=np.bool_)
             within_budget = open_pools[candidates.pool[indices]]
@@ -154,11 +170,13 @@ class DisruptionPlanner:
         chosen = candidates.take(indices[within_budget])
         if not len(chosen.rows):
             return None
-        return self._multi_node(chosen, usable) if method == MULTI else self._single_node(chosen, usable)
+        if method == Method.MULTI_NODE:
+            return self._multi_node(chosen, usable)
+        return self._single_node(chosen, usable)
 
     def validate(self, command: DisruptionCommand, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command if it is still valid, or None. An emptiness command may lose some nodes."""
-        if command.method == EMPTINESS:
+        if command.method == Method.EMPTINESS:
             nodes = self._find(now_ns, np.sort(command.nodes.rows))
             return self._emptiness(nodes, self._finder.allowed(command.reason, now_ns))
         nodes = self._find(now_ns, command.nodes.rows)
@@ -185,7 +203,7 @@ class DisruptionPlanner:
         nodes = candidates.take(indices[within_budget])
         if not len(nodes.rows):
             return None
-        return DisruptionCommand(EMPTINESS, nodes, float(nodes.price.sum()), float(nodes.cost.sum()))
+        return DisruptionCommand(Method.EMPTINESS, nodes, float(nodes.price.sum()), float(nodes.cost.sum()))
 
     # -- drift ------------------------------------------------------------------------------------
 
@@ -197,7 +215,7 @@ class DisruptionPlanner:
         self._record_blocked()
         if not len(candidates.rows):
             return None
-        allowed = self._finder.allowed(METHOD_REASONS[DRIFT], now_ns)
+        allowed = self._finder.allowed(METHOD_REASONS[Method.DRIFT], now_ns)
         # Empty nodes go first. Otherwise, they would receive pods that have to move again.
         for index in np.argsort(~candidates.empty, kind="stable").tolist():
             node = candidates.take(np.array([index]))
@@ -230,7 +248,7 @@ class DisruptionPlanner:
 
     def _drift_command(self, node: Candidates, replacements: tuple[Mask, ...]) -> DisruptionCommand:
         price = sum(float(self._offerings.price[options].min()) for options in replacements)
-        return DisruptionCommand(DRIFT, node, float(node.price[0]) - price, float(node.cost[0]), replacements)
+        return DisruptionCommand(Method.DRIFT, node, float(node.price[0]) - price, float(node.cost[0]), replacements)
 
     # -- consolidation ----------------------------------------------------------------------------
 
@@ -268,7 +286,7 @@ class DisruptionPlanner:
             result = self._simulator.simulate_removal(
                 inputs, candidates.rows[:length], np.arange(node_index.searchsorted(length))
             )
-            return None if result is None else self._command(MULTI, candidates.take(slice(length)), result)
+            return None if result is None else self._command(Method.MULTI_NODE, candidates.take(slice(length)), result)
 
         return largest_prefix(len(candidates.rows), attempt)
 
@@ -300,9 +318,9 @@ class DisruptionPlanner:
             inputs, nodes.rows, np.flatnonzero((node_index == index) | (node_index < 0))
         )
         assert result is not None
-        return self._command(SINGLE, nodes, result)
+        return self._command(Method.SINGLE_NODE, nodes, result)
 
-    def _command(self, method: str, nodes: Candidates, result: SimulationResult) -> DisruptionCommand | None:
+    def _command(self, method: Method, nodes: Candidates, result: SimulationResult) -> DisruptionCommand | None:
         """Return the command for a successful simulation, if it saves money and the pools' policies accept it."""
         if self._uses_settling_node(result):
             self._record_reason(nodes, _NEEDS_SETTLING)

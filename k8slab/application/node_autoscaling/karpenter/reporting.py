@@ -81,7 +81,7 @@ class DecisionRecorder:
         types = "; ".join(map(self._offerings.format_types, command.replacements))
         nodes = command.nodes
         self._emit_disruption(
-            number, command.method, command.reason, decision, nodes, command.savings, types, detail, now_ns
+            number, command.method.value, command.reason, decision, nodes, command.savings, types, detail, now_ns
         )
         if decision in ("delete", "replace"):
             self._emit_scale_down(nodes, f"{command.reason}: {command.method}", now_ns)
