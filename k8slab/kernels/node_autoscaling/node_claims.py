@@ -13,6 +13,7 @@ from __future__ import annotations
 import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
+from k8slab.kernels.arrays import Floats, Ints, Mask
 
 # Why a pod needs a node. A PENDING pod may stay unplaced. A DRAINING pod (on a node that is being deleted) and a MOVING
 # pod (on a candidate) must be placed, and a MOVING pod must not rely on an upcoming node.
@@ -128,6 +129,28 @@ def _open_claim(c, pods, options, remaining, claim_options, used, claim):
 
 
 @no_refcount_kernel
+def count_claim_pod(position: int, claims: int, count: Ints, order: Ints) -> None:
+    """Count one more pod on the claim at a position of `order`, and keep the claims ordered by their counts."""
+    claim = order[position]
+    count[claim] += 1
+    while position + 1 < claims and count[order[position + 1]] < count[claim]:
+        order[position] = order[position + 1]
+        position += 1
+    order[position] = claim
+
+
+@no_refcount_kernel
+def count_new_claim(claim: int, count: Ints, order: Ints) -> None:
+    """Count the first pod of a new claim, and insert the claim into `order`. No claim has fewer pods."""
+    count[claim] = 1
+    position = claim
+    while position > 0 and count[order[position - 1]] > 1:
+        order[position] = order[position - 1]
+        position -= 1
+    order[position] = claim
+
+
+@no_refcount_kernel
 def _add_to_claim(c, pods, options, remaining, claim_options, used, count, order, claims, max_claims):
     """Add the pod to the fitting claim with the fewest pods, or to a new claim, and return that claim.
 
@@ -139,11 +162,7 @@ def _add_to_claim(c, pods, options, remaining, claim_options, used, count, order
         claim = order[position]
         if _narrow_claim(c, pods, options, claim_options, used, claim, False):
             _narrow_claim(c, pods, options, claim_options, used, claim, True)
-            count[claim] += 1
-            while position + 1 < claims and count[order[position + 1]] < count[claim]:
-                order[position] = order[position + 1]
-                position += 1
-            order[position] = claim
+            count_claim_pod(position, claims, count, order)
             return claim
     # The row after the last claim is scratch, used to test whether a claim can be opened.
     opened = _open_claim(c, pods, options, remaining, claim_options, used, claims)
@@ -151,13 +170,7 @@ def _add_to_claim(c, pods, options, remaining, claim_options, used, count, order
         return -1
     if claims == max_claims:
         return max_claims
-    count[claims] = 1
-    # No claim has fewer pods than a new one.
-    position = claims
-    while position > 0 and count[order[position - 1]] > 1:
-        order[position] = order[position - 1]
-        position -= 1
-    order[position] = claims
+    count_new_claim(claims, count, order)
     return claims
 
 
@@ -234,7 +247,7 @@ def schedule(queue, strict, pods, nodes, options, max_claims, target, claim_opti
 
 
 @no_refcount_kernel
-def _sort_pods(pod_ids, low, high, sort_key):
+def sort_pods(pod_ids, low, high, sort_key):
     """Sort pod_ids[low:high] by `sort_key`. The slices are short, so this is an insertion sort."""
     for i in range(low + 1, high):
         pod, slot = pod_ids[i], i
@@ -245,7 +258,7 @@ def _sort_pods(pod_ids, low, high, sort_key):
 
 
 @no_refcount_kernel
-def _merge(first, second, low, high, sort_key, out):
+def merge_pods(first, second, low, high, sort_key, out):
     """Merge the sorted lists `first` and second[low:high] into `out`, and return the merged length."""
     i, j, length = 0, low, 0
     while i < first.shape[0] or j < high:
@@ -323,6 +336,19 @@ def _failure_outcome(failure):
 
 
 @no_refcount_kernel
+def candidate_outcome(claims: int, claim_options: Mask, prices: Floats, price: float) -> int:
+    """Return the outcome of a candidate with this price, from its simulation's result and options, bool[., G]."""
+    if claims < 0:
+        return _failure_outcome(claims)
+    if claims == 0:
+        return DELETE
+    for g in range(prices.shape[0]):
+        if claim_options[0, g] and prices[g] < price:
+            return REPLACE
+    return TOO_EXPENSIVE
+
+
+@no_refcount_kernel
 def _find_pools_near_limit(options, tight):
     """Mark in `tight`, bool[K], the pools whose limits may block one of two new nodes.
 
@@ -335,7 +361,7 @@ def _find_pools_near_limit(options, tight):
 
 
 @no_refcount_kernel
-def _copy_rows(source, destination):
+def copy_rows(source, destination):
     """Copy by element: for a slice assignment numba also compiles the shape error message, which takes 5 s."""
     for i in range(source.shape[0]):
         for k in range(source.shape[1]):
@@ -377,7 +403,7 @@ def find_consolidatable(
         starts[c] = nodes.start[c]
     for n in range(begin, candidates.shape[0]):
         node, low, high, pool = candidates[n], head[n], head[n + 1], options.pool[option[n]]
-        _sort_pods(movers, low, high, pods.sort_key)
+        sort_pods(movers, low, high, pods.sort_key)
         was_open = nodes.is_open[node]
         nodes.is_open[node] = False
         if not taken[node] and not tight[pool]:
@@ -389,10 +415,10 @@ def find_consolidatable(
             if outcome[n] != UNTRIED:
                 nodes.is_open[node] = was_open
                 continue
-        length = _merge(base, movers, low, high, pods.sort_key, queue)
+        length = merge_pods(base, movers, low, high, pods.sort_key, queue)
         for i in range(length):
             target[queue[i]] = -1
-        _copy_rows(options.remaining, remaining)
+        copy_rows(options.remaining, remaining)
         for r in range(remaining.shape[1]):
             remaining[pool, r] += options.capacity[option[n], r]
         claims = _run(
@@ -402,15 +428,7 @@ def find_consolidatable(
         _release(queue, length, pods, nodes, target)
         for i in range(length):
             starts[pods.pod_class[queue[i]]] = nodes.start[pods.pod_class[queue[i]]]
-        cheaper = False
-        for g in range(options.available.shape[0]):
-            cheaper = cheaper or (claim_options[0, g] and options.price[g] < price[n])
-        if claims == 0:
-            outcome[n] = DELETE
-        elif claims == 1:
-            outcome[n] = REPLACE if cheaper else TOO_EXPENSIVE
-        else:
-            outcome[n] = _failure_outcome(claims)
+        outcome[n] = candidate_outcome(claims, claim_options, options.price, price[n])
         if outcome[n] == DELETE or outcome[n] == REPLACE:
             return n
     return candidates.shape[0]

@@ -1,9 +1,9 @@
-"""Karpenter's scheduling simulation for pods with inter-pod constraints or preferences, with at most one NodeClaim.
+"""Karpenter's scheduling simulation for pods with inter-pod constraints or preferences.
 
 Constraints are encoded as in `kernels.scheduling.inter_pod`, as pod counters per topology domain over H hosts. The
-hosts are the existing nodes, the upcoming nodes, and two empty nodes for each domain (zone, rack, ...) that the claim
+hosts are the existing nodes, the upcoming nodes, and some empty nodes for each domain (zone, rack, ...) that a claim
 can be in. Counters are changed in place and restored on return, so one encoding serves all disruption candidates. Each
-pod and relaxation step costs one pass over the nodes.
+pod and relaxation step costs at most one pass over the nodes.
 """
 
 from __future__ import annotations
@@ -14,16 +14,25 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
-from k8slab.kernels.arrays import Ints, Mask
+from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.node_autoscaling.node_claims import (
     CLAIM_LIMIT,
+    DELETE,
     MOVING,
     PENDING,
+    REPLACE,
     UNSCHEDULABLE,
     UPCOMING,
+    candidate_outcome,
     charge,
+    copy_rows,
+    count_claim_pod,
+    count_new_claim,
     fits_node,
+    merge_pods,
+    sort_pods,
 )
+from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes, ClaimPods, LaunchOptions
 from k8slab.kernels.scheduling.inter_pod import (
     AFFINITY,
     ANTI_AFFINITY,
@@ -31,7 +40,11 @@ from k8slab.kernels.scheduling.inter_pod import (
     HARD_SPREAD,
     INCREMENTS,
     USED_PORTS,
+    InterPodTables,
 )
+
+# A further failure code: a domain has no host left for another claim.
+TOO_FEW_HOSTS = -4
 
 
 class RelaxationSteps(NamedTuple):
@@ -66,7 +79,7 @@ class TopologyHosts(NamedTuple):
 
     of_node : int64[M]     host of each node in `Nodes`
     empty   : int64[D]     a host in each domain that stays empty
-    new     : int64[D]     a host in each domain that represents the claim
+    new     : int64[., D]  the hosts in each domain that represent its claims
     domain  : int64[G]     domain of each option
     ranked  : int64[G]     options, cheapest first
     contribution : int64[T, H]  contribution of each host's pods to each counter
@@ -93,6 +106,42 @@ class TopologyCounts(NamedTuple):
     ports: Mask
     hosts: Ints
     limit: Ints
+
+
+class _Constraints(NamedTuple):
+    """The inter-pod tables of one call. Pod p may use the hosts by_volumes[volume_row[p]]."""
+
+    steps: RelaxationSteps
+    hosts: TopologyHosts
+    relations: InterPodTables
+    counts: TopologyCounts
+    volume_row: Ints
+    by_volumes: Mask
+
+
+class _Claims(NamedTuple):
+    """At most X NodeClaims.
+
+    options   : bool[X, G]   the remaining options of each claim
+    used      : int64[X, R]  the total requests of its pods
+    count     : int64[X]     the number of its pods
+    order     : int64[X]     the claims by that number
+    host      : int64[X]
+    in_domain : int64[D]     the number of claims in each domain
+    remaining : int64[K, R]  the unused part of each pool's limits
+    feasible  : bool[G]      scratch
+    no_usage  : int64[R]     zeros
+    """
+
+    options: Mask
+    used: Ints
+    count: Ints
+    order: Ints
+    host: Ints
+    in_domain: Ints
+    remaining: Ints
+    feasible: Mask
+    no_usage: Ints
 
 
 # -- inter-pod filters -----------------------------------------------------------------
@@ -171,7 +220,7 @@ def _count_host(host, sign, hosts, relations, counts):
             counts.hosts[relations.counter[t, 1] + slot] += sign
 
 
-# -- the NodeClaim -----------------------------------------------------------------------
+# -- NodeClaims --------------------------------------------------------------------------
 
 
 @no_refcount_kernel
@@ -199,20 +248,23 @@ def _narrow_claim(c, step, pods, options, steps, claim_options, used):
 
 
 @no_refcount_kernel
-def _cheapest_option(c, step, allowed, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible):
+def _cheapest_option(
+    c: int, step: int, allowed: Mask, pods: ClaimPods, options: LaunchOptions, tables: _Constraints, claims: _Claims
+) -> int:
     """Return the cheapest option that fits the pod in the first pool that has one, or -1.
 
-    zero_usage : int64[R]  zeros
-    feasible   : bool[G]   output: all options that fit in the same pool and domain
+    `claims.feasible` is set to all options that fit in the same pool and domain.
     """
-    for k in range(remaining.shape[0]):
+    steps, hosts, feasible = tables.steps, tables.hosts, claims.feasible
+    for k in range(claims.remaining.shape[0]):
         for g in range(feasible.shape[0]):
-            feasible[g] = options.pool[g] == k and _fits_option(c, step, g, zero_usage, pods, options, steps)
-            for r in range(zero_usage.shape[0]):
-                feasible[g] = feasible[g] and options.capacity[g, r] <= remaining[k, r]
+            feasible[g] = options.pool[g] == k and _fits_option(c, step, g, claims.no_usage, pods, options, steps)
+            for r in range(claims.no_usage.shape[0]):
+                feasible[g] = feasible[g] and options.capacity[g, r] <= claims.remaining[k, r]
         for i in range(feasible.shape[0]):
             best = hosts.ranked[i]
-            if feasible[best] and _satisfies(step, allowed, hosts.empty[hosts.domain[best]], steps, relations, counts):
+            host = hosts.empty[hosts.domain[best]]
+            if feasible[best] and _satisfies(step, allowed, host, steps, tables.relations, tables.counts):
                 for g in range(feasible.shape[0]):
                     feasible[g] = feasible[g] and hosts.domain[g] == hosts.domain[best]
                 return best
@@ -220,123 +272,243 @@ def _cheapest_option(c, step, allowed, pods, options, remaining, zero_usage, ste
 
 
 @no_refcount_kernel
-def _open_claim(c, best, feasible, pods, options, remaining, claim_options, used):
-    """Open the claim with the `feasible` options and a first pod of class c. `best` is any of the options."""
-    for r in range(used.shape[0]):
+def _open_claim(c: int, pool: int, claim: int, pods: ClaimPods, options: LaunchOptions, claims: _Claims) -> None:
+    """Open a claim with the options `claims.feasible` and a first pod of class c."""
+    for r in range(claims.used.shape[1]):
         largest = 0
-        for g in range(feasible.shape[0]):
-            largest = max(largest, options.capacity[g, r] if feasible[g] else 0)
-        remaining[options.pool[best], r] -= largest
-        used[r] = pods.request[c, r]
-    for g in range(feasible.shape[0]):
-        claim_options[g] = feasible[g]
+        for g in range(claims.feasible.shape[0]):
+            largest = max(largest, options.capacity[g, r] if claims.feasible[g] else 0)
+        claims.remaining[pool, r] -= largest
+        claims.used[claim, r] = pods.request[c, r]
+    for g in range(claims.feasible.shape[0]):
+        claims.options[claim, g] = claims.feasible[g]
+    count_new_claim(claim, claims.count, claims.order)
+
+
+@no_refcount_kernel
+def _add_to_claim(
+    pod: int, step: int, opened: int, pods: ClaimPods, options: LaunchOptions, tables: _Constraints, claims: _Claims
+) -> int:
+    """Add a pod to the feasible claim with the fewest pods, or to a new claim. Return that claim or a failure code."""
+    c, allowed = pods.pod_class[pod], tables.by_volumes[tables.volume_row[pod]]
+    for position in range(opened):
+        claim = claims.order[position]
+        if not _satisfies(step, allowed, claims.host[claim], tables.steps, tables.relations, tables.counts):
+            continue
+        if _narrow_claim(c, step, pods, options, tables.steps, claims.options[claim], claims.used[claim]):
+            count_claim_pod(position, opened, claims.count, claims.order)
+            return claim
+    best = _cheapest_option(c, step, allowed, pods, options, tables, claims)
+    if best < 0:
+        return UNSCHEDULABLE
+    if opened == claims.options.shape[0]:
+        return CLAIM_LIMIT
+    domain = tables.hosts.domain[best]
+    if claims.in_domain[domain] == tables.hosts.new.shape[0]:
+        return TOO_FEW_HOSTS
+    claims.host[opened] = tables.hosts.new[claims.in_domain[domain], domain]
+    claims.in_domain[domain] += 1
+    _open_claim(c, options.pool[best], opened, pods, options, claims)
+    return opened
+
+
+@kernel
+def _no_claims(claim_options: Mask, options: LaunchOptions, hosts: TopologyHosts) -> _Claims:
+    most, resources = claim_options.shape[0], options.available.shape[1]
+    return _Claims(
+        claim_options,
+        np.zeros((most, resources), dtype=np.int64),
+        np.zeros(most, dtype=np.int64),
+        np.zeros(most, dtype=np.int64),
+        np.zeros(most, dtype=np.int64),
+        np.zeros(hosts.empty.shape[0], dtype=np.int64),
+        options.remaining.copy(),
+        np.zeros(options.pool.shape[0], dtype=np.bool_),
+        np.zeros(resources, dtype=np.int64),
+    )
 
 
 # -- scheduling simulation ---------------------------------------------------------------
 
 
 @no_refcount_kernel
-def _first_node(c, step, allowed, pods, nodes, steps, hosts, relations, counts):
-    """Return the first feasible node for a pod, or the number of nodes if there is none."""
-    node = 0
-    while node < nodes.row.shape[0] and not (
-        fits_node(c, node, pods, nodes) and _satisfies(step, allowed, hosts.of_node[node], steps, relations, counts)
-    ):
-        node += 1
-    return node
+def _find_target(
+    pod: int,
+    opened: int,
+    pods: ClaimPods,
+    nodes: ClaimNodes,
+    options: LaunchOptions,
+    tables: _Constraints,
+    claims: _Claims,
+) -> int:
+    """Return a pod's node or M + its claim under the strictest step that has one, or else a failure code."""
+    steps, c, count = tables.steps, pods.pod_class[pod], nodes.row.shape[0]
+    allowed = tables.by_volumes[tables.volume_row[pod]]
+    for step in range(steps.step[steps.kind[pod]], steps.step[steps.kind[pod] + 1]):
+        _compute_limits(step, steps, tables.relations, tables.counts)
+        for node in range(nodes.start[c], count):
+            if fits_node(c, node, pods, nodes) and _satisfies(
+                step, allowed, tables.hosts.of_node[node], steps, tables.relations, tables.counts
+            ):
+                return node
+        claim = _add_to_claim(pod, step, opened, pods, options, tables, claims)
+        if claim != UNSCHEDULABLE:
+            return count + claim if claim >= 0 else claim
+    return UNSCHEDULABLE
 
 
 @no_refcount_kernel
-def _undo(queue, claim_host, pods, nodes, steps, hosts, relations, counts, target):
-    """Undo all placements. `claim_host` is the host that represents the claim."""
-    for i in range(queue.shape[0]):
-        pod, node = queue[i], target[queue[i]]
-        if node >= 0:
-            on_node = node < nodes.row.shape[0]
-            _count_pod(pod, hosts.of_node[node] if on_node else claim_host, -1, steps, relations, counts)
-            if on_node:
-                charge(pods.pod_class[pod], node, pods, nodes, -1)
+def _move_pod(
+    pod: int, target: int, sign: int, pods: ClaimPods, nodes: ClaimNodes, tables: _Constraints, claims: _Claims
+) -> None:
+    """Add a pod to the counters and the node of its target (sign 1), or remove it (sign -1)."""
+    if target < nodes.row.shape[0]:
+        charge(pods.pod_class[pod], target, pods, nodes, sign)
+        host = tables.hosts.of_node[target]
+    else:
+        host = claims.host[target - nodes.row.shape[0]]
+    _count_pod(pod, host, sign, tables.steps, tables.relations, tables.counts)
+
+
+@no_refcount_kernel
+def _place_pods(
+    ring: Ints,
+    strict: bool,
+    pods: ClaimPods,
+    nodes: ClaimNodes,
+    options: LaunchOptions,
+    tables: _Constraints,
+    claims: _Claims,
+    target: Ints,
+) -> int:
+    """Place the pods of `ring`, which is overwritten. Return the number of claims or a failure code."""
+    queued = size = ring.shape[0]
+    head = failures = opened = 0
+    while failures < queued:
+        pod = ring[head]
+        head = (head + 1) % size
+        queued -= 1
+        found = _find_target(pod, opened, pods, nodes, options, tables, claims)
+        if strict and pods.role[pod] == MOVING and nodes.ready <= found < nodes.row.shape[0]:
+            return UPCOMING
+        if found >= 0:
+            _move_pod(pod, found, 1, pods, nodes, tables, claims)
+            target[pod] = found
+            opened = max(opened, found - nodes.row.shape[0] + 1)
+            failures = 0
+        elif found != UNSCHEDULABLE:
+            return found
+        elif tables.steps.retry[tables.steps.kind[pod]]:
+            ring[(head + queued) % size] = pod
+            queued += 1
+            failures += 1
+        elif strict and pods.role[pod] != PENDING:
+            return UNSCHEDULABLE
+    for k in range(queued):
+        if strict and pods.role[ring[(head + k) % size]] != PENDING:
+            return UNSCHEDULABLE
+    return opened
+
+
+@kernel
+def _simulate(
+    queue: Ints,
+    closed: Ints,
+    strict: bool,
+    pods: ClaimPods,
+    nodes: ClaimNodes,
+    options: LaunchOptions,
+    tables: _Constraints,
+    claims: _Claims,
+    target: Ints,
+) -> int:
+    """Remove the closed nodes, place the pods, and undo both."""
+    was_open = np.empty(closed.shape[0], dtype=np.bool_)
+    for i in range(closed.shape[0]):
+        was_open[i] = nodes.is_open[closed[i]]
+        nodes.is_open[closed[i]] = False
+        _count_host(tables.hosts.of_node[closed[i]], -1, tables.hosts, tables.relations, tables.counts)
+    for pod in queue:
+        target[pod] = -1
+    for domain in range(claims.in_domain.shape[0]):
+        claims.in_domain[domain] = 0
+    result = _place_pods(queue.copy(), strict, pods, nodes, options, tables, claims, target)
+    for pod in queue:
+        if target[pod] >= 0:
+            _move_pod(pod, target[pod], -1, pods, nodes, tables, claims)
+    for i in range(closed.shape[0]):
+        nodes.is_open[closed[i]] = was_open[i]
+        _count_host(tables.hosts.of_node[closed[i]], 1, tables.hosts, tables.relations, tables.counts)
+    return result
 
 
 @kernel
 def schedule_with_constraints(
-    queue,
-    closed,
-    pods,
-    nodes,
-    options,
-    steps,
-    hosts,
-    relations,
-    counts,
-    volume_row,
-    by_volumes,
-    target,
-    claim_options,
-):
-    """Place each pod on the first feasible node, or else on the single claim.
+    queue: Ints,
+    closed: Ints,
+    strict: bool,
+    pods: ClaimPods,
+    nodes: ClaimNodes,
+    options: LaunchOptions,
+    steps: RelaxationSteps,
+    hosts: TopologyHosts,
+    relations: InterPodTables,
+    counts: TopologyCounts,
+    volume_row: Ints,
+    by_volumes: Mask,
+    target: Ints,
+    claim_options: Mask,
+) -> int:
+    """Place each pod on the first feasible node, else on the emptiest feasible claim, else on a new claim.
 
-    Returns the number of claims (0 or 1) or a failure code, as `node_claims.schedule` does in strict mode with one
-    claim. A pod that does not fit relaxes its preferences one at a time. If it still does not fit, it is retried after
-    all other pods, with its preferences restored.
+    Returns the number of claims, a failure code of `node_claims.schedule`, or TOO_FEW_HOSTS. A pod that does not fit
+    relaxes its preferences one at a time. If it still does not fit, it is retried after all other pods, with its
+    preferences restored.
 
-    queue         : int64[n]  pods in scheduling order
-    closed        : int64[X]  nodes that are removed with their pods; they must already be unschedulable
-    volume_row    : int64[P]  each pod's row in `by_volumes`, bool[., H]: the hosts that its volumes allow
-    target        : int64[P]  -1 on entry; output: a node, M for the claim, or -1
-    claim_options : bool[G]   output: remaining options of the claim
+    queue         : int64[n]    pods in scheduling order
+    closed        : int64[.]    nodes that are removed with their pods
+    strict        : as in `node_claims.schedule`
+    volume_row    : int64[P]    each pod's row in `by_volumes`, bool[., H]: the hosts that its volumes allow
+    target        : int64[P]    output for the pods of the queue: a node, M + claim, or -1
+    claim_options : bool[X, G]  output: remaining options of each of at most X claims
     """
-    count, claim_target, ring = queue.shape[0], nodes.row.shape[0], np.arange(queue.shape[0])
-    zero_usage, used = np.zeros((2, pods.request.shape[1]), dtype=np.int64)
-    feasible, remaining = np.zeros(claim_options.shape[0], dtype=np.bool_), options.remaining.copy()
-    for i in range(closed.shape[0]):
-        _count_host(hosts.of_node[closed[i]], -1, hosts, relations, counts)
-    head, queued, failures, claims, failed, claim_host = 0, count, 0, 0, 0, -1
-    while failures < queued and failed == 0:
-        i = ring[head]
-        head, queued, pod = (head + 1) % count, queued - 1, queue[i]
-        c, kind, node, host = pods.pod_class[pod], steps.kind[pod], -1, -1
-        step, allowed = steps.step[kind], by_volumes[volume_row[pod]]
-        while node < 0 and failed == 0 and step < steps.step[kind + 1]:
-            _compute_limits(step, steps, relations, counts)
-            node, host = _first_node(c, step, allowed, pods, nodes, steps, hosts, relations, counts), claim_host
-            if node < claim_target:
-                host = hosts.of_node[node]
-                if pods.role[pod] == MOVING and node >= nodes.ready:
-                    failed = UPCOMING
-            elif not (
-                claims == 1
-                and _satisfies(step, allowed, claim_host, steps, relations, counts)
-                and _narrow_claim(c, step, pods, options, steps, claim_options, used)
-            ):
-                best = _cheapest_option(
-                    c, step, allowed, pods, options, remaining, zero_usage, steps, hosts, relations, counts, feasible
-                )
-                if best < 0:
-                    node = -1
-                elif claims == 1:
-                    failed = CLAIM_LIMIT
-                else:
-                    _open_claim(c, best, feasible, pods, options, remaining, claim_options, used)
-                    claims, claim_host = 1, hosts.new[hosts.domain[best]]
-                    host = claim_host
-            step += 1
-        if failed != 0:
-            continue
-        if node >= 0:
-            if node < claim_target:
-                charge(c, node, pods, nodes, 1)
-            _count_pod(pod, host, 1, steps, relations, counts)
-            target[pod], failures = node, 0
-        elif steps.retry[kind]:
-            ring[(head + queued) % count] = i
-            queued, failures = queued + 1, failures + 1
-        elif pods.role[pod] != PENDING:
-            failed = UNSCHEDULABLE
-    for k in range(queued):
-        if failed == 0 and pods.role[queue[ring[(head + k) % count]]] != PENDING:
-            failed = UNSCHEDULABLE
-    _undo(queue, claim_host, pods, nodes, steps, hosts, relations, counts, target)
-    for i in range(closed.shape[0]):
-        _count_host(hosts.of_node[closed[i]], 1, hosts, relations, counts)
-    return failed if failed != 0 else claims
+    tables = _Constraints(steps, hosts, relations, counts, volume_row, by_volumes)
+    claims = _no_claims(claim_options, options, hosts)
+    return _simulate(queue, closed, strict, pods, nodes, options, tables, claims, target)
+
+
+@kernel
+def find_consolidatable_with_constraints(
+    begin: int,
+    candidates: Ints,
+    price: Floats,
+    option: Ints,
+    head: Ints,
+    movers: Ints,
+    base: Ints,
+    pods: ClaimPods,
+    nodes: ClaimNodes,
+    options: LaunchOptions,
+    steps: RelaxationSteps,
+    hosts: TopologyHosts,
+    relations: InterPodTables,
+    counts: TopologyCounts,
+    outcome: npt.NDArray[np.int8],
+) -> int:
+    """The counterpart of `node_claims.find_consolidatable` for pods with constraints, but without volumes."""
+    target = np.empty(pods.role.shape[0], dtype=np.int64)
+    queue = np.empty_like(target)
+    all_hosts = np.ones((1, steps.on_host.shape[1]), dtype=np.bool_)
+    tables = _Constraints(steps, hosts, relations, counts, np.zeros_like(target), all_hosts)
+    claims = _no_claims(np.zeros((1, options.pool.shape[0]), dtype=np.bool_), options, hosts)
+    for n in range(begin, candidates.shape[0]):
+        sort_pods(movers, head[n], head[n + 1], pods.sort_key)
+        length = merge_pods(base, movers, head[n], head[n + 1], pods.sort_key, queue)
+        copy_rows(options.remaining, claims.remaining)
+        for r in range(options.capacity.shape[1]):
+            claims.remaining[options.pool[option[n]], r] += options.capacity[option[n], r]
+        result = _simulate(queue[:length], candidates[n : n + 1], True, pods, nodes, options, tables, claims, target)
+        outcome[n] = candidate_outcome(result, claims.options, options.price, price[n])
+        if outcome[n] == DELETE or outcome[n] == REPLACE:
+            return n
+    return candidates.shape[0]

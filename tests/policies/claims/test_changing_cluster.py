@@ -218,13 +218,13 @@ def test_compiled_consolidation_of_pods_with_volumes_equals_the_plugins(monkeypa
     def run_both(simulator, inputs, queue, marked, closed, *, strict, max_claims):
         expected = simulate_trial(simulator, inputs, queue, marked, closed, strict=strict, max_claims=max_claims)
         if strict and claiming_pods(simulator._state.pod_columns(inputs.rows[queue])):
-            result = run_compiled(simulator, inputs, queue, marked, closed)
+            result = run_compiled(simulator, inputs, queue, marked, closed, strict=strict, max_claims=max_claims)
             outcomes["declined" if result is None else "fits" if result[0] >= 0 else "fails"] += 1
             if result is not None:
                 np.testing.assert_equal(*(one[: 3 if expected[0] >= 0 else 2] for one in (result, expected)))
         return expected
 
-    monkeypatch.setattr(RelationalSimulator, "_run_compiled", lambda *_: None)
+    monkeypatch.setattr(RelationalSimulator, "_run_compiled", lambda *_, **__: None)
     monkeypatch.setattr(RelationalSimulator, "run", run_both)
     groups = [group for group in karpenter().groups if group.instance_type.name == "small"]
     for seed in range(6):

@@ -50,6 +50,7 @@ def build_inter_pod_tables(
     offerings: Offerings,
     kind: npt.NDArray[np.int32],
     pods: PodPreferences,
+    claims: int,
 ) -> tuple[ConstraintTables, NodeColumns]:
     """Return the tables for a policy's host port, topology spread and pod affinity filters, and the hosts.
 
@@ -64,7 +65,11 @@ def build_inter_pod_tables(
     from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TopologyHosts
 
     domain, empty = domains
-    spare = [with_node_name(template, f"spare-{number}-{k}") for k in range(2) for number, template in enumerate(empty)]
+    spare = [
+        with_node_name(template, f"spare-{number}-{k}")
+        for k in range(1 + claims)
+        for number, template in enumerate(empty)
+    ]
     first = len(nodes) + len(upcoming)
     snapshot = policy.snapshot(with_templates(nodes, [*upcoming, *spare]), pods.columns)
     related = InterPodEncoder(policy, snapshot, np.arange(len(pods.columns)))
@@ -72,7 +77,7 @@ def build_inter_pod_tables(
     hosts = TopologyHosts(
         of_node,
         np.arange(first, first + len(empty)),
-        np.arange(first + len(empty), first + len(spare)),
+        np.arange(first + len(empty), first + len(spare)).reshape(claims, -1),
         domain,
         np.argsort(offerings.price, kind="stable"),
         _host_contributions(snapshot),

@@ -53,7 +53,7 @@ from k8slab.policies.selection.specs import cached_by_identity
 from k8slab.policies.trial_placement import without_nodes
 
 if TYPE_CHECKING:
-    from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput
+    from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
     from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimPods
 
 # Copies of the constants in kernels.node_claims, whose import would load numba.
@@ -117,9 +117,10 @@ class RelationalSimulator:
         state, gpu = self._state, self._gpu_filters
         if gpu and not device_requests(state.schema.names, state.pod_request[inputs.rows[queue]]).any():
             gpu = []
-        compiles = strict and max_claims == 1 and self._can_compile and not gpu
-        if compiles and (compiled := self._run_compiled(inputs, queue, marked, closed)) is not None:
-            return compiled
+        if self._can_compile and not gpu:
+            compiled = self._run_compiled(inputs, queue, marked, closed, strict=strict, max_claims=max_claims)
+            if compiled is not None:
+                return compiled
         removed = marked.copy()
         removed[inputs.nodes.row[list(closed)]] = True
         nodes = without_nodes(self._state.node_columns(), removed)
@@ -134,48 +135,99 @@ class RelationalSimulator:
         target[queue] = simulation.target
         return result, target, simulation.options()
 
-    def _run_compiled(
-        self, inputs: SimulationInput, queue: Ints, marked: Mask, closed: Sequence[int]
-    ) -> tuple[int, Ints, Mask] | None:
-        """Run the simulation in one kernel call, or return None if the pods' claims need the plugins.
+    def search(self, inputs: SimulationInput, search: SingleNodeSearch, marked: Mask, begin: int) -> int:
+        """Write the outcomes of candidates from `begin` on, in one kernel call.
 
-        Consolidation repeats it for every candidate at every scan.
+        Returns the first candidate that is consolidatable or that needs `run`, or else the number of candidates.
         """
-        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import schedule_with_constraints
+        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import find_consolidatable_with_constraints
 
-        claiming = claiming_pods(self._state.pod_columns(inputs.rows[queue])) if self._claim_filters else {}
-        if claiming:
-            ledger = claim_ledger(self._state.node_columns())
-            if not all(has_only_bound_volumes(ledger, pod) for pod in claiming.values()):
-                return None
-        if self._encoding is None or self._encoding.pods is not inputs.pods:
-            self._encoding = self._encode(inputs, marked)
-        encoding, with_volumes = self._encoding, queue[list(claiming)]
-        if claiming and not encoding.has_fixed_domains:
-            return None
-        is_open = inputs.nodes.is_open.copy()
-        is_open[list(closed)] = False
-        target = np.full(len(inputs.rows), -1, dtype=np.int64)
-        claim_options = np.zeros(len(inputs.options.pool), dtype=np.bool_)
-        result = schedule_with_constraints(
-            queue,
-            np.array(closed, dtype=np.int64),
+        if not self._can_compile:
+            return begin
+        needs_run = self._has_claims(inputs.rows)
+        if self._gpu_filters:
+            needs_run |= device_requests(self._state.schema.names, self._state.pod_request[inputs.rows]) > 0
+        if needs_run[search.base].any():
+            return begin
+        first = search.head[begin]
+        (special,) = needs_run[search.pods[first:]].nonzero()
+        end = int(search.head.searchsorted(first + special[0], side="right")) - 1 if len(special) else len(search.nodes)
+        if end == begin:
+            return begin
+        found: int = find_consolidatable_with_constraints(
+            begin,
+            search.nodes[:end],
+            search.price,
+            search.option,
+            search.head,
+            search.pods,
+            search.base,
             inputs.pods,
-            inputs.nodes._replace(is_open=is_open),
+            inputs.nodes,
             inputs.options,
-            *encoding.tables,
-            *encoding.volumes.masks(with_volumes),
-            target,
-            claim_options,
+            *self._encoded(inputs, marked).tables,
+            search.outcome,
         )
-        if claiming:
+        return found
+
+    def _has_claims(self, rows: Ints) -> Mask:
+        """Return which of these pods, bool[n], have claims that a filter checks."""
+        return has_claims(self._state.pod_columns(rows).specs) & bool(self._claim_filters)
+
+    def _run_compiled(
+        self,
+        inputs: SimulationInput,
+        queue: Ints,
+        marked: Mask,
+        closed: Sequence[int],
+        *,
+        strict: bool,
+        max_claims: int,
+    ) -> tuple[int, Ints, Mask] | None:
+        """Run the simulation in the kernel, or return None if the pods' claims need the plugins."""
+        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TOO_FEW_HOSTS, schedule_with_constraints
+
+        with_volumes = queue[self._has_claims(inputs.rows[queue])]
+        if len(with_volumes) and not (max_claims == 1 and self._has_only_bound_volumes(inputs.rows[with_volumes])):
+            return None
+        target = np.full(len(inputs.rows), -1, dtype=np.int64)
+        claim_options = np.zeros((max_claims, len(inputs.options.pool)), dtype=np.bool_)
+        encoding = self._encoded(inputs, marked)
+        if len(with_volumes) and not encoding.has_fixed_domains:
+            return None
+        while True:
+            result = schedule_with_constraints(
+                queue,
+                np.array(closed, dtype=np.int64),
+                strict,
+                inputs.pods,
+                inputs.nodes,
+                inputs.options,
+                *encoding.tables,
+                *encoding.volumes.masks(with_volumes),
+                target,
+                claim_options,
+            )
+            if result != TOO_FEW_HOSTS:
+                break
+            encoding = self._encode(inputs, marked, 4 * len(encoding.tables.hosts.new))
+        if len(with_volumes):
             hosts = encoding.tables.hosts
-            host_of = np.append(hosts.of_node, [hosts.new[hosts.domain[claim_options.argmax()]], -1])
+            host_of = np.append(hosts.of_node, [hosts.new[0, hosts.domain[claim_options.argmax()]], -1])
             if not encoding.volumes.stay_within_limits(with_volumes, host_of[target[with_volumes]]):
                 return None
-        return result, target, claim_options[None][: max(result, 0)]
+        return result, target, claim_options[: max(result, 0)]
 
-    def _encode(self, inputs: SimulationInput, marked: Mask) -> _Encoding:
+    def _has_only_bound_volumes(self, rows: Ints) -> bool:
+        ledger, pods = claim_ledger(self._state.node_columns()), claiming_pods(self._state.pod_columns(rows))
+        return all(has_only_bound_volumes(ledger, pod) for pod in pods.values())
+
+    def _encoded(self, inputs: SimulationInput, marked: Mask) -> _Encoding:
+        if self._encoding is None or self._encoding.pods is not inputs.pods:
+            self._encoding = self._encode(inputs, marked, 1)
+        return self._encoding
+
+    def _encode(self, inputs: SimulationInput, marked: Mask, claims: int) -> _Encoding:
         nodes, groups = self._state.node_columns(), self._provider.groups
         kind, sample = group_equivalent_pods(all_pods := self._state.pod_columns(inputs.rows))
         pods = PodPreferences(self._state, inputs.rows[sample], self._relaxation)
@@ -194,6 +246,7 @@ class RelationalSimulator:
             self._offerings,
             kind,
             pods,
+            claims,
         )
         is_fixed = len(pods.columns) == pods.count or np.array_equal(
             domains[0], _topology_domains(templates, self._offerings, nodes, all_pods)[0]

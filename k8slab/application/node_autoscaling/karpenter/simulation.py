@@ -12,12 +12,9 @@ from k8slab import kernels
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
 from k8slab.application.node_autoscaling.karpenter.plugin_simulation import (
-    CLAIM_LIMIT,
     DRAINING,
     MOVING,
     PENDING,
-    UNSCHEDULABLE,
-    UPCOMING,
     RelationalSimulator,
 )
 from k8slab.application.node_autoscaling.karpenter.pools import UNLIMITED, Offerings, PoolConfig
@@ -41,7 +38,7 @@ __all__ = [
     "SingleNodeSearch",
 ]
 # Copies of the constants in kernels.node_claims, which is not imported until it is needed.
-DELETE, REPLACE, NO_CAPACITY, MULTIPLE_CLAIMS, NEEDS_UPCOMING, TOO_EXPENSIVE = range(1, 7)
+UNTRIED, DELETE, REPLACE, NO_CAPACITY, MULTIPLE_CLAIMS, NEEDS_UPCOMING, TOO_EXPENSIVE = range(7)
 # Targets of a pod that is not placed on an existing node.
 UNPLACED, ON_UPCOMING, ON_CLAIM = -1, -2, -3
 
@@ -90,6 +87,12 @@ class SimulationInput:
     position: Ints
     options: LaunchOptions
     relational: bool
+
+    def take(self, indices: Ints) -> SimulationInput:
+        """Return the input with only these of its pods."""
+        role, pod_class, request, sort_key = self.pods
+        pods = ClaimPods(role[indices], pod_class[indices], request, sort_key[indices])
+        return replace(self, rows=self.rows[indices], pods=pods)
 
     def allowed(self, pod_class: int) -> Mask:
         """Return which nodes pass the static filters for a pod class, bool[M]."""
@@ -177,8 +180,7 @@ class SchedulingSimulator:
         _, nodes, options = self._cached_nodes
         pod_arrays = ClaimPods(role, classes, feasibility.request, (self._class_ranks().take(classes) << 40) + pods)
         relational = feasibility.any_relational(classes)
-        if not relational:
-            kernels.node_claims.advance_starts(pod_arrays, nodes)
+        kernels.node_claims.advance_starts(pod_arrays, nodes)
         return SimulationInput(pods, pod_arrays, nodes, node_index.position, options, relational)
 
     def _build_nodes(self, usable: Mask) -> tuple[ClaimNodes, LaunchOptions]:
@@ -265,9 +267,7 @@ class SchedulingSimulator:
         """Return a copy of the input in which these nodes are closed, except those that unplaced pods need."""
         (unplaced,) = (inputs.pods.role != MOVING).nonzero()
         if len(unplaced):
-            result = self._run(inputs, unplaced, (), strict=False, max_claims=len(unplaced))
-            assert result is not None
-            nodes = np.setdiff1d(nodes, result.destinations)
+            nodes = np.setdiff1d(nodes, self.place(inputs.take(unplaced)).destinations)
         is_open = inputs.nodes.is_open.copy()
         is_open[inputs.position[nodes]] = False
         return replace(inputs, nodes=inputs.nodes._replace(is_open=is_open))
@@ -328,7 +328,7 @@ class SchedulingSimulator:
         The outcomes are written to `search`.
         """
         if inputs.relational:
-            return self._find_with_plugins(inputs, search, begin)
+            return self._find_relational(inputs, search, begin)
         result: int = kernels.node_claims.find_consolidatable(
             begin,
             search.nodes,
@@ -346,26 +346,28 @@ class SchedulingSimulator:
         )
         return result
 
-    def _find_with_plugins(self, inputs: SimulationInput, search: SingleNodeSearch, begin: int) -> int:
-        for n in range(begin, len(search.nodes)):
-            pods = np.concatenate([search.base, search.pods[search.head[n] : search.head[n + 1]]])
-            queue = pods[inputs.pods.sort_key[pods].argsort()]
-            closed = [int(search.nodes[n])]
-            claims, _, claim_options = self._run_relational(
-                self._release_limits(inputs, closed), queue, closed, strict=True, max_claims=1
-            )
-            if claims >= 0:
-                cheaper = claims == 0 or bool((inputs.options.price[claim_options[0]] < search.price[n]).any())
-                search.outcome[n] = (REPLACE if claims else DELETE) if cheaper else TOO_EXPENSIVE
-                if cheaper:
-                    return n
-            else:
-                search.outcome[n] = {
-                    UNSCHEDULABLE: NO_CAPACITY,
-                    CLAIM_LIMIT: MULTIPLE_CLAIMS,
-                    UPCOMING: NEEDS_UPCOMING,
-                }[claims]
-        return len(search.nodes)
+    def _find_relational(self, inputs: SimulationInput, search: SingleNodeSearch, begin: int) -> int:
+        count = len(search.nodes)
+        while begin < count:
+            begin = self._relational.search(inputs, search, self._marked(), begin)
+            if begin == count:
+                break
+            if search.outcome[begin] == UNTRIED:
+                search.outcome[begin] = self._outcome(inputs, search, begin)
+            if search.outcome[begin] in (DELETE, REPLACE):
+                break
+            begin += 1
+        return begin
+
+    def _outcome(self, inputs: SimulationInput, search: SingleNodeSearch, n: int) -> int:
+        """Simulate the removal of one candidate."""
+        pods = np.concatenate([search.base, search.pods[search.head[n] : search.head[n + 1]]])
+        queue = pods[inputs.pods.sort_key[pods].argsort()]
+        closed = [int(search.nodes[n])]
+        claims, _, options = self._run_relational(
+            self._release_limits(inputs, closed), queue, closed, strict=True, max_claims=1
+        )
+        return int(kernels.node_claims.candidate_outcome(claims, options, inputs.options.price, search.price[n]))
 
 
 @dataclass(frozen=True, eq=False)
