@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Mapping
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -34,6 +34,25 @@ class _Clock(Protocol):
     def now(self) -> int: ...
 
 
+class Update(NamedTuple):
+    """A change of a node or pod, with its position in the journal. The values are by the name of their column."""
+
+    journal_row: int
+    row: int
+    before: dict[str, Any]
+    after: dict[str, Any]
+
+
+class StateHistory(NamedTuple):
+    """What the journal lacks for rebuilding earlier states: some columns at row `first_row`, and later updates."""
+
+    first_row: int
+    node_states: npt.NDArray[np.int8]
+    started_ns: Ints
+    terminating: npt.NDArray[np.int8]
+    updates: list[Update]
+
+
 class StateColumns:
     """The node and pod columns and the journal. Subclasses add the queries and mutations."""
 
@@ -42,6 +61,8 @@ class StateColumns:
     _pod_arrays: PodArrays | None = None
     _measurements: Measurements | None = None
     _seen_pods: SeenPods | None = None
+    # Only simulations keep it.
+    history: StateHistory | None = None
 
     def __init__(self, schema: ResourceSchema | None = None, *, clock: _Clock | None = None) -> None:
         self.schema = schema if schema is not None else ResourceSchema()
@@ -84,6 +105,15 @@ class StateColumns:
         self._pod_restarts = Column(np.int32)
         self._bound = BoundRows()
         self._lowest_priority = 2**31 - 1
+
+    def keep_history(self) -> None:
+        """From now on, record the taints, requests, tolerations and specs that updates replace."""
+        columns = self.node_state, self.pod_started, self.pod_leaving
+        self.history = StateHistory(len(self.journal), *(column.copy() for column in columns), updates=[])
+
+    def _record_update(self, row: int, before: dict[str, Any], after: dict[str, Any]) -> None:
+        if self.history is not None:
+            self.history.updates.append(Update(len(self.journal), row, before, after))
 
     def ever_bound(self) -> Ints:
         """Return a superset of the rows of the bound pods, without scanning every pod row.

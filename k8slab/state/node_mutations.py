@@ -178,6 +178,7 @@ class NodeMutations(StateQueries):
                 self.allocatable[:, node_row] = amounts
                 self._devices.set_capacity(node_row, amounts)
             if taints is not None:
+                self._record_update(node_row, {"_node_taints": self._node_taints[node_row]}, {"_node_taints": taints})
                 self._node_taints.set(node_row, taints)
             if labels is not None:
                 self._node_labels.set(node_row, labels)

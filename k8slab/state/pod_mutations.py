@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -448,6 +449,7 @@ class PodMutations(ResourceAccounting):
         with self.lock:
             row = self._alive_pods(pod_row)
             priorities = None if priority is None else as_priorities(priority, 1)
+            before = self._updatable_values(pod_row)
             if request is not None:
                 self._resize(row, as_amounts(request, (len(self.schema),), "request"), force)
             if priorities is not None:
@@ -463,4 +465,13 @@ class PodMutations(ResourceAccounting):
                 self._pod_specs.set(pod_row, spec)
             if restarts is not None:
                 self._pod_restarts.view[pod_row] = restarts
+            self._record_update(pod_row, before, self._updatable_values(pod_row))
             self._log("POD_UPDATED", pod_rows=pod_row)
+
+    def _updatable_values(self, pod_row: int) -> dict[str, Any]:
+        """Return the values of a pod that the controllers of a simulation can change."""
+        return {
+            "_pod_request": self.pod_request[pod_row].copy(),
+            "_pod_tolerations": self._pod_tolerations[pod_row],
+            "_pod_specs": self._pod_specs[pod_row],
+        }

@@ -84,6 +84,7 @@ def new_world(
     streams = Streams(seed)
     state = cluster.with_host_names().new_state(_schema(cluster, parts), clock=clock)
     add_existing_pods(state, parts)
+    state.keep_history()
     sink = EventLog()
     kubelets = Kubelets(state)
     initializer = _PodInitializer(streams, kubelets)

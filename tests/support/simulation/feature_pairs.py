@@ -276,6 +276,15 @@ def build(features, seed):
     return Simulation(cluster, [web, *plan.parts], seed=seed, **plan.settings), plan
 
 
+def random_simulation(seed):
+    """Return a simulation with about six features."""
+    features = Random(seed).sample(sorted(FEATURES), 6)
+    for exclusive in EXCLUSIVE:
+        if exclusive <= set(features):
+            features.remove(min(exclusive))
+    return build([name for name in FEATURES if name in features], seed)[0]
+
+
 def check_run(run, plan):
     """Assert the invariants of the final state, and replay the journal to assert those of every time step."""
     state = run.world.state

@@ -1,0 +1,205 @@
+"""A read-only cluster state at an earlier position of its journal."""
+
+from __future__ import annotations
+
+import threading
+from bisect import bisect_left
+from copy import deepcopy
+from dataclasses import dataclass
+from typing import Any, Final, Never
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER, NOT_STARTED
+from k8slab.domain.devices import SLICING_LABEL, device_requests
+from k8slab.domain.ports import EVENT_TYPES
+from k8slab.errors import StateConflict
+from k8slab.state.accounting import ResourceAccounting
+from k8slab.state.bound_rows import BoundRows
+from k8slab.state.claims import ClaimTracker
+from k8slab.state.columns import PENDING, RUNNING, StateColumns
+from k8slab.state.journal import Journal
+from k8slab.state.plugin_inputs import Measurements, SeenPods
+from k8slab.state.tables import CodeColumn
+
+_CODES: Final = {name: code for code, name in enumerate(EVENT_TYPES)}
+_MOVES_POD: Final = np.isin(EVENT_TYPES, ["BOUND", "UNBOUND", "FINISHED", "POD_REMOVED"])
+# The columns that journal rows change, with their values before the first row.
+_INITIAL_VALUES: Final = {
+    "_node_alive": False,
+    "_pod_alive": False,
+    "_pod_phase": PENDING,
+    "_pod_node": -1,
+    "_pod_nominated": -1,
+    "_pod_leaving": 0,
+    "_pod_started": NOT_STARTED,
+    "_pod_runs": NEVER,
+}
+_OTHER_CHANGING: Final = ("_node_state", "_requested", "_pod_request", "_devices")
+_CODED: Final = ("_node_taints", "_pod_tolerations", "_pod_specs")
+
+
+class NotRecorded(StateConflict):
+    """A plugin or a queue order has read something of which only the final value is known."""
+
+
+@dataclass(frozen=True)
+class _PastMeasurements:
+    """The measurements that are still valid after a run. Implements `Measurements`."""
+
+    final: Measurements
+
+    def duration_ns(self, pod_rows: Ints) -> Ints:
+        return self.final.duration_ns(pod_rows)
+
+    @property
+    def time_left_s(self) -> Any:
+        return None if self.final.time_left_s is None else self.usage_offset
+
+    def usage_offset(self, *_: object) -> Never:
+        raise NotRecorded("a plugin reads the usage or progress of pods, which the run does not record")
+
+
+class PastState(ResourceAccounting):
+    """The state of a finished run at any position of its journal, with the rows of the final state.
+
+    It has all that the scheduler reads: the nodes with their taints, devices and claims, and the bound, pending,
+    nominated and terminating pods. Readiness and restart counts keep their final values. `seek` applies the net effect
+    of many rows at once, so visiting positions in order costs about one pass over the journal.
+
+    final : a state on which `keep_history` was called
+    """
+
+    def __init__(self, final: StateColumns) -> None:
+        assert final.history is not None, "the state does not keep its history"
+        self._final = final
+        self._history = final.history
+        self._rows = final.journal.export()
+        self._update_rows = [update.journal_row for update in self._history.updates]
+        self.now_ns = 0
+        self._rewind()
+
+    @property
+    def position(self) -> int:
+        """The number of journal rows that have been applied."""
+        return len(self.journal)
+
+    def position_after(self, at_ns: int) -> int:
+        """Return the position after all events up to and including a time."""
+        return int(self._rows["time_ns"].searchsorted(at_ns, side="right"))
+
+    def seek(self, at_ns: int, position: int | None = None) -> None:
+        """Move to a time: to a position within its time step, or else to the end of the step."""
+        position = self.position_after(at_ns) if position is None else max(position, self._history.first_row)
+        if position < self.position:
+            self._rewind()
+        self._advance(position)
+        self.now_ns = at_ns
+
+    def _now(self) -> int:
+        return self.now_ns
+
+    def _rewind(self) -> None:
+        final, history = self._final, self._history
+        vars(self).update(vars(final))
+        vars(self).update({name: deepcopy(getattr(final, name)) for name in (*_INITIAL_VALUES, *_OTHER_CHANGING)})
+        for name in _CODED:
+            codes = getattr(final, name).get()
+            setattr(self, name, CodeColumn())
+            getattr(self, name).extend(len(codes), codes)
+        self.lock = threading.RLock()
+        self.journal = Journal()
+        self._bound = BoundRows()
+        self._measurements = final._measurements and _PastMeasurements(final._measurements)
+        bound = np.flatnonzero(self.pod_node >= 0)
+        self._devices.release(bound, self.pod_node[bound].astype(np.int64))
+        self.requested[:] = self.foreign
+        for name, value in _INITIAL_VALUES.items():
+            getattr(self, name).view[:] = value
+        self.node_state[:] = 0
+        self.node_state[: len(history.node_states)] = history.node_states
+        for update in reversed(history.updates):
+            self._write(update.row, update.before)
+        self._advance(history.first_row)
+        self.pod_started[: len(history.started_ns)] = history.started_ns
+        self.pod_leaving[: len(history.terminating)] = history.terminating
+        self._claims = ClaimTracker(self._objects.claims, self)
+        self._seen_pods = final._seen_pods and SeenPods(self)
+
+    def _write(self, row: int, values: dict[str, Any]) -> None:
+        for name, value in values.items():
+            if name == "_pod_request":
+                self.pod_request[row] = value
+            else:
+                getattr(self, name).set(row, value)
+
+    def _advance(self, position: int) -> None:
+        # The slots of a MIG slice depend on the slices that were taken at that time, so no row can be skipped.
+        has_slices = self.node_label(SLICING_LABEL) is not None
+        while self.position < position:
+            self._apply(self.position, self.position + 1 if has_slices else position)
+
+    def _apply(self, start: int, stop: int) -> None:
+        """Apply the net effect of the journal rows from `start` to `stop`."""
+        time_ns, event, pod, node, value = (
+            self._rows[name][start:stop] for name in ("time_ns", "verb", "pod_row", "node_row", "value")
+        )
+        entries = self._rows["first_rows"]
+        entries = entries[entries.searchsorted(start, side="right") : entries.searchsorted(stop)]
+        self.journal.append_many(np.append(start, entries) - start, time_ns, event, pod, node, value)
+
+        def rows_of(*event_types: str) -> Ints:
+            return np.flatnonzero(np.logical_or.reduce([event == _CODES[name] for name in event_types]))
+
+        # Where an index repeats, NumPy keeps the last value, which is that of the latest event.
+        rows = rows_of("NODE_ADDED", "NODE_REMOVED")
+        self.node_alive[node[rows]] = event[rows] == _CODES["NODE_ADDED"]
+        rows = rows_of("NODE_STATE")
+        self.node_state[node[rows]] = value[rows]
+        rows = rows_of("POD_ADDED", "POD_REMOVED")
+        self.pod_alive[pod[rows]] = event[rows] == _CODES["POD_ADDED"]
+        rows = rows_of("LEAVING")
+        self.pod_leaving[pod[rows]] = value[rows]
+        rows = rows_of("NOMINATED", "BOUND", "FINISHED", "POD_REMOVED")
+        self.pod_nominated[pod[rows]] = np.where(event[rows] == _CODES["NOMINATED"], node[rows], -1)
+        rows = rows_of("BOUND", "UNBOUND", "FINISHED", "PHASE")
+        phases = np.where(event[rows] == _CODES["UNBOUND"], PENDING, value[rows])
+        self.pod_phase[pod[rows]] = np.where(event[rows] == _CODES["BOUND"], RUNNING, phases)
+
+        moves = np.flatnonzero(_MOVES_POD[event])[::-1]
+        moved, latest = np.unique(pod[moves], return_index=True)
+        self._free(moved)
+        self._apply_updates(start, stop)
+        rows = np.sort(moves[latest])
+        rows = rows[event[rows] == _CODES["BOUND"]]
+        self._hold(pod[rows], node[rows], value[rows])
+        self.pod_started[moved] = NOT_STARTED
+        self.pod_started[pod[rows]] = time_ns[rows]
+        rows = rows_of("BOUND", "RESTARTED")
+        self.pod_runs_ns[pod[rows]] = np.where(event[rows] == _CODES["BOUND"], time_ns[rows], value[rows])
+
+    def _free(self, pods: Ints) -> None:
+        pods = pods[self.pod_node[pods] >= 0]
+        nodes = self.pod_node[pods].astype(np.int64)
+        np.subtract.at(self.requested.T, nodes, self.pod_request[pods])
+        self._devices.release(pods, nodes)
+        self.pod_node[pods] = -1
+
+    def _apply_updates(self, start: int, stop: int) -> None:
+        first, last = (bisect_left(self._update_rows, row) for row in (start, stop))
+        for update in self._history.updates[first:last]:
+            if "_pod_request" in update.after and (node := self.pod_node[update.row]) >= 0:
+                self.requested[:, node] += update.after["_pod_request"] - self.pod_request[update.row]
+            self._write(update.row, update.after)
+
+    def _hold(self, pods: Ints, nodes: Ints, device_masks: Ints) -> None:
+        """Charge pods to their nodes. The journal names their devices, over which a request is spread evenly."""
+        self.pod_node[pods] = nodes
+        np.add.at(self.requested.T, nodes, self.pod_request[pods])
+        pods, nodes, device_masks = (column[device_masks != 0] for column in (pods, nodes, device_masks))
+        if len(pods):
+            requests = self.pod_request[pods]
+            holds = device_masks[:, None] >> np.arange(self.node_devices.capacity.shape[1]) & 1
+            units = holds * (device_requests(self.schema.names, requests) // holds.sum(axis=1))[:, None]
+            self._devices.hold(pods, nodes, self._choose_devices(pods, nodes, requests, units, force=True))
