@@ -60,6 +60,12 @@ class K8slabError(Exception):
         """Pickle without calling `__init__`, whose signature differs between subclasses."""
         return _unpickle_error, (type(self), self.args, self.__dict__)
 
+    def _render_traceback_(self) -> list[str]:
+        """Return the lines that IPython and Jupyter show instead of the whole traceback."""
+        from k8slab._tracebacks import short_traceback
+
+        return short_traceback(self)
+
 
 def _unpickle_error(kind: type[K8slabError], args: tuple[Any, ...], state: dict[str, Any]) -> K8slabError:
     error = kind.__new__(kind)
@@ -139,3 +145,8 @@ class Interrupted(K8slabError, KeyboardInterrupt):
     def __init__(self, message: str, partial: Any = None) -> None:
         super().__init__(message)
         self.partial = partial
+        if partial is not None:
+            self.add_note(
+                "The work that had finished is in the attribute `partial` of this error. "
+                "In a notebook: import sys; result = sys.last_value.partial"
+            )

@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable
+from datetime import timedelta
 from decimal import Decimal
 from fractions import Fraction
 from functools import lru_cache
@@ -29,8 +30,13 @@ _DURATION_UNITS: Final = {
     "ns": 1, "us": 10**3, "µs": 10**3, "ms": 10**6, "s": 10**9,
     "m": 60 * 10**9, "h": 3600 * 10**9, "d": 86_400 * 10**9, "w": 604_800 * 10**9,
 }  # fmt: skip
+_DURATION_WORDS: Final = {
+    "nanosecond": "ns", "microsecond": "us", "millisecond": "ms", "second": "s", "sec": "s",
+    "minute": "m", "min": "m", "hour": "h", "hr": "h", "day": "d", "week": "w",
+}  # fmt: skip
+_DURATION_WORD: Final = re.compile(rf"(?<=[0-9]) ?({'|'.join(_DURATION_WORDS)})s?(?![a-z])")
 _DURATION_PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ns|us|µs|ms|s|m|h|d|w)")
-_DURATION: Final = re.compile(r"([+-]?)((?:[0-9]+(?:\.[0-9]+)?(?:ns|us|µs|ms|s|m|h|d|w))+)")
+_DURATION: Final = re.compile(rf"([+-]?)({_DURATION_PART.pattern}(?: ?{_DURATION_PART.pattern})*)")
 _DURATION_EXPECTED: Final = 'expected a number of seconds, or a string such as "15s", "5m", "1h30m" or "7d"'
 _QUANTITY_EXPECTED: Final = 'expected a Kubernetes quantity such as 2, "0.5", "500m", "1.5Gi" or "1e3"'
 
@@ -115,8 +121,8 @@ def bytes_to_mib(amount_bytes: int) -> float:
     return int(amount_bytes) / 2**20
 
 
-def duration_ns(quantity: str | int | float, where: str = "", *, least_ns: int = 0) -> int:
-    """Parse a duration into nanoseconds: a number of seconds, or Go syntax extended with "d" and "w".
+def duration_ns(quantity: str | int | float | timedelta, where: str = "", *, least_ns: int = 0) -> int:
+    """Parse a duration into nanoseconds: a number of seconds, a timedelta, or text such as "1h30m", "7d" or "1 day".
 
     Raises QuantityError, prefixed with `where`, if the duration is invalid, less than `least_ns` or beyond int64.
 
@@ -139,13 +145,23 @@ def duration_ns(quantity: str | int | float, where: str = "", *, least_ns: int =
     return value
 
 
+def configured_duration_ns(text: str, where: str = "") -> int:
+    """Parse a duration in the configuration of a Kubernetes component, which accepts neither words nor spaces."""
+    if " " in text or _DURATION_WORD.search(text):
+        prefix = f"{where}: " if where else ""
+        raise QuantityError(f'{prefix}{text!r} is not a duration; expected Go syntax such as "15s", "5m" or "1h30m"')
+    return duration_ns(text, where)
+
+
 def format_duration(span_ns: int) -> str:
     """Format a duration in its three largest units, or as a decimal if it is under a minute.
+
+    A zero between two units is shown, because "2h 38s" is easily read as "2h 38m".
 
     >>> format_duration(90 * 10**9), format_duration(7 * 86_400 * 10**9), format_duration(1_500_000_000)
     ('1m 30s', '7d', '1.5s')
     >>> format_duration(48 * 3600 * 10**9 + 1800 * 10**9)
-    '2d 30m'
+    '2d 0h 30m'
     """
     seconds = abs(int(span_ns)) / 10**9
     sign = "-" if span_ns < 0 else ""
@@ -156,7 +172,8 @@ def format_duration(span_ns: int) -> str:
     parts = []
     for unit, size in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
         count, remaining = divmod(remaining, size)
-        parts += [f"{count}{unit}"] if count else []
+        if count or (parts and remaining):
+            parts.append(f"{count}{unit}")
     return sign + " ".join(parts)
 
 
@@ -258,6 +275,11 @@ def _parse_duration(quantity: object) -> int | None:
     """Return a duration in nanoseconds, or None if the input is not a duration."""
     if isinstance(quantity, bool):
         return None
+    if isinstance(quantity, timedelta):
+        # Only the subclass of pandas has nanoseconds.
+        return quantity // timedelta(microseconds=1) * 1000 + int(getattr(quantity, "nanoseconds", 0))
+    if type(quantity).__name__ == "timedelta64":  # NumPy's is an Integral, but not a number of seconds
+        return _parse_duration_text(str(quantity))
     if isinstance(quantity, Integral):
         return int(quantity) * _NANO
     if isinstance(quantity, float):
@@ -267,7 +289,7 @@ def _parse_duration(quantity: object) -> int | None:
 
 @lru_cache(maxsize=256)  # distributions parse their parameters for every draw
 def _parse_duration_text(text: str) -> int | None:
-    match = _DURATION.fullmatch(text)
+    match = _DURATION.fullmatch(_DURATION_WORD.sub(lambda word: _DURATION_WORDS[word[1]], text))
     if match is None:
         return None
     total = sum(Fraction(number) * _DURATION_UNITS[unit] for number, unit in _DURATION_PART.findall(match[2]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
 from pathlib import Path
 from typing import Any, Final
@@ -14,6 +15,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.layout_engine import ConstrainedLayoutEngine
 from matplotlib.text import Text
+from matplotlib.ticker import FixedLocator
 
 from k8slab.analysis import style
 from k8slab.errors import InputError, UnknownName
@@ -23,6 +25,10 @@ from k8slab.validation import is_number
 # In inches: one column and both columns of a two-column paper.
 WIDTHS: Final = {"column": 3.33, "page": 7.0}
 _MAX_INCHES: Final = 100
+# The part of a panel's width that the names on its y axis may take.
+_NAMES_SHARE: Final = 0.33
+_X_AXIS_INCHES: Final = 0.5
+_NAME_BREAK: Final = re.compile(r"(?<=[ /_-])|(?=[+(])|(?<=[a-z])(?=[A-Z])")
 # Without a date, equal plots give identical files.
 _METADATA: Final[dict[str, dict[str, Any]]] = {".pdf": {"CreationDate": None}, ".svg": {"Date": None}, ".png": {}}
 _SETTINGS: Final[dict[Any, Any]] = {
@@ -107,12 +113,52 @@ def _fit(figure: Figure, width: float, height: float | None, font_size: float, t
         ax.tick_params(which="both", labelsize=font_size - 1)
         across, down = np.divide(style.panel_inches(ax) or (old_width, old_height), (old_width, old_height))
         _fit_titles(ax, across * width, font_size, keep=title)
+        plot_height = max(plot_height, _wrap_names(ax, _NAMES_SHARE * across * width, font_size - 1) / down)
         _wrap(ax.xaxis.label, 0.8 * across * width, font_size)
         _wrap(ax.yaxis.label, 0.8 * down * (height or plot_height), font_size)
         legend_height += across * _move_legend(figure, ax, across * width, font_size - 1)
     figure.set_size_inches(width, height or plot_height + legend_height + (0.4 if title else 0.0))
     if figure.get_layout_engine() is None:
         figure.set_layout_engine("tight")
+    _wrap_to_fit(figure, font_size)
+
+
+def _wrap_names(ax: Axes, length: float, font_size: float) -> float:
+    """Wrap long names on the y axis, so that they leave most of the width to the data. Return the height needed."""
+    names = [label.get_text() for label in ax.get_yticklabels()]
+    limit = style.characters(length, font_size)
+    if max(map(len, names), default=0) <= limit or not isinstance(ax.yaxis.get_major_locator(), FixedLocator):
+        return 0.0
+    wrapped = [_wrap_name(name, limit) for name in names]
+    ax.set_yticks(ax.get_yticks(), wrapped)
+    style.show_literally(*ax.get_yticklabels())
+    lines = np.array([name.count("\n") + 1 for name in wrapped])
+    # The names are evenly spaced, and each is centered on its tick.
+    spacing = np.max((lines[:-1] + lines[1:]) / 2, initial=lines.max() / len(lines))
+    return float(_X_AXIS_INCHES + len(names) * 1.25 * spacing * font_size / style.POINTS_PER_INCH)
+
+
+def _wrap_name(name: str, limit: int) -> str:
+    """Wrap a name such as "first-fit+spare_cpu(cores=12)", which may have no spaces, at its punctuation."""
+    lines = [""]
+    for part in _NAME_BREAK.split(name):
+        if lines[-1] and len(lines[-1] + part.rstrip()) > limit:
+            lines.append("")
+        lines[-1] += part
+    return "\n".join(textwrap.fill(line, limit) for line in lines)
+
+
+def _wrap_to_fit(figure: Figure, font_size: float) -> None:
+    """Wrap the x labels and titles that leave the figure. The layout makes room for their height only."""
+    figure.draw_without_rendering()
+    for ax in figure.axes:
+        center = (ax.bbox.x0 + ax.bbox.x1) / 2
+        room = 2 * min(center, figure.bbox.width - center)
+        if ax.xaxis.label.get_window_extent().width > room:
+            _wrap(ax.xaxis.label, room / figure.dpi, font_size)
+        if heading := ax.get_title(loc="left"):
+            line = style.characters((figure.bbox.width - ax.bbox.x0) / figure.dpi, font_size)
+            _set_title(ax, heading.splitlines(), line, font_size)
 
 
 def _fit_titles(ax: Axes, width: float, font_size: float, *, keep: bool) -> None:
@@ -121,7 +167,11 @@ def _fit_titles(ax: Axes, width: float, font_size: float, *, keep: bool) -> None
     lines = [ax.get_title(loc="left"), *(text.get_text() for text in subtitles)]
     for text in subtitles:
         text.remove()
-    wrapped = [textwrap.fill(line, style.characters(0.75 * width, font_size)) for line in lines if keep and line]
+    _set_title(ax, lines if keep else [], style.characters(0.75 * width, font_size), font_size)
+
+
+def _set_title(ax: Axes, lines: list[str], limit: int, font_size: float) -> None:
+    wrapped = [textwrap.fill(line, limit) for line in lines if line]
     heading = ax.set_title("\n".join(wrapped), loc="left", fontsize=font_size, fontweight="normal", pad=4)
     style.show_literally(heading)
 

@@ -15,6 +15,8 @@ import matplotlib as mpl
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
+from k8slab.analysis import style
+
 if TYPE_CHECKING:
     import pandas as pd
 
@@ -22,14 +24,35 @@ Draw = Callable[[Axes], Any]
 _WIDTH: Final = 10.0  # inches; sets the font size of a figure relative to the page width
 _MAX_TABLE_ROWS: Final = 200
 _MISSING_GLYPH: Final = "Glyph .* missing from|Matplotlib currently does not support"
+_SECTION: Final = re.compile(r"<section(?P<rest>(?: class=\"[^\"]*\")?>\s*<h2>(?P<title>[^<]*)</h2>)")
 _INVALID_IN_XML: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
+
+
+class _Report(jinja2.Template):
+    def render(self, *args: Any, **values: Any) -> str:
+        return _with_contents(super().render(*args, **values))
+
+
+def _with_contents(page: str) -> str:
+    """Give each section an id, and list the sections below the header. Values are escaped, so they cannot match."""
+    links: list[str] = []
+
+    def link(heading: re.Match[str]) -> str:
+        anchor = f"section-{len(links) + 1}"
+        links.append(f'<li><a href="#{anchor}">{heading["title"]}</a></li>')
+        return f'<section id="{anchor}"{heading["rest"]}'
+
+    page = _SECTION.sub(link, page)
+    contents = f'<nav aria-label="Contents"><ol>{"".join(links)}</ol></nav>'
+    return page.replace("</header>", f"</header>\n{contents}", 1) if len(links) > 1 else page
 
 
 def template(name: str) -> jinja2.Template:
     """Load a template by file name. Values are HTML-escaped, and an undefined value is an error."""
-    return jinja2.Environment(
-        autoescape=True, undefined=jinja2.StrictUndefined, loader=jinja2.FunctionLoader(_source)
-    ).get_template(name)
+    loader = jinja2.FunctionLoader(_source)
+    environment = jinja2.Environment(autoescape=True, undefined=jinja2.StrictUndefined, loader=loader)
+    environment.template_class = _Report
+    return environment.get_template(name)
 
 
 def _source(name: str) -> str:
@@ -65,20 +88,22 @@ def embed_figure(make: Callable[[], Figure], alt: str) -> dict[str, str]:
     """Return the `alt` and `src` of a plot that creates its own figure, and close the figure."""
     import matplotlib.pyplot as plt
 
-    figure = make()
-    content = _svg_bytes(figure)
+    with style.on_white():
+        figure = make()
+        content = _svg_bytes(figure)
     plt.close(figure)
     return {"alt": alt, "src": f"data:image/svg+xml;base64,{base64.b64encode(content).decode()}"}
 
 
 def svg(draw: Draw, height: float, title: str = "") -> bytes:
     """Render a plot as deterministic SVG bytes. `height` is in inches."""
-    figure = Figure(figsize=(_WIDTH, height), layout="constrained")
-    axes = figure.subplots()
-    draw(axes)
-    if title:
-        axes.set_title(f"{title}: {axes.get_title(loc='left')}", loc="left", fontweight="bold", fontsize=12, pad=22)
-    return _svg_bytes(figure)
+    with style.on_white():
+        figure = Figure(figsize=(_WIDTH, height), layout="constrained")
+        axes = figure.subplots()
+        draw(axes)
+        if title:
+            axes.set_title(f"{title}: {axes.get_title(loc='left')}", loc="left", fontweight="bold", fontsize=12, pad=22)
+        return _svg_bytes(figure)
 
 
 def _svg_bytes(figure: Figure) -> bytes:

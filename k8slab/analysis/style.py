@@ -5,13 +5,15 @@ from __future__ import annotations
 import re
 import textwrap
 from collections.abc import Sequence
-from typing import Any, Final, Literal
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 import matplotlib as mpl
 import matplotlib.pyplot as plt
 from matplotlib.axes import Axes
 from matplotlib.axis import Axis
 from matplotlib.category import StrCategoryFormatter
+from matplotlib.colors import to_hex, to_rgba
 from matplotlib.figure import Figure
 from matplotlib.gridspec import SubplotParams
 from matplotlib.layout_engine import TightLayoutEngine
@@ -21,6 +23,9 @@ from matplotlib.transforms import ScaledTranslation
 
 from k8slab.analysis.frames import stem_of
 from k8slab.domain.resources import unit_of
+
+if TYPE_CHECKING:
+    import pandas as pd
 
 Grid = Literal["both", "x", "y", "none"]
 
@@ -32,6 +37,7 @@ MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X", "<")  # one more than COLOR
 INK: Final = "#222222"
 FAINT: Final = "#6b6b6b"
 RULE: Final = "#e3e3e3"
+_BLACK: Final = COLORS[-1]
 ACCENT, SECOND = COLORS[0], COLORS[1]
 # TrueType instead of matplotlib's default, Type 3 fonts, which many publishers reject.
 EMBEDDED_FONTS: Final[dict[Any, Any]] = {"pdf.fonttype": 42, "ps.fonttype": 42}
@@ -48,6 +54,20 @@ _PANEL_INCHES: Final = (6.0, 4.2)
 _SIDE_LEGEND_INCHES: Final = 7.0
 _CHARACTER_WIDTH: Final = 0.56  # the mean, as a fraction of the font size
 POINTS_PER_INCH: Final = 72
+
+
+class Theme(NamedTuple):
+    """The neutral colors of a plot."""
+
+    ink: str  # text and marks
+    faint: str  # subtitles and reference lines
+    spine: str
+    rule: str  # grid lines and unused capacity
+    background: str
+
+
+_LIGHT: Final = Theme(ink=INK, faint=FAINT, spine="#bdbdbd", rule=RULE, background="white")
+_DARK: Final = Theme(ink="#e8e8e8", faint="#a8a8a8", spine="#6b6b6b", rule="#383838", background="black")
 
 
 class _AutomaticLayout(TightLayoutEngine):
@@ -73,9 +93,38 @@ class PaperFigure(Figure):
             super().savefig(*args, **options)
 
 
+def theme() -> Theme:
+    """Return the neutral colors that suit the background of matplotlib's current style, such as `dark_background`."""
+    background = mpl.rcParams["axes.facecolor"]
+    if to_rgba(background)[3] == 0:
+        background = mpl.rcParams["figure.facecolor"]
+    red, green, blue, alpha = to_rgba(background)
+    is_dark = alpha > 0 and red + green + blue < 1.5
+    return _DARK._replace(background=to_hex(background)) if is_dark else _LIGHT
+
+
+def on_white() -> AbstractContextManager[None]:
+    """Return a context with matplotlib's default colors, for plots on a white page whatever the current style."""
+    colors: dict[Any, Any] = {key: value for key, value in mpl.rcParamsDefault.items() if key.endswith("color")}
+    return mpl.rc_context(colors)
+
+
 def color(position: int) -> str:
     """Return the color of the series with this index. Colors repeat after seven series."""
-    return COLORS[position % len(COLORS)]
+    chosen = COLORS[position % len(COLORS)]
+    return "#ffffff" if chosen == _BLACK and theme() != _LIGHT else chosen
+
+
+def intervals(ax: Axes, y: Any, rows: pd.DataFrame, position: int = 0, label: str | None = None) -> None:
+    """Draw the columns `mean`, `low` and `high` of `rows` at the heights `y`.
+
+    The caps are taller than the marker, so that even a narrow interval shows.
+    """
+    shade = color(position)
+    ax.hlines(y, rows["low"], rows["high"], color=shade, linewidth=1.2)
+    for bound in ("low", "high"):
+        ax.plot(rows[bound], y, "|", color=shade, markersize=9, markeredgewidth=0.9)
+    ax.plot(rows["mean"], y, MARKERS[position % len(MARKERS)], color=shade, markersize=3.5, label=label)
 
 
 def line(position: int) -> dict[str, Any]:
@@ -212,7 +261,9 @@ def _fit_panel(ax: Axes, title: Text, note: Text | None) -> None:
             text.set_text(textwrap.fill(text.get_text(), line, break_long_words=False, break_on_hyphens=False))
     if note is not None:
         pad = 10 + 1.25 * float(note.get_fontsize()) * (note.get_text().count("\n") + 1)
-        ax.set_title(title.get_text(), loc="left", fontproperties=title.get_fontproperties().copy(), color=INK, pad=pad)
+        ax.set_title(
+            title.get_text(), loc="left", fontproperties=title.get_fontproperties().copy(), color=theme().ink, pad=pad
+        )
 
 
 def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid = "both") -> Axes:
@@ -237,7 +288,9 @@ def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid =
         `ax`.
     """
     scale, subtitle = _font_scale(ax), None
-    heading = ax.set_title(title, loc="left", fontsize=12 * scale, color=INK, pad=22 if note else 10, fontweight="bold")
+    heading = ax.set_title(
+        title, loc="left", fontsize=12 * scale, color=theme().ink, pad=22 if note else 10, fontweight="bold"
+    )
     if note:
         subtitle = ax.annotate(
             note,
@@ -246,18 +299,18 @@ def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid =
             xycoords="axes fraction",
             textcoords="offset points",
             fontsize=9 * scale,
-            color=FAINT,
+            color=theme().faint,
             va="bottom",
             annotation_clip=False,
             gid=SUBTITLE,
         )
-    ax.set_xlabel(x, fontsize=10 * scale, color=INK)
-    ax.set_ylabel(y, fontsize=10 * scale, color=INK)
-    ax.tick_params(labelsize=9 * scale, colors=INK, length=3, color=RULE)
+    ax.set_xlabel(x, fontsize=10 * scale, color=theme().ink)
+    ax.set_ylabel(y, fontsize=10 * scale, color=theme().ink)
+    ax.tick_params(labelsize=9 * scale, colors=theme().ink, length=3, color=theme().rule)
     ax.spines[["top", "right"]].set_visible(False)
-    ax.spines[["left", "bottom"]].set_color("#bdbdbd")
+    ax.spines[["left", "bottom"]].set_color(theme().spine)
     if grid != "none":
-        ax.grid(axis=grid, color=RULE, linewidth=0.8)
+        ax.grid(axis=grid, color=theme().rule, linewidth=0.8)
     ax.set_axisbelow(True)
     show_literally(*(child for child in ax.get_children() if isinstance(child, Text)))
     for axis in (ax.xaxis, ax.yaxis):
@@ -316,7 +369,7 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
     for text, handle in zip(box.get_texts(), handles, strict=True):
         text.set_text(handle.get_label())
     for text in (*box.get_texts(), box.get_title()):
-        text.set_color(INK)
+        text.set_color(theme().ink)
         show_literally(text)
     _lower_legend(ax)
 

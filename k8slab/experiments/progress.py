@@ -29,14 +29,17 @@ class ProgressBar:
     """Counts steps, and shows them with the remaining time once the work has lasted two seconds.
 
     Only `announce_compilation` may be called from other threads. In a terminal the bar is drawn on stderr, which leaves
-    stdout for results.
+    stdout for results. With `percent`, the bar shows a percentage instead of a count, for steps such as nanoseconds.
     """
 
-    def __init__(self, label: str, total: int, *, silent: bool = False, announce: bool = False) -> None:
+    def __init__(
+        self, label: str, total: int, *, silent: bool = False, announce: bool = False, percent: bool = False
+    ) -> None:
         self._label = label
         self._total = total
         self._silent = silent
         self._announce = announce
+        self._percent = percent
         self._done = 0
         self._started = time.monotonic()
         self._renderer: _Renderer | None = None
@@ -87,11 +90,11 @@ class ProgressBar:
     def _open(self) -> None:
         if self._renderer is None:
             renderer = _NotebookLine if in_notebook() else _RichBar
-            self._renderer = renderer(self._label, self._total, self._started)
+            self._renderer = renderer(self._label, self._total, self._started, self._percent)
 
 
 class _RichBar:
-    def __init__(self, label: str, total: int, started: float) -> None:
+    def __init__(self, label: str, total: int, started: float, percent: bool) -> None:
         from rich import progress
         from rich.console import Console
 
@@ -99,7 +102,7 @@ class _RichBar:
         self._bar = progress.Progress(
             progress.TextColumn("{task.description}", markup=False),
             progress.BarColumn(_WIDTH),
-            progress.MofNCompleteColumn(),
+            progress.TaskProgressColumn() if percent else progress.MofNCompleteColumn(),
             progress.TimeElapsedColumn(),
             progress.TextColumn("elapsed,"),
             progress.TimeRemainingColumn(compact=True),
@@ -126,13 +129,14 @@ class _NotebookLine:
     rich needs ipywidgets in a notebook, and warns if it is missing.
     """
 
-    def __init__(self, label: str, total: int, started: float) -> None:
+    def __init__(self, label: str, total: int, started: float, percent: bool) -> None:
         from IPython import display as ipython
 
         display: Any = ipython.display
         self._label = label
         self._total = total
         self._started = started
+        self._percent = percent
         self._last_drawn = started
         self._done = 0
         self._line = display(_Text(label), display_id=True)
@@ -155,7 +159,8 @@ class _NotebookLine:
         filled = _WIDTH * self._done // self._total
         left = f", {elapsed * (self._total - self._done) / self._done:,.0f} s left" if self._done else ""
         left = f", {elapsed:,.0f} s elapsed{left}"
-        return f"{self._label} {'█' * filled}{'░' * (_WIDTH - filled)} {self._done}/{self._total}{left}"
+        done = f"{100 * self._done // self._total} %" if self._percent else f"{self._done}/{self._total}"
+        return f"{self._label} {'█' * filled}{'░' * (_WIDTH - filled)} {done}{left}"
 
 
 class _Text(str):
@@ -166,15 +171,18 @@ class _Text(str):
 
 
 @contextmanager
-def progress_bar(label: str, total: int, *, show: bool = True, announce: bool | None = None) -> Iterator[ProgressBar]:
+def progress_bar(
+    label: str, total: int, *, show: bool = True, announce: bool | None = None, percent: bool = False
+) -> Iterator[ProgressBar]:
     """Provide a bar for a `with` block. It is silent if `show` is False or there is no terminal or notebook.
 
     announce : whether a silent bar reports kernel compilation on stderr; by default the value of `show`
+    percent  : whether to show a percentage instead of the number of steps
     """
     if _hidden.get():
         show = announce = False
     silent = not (show and (sys.stderr.isatty() or in_notebook()))
-    bar = ProgressBar(label, total, silent=silent, announce=show if announce is None else announce)
+    bar = ProgressBar(label, total, silent=silent, announce=show if announce is None else announce, percent=percent)
     compile_notice.add_listener(bar.announce_compilation)
     try:
         yield bar

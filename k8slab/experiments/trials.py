@@ -10,6 +10,7 @@ from typing import Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.runtime.metric_text import possible_range
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.errors import UnknownName
 from k8slab.experiments import statistics
@@ -87,7 +88,12 @@ class Trials:
             for sample in map(np.compress, counted, values):
                 interval = astuple(statistics.bootstrap_mean(sample)) if len(sample) else (np.nan,) * 3
                 rows.append((metric, *interval, len(sample)))
-            self._intervals[metric] = pd.DataFrame(rows, columns=list(_SUMMARY_COLUMNS))
+            frame = pd.DataFrame(rows, columns=list(_SUMMARY_COLUMNS))
+            lowest, highest = possible_range(metric)
+            if not ((values < lowest) | (values > highest)).any():
+                # With few seeds the interval is symmetric. Cutting off impossible values keeps its coverage.
+                frame[["low", "high"]] = frame[["low", "high"]].clip(lowest, highest)
+            self._intervals[metric] = frame
         return self._intervals[metric].copy()
 
     def summary(self, metric: str | None = None) -> pd.DataFrame:

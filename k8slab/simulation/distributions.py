@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Protocol
 
 import numpy as np
@@ -18,7 +19,7 @@ from k8slab.errors import InputError
 from k8slab.units import duration_ns
 from k8slab.validation import check_positive
 
-Duration = str | int | float
+Duration = str | int | float | timedelta
 # Samples are capped at 146 years, so that a time plus a duration fits in int64.
 LONGEST_NS = NEVER // 2
 
@@ -270,7 +271,7 @@ DISTRIBUTIONS = {
 
 def as_distribution(value: Distribution | Duration) -> Distribution:
     """Return `value` as a distribution, converting a duration to `Fixed`. Raises InputError otherwise."""
-    if isinstance(value, str | int | float):
+    if isinstance(value, Duration):
         return Fixed(value)
     if not hasattr(value, "draw"):
         raise InputError(f'{value!r} is not a distribution; expected one such as Exponential("10m"), or a duration')

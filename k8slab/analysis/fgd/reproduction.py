@@ -122,7 +122,7 @@ def unallocated(curves: pd.DataFrame, ax: Axes | None = None) -> Axes:
     lines = _draw_lines(ax, curves, 100.0 - curves["allocation"])
     load = np.arange(_LAST_LOAD + 1)
     lines += ax.plot(
-        load, np.maximum(100 - load, 0), color=style.FAINT, linewidth=0.8, linestyle=(0, (1, 2)), label="ideal"
+        load, np.maximum(100 - load, 0), color=style.theme().faint, linewidth=0.8, linestyle=(0, (1, 2)), label="ideal"
     )
     style.legend(ax, "policy", lines)
     ax.set(xlim=(60, _LAST_LOAD + 1), ylim=(-1, 42))
@@ -171,7 +171,13 @@ def failed_pods(failures: pd.DataFrame, runs: pd.DataFrame, ax: Axes | None = No
         left += means[kind].to_numpy()
     for y, total in enumerate(left):
         ax.annotate(
-            f"{total:,.0f}", (total, y), (5, 0), textcoords="offset points", va="center", fontsize=9, color=style.INK
+            f"{total:,.0f}",
+            (total, y),
+            (5, 0),
+            textcoords="offset points",
+            va="center",
+            fontsize=9,
+            color=style.theme().ink,
         )
     ax.set_yticks(np.arange(len(policies)), [_NAMES.get(policy, policy) for policy in policies])
     ax.set_ylim(len(policies) - 0.4, -0.6)
@@ -214,7 +220,7 @@ def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None
         mean, deviation = by_share.mean().reindex(shares), by_share.std(ddof=1).reindex(shares)
         x = np.arange(len(shares)) + (slot - (len(policies) - 1) / 2) * width
         ax.bar(x, mean, width * 0.92, color=style.color(policies[policy]), label=_NAMES.get(policy, policy))
-        ax.errorbar(x, mean, deviation, fmt="none", ecolor=style.INK, elinewidth=0.8)
+        ax.errorbar(x, mean, deviation, fmt="none", ecolor=style.theme().ink, elinewidth=0.8)
     ax.set_xticks(np.arange(len(shares)), [f"{share:g} %" for share in shares])
     style.legend(ax, "policy")
     note = f"Mean of {_seeds(results)} at 100 % load; error bars show one standard deviation."

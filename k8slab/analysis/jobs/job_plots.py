@@ -12,16 +12,17 @@ from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
-from k8slab.analysis.runtime.time_axis import scale_time_axis
+from k8slab.analysis.runtime.time_axis import UNIT_SECONDS, scale_time_axis, time_unit
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
-from k8slab.units import counted
+from k8slab.units import counted, duration_ns
 from k8slab.validation import check_integer
 
 if TYPE_CHECKING:
     import pandas as pd
 
     from k8slab.analysis.runtime.record import RunRecord
+    from k8slab.simulation.distributions import Duration
 
 # Metric -> (column of the jobs frame, title, axis label).
 _DISTRIBUTIONS: Final = {
@@ -32,7 +33,6 @@ _DISTRIBUTIONS: Final = {
 _MAX_POINTS: Final = 1000
 _MAX_TENANTS: Final = 6
 _MAX_JOB_LABELS: Final = 30
-_WAITING_COLOR: Final = "#c8c8c8"
 _MARKS: Final = {"stop": ("x", "preempted or evicted"), "resize": ("|", "resized")}
 
 
@@ -67,7 +67,9 @@ def cdf(frames: Mapping[str, pd.DataFrame], metric: str = "jct", warmup_ns: int 
     return style.finish(ax, title, label, "Jobs at or below this value (%)", note=note)
 
 
-def gantt(run: RunRecord, first: int = 0, count: int = 100, ax: Axes | None = None) -> Axes:
+def gantt(
+    run: RunRecord, first: int = 0, count: int = 100, ax: Axes | None = None, until: Duration | None = None
+) -> Axes:
     """Plot when consecutive jobs waited and ran, and when they were preempted or resized.
 
     Parameters
@@ -80,6 +82,9 @@ def gantt(run: RunRecord, first: int = 0, count: int = 100, ax: Axes | None = No
         The number of jobs.
     ax : matplotlib.axes.Axes, optional
         The axes to draw on. By default, a new figure is created.
+    until : str or float, optional
+        The end of the time axis, to give the charts of several runs the same one. By default it is the end of the last
+        job shown. Charts in one figure that show the same jobs share their time axis without it.
 
     Returns
     -------
@@ -90,41 +95,60 @@ def gantt(run: RunRecord, first: int = 0, count: int = 100, ax: Axes | None = No
     jobs = every.iloc[check_integer(first, "first", 0) :].head(check_integer(count, "count", 1))
     if not len(jobs):
         raise InputError(f"first={first:,}; expected a position below the number of jobs, {len(every):,}")
-    until_s = run.until_ns / SECOND_NS
-    end_s = jobs["end_s"].fillna(until_s).to_numpy()
+    end_s = jobs["end_s"].fillna(run.until_ns / SECOND_NS).to_numpy()
     submit_s = jobs["submit_s"].to_numpy()
-    span_ns = max(round((end_s.max() - submit_s.min()) * SECOND_NS), 1)
-    scaled, unit = scale_time_axis(np.array([0]), np.array([span_ns]))
-    scale = scaled[-1] * SECOND_NS / span_ns
+    last_s = end_s.max() if until is None else duration_ns(until, "until") / SECOND_NS
+    if until is not None and last_s <= submit_s.min():
+        raise InputError(f"until={until!r}; expected a time after the first job's submission at {submit_s.min():g} s")
     ax = style.new_axes(ax, 9.0, 4.8)
+    unit = _share_time_axis(ax, f"k8slab-gantt {first} {count}", time_unit(last_s - submit_s.min()))
+    scale = 1 / UNIT_SECONDS[unit]
+    waiting_color = style.theme().spine
     rows, width = np.arange(len(jobs)), min(12.0, max(200 / len(jobs), 0.3))
     tenants = list(every["tenant"].value_counts().index[:_MAX_TENANTS])
     color_of = {tenant: style.color(position) for position, tenant in enumerate(tenants)}
-    colors = [color_of.get(tenant, style.INK) for tenant in jobs["tenant"]]
+    colors = [color_of.get(tenant, style.theme().ink) for tenant in jobs["tenant"]]
     parts = _segments(run, first, len(jobs))
     row, ended_by = parts["job_row"].to_numpy() - first, parts["ended_by"].to_numpy()
     start, end = parts["start_s"].to_numpy() * scale, parts["end_s"].to_numpy() * scale
     size = (parts["pods"] / parts.groupby("job_row")["pods"].transform("max")).to_numpy()
-    ax.hlines(rows, submit_s * scale, end_s * scale, colors=_WAITING_COLOR, linewidth=width)
-    ax.hlines(row, start, end, colors="white", linewidth=width)
+    ax.hlines(rows, submit_s * scale, end_s * scale, colors=waiting_color, linewidth=width)
+    ax.hlines(row, start, end, colors=style.theme().background, linewidth=width)
     ax.hlines(row, start, end, colors=[colors[index] for index in row], linewidth=width * np.maximum(size, 0.25))
     marks = [
-        ax.plot(end[chosen], row[chosen], marker, color=style.INK, markersize=min(max(width, 3), 7), label=label)[0]
+        ax.plot(
+            end[chosen], row[chosen], marker, color=style.theme().ink, markersize=min(max(width, 3), 7), label=label
+        )[0]
         for cause, (marker, label) in _MARKS.items()
         if (chosen := ended_by == cause).any()
     ]
-    entries = {"waiting": _WAITING_COLOR, **color_of, "other tenants": style.INK}
-    shown = {name: color for name, color in entries.items() if color in (_WAITING_COLOR, *colors)}
+    entries = {"waiting": waiting_color, **color_of, "other tenants": style.theme().ink}
+    shown = {name: color for name, color in entries.items() if color in (waiting_color, *colors)}
     bars = [Line2D([], [], color=color, linewidth=5, label=name) for name, color in shown.items()]
     style.legend(ax, handles=[*bars, *marks])
     labels = 6 if style.panel_inches(ax) else _MAX_JOB_LABELS if len(jobs) <= _MAX_JOB_LABELS else 10
     step = -(-len(jobs) // labels)
     ax.set_yticks(rows[::step], jobs["job"].iloc[::step].tolist())
     ax.set_ylim(len(jobs), -1)
+    if until is not None:
+        margin_s = 0.01 * (last_s - submit_s.min())
+        ax.set_xlim((submit_s.min() - margin_s) * scale, (last_s + margin_s) * scale)
     note = f"Queue {run.simulation.queue.name}: {len(jobs):,} of {counted(len(every), 'job')}, in order of submission."
     if (size < 1).any():
         note += " Thinner bars have fewer pods."
     return style.finish(ax, "Job schedule", f"Simulated time ({unit})", "Job", note=note, grid="x")
+
+
+def _share_time_axis(ax: Axes, chart: str, unit: str) -> str:
+    """Share the x axis with an earlier chart of the same jobs in the figure, if any. Return the unit of the axis."""
+    for other in ax.figure.axes:
+        other_chart, _, other_unit = (other.get_gid() or "").rpartition(" ")
+        if other is not ax and other_chart == chart:
+            if len(ax.get_shared_x_axes().get_siblings(ax)) == 1:
+                ax.sharex(other)
+            return other_unit
+    ax.set_gid(f"{chart} {unit}")
+    return unit
 
 
 def _segments(run: RunRecord, first: int, count: int) -> pd.DataFrame:
@@ -146,7 +170,7 @@ def shares(run: RunRecord, ax: Axes | None = None) -> Axes:
         ax.stairs(percent, edges, baseline=None, label=name, linewidth=1.4, **style.line(position))
     if curves.others:
         label = f"sum of {counted(curves.others, 'other')}"
-        ax.stairs(curves.others_percent, edges, fill=True, label=label, color=style.RULE, zorder=0)
+        ax.stairs(curves.others_percent, edges, fill=True, label=label, color=style.theme().rule, zorder=0)
     style.legend(ax, "Tenant")
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)

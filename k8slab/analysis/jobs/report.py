@@ -18,6 +18,7 @@ from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.sections import render_sections
 from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.analysis.trials.report import differences_sections, means_figures, page
+from k8slab.domain.instants import SECOND_NS
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
@@ -101,8 +102,11 @@ def _sections(comparison: QueueComparison) -> list[dict[str, Any]]:
         embed_plot(partial(job_plots.cdf, frames, name, comparison.warmup_ns), 3.4, f"Distribution of {label}")
         for name, label in _DISTRIBUTIONS.items()
     ]
+    shown_jobs = slice(first, first + _GANTT_JOBS)
+    ends_s = [run.frames.jobs["end_s"].iloc[shown_jobs].fillna(run.until_ns / SECOND_NS).max() for run in runs.values()]
+    until_s = float(max(ends_s)) + 1  # jobs may end when they are submitted
     charts = [
-        embed_plot(partial(job_plots.gantt, run, first, _GANTT_JOBS), 4.2, f"Gantt chart under {name}")
+        embed_plot(partial(job_plots.gantt, run, first, _GANTT_JOBS, until=until_s), 4.2, f"Gantt chart under {name}")
         for name, run in runs.items()
     ]
     shares = [embed_plot(partial(job_plots.shares, run), 3.4, f"Tenant shares under {q}") for q, run in runs.items()]

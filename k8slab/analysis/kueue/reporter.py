@@ -155,7 +155,14 @@ def _plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> 
         handles = [
             ax.stairs(own, edges, baseline=-row, fill=True, color=style.ACCENT, label="within nominal quota"),
             ax.stairs(total - row, edges, baseline=own, fill=True, color=style.SECOND, label="borrowed"),
-            *ax.plot(edges[[0, -1]], [nominal * scale - row] * 2, "--", color=style.INK, lw=0.8, label="nominal quota"),
+            *ax.plot(
+                edges[[0, -1]],
+                [nominal * scale - row] * 2,
+                "--",
+                color=style.theme().ink,
+                lw=0.8,
+                label="nominal quota",
+            ),
         ]
         resource = first["resource"]
         amounts = f"nominal {format_amount(resource, nominal)}, peak {format_amount(resource, peak)}"

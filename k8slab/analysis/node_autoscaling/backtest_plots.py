@@ -69,7 +69,9 @@ def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes |
         ax.scatter(means.loc[name, x], means.loc[name, y], s=80, color=color, label=name, zorder=3)
     best = means.loc[front].sort_values(x)
     front_label = "Pareto front" if len(best) > 1 else None
-    ax.plot(best[x], best[y], color=style.FAINT, linewidth=1.0, linestyle=(0, (3, 2)), zorder=1, label=front_label)
+    ax.plot(
+        best[x], best[y], color=style.theme().faint, linewidth=1.0, linestyle=(0, (3, 2)), zorder=1, label=front_label
+    )
     style.legend(ax)
     right = max(1.0, float(np.nanmax(result.frame[x].to_numpy(), initial=0.0)) * 1.06)
     # The left margin keeps points at zero from being clipped by the axis.

@@ -33,7 +33,7 @@ def node_groups(run: RunRecord, ax: Axes | None = None) -> Axes:
     edges, scale = scale_time_axis(first["start_ns"].to_numpy(), first["end_ns"].to_numpy())
     below = np.zeros(len(first))
     for position, (name, joined, provisioning) in enumerate(_group_series(frame, len(first))):
-        color = style.color(position) if position < _MAX_COLORS else style.FAINT
+        color = style.color(position) if position < _MAX_COLORS else style.theme().faint
         ax.stairs(below + joined, edges, baseline=below, fill=True, color=color, label=name, linewidth=0)
         below = below + joined
         if provisioning.any():

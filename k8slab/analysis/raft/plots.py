@@ -231,7 +231,7 @@ def timeline(
     ]
     lines = [Line2D([], [], color=_MESSAGE_STYLES[kind][0], label=_MESSAGE_STYLES[kind][1]) for kind in kinds]
     if shown and any(m.arrived_ns < 0 for m in sent):
-        lines.append(Line2D([], [], color=style.INK, marker="x", linestyle="", markersize=5, label="lost"))
+        lines.append(Line2D([], [], color=style.theme().ink, marker="x", linestyle="", markersize=5, label="lost"))
     style.legend(ax, handles=[*roles, *lines])
     note = "Numbers are terms. Dashed lines mark injected actions." + (
         "" if shown or messages is False else f" {len(sent):,} messages omitted; select a shorter interval."
@@ -312,7 +312,7 @@ def _draw_messages(ax: Axes, sent: Sequence[Any], lanes: Mapping[str, float]) ->
         color = _MESSAGE_STYLES[category][0]
         ax.add_collection(LineCollection(lines, colors=color, linewidths=0.8, alpha=alpha, zorder=1.5), autolim=False)
     if crosses:
-        ax.plot(*zip(*crosses, strict=True), "x", color=style.INK, markersize=4, markeredgewidth=1.0, zorder=3)
+        ax.plot(*zip(*crosses, strict=True), "x", color=style.theme().ink, markersize=4, markeredgewidth=1.0, zorder=3)
     return [category for category in _MESSAGE_STYLES if category in segments]
 
 
@@ -321,12 +321,12 @@ def _draw_actions(ax: Axes, run: LabRun, from_ns: int, until_ns: int, lanes: int
     actions = events[(events["event"] == "action") & events["at_ns"].between(from_ns, until_ns)]
     last = -np.inf
     for at_ns, action, member in actions[["at_ns", "detail", "member"]].itertuples(index=False):
-        ax.axvline(at_ns / _MS, color=style.INK, linewidth=0.8, linestyle=(0, (3, 2)), zorder=1)
+        ax.axvline(at_ns / _MS, color=style.theme().ink, linewidth=0.8, linestyle=(0, (3, 2)), zorder=1)
         # Omit labels that would overlap.
         if at_ns / _MS - last > 0.12 * (until_ns - from_ns) / _MS:
             last = at_ns / _MS
             text = f" {action.lower()} {member}".rstrip()
-            ax.text(last, 0.7, text, fontsize=8, color=style.INK, va="top", clip_on=True)
+            ax.text(last, 0.7, text, fontsize=8, color=style.theme().ink, va="top", clip_on=True)
 
 
 # -- logs ----------------------------------------------------------------------------
@@ -382,10 +382,10 @@ def log_picture(run: LabRun, ax: Axes | None = None, *, entries: int = 40) -> Ax
                 )
             )
             if not compacted and last - first < 60:
-                text_color = "white" if committed else style.INK
+                text_color = "white" if committed else style.theme().ink
                 ax.text(index, -row, str(term), ha="center", va="center", fontsize=8, color=text_color)
         if log.committed >= first:
-            ax.plot([log.committed + 0.5] * 2, [-row - 0.46, -row + 0.46], color=style.INK, linewidth=2.4)
+            ax.plot([log.committed + 0.5] * 2, [-row - 0.46, -row + 0.46], color=style.theme().ink, linewidth=2.4)
     ax.set(xlim=(first - 0.7, last + 0.9), ylim=(-len(logs) + 0.4, 0.6))
     ax.set_yticks([-row for row in range(len(logs))], [log.member for log in logs])
     style.names_on_y(ax)
@@ -393,7 +393,7 @@ def log_picture(run: LabRun, ax: Axes | None = None, *, entries: int = 40) -> Ax
     style.legend(
         ax, "Term", [Patch(color=style.color(position), label=str(term)) for position, term in enumerate(terms)]
     )
-    note = "Black bar: commit index. Pale: not known to be committed."
+    note = "Thick line: commit index. Pale: not known to be committed."
     note += " Hatched: compacted into a snapshot." if any(log.base_index >= first for log in logs) else ""
     return style.finish(ax, "Raft logs at the end of the run", "Log index", "Member", note=note, grid="none")
 

@@ -72,7 +72,7 @@ def autoscaling(run: RunRecord, autoscaler: str | None = None) -> Figure:
         unit = samples.loc[samples["metric"] == metric, "unit"].iloc[0]
         label = f"{style.resource_name(metric)} ({unit})" if unit else style.resource_name(metric)
         style.finish(ax, "", "", style.sentence(label))
-    axes[-1, 0].set_xlabel(f"Simulated time ({scale})", fontsize=10, color=style.INK)
+    axes[-1, 0].set_xlabel(f"Simulated time ({scale})", fontsize=10, color=style.theme().ink)
     return figure
 
 
@@ -102,7 +102,9 @@ def _draw_metric(ax: Any, samples: pd.DataFrame, divisor: float) -> None:
     """Draw the sampled metric and its target."""
     ax.plot(samples["time_ns"] / divisor, samples["value"], color=style.color(2), linewidth=1.0, label="observed")
     # Use dashes, because dots merge in the plot and then do not match the legend.
-    ax.axhline(samples["target"].iloc[0], color=style.INK, linewidth=1.3, linestyle=style.DASHES[1], label="target")
+    ax.axhline(
+        samples["target"].iloc[0], color=style.theme().ink, linewidth=1.3, linestyle=style.DASHES[1], label="target"
+    )
     style.legend(ax)
     ax.set_ylim(bottom=0)
     ax.margins(x=0.0)

@@ -67,6 +67,15 @@ LABELS: Final = {
     "health_told": "health condition changes",
     "faults_told": "injected faults",
 }
+# The words in the names of metrics that are never negative.
+_AMOUNTS: Final = frozenset({
+    "wait", "waits", "waiting", "pending", "jct", "makespan", "latency", "slowdown", "cost", "utilization", "allocated",
+    "stranded", "placed", "unplaced", "pods", "jobs", "nodes", "evictions", "preemptions", "failures",
+})  # fmt: skip
+_QUALIFIERS: Final = frozenset({
+    "mean", "avg", "median", "p50", "p90", "p95", "p99", "min", "max", "total", "time", "used", "pod", "job", "node",
+    "cpu", "memory", "gpu", "ms", "s", "seconds", "minutes", "h", "hours", "percent",
+})  # fmt: skip
 # The decimals of the units that the label of a metric names or implies.
 _DECIMALS: Final = {
     "count": 0,
@@ -87,7 +96,7 @@ def format_metric(value: float, unit: str) -> str:
     """Format a metric value with its unit. A custom unit gets at least four significant digits.
 
     >>> format_metric(174_600, "s"), format_metric(0.01234, "kWh").split(), format_metric(1234, "count")
-    ('2d 30m', ['0.01234', 'kWh'], '1,234')
+    ('2d 0h 30m', ['0.01234', 'kWh'], '1,234')
     """
     if not np.isfinite(value):
         return "-"
@@ -99,6 +108,20 @@ def format_metric(value: float, unit: str) -> str:
     else:
         text = f"{value:,.0f}" if abs(value) >= 1000 else f"{value:z,.4g}"
     return f"{text}\u00a0{unit_symbol(unit)}".rstrip()
+
+
+def possible_range(metric: str) -> tuple[float, float]:
+    """Return the lowest and the highest value of a metric, if its name shows that it is an amount and no difference.
+
+    >>> possible_range("mean_wait_s"), possible_range("gpu_allocated_percent"), possible_range("wait_change_s")
+    ((0.0, inf), (0.0, 100.0), (-inf, inf))
+    """
+    words = set(re.split(r"[_ ]", metric.lower()))
+    is_amount = metric in LABELS or (bool(words & _AMOUNTS) and words <= _AMOUNTS | _QUALIFIERS)
+    if not is_amount:
+        return -np.inf, np.inf
+    is_share = "percent" in words and bool(words & {"allocated", "stranded"})
+    return 0.0, 100.0 if is_share else np.inf
 
 
 def metric_label(metric: str) -> str:

@@ -96,7 +96,7 @@ def pending(run: RunRecord, ax: Axes | None = None) -> Axes:
                 axis.set_major_locator(MaxNLocator(5))
                 axis.set_minor_locator(NullLocator())
     else:
-        ax.text(0.5, 0.5, "No pod had to wait.", ha="center", transform=ax.transAxes, color=style.FAINT)
+        ax.text(0.5, 0.5, "No pod had to wait.", ha="center", transform=ax.transAxes, color=style.theme().faint)
         ax.set(xticks=[], yticks=[])
     no_wait_percent = 100.0 * (1 - len(positive_s) / len(wait_s))
     note = f"{run_caption(run)} {100 - no_wait_percent:.1f} % of {len(wait_s):,} pods had to wait."

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
@@ -12,16 +12,19 @@ from k8slab.units import format_duration
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
-_DAY_S = 86_400
+UNIT_SECONDS: Final = {"days": 86_400, "hours": 3600, "minutes": 60, "s": 1}
+
+
+def time_unit(span_s: float) -> str:
+    """Return the key of `UNIT_SECONDS` that suits an axis of this length."""
+    return next((unit for unit, size in UNIT_SECONDS.items() if span_s >= 3 * size), "s")
 
 
 def scale_time_axis(start_ns: np.ndarray, end_ns: np.ndarray) -> tuple[np.ndarray, str]:
     """Return the bin edges in a display unit that suits the run's length, and the name of that unit."""
     edges = np.append(start_ns, end_ns[-1]) / SECOND_NS
-    for unit, size in (("days", _DAY_S), ("hours", 3600), ("minutes", 60)):
-        if edges[-1] >= 3 * size:
-            return edges / size, unit
-    return edges, "s"
+    unit = time_unit(edges[-1])
+    return edges / UNIT_SECONDS[unit], unit
 
 
 def run_caption(run: RunRecord) -> str:

@@ -108,7 +108,7 @@ def allocation_panels(comparison: Comparison, ax: Axes) -> None:
     panels = figure.subplots(rows, _PANELS, sharex=True, sharey=True, squeeze=False)
     for panel, policy in zip(panels.flat, order, strict=False):
         for other in order:
-            panel.plot(runs.loc[other].index, runs.loc[other]["mean"], color="#d0d0d0", linewidth=0.8)
+            panel.plot(runs.loc[other].index, runs.loc[other]["mean"], color=style.theme().spine, linewidth=0.8)
         curve = runs.loc[policy]
         _draw_diagonal(panel, curve.index, curves[column].iloc[0])
         panel.fill_between(curve.index, curve["min"], curve["max"], color=style.ACCENT, alpha=0.25, lw=0)
@@ -117,14 +117,16 @@ def allocation_panels(comparison: Comparison, ax: Axes) -> None:
         panel.title.set_fontsize(10)
     for panel in panels.flat[len(order) :]:
         panel.set_axis_off()
-    figure.supxlabel(_ARRIVED, fontsize=10, color=style.INK)
+    figure.supxlabel(_ARRIVED, fontsize=10, color=style.theme().ink)
     y = style.sentence(f"{name} allocated (% of allocatable)")
-    style.show_literally(figure.supylabel(y, fontsize=10, color=style.INK))
+    style.show_literally(figure.supylabel(y, fontsize=10, color=style.theme().ink))
 
 
 def _draw_diagonal(ax: Axes, arrived: pd.Index, initial: float) -> list[Any]:
     """Draw the allocation that placing every pod would give, on top of the initial allocation."""
-    return ax.plot(arrived, arrived + initial, color=style.FAINT, lw=0.8, ls=(0, (1, 2)), label="all pods placed")
+    return ax.plot(
+        arrived, arrived + initial, color=style.theme().faint, lw=0.8, ls=(0, (1, 2)), label="all pods placed"
+    )
 
 
 def unscheduled_demand(comparison: Comparison, ax: Axes) -> None:
@@ -173,8 +175,7 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
     rows = summary[summary["metric"] == metric].sort_values("mean", ascending=lower, kind="stable")
     y = np.arange(len(rows))
     ax = style.new_axes(ax, 7.2, 1.5 + 0.36 * len(rows))
-    ax.hlines(y, rows["low"], rows["high"], color=style.ACCENT, linewidth=3.0, alpha=0.45)
-    ax.plot(rows["mean"], y, "o", color=style.ACCENT, markersize=7)
+    style.intervals(ax, y, rows)
     if not isinstance(comparison, pd.DataFrame) and comparison.current is not None:
         line = ax.axvline(comparison.current[metric], color=style.SECOND, linestyle="--", label=comparison.CURRENT)
         ax.legend(handles=[line], loc="lower right", bbox_to_anchor=(1, 1), borderaxespad=0, frameon=False, fontsize=9)
@@ -187,7 +188,7 @@ def policy_comparison(comparison: Comparison | pd.DataFrame, metric: str | None 
             textcoords="offset points",
             va="center",
             fontsize=9,
-            color=style.INK,
+            color=style.theme().ink,
             annotation_clip=False,
         )
     ax.set_yticks(y, rows["policy"])
@@ -232,17 +233,9 @@ def stranding_comparison(comparison: Comparison | pd.DataFrame, ax: Axes | None 
     ax = style.new_axes(ax, 8.0, 1.5 + 0.42 * len(policies))
     for position, metric in enumerate(metrics):
         rows = stranded[stranded["metric"] == metric].set_index("policy").loc[policies]
-        y = np.arange(len(policies)) + 0.14 * (position - (len(metrics) - 1) / 2)
-        ax.hlines(y, rows["low"], rows["high"], color=style.color(position), linewidth=2.5, alpha=0.45)
+        y = np.arange(len(policies)) + 0.22 * (position - (len(metrics) - 1) / 2)
         label = style.resource_name(metric.removeprefix("stranded_").removesuffix("_percent"))
-        ax.plot(
-            rows["mean"],
-            y,
-            style.MARKERS[position % len(style.MARKERS)],
-            color=style.color(position),
-            markersize=6.5,
-            label=label,
-        )
+        style.intervals(ax, y, rows, position, label)
     ax.set_yticks(range(len(policies)), policies)
     # With one seed, the interval bounds are NaN, which max() would propagate.
     top = np.nanmax([stranded["high"].max(), stranded["mean"].max(), 0.1])

@@ -59,9 +59,9 @@ def waterfall(explanation: Explanation, ax: Axes | None = None) -> Axes:
         _draw_bars(ax, rank, parts[rank], float(totals[rank]), f"{node} ({role})", len(nodes))
     if len(nodes) == 2:
         _draw_leads(ax, [*(parts[0] - parts[1]), totals[0] - totals[1]])
-    ax.axvline(0.0, color="#bdbdbd", linewidth=0.8)
+    ax.axvline(0.0, color=style.theme().spine, linewidth=0.8)
     if plugins:
-        ax.axhline(len(plugins) - 0.5, color="#bdbdbd", linewidth=0.8)
+        ax.axhline(len(plugins) - 0.5, color=style.theme().spine, linewidth=0.8)
     ax.set_yticks(range(len(plugins) + 1), [*plugins, "total"])
     margin = 0.28 if len(nodes) == 2 else 0.12
     ax.set(ylim=(len(plugins) + 0.55, -0.55), xlim=(low - 0.02 * (high - low), high + margin * (high - low)))
@@ -96,8 +96,8 @@ def _draw_bars(ax: Axes, rank: int, parts: Floats, total: float, label: str, nod
             textcoords="offset points",
             va="center",
             fontsize=8.5,
-            color=style.INK,
-            bbox={"facecolor": "white", "edgecolor": "none", "pad": 0.6},
+            color=style.theme().ink,
+            bbox={"facecolor": style.theme().background, "edgecolor": "none", "pad": 0.6},
         )
 
 
@@ -110,7 +110,7 @@ def _draw_leads(ax: Axes, leads: list[float]) -> None:
         xycoords="axes fraction",
         textcoords="offset points",
         fontsize=9,
-        color=style.FAINT,
+        color=style.theme().faint,
         ha="right",
         va="top",
     )
@@ -124,7 +124,7 @@ def _draw_leads(ax: Axes, leads: list[float]) -> None:
             ha="right",
             va="center",
             fontsize=9,
-            color=style.INK,
+            color=style.theme().ink,
             fontweight="bold" if y == len(leads) - 1 else "normal",
         )
 
@@ -148,7 +148,7 @@ def _plot_rejections(explanation: Explanation, ax: Axes | None) -> Axes:
     ax = style.new_axes(ax, 7.2, 1.6 + 0.4 * len(reasons))
     y = np.arange(len(reasons))
     bars = ax.barh(y, [count for _, count in reasons], 0.6, color=style.ACCENT)
-    ax.bar_label(bars, [f"{count:,}" for _, count in reasons], padding=4, fontsize=9, color=style.INK)
+    ax.bar_label(bars, [f"{count:,}" for _, count in reasons], padding=4, fontsize=9, color=style.theme().ink)
     ax.set_yticks(y, [reason for reason, _ in reasons])
     ax.set_ylim(len(reasons) - 0.4, -0.6)
     ax.margins(x=0.1)

@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import json
 import textwrap
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.policies import gpu_policy_names, plugin_policy_names, policy_names
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
 
+_DEFAULT_POLICY: Final = "kube-default"
+
 
 def example_code(comparison: Comparison, recipe: str | None) -> str:
-    """Code that repeats the comparison, inspects one run and adds a custom policy."""
-    best = json.dumps(comparison.ranked()[0])
+    """Code that repeats the comparison, inspects one run and adds a custom policy.
+
+    The report lacks the code of the user's own policies, so the example runs without them.
+    """
+    built_in = [name for name in comparison.ranked() if _is_built_in(name)]
+    best = json.dumps(built_in[0] if built_in else _DEFAULT_POLICY)
     return f"""\
 import numpy as np
 import k8slab
@@ -38,13 +44,17 @@ k8slab.compare(cluster, workload, [{best}, custom]).to_html("custom.html")
 """
 
 
+def _is_built_in(name: str) -> bool:
+    return name in (*policy_names(), *gpu_policy_names(), *plugin_policy_names())
+
+
 def _compare_call(comparison: Comparison) -> str:
     """The call to compare(), with the options that differ from their defaults."""
     names = [policy.name for policy in comparison.policies]
-    built_in = [name for name in names if name in (*policy_names(), *gpu_policy_names(), *plugin_policy_names())]
+    built_in = [name for name in names if _is_built_in(name)] or [_DEFAULT_POLICY]
     lines = textwrap.wrap(f"policies = {json.dumps(built_in)}", 96, subsequent_indent=" " * 12, break_on_hyphens=False)
-    if len(built_in) < len(names):
-        lines.append(f"# add your own policies: {', '.join(name for name in names if name not in built_in)}")
+    if own := [name for name in names if not _is_built_in(name)]:
+        lines.append(f"# add your own policies: {' '.join(', '.join(own).splitlines())}")
     arguments = ["cluster", "workload", "policies"]
     seeds = comparison.seeds
     if list(seeds) != list(range(10)):

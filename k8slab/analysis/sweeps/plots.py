@@ -229,7 +229,8 @@ def _draw_heatmap(section: _Section, ax: Axes | None) -> Axes:
     if section.mean.size <= _MAX_ANNOTATED_CELLS and columns <= _MAX_TICKS:
         brightness = np.asarray(mesh.norm(section.mean))
         for (row, column), value in np.ndenumerate(section.mean):
-            color = "white" if np.isfinite(value) and brightness[row, column] < 0.55 else style.INK
+            on_fill = "white" if brightness[row, column] < 0.55 else style.INK
+            color = on_fill if np.isfinite(value) else style.theme().ink
             ax.text(column, row, section.number(value), ha="center", va="center", fontsize=9, color=color)
     _label_categories(ax.xaxis, section.x_labels)
     _label_categories(ax.yaxis, section.row_labels)

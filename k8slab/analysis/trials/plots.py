@@ -49,9 +49,10 @@ class TrialPlots(PlotNamespace):
         intervals, values, rows = trials.intervals(metric), trials.values(metric), np.arange(len(trials.keys))
         ax = style.new_axes(ax, 7.6, min(1.5 + 0.35 * len(rows), 20))
         if values.shape[1] > 1:
-            ax.scatter(values.ravel(), rows.repeat(values.shape[1]) + 0.2, s=12, color=style.FAINT, linewidths=0)
-        ax.hlines(rows, intervals["low"], intervals["high"], color=style.color(0), linewidth=1.6)
-        ax.plot(intervals["mean"], rows, "o", color=style.color(0))
+            ax.scatter(
+                values.ravel(), rows.repeat(values.shape[1]) + 0.28, s=9, color=style.theme().faint, linewidths=0
+            )
+        style.intervals(ax, rows, intervals)
         ax.set_yticks(rows, [", ".join(cells) for cells in key_cells(trials.keys)])
         ax.set_ylim(len(rows) - 0.5, -0.5)
         style.thousands(ax.xaxis)

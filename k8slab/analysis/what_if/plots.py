@@ -49,15 +49,15 @@ def plot_zones(nodes: pd.DataFrame, resource: str, ax: Axes | None = None) -> Ax
         by_zone = usable.groupby("zone")[[f"allocatable_{column}", f"{side.name}_{column}"]].sum()
         capacity, requested = (by_zone.reindex(zones, fill_value=0) / divisor).to_numpy().T
         positions = np.arange(len(zones)) + side.offset
-        outline = ax.barh(positions, capacity, _BAR_HEIGHT, color=style.RULE)
+        outline = ax.barh(positions, capacity, _BAR_HEIGHT, color=style.theme().rule)
         ax.barh(positions, requested, _BAR_HEIGHT, color=side.color)
         pairs = zip(requested, capacity, strict=True)
         labels = [f"{used / total:.0%}" if total else "no nodes" for used, total in pairs]
-        ax.bar_label(outline, labels, padding=4, color=style.FAINT, fontsize=9)
+        ax.bar_label(outline, labels, padding=4, color=style.theme().faint, fontsize=9)
     ax.set_yticks(range(len(zones)), [zone or "no zone" for zone in zones])
     ax.invert_yaxis()
     ax.margins(x=0.08)
     handles = [Patch(color=side.color, label=f"requested {side.name}") for side in _SIDES]
     style.finish(ax, f"Requested {style.resource_name(resource)} by zone", style.amount_label(resource), "", grid="x")
-    style.legend(ax, handles=[*handles, Patch(color=style.RULE, label="allocatable")])
+    style.legend(ax, handles=[*handles, Patch(color=style.theme().rule, label="allocatable")])
     return ax

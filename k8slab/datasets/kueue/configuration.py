@@ -9,7 +9,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.kueue.config import FAIR_STRATEGIES, FairStrategy, WaitForPodsReady
-from k8slab.units import duration_ns
+from k8slab.units import configured_duration_ns
 
 _INT32: Final = 2**31 - 1
 _DISABLE_PODS_READY: Final = "DisableWaitForPodsReady"
@@ -77,4 +77,4 @@ def _is_enabled(feature: Fields) -> bool:
 
 
 def _duration_ns(fields: Fields, key: str, default_ns: int) -> int:
-    return default_ns if fields.get(key) is None else duration_ns(fields.text(key), fields.where(key))
+    return default_ns if fields.get(key) is None else configured_duration_ns(fields.text(key), fields.where(key))

@@ -19,6 +19,15 @@ if TYPE_CHECKING:
     import pandas as pd
 
 
+def holds_names(index: pd.Index[Any]) -> bool:
+    """Return whether the index of a frame can name its rows: it holds text, or integers under a name of its own."""
+    return index.inferred_type == "string" or (index.inferred_type == "integer" and index.name is not None)
+
+
+def _has_name_column(layout: Layout, headings: Sequence[str]) -> bool:
+    return any(column is not None and column.name == layout.key for column in map(layout.match, headings))
+
+
 class Table:
     """The known columns of a frame, under their standard names.
 
@@ -58,6 +67,9 @@ class Table:
         if layout.what == "node" and is_cluster_spec(data):
             data, self.notices = expand_cluster_spec(data, origin)
         written = [str(heading) for heading in data.columns]
+        if holds_names(data.index) and not _has_name_column(detect_layout(layout, written), written):
+            data = data.reset_index(names=layout.key)
+            written.insert(0, layout.key)
         self.layout, self.origin, self.separator = detect_layout(layout, written), origin, separator
         columns = self.layout.resolve(written, origin, saved=layout.is_saved(written))
         self.headings = {column.name: written[at] for at, column in columns.items()}

@@ -34,7 +34,7 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
     has_totals = "processors" not in fields and (bool(fields.totals) or not is_sized or "nodes" in fields.mapped)
     jobs = _read_times(fields) | _read_requests(fields, format, has_totals)
     jobs |= {name: as_texts(fields.cells(name)) for name in TEXT_FIELDS if name in fields and name != "job"}
-    names = fields.cells("job") if "job" in fields else table.as_cells(rows.lines, "job")
+    names = fields.cells("job") if "job" in fields else table.as_cells(table.default_names, "job")
     names.reject(names.values.isna().to_numpy(), "an identifier")
     jobs["job"] = names.values if names.values.dtype == np.int64 else as_texts(names)
     if "topology_key" in jobs:

@@ -13,6 +13,7 @@ from k8slab.datasets.tables.cells import NumberFormat, cell_text
 from k8slab.datasets.tables.column import Cells, Numbers
 from k8slab.datasets.tables.extra_rows import find_text_rows, is_total_label
 from k8slab.datasets.tables.headings import squash
+from k8slab.datasets.tables.table import holds_names
 from k8slab.datasets.tables.times import check_seconds, read_times
 from k8slab.datasets.traces.rows import JobRows
 from k8slab.domain.notices import Notice
@@ -35,11 +36,14 @@ class TraceTable:
         The cells under their original headings.
     rows : JobRows
         The position of each row, and the notices so far.
+    default_names : array
+        The names of the jobs if no column has them: the index of the frame if it holds names, else the positions.
     """
 
     def __init__(self, frame: pd.DataFrame, rows: JobRows, separator: str = "") -> None:
         self.frame, self.rows, self._separator = frame.reset_index(drop=True), rows, separator
         self.headings = [str(heading) for heading in frame.columns]
+        self.default_names = frame.index.to_numpy() if holds_names(frame.index) else rows.lines
         for at in np.flatnonzero(frame.dtypes.to_numpy() == np.dtype(object)).tolist():
             column = self.frame.iloc[:, at]
             if isinstance(column.get(column.first_valid_index()), list | tuple | np.ndarray):  # as in Parquet

@@ -101,7 +101,7 @@ def pack(
     else:
         items, room = checked_arrays(sizes, capacity)  # type: ignore[arg-type]
         dimensions = tuple(f"size_{dim}" for dim in range(len(room)))
-    with progress_bar("packing (%)", 100, show=progress) as bar:
+    with progress_bar("packing", 100, show=progress, percent=True) as bar:
         if name == "search":
             load_kernels()
         started = time.perf_counter()

@@ -32,6 +32,7 @@ from k8slab.experiments.saved.folder import ResultReader, ResultWriter
 from k8slab.experiments.seeds import seed_list
 from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder
+from k8slab.simulation.distributions import Duration
 from k8slab.simulation.node_autoscaling.instance_types import GROUP_LABEL, cluster_of
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, ThresholdAutoscaler
 from k8slab.units import counted, duration_ns, format_duration, joined
@@ -54,8 +55,8 @@ def backtest(
     autoscalers: Mapping[str, Autoscalers] | Sequence[Autoscalers],
     *,
     seeds: Iterable[int] | int = range(3),
-    until: str | int | float | None = None,
-    slo: str | int | float = "60s",
+    until: Duration | None = None,
+    slo: Duration = "60s",
     workers: int | None = None,
     progress: bool = True,
     client: Client | None = None,

@@ -142,9 +142,8 @@ def soak_raft(schedules: int = 10_000, *, seed: int = 0, workers: int | None = N
                 total += part
                 bar.advance(part.schedules)
         except KeyboardInterrupt:
-            stopped = Interrupted(f"interrupted after {total.schedules:,} of {schedules:,} schedules: {total}")
-            stopped.partial = total
-            raise stopped from None
+            message = f"interrupted after {total.schedules:,} of {schedules:,} schedules: {total}"
+            raise Interrupted(message, partial=total) from None
     assert total.schedules == schedules, f"{total.schedules} of {schedules} schedules were run"
     return total
 

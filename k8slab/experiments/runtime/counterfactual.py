@@ -57,7 +57,7 @@ def run_counterfactual(
         simulation, seed = task
         return measure(copy_for_run(simulation.replaced(seed=seed)).run(span, progress=False))
 
-    with progress_bar(f"{label} {format_duration(until_ns)}", runs * until_ns, show=progress) as bar:
+    with progress_bar(f"{label} {format_duration(until_ns)}", runs * until_ns, show=progress, percent=True) as bar:
         other = copy_for_run(alternative).run(span, progress=bar.set_completed)
         results: dict[int, Metrics] = {}
 

@@ -21,6 +21,7 @@ from k8slab.policies import Policy, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model
 from k8slab.policies.routing import missing_profile_notices
 from k8slab.policies.versions import following_cluster
+from k8slab.simulation.distributions import Duration
 from k8slab.simulation.jobs.building import check_positive, checked_weights
 from k8slab.simulation.runtime.settings import SETTINGS, arguments_of, describe_settings
 from k8slab.simulation.workloads.specs import pods_by_scheduler
@@ -299,7 +300,7 @@ class Simulation:
         simulation._actions = tuple(actions)
         return simulation
 
-    def run(self, until: str | int | float | None = "1d", *, progress: Progress = True) -> Run:
+    def run(self, until: Duration | None = "1d", *, progress: Progress = True) -> Run:
         """Simulate the cluster from time 0 to `until`.
 
         Parameters
@@ -348,7 +349,7 @@ class Simulation:
 
     def start(
         self,
-        until: str | int | float | None = "1d",
+        until: Duration | None = "1d",
         *,
         node_groups: Sequence[NodeGroup] = (),
         progress: Progress = True,

@@ -22,7 +22,7 @@ def supervised(progress: Progress, expected_ns: int) -> Iterator[Callable[[int],
     """Yield the function to call after each time step. It reports progress, and raises KeyboardInterrupt on Ctrl-C."""
     show_bar = progress is not False and not callable(progress)
     with (
-        progress_bar(f"simulating {format_duration(expected_ns)}", expected_ns, show=show_bar) as bar,
+        progress_bar(f"simulating {format_duration(expected_ns)}", expected_ns, show=show_bar, percent=True) as bar,
         _interrupt_event() as stop,
         _infrequent_gc(),
     ):

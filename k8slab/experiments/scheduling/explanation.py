@@ -205,11 +205,9 @@ class Explanation:
         return f"<Explanation {self.text}>"
 
     def _repr_html_(self) -> str:
-        shown = self.frame.sort_values(["feasible", "total"], ascending=[False, False], kind="stable").head(8)
-        rest = len(self.frame) - len(shown)
-        more = f"<p>... and {rest:,} more nodes in <code>.frame</code></p>" if rest else ""
-        advice = "" if self.chosen else "<p>To make it schedulable, see <code>.smallest_change()</code></p>"
-        return f"<p>{escape(self.text)}</p>{advice}{shown.to_html(index=False, na_rep='')}{more}"
+        from k8slab.analysis.scheduling.decision_view import decision_html
+
+        return decision_html(self)
 
 
 def find_eviction(placement: Placement, row: int) -> Eviction | None:

@@ -19,7 +19,7 @@ from k8slab.domain.disruption.descheduler_policy import (
 )
 from k8slab.domain.pod_spec import Requirement, Selector
 from k8slab.errors import InputError, UnknownName
-from k8slab.units import duration_ns
+from k8slab.units import configured_duration_ns
 
 _API_VERSION: Final = "descheduler/v1alpha2"
 _EVICTOR: Final = "DefaultEvictor"
@@ -145,7 +145,7 @@ def _read_protections(arguments: Fields, unmodeled: list[str]) -> Protections:
         priority=None if evicts_critical else min(priority, names.SYSTEM_CRITICAL),
         selector=_selector(arguments, "labelSelector"),
         min_replicas=arguments.integer("minReplicas", 0, _MAX, 0),
-        min_age_ns=duration_ns(arguments.text("minPodAge") or 0, arguments.where("minPodAge")),
+        min_age_ns=configured_duration_ns(arguments.text("minPodAge") or "0s", arguments.where("minPodAge")),
         prefer_no_eviction=arguments.choice("noEvictionPolicy", ("Preferred", "Mandatory"), "Preferred") == "Mandatory",
         node_fit=arguments.flag("nodeFit"),
         fit_nodes=_selector_text(arguments, "nodeSelector"),

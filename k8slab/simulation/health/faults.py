@@ -19,6 +19,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Taint
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.distributions import Duration
 from k8slab.simulation.health.fault_base import Fault, check_factor, check_probability, check_probability_below_one
 from k8slab.simulation.health.fault_times import (
     DELETE,
@@ -38,7 +39,6 @@ from k8slab.simulation.health.fault_times import (
 )
 from k8slab.units import duration_ns
 
-Duration: TypeAlias = str | int | float
 Range: TypeAlias = Duration | Sequence[Duration]
 
 

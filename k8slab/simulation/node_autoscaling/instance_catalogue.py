@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from datetime import timedelta
 from functools import cache
 from html import escape
 from importlib import resources
@@ -294,6 +295,8 @@ def _from_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
 def _to_cells(entry: InstanceType) -> dict[str, Any]:
     """Convert an instance type to the cells of a CSV row."""
     boot, sigma = (entry.boot.median, entry.boot.sigma) if isinstance(entry.boot, LogNormal) else (entry.boot, "")
+    if isinstance(boot, timedelta):
+        boot = boot.total_seconds()
     if not isinstance(boot, str | int | float):
         raise InputError(f"{entry}: cannot write boot={boot!r} to CSV; expected a duration or a LogNormal")
     taints = entry.taints if isinstance(entry.taints, str) else ",".join(entry.taints)

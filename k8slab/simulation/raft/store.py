@@ -13,10 +13,10 @@ import numpy.typing as npt
 
 from k8slab.domain.columns import NEVER
 from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.distributions import Duration
 from k8slab.units import duration_ns
 from k8slab.validation import check_integer
 
-Duration = str | int | float
 Range = Duration | Sequence[Duration]
 _MS: Final = 1_000_000
 _BLOCK: Final = 1024

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import MISSING, Field, fields, is_dataclass
+from datetime import timedelta
 from enum import Enum
 from functools import partial
 from inspect import isroutine
@@ -104,6 +105,8 @@ def value_text(value: object, name: str = "", annotation: str = "", depth: int =
         return "yes" if value else "no"
     if isinstance(value, Enum):
         return value.name.lower().replace("_", " ")
+    if isinstance(value, timedelta):
+        return _scalar_text(value.total_seconds(), name, "Duration")
     if isinstance(value, str | Real):
         return _scalar_text(value, name, annotation)
     if isroutine(value) or isinstance(value, partial | type):

@@ -56,7 +56,7 @@ def test_trace_view_summarizes_the_jobs(tmp_path):
     path = tmp_path / "jobs.csv"
     path.write_text("job,submit_s,duration_s,pods,cpu,memory\na,0,60,1,1,1Gi\nb,174600,180,3,1,1Gi\n")
     view = load_trace(path)._repr_html_()
-    for text in ("Trace: 2 jobs", ">2d 30m<", "median 2m, maximum 3m", "median 2, maximum 3", "jobs.csv"):
+    for text in ("Trace: 2 jobs", ">2d 0h 30m<", "median 2m, maximum 3m", "median 2, maximum 3", "jobs.csv"):
         assert text in view
 
 
@@ -74,7 +74,7 @@ def test_report_and_views_show_no_metric_keys(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(
     ("seconds", "text"),
-    [(174_600, "2d 30m"), (172_799, "2d"), (86_399, "23h 59m 59s"), (3_650, "1h 50s"), (-90_060, "-1d 1h 1m")],
+    [(174_600, "2d 0h 30m"), (172_799, "2d"), (86_399, "23h 59m 59s"), (3_650, "1h 0m 50s"), (-90_060, "-1d 1h 1m")],
 )
 def test_durations_keep_three_units(seconds, text):
     assert format_duration(seconds * 10**9) == text

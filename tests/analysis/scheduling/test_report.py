@@ -115,6 +115,27 @@ def test_sample_code_reproduces_the_comparison(
     assert (tmp_path / "custom.html").stat().st_size > 100_000
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("others", [["worst-fit"], []], ids=["with a built-in policy", "alone"])
+def test_sample_code_runs_if_the_users_own_policy_wins(comparison, others, tmp_path, monkeypatch, undrawn):
+    mine = k8slab.policy("best-fit").renamed("mine")
+    own = k8slab.compare(comparison.cluster, comparison.workload, [mine, *others], range(1), progress=False)
+    assert own.ranked()[0] == "mine"
+    monkeypatch.chdir(tmp_path)
+    namespace = {}
+    exec(_code(render(own)), namespace)
+    plt.close("all")
+    assert namespace["placement"].policy.name == (others or ["kube-default"])[0]
+
+
+@pytest.mark.long
+def test_contents_link_to_every_section(html):
+    anchors = [attributes["id"] for tag, attributes in _Page(html).tags if tag == "section"]
+    links = [attributes["href"] for tag, attributes in _Page(html).tags if tag == "a"]
+    assert links == [f"#{anchor}" for anchor in anchors]
+    assert html.index(">Continue in Python</a>") < html.index("<section")
+
+
 def _code(html: str) -> str:
     class Code(HTMLParser):
         inside, found = False, ""
@@ -129,7 +150,7 @@ def _code(html: str) -> str:
             self.found += data if self.inside else ""
 
     parser = Code()
-    parser.feed(html[html.index("Continue in Python") : html.index("Inputs and settings")])
+    parser.feed(html[html.index("<h2>Continue in Python") : html.index("<h2>Inputs and settings")])
     return parser.found
 
 

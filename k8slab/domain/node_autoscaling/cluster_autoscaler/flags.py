@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL
 from k8slab.errors import InputError
-from k8slab.units import duration_ns
+from k8slab.units import configured_duration_ns
 
 _BOOLEANS: Final = {
     **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
@@ -44,14 +44,14 @@ def _boolean(text: str) -> bool:
 
 
 def _duration(text: str) -> str:
-    duration_ns(text)
+    configured_duration_ns(text)
     return text
 
 
 _EXPECTED: Final[dict[Callable[[str], Any], str]] = {
     _boolean: "true or false",
     _duration: "a duration such as 10m",
-    duration_ns: "a duration such as 10m",
+    configured_duration_ns: "a duration such as 10m",
     _group_bounds: "MIN:MAX:NAME",
     int: "an integer",
     float: "a number",
@@ -111,24 +111,24 @@ _UNMODELED: Final[dict[str, tuple[Callable[[str], Any], str]]] = {
         "ignore-taint", "scheduler-config-file", "startup-taint", "startup-taint-prefix", "status-taint",
     ), (str, "")),
     "estimator": (str, "binpacking"),
-    "initial-node-group-backoff-duration": (duration_ns, "5m"),
+    "initial-node-group-backoff-duration": (configured_duration_ns, "5m"),
     "max-allocatable-difference-ratio": (float, "0.05"),
-    "max-binpacking-time": (duration_ns, "5m"),
+    "max-binpacking-time": (configured_duration_ns, "5m"),
     "max-free-difference-ratio": (float, "0.05"),
     "max-graceful-termination-sec": (int, "600"),
-    "max-node-group-backoff-duration": (duration_ns, "30m"),
-    "max-node-startup-time": (duration_ns, "15m"),
-    "max-nodegroup-binpacking-duration": (duration_ns, "10s"),
-    "max-pod-eviction-time": (duration_ns, "2m"),
+    "max-node-group-backoff-duration": (configured_duration_ns, "30m"),
+    "max-node-startup-time": (configured_duration_ns, "15m"),
+    "max-nodegroup-binpacking-duration": (configured_duration_ns, "10s"),
+    "max-pod-eviction-time": (configured_duration_ns, "2m"),
     "memory-difference-ratio": (float, "0.015"),
     "min-replica-count": (int, "0"),
-    "node-delete-delay-after-taint": (duration_ns, "5s"),
-    "node-deletion-batcher-interval": (duration_ns, "0s"),
-    "node-deletion-candidate-ttl": (duration_ns, "0s"),
-    "node-deletion-delay-timeout": (duration_ns, "2m"),
-    "node-group-backoff-reset-timeout": (duration_ns, "3h"),
-    "node-info-cache-expire-time": (duration_ns, "87600h"),
-    "scale-down-simulation-timeout": (duration_ns, "30s"),
+    "node-delete-delay-after-taint": (configured_duration_ns, "5s"),
+    "node-deletion-batcher-interval": (configured_duration_ns, "0s"),
+    "node-deletion-candidate-ttl": (configured_duration_ns, "0s"),
+    "node-deletion-delay-timeout": (configured_duration_ns, "2m"),
+    "node-group-backoff-reset-timeout": (configured_duration_ns, "3h"),
+    "node-info-cache-expire-time": (configured_duration_ns, "87600h"),
+    "scale-down-simulation-timeout": (configured_duration_ns, "30s"),
 }  # fmt: skip
 # Flags for logs, connections and leader election, those that only tune an unmodeled feature, and unused ones.
 _SWITCHES_WITHOUT_EFFECT: Final = (
