@@ -123,7 +123,7 @@ def intervals(ax: Axes, y: Any, rows: pd.DataFrame, position: int = 0, label: st
     shade = color(position)
     ax.hlines(y, rows["low"], rows["high"], color=shade, linewidth=1.2)
     for bound in ("low", "high"):
-        ax.plot(rows[bound], y, "|", color=shade, markersize=9, markeredgewidth=0.9)
+        ax.scatter(rows[bound], y, s=81, color=shade, marker="|", linewidths=0.9)
     ax.plot(rows["mean"], y, MARKERS[position % len(MARKERS)], color=shade, markersize=3.5, label=label)
 
 

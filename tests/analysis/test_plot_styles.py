@@ -69,8 +69,8 @@ def test_long_names_leave_the_width_to_the_data_and_intervals_show():
     labels = ax.get_yticklabels()
     assert labels[0].get_text().replace("\n", "") == LONG_NAME
     assert not any(a.get_window_extent().overlaps(b.get_window_extent()) for a, b in pairwise(labels))
-    low, high, mean = ax.lines
-    assert min(low.get_markersize(), high.get_markersize()) > 2 * mean.get_markersize()
+    _, *caps = ax.collections
+    assert [cap.get_sizes()[0] ** 0.5 > 2 * ax.lines[0].get_markersize() for cap in caps] == [True, True]
 
 
 def test_reports_are_dark_on_white_in_any_style():

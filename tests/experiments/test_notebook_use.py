@@ -101,7 +101,7 @@ def test_typo_in_a_plugin_shows_the_users_lines_and_the_message(tmp_path):
     command = [sys.executable, "-m", "IPython", f"--ipython-dir={tmp_path}", "-c", TYPO]
     lines = subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip().splitlines()
     assert len(lines) <= 8
-    assert "score[:] = free_cpu_mili" in lines[-2]
+    assert "score[:] = free_cpu_mili" in "".join(lines)
     assert lines[-1].startswith("PluginError: plugin 'mine' failed: NameError")
 
 

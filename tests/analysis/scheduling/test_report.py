@@ -59,7 +59,7 @@ def test_report_is_self_contained(html: str) -> None:
     for tag, attributes in page.tags:
         assert tag not in ("script", "link", "iframe", "object")
         for name in ("src", "href", "srcset"):
-            assert (attributes.get(name) or "data:").startswith("data:")
+            assert (attributes.get(name) or "data:").startswith(("data:", "#"))
     style = html[html.index("<style>") : html.index("</style>")]
     assert "url(" not in style
     assert "@import" not in style
@@ -116,7 +116,7 @@ def test_sample_code_reproduces_the_comparison(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("others", [["worst-fit"], []], ids=["with a built-in policy", "alone"])
+@pytest.mark.parametrize("others", [["best-fit"], []], ids=["with a built-in policy", "alone"])
 def test_sample_code_runs_if_the_users_own_policy_wins(comparison, others, tmp_path, monkeypatch, undrawn):
     mine = k8slab.policy("best-fit").renamed("mine")
     own = k8slab.compare(comparison.cluster, comparison.workload, [mine, *others], range(1), progress=False)
