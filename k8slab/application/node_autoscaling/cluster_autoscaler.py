@@ -37,6 +37,7 @@ from k8slab.domain.runtime.fast_paths import SCANS
 from k8slab.kernels.runtime.fast_forward_columns import NO_DEFERRED_SCANS, NO_SCANS, DeferredScans, ScanSchedule
 from k8slab.policies.policy import Policy
 from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.units import counted
 
 # The maximum number of scans in one fast-forward interval. Pod completions are prepared for the whole interval, so a
@@ -117,7 +118,9 @@ class ClusterAutoscaler:
         self._feasibility = FeasibilityCache(
             trial_policy, state, [group.template for group in provider.groups], provider.group_of
         )
-        self._snapshot = ClusterSnapshot(state, provider, self._feasibility, classifier)
+        self._snapshot = ClusterSnapshot(
+            state, provider, self._feasibility, classifier, TrialPlacement(trial_policy, state)
+        )
         totals = ResourceTotals(state, provider, self._snapshot, config.limits.resources)
         self._up = ScaleUpPlanner(
             state,

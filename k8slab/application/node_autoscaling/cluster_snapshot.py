@@ -7,6 +7,7 @@ the previous update, not to the size of the cluster. See `kernels.cluster_snapsh
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import cache, cached_property
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -20,11 +21,12 @@ from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.pods_by_node import PodsByNode
 from k8slab.application.node_autoscaling.running_pods import DrainClassifier, DrainStatuses
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes32, NodeColumns, with_room
+from k8slab.domain.columns import Codes32, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS, ClusterStatePort, Record
-from k8slab.policies.trial_placement import without_pods
+from k8slab.policies.trials.placement import TrialPlacement
+from k8slab.policies.trials.trial import Trial
 
 if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.cluster_snapshot import SnapshotArrays
@@ -101,8 +103,10 @@ class ClusterSnapshot:
         provider: NodeProviderPort,
         feasibility: FeasibilityCache,
         classifier: DrainClassifier,
+        trials: TrialPlacement,
     ) -> None:
         self._state = state
+        self._trials = trials
         self._classifier = classifier
         self._provider = provider
         self._feasibility = feasibility
@@ -221,12 +225,17 @@ class ClusterSnapshot:
             np.subtract.at(requested, node_index[expendable], self._state.pod_request[rows[expendable]])
         return requested
 
-    def node_columns(self) -> NodeColumns:
-        """Return the node columns for scheduling policies, excluding expendable pods."""
-        columns = self._state.node_columns()
-        if not self._classifier.has_expendable:
-            return columns
-        return without_pods(columns, lambda pods: self._classifier.expendable(pods.rows))
+    @contextmanager
+    def trial(self, pods: Ints, upcoming: Sequence[NodeTemplate], reserved: Reservations) -> Iterator[Trial]:
+        """Open a trial for these pods, with the upcoming nodes and the reservations, and without expendable pods."""
+        with self._trials.trial(np.concatenate([reserved.pods, pods])) as trial:
+            if self._classifier.has_expendable:
+                bound, _ = self.pods_on(np.flatnonzero(self._state.node_alive))
+                trial.remove_pods(bound[self._classifier.expendable(bound)])
+            for template in upcoming:
+                trial.add_node(template)
+            trial.assume(*reserved)
+            yield trial
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """See `PodsByNode.pods_on`."""

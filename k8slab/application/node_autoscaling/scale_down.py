@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
@@ -20,7 +20,6 @@ from k8slab.application.node_autoscaling.cluster_snapshot import (
 )
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
-from k8slab.application.node_autoscaling.plugin_drains import PluginDrains
 from k8slab.application.node_autoscaling.resource_totals import ResourceTotals
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS, DrainClassifier, DrainStatuses
 from k8slab.domain.arrays import Ints, Mask
@@ -43,6 +42,7 @@ from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, is_gpu
 from k8slab.policies.policy import Policy
+from k8slab.policies.trials.trial import DRAINED, Drains
 
 if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.scale_down import EligibilityRules
@@ -304,20 +304,17 @@ class ScaleDownPlanner:
 
         The arguments are as for `ClusterSnapshot.simulate_drains`, but with pod rows instead of classes.
         """
-        protected, exempt, allowed = budgets
-        drains = PluginDrains(self._state, self._snapshot.node_columns(), self._policy, self._deleting_nodes(), pending)
-        index_of = {row: index for index, row in enumerate(rows.tolist())}
-        removable = np.zeros(len(candidates), dtype=np.bool_)
-        for number, node in enumerate(candidates.tolist()):
-            own = slice(offsets[number], offsets[number + 1])
-            if (statuses[own] > STAYS).any():
-                continue
-            pods = drains.pods_to_move(node, rows[own][statuses[own] == MOVES])
-            indices = [index_of[pod] for pod in pods if pod in index_of]
-            is_blocked = (protected[allowed < 1][:, indices] & ~exempt[indices]).any()
-            if not is_blocked and drains.drain(node, pods):
-                removable[number] = True
-                allowed -= protected[:, indices].sum(axis=1)
+        drains, is_blocked = _pods_to_move(Drains(candidates, offsets, rows, *budgets), statuses)
+        drains = _with_reserved_daemons(drains, pending.reserved, self._classifier.base_statuses(pending.reserved.pods))
+        # Pods on upcoming nodes count for spread and anti-affinity, but no pod moves to such a node.
+        full = {template: replace(template, overhead=template.allocatable) for template in set(pending.upcoming)}
+        upcoming = [full[template] for template in pending.upcoming]
+        with self._snapshot.trial(drains.pods, upcoming, pending.all()) as trial:
+            for node in self._deleting_nodes():
+                trial.remove_node(node)
+            outcomes = trial.drain_in_order(drains)
+        removable = ~is_blocked
+        removable[removable] = outcomes == DRAINED
         return removable
 
     # -- nodes that are due for deletion ----------------------------------------------------
@@ -384,6 +381,38 @@ class ScaleDownPlanner:
         for node, number in zip(nodes, self._provider.group_of()[nodes].tolist(), strict=True):
             members.setdefault(self._provider.groups[number].name, []).append(str(node))
         return [GroupNodes(name, tuple(rows)) for name, rows in members.items()]
+
+
+def _pods_to_move(listed: Drains, statuses: DrainStatuses) -> tuple[Drains, Mask]:
+    """Return the drains of the nodes that no pod blocks, with only the pods that move, and the blocked nodes."""
+    node_index = np.arange(len(listed.nodes)).repeat(np.diff(listed.offsets))
+    is_blocked = np.zeros(len(listed.nodes), dtype=np.bool_)
+    is_blocked[node_index[statuses > STAYS]] = True
+    moves = (statuses == MOVES) & ~is_blocked[node_index]
+    counts = np.bincount(node_index[moves], minlength=len(listed.nodes))[~is_blocked]
+    drains = Drains(
+        nodes=listed.nodes[~is_blocked],
+        offsets=np.concatenate([[0], np.cumsum(counts)]),
+        pods=listed.pods[moves],
+        protected=listed.protected[:, moves],
+        exempt=listed.exempt[moves],
+        allowed=listed.allowed,
+    )
+    return drains, is_blocked
+
+
+def _with_reserved_daemons(drains: Drains, reserved: Reservations, statuses: DrainStatuses) -> Drains:
+    """Add the pending pods that are tied to a drained node. A pod that has yet to run needs a node like any other."""
+    for index in np.flatnonzero(statuses == STAYS).tolist():
+        for number in np.flatnonzero(drains.nodes == reserved.nodes[index]).tolist():
+            end = drains.offsets[number + 1]
+            drains = drains._replace(
+                offsets=drains.offsets + (np.arange(len(drains.offsets)) > number),
+                pods=np.insert(drains.pods, end, reserved.pods[index]),
+                protected=np.insert(drains.protected, end, False, axis=1),
+                exempt=np.insert(drains.exempt, end, False),
+            )
+    return drains
 
 
 def _threshold(group: ManagedGroup, rules: ScaleDownRules) -> float:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from itertools import compress
@@ -32,12 +33,12 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import decreasi
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption
 from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import GroupSize, cluster_capacity_limit, min_limit
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
-from k8slab.domain.node_autoscaling.node_template import with_templates
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.kernels.runtime.fast_forward_columns import NO_UPCOMING_NODES, UpcomingNodes
 from k8slab.policies.policy import Policy
-from k8slab.policies.trial_placement import TrialCluster, fill_by_policy, fits_new_node, pack_by_policy
+from k8slab.policies.trials.packing import EquivalentPods, fit_new_node, pack_on_new_nodes
+from k8slab.policies.trials.trial import Trial
 
 _UNREADY: Final = "not ready for scale-up"
 _BACKOFF: Final = "in backoff after failed scale-up"
@@ -95,13 +96,13 @@ class _Demand(NamedTuple):
     """The pods that need new nodes.
 
     members : by pod class, the indices of its pods
-    cluster : what the plugins need to place them, or None if the kernel does
+    trial   : the cluster with the other pending pods, or None if only single-node filters matter
     """
 
     pods: Ints
     classes: Codes32
     members: dict[int, list[int]]
-    cluster: TrialCluster | None
+    trial: Trial | None
 
 
 class _Candidate(NamedTuple):
@@ -172,7 +173,8 @@ class ScaleUpPlanner:
             return ScaleUpPlan(pending, is_final=is_final)
         if self._pod_delay.are_all_new(remaining, now_ns):
             return ScaleUpPlan(pending, too_early=True)
-        plan = self._best_plan(self._demand(remaining, pending), pending, now_ns, unready)
+        with self._demand(remaining, pending) as demand:
+            plan = self._best_plan(demand, pending, now_ns, unready)
         return replace(plan, is_final=is_final and not plan.options and _BACKOFF not in plan.reasons.values())
 
     # -- pods that need new nodes -------------------------------------------------------
@@ -203,10 +205,8 @@ class ScaleUpPlanner:
         """Place the pods on existing nodes, then on upcoming nodes. Also return the pods that fit neither."""
         classes, templates = self._feasibility.class_of(pods), self._snapshot.upcoming_templates()
         if self._needs_plugins(classes):
-            columns = with_templates(self._snapshot.node_columns(), templates)
-            all_pods = self._state.pod_columns(np.concatenate([nominated.pods, pods]))
-            nodes = fill_by_policy(self._policy, columns, all_pods, nominated.nodes.tolist())[len(nominated.pods) :]
-            nodes = nodes.astype(np.int64, copy=False)
+            with self._snapshot.trial(pods, templates, nominated) as trial:
+                nodes = trial.place(pods)
         else:
             upcoming = np.arange(len(self._provider.groups)).repeat(self._snapshot.upcoming())
             nodes = self._snapshot.simulate_first_fit(classes, nominated, upcoming, self._available)
@@ -219,17 +219,17 @@ class ScaleUpPlanner:
     def _needs_plugins(self, classes: Codes32) -> bool:
         return bool(self._policy.scores) or self._feasibility.any_relational(classes)
 
-    def _demand(self, pods: Ints, pending: PendingPlacement) -> _Demand:
+    @contextmanager
+    def _demand(self, pods: Ints, pending: PendingPlacement) -> Iterator[_Demand]:
         classes = self._feasibility.class_of(pods)
         members: dict[int, list[int]] = {}
         for index, pod_class in enumerate(classes.tolist()):
             members.setdefault(pod_class, []).append(index)
-        if not self._needs_plugins(classes):
-            return _Demand(pods, classes, members, None)
-        placed = pending.all()
-        columns = self._state.pod_columns(np.concatenate([placed.pods, pods]))
-        cluster = TrialCluster(self._snapshot.node_columns(), pending.upcoming, columns, placed.nodes.tolist())
-        return _Demand(pods, classes, members, cluster)
+        if self._needs_plugins(classes):
+            with self._snapshot.trial(pods, pending.upcoming, pending.all()) as trial:
+                yield _Demand(pods, classes, members, trial)
+        else:
+            yield _Demand(pods, classes, members, None)
 
     # -- expansion options ----------------------------------------------------------------
 
@@ -294,13 +294,13 @@ class ScaleUpPlanner:
     def _runnable_classes(self, number: int, demand: _Demand) -> list[int]:
         """Return the pod classes whose first pod passes the filters on a new node of a group."""
         classes = [*demand.members]
-        if demand.cluster is None:
+        if demand.trial is None:
             request = self._feasibility.request[classes]
             has_room = ((request <= 0) | (request <= self._available[number])).all(axis=1)
             fits = (has_room & self._feasibility.on_template[classes, number]).tolist()
         else:
-            first = [len(demand.cluster.reserved) + demand.members[pod_class][0] for pod_class in classes]
-            fits = fits_new_node(self._policy, demand.cluster, self._provider.groups[number].template, first)
+            first = [demand.pods.item(demand.members[pod_class][0]) for pod_class in classes]
+            fits = fit_new_node(demand.trial, self._provider.groups[number].template, first)
         return list(compress(classes, fits))
 
     def _candidate(
@@ -338,12 +338,13 @@ class ScaleUpPlanner:
         """Return the number of nodes that the pods of these classes need, and the indices of those that get one."""
         order = [classes[k] for k in decreasing_order([*map(self._shape, classes)], self._node_shapes[number])]
         members = [demand.members[pod_class] for pod_class in order]
-        if demand.cluster is None:
+        if demand.trial is None:
             count, placed = self._pack(number, np.array(order, dtype=np.int32), [*map(len, members)], max_nodes)
         else:
-            groups = [len(demand.cluster.reserved) + np.array(indices) for indices in members]
+            pods = self._state.pod_columns(demand.pods)
+            groups = [EquivalentPods(demand.pods[indices], pods.spec(indices[0])) for indices in members]
             template = self._provider.groups[number].template
-            count, placed = pack_by_policy(self._policy, demand.cluster, template, groups, max_nodes)
+            count, placed = pack_on_new_nodes(demand.trial, template, groups, max_nodes)
         helped = [index for indices, n in zip(members, placed, strict=True) for index in indices[:n]]
         return count, np.array(sorted(helped), dtype=np.int64)
 

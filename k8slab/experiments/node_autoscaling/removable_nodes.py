@@ -25,7 +25,7 @@ from k8slab.application.node_autoscaling.running_pods import (
     RunningPods,
 )
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.claims.subjects import claiming_pods
+from k8slab.domain.claims.subjects import claiming_pods, has_claims
 from k8slab.domain.columns import NEVER, NOT_STARTED
 from k8slab.domain.instants import to_ns
 from k8slab.domain.node_autoscaling.disruption_labels import CONTROL_PLANE_ROLES, DO_NOT_DISRUPT, SCALE_DOWN_DISABLED
@@ -40,7 +40,10 @@ from k8slab.policies.claims.filters import ClaimFilter, DynamicResources
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.feasibility import NO_GPUS, GpuConstraints, GpuModel, check_gpu_model, with_required_filters
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.trial_placement import SeparateDrains, filters_only
+from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.placement import TrialPlacement
+from k8slab.policies.trials.reference import SnapshotTrial
+from k8slab.policies.trials.trial import Trial
 from k8slab.policies.versions import following_cluster
 from k8slab.units import counted
 
@@ -360,18 +363,30 @@ class _DrainSimulator:
             )
             unplaced[batch] = failed
             report(len(batch))
-            for index in part[~use_kernel[part]].tolist():
-                if unblocked[index]:
-                    unplaced[index] = self._simulate_with_plugins(int(nodes[index]), target)
-                report(1)
+        # A pod with claims needs the NumPy form, which the other nodes are spared.
+        claim_nodes = self._nodes[movers][has_claims(state.pod_columns(self._rows[movers]).specs)]
+        with_claims = np.isin(nodes, claim_nodes)
+        trials = TrialPlacement(self._policy, state)
+        for group in (~with_claims, with_claims):
+            indices = np.flatnonzero(group & unblocked & ~use_kernel)
+            if not len(indices):
+                continue
+            with trials.trial(self._rows[movers[np.isin(self._nodes[movers], nodes[indices])]]) as trial:
+                for index in indices.tolist():
+                    unplaced[index] = self._try_drain(trial, int(nodes[index]), target)
+                    report(1)
+        report(int(np.count_nonzero(~unblocked & ~use_kernel)))
         return target, unplaced
 
-    def _simulate_with_plugins(self, node: int, target: Ints) -> int:
-        """Simulate one node's drain with the policy's plugins, for inter-pod constraints or scoring."""
+    def _try_drain(self, trial: Trial, node: int, target: Ints) -> int:
+        """Simulate one node's drain, for inter-pod constraints or scoring. Return the pod that does not fit, or -1."""
         node_pods = self._movers_on(node)
-        targets, _ = self._drains.drain(node, node_pods)
-        if len(targets) < len(node_pods):
-            return int(node_pods[len(targets)])
+        mark = trial.checkpoint()
+        trial.remove_node(node)
+        targets = trial.place_all(self._rows[node_pods])
+        trial.undo(mark)
+        if targets[-1] < 0:
+            return int(node_pods[np.argmax(targets < 0)])
         target[node_pods] = targets
         return -1
 
@@ -381,8 +396,8 @@ class _DrainSimulator:
         return np.asarray(start + np.flatnonzero(self._statuses[start:stop] == MOVES))
 
     @cached_property
-    def _drains(self) -> SeparateDrains:
-        return SeparateDrains(self._policy, self._state.node_columns(), self._state.pod_columns(self._rows))
+    def _explaining_trial(self) -> SnapshotTrial:
+        return SnapshotTrial(self._policy, self._state, self._rows)
 
     def _explain_no_fit(self, index: int, node: int) -> tuple[str, str]:
         """Return the kind of blocker and the reason for a pod that fits on no other node."""
@@ -419,8 +434,13 @@ class _DrainSimulator:
         if state.pod_columns(self._rows[index : index + 1]).spec(0).claims is None:
             return None
         movers = self._movers_on(node)
-        _, evaluation = self._drains.drain(node, movers[movers <= index])
-        if evaluation is None:
+        trial = self._explaining_trial
+        trial.remove_node(node)
+        rows = self._rows[movers[movers <= index]]
+        trial.place_all(rows[:-1])
+        evaluation = trial.evaluate(rows.item(-1))
+        trial.undo(0)
+        if evaluation.chosen >= 0:
             return None
         filters = self._policy.for_pod(state.pod_columns(self._rows[index : index + 1]), 0).filters
         names = {filters[number].name for number in evaluation.refused_by.tolist() if number >= 0}

@@ -95,13 +95,17 @@ def is_idle(item: object, snapshot: SchedulingSnapshot) -> bool:
     return idle is not None and bool(idle(snapshot))
 
 
-def active_scores(policy: Policy, snapshot: SchedulingSnapshot) -> list[tuple[Score, float]]:
-    """Return the scores that can distinguish nodes, with NodeResourcesFit replaced by its strategy."""
+def score_strategies(policy: Policy) -> list[tuple[Score, float]]:
+    """Return the scores with their weights, with NodeResourcesFit replaced by its strategy."""
     return [
         (score.strategy if isinstance(score, plugins.NodeResourcesFit) else score, weight)
         for score, weight in policy.scores
-        if not is_idle(score, snapshot)
     ]
+
+
+def active_scores(policy: Policy, snapshot: SchedulingSnapshot) -> list[tuple[Score, float]]:
+    """Return those of `score_strategies` that can distinguish nodes."""
+    return [(score, weight) for score, weight in score_strategies(policy) if not is_idle(score, snapshot)]
 
 
 @dataclass(frozen=True, eq=False)

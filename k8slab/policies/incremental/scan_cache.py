@@ -1,8 +1,12 @@
-"""When to build a `ResidentScan`, and for which pod classes."""
+"""Which compiled scan follows a cluster state: `ResidentTables` if they support the policy, or else a `ResidentScan`.
+
+A `ResidentScan` expires, so this module also decides when to build one, and for which pod classes.
+"""
 
 from __future__ import annotations
 
 from contextlib import nullcontext
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -12,10 +16,12 @@ from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels._numba.background import KernelNotReady, without_compiling
+from k8slab.policies.engine.compiled import tie_break_args
 from k8slab.policies.engine.dispatch import SMALL_PODS
 from k8slab.policies.incremental.pod_classes import class_label_keys, group_pods
 from k8slab.policies.incremental.resident_scan import TOO_MANY_COUNTS, ResidentScan, cannot_keep_scan
 from k8slab.policies.policy import Policy
+from k8slab.policies.resident.cache import TableCache
 from k8slab.policies.results import Decisions
 from k8slab.policies.ties import Ties
 
@@ -35,12 +41,16 @@ _NOMINATED: Final = "A pending pod has a nominated node, which the compiled scan
 
 
 class ScanCache:
-    """Keeps a `ResidentScan` for one profile, and rebuilds it when it expires.
+    """Keeps the tables of the compiled scan for one profile.
 
     numpy_decisions : the number of initial calls that are declined, so that they load no kernel
     waits           : whether to wait for a compilation. If not, calls are declined while a thread compiles
     reason          : why the last call was declined, or "" if the batch is better placed on its own snapshot
     """
+
+    # None if the caller cannot wait, because the resident tables need several kernels.
+    _tables: TableCache | None = None
+    _numpy_decisions = 0
 
     def __init__(
         self, policy: Policy, state: ClusterStatePort, seed: int, ties: Ties, numpy_decisions: int, waits: bool = True
@@ -51,7 +61,8 @@ class ScanCache:
         self._seed = seed
         self._ties = ties
         self._calls = 0
-        self._paused_until = numpy_decisions
+        self._numpy_decisions = self._paused_until = numpy_decisions
+        self._tables = TableCache(policy, state) if waits else None
         self._pause = 0
         self._pause_reason = self.reason = SHORT
         self._built_at = self._classes = 0
@@ -78,6 +89,8 @@ class ScanCache:
             self.reason = _CLAIMS
         elif not (len(nodes) and (known := len(self._state.pod_node)) and self._calls + known > SHORT_RUN):
             self.reason = SHORT
+        elif (decisions := self._decide_on_tables(nodes, pods, search_start)) is not None:
+            return decisions
         else:
             try:
                 decisions = self._decide(nodes, pods, search_start)
@@ -92,6 +105,13 @@ class ScanCache:
             self.reason = self._pause_reason
             return decisions
         return None
+
+    def _decide_on_tables(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
+        if self._tables is None or self._calls <= self._numpy_decisions:
+            return None
+        with self._tables.current(nodes, pods) as tables:
+            decisions = None if tables is None else tables.decide(pods, tie_break_args(pods, self._seed, self._ties))
+        return decisions and replace(decisions, next_start=search_start)
 
     def _decide(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
         """Place pods with the current tables. If these have expired, discard them and return None."""

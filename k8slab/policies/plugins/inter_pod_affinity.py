@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
+from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.pod_spec import PodTerm, Requirement, Selector
 from k8slab.domain.selectors import NAMESPACE, in_namespaces, selects
@@ -205,14 +206,28 @@ def _existing_terms(
         return repelling, scoring
     for number in table.term_index.matching(labels):
         (kind, weight, term), owners = table.terms[number]
-        # An unknown namespace has no labels.
-        namespace_labels = snapshot.nodes.objects.namespaces.get(labels[NAMESPACE], {})
-        reaches = labels[NAMESPACE] in term.namespaces or selects(term.among, namespace_labels)
-        if reaches and (kind != "hard" or hard_weight > 0):
+        if reaches(term, labels[NAMESPACE], snapshot.nodes.objects) and (kind != "hard" or hard_weight > 0):
             gain = snapshot.cached(("owners", number), partial(_classes_of_specs, classes, owners))
             count = _term_count(snapshot, number, term.topology_key, gain, hard_weight if kind == "hard" else weight)
             (repelling if kind == "anti" else scoring).append(count)
     return repelling, scoring
+
+
+def reaches(term: PodTerm, namespace: str, objects: ApiObjects) -> bool:
+    """Return whether a term of an existing pod applies to the pods of a namespace."""
+    # An unknown namespace has no labels.
+    return namespace in term.namespaces or selects(term.among, objects.namespaces.get(namespace, {}))
+
+
+def incoming_selector(term: PodTerm, objects: ApiObjects) -> Selector | None:
+    """Return the selector of a term of the incoming pod, for labels that include NAMESPACE."""
+    # A quirk of v1.34: the namespace selector is resolved to names, and then evaluated again against an empty label
+    # set. A selector with only negative requirements therefore matches every namespace.
+    if term.selector is not None and selects(term.among, {}):
+        return (*term.selector, Requirement(NAMESPACE, "Exists"))
+    known = objects.namespaces.items() if term.among else ()
+    names = (*term.namespaces, *(name for name, labels in known if selects(term.among, labels)))
+    return in_namespaces(names, term.selector)
 
 
 def _classes_of_specs(classes: SelectorClasses, occurrences: Mapping[int, int]) -> Gains:
@@ -227,14 +242,7 @@ def _matched(snapshot: SchedulingSnapshot, term: PodTerm) -> Gains:
     """Return the classes that a term of the incoming pod matches."""
 
     def search() -> Gains:
-        # A quirk of v1.34: the namespace selector is resolved to names, and then evaluated again against an empty label
-        # set. A selector with only negative requirements therefore matches every namespace.
-        if term.selector is not None and selects(term.among, {}):
-            selector: Selector | None = (*term.selector, Requirement(NAMESPACE, "Exists"))
-        else:
-            known = snapshot.nodes.objects.namespaces.items() if term.among else ()
-            names = (*term.namespaces, *(name for name, labels in known if selects(term.among, labels)))
-            selector = in_namespaces(names, term.selector)
+        selector = incoming_selector(term, snapshot.nodes.objects)
         return dict.fromkeys(snapshot.selector_classes.selected(selector), 1)
 
     matched: Gains = snapshot.cached(term, search)

@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, Owner, Requirement, Selector, SpreadConstraint
+from k8slab.domain.pod_spec import HOSTNAME, ZONE, Owner, PodSpec, Requirement, Selector, SpreadConstraint
 from k8slab.domain.scheduling.queueing import PodInfo
 from k8slab.domain.selectors import NAMESPACE, in_namespaces, selects
 from k8slab.policies.plugins.base import Decision, Rejection
@@ -119,26 +119,37 @@ class PodTopologySpread:
 
     def _build_state(self, snapshot: SchedulingSnapshot, class_id: int) -> SpreadState:
         spec, labels = snapshot.selector_classes.spec(class_id), snapshot.selector_classes.labels_of(class_id)
-        defaults = SYSTEM_DEFAULTS if self.defaults is None else self.defaults
         objects = snapshot.nodes.objects
         constraints = spec.spread
-        if defaults and not constraints:
+        if not constraints:
             # The pods of a DaemonSet have a class each, but the same labels and owner.
-            key = "owner selector", id(labels), spec.owner
-            selector = snapshot.cached(key, lambda: _owner_selector(objects, labels, spec.owner))
-            constraints = _with_selector(defaults, selector)
+            key = "default constraints", id(self), id(labels), spec.owner
+            constraints = snapshot.cached(key, lambda: self.constraints_of(spec, labels, objects))
         if not constraints:
             return _NO_SPREADS
         hard, soft = [c for c in constraints if c.hard], [c for c in constraints if not c.hard]
-        scope = _keys(soft) if spec.spread or self.defaults is not None else None
+        scope = self.soft_scope(spec, soft)
         return SpreadState(
-            tuple([_count(snapshot, class_id, labels, constraint, _keys(hard)) for constraint in hard]),
+            tuple([_count(snapshot, class_id, labels, constraint, topology_keys(hard)) for constraint in hard]),
             tuple([_count(snapshot, class_id, labels, constraint, scope) for constraint in soft]),
             snapshot.cached(
                 ("scored", scope),
                 lambda: Layout(np.zeros(len(snapshot.nodes), dtype=np.int32), 1, _nodes_with_keys(snapshot, scope)),
             ),
         )
+
+    def constraints_of(
+        self, spec: PodSpec, labels: Mapping[str, str], objects: ApiObjects
+    ) -> tuple[SpreadConstraint, ...]:
+        """Return a pod's own constraints, or else the default ones. The labels include NAMESPACE."""
+        defaults = SYSTEM_DEFAULTS if self.defaults is None else self.defaults
+        if spec.spread or not defaults:
+            return spec.spread
+        return _with_selector(defaults, _owner_selector(objects, labels, spec.owner))
+
+    def soft_scope(self, spec: PodSpec, soft: Sequence[SpreadConstraint]) -> Scope:
+        """Return the label keys that a node needs for a pod's soft constraints. The system defaults need none."""
+        return topology_keys(soft) if spec.spread or self.defaults is not None else None
 
     def hard_defaults(self, pod: PodInfo, objects: ApiObjects) -> tuple[SpreadConstraint, ...]:
         """Return the default DoNotSchedule constraints for a pod that has no constraints."""
@@ -224,7 +235,8 @@ def _with_selector(defaults: Iterable[SpreadConstraint], selector: Selector) -> 
     return tuple([replace(constraint, selector=selector) for constraint in defaults]) if selector else ()
 
 
-def _keys(constraints: Iterable[SpreadConstraint]) -> tuple[str, ...]:
+def topology_keys(constraints: Iterable[SpreadConstraint]) -> tuple[str, ...]:
+    """Return the distinct topology keys of these constraints, sorted."""
     return tuple(sorted({constraint.topology_key for constraint in constraints}))
 
 

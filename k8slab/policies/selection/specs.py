@@ -6,7 +6,7 @@ A state hands out the same tuple of specs until a new one appears, and the same 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cached_property, lru_cache
 from typing import Any, Final, Literal, TypeVar
 
@@ -42,6 +42,18 @@ def cached_by_identity(function: Callable[[_T], _R]) -> Callable[[_T], _R]:
     """Keep a function's results for its latest arguments, which must be immutable."""
     cached = lru_cache(maxsize=_KEPT)(lambda key: function(key.value))
     return lambda value: cached(_Identity(value))
+
+
+def listed_terms(spec: PodSpec) -> Iterator[ListedTerm]:
+    """Yield the affinity and anti-affinity terms of a spec."""
+    for term in spec.anti_affinity:
+        yield "anti", 1, term
+    for weight, term in spec.near_preferred:
+        yield "near", weight, term
+    for weight, term in spec.far_preferred:
+        yield "far", -weight, term
+    for term in spec.affinity:
+        yield "hard", 1, term
 
 
 class SpecTable:
@@ -85,14 +97,8 @@ class SpecTable:
         owners: defaultdict[ListedTerm, Counter[int]] = defaultdict(Counter)
         for code, spec in enumerate(self._specs):
             if spec.anti_affinity or spec.near_preferred or spec.far_preferred or spec.affinity:
-                for term in spec.anti_affinity:
-                    owners["anti", 1, term][code] += 1
-                for weight, term in spec.near_preferred:
-                    owners["near", weight, term][code] += 1
-                for weight, term in spec.far_preferred:
-                    owners["far", -weight, term][code] += 1
-                for term in spec.affinity:
-                    owners["hard", 1, term][code] += 1
+                for term in listed_terms(spec):
+                    owners[term][code] += 1
         return list(owners.items())
 
     @cached_property

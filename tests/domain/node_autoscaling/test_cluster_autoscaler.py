@@ -63,7 +63,9 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import (
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import PodSpec, SpreadConstraint
 from k8slab.errors import InputError
-from k8slab.policies.trial_placement import TrialCluster, filters_only, pack_by_policy
+from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.packing import EquivalentPods, pack_on_new_nodes
+from k8slab.policies.trials.placement import TrialPlacement
 
 ZONE = "zone"
 BIG = NodeShape(1000, 1000, 10, {ZONE: "new"})
@@ -121,14 +123,15 @@ def test_hostname_spread_can_use_and_count_an_existing_node():
     assert (found.nodes, found.pods) == (2, 2)
 
 
-def test_pack_by_policy_uses_existing_node_only_if_spread_rejects_last_node():
+def test_packing_in_a_trial_uses_existing_node_only_if_spread_rejects_last_node():
     state = ClusterState()
     state.add_nodes(["old"], [[1000], [1000], [10]], labels={HOSTNAME: Codes.constant("old", 1)})
     spread = (SpreadConstraint(HOSTNAME, 1, hard=True, selector=()),)
     pods = state.add_pods("abc", [(600, 1, 1)] * 3, specs=Codes.constant(PodSpec(spread=spread), 3))
     template = NodeTemplate("new", np.array([1000, 1000, 10]), np.zeros(3, dtype=np.int64))
     policy = filters_only(k8slab.policy("kube-default"), scoring=False)
-    found = pack_by_policy(policy, TrialCluster(state.node_columns(), [], state.pod_columns()), template, [pods], 2)
+    with TrialPlacement(policy, state).trial(pods) as trial:
+        found = pack_on_new_nodes(trial, template, [EquivalentPods(pods, PodSpec(spread=spread))], 2)
     group = PodGroup(PodShape(600, 1, spread=(TopologySpread(HOSTNAME, 1),)), 3)
     same = packed(group, existing={"old": NodeShape(1000, 1000, 10)}, max_nodes=2)
     # Each new node fits one pod. The third pod needs a third node, although it would fit on "old".

@@ -9,7 +9,9 @@ from k8slab import simulation as sim
 from k8slab.experiments.cluster_what_if import evaluation
 from k8slab.policies.feasibility import with_required_filters
 from k8slab.policies.incremental import indexed_placer, resident_scan
-from k8slab.policies.trial_placement import SeparateDrains, drain_by_policy
+from k8slab.policies.resident import topology
+from k8slab.policies.trial_placement import filters_only, without_nodes
+from k8slab.policies.trials.reference import SnapshotTrial
 from k8slab.simulation.adoption import workloads
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
@@ -29,17 +31,18 @@ def tables(answer):
     return [frame.to_csv() for frame in (answer.pods, answer.workloads, answer.nodes)], answer.notices
 
 
-def test_separate_drains_equal_drains_on_new_snapshots():
+def test_drains_on_a_shared_snapshot_equal_drains_on_new_snapshots():
     state = k8slab.Cluster.from_kubernetes(dump(6, load=0.8)).new_state()
-    policy = with_required_filters(k8slab.policy("kube-default"), claims=True)
-    nodes, pods = state.node_columns(), state.pod_columns(np.arange(state.pod_count))
-    drains, failures = SeparateDrains(policy, nodes, pods), 0
+    policy = filters_only(with_required_filters(k8slab.policy("kube-default"), claims=True), scoring=True)
+    trial, failures = SnapshotTrial(policy, state, np.arange(state.pod_count)), 0
     for node in range(6):
         rows = state.pods_on(node)[3:]  # The first pods belong to DaemonSets.
-        expected, failure = drain_by_policy(policy, nodes, np.arange(6) == node, pods.take(rows))
-        targets, evaluation = drains.drain(node, rows)
-        assert (targets, evaluation and evaluation.message()) == (expected, failure and failure.message())
-        failures += failure is not None
+        remaining = without_nodes(state.node_columns(), np.arange(6) == node)
+        expected = policy.place(remaining, state.pod_columns(rows), path="stepwise").node_rows
+        trial.remove_node(node)
+        assert trial.place(rows).tolist() == expected.tolist()
+        trial.undo(0)
+        failures += -1 in expected
     assert failures
 
 
@@ -82,9 +85,10 @@ def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, c
         [
             (indexed_placer, "_FEW_CLASSES", 0),
             (indexed_placer, "_MAX_CLASSES", 0),
+            (topology, "MAX_COUNTS", 0),
             (resident_scan, "_COPIED_PER_POD", 0),
         ],
-        [(resident_scan, "_MAX_COUNTS", 0)],
+        [(topology, "MAX_COUNTS", 0), (resident_scan, "_MAX_COUNTS", 0)],
     ],
 )
 def test_size_limits_of_the_compiled_tables_do_not_change_placements(monkeypatch, limits):

@@ -1,0 +1,102 @@
+"""When a policy and a state can have `ResidentTables`, and when these must start again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.devices import SLICING_LABEL
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.policies import plugins
+from k8slab.policies.claims.filters import CLAIM_FILTERS
+from k8slab.policies.engine.compiled import (
+    INTER_POD_FILTERS,
+    KERNEL_INDEX,
+    NORMALIZED,
+    is_static,
+    score_strategies,
+    unsupported_field,
+)
+from k8slab.policies.incremental.pod_classes import class_label_keys
+from k8slab.policies.policy import Policy
+
+if TYPE_CHECKING:
+    from k8slab.policies.resident.tables import ResidentTables
+
+_FILTERS: Final = (plugins.NodeResourcesFit, plugins.GpuDeviceFit, *INTER_POD_FILTERS, *CLAIM_FILTERS)
+_SCORES: Final = (*KERNEL_INDEX, *NORMALIZED, plugins.ImageLocality)
+_NO_ROWS: Final = np.zeros(0, dtype=np.int64)
+
+
+def has_kernels(policy: Policy) -> bool:
+    """Return whether the resident tables implement a policy, for pods without claims."""
+    if len(policy.profiles) > 1 or policy.sampling is not None or not policy.checks_fit:
+        return False
+    filters = [type(item) for item in policy.filters if not is_static(item)]
+    scores = [type(score) for score, _ in score_strategies(policy)]
+    are_known = set(filters) <= set(_FILTERS) and set(scores) <= set(_SCORES)
+    are_distinct = len(set(filters)) == len(filters) and len(set(scores)) == len(scores)
+    return are_known and are_distinct and all(weight == int(weight) for _, weight in policy.scores)
+
+
+class TableCache:
+    """Keeps the resident tables of a policy and a state. It loads no kernel before the first call of `current`."""
+
+    def __init__(self, policy: Policy, state: ClusterStatePort) -> None:
+        self._policy = policy
+        self._state = state
+        self._is_supported = has_kernels(policy) and not unsupported_field(policy)
+        self._tables: ResidentTables | None = None
+        self._label_keys: tuple[str, ...] = ()
+        # What the tables were last checked against, compared by identity.
+        self._journal: object = None
+        self._specs: object = None
+        self._objects: object = None
+
+    @contextmanager
+    def current(self, nodes: NodeColumns, pods: PodColumns | None = None) -> Iterator[ResidentTables | None]:
+        """Lend the tables for the state, whose columns are `nodes`, or None if they do not support it.
+
+        pods : pods to place that the state may not store
+        """
+        try:
+            yield self._synced(nodes) if self._supports(nodes, pods) else None
+        except BaseException:
+            # An exception such as KeyboardInterrupt can leave the tables half changed.
+            self._tables = None
+            raise
+
+    def _supports(self, nodes: NodeColumns, pods: PodColumns | None) -> bool:
+        if not self._is_supported or SLICING_LABEL in nodes.labels:
+            return False
+        if nodes.bound_specs is not self._specs or nodes.objects is not self._objects:
+            self._specs = nodes.bound_specs
+            self._objects = nodes.objects
+            self._check_specs(nodes, self._state.pod_columns(_NO_ROWS))
+        if pods is not None and pods.specs.values is not self._specs:
+            self._check_specs(nodes, pods)
+        return self._is_supported
+
+    def _check_specs(self, nodes: NodeColumns, pods: PodColumns) -> None:
+        """Read the label keys, and look for unknown fields, in the specs that `pods` lists."""
+        self._is_supported &= not unsupported_field(self._policy, pods.specs.values)
+        keys = class_label_keys(self._policy, replace(nodes, bound=None, nominated=None), pods)
+        self._label_keys = tuple(sorted({*self._label_keys, *keys}))
+
+    def _synced(self, nodes: NodeColumns) -> ResidentTables:
+        from k8slab.policies.resident.tables import ResidentTables
+
+        # Compacting or restoring the state replaces its journal and renumbers its pods.
+        journal = getattr(self._state, "journal", None)
+        tables = self._tables if journal is self._journal else None
+        if tables is None or tables.label_keys != self._label_keys or tables.nodes.schema != nodes.schema:
+            tables = self._tables = ResidentTables(self._policy, self._state, self._label_keys)
+            self._journal = journal
+        else:
+            tables.sync(nodes)
+        return tables

@@ -1,0 +1,354 @@
+"""Compiled tables that follow a cluster state through its journal.
+
+A pod event costs time for the counters that the pod belongs to, and a node event for the pods on that node. A new class
+of pod adds rows. Only a selector with a new label key, a new resource or a new journal makes the tables start again.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NodeColumns, PodColumns, with_room
+from k8slab.domain.devices import has_device_resources, request_limits, tracked_devices
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
+from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
+from k8slab.kernels.node_autoscaling.cluster_snapshot import PodsByNodeIndex
+from k8slab.kernels.scheduling import scan
+from k8slab.kernels.scheduling.gpu_fit import Gpus
+from k8slab.kernels.trials import tables as kernels
+from k8slab.policies import plugins
+from k8slab.policies.engine.compiled import _scoring, score_strategies
+from k8slab.policies.feasibility import tracks_devices
+from k8slab.policies.gpu_allocation import free_devices
+from k8slab.policies.policy import Policy
+from k8slab.policies.resident.pod_classes import ResidentClasses
+from k8slab.policies.resident.static_rows import StaticRows
+from k8slab.policies.resident.topology import Topology
+from k8slab.policies.results import Decisions
+
+_IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
+_CHANGES_CLASS: Final = np.isin(EVENT_TYPES, ("POD_UPDATED", "LEAVING", "UNBOUND"))
+_NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
+_NO_DEPARTURES: Final = _NO_ROWS, _NO_ROWS
+TieBreak = tuple[bool, np.uint64, Ints]
+
+
+class TemplateResults(NamedTuple):
+    """What the tables hold for a node of a template.
+
+    included : bool[L]   the layouts in which it has a domain
+    rows     : int64[S]  the rows of the static tables that `static` has a value for
+    """
+
+    template: NodeTemplate
+    columns: NodeColumns
+    included: Mask
+    rows: Ints
+    static: scan.StaticTables
+
+
+class ResidentTables:
+    """The tables of one profile, for W node rows: those of the state, then spare ones. Get them from `TableCache`.
+
+    label_keys : the pod labels that selectors use
+    nodes      : the state's columns as of the last `sync`
+    """
+
+    def __init__(self, policy: Policy, state: ClusterStatePort, label_keys: tuple[str, ...]) -> None:
+        self._policy = policy
+        self._state = state
+        self.label_keys = label_keys
+        self.nodes = state.node_columns()
+        self.has_devices = tracks_devices(policy) and has_device_resources(state.schema.names)
+        self._topology = Topology(policy, 0)
+        self._static = StaticRows(policy, 0)
+        self._classes = ResidentClasses(policy, state.schema, label_keys, self._topology, self._static)
+        self._allocatable: Floats = np.zeros((len(state.schema), 0))
+        self._requested = self._allocatable.copy()
+        self._nonzero = self._allocatable.copy()
+        self._present: Mask = np.zeros(0, dtype=np.bool_)
+        no_devices = np.zeros((0, 0), dtype=np.int64)
+        self._gpus = Gpus(no_devices, _NO_ROWS, np.zeros(0), np.zeros(0), no_devices)
+        self._bound = PodsByNodeIndex(*np.zeros((5, 0), dtype=np.int64))
+        self._log = kernels.Log(np.zeros((0, kernels.POD + 1), dtype=np.int64), np.zeros(1, dtype=np.int64), _NO_ROWS)
+        # By pod row: the current class, or -1 if it is not known, and the class as which a bound pod is counted.
+        self._class_of = _NO_ROWS
+        self._counted_as = _NO_ROWS
+        self._scoring = _scoring(score_strategies(policy), state.schema, self._allocatable)
+        # By resource: the bitwise or, and the largest, of all amounts so far.
+        self._amount_bits = np.zeros(len(state.schema), dtype=np.int64)
+        self._max_amount = np.zeros(len(state.schema), dtype=np.int64)
+        self.is_exact = True
+        self._version = state.version
+        self._make_room_for_pods()
+        rows = np.arange(len(self.nodes))
+        self._follow(np.flatnonzero(state.pod_node >= 0), rows, rows)
+
+    def arrays(self) -> kernels.Tables:
+        """Return the tables as the kernels take them. Any other method of this class may replace the arrays."""
+        topology = self._topology
+        return kernels.Tables(
+            self._allocatable,
+            self._requested,
+            self._nonzero,
+            self._present,
+            self._classes.arrays,
+            self._classes.shape,
+            self._static.tables.allowed,
+            topology.tables(),
+            topology.counts,
+            topology.totals,
+            topology.layouts.members,
+            self._gpus,
+            self._bound,
+            self._counted_as,
+            self._log,
+        )
+
+    # -- following the state -----------------------------------------------------------------
+
+    def sync(self, nodes: NodeColumns) -> None:
+        """Apply the changes to the state, whose columns are `nodes`. The log must be empty."""
+        state = self._state
+        if nodes.objects is not self.nodes.objects:
+            self._topology.forget_constraints()
+        # The rows of nodes and pods that arrive later are added without an event.
+        added = np.arange(len(self.nodes), len(nodes))
+        self.nodes = nodes
+        self._make_room_for_pods()
+        if self._version != state.version or len(added):
+            record = state.record(self._version)
+            self._version = state.version
+            self._apply(record, added)
+
+    def _apply(self, record: Record, added: Ints) -> None:
+        changed_pods = record.pod[_CHANGES_CLASS[record.event_type]]
+        self._class_of[changed_pods] = -1
+        touched = record.places(self._state.pod_node)
+        changed_nodes = np.concatenate([record.node[_IS_NODE_EVENT[record.event_type]], added])
+        self._follow(record.pod[record.pod >= 0], touched[touched >= 0], changed_nodes)
+
+    def _follow(self, pods: Ints, touched: Ints, changed: Ints) -> None:
+        """Count these pods where they are. Read the usage of the `touched` nodes, and all of the `changed` ones."""
+        state = self._state
+        self._make_room_for_nodes(len(self.nodes))
+        pod_nodes = state.pod_node[pods].astype(np.int64)
+        self._classify(pods[pod_nodes >= 0])
+        if len(changed):
+            self._read_nodes(np.unique(changed))
+        arrays = self.arrays()
+        kernels.move_pods(arrays, pods, pod_nodes, self._class_of[pods])
+        kernels.read_usage(arrays, touched, state.requested.take(touched, axis=1))
+        if self.has_devices and len(touched):
+            self._set_devices(touched, *free_devices(self.nodes, touched))
+
+    def _read_nodes(self, rows: Ints) -> None:
+        nodes = self.nodes.take(rows)
+        layouts = self._topology.layouts
+        kernels.set_present(self.arrays(), rows, -1)
+        included = layouts.included(nodes)
+        for index, row in enumerate(rows.tolist()):
+            if nodes.alive[index]:
+                layouts.set_node(row, nodes, index, included[:, index])
+            else:
+                layouts.clear_node(row)
+        self._topology.allocate()
+        kernels.set_present(self.arrays(), rows[nodes.alive], 1)
+        self._allocatable[:, rows] = nodes.allocatable
+        self._check_exact(np.hstack([nodes.allocatable, nodes.requested]))
+        self._static.clear(len(self._present))
+
+    def _set_devices(self, rows: Ints, free: Ints, size: Ints) -> None:
+        gpus = self._gpus
+        if (missing := free.shape[1] - gpus.free.shape[1]) > 0:
+            padding = (0, 0), (0, missing)
+            self._gpus = gpus = gpus._replace(free=np.pad(gpus.free, padding), held=np.pad(gpus.held, padding))
+        gpus.free[rows] = 0
+        gpus.free[rows, : free.shape[1]] = free
+        gpus.size[rows] = size
+        gpus.limit[rows] = request_limits(free, size)
+
+    def _check_exact(self, amounts: Ints) -> None:
+        """Update `is_exact` for more amounts, int64[R, n]. A common power of two does not use up float64's digits."""
+        self._amount_bits |= np.bitwise_or.reduce(amounts, axis=1)
+        self._max_amount = np.maximum(self._max_amount, amounts.max(axis=1, initial=0))
+        unit = np.maximum(self._amount_bits & -self._amount_bits, 1)
+        # Scores multiply the amounts of one node plus one pod.
+        factor = 2 * plugins.FINE if self._policy.scores else 4
+        self.is_exact = bool((self._max_amount // unit < 2**53 // factor).all())
+
+    # -- pod classes -------------------------------------------------------------------------
+
+    def _classify(self, rows: Ints) -> None:
+        unknown = rows[self._class_of[rows] < 0]
+        if len(unknown):
+            self._class_of[unknown] = self.find_classes(self._state.pod_columns(unknown))
+
+    def classes_of(self, rows: Ints) -> Ints:
+        """Return the classes, int64[n], of pods of the state."""
+        self._classify(rows)
+        return self._class_of[rows]
+
+    def find_classes(self, pods: PodColumns) -> Ints:
+        """Return the classes, int64[n], of pods that need not be stored."""
+        known = len(self._classes)
+        classes = self._classes.find(pods)
+        if len(self._classes) > known:
+            self._gpus = self._gpus._replace(request=self._classes.gpu_request)
+            amounts = self._classes.arrays.amount[:, :, known : len(self._classes)]
+            self._check_exact(np.hstack([*amounts]).astype(np.int64))
+        return classes
+
+    def prepare(self, classes: Ints, pods: PodColumns) -> bool:
+        """Make the tables ready to place these pods, which have these classes. The log must be empty.
+
+        Return False if they would need too much memory, or if their amounts are not exact in float64.
+        """
+        topology = self._topology
+        selector_classes = self._classes.selector_class[classes].tolist()
+        if topology.encode(selector_classes, self.nodes):
+            if topology.exceeds_limit():
+                topology.clear_counters(len(self._present))
+                topology.encode(selector_classes, self.nodes)
+            if topology.exceeds_limit():
+                topology.clear_counters(len(self._present))
+                return False
+            if (first_counter := topology.allocate()) is not None:
+                kernels.fill_counters(self.arrays(), first_counter)
+        rows = self._static.rows(self._classes.constraint_class[classes], pods, self.nodes)
+        self._classes.arrays.key[: scan.PORTS_KEY, classes] = rows
+        return self.is_exact
+
+    # -- trials ------------------------------------------------------------------------------
+
+    @property
+    def log_size(self) -> int:
+        """The number of changes that can be undone."""
+        return int(self._log.size.item(0))
+
+    def make_room_in_log(self, entries: int) -> None:
+        """Make room for so many more changes."""
+        size = self.log_size + entries
+        if size > len(self._log.entries):
+            self._log = self._log._replace(entries=with_room(self._log.entries, size))
+            self._gpus = self._gpus._replace(held=with_room(self._gpus.held, size))
+
+    def evaluate_template(self, template: NodeTemplate, classes: Ints, pods: PodColumns) -> TemplateResults:
+        """Evaluate a template for pods that have been prepared."""
+        columns = template_columns([template], self._state.schema)
+        rows, samples = np.unique(self._classes.arrays.key[scan.ALLOWED_ROW, classes], return_index=True)
+        static = self._static.evaluate(pods.take(samples), columns)
+        return TemplateResults(template, columns, self._topology.layouts.included(columns)[:, 0], rows, static)
+
+    def add_node(self, row: int, results: TemplateResults) -> None:
+        """Make a spare row a node of a template. After undoing that, call `clear_node`."""
+        template = results.template
+        self._make_room_for_nodes(row + 1)
+        own_host = HOSTNAME not in template.labels
+        self._topology.layouts.set_node(row, results.columns, 0, results.included, own_host=own_host)
+        self._topology.allocate()
+        self._allocatable[:, row] = template.allocatable
+        self._requested[:, row] = self._nonzero[:, row] = template.overhead
+        for table, values in zip(self._static.tables, results.static, strict=True):
+            table[results.rows[: len(values)], row] = values[:, 0]
+        if self.has_devices:
+            self._set_devices(np.array([row]), *tracked_devices(self._state.schema.names, results.columns.allocatable))
+        self.make_room_in_log(1)
+        kernels.change_node(self.arrays(), row, 1)
+
+    def clear_node(self, row: int) -> None:
+        """Make a row spare again."""
+        self._topology.layouts.clear_node(row)
+        self._allocatable[:, row] = 0.0
+        self._static.tables.allowed[:, row] = False
+
+    def decide(self, pods: PodColumns, tie_break: TieBreak) -> Decisions | None:
+        """Place pods as the scheduler does, and leave the tables unchanged. Return None if `prepare` fails."""
+        classes = self.find_classes(pods)
+        if not self.prepare(classes, pods):
+            return None
+        chosen = self.place_by_scores(classes, tie_break)
+        devices = self._gpus.held[: len(pods)] * (chosen >= 0)[:, None] if self.has_devices else None
+        kernels.undo(self.arrays(), 0)
+        return Decisions(chosen, "scan", (), devices)
+
+    def place_by_scores(
+        self, classes: Ints, tie_break: TieBreak, *, stops: bool = False, bonus: Floats | None = None
+    ) -> Ints:
+        """Place pods of prepared classes on the best nodes, with one entry of the log each. Return the nodes, or -1.
+
+        stops : whether to stop at the first pod that does not fit
+        bonus : float64[W]  added to the scores
+        """
+        count = len(classes)
+        self.make_room_in_log(count)
+        arrays = self.arrays()
+        static = self._static.tables
+        if not self._policy.scores:
+            static = scan.StaticTables(static.allowed, *np.zeros((3, *static.allowed.shape)))
+        if self.log_size:
+            static = static._replace(allowed=static.allowed & self._present)
+        if bonus is not None:
+            static = static._replace(bonus=static.bonus + bonus)
+        gpus = self._gpus._replace(held=self._gpus.held[self.log_size :]) if self.has_devices else None
+        no_ports = np.zeros((0, len(self._present)), dtype=np.bool_)
+        chosen = np.full(count, -1, dtype=np.int64)
+        kernels.count_domains_of_all(arrays, classes)
+        scan.place_by_scan(
+            (0, count),
+            np.zeros(1, dtype=np.int64),
+            classes.astype(np.int32),
+            self._allocatable,
+            scan.NodeUsage(self._requested, self._nonzero, no_ports, arrays.counts, arrays.totals, gpus),
+            arrays.classes,
+            static,
+            arrays.inter_pod,
+            self._scoring._replace(largest=self._allocatable.max(axis=1, initial=0.0)),
+            _NO_DEPARTURES,
+            tie_break,
+            np.full(count, stops),
+            chosen,
+            None,
+        )
+        kernels.log_placed(arrays, classes, chosen)
+        return chosen
+
+    # -- growth ------------------------------------------------------------------------------
+
+    def _make_room_for_nodes(self, count: int) -> None:
+        if count <= len(self._present):
+            return
+        extra = count + count // 8 + 4 - len(self._present)
+        columns = (0, 0), (0, extra)
+        self._allocatable = np.pad(self._allocatable, columns)
+        self._requested = np.pad(self._requested, columns)
+        self._nonzero = np.pad(self._nonzero, columns)
+        self._present = np.pad(self._present, (0, extra))
+        width = len(self._present)
+        layouts = self._topology.layouts
+        layouts.slots = np.pad(layouts.slots, columns)
+        self._static.widen(extra)
+        gpus = self._gpus
+        self._gpus = gpus._replace(
+            free=with_room(gpus.free, width), size=with_room(gpus.size, width), limit=with_room(gpus.limit, width)
+        )
+        bound = self._bound
+        self._bound = bound._replace(first=with_room(bound.first, width, -1), last=with_room(bound.last, width, -1))
+        self._log = self._log._replace(last=with_room(self._log.last, width, -1))
+
+    def _make_room_for_pods(self) -> None:
+        count = len(self._state.pod_node)
+        if count <= len(self._class_of):
+            return
+        self._class_of = with_room(self._class_of, count, -1)
+        self._counted_as = with_room(self._counted_as, count, -1)
+        bound = self._bound
+        self._bound = bound._replace(
+            before=with_room(bound.before, count, -1),
+            after=with_room(bound.after, count, -1),
+            node=with_room(bound.node, count, -1),
+        )

@@ -1,0 +1,181 @@
+"""The inter-pod tables of the kernels, in a form that grows.
+
+The constraints of a class are encoded when one of its pods is first placed, and only then do they get counters.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable
+from functools import partial
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NodeColumns, with_room
+from k8slab.kernels.scheduling.inter_pod import INCREMENTS, TABLES, InterPodTables
+from k8slab.kernels.trials.tables import MAX_COUNT
+from k8slab.policies.policy import Policy
+from k8slab.policies.resident.constraints import ClassConstraints, Row
+from k8slab.policies.resident.layouts import LayoutRule, Layouts, with_spare
+from k8slab.policies.resident.pod_groups import PodGroup, PodGroups, SelectorClass
+
+# The limit on the topology counts. A selector can have one for each node.
+MAX_COUNTS: Final = 2**25
+
+
+def list_key(selector_class: int) -> int:
+    """Return the key of a class in the lists. Each has a start and a stop of its own, so that it can be replaced."""
+    return 2 * selector_class
+
+
+class _Lists:
+    """`start` and `rows` of `InterPodTables`. A list is replaced by appending its new rows."""
+
+    def __init__(self) -> None:
+        self.start: Ints = np.zeros((TABLES, 2), dtype=np.int64)
+        self.rows: Ints = np.zeros((0, MAX_COUNT + 1), dtype=np.int64)
+        self._size = 0
+
+    def make_room(self, classes: int) -> None:
+        if (missing := list_key(classes) - self.start.shape[1]) > 0:
+            self.start = np.pad(self.start, ((0, 0), (0, max(missing, self.start.shape[1]))))
+
+    def put(self, table: int, selector_class: int, rows: list[Row]) -> None:
+        if self._size + len(rows) > len(self.rows):
+            self._drop_replaced_rows(len(rows))
+        key = list_key(selector_class)
+        self.start[table, key] = self._size
+        for row in rows:
+            self.rows[self._size, : len(row)] = row
+            self._size += 1
+        self.start[table, key + 1] = self._size
+
+    def _drop_replaced_rows(self, spare: int) -> None:
+        starts = self.start[:, ::2]
+        sizes = (self.start[:, 1::2] - starts).ravel()
+        stops = np.cumsum(sizes)
+        self._size = int(stops[-1])
+        kept = self.rows[np.repeat(starts.ravel() - stops + sizes, sizes) + np.arange(self._size)]
+        self.rows = np.pad(kept, ((0, self._size + spare + self.start.shape[1]), (0, 0)))
+        self.start[:, ::2] = (stops - sizes).reshape(TABLES, -1)
+        self.start[:, 1::2] = stops.reshape(TABLES, -1)
+
+
+class Topology:
+    """The selector classes, their constraints, and the T counters that these read. The kernels update the counts.
+
+    counts : int64[>= A]  as in `kernels.scheduling.scan.NodeUsage`
+    totals : int64[>= T]
+    """
+
+    def __init__(self, policy: Policy, width: int) -> None:
+        self._policy = policy
+        self._groups = PodGroups()
+        self._class_numbers: dict[SelectorClass, int] = {}
+        self._logs: Floats = np.zeros(0)
+        self.clear_counters(width)
+
+    def clear_counters(self, width: int) -> None:
+        """Drop all counters and layouts, and keep the classes."""
+        self.layouts = Layouts(width)
+        self.counts: Ints = np.zeros(0, dtype=np.int64)
+        self.totals: Ints = np.zeros(0, dtype=np.int64)
+        self._seen: Mask = np.zeros(0, dtype=np.bool_)
+        self._lists = _Lists()
+        self._lists.make_room(len(self._class_numbers))
+        self._encoded: set[int] = set()
+        # By group, then by layout: the number of the counter.
+        self._counters: defaultdict[PodGroup, dict[int, int]] = defaultdict(dict)
+        self._counter_layouts: list[int] = []
+        # The layout, first slot and capacity of the counters that have memory.
+        self._allocated: Ints = np.zeros((0, 3), dtype=np.int64)
+        self._total_capacity = 0
+        self._increments: defaultdict[int, list[Row]] = defaultdict(list)
+        self._changed_increments: set[int] = set()
+
+    def tables(self) -> InterPodTables:
+        """Return the current tables."""
+        layouts = self.layouts
+        sizes = max(layouts.slots.shape[1], layouts.members.shape[1]) + 1
+        if len(self._logs) < sizes:
+            self._logs = np.array([math.log(size + 2) for size in range(sizes)])
+        lists = self._lists
+        return InterPodTables(layouts.slots, self._allocated, self._seen, self._logs, lists.start, lists.rows)
+
+    # -- classes -----------------------------------------------------------------------------
+
+    def class_number(self, selector_class: SelectorClass) -> int:
+        """Return the number of a selector class, and add it if it is new."""
+        if (number := self._class_numbers.get(selector_class)) is not None:
+            return number
+        number = self._class_numbers[selector_class] = len(self._class_numbers)
+        carried = self._groups.carried
+        for group, gain in self._groups.add_class(selector_class).items():
+            self._increments[number] += [(counter, gain) for counter in self._counters.get(group, {}).values()]
+        self._lists.make_room(number + 1)
+        self._lists.put(INCREMENTS, number, self._increments[number])
+        if self._groups.carried > carried:
+            self.forget_constraints()
+        return number
+
+    def forget_constraints(self) -> None:
+        """Encode each class again when it is next needed, because the terms, ports or API objects have changed."""
+        self._encoded.clear()
+
+    def encode(self, selector_classes: Iterable[int], nodes: NodeColumns) -> bool:
+        """Encode the constraints of these classes, and return whether there was work. Call `allocate` if so."""
+        missing = set(selector_classes) - self._encoded
+        counter = partial(self._counter, nodes)
+        layout = partial(self.layouts.number, nodes=nodes)
+        for number in sorted(missing):
+            lists = ClassConstraints(self._groups, number, nodes.objects, counter, layout).lists(self._policy)
+            for table, rows in enumerate(lists):
+                self._lists.put(table, number, rows)
+        self._encoded |= missing
+        while self._changed_increments:
+            number = self._changed_increments.pop()
+            self._lists.put(INCREMENTS, number, self._increments[number])
+        return bool(missing)
+
+    # -- counters ----------------------------------------------------------------------------
+
+    def _counter(self, nodes: NodeColumns, group: PodGroup, rule: LayoutRule) -> int:
+        layout = self.layouts.number(rule, nodes)
+        if layout not in self._counters[group]:
+            number = self._counters[group][layout] = len(self._counter_layouts)
+            self._counter_layouts.append(layout)
+            for selector_class, gain in self._groups.members(group).items():
+                self._increments[selector_class].append((number, gain))
+                self._changed_increments.add(selector_class)
+        return self._counters[group][layout]
+
+    def _capacities(self) -> Ints:
+        by_layout = [self.layouts.capacity(layout) for layout in range(len(self.layouts.rules))]
+        return np.array(by_layout, dtype=np.int64)[self._counter_layouts]
+
+    def exceeds_limit(self) -> bool:
+        """Return whether the counters need too much memory."""
+        return int(self._capacities().sum()) > MAX_COUNTS
+
+    def allocate(self) -> int | None:
+        """Give memory to new counters and domains. Return the first new counter, which is empty, or None."""
+        known = len(self._allocated)
+        if known == len(self._counter_layouts) and self._total_capacity == self.layouts.total_capacity:
+            return None
+        self._total_capacity = self.layouts.total_capacity
+        capacities = self._capacities()
+        stops = np.cumsum(capacities + 1)
+        firsts = stops - capacities - 1
+        size = int(stops.max(initial=0))
+        if size > len(self.counts) or (capacities[:known] != self._allocated[:, 2]).any():
+            counts = np.zeros(with_spare(size), dtype=np.int64)
+            for (_, old_first, capacity), first in zip(self._allocated.tolist(), firsts.tolist(), strict=False):
+                counts[first : first + capacity + 1] = self.counts[old_first : old_first + capacity + 1]
+            self.counts = counts
+            self._seen = np.zeros(len(counts), dtype=np.bool_)
+        self._allocated = np.column_stack([np.array(self._counter_layouts, dtype=np.int64), firsts, capacities])
+        self.totals = with_room(self.totals, len(capacities))
+        return known if known < len(capacities) else None

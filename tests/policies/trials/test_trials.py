@@ -1,0 +1,151 @@
+"""The resident tables, and the compiled trials on them, decide as the NumPy plugins do."""
+
+from collections import Counter
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from k8slab.domain.pod_spec import HOSTNAME, HostPort
+from k8slab.policies import policy
+from k8slab.policies.engine.compiled import tie_break_args
+from k8slab.policies.feasibility import GpuConstraints, with_required_filters
+from k8slab.policies.resident import topology
+from k8slab.policies.resident.cache import TableCache
+from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.packing import EquivalentPods, pack_on_new_nodes
+from k8slab.policies.trials.placement import TrialPlacement
+from k8slab.policies.trials.reference import SnapshotTrial
+from k8slab.policies.trials.trial import DRAINED, OVER_BUDGET, Drains
+from tests.support.scheduling.changing_cluster import ChangingCluster
+
+DEFAULT = with_required_filters(
+    replace(policy("kube-default"), post_filter=None), gpus=GpuConstraints(sharing=True, models=True)
+)
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 5))]
+
+
+def bind_some(cluster):
+    state, rows = cluster.state, cluster.add_pods(4)
+    chosen = DEFAULT.place(state.node_columns(), state.pod_columns(rows), path="stepwise").node_rows
+    state.bind(rows[chosen >= 0], chosen[chosen >= 0])
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_resident_tables_decide_as_numpy_on_a_changing_state(seed):
+    cluster = ChangingCluster(seed)
+    state, cache, built = cluster.state, TableCache(DEFAULT, cluster.state), set()
+    for _ in range(70):
+        rows = cluster.add_pods(3)
+        nodes, pods = state.node_columns(), state.pod_columns(rows)
+        expected = DEFAULT.place(nodes, pods, seed=seed, path="stepwise")
+        with cache.current(nodes) as tables:
+            found = tables.decide(pods, tie_break_args(pods, seed, DEFAULT.ties))
+        built.add(tables)
+        placed = found.node_rows >= 0
+        assert found.node_rows.tolist() == expected.node_rows.tolist()
+        assert found.devices.sum(axis=1).tolist() == expected.devices.sum(axis=1).tolist()
+        state.bind(rows[placed], found.node_rows[placed])
+        cluster.change()
+    # Only the two label keys of the selectors make the tables start again.
+    assert len(built) <= 3
+
+
+def random_drains(cluster, nodes):
+    state, rng = cluster.state, cluster.rng
+    pods = [state.pods_on(node) for node in nodes]
+    offsets = np.cumsum([0, *map(len, pods)])
+    protected, exempt = rng.random((2, offsets[-1])) < 0.2, rng.random(offsets[-1]) < 0.2
+    return Drains(nodes, offsets, np.concatenate(pods), protected, exempt, rng.integers(3, size=2))
+
+
+def exercise(trial, cluster, seed, pending):
+    """Apply seeded operations to a trial, and return all answers."""
+    cluster.rng = rng = np.random.default_rng(seed)
+    state, answers = cluster.state, []
+    bound, alive = np.flatnonzero(state.pod_node >= 0), np.flatnonzero(state.node_alive)
+    for _ in range(2):
+        mark = trial.checkpoint()
+        added = [trial.add_node(cluster.template()) for _ in range(cluster.pick([0, 1, 2, 12]))]
+        trial.assume(pending[:1], rng.choice([*alive, *added], 1))
+        answers.append(trial.place(pending[1:3]))
+        inner = trial.checkpoint()
+        trial.remove_pods(rng.choice(bound, min(len(bound), 3), replace=False))
+        trial.remove_node(cluster.pick([*alive, *added]))
+        answers.append(trial.feasible(pending[3]))
+        answers.append([trial.is_skewed(pending[3], node) for node in alive[:3]])
+        answers.append(trial.place_all(pending[3:6], rng.permutation(trial.node_count)[:5]))
+        trial.undo(inner)
+        groups = [EquivalentPods(pending[6:], state.pod_columns(pending).spec(6))]
+        used, placed = pack_on_new_nodes(trial, cluster.template(), groups, 3)
+        answers.append([used, *placed])
+        answers.append(trial.drain_in_order(random_drains(cluster, rng.permutation(alive)[:5])))
+        trial.undo(mark)
+    return [np.asarray(answer).tolist() for answer in answers]
+
+
+@pytest.mark.parametrize("scoring", [False, True])
+@pytest.mark.parametrize("seed", SEEDS)
+def test_compiled_trial_equals_the_reference(seed, scoring):
+    cluster, rule = ChangingCluster(seed), filters_only(DEFAULT, scoring=scoring)
+    state, placement, outcomes = cluster.state, TrialPlacement(rule, cluster.state), Counter()
+    for step in range(12):
+        for _ in range(2):
+            bind_some(cluster)
+            cluster.change()
+        pending = cluster.add_pods(9)
+        pods = np.flatnonzero(state.pod_alive)
+        expected = exercise(SnapshotTrial(rule, state, pods), cluster, (seed, step), pending)
+        with placement.trial(pods) as trial:
+            assert trial.is_compiled
+            assert exercise(trial, cluster, (seed, step), pending) == expected
+        outcomes.update(min(outcome, 0) for outcome in expected[-1])
+    assert outcomes.keys() == {DRAINED, OVER_BUDGET, 0}
+
+
+def test_counts_per_host_do_not_grow_with_the_nodes_that_have_left():
+    cluster = ChangingCluster(0)
+    state, cache, sizes = cluster.state, TableCache(DEFAULT, cluster.state), []
+    cluster.specs = [replace(cluster.spec(), spread=(replace(cluster.spread(), topology_key=HOSTNAME),))]
+    pods = state.pod_columns(np.array([cluster.add_pod()]))
+    for _ in range(60):
+        cluster.add_node()
+        state.remove_node(int(np.flatnonzero(state.node_alive)[0]))
+        with cache.current(state.node_columns()) as tables:
+            tables.decide(pods, tie_break_args(pods, 0, "lowest"))
+            sizes.append(len(tables.arrays().counts))
+    assert 0 < sizes[-1] <= sizes[10]
+
+
+def test_the_reference_takes_over_beyond_the_memory_limit(monkeypatch):
+    cluster = ChangingCluster(0)
+    cluster.specs = [replace(cluster.spec(), ports=(HostPort(80),))]
+    pods = np.array([cluster.add_pod()])
+    placement = TrialPlacement(filters_only(DEFAULT, scoring=False), cluster.state)
+    with monkeypatch.context() as patch:
+        patch.setattr(topology, "MAX_COUNTS", 0)
+        with placement.trial(pods) as trial:
+            assert not trial.is_compiled
+            expected = trial.feasible(pods[0]).tolist()
+    with placement.trial(pods) as trial:
+        assert trial.is_compiled
+        assert trial.feasible(pods[0]).tolist() == expected
+
+
+def test_a_filter_without_a_kernel_uses_the_reference():
+    cluster = ChangingCluster(0)
+    rule = filters_only(policy("fgd"), scoring=False)
+    with TrialPlacement(rule, cluster.state).trial(cluster.add_pods(1)) as trial:
+        assert not trial.is_compiled
+
+
+def test_an_interrupted_trial_leaves_no_trace():
+    cluster = ChangingCluster(1)
+    pods = cluster.add_pods(1)
+    placement = TrialPlacement(filters_only(DEFAULT, scoring=False), cluster.state)
+    with pytest.raises(KeyboardInterrupt), placement.trial(pods) as trial:  # noqa: PT012
+        expected = trial.feasible(pods[0]).tolist()
+        trial.remove_node(expected.index(True))
+        raise KeyboardInterrupt
+    with placement.trial(pods) as trial:
+        assert trial.feasible(pods[0]).tolist() == expected
