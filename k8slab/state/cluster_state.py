@@ -82,6 +82,7 @@ class ClusterState(NodeMutations, PodMutations):
         node_rows: Ints,
         *,
         force: bool = False,
+        shared_devices: Ints | None = None,
     ) -> None:
         """Apply a sequence of timed pod arrivals, bindings, evictions, completions and node additions.
 
@@ -101,6 +102,9 @@ class ClusterState(NodeMutations, PodMutations):
             The node of each event; -1 for POD_ADDED.
         force : bool, default False
             Bind pods even if that overcommits their node.
+        shared_devices : int64[K], optional
+            For each binding, the GPU that holds the pod's share, or -1 for the default rule. It is not checked, and
+            does not apply to nodes with MIG slices.
 
         Raises
         ------
@@ -142,17 +146,18 @@ class ClusterState(NodeMutations, PodMutations):
             self._pod_restarts.view[pod_rows[kinds == _KERNEL_CODES["UNBOUND"]]] = 0
             values = _JOURNAL_VALUES.take(verbs)
             if self._devices.nodes.capacity.shape[1]:
-                values += self._apply_device_events(kinds, pod_rows, node_rows)
+                shared = np.full(len(kinds), -1) if shared_devices is None else shared_devices
+                values += self._apply_device_events(kinds, pod_rows, node_rows, shared)
             self.journal.append_many(entry_starts[:entries], at_ns, verbs, pod_rows, node_rows, values)
 
-    def _apply_device_events(self, kinds: npt.NDArray[np.int8], pod_rows: Ints, node_rows: Ints) -> Ints:
+    def _apply_device_events(self, kinds: npt.NDArray[np.int8], pod_rows: Ints, node_rows: Ints, shared: Ints) -> Ints:
         """Allocate and release devices for valid events. Return int64[K]: the device mask of each binding."""
         masks = np.zeros(len(kinds), dtype=np.int64)
         (events,) = ((pod_rows >= 0) & (node_rows >= 0)).nonzero()
         kinds, pods, nodes = kinds[events], pod_rows[events], node_rows[events]
         requests = self.pod_request[pods]
         if self.node_label(SLICING_LABEL) is None:
-            masks[events] = self._devices.apply_events(kinds, pods, nodes, requests)
+            masks[events] = self._devices.apply_events(kinds, pods, nodes, requests, shared[events])
             return masks
         # The rules for MIG slices have no kernel.
         for index, event in enumerate(events.tolist()):

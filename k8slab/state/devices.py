@@ -197,14 +197,17 @@ class DeviceLedger:
         self._held.view[pods] = 0
         self._held_slots.view[pods] = 0
 
-    def apply_events(self, event_types: npt.NDArray[np.int8], pods: Ints, nodes: Ints, requests: Ints) -> Ints:
+    def apply_events(
+        self, event_types: npt.NDArray[np.int8], pods: Ints, nodes: Ints, requests: Ints, shared: Ints
+    ) -> Ints:
         """Apply valid `kernels.pod_events` on nodes without MIG slices. Return the device mask of each binding.
 
         requests : int64[K, R]  of each event's pod
+        shared   : int64[K]     the device that the pod shares, or -1 for the default rule
         """
         units = device_requests(self._names, requests)
         masks: Ints = kernels.pod_events.apply_device_events(
-            event_types, pods, nodes, units, self._capacity.view, self._used.view, self._held.view
+            event_types, pods, nodes, units, shared, self._capacity.view, self._used.view, self._held.view
         )
         return masks
 

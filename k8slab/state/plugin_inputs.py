@@ -57,6 +57,14 @@ class SeenPods:
             self._estimate = state.pod_columns(self._rows.view[: self._included[0]].copy())
         return self._estimate
 
+    def first_to_renew(self, state: Any, rows: Ints) -> int:
+        """Return the first of these future arrivals, in their order, that renews the estimate, or -1."""
+        self.estimate(state)
+        pods = self._arrived[0] + np.arange(1, len(rows) + 1)
+        gpu_pods = self._arrived[1] + np.cumsum(device_requests(state.schema.names, state.pod_request[rows]) != 0)
+        renews = (pods > self._GROWTH * self._included[0]) | (gpu_pods > self._GROWTH * self._included[1])
+        return int(rows[renews.argmax()]) if renews.any() else -1
+
     def _add(self, state: Any, rows: Ints) -> None:
         self._rows.extend(len(rows), rows)
         gpu_pods = np.count_nonzero(device_requests(state.schema.names, state.pod_request[rows]))

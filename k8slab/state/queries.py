@@ -254,6 +254,22 @@ class StateQueries(StateColumns):
         with self.lock:
             self._seen_pods = self._seen_pods or SeenPods(self)
 
+    def first_to_renew_estimate(self, pod_rows: Ints) -> int:
+        """Return the pod whose arrival will next change the estimate of the workload.
+
+        Parameters
+        ----------
+        pod_rows : int64[n]
+            The pods that will arrive, in order.
+
+        Returns
+        -------
+        int
+            Its row, or -1 if there is none, or if `estimate_workload` has not been called.
+        """
+        with self.lock:
+            return -1 if self._seen_pods is None else self._seen_pods.first_to_renew(self, pod_rows)
+
     def _pods_seen(self) -> PodColumns | None:
         with self.lock:
             if self._seen_pods is None or self._seen_pods.journal is not self.journal:

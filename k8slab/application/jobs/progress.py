@@ -224,6 +224,19 @@ class JobProgress:
             run_ns = np.divide(left_ns, np.minimum(speeds, NEVER), out=np.zeros(len(jobs)), where=left_ns > 0)
         return np.asarray(np.maximum(begin_ns + np.rint(run_ns), 0))
 
+    def time_to_do_ns(self, pod_rows: Ints, work_ns: Ints) -> Ints:
+        """Like `time_left_ns`, in int64, for pending pods without an owner that will run at speed 1."""
+        self.grow()
+        done_ns = self._pod_done[pod_rows]
+        has_run = (self.attained_ns[self._table.jobs_of(pod_rows)] > 0) | (done_ns > 0)
+        cost_ns = np.where(has_run, self._restart_cost_ns, self._start_cost_ns)
+        left_ns = np.where(work_ns < NEVER, np.maximum(work_ns - done_ns, 0), NEVER)
+        return np.asarray(cost_ns + np.minimum(left_ns, NEVER - cost_ns))
+
+    def has_interrupted_jobs(self) -> bool:
+        """Return whether a job holds nodes, but does not know when it will advance again."""
+        return bool((self.resume_ns[list(self.running)] == NEVER).any())
+
     def speed_with(self, job: int, pod_rows: Ints, node_rows: Ints, now_ns: int) -> float:
         """Return the speed that a job would have with its bound pods, and these further pods on these nodes."""
         bound = self._table.pods_of(job)
@@ -284,6 +297,24 @@ class JobProgress:
         for job in {*changed, *neighbors} & self.running.keys():
             self.update_speed(job, now_ns)
 
+    def replay(self) -> None:
+        """Like `sync`, for a fast-forward interval in which whole jobs were bound and pods succeeded."""
+        changes = self._state.changes(self._seen)
+        self._seen = self._state.version
+        for change in changes:
+            if change.event_type == "POD_ADDED":
+                continue
+            rows = change.pod_rows.tolist()
+            for job in dict.fromkeys(self._table.job_of[change.pod_rows].tolist()):
+                if change.event_type == "BOUND":
+                    pods = self._table.pods_of(job)
+                else:
+                    pods = np.array([pod for pod in self.running[job].tolist() if pod not in rows], dtype=np.int64)
+                self._set_pods(job, pods, change.time_ns)
+                if len(pods):
+                    self._resume(job, change.time_ns)
+                    self.update_speed(job, change.time_ns)
+
     def update_timed_speeds(self, now_ns: int) -> None:
         """Evaluate the speeds again that depended on the time or on progress."""
         if self.speeds is not None:
@@ -303,7 +334,7 @@ class JobProgress:
         work = zip(self._kubelets.lifetime(pods).tolist(), self._pod_done[pods].tolist(), strict=True)
         ends = [min(begin_ns + _time_for(total, done, speed), NEVER) for total, done in work]
         first_end_ns = min(ends)
-        if first_end_ns < NEVER and first_end_ns != self._pod_end[pods].min():
+        if first_end_ns < NEVER and first_end_ns != min(self._pod_end[pods].tolist()):
             heapq.heappush(self._timers, (first_end_ns, job))
         self._pod_end[pods] = ends
 
@@ -331,7 +362,7 @@ class JobProgress:
                 self._pod_saved[pods] = done + np.minimum(_work_in(checkpoint_ns - begin_ns, speed), left)
         done += np.minimum(_work_in(now_ns - begin_ns, speed), left)
         self._pod_done[pods] = done
-        self.done_ns[job] = done.max()
+        self.done_ns[job] = max(done.tolist())
 
     def grow(self) -> None:
         """Add rows for new jobs and pods."""
@@ -419,11 +450,23 @@ class JobProgress:
     def _read_pods(self, job: int, now_ns: int) -> None:
         """Update a job from the pods that are now bound."""
         state = self._state
-        before = self.running.get(job)
         pods = self._table.pods_of(job)
         # A terminating pod works on, unless its workload has replaced it.
         is_replaced = is_terminating(state, pods) & (state.pod_owner[pods] >= 0)
         pods = pods[(state.pod_node[pods] >= 0) & ~is_replaced]
+        self._set_pods(job, pods, now_ns)
+        if not len(pods):
+            return
+        if np.count_nonzero(self._kubelets.down(state.pod_node[pods].astype(np.int64))):
+            self._interrupt(job, now_ns, saves=False)
+        else:
+            self._resume(job, max(now_ns, *state.pod_runs_ns[pods].tolist()))
+        self._changed.pop(job, None)
+
+    def _set_pods(self, job: int, pods: Ints, now_ns: int) -> None:
+        """Make these the running pods of a job."""
+        state = self._state
+        before = self.running.get(job)
         if before is not None:
             self.settle(job, now_ns)
             has_grown = self._table.nominal[job] and len(pods) > len(before)
@@ -441,17 +484,16 @@ class JobProgress:
                     self._pod_done[pod] = self._pod_saved[pod] = min(orphaned.pop(0), self._table.duration_ns[job])
         self.running[job] = pods
         self.since_ns[job] = now_ns
-        self.done_ns[job] = self._pod_done[pods].max()
-        self.gpus[job] = state.pod_request[pods].sum(axis=0) @ self._milli_gpus / MILLI_PER_GPU
-        if self._kubelets.down(state.pod_node[pods].astype(np.int64)).any():
-            self._interrupt(job, now_ns, saves=False)
-        elif self.resume_ns[job] == NEVER:
+        self.done_ns[job] = max(self._pod_done[pods].tolist())
+        self.gpus[job] = sum((state.pod_request.take(pods, axis=0) @ self._milli_gpus).tolist()) / MILLI_PER_GPU
+
+    def _resume(self, job: int, all_running_ns: int) -> None:
+        """Let a job that does not advance do so, once all its containers run and it has paid its cost."""
+        if self.resume_ns.item(job) == NEVER:
             has_run = self.attained_ns[job] or self.done_ns[job]
             cost_ns = self._restart_cost_ns if has_run else self._start_cost_ns
             self.cost_ns[job] = cost_ns
-            all_running_ns = max(now_ns, int(state.pod_runs_ns[pods].max()))
             self.resume_ns[job] = min(all_running_ns + cost_ns, NEVER)
-        self._changed.pop(job, None)
 
     # -- Controller interface --------------------------------------------------------------
 
@@ -460,7 +502,7 @@ class JobProgress:
             return now_ns
         while self._timers:
             at_ns, job = self._timers[0]
-            if job in self.running and self._pod_end[self.running[job]].min() == at_ns:
+            if job in self.running and min(self._pod_end[self.running[job]].tolist()) == at_ns:
                 return at_ns
             heapq.heappop(self._timers)
         return None

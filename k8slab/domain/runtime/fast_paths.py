@@ -68,7 +68,7 @@ FAST_FORWARD: Final = FastPath(
 )
 # The compiled loop over a whole job queue.
 QUEUE_LOOP: Final = FastPath(
-    **{**FAST_FORWARD.supported, "Parts": f"{FAST_FORWARD.supported['Parts']} kueue"},
+    **{**FAST_FORWARD.supported, "Parts": f"{FAST_FORWARD.supported['Parts']} kueue progress"},
     QueuePolicy="order when_blocked backfill_order name",
 )
 # The compiled loop of a preemptive queue.

@@ -24,6 +24,7 @@ from k8slab.kernels.jobs.capacity import (
     fits_any,
     take,
 )
+from k8slab.kernels.jobs.chooser import DEVICE, Chooser, ask, move_indexed_share, move_share
 from k8slab.kernels.jobs.node_scan import Scratch, scan_best_node
 from k8slab.kernels.jobs.waiting_tree import remove
 from k8slab.kernels.runtime.fast_forward_columns import BOUND, ENDED, EventBuffer
@@ -69,6 +70,7 @@ class Placing(NamedTuple):
     single, single_scratch, tied : its arguments
     scratch  : from `scratch_for(scores)`
     spare, domain_of, outside, inside : int64[N]  scratch for sets of nodes
+    chooser  : the function that chooses the nodes instead of the index, if it has one. `scans` is then False
     """
 
     scores: ScoreIndex
@@ -86,6 +88,7 @@ class Placing(NamedTuple):
     domain_of: Ints
     outside: Ints
     inside: Ints
+    chooser: Chooser
 
 
 class LoopJobs(NamedTuple):
@@ -319,6 +322,8 @@ def _choose_node(placing: Placing, pod: int, nodes: Ints) -> int:
     index = placing.scores
     column = placing.column[pod]
     draw = draw_for(pod, (placing.random_ties, placing.seed))
+    if placing.chooser.address:
+        return int(ask(placing.chooser, index, placing.position, nodes, pod, column, draw))
     if placing.scans or nodes.shape[0] < placing.position.shape[0]:
         node = scan_best_node(
             index, placing.single, placing.single_scratch, placing.tied, placing.position, nodes, column, draw
@@ -326,6 +331,18 @@ def _choose_node(placing: Placing, pod: int, nodes: Ints) -> int:
     else:
         node = best_node(index, column, draw)
     return int(placing.rows[node]) if node >= 0 else -1
+
+
+@no_refcount_kernel
+def _take_chosen_device(loop: Loop, placing: Placing, pod: int, event: int) -> None:
+    """Give a charged pod the device that the chooser has named. event : the position that its binding would get"""
+    device = placing.chooser.message[DEVICE]
+    placing.chooser.devices[event] = device
+    if device >= 0:
+        row = loop.running.node[pod]
+        move_share(loop.free.gpus[row], loop.running.units[pod], device)
+        move_indexed_share(placing.scores.gpus, pod, placing.position[row], device)
+        rescore_one(placing.scores, placing.position[row], placing.scratch)
 
 
 @no_refcount_kernel
@@ -340,6 +357,8 @@ def _place_pods(loop: Loop, placing: Placing, pods: Ints, nodes: Ints) -> bool:
         loop.running.node[pod] = node
         _charge_index(loop, placing, pod, 1.0)
         take(loop.free, loop.needs, pod, node, loop.running.units[pod])
+        if placing.chooser.address:
+            _take_chosen_device(loop, placing, pod, loop.state.counts[EVENTS] + i)
     return True
 
 

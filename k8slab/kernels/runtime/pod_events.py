@@ -156,6 +156,7 @@ def apply_device_events(
     pods: Ints,
     nodes: Ints,
     requests: Ints,
+    shared: Ints,
     capacity: Ints,
     used: Ints,
     held: npt.NDArray[np.int32],
@@ -164,6 +165,7 @@ def apply_device_events(
 
     event_types, pods, nodes : as for `apply_events`
     requests       : int64[K]     the device units that each event's pod requests
+    shared         : int64[K]     the device that holds all of these units, or -1 for the default rule
     capacity, used : int64[N, D]  `used` is updated
     held           : int32[P, D]  the units of each pod; updated
     """
@@ -174,7 +176,11 @@ def apply_device_events(
         if event_types[k] == BOUND and requests[k] > 0:
             for device in range(width):
                 free[device] = capacity[node, device] - used[node, device]
-            allocate(free, requests[k], units)
+            if shared[k] >= 0:
+                units[:] = 0
+                units[shared[k]] = requests[k]
+            else:
+                allocate(free, requests[k], units)
             for device in range(width):
                 held[pod, device] = units[device]
                 used[node, device] += units[device]

@@ -105,6 +105,14 @@ class ScoredDevices(DeviceTable):
         nodes.idle[node], nodes.whole[node] = sum(milli), milli.count(MILLI_PER_GPU)
         self._mark_changed(node)
 
+    def set_all_free(self, milli: Ints, cpu_milli: Ints) -> None:
+        """Like `set_free` for all nodes, with int64[N, D] and int64[N]. Only `weighted_scores` follows it."""
+        nodes = self.nodes
+        np.maximum(milli, 0, out=nodes.milli)
+        nodes.cpu[:] = cpu_milli
+        np.einsum("ij->i", nodes.milli, out=nodes.idle)
+        np.einsum("ij->i", nodes.milli // MILLI_PER_GPU, out=nodes.whole)
+
     def count_request(self, pod_set: PodSet, pod: int, node: int, sign: int) -> None:
         """Add a pod to its node's counts by kind of GPU request (sign 1), or remove it (sign -1)."""
         nodes, shape = self.nodes, self._shape_of[pod_set].item(pod)

@@ -18,7 +18,6 @@ import numpy as np
 
 from k8slab.application.jobs.queued_job import OrderInputs
 from k8slab.application.jobs.scheduler import JobScheduler
-from k8slab.application.jobs.scheduling_pass import QueueParts
 from k8slab.application.runtime.calendar import FastForwardPort, LookaheadController
 from k8slab.domain.arrays import Ints
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
@@ -29,7 +28,8 @@ from k8slab.kernels.jobs import loop_state, queue_loop
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ScanSchedule
 from k8slab.kernels.scheduling.score_index import rescore
 from k8slab.policies.incremental.service import PlacementService
-from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, MODES, LoopInputs, sort_jobs
+from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, MODES, NO_CHOOSER, LoopInputs, sort_jobs
+from k8slab.simulation.jobs.node_chooser import node_chooser
 from k8slab.simulation.runtime.world import World
 
 _NO_GATE: Final = CFUNCTYPE(None)(lambda: None)
@@ -53,7 +53,7 @@ class Loaded(NamedTuple):
 
 
 class QueueFastForwarder:
-    """Fast-forwards the arrivals, the kubelets and a `JobScheduler`. Implements `FastForwardPort`."""
+    """Fast-forwards the arrivals, the kubelets, a `JobScheduler` and its progress. Implements `FastForwardPort`."""
 
     uses_scan_schedules = False
 
@@ -61,12 +61,16 @@ class QueueFastForwarder:
         self._world = world
         self._scheduler = scheduler
         self._service = service
+        self._chooser = node_chooser(world)
+        self._index_owner = service if self._chooser is None else self._chooser.service
         self._loaded: Loaded | None = None
         # The conditions under which `_loaded` is current. If it is None, Python must make the next change.
         self._conditions: tuple[int, ...] = ()
         self._events = _LEAST_EVENTS
         self._failures = self._skips = 0
         self.covers: tuple[ControllerPort, ...] = (world.arrivals, world.kubelets, world.workloads, scheduler)
+        if scheduler.progress is not None:
+            self.covers += (scheduler.progress,)
 
     def fast_forward(
         self,
@@ -86,9 +90,9 @@ class QueueFastForwarder:
             if (due_ns := controller.next_ns(now_ns)) is not None:
                 before_ns = min(before_ns, due_ns)
         arrival_ns = world.arrivals.next_ns(now_ns)
-        completion_ns = world.kubelets.next_ns(now_ns)
+        completion_ns = (self._scheduler.progress or world.kubelets).next_ns(now_ns)
         has_events = any(at_ns is not None and at_ns < before_ns for at_ns in (arrival_ns, completion_ns))
-        if not has_events or completion_ns == now_ns:
+        if not has_events or now_ns in (completion_ns, world.kubelets.next_ns(now_ns)):
             return False
         if not allow_pending and self._scheduler.waiting:
             return False
@@ -123,29 +127,40 @@ class QueueFastForwarder:
             return None
         if np.count_nonzero(state.pod_nominated >= 0):
             return None  # the loop does not reserve capacity for preemptors
+        progress = self._scheduler.progress
+        if progress is not None and progress.has_interrupted_jobs():
+            return None  # the expected end of such a job moves with the time
         waiting = self._inputs.waiting_jobs()
         if waiting is None or not len(self._inputs.rows):
             return None
-        view = self._service.index_for(self._inputs.rows)
+        view = self._index_owner.index_for(self._inputs.rows)
         if view is None:
             return None
         paid_off = self._events >= _LEAST_EVENTS + state.pod_count // _PODS_PER_EVENT
         self._failures = 0 if paid_off else self._failures + 1
         self._skips = min(self._failures // 2, _MAX_SKIPS)
         self._events = 0
-        loop = self._inputs.new_loop(watched_nodes, MAX_EVENTS)
-        sort = CFUNCTYPE(None)(partial(_sort_queue, self._scheduler.parts, loop))
-        placing = self._inputs.new_placing(view, loop.running)
+        plain_loop = self._inputs.new_loop(watched_nodes, MAX_EVENTS)
+        loop = plain_loop if progress is None else self._inputs.with_progress(plain_loop, progress)
+        if loop is None:
+            return None
+        chooser = NO_CHOOSER if self._chooser is None else self._chooser.load(loop, self._inputs.rows, view)
+        if chooser is None:
+            return None
+        sort = CFUNCTYPE(None)(partial(_sort_queue, self._scheduler, loop))
+        placing = self._inputs.new_placing(view, loop.running, chooser)
         return Loaded(loop=loop, placing=placing, sort=sort, gate=_NO_GATE, waiting=waiting)
 
     def _advance(self, loaded: Loaded, before_ns: int, allow_pending: bool) -> bool:
         queue_loop.advance(*loaded, before_ns, MAX_EVENTS, allow_pending)
+        if self._chooser is not None and self._chooser.error is not None:
+            raise self._chooser.error
         loop = loaded.loop
         placing = loaded.placing
         counts = loop.state.counts
         count = counts.item(loop_state.EVENTS)
         if count:
-            self._apply(loop, count)
+            self._apply(loop, count, placing.chooser.devices[:count] if placing.chooser.address else None)
             if placing.scans:
                 # Scans leave the index stale. Counting finds the changed nodes without a sort; arrivals have node -1.
                 events_per_node = np.bincount(loop.events.node[:count] + 1)[1:]
@@ -158,7 +173,7 @@ class QueueFastForwarder:
         self._events += count
         return count > 0
 
-    def _apply(self, loop: loop_state.Loop, count: int) -> None:
+    def _apply(self, loop: loop_state.Loop, count: int, shared_devices: Ints | None) -> None:
         """Replay the events into the state, and update the covered controllers."""
         world = self._world
         counts = loop.state.counts
@@ -167,27 +182,31 @@ class QueueFastForwarder:
         nodes = loop.events.node[:count]
         event_type = loop.events.event_type[:count]
         world.kubelets.take_before(at_ns.item(-1) + 1)
-        world.state.apply_events(at_ns, EVENT_CODES.take(event_type), pods, nodes)
+        world.state.apply_events(at_ns, EVENT_CODES.take(event_type), pods, nodes, shared_devices=shared_devices)
         world.clock.sleep_until(at_ns.item(-1))
         (bound,) = (event_type == BOUND).nonzero()
         world.kubelets.skip_journal()
         if len(loop.state.gated):
             world.kubelets.stop(pods[event_type == loop_state.UNBOUND], at_ns.item(-1))
         world.kubelets.started(pods[bound], at_ns[bound])
+        if self._scheduler.progress is not None:
+            self._scheduler.progress.replay()
         world.workloads.skip_journal()
         world.arrivals.advance(int(np.count_nonzero(event_type == ADDED)))
         attempts = counts.item(loop_state.ATTEMPTS)
         delayed_ns, delayed_pods = loop.state.delayed[:, : counts[loop_state.DELAYED]]
         self._scheduler.record_fast_forward(attempts, delayed_ns, delayed_pods)
         self._service.record_fast_forward(attempts)
-        self._service.mark_synced()
+        self._index_owner.mark_synced()
 
 
-def _sort_queue(parts: QueueParts, loop: loop_state.Loop) -> None:
+def _sort_queue(scheduler: JobScheduler, loop: loop_state.Loop) -> None:
     """Sort the waiting jobs for the kernel. After an error, Python repeats the time step and raises it."""
     state = loop.state
     counts = state.counts
-    inputs = OrderInputs(parts.table, counts.item(loop_state.NOW), state.share.copy)
+    parts = scheduler.parts
+    # The progress of a waiting job does not change in the loop.
+    inputs = OrderInputs(parts.table, counts.item(loop_state.NOW), state.share.copy, scheduler.progress)
     queue = state.queue[: counts[loop_state.QUEUED]]
     try:
         in_order, scan_order = sort_jobs(parts, inputs, queue)
@@ -213,5 +232,8 @@ def queue_fast_forwarder(world: World, kind: type[QueueFastForwarder] = QueueFas
     if QUEUE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.when_blocked not in MODES:
         return None
     if parts.force or world.arrivals.gate is not None or not parts.table.count:
+        return None
+    progress = scheduler.progress
+    if progress is not None and (progress.speeds or parts.table.nominal.any() or world.parts.kueue is not None):
         return None
     return kind(world, scheduler, service)

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.application.jobs.capacity import share_capacity
+from k8slab.application.jobs.progress import JobProgress
 from k8slab.application.jobs.queue_policy import dominant_share
 from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
 from k8slab.application.jobs.scheduler import JobScheduler
@@ -18,6 +19,7 @@ from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import PluginError
 from k8slab.kernels.jobs import loop_state
 from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, RunningPods
+from k8slab.kernels.jobs.chooser import Chooser
 from k8slab.kernels.jobs.loop_state import Conditions, Loop, LoopJobs, LoopState, Placing
 from k8slab.kernels.runtime.fast_forward_columns import EventBuffer
 from k8slab.kernels.scheduling.score_index import scratch_for
@@ -31,6 +33,8 @@ MODES: Final = {"wait": loop_state.BLOCK, "skip": loop_state.SKIP, "backfill": l
 EVENT_CODES: Final = np.array([*map(EVENT_TYPES.index, ("POD_ADDED", "BOUND", "FINISHED", "UNBOUND"))], dtype=np.int8)
 # From this many request classes per node on, scoring all nodes for each pod costs less than updating the index.
 SCAN_CLASSES_PER_NODE: Final = 1.0
+_NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
+NO_CHOOSER: Final = Chooser(address=0, scores=np.zeros(0), draw=np.zeros(0), message=_NO_ROWS, devices=_NO_ROWS)
 
 
 class _InitialOrder(NamedTuple):
@@ -76,7 +80,7 @@ class LoopInputs:
         singles = table.leaders(samples[(size[samples] == 1) & self.handled[samples]])
         # One pod for each shape of a single pod, by ascending priority. Only these can preempt.
         self._singles = singles[np.argsort(state.pod_priority[singles], kind="stable")]
-        order = _initial_order(self._parts)
+        order = _initial_order(self._parts, scheduler.progress)
         self._jobs = LoopJobs(
             job_of=job_of,
             lifetime_ns=world.kubelets.lifetime(all_rows),
@@ -174,6 +178,27 @@ class LoopInputs:
             events=_event_buffer(max_events + 3 * state.pod_count),
         )
 
+    def with_progress(self, loop: Loop, progress: JobProgress) -> Loop | None:
+        """Return a loop in which jobs pay their start costs and keep their saved work, or None if it cannot."""
+        jobs = loop.jobs
+        estimate_ns = jobs.estimate_ns[: len(jobs.first)]
+        # A pass computes the time left in float64.
+        if ((estimate_ns > 2**52) & (estimate_ns < NEVER)).any():
+            return None
+        waits = self._world.state.pod_node[self.rows] < 0
+        pods = self.rows[waits]
+        job_of = jobs.job_of[pods]
+        lifetime_ns = jobs.lifetime_ns.copy()
+        lifetime_ns[pods] = progress.time_to_do_ns(pods, lifetime_ns[pods])
+        expected_ns = progress.time_to_do_ns(pods, estimate_ns[job_of])
+        estimate_ns = estimate_ns.copy()
+        estimate_ns[job_of] = expected_ns
+        # The loop has one estimate for each job.
+        loop.conditions.stop_pods[pods[expected_ns != estimate_ns[job_of]]] = True
+        if loop.conditions.stop_pods[self._scheduler.waiting_rows].any():
+            return None
+        return loop._replace(jobs=jobs._replace(lifetime_ns=lifetime_ns, estimate_ns=estimate_ns))
+
     def _running_pods(self, bound: Ints) -> RunningPods:
         """Return the nodes of the bound pods, and the pods of jobs sorted by their expected ends."""
         pods = self._world.state.pod_count
@@ -195,7 +220,8 @@ class LoopInputs:
     def _expected_ends(self) -> tuple[Ints, Ints]:
         """Return the running pods of jobs, and when their estimates say that they end."""
         running = self._parts.tracker.running
-        return np.fromiter(running, dtype=np.int64), np.fromiter(running.values(), dtype=np.int64)
+        inputs = self._scheduler.order_inputs(self._world.clock.now())
+        return np.fromiter(running, dtype=np.int64), self._parts.expected_ends(inputs)
 
     def _stop_pods(self, bound: Ints, stop_nodes: Mask) -> Mask:
         """Return bool[P]: the pods whose events Python must handle."""
@@ -246,7 +272,8 @@ class LoopInputs:
         arrived_early = np.intersect1d(self.staggered, state.pending_rows())
         np.add.at(new.arrived, self._jobs.job_of[arrived_early], 1)
         # A sorted array is a heap.
-        due_ns = self._world.kubelets.due_ns(bound)
+        progress = self._scheduler.progress
+        due_ns = self._world.kubelets.due_ns(bound) if progress is None else progress.end_ns(bound)
         order = np.argsort(due_ns, kind="stable")
         new.timers[0, : len(bound)] = due_ns[order]
         new.timers[1, : len(bound)] = bound[order]
@@ -256,7 +283,7 @@ class LoopInputs:
         new.counts[loop_state.RUNNING] = len(rows)
         return new
 
-    def new_placing(self, view: IndexView, running: RunningPods) -> Placing:
+    def new_placing(self, view: IndexView, running: RunningPods, chooser: Chooser = NO_CHOOSER) -> Placing:
         """Return the score index as the loop reads it. `view` has the columns of `rows`."""
         state = self._world.state
         index = view.scores
@@ -278,7 +305,7 @@ class LoopInputs:
             column=column,
             random_ties=random_ties,
             seed=seed,
-            scans=index.amount.shape[2] >= SCAN_CLASSES_PER_NODE * len(view.node_rows),
+            scans=not chooser.address and index.amount.shape[2] >= SCAN_CLASSES_PER_NODE * len(view.node_rows),
             single=single,
             single_scratch=scratch_for(single),
             scratch=scratch_for(index),
@@ -287,6 +314,7 @@ class LoopInputs:
             domain_of=zeros(state.node_count),
             outside=zeros(state.node_count),
             inside=zeros(state.node_count),
+            chooser=chooser,
         )
 
 
@@ -300,7 +328,7 @@ def _event_buffer(size: int) -> EventBuffer:
     return EventBuffer(at_ns=zeros(size), event_type=np.zeros(size, dtype=np.int8), pod=zeros(size), node=zeros(size))
 
 
-def _initial_order(parts: QueueParts) -> _InitialOrder:
+def _initial_order(parts: QueueParts, progress: JobProgress | None) -> _InitialOrder:
     queue = parts.queue
     table = parts.table
     jobs = np.argsort(table.submit_ns[: table.count], kind="stable")
@@ -309,7 +337,7 @@ def _initial_order(parts: QueueParts) -> _InitialOrder:
         return _InitialOrder(loop_state.BY_SHARE, jobs, scan_order=by_tenant, reorders=False)
     mode = MODES[queue.when_blocked]
     # Evaluate the order with a made-up time and shares. If it reads neither, the result holds for the whole run.
-    inputs = OrderInputs(table, NEVER, lambda: np.ones(len(table.tenants)))
+    inputs = OrderInputs(table, NEVER, lambda: np.ones(len(table.tenants)), progress)
     try:
         in_order, scan_order = sort_jobs(parts, inputs, jobs)
     except PluginError:  # the made-up time may be the cause; a real pass reports a real error

@@ -8,11 +8,12 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from k8slab import QueuePolicy
+from k8slab import Checkpoints, QueuePolicy
 from k8slab import simulation as sim
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.errors import PluginError
-from k8slab.policies import policy
+from k8slab.policies import node_score, policy
+from k8slab.policies.node_plugins.shipped import tetris
 from k8slab.simulation.jobs import fast_forward, loop_inputs
 from k8slab.simulation.kueue.fast_forward import KueueFastForwarder
 from tests.support.kueue.manifests import random_kueue
@@ -30,6 +31,10 @@ FEATURES = (
     "faults", "crashes", "drains", "topology", "priorities", "order", "odd jobs", "staggered", "workloads",
     "cluster-autoscaler", "karpenter", "controller",
 )  # fmt: skip
+SCORED = {
+    **{name: policy(name) for name in ("fgd", "fgd-best-fit", "fgd-gpu-packing", "fgd-random", "least-stranded")},
+    "tetris": policy("kube-default").with_score(tetris, weight=50).with_ties("random"),
+}
 
 
 def scenario(features, seed):
@@ -85,6 +90,13 @@ def scenario(features, seed):
         settings |= {"autoscalers": [scaler], "cluster": sim.cluster_of(scaler.groups), "health": None}
     if "controller" in features:
         settings["controllers"] = [Meddler("web", ())]
+    for name in SCORED.keys() & features:
+        settings["policy"] = SCORED[name]
+    if "checkpoints" in features:
+        costs = {"restart_cost": random.choice([0, 20]), "start_cost": random.choice([0, 5])}
+        settings["checkpoints"] = Checkpoints(random.choice([None, 0, "30s"]), **costs)
+    if "progress order" in features:
+        settings["queue"] = QueuePolicy(lambda job: (-job.done_s, job.remaining_s), "backfill")
     if "kueue" in features:
         settings["kueue"] = random_kueue(random, ["t0", "t1", "t2"])
     if "timeouts" in features:
@@ -108,8 +120,11 @@ def compiled_attempts(features, seed):
     pd.testing.assert_frame_equal(compiled.world.state.journal.to_frame(), stepwise.world.state.journal.to_frame())
     pd.testing.assert_frame_equal(compiled.frames.events, stepwise.frames.events)
     pd.testing.assert_frame_equal(compiled.summary(), stepwise.summary())
-    for name in ("jobs", "kueue_events", "kueue_jobs") if "kueue" in features else ():
-        pd.testing.assert_frame_equal(compiled.frames[name], stepwise.frames[name])
+    pd.testing.assert_frame_equal(compiled.frames.jobs, stepwise.frames.jobs, check_exact=True)
+    if "kueue" in features:
+        for name in ("kueue_events", "kueue_jobs"):
+            pd.testing.assert_frame_equal(compiled.frames[name], stepwise.frames[name])
+    compiled.world.state.check()
     assert compiled.world.scheduler.attempts == stepwise.world.scheduler.attempts
     assert compiled.world.scheduler.waiting_rows.tolist() == stepwise.world.scheduler.waiting_rows.tolist()
     return sum(use.attempts for use in compiled.placement_paths if use.path == "fast-forward")
@@ -139,6 +154,30 @@ def test_loop_equals_a_step_by_step_run_with_timeouts_of_kueue(seed, feature):
     features = (feature, "kueue", "timeouts")
     assert compiled_attempts(features, seed) > 0
     assert run(**scenario(features, seed)).frames.kueue_jobs["pods_ready_timeouts"].any()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "name"), list(enumerate(SCORED)))
+def test_loop_runs_with_scores_that_the_index_lacks(seed, name):
+    feature = ("topology", "faults", "kueue", "priorities", "checkpoints", "cluster-autoscaler")[seed]
+    assert compiled_attempts((name, feature), seed) > 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "feature"), list(enumerate(["drains", "odd jobs", "staggered", "progress order"])))
+def test_loop_runs_with_checkpoints_and_equals_a_step_by_step_run(seed, feature):
+    assert compiled_attempts(("checkpoints", "faults", feature), seed) > 0
+
+
+@pytest.mark.long
+def test_error_in_a_node_score_is_raised_from_the_loop():
+    @node_score
+    def fails_later(node, pod):
+        return np.nan if node.time_s > 50 else 1.0
+
+    jobs = trace(*(job(f"j{number}", 1 + number, 100) for number in range(9)))
+    with pytest.raises(PluginError, match="fails_later"):
+        run(nodes(4), jobs, queue="fcfs", policy=policy("kube-default").with_score(fails_later))
 
 
 @pytest.mark.long

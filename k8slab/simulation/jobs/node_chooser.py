@@ -1,0 +1,213 @@
+"""Choose nodes for the compiled queue loop under a policy with GPU scores or per-node scores.
+
+The loop keeps a score index for the rest of the policy, and calls `NodeChooser` for each pod. The other scores are
+computed from the loop's free capacity alone, so a time step that the loop discards leaves nothing to undo here.
+"""
+
+from __future__ import annotations
+
+from ctypes import CFUNCTYPE, c_void_p, cast
+from dataclasses import replace
+from typing import Final, Protocol
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NodeColumns
+from k8slab.domain.devices import SPEC_LABEL
+from k8slab.domain.ports import EVENT_TYPES
+from k8slab.domain.resources import CPU
+from k8slab.kernels.jobs.chooser import DEVICE, NODE, POD, Chooser
+from k8slab.kernels.jobs.loop_state import NOW, STOPPED, Loop
+from k8slab.kernels.scheduling import node_plugins
+from k8slab.kernels.scheduling.gpu_fit import Gpus
+from k8slab.policies import Policy, plugins
+from k8slab.policies.engine.compiled import EncodedProblem
+from k8slab.policies.engine.device_scan import cannot_score_devices, scan_inputs, split_device_plugins
+from k8slab.policies.engine.device_scores import ScoredDevices
+from k8slab.policies.engine.node_plugins import PluginEncoder, node_plugins_of, prepares, without_node_plugins
+from k8slab.policies.incremental.indexed_placer import IndexView
+from k8slab.policies.incremental.service import PlacementService
+from k8slab.policies.node_plugins.inputs import reads_lifetimes, reads_usage
+from k8slab.policies.snapshot import SchedulingSnapshot
+from k8slab.simulation.runtime.world import World
+
+_CHANGES_NODES: Final = np.array([name in ("NODE_ADDED", "NODE_UPDATED", "NODE_REMOVED") for name in EVENT_TYPES])
+
+
+class _Scores(Protocol):
+    """The scores that the index lacks. `sample` is the position of a pod among those of the snapshot."""
+
+    def total(self, loop: Loop, sample: int, encoded: Floats) -> Floats:
+        """Return the total score of each node, float64[N], given the index's. It stays -inf where that is."""
+
+    def device(self, loop: Loop, sample: int, pod: int, node: int) -> int:
+        """Return the GPU for a pod that requests a share of one, or -1 for the default rule. Follows `total`."""
+
+
+class _DeviceScores:
+    """The scores of the FGD policies."""
+
+    def __init__(self, devices: ScoredDevices, cpu: int, seed: int) -> None:
+        self._devices = devices
+        self._cpu = cpu
+        self._seed = seed
+
+    def total(self, loop: Loop, sample: int, encoded: Floats) -> Floats:
+        self._devices.set_all_free(loop.free.gpus, loop.free.resources[:, self._cpu])
+        return encoded + self._devices.weighted_scores(sample)
+
+    def device(self, loop: Loop, sample: int, pod: int, node: int) -> int:
+        return int(self._devices.allocation(sample, node, self._seed, pod).argmax())
+
+
+class _PluginScores:
+    """Per-node scores. offset : what to add to an encoded score of the index to get the built-in scores"""
+
+    def __init__(self, inputs: node_plugins.NodePlugins, allocatable: Ints, offset: float) -> None:
+        self._inputs = inputs
+        self._allocatable = allocatable
+        self._offset = offset
+        self._requested = inputs.nodes[len(allocatable) : 2 * len(allocatable)]
+
+    def total(self, loop: Loop, sample: int, encoded: Floats) -> Floats:
+        inputs = self._inputs
+        total = inputs.total[: len(encoded)]
+        np.add(encoded, self._offset, out=total)
+        np.subtract(self._allocatable, loop.free.resources.T, out=self._requested)
+        if inputs.gpus.shape[1]:
+            np.divide(loop.free.gpus, np.maximum(loop.needs.gpu_size, 1)[:, None], out=inputs.gpus)
+        inputs.parameters[:, 0] = loop.state.counts.item(NOW) / 1e9
+        node_plugins.add_scores(inputs, -1, sample, len(total))
+        return total
+
+    def device(self, loop: Loop, sample: int, pod: int, node: int) -> int:
+        trial = Gpus(
+            free=loop.free.gpus.copy(),
+            size=loop.needs.gpu_size,
+            limit=np.zeros(len(loop.nodes)),
+            request=np.array([loop.needs.gpu_request[pod]], dtype=np.float64),
+            held=np.zeros((1, loop.free.gpus.shape[1]), dtype=np.int64),
+        )
+        if not node_plugins.report_binding(self._inputs, trial, node, 0, sample, 0):
+            loop.state.counts[STOPPED] = True  # Python repeats the time step, and reports the plugin's error.
+        return int(trial.held.argmax()) if trial.held.any() else -1
+
+
+class NodeChooser:
+    """The function behind a loop's `Chooser`. Create one with `node_chooser`.
+
+    service : the owner of the score index for the rest of the policy
+    error   : an exception from the last call, which ctypes would only print
+    """
+
+    def __init__(self, world: World, indexed: Policy) -> None:
+        self._world = world
+        self._indexed = indexed
+        self.service = PlacementService(indexed, world.state, seed=world.streams.seed)
+        self.error: BaseException | None = None
+        self._scores: _Scores | None = None
+        self._follows_estimate = False
+        # What `_scores` was built from.
+        self._estimate: object = None
+        self._index: object = None
+        self._version = world.state.version
+
+    def load(self, loop: Loop, rows: Ints, view: IndexView) -> Chooser | None:
+        """Return the chooser of a new loop for these pods, or None if the policy or the state rules one out."""
+        state = self._world.state
+        nodes = state.node_columns()
+        estimate = nodes.pods_seen()
+        # The loop's free capacity follows the requests, but the scores read what the pods are charged.
+        if estimate is None or any(spec.adjustments for spec in nodes.bound_specs):
+            return None
+        has_new_nodes = _CHANGES_NODES[state.record(self._version).event_type].any()
+        if has_new_nodes or estimate is not self._estimate or view.scores.bonus is not self._index:
+            self._scores = self._new_scores(replace(nodes, bound=None), rows, view, loop)
+        self._estimate = estimate
+        self._index = view.scores.bonus
+        self._version = state.version
+        scores = self._scores
+        if scores is None:
+            return None
+        if self._follows_estimate and (pod := state.first_to_renew_estimate(loop.conditions.arriving)) >= 0:
+            loop.conditions.stop_pods[pod] = True
+        sample_of = np.zeros(state.pod_count, dtype=np.int64)
+        sample_of[rows] = np.arange(len(rows))
+        self._function = CFUNCTYPE(None)(lambda: self._call(loop, chooser, scores, sample_of))
+        chooser = Chooser(
+            address=cast(self._function, c_void_p).value or 0,
+            scores=np.zeros(state.node_count),
+            draw=np.zeros(1),
+            message=np.zeros(3, dtype=np.int64),
+            # A job that fails may write beyond the last event.
+            devices=np.zeros(len(loop.events.pod) + len(loop.needs.trial_node), dtype=np.int64),
+        )
+        return chooser
+
+    def _new_scores(self, nodes: NodeColumns, rows: Ints, view: IndexView, loop: Loop) -> _Scores | None:
+        world = self._world
+        policy = world.policy
+        pods = world.state.pod_columns(rows)
+        if node_plugins_of(policy):
+            self._follows_estimate = prepares(policy)
+            # If pods name GPU models, least-stranded prices them by the nodes that a job may use, which vary.
+            if self._follows_estimate and SPEC_LABEL in pods.labels:
+                return None
+            return self._plugin_scores(policy.snapshot(nodes, pods), view, loop)
+        if cannot_score_devices(nodes, split_device_plugins(policy, nodes)[2]):
+            return None
+        _, _, devices = scan_inputs(policy, nodes, pods)
+        if devices is None or devices.nodes.milli.shape != loop.free.gpus.shape:
+            return None
+        self._follows_estimate = devices.follows_estimate
+        return _DeviceScores(devices, nodes.schema.index(CPU), world.streams.seed)
+
+    def _plugin_scores(self, snapshot: SchedulingSnapshot, view: IndexView, loop: Loop) -> _Scores | None:
+        problem = EncodedProblem.from_snapshot(self._indexed, snapshot)
+        encoder = PluginEncoder(self._world.policy, snapshot)
+        # With checkpoints, the expected run time of a pod changes.
+        if problem is None or (self._world.parts.progress is not None and encoder.layout.pod_attributes):
+            return None
+        inputs = encoder.encode(problem)
+        if inputs.gpus.shape[1] not in (0, loop.free.gpus.shape[1]):
+            return None
+        # The index adds 1, and a constant that keeps its scores positive.
+        added = 1.0 + view.scores.bonus[0] - problem.bonus[view.node_rows[0]]
+        return _PluginScores(inputs, snapshot.nodes.allocatable.copy(), inputs.offset - added)
+
+    def _call(self, loop: Loop, chooser: Chooser, scores: _Scores, sample_of: Ints) -> None:
+        message = chooser.message
+        message[NODE] = message[DEVICE] = -1
+        try:
+            pod = message.item(POD)
+            sample = sample_of.item(pod)
+            total = scores.total(loop, sample, chooser.scores)
+            node = node_plugins.select_total(total, len(total), chooser.draw.item())
+            if node == node_plugins.FAILED:
+                loop.state.counts[STOPPED] = True  # Python repeats the time step, and reports the plugin's error.
+            elif node >= 0:
+                if loop.free.gpus.shape[1] and 0 < loop.needs.gpu_request.item(pod) < loop.needs.gpu_size.item(node):
+                    message[DEVICE] = scores.device(loop, sample, pod, node)
+                message[NODE] = node
+        except BaseException as error:
+            self.error = error
+            loop.state.counts[STOPPED] = True
+
+
+def node_chooser(world: World) -> NodeChooser | None:
+    """Return the chooser for a run's policy, or None if the policy needs none or has scores that it cannot compute."""
+    policy = world.policy
+    if len(policy.profiles) > 1:
+        return None
+    indexed, device_filter, device_scores = split_device_plugins(policy, world.state.node_columns())
+    functions = [item.source for item in node_plugins_of(policy)]
+    if device_filter is not None:
+        # GpuClustering reads the pods on each node.
+        reads_pods = any(isinstance(score, plugins.GpuClustering) for score, _ in device_scores)
+        return None if reads_pods or functions else NodeChooser(world, indexed)
+    for function in functions:
+        # A user's `prepare` can read which nodes a job may use.
+        if reads_usage(function) or reads_lifetimes(function) or (function.prepare and not function.is_shipped):
+            return None
+    return NodeChooser(world, without_node_plugins(policy)) if functions else None
