@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property
 from html import escape
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
-import numpy.typing as npt
 import pandas as pd
 
 from k8slab.analysis.frames import percent_column, texts
@@ -18,22 +17,15 @@ from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.running_pods import (
     BARE,
     BLOCK_REASONS,
-    LOCAL,
     MOVES,
     STAYS,
-    SYSTEM_NAMESPACE,
-    RunningPods,
 )
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import claiming_pods, has_claims
-from k8slab.domain.columns import NEVER, NOT_STARTED
-from k8slab.domain.instants import to_ns
-from k8slab.domain.node_autoscaling.disruption_labels import CONTROL_PLANE_ROLES, DO_NOT_DISRUPT, SCALE_DOWN_DISABLED
-from k8slab.domain.node_autoscaling.karpenter.do_not_disrupt import protection_ns
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import PODS
-from k8slab.domain.selectors import selector_mask
 from k8slab.errors import InputError
+from k8slab.experiments.node_autoscaling.drain_blockers import DrainBlockers
 from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.claims.filters import ClaimFilter, DynamicResources
@@ -51,12 +43,11 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster
     from k8slab.domain.ports import ClusterStatePort
 
-# Values of the `held_by` column, which says what blocks a node's removal.
-NODE, POD, BUDGET, AFFINITY, STORAGE, CAPACITY = "node", "pod", "budget", "affinity", "local storage", "room"
+# Values of the `held_by` column, which says what blocks a node's removal. `drain_blockers` has the others.
+AFFINITY, CAPACITY = "affinity", "room"
 VOLUME, RESOURCE_CLAIM, MISSING = "volume", "resource claim", "missing objects"
 EMPTY = ""
 _MAX_HTML_ROWS: Final = 20
-_CONTROL_PLANE: Final = "it is a control-plane node"
 
 
 def removable_nodes(
@@ -116,7 +107,7 @@ def removable_nodes(
         gpus = GpuConstraints.from_pods(state.node_columns().labels, [running])
     chosen = following_cluster(as_policy(policy), state.objects)
     chosen = filters_only(with_required_filters(chosen, claims=True, gpus=gpus), scoring=scoring)
-    simulator = _DrainSimulator(state, chosen, bare_block=not bare_pods_move, now_ns=_now_ns(state, now))
+    simulator = _DrainSimulator(state, chosen, DrainBlockers(state, now, bare_block=not bare_pods_move))
     with progress_bar("removable nodes", state.node_count, show=progress) as bar:
         return simulator.evaluate(bar.advance)
 
@@ -185,62 +176,18 @@ def _state_of(source: Any) -> ClusterStatePort:
     raise InputError(f"source has type {type(source).__name__}; expected a Cluster, a Placement or a ClusterState")
 
 
-def _now_ns(state: ClusterStatePort, now: datetime | None) -> int:
-    if now is None:
-        started_ns = state.pod_started[state.pod_started != NOT_STARTED]
-        last_event_ns = state.record(max(state.version - 1, 0)).at_ns
-        return int(np.concatenate([started_ns, last_event_ns]).max(initial=0))
-    if not isinstance(now, datetime):
-        raise InputError(f"now={now!r}; expected a datetime")
-    return to_ns(now)
-
-
-class _Protection(NamedTuple):
-    """Why a node is kept: the kind of blocker, the reason, and the row of the blocking pod or -1."""
-
-    node: int
-    held_by: str
-    reason: str
-    pod: int = -1
-
-
 class _DrainSimulator:
     """Simulates the drain of each node, with inputs that are computed once for all nodes."""
 
-    def __init__(self, state: ClusterStatePort, policy: Policy, *, bare_block: bool, now_ns: int) -> None:
+    def __init__(self, state: ClusterStatePort, policy: Policy, blockers: DrainBlockers) -> None:
         self._state = state
         self._policy = policy
-        self._now_ns = now_ns
         none = np.full(state.node_count, -1, dtype=np.int32)
         self._feasibility = FeasibilityCache(policy, state, [], lambda: none)
-        self._budget_of = self._budgets()
-        self._running = RunningPods(
-            state,
-            lambda rows: np.zeros(len(rows), dtype=np.bool_),
-            bare_block=bare_block,
-            custom_block=bare_block,
-            protected=lambda rows: self._budget_of[rows] >= 0,
-        )
-        rows = self._running.rows()
-        self._rows = rows[np.argsort(state.pod_node[rows], kind="stable")]
-        self._nodes = state.pod_node[self._rows].astype(np.int64)
-        self._statuses = self._running.statuses(self._rows)
-        self._running.release_old_system_pods(self._rows, self._statuses, now_ns)
-
-    def _budgets(self) -> npt.NDArray[np.int32]:
-        """Return the strictest disruption budget of each pod, int32[P], or -1 if it has none."""
-        state = self._state
-        budget_of = np.full(state.pod_count, -1, dtype=np.int32)
-        budgets = state.objects.budgets
-        if not budgets:
-            return budget_of
-        rows = np.flatnonzero(state.pod_alive)
-        pods = state.pod_columns(rows)
-        for number in sorted(range(len(budgets)), key=lambda k: -budgets[k].allowed):
-            budget = budgets[number]
-            covered = selector_mask(budget.selector, pods.labels, len(rows)) & pods.namespaces.equals(budget.namespace)
-            budget_of[rows[covered]] = number
-        return budget_of
+        self._blockers = blockers
+        self._rows = blockers.rows
+        self._nodes = blockers.nodes
+        self._statuses = blockers.statuses
 
     def evaluate(self, report: Callable[[int], None]) -> RemovableNodes:
         """Evaluate every live node."""
@@ -260,49 +207,10 @@ class _DrainSimulator:
         index_of = np.full(self._state.node_count, -1, dtype=np.int64)
         index_of[nodes] = np.arange(len(nodes))
         held_by, reasons, blocking = [EMPTY] * len(nodes), [""] * len(nodes), [-1] * len(nodes)
-        budgets = self._state.objects.budgets
-        allowed = np.array([budget.allowed for budget in budgets] + [1])
-        pod_budgets = self._budget_of[self._rows]
-        for node, kind_of_blocker, reason, row in self._protections():
+        for node, kind_of_blocker, reason, row in self._blockers:
             if (index := int(index_of[node])) >= 0 and not held_by[index]:
                 held_by[index], reasons[index], blocking[index] = kind_of_blocker, reason, row
-        exhausted = (allowed[pod_budgets] < 1) & (self._statuses == MOVES)
-        for k in np.flatnonzero((self._statuses > STAYS) | exhausted).tolist():
-            index = int(index_of[self._nodes[k]])
-            if held_by[index]:
-                continue
-            kind = int(self._statuses[k])
-            blocking[index] = int(self._rows[k])
-            if kind > STAYS:
-                held_by[index], reasons[index] = (STORAGE if kind == LOCAL else POD), BLOCK_REASONS[kind]
-            else:
-                budget = budgets[int(pod_budgets[k])]
-                held_by[index] = BUDGET
-                reasons[index] = f"budget {budget.namespace}/{budget.name} allows no disruption"
         return held_by, reasons, blocking
-
-    def _protections(self) -> Iterator[_Protection]:
-        """Yield the nodes that a role or an annotation protects."""
-        state, pods = self._state, self._state.pod_columns(self._rows)
-        roles = [column for key in CONTROL_PLANE_ROLES if (column := state.node_label(key)) is not None]
-        for node in np.flatnonzero(state.node_alive).tolist():
-            is_tainted = any(taint.key in CONTROL_PLANE_ROLES for taint in state.node_taints(node))
-            if is_tainted or any(column[node] not in (None, "false") for column in roles):
-                yield _Protection(node, NODE, _CONTROL_PLANE)
-        if (component := pods.labels.get("component")) is not None:
-            is_server = component.equals("kube-apiserver") & pods.namespaces.equals(SYSTEM_NAMESPACE)
-            for node in self._nodes[is_server].tolist():
-                yield _Protection(node, NODE, _CONTROL_PLANE)
-        annotations = {SCALE_DOWN_DISABLED: "ScaleDownDisabledAnnotation", DO_NOT_DISRUPT: f"node has {DO_NOT_DISRUPT}"}
-        for key, reason in annotations.items():
-            if (column := state.node_label(key)) is not None:
-                for node in np.flatnonzero(column.equals("true")).tolist():
-                    yield _Protection(node, NODE, reason)
-        if (column := pods.labels.get(DO_NOT_DISRUPT)) is not None:
-            for k in np.flatnonzero((column.codes >= 0) & (pods.leaving == 0)).tolist():
-                span_ns, started_ns = protection_ns(column[k] or ""), int(state.pod_started[self._rows[k]])
-                if span_ns and (span_ns == NEVER or started_ns == NOT_STARTED or self._now_ns < started_ns + span_ns):
-                    yield _Protection(int(self._nodes[k]), POD, f"pod has {DO_NOT_DISRUPT}", int(self._rows[k]))
 
     def _block_undecidable(self, nodes: Ints, held_by: list[str], reasons: list[str], blocking: list[int]) -> None:
         """Block the nodes of pods whose claims need objects that the input lacks, and warn about them."""
