@@ -15,6 +15,7 @@ from k8slab.errors import InputError
 REQUIREMENTS = {
     "dra": ("cel-python>=0.5",),
     "envs": ("gymnasium>=1.1",),
+    "explore": ("bokeh>=3.6,<4",),
     "dask": ("distributed>=2024.1",),
     "kubernetes": ("kubernetes>=37", "urllib3>=2.3", "PySocks>=1.7.1"),
     "parquet": ("pyarrow>=18",),

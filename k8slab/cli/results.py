@@ -15,6 +15,7 @@ from k8slab.files.csv_writer import csv_line
 from k8slab.files.output import AppendLog, OutputFolder
 
 REPORT: Final = "report.html"
+EXPLORER: Final = "explorer.html"
 PARTIAL_RUNS: Final = "runs.partial.csv"
 COMPARISON_FILES: Final = (
     REPORT, "runs.csv", "curves.csv", "summary.csv", "differences.csv", "manifest.json", PARTIAL_RUNS,
@@ -108,9 +109,9 @@ def _earlier_files(folder: Path) -> Sequence[str]:
     if manifest.get("kind") in ("sweep", "backtest", "counterfactual") or "ties" in manifest:  # a placement
         return [*indexed, REPORT]
     if manifest.get("kind") == "replay":
-        return [*indexed, *REPLAY_FILES]
+        return [*indexed, *REPLAY_FILES, EXPLORER]
     suffixes = [suffix for suffix in (".csv", ".csv.gz", ".parquet") if (folder / f"summary{suffix}").exists()]
     store = "store" in manifest
     jobs = [f"jobs{suffix}" for suffix in suffixes if "queue" in manifest]
     tables = [name for suffix in suffixes for name in simulation_files(suffix, store=store, differences=True)]
-    return [*indexed, *jobs, *tables]
+    return [*indexed, *jobs, *tables, EXPLORER]

@@ -60,7 +60,7 @@ WITHIN_FUNCTIONS = {"yaml", "filelock", "numba", "pandas", "scipy", "matplotlib"
 PURE = {"kernels", "domain"}
 # Optional dependencies may be imported only inside a function, and never in the core or the facade. `policies` is
 # listed because it reads scheduler profiles.
-EXTRAS = {"celpy", "kubernetes", "urllib3", "distributed", "pyarrow", "ipywidgets", "prometheus_client", "zmq"}
+EXTRAS = {"celpy", "kubernetes", "urllib3", "distributed", "pyarrow", "bokeh", "prometheus_client", "zmq"}
 EXTRAS |= {"sqlalchemy", "alembic", "psycopg", "msgspec", "redis", "openpyxl", "gymnasium"}
 # Modules that may import an extra at module level, because they are loaded only after `extras.require`.
 # These folders have no __init__.py, so that tools which import every module of the package work without the extra.

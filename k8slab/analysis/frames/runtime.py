@@ -39,6 +39,8 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("evictions", "int64", "count", "times that the pod lost its node and became pending again"),
         Column("priority", "int64", "", "pod priority; higher values are scheduled first"),
         Column("<amount>", "int64", UNITS, "the pod's request, for every resource except pods"),
+        Column("job", "string", "", "the id of the pod's job in a trace, or else its gang; missing if it has neither"),
+        Column("tenant", "string", "", "the pod's tenant; by default its namespace"),
     ),
     # Run.frames.pod_intervals: one row per stay of a pod on a node, in order of binding.
     "run_pod_intervals": (
@@ -126,6 +128,16 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
             "float64",
             "percent",
             "requests as a share of allocatable capacity, averaged over the run",
+        ),
+        Column("node_group", "string", "", "the pool or group that the node's labels name, or else its instance type"),
+        Column("added_s", "float64", "s", "time when the node joined the cluster"),
+        Column("removed_s", "float64", "s", "time when the node was removed; missing if it was not"),
+        Column("<amount>", "int64", UNITS, "the allocatable amount of every resource"),
+        Column(
+            "<resource>_unattributed[_unit]",
+            "int64",
+            UNITS,
+            "requests that belong to no known pod; only for resources that have any",
         ),
     ),
     # Run.frames.utilization: one row per time bin. Values are time-weighted means over the bin.

@@ -9,6 +9,7 @@ import numpy as np
 import numpy.typing as npt
 import pandas as pd
 
+from k8slab.analysis.descriptions import NODE_GROUP_LABELS, capacity_columns, first_label, job_columns
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.domain.arrays import Floats, Ints
@@ -151,7 +152,7 @@ def pods_frame(world: World, history: History) -> pd.DataFrame:
     for resource, column in zip(state.schema.names, state.schema.columns, strict=True):
         if resource != PODS:
             frame[column] = columns.requests[:, state.schema.index(resource)]
-    return pd.DataFrame(frame)
+    return pd.DataFrame(frame | job_columns(columns.labels, columns.namespaces))
 
 
 def nodes_frame(world: World, history: History) -> pd.DataFrame:
@@ -171,7 +172,11 @@ def nodes_frame(world: World, history: History) -> pd.DataFrame:
             mean = history.node_means(state.schema.index(resource))
             capacity = state.allocatable[state.schema.index(resource)]
             frame[percent_column(resource, "requested")] = _percent(mean, capacity)
-    return pd.DataFrame(frame)
+    added_ns, node_removed_ns = history.node_lifetimes()
+    frame["node_group"] = first_label(columns.labels, NODE_GROUP_LABELS, len(columns))
+    frame["added_s"] = _seconds(added_ns)
+    frame["removed_s"] = _seconds(node_removed_ns)
+    return pd.DataFrame(frame | capacity_columns(state.schema, state.allocatable, state.foreign))
 
 
 def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.DataFrame:
@@ -224,9 +229,9 @@ def node_usage_frame(world: World, history: History, step_ns: int) -> pd.DataFra
     for row, (resource, column) in enumerate(zip(state.schema.names, state.schema.columns, strict=True)):
         if resource == PODS:
             continue
-        requested = _node_integrals(*history.request_changes(row), edges, state.node_count)
+        requested = node_integrals(*history.request_changes(row), edges, state.node_count)
         at_ns, nodes, pods, sign = history.bindings()
-        used = _node_integrals(at_ns, nodes, sign * world.usage.steady(row)[pods], edges, state.node_count)
+        used = node_integrals(at_ns, nodes, sign * world.usage.steady(row)[pods], edges, state.node_count)
         if resource == CPU:
             _add_shared_loads(used, world, history, edges)
         frame[column] = state.allocatable[row][node]
@@ -249,10 +254,10 @@ def _add_shared_loads(used: Floats, world: World, history: History, edges: Ints)
         cpu_time = np.append(0, np.cumsum(load.at((grid[:-1] + grid[1:]) // 2) / replicas * np.diff(grid)))
         hosts, host = np.unique(nodes[own], return_inverse=True)
         at, bounds = (cpu_time[np.searchsorted(grid, times)] for times in (at_ns[own], edges))
-        used[hosts] += _node_integrals(at, host, sign[own], bounds, len(hosts))
+        used[hosts] += node_integrals(at, host, sign[own], bounds, len(hosts))
 
 
-def _node_integrals(at: Array, node: Array, change: Array, edges: Array, nodes: int) -> Floats:
+def node_integrals(at: Array, node: Array, change: Array, edges: Array, nodes: int) -> Floats:
     """Return float64[nodes, B]: the integral over each bin of one step function per node."""
     bins, inside = len(edges) - 1, at < edges[-1]
     at, change = at[inside], change[inside].astype(np.float64)

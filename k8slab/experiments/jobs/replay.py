@@ -43,6 +43,7 @@ from k8slab.units import counted, duration_ns
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
+    from k8slab.analysis.explorer.view import Explorer
     from k8slab.analysis.jobs.report import ReplayPlots
     from k8slab.experiments.runtime.run import Metrics, Run
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
@@ -375,6 +376,28 @@ class QueueComparison(TrialResult):
         from k8slab.analysis.jobs import job_plots
 
         return job_plots.cdf({name: run.frames.jobs for name, run in self.runs.items()}, metric, self.warmup_ns, ax)
+
+    def explore(self, start: str | float | None = None, end: str | float | None = None) -> Explorer:
+        """Return an interactive view of the first seed's runs, one above the other on one time axis.
+
+        Parameters
+        ----------
+        start, end : str or float, optional
+            Include only this part of the runs. Above 300,000 pod intervals, the view has only mean requests.
+
+        Returns
+        -------
+        Explorer
+            A notebook shows it, and its method `save` writes one self-contained HTML file.
+
+        Raises
+        ------
+        InputError
+            If the extra `explore` is not installed, or the result was loaded from a folder.
+        """
+        from k8slab.analysis.explorer.view import explore_runs
+
+        return explore_runs(self.runs, start, end)
 
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""

@@ -28,6 +28,7 @@ from k8slab.files.output import OutputFolder, write_text
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
+    from k8slab.analysis.explorer.view import Explorer
     from k8slab.experiments.runtime.run import Metrics, Run
     from k8slab.experiments.runtime.simulation import Simulation
 
@@ -205,6 +206,29 @@ class Counterfactual(TrialResult):
     def answer(self) -> str:
         """Name the settings that differ and the metrics that changed most."""
         return text.answer(self)
+
+    def explore(self, start: str | float | None = None, end: str | float | None = None) -> Explorer:
+        """Return an interactive view of the first seed's two runs, one above the other on one time axis.
+
+        Parameters
+        ----------
+        start, end : str or float, optional
+            Include only this part of the runs. Above 300,000 pod intervals, the view has only mean requests.
+
+        Returns
+        -------
+        Explorer
+            A notebook shows it, and its method `save` writes one self-contained HTML file.
+
+        Raises
+        ------
+        InputError
+            If the extra `explore` is not installed, or the result was loaded from a folder.
+        """
+        from k8slab.analysis.explorer.view import explore_runs
+
+        runs = (getattr(self, side, None) for side in ("base", "other"))
+        return explore_runs(dict(zip(self.names, runs, strict=True)), start, end)
 
     def methods(self) -> str:
         """Return a paragraph that describes the experiment for a paper, and cites the data."""

@@ -22,6 +22,7 @@ from k8slab.units import duration_ns, format_duration
 if TYPE_CHECKING:
     import pandas as pd
 
+    from k8slab.analysis.explorer.view import Explorer
     from k8slab.analysis.runtime.run_plots import RunPlots
     from k8slab.domain.models import SelfHealingEvent
     from k8slab.experiments.runtime.counterfactual import Counterfactual
@@ -215,6 +216,28 @@ class Run(RunRecord):
         from k8slab.analysis.runtime.run_plots import RunPlots
 
         return RunPlots(self)
+
+    def explore(self, start: str | float | None = None, end: str | float | None = None) -> Explorer:
+        """Return an interactive view of the nodes and their pods over time.
+
+        Parameters
+        ----------
+        start, end : str or float, optional
+            Include only this part of the run. Above 300,000 pod intervals, the view has only mean requests.
+
+        Returns
+        -------
+        Explorer
+            A notebook shows it, and its method `save` writes one self-contained HTML file.
+
+        Raises
+        ------
+        InputError
+            If the extra `explore` is not installed, or the run was saved before release 0.3.0.
+        """
+        from k8slab.analysis.explorer.view import explore_runs
+
+        return explore_runs({"": self}, start, end)
 
     def healing_events(self, limit: int | None = None) -> list[SelfHealingEvent]:
         """Return the self-healing actions as events of the orchestration API, oldest first.

@@ -37,6 +37,7 @@ from k8slab.validation import is_integer
 if TYPE_CHECKING:
     import pandas as pd
 
+    from k8slab.analysis.explorer.view import Explorer
     from k8slab.analysis.plots import PlacementPlots
     from k8slab.datasets import Cluster, Workload
     from k8slab.experiments.bin_packing.placement_bounds import Bound
@@ -669,6 +670,23 @@ class Placement(PlacementOutput):
         from k8slab.analysis.plots import PlacementPlots
 
         return PlacementPlots(self)
+
+    def explore(self) -> Explorer:
+        """Return an interactive view of the nodes as they fill, with the pods in arrival order.
+
+        Returns
+        -------
+        Explorer
+            A notebook shows it, and its method `save` writes one self-contained HTML file.
+
+        Raises
+        ------
+        InputError
+            If the extra `explore` is not installed.
+        """
+        from k8slab.analysis.explorer.view import explore_placement
+
+        return explore_placement(self)
 
     def allocated_percent(self) -> dict[str, float]:
         """Return the cluster-wide requests at the end as a percentage of allocatable.

@@ -20,7 +20,7 @@ from k8slab.simulation.adoption.autoscaler_config_maps import ListedGroup
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 
 # The labels and annotations that name a node's pool. The first that a node has counts.
-_POOL_KEYS: Final = (
+POOL_KEYS: Final = (
     "eks.amazonaws.com/nodegroup", "alpha.eksctl.io/nodegroup-name", "cloud.google.com/gke-nodepool",
     "kubernetes.azure.com/agentpool", "agentpool", "kops.k8s.io/instancegroup", "cluster.x-k8s.io/deployment-name",
     "cluster.x-k8s.io/owner-name", "worker.gardener.cloud/pool", "doks.digitalocean.com/node-pool-id",
@@ -78,7 +78,7 @@ def _is_worker(node: ApiObject) -> bool:
 
 def _pool_of(node: ApiObject) -> str:
     values = {**node.metadata.inside("annotations").content, **node.labels}
-    return next((str(values[key]) for key in _POOL_KEYS if values.get(key)), "")
+    return next((str(values[key]) for key in POOL_KEYS if values.get(key)), "")
 
 
 def _stem(group: str) -> str:

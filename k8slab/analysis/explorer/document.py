@@ -1,0 +1,175 @@
+"""The JSON document that the page reads: the timelines within a window, aggregated if they are too large."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explorer.timeline import Axis, Steps, Timeline, request_columns
+from k8slab.analysis.frames import resource_column
+from k8slab.analysis.runtime.run_frames import node_integrals
+from k8slab.analysis.style import for_people, resource_name, sentence
+from k8slab.domain.resources import CPU, PODS, is_gpu, resource_of
+
+# Above this number of stays or of waits in one timeline, the page gets means over time instead of pods.
+MAX_BARS: Final = 300_000
+MAX_EVENTS_PER_KIND: Final = 20_000
+_MAX_TIME_BINS: Final = 500
+_PEAK_BINS: Final = 2000
+_POSITIONS: Final = ("start", "end", "at", "wait")
+_POSITION_DECIMALS: Final = 3
+
+
+class Window(NamedTuple):
+    """The part of the horizontal axis that the page covers."""
+
+    start: float
+    end: float
+
+    def overlapping(self, table: pd.DataFrame) -> pd.DataFrame:
+        """Return the rows whose interval touches the window."""
+        return table[(table["start"] <= self.end) & (table["end"] >= self.start)]
+
+
+class Document(NamedTuple):
+    """The data of a page, and the notices about what it leaves out."""
+
+    data: dict[str, Any]
+    notices: list[str]
+
+
+def build_document(timelines: Sequence[Timeline], axis: Axis, window: Window) -> Document:
+    """Return the data of the page."""
+    columns = _requested_columns(timelines)
+    variants, notices = [], []
+    for whole in timelines:
+        timeline = _within(whole, window)
+        events = _thinned(timeline.events)
+        pending = Steps.total(timeline.waits["start"], timeline.waits["end"])
+        size = max(len(timeline.stays), len(timeline.waits))
+        prefix = f"{timeline.name}: " if timeline.name else ""
+        if len(events) < len(timeline.events):
+            notices.append(f"{prefix}Only {len(events):,} of {len(timeline.events):,} events are marked.")
+        if size > MAX_BARS:
+            remedy = " To see pods, pass start and end to explore()." if axis is Axis.TIME else ""
+            notices.append(
+                f"{prefix}{size:,} pod intervals exceed the limit of {MAX_BARS:,}, so this view has only the mean "
+                f"requests on each node.{remedy}"
+            )
+            timeline = _aggregated(timeline, window)
+            pending = _peaks(pending, window)
+        variant = _variant(replace(timeline, events=events), columns)
+        variants.append({**variant, "pending": _steps(pending), "aggregated": size > MAX_BARS})
+    resources = [_resource(column) for column in columns]
+    return Document({"axis": axis, "window": window._asdict(), "resources": resources, "variants": variants}, notices)
+
+
+def _requested_columns(timelines: Sequence[Timeline]) -> list[str]:
+    """Return the resources that pods request, with the one to show first: GPUs, or else CPU."""
+    requested = [column for item in timelines for column in request_columns(item.pods) if item.pods[column].any()]
+
+    def rank(column: str) -> tuple[bool, ...]:
+        resource = resource_of(column) or ""
+        return not is_gpu(resource), resource != CPU, resource == PODS
+
+    return sorted(dict.fromkeys([*requested, PODS]), key=rank)
+
+
+def _resource(column: str) -> dict[str, Any]:
+    resource = resource_of(column) or ""
+    divisor, unit = for_people(resource)
+    name = resource if "/" in resource else sentence(resource_name(resource))
+    return {"name": name, "divisor": divisor, "unit": "" if unit == "count" else unit, "countsPods": resource == PODS}
+
+
+def _within(timeline: Timeline, window: Window) -> Timeline:
+    """Drop what lies outside the window, and the pods that then have neither a stay nor a wait."""
+    stays, waits = window.overlapping(timeline.stays), window.overlapping(timeline.waits)
+    kept = np.union1d(stays["pod"], waits["pod"])
+    return replace(
+        timeline,
+        pods=timeline.pods.iloc[kept],
+        stays=stays.assign(pod=np.searchsorted(kept, stays["pod"])),
+        waits=waits.assign(pod=np.searchsorted(kept, waits["pod"])),
+        conditions=window.overlapping(timeline.conditions),
+        events=timeline.events[timeline.events["at"].between(*window)],
+    )
+
+
+def _thinned(events: pd.DataFrame) -> pd.DataFrame:
+    """Keep every n-th event of a kind that has too many."""
+    by_kind = events.groupby("kind")["at"]
+    stride = np.ceil(by_kind.transform("size") / MAX_EVENTS_PER_KIND)
+    return events[by_kind.cumcount() % stride == 0]
+
+
+def _aggregated(timeline: Timeline, window: Window) -> Timeline:
+    """Replace the stays by one for each node and time bin, with the mean requests and no pod."""
+    stays = timeline.stays
+    node_count = len(timeline.nodes)
+    bins = int(np.clip(MAX_BARS // max(node_count, 1), 1, _MAX_TIME_BINS))
+    edges = np.linspace(window.start, window.end, bins + 1)
+    at = np.maximum(np.concatenate([stays["start"], stays["end"]]), window.start)
+    nodes = np.tile(stays["node"], 2)
+    means = {}
+    for column in request_columns(stays):
+        change = np.concatenate([stays[column], -stays[column]])
+        means[column] = (node_integrals(at, nodes, change, edges, node_count) / np.diff(edges)).ravel().round(2)
+    node, time_bin = np.divmod(np.arange(node_count * bins), bins)
+    cells = pd.DataFrame({"pod": -1, "node": node, "start": edges[time_bin], "end": edges[time_bin + 1], **means})
+    cells = cells[cells[PODS] > 0].assign(ended_by="")
+    return replace(timeline, stays=cells, pods=timeline.pods.iloc[:0], waits=timeline.waits.iloc[:0])
+
+
+def _peaks(steps: Steps, window: Window) -> Steps:
+    """Return the largest value in each of a fixed number of bins."""
+    edges = np.linspace(window.start, window.end, _PEAK_BINS, endpoint=False)
+    peaks = np.append(0.0, steps.value)[np.searchsorted(steps.start, edges, side="right")]
+    inside = (steps.start >= window.start) & (steps.start < window.end)
+    np.maximum.at(peaks, np.searchsorted(edges, steps.start[inside], side="right") - 1, steps.value[inside])
+    return Steps(edges, peaks)
+
+
+def _variant(timeline: Timeline, columns: list[str]) -> dict[str, Any]:
+    nodes = timeline.nodes
+    pods = timeline.pods
+    stays = timeline.stays
+    unattributed = [resource_column(resource_of(column) or "", "unattributed") for column in columns]
+    return {
+        "name": timeline.name,
+        "end": round(timeline.end, _POSITION_DECIMALS),
+        "nodes": _table(nodes[["name", "zone", "group", "start", "end"]]),
+        "pods": {**_table(pods.drop(columns=request_columns(pods))), "requests": _amounts(pods, columns)},
+        "stays": _table(stays[["pod", "node", "start", "end", "ended_by"]]),
+        "waits": _table(timeline.waits),
+        "conditions": _table(timeline.conditions),
+        "events": _table(timeline.events),
+        "capacity": _amounts(nodes, columns),
+        "unattributed": _amounts(nodes, unattributed),
+        "requests": _amounts(stays, columns),
+        "nodesOverTime": _steps(timeline.nodes_over_time),
+        "costPerHour": None if timeline.cost_per_hour is None else _steps(timeline.cost_per_hour),
+    }
+
+
+def _amounts(table: pd.DataFrame, columns: list[str]) -> list[list[float]]:
+    return [table[column].tolist() if column in table else [0] * len(table) for column in columns]
+
+
+def _table(table: pd.DataFrame) -> dict[str, list[Any]]:
+    """Return the columns as lists. A missing text is empty."""
+    columns = {}
+    for name, column in table.items():
+        if name in _POSITIONS:
+            columns[name] = column.round(_POSITION_DECIMALS).tolist()
+        else:
+            columns[name] = column.astype(object).where(column.notna(), "").tolist()
+    return columns
+
+
+def _steps(steps: Steps) -> dict[str, list[float]]:
+    return {"at": steps.start.round(_POSITION_DECIMALS).tolist(), "value": steps.value.round(6).tolist()}

@@ -1,0 +1,102 @@
+"""The timeline of a run. It is derived from the frames alone, so that a loaded run has one too."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explorer.run_events import node_conditions, run_events
+from k8slab.analysis.explorer.timeline import Steps, Timeline, described_pods, node_rows, with_requests
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import InputError
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunFrames, RunRecord
+
+# A wait that is shorter than this is a rounding error of the subtraction that finds it.
+_SHORTEST_WAIT_S: Final = 1e-6
+
+
+def run_timeline(run: RunRecord, name: str = "") -> Timeline:
+    """Return the timeline of a run. Raises InputError for a loaded run that lacks the necessary frames."""
+    frames = run.frames
+    if "pod_intervals" not in frames or "added_s" not in frames.nodes:
+        raise InputError("this run was saved before release 0.3.0, without the pods of each node. Run it again")
+    end = run.until_ns / SECOND_NS
+    nodes = _nodes(frames, end)
+    pods = described_pods(frames.pods, frames.pods["pending_s"])
+    utilization = frames.utilization
+    ready_nodes = Steps(utilization["start_ns"].to_numpy() / SECOND_NS, utilization["nodes_ready"].to_numpy())
+    return Timeline(
+        name=name,
+        end=end,
+        nodes=nodes,
+        pods=pods,
+        stays=_split_at_resizes(with_requests(_stays(frames, nodes), pods), frames),
+        waits=_waits(frames, end),
+        conditions=node_conditions(frames, nodes),
+        events=run_events(frames, nodes),
+        nodes_over_time=ready_nodes,
+        cost_per_hour=_cost_per_hour(frames.node_intervals),
+    )
+
+
+def _nodes(frames: RunFrames, end: float) -> pd.DataFrame:
+    nodes = frames.nodes.rename(columns={"node": "name", "added_s": "start"})
+    autoscaled = frames.node_intervals.dropna(subset="node")
+    groups = dict(zip(autoscaled["node"], autoscaled["group"], strict=True))
+    group = [groups.get(name, label) for name, label in zip(nodes["name"], nodes["node_group"], strict=True)]
+    return nodes.assign(group=group, end=nodes["removed_s"].fillna(end))
+
+
+def _stays(frames: RunFrames, nodes: pd.DataFrame) -> pd.DataFrame:
+    intervals = frames.pod_intervals
+    cause = intervals["ended_by"].astype(object).str.replace("_", " ")
+    reason = intervals["reason"].astype(object).fillna("")
+    return pd.DataFrame(
+        {
+            "pod": intervals["pod_row"],
+            "node": node_rows(nodes, intervals["node"], intervals["start_s"]),
+            "start": intervals["start_s"],
+            "end": intervals["end_s"],
+            "ended_by": cause.where(reason == "", cause + " (" + reason + ")"),
+        }
+    )
+
+
+def _split_at_resizes(stays: pd.DataFrame, frames: RunFrames) -> pd.DataFrame:
+    """Start a new stay at each in-place resize, because `frames.pods` has only the last requests."""
+    resizes = frames.right_sizing[frames.right_sizing["action"] == "resize"]
+    if resizes.empty:
+        return stays
+    names = frames.pods["pod"].to_numpy()[stays["pod"]]
+    is_resized = pd.Index(names).isin(resizes["pod"])
+    by_pod = dict(iter(resizes.groupby("pod")))
+    parts = []
+    for name, stay in zip(names[is_resized], stays[is_resized].to_dict("records"), strict=True):
+        for resize in by_pod[name].itertuples():
+            at = resize.time_ns / SECOND_NS
+            if stay["start"] <= at <= stay["end"]:
+                before = {"cpu_milli": resize.cpu_milli_before, "memory_bytes": resize.memory_bytes_before}
+                parts.append({**stay, **before, "end": at, "ended_by": "resized"})
+                stay["start"] = at
+        parts.append(stay)
+    return pd.concat([stays[~is_resized], pd.DataFrame(parts)], ignore_index=True)
+
+
+def _waits(frames: RunFrames, end: float) -> pd.DataFrame:
+    """Return the wait before each stay, and the last wait of each pod that did not get a node again."""
+    pods, intervals = frames.pods, frames.pod_intervals
+    before_stays = np.bincount(intervals["pod_row"], intervals["wait_s"], len(pods))
+    length = np.concatenate([intervals["wait_s"], pods["pending_s"] - before_stays])
+    wait_end = np.concatenate([intervals["start_s"], pods["ended_s"].fillna(end)])
+    pod = np.concatenate([intervals["pod_row"], np.arange(len(pods))])
+    return pd.DataFrame({"pod": pod, "start": wait_end - length, "end": wait_end})[length >= _SHORTEST_WAIT_S]
+
+
+def _cost_per_hour(leases: pd.DataFrame) -> Steps | None:
+    if not leases["price_per_hour"].any():
+        return None
+    return Steps.total(leases["launched_s"], leases["ended_s"], leases["price_per_hour"])

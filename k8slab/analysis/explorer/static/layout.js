@@ -1,0 +1,112 @@
+// The vertical layout: a lane for each node, and the bars within a lane.
+"use strict";
+
+const GROUP_PIXELS = 20;
+const MIN_BAND_PIXELS = 3;
+const NAME_ORDER = new Intl.Collator("en", { numeric: true }).compare;
+
+/**
+ * Return the fewest consecutive gaps that together hold an amount, or all gaps if the node is overcommitted.
+ * Gap k lies below the bar `live[k]`, and the last gap above all bars.
+ */
+function fewestGaps(live, floor, ceiling, amount) {
+  const size = (gap) => (live[gap]?.low ?? ceiling) - (live[gap - 1]?.high ?? floor);
+  let best = { first: 0, last: live.length };
+  let first = 0;
+  let room = 0;
+  for (let last = 0; last <= live.length; last++) {
+    room += size(last);
+    while (room - size(first) >= amount) room -= size(first++);
+    if (room >= amount && last - first < best.last - best.first) best = { first, last };
+    if (best.first === best.last) break;
+  }
+  return best;
+}
+
+/**
+ * Give each stay on a node a part of the node's capacity, from `low` to `high`, so that bars never overlap. If the free
+ * capacity is not contiguous, other bars step down, and their stays continue as new bars.
+ * Return the bars, and the amount that the height of the lane stands for.
+ */
+function stackBars(variant, node, resource) {
+  const { start, end } = variant.stays;
+  const requests = variant.requests[resource];
+  const floor = variant.unattributed[resource][node];
+  const stays = variant.staysOfNode[node].filter((stay) => requests[stay] > 0);
+  stays.sort((first, second) => start[first] - start[second] || end[second] - end[first]);
+  const stack = { bars: [], full: Math.max(variant.capacity[resource][node], floor) };
+  const addBar = (stay, at, low) => {
+    stack.bars.push({ stay, start: at, end: end[stay], low, high: low + requests[stay] });
+    return stack.bars.at(-1);
+  };
+  let live = [];
+  for (const stay of stays.filter((row) => end[row] > start[row])) {
+    const at = start[stay];
+    live = live.filter((bar) => bar.end > at);
+    const { first, last } = fewestGaps(live, floor, stack.full, requests[stay]);
+    let low = live[first - 1]?.high ?? floor;
+    for (let position = first; position < last; position++) {
+      const bar = live[position];
+      if (bar.low !== low) {
+        bar.end = at;
+        live[position] = addBar(bar.stay, at, low);
+      }
+      low = live[position].high;
+    }
+    live.splice(last, 0, addBar(stay, at, low));
+    stack.full = Math.max(stack.full, live[last].high);
+  }
+  stack.bars = stack.bars.filter((bar) => bar.end > bar.start);
+  return stack;
+}
+
+/** Return the groups of the nodes that have a resource and exist within the window, each with its sorted nodes. */
+function groupNodes(variant, resource, grouping, window) {
+  const { nodes } = variant;
+  const groups = new Map();
+  for (const node of nodes.name.keys()) {
+    if (variant.capacity[resource][node] === 0 || !overlaps(nodes, node, window)) continue;
+    const name = grouping ? nodes[grouping][node] || `no ${grouping}` : "";
+    if (!groups.has(name)) groups.set(name, []);
+    groups.get(name).push(node);
+  }
+  const order = (first, second) =>
+    nodes.start[first] - nodes.start[second] || NAME_ORDER(nodes.name[first], nodes.name[second]);
+  return [...groups.keys()].sort(NAME_ORDER).map((name) => ({ name, nodes: groups.get(name).sort(order) }));
+}
+
+/**
+ * Return the pixel rows of the group headings, of the lanes and of the bands. A lane's height is proportional to the
+ * node's capacity. A band is one lane, or several that are too thin to tell apart.
+ */
+function arrangeLanes(groups, capacity, pixelsPerUnit) {
+  const layout = { headings: [], lanes: [], bands: [], laneOfNode: new Map(), height: 0 };
+  for (const group of groups) {
+    if (group.name) {
+      layout.headings.push({ group, top: layout.height, bottom: layout.height + GROUP_PIXELS });
+      layout.height += GROUP_PIXELS;
+    }
+    let band = null;
+    for (const node of group.nodes) {
+      const height = capacity[node] * pixelsPerUnit;
+      const margin = height < 2 * MIN_BAND_PIXELS ? 0 : Math.min(height / 12, 2);
+      const lane = { node, top: layout.height + margin, bottom: layout.height + height - margin };
+      if (band === null || band.bottom - band.top >= MIN_BAND_PIXELS) {
+        band = { nodes: [], top: lane.top };
+        layout.bands.push(band);
+      }
+      band.nodes.push(node);
+      band.bottom = lane.bottom;
+      layout.lanes.push(lane);
+      layout.laneOfNode.set(node, lane);
+      layout.height += height;
+    }
+  }
+  return layout;
+}
+
+/** Return the pixel rows of a bar of a lane's stack. */
+function barRows(lane, stack, bar) {
+  const pixelsPerUnit = (lane.bottom - lane.top) / stack.full;
+  return { top: lane.bottom - bar.high * pixelsPerUnit, bottom: lane.bottom - bar.low * pixelsPerUnit };
+}

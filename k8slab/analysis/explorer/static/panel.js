@@ -1,0 +1,238 @@
+// The panel of one run: pending pods and events, the names of the nodes, their lanes, and the details at the cursor.
+"use strict";
+
+const PENDING_PIXELS = 30;
+const EVENT_PIXELS = 14;
+const NAME_PIXELS = 13;
+const MAX_GAUGE_PIXELS = 8;
+const EVENT_REACH_PIXELS = 5;
+const CLICK_REACH_PIXELS = 4;
+
+function positioned(child, top, height) {
+  child.style.top = `${top}px`;
+  child.style.height = `${height}px`;
+  return child;
+}
+
+class Panel {
+  constructor(view, variant) {
+    this.view = view;
+    this.variant = variant;
+    this.root = byId("panel").content.firstElementChild.cloneNode(true);
+    this.names = this.part(".names");
+    // The pods and nodes that the search found, as two sets, and the pod whose details are shown.
+    this.found = null;
+    this.selectedPod = null;
+    this.rows = pixelRange(1);
+    this.lanes = new Lanes(view, this);
+    this.strip = barePlot(view.range, pixelRange(PENDING_PIXELS + view.kinds.length * EVENT_PIXELS));
+    addNavigation(this.strip, "width");
+    this.pendingLayer = new BoxLayer(this.strip);
+    this.eventLayer = new EventLayer(this.strip);
+    if (variant.color) this.part("h2").append(legendEntry({ label: variant.name, color: variant.color }));
+    else this.part("h2").hidden = true;
+    this.listen();
+  }
+
+  part(selector) {
+    return this.root.querySelector(selector);
+  }
+
+  listen() {
+    this.names.addEventListener("scroll", () => {
+      if (Math.abs(this.names.scrollTop - this.rows.end) >= 1) this.scrollTo(this.names.scrollTop);
+    });
+    this.rows.change.connect(() => this.view.followScroll(this));
+    attachTooltip(this.part(".strip"), (point) => this.describeStrip(point));
+    attachTooltip(this.part(".lanes"), (point) => this.describeLanes(point));
+    attachTooltip(this.names, ({ y }) => {
+      const lane = this.laneAt(y);
+      return lane ? nodeDetails(this.view, this.variant, lane.node, this.view.cursor) : [];
+    });
+    this.part(".lanes").addEventListener("pointerleave", () => this.outline(null));
+    this.onClick(this.part(".strip"), () => {});
+    this.onClick(this.part(".lanes"), (point) => this.view.select(this, this.podAt(point)));
+  }
+
+  /** Move the cursor and call `listener` on a click that is not the end of a drag. */
+  onClick(container, listener) {
+    let pressed = null;
+    container.addEventListener("pointerdown", (event) => (pressed = pointIn(container, event)), true);
+    container.addEventListener("click", (event) => {
+      const point = pointIn(container, event);
+      if (pressed === null || Math.hypot(point.x - pressed.x, point.y - pressed.y) > CLICK_REACH_PIXELS) return;
+      listener(point);
+      this.view.moveCursor(this.view.scale.position(point.x));
+    });
+  }
+
+  // Vertical position
+
+  get height() {
+    return Math.max(this.names.clientHeight, 1);
+  }
+
+  /** Lay the lanes out again, and keep the same part of them at the top. */
+  arrange(groups, pixelsPerUnit) {
+    const share = this.layout?.height ? this.rows.end / this.layout.height : 0;
+    this.layout = arrangeLanes(groups, this.variant.capacity[this.view.resource], pixelsPerUnit);
+    this.names.firstElementChild.style.height = `${Math.floor(this.layout.height)}px`;
+    this.rows.bounds = [0, Math.max(this.layout.height, this.height)];
+    this.scrollTo(share * this.layout.height);
+  }
+
+  scrollTo(top) {
+    const end = clamp(top, 0, this.layout.height - this.height);
+    this.rows.setv({ start: end + this.height, end });
+  }
+
+  reveal({ top, bottom }) {
+    if (top < this.rows.end || bottom > this.rows.start) this.scrollTo((top + bottom - this.height) / 2);
+  }
+
+  visible(items) {
+    return items.filter(({ top, bottom }) => bottom >= this.rows.end && top <= this.rows.start);
+  }
+
+  laneAt(y) {
+    return this.layout.lanes.find(({ top, bottom }) => top - 1 <= y + this.rows.end && y + this.rows.end <= bottom + 1);
+  }
+
+  podAt({ x, y }) {
+    const lane = this.laneAt(y);
+    const bar = lane && this.lanes.barAt(lane, this.view.scale.position(x), y + this.rows.end);
+    return bar ? this.variant.stays.pod[bar.stay] : null;
+  }
+
+  /** Return the pixel rows of a stay's first bar, or else of its lane. Return null if the node is not shown. */
+  rowsOfStay(stay) {
+    const lane = this.layout.laneOfNode.get(this.variant.stays.node[stay]);
+    if (lane === undefined) return null;
+    const stack = this.variant.stack(lane.node, this.view.resource);
+    const bar = stack.bars.find((candidate) => candidate.stay === stay);
+    return bar ? barRows(lane, stack, bar) : lane;
+  }
+
+  revealPod(pod) {
+    const [rows] = this.variant.staysOfPod[pod].map((stay) => this.rowsOfStay(stay)).filter(Boolean);
+    if (rows) this.reveal(rows);
+  }
+
+  // Drawing
+
+  /** Draw the pending pods, on a scale that ends at `highest`, and one row for each kind of event. */
+  drawStrip(pending, highest) {
+    const { scale, theme, kinds, axis } = this.view;
+    const { events } = this.variant;
+    drawCounter(this.pendingLayer, scale, pending, { top: 4, bottom: PENDING_PIXELS }, highest, theme.pending);
+    const counts = kinds.map(() => 0);
+    events.at.forEach((at, row) => {
+      if (at < scale.start || at > scale.end) return;
+      const position = kinds.indexOf(events.kind[row]);
+      counts[position] += 1;
+      this.eventLayer.mark(events.kind[row], at, PENDING_PIXELS + (position + 0.5) * EVENT_PIXELS, scale, theme);
+    });
+    this.pendingLayer.show();
+    this.eventLayer.show();
+    const peak = Math.max(0, ...pending.map(({ value }) => value));
+    const labels = kinds.map((kind, position) => {
+      const symbol = element("span", "", `${KINDS[kind].symbol} `);
+      symbol.style.color = theme[kind];
+      return trackLabel(EVENT_PIXELS, element("small", "", symbol, KINDS[kind].label), formatNumber(counts[position]));
+    });
+    const pendingLabel = trackLabel(PENDING_PIXELS, axis.pending, `max ${formatNumber(peak)}`);
+    this.part(".labels").replaceChildren(pendingLabel, ...labels);
+  }
+
+  drawLanes() {
+    const notice = this.lanes.draw() || (this.layout.lanes.length ? "" : "No node has this resource.");
+    this.part(".hint").textContent = notice;
+    this.part(".hint").hidden = !notice;
+    this.names.scrollTop = this.rows.end;
+    this.outline(null);
+  }
+
+  /** Draw what depends on the cursor: its line, the gauges of the nodes and the details. */
+  drawCursor() {
+    const { scale, cursor, resource } = this.view;
+    this.part(".cursor").style.left = `${Math.min(scale.pixel(cursor), scale.width - 1)}px`;
+    const gauges = [];
+    for (const band of this.visible(this.layout.bands)) {
+      const load = this.variant.load(band.nodes, resource, cursor);
+      if (load.nodes === 0) continue;
+      const height = Math.min(band.bottom - band.top, MAX_GAUGE_PIXELS);
+      const gauge = positioned(element("div", "gauge"), this.visibleMiddle(band) - height / 2, height);
+      gauge.style.setProperty("--full", `${(100 * load.requested) / load.capacity}%`);
+      const [condition] = this.variant.conditionsAt(band.nodes[0], cursor);
+      if (condition !== undefined) gauge.style.outline = `1px solid var(--${this.variant.conditions.kind[condition]})`;
+      gauges.push(gauge);
+    }
+    this.names.firstElementChild.replaceChildren(...this.nameElements(), ...gauges);
+    this.part("aside").replaceChildren(...cursorDetails(this.view, this));
+  }
+
+  visibleMiddle({ top, bottom }) {
+    if (bottom - top < this.height / 2) return (top + bottom) / 2;
+    return (Math.max(top, this.rows.end) + Math.min(bottom, this.rows.start)) / 2;
+  }
+
+  /** Return the group headings, and the names of the nodes whose lanes are tall enough. */
+  nameElements() {
+    const { nodes } = this.variant;
+    const elements = this.visible(this.layout.headings).map(({ group, top }) => {
+      const size = element("span", "faint", ` (${formatNumber(group.nodes.length)})`);
+      return positioned(element("div", "group", group.name, size), top, GROUP_PIXELS);
+    });
+    for (const lane of this.visible(this.layout.lanes)) {
+      if (lane.bottom - lane.top < 0.7 * NAME_PIXELS) continue;
+      const name = element("div", "name", nodes.name[lane.node]);
+      name.classList.toggle("found", this.found?.nodes.has(lane.node) ?? false);
+      name.classList.toggle("absent", !covers(nodes, lane.node, this.view.cursor));
+      elements.push(positioned(name, this.visibleMiddle(lane) - NAME_PIXELS / 2, NAME_PIXELS));
+    }
+    return elements;
+  }
+
+  outline(bar) {
+    const outline = this.part(".outline");
+    outline.hidden = bar === null;
+    if (bar === null) return;
+    const { scale } = this.view;
+    const { start, end } = scale.clip(bar);
+    positioned(outline, bar.top - this.rows.end, bar.bottom - bar.top);
+    outline.style.left = `${scale.pixel(start)}px`;
+    outline.style.width = `${(end - start) / scale.perPixel}px`;
+  }
+
+  // Tooltips
+
+  eventsNear(rows, at) {
+    const reach = EVENT_REACH_PIXELS * this.view.scale.perPixel;
+    return rows.filter((row) => Math.abs(this.variant.events.at[row] - at) <= reach);
+  }
+
+  describeStrip({ x, y }) {
+    const { scale, axis, kinds } = this.view;
+    const { pending, events } = this.variant;
+    const at = scale.position(x);
+    if (y < PENDING_PIXELS) {
+      const count = peakBetween(pending, at, at + scale.perPixel);
+      return [heading(`At ${axis.position(at)}`), facts([[axis.pending, formatNumber(count)]])];
+    }
+    const kind = kinds[Math.floor((y - PENDING_PIXELS) / EVENT_PIXELS)];
+    const rows = [...events.at.keys()].filter((row) => events.kind[row] === kind);
+    return eventDetails(this.view, this.variant, this.eventsNear(rows, at));
+  }
+
+  describeLanes({ x, y }) {
+    const { view, variant } = this;
+    const at = view.scale.position(x);
+    const lane = this.laneAt(y);
+    const bar = lane ? this.lanes.barAt(lane, at, y + this.rows.end) : null;
+    this.outline(bar);
+    if (!lane) return [];
+    const events = eventDetails(view, variant, this.eventsNear(variant.eventsOfNode[lane.node], at));
+    if (bar === null) return [...nodeDetails(view, variant, lane.node, at), ...events];
+    return [...stayDetails(view, variant, bar.stay), ...conditionDetails(view, variant, lane.node, at), ...events];
+  }
+}

@@ -1,0 +1,108 @@
+// The data of one run or placement, as document.py writes it, and the queries of the view.
+"use strict";
+
+/** Return, for each of `count` keys, the rows that have it. */
+function rowsByKey(keys, count) {
+  const rows = Array.from({ length: count }, () => []);
+  keys.forEach((key, row) => rows[key]?.push(row));
+  return rows;
+}
+
+/** Return the number of sorted values that are at most `limit`. */
+function countUpTo(values, limit) {
+  let low = 0;
+  let high = values.length;
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (values[middle] <= limit) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+function valueAt(steps, at) {
+  return steps.value[countUpTo(steps.at, at) - 1] ?? 0;
+}
+
+/** Return the largest value of a step function in [start, end). */
+function peakBetween(steps, start, end) {
+  let peak = valueAt(steps, start);
+  for (let step = countUpTo(steps.at, start); steps.at[step] < end; step++) peak = Math.max(peak, steps.value[step]);
+  return peak;
+}
+
+function intervalOf(table, row) {
+  return { start: table.start[row], end: table.end[row] };
+}
+
+function covers(table, row, at) {
+  return table.start[row] <= at && at < table.end[row];
+}
+
+function overlaps(table, row, range) {
+  return table.start[row] <= range.end && table.end[row] >= range.start;
+}
+
+class Variant {
+  constructor(data) {
+    Object.assign(this, data);
+    const nodeCount = this.nodes.name.length;
+    this.staysOfNode = rowsByKey(this.stays.node, nodeCount);
+    this.conditionsOfNode = rowsByKey(this.conditions.node, nodeCount);
+    this.eventsOfNode = rowsByKey(this.events.node, nodeCount);
+    this.staysOfPod = rowsByKey(this.stays.pod, this.pods.name.length);
+    this.waitsOfPod = rowsByKey(this.waits.pod, this.pods.name.length);
+    this.stacks = this.capacity.map(() => new Map());
+  }
+
+  /** Return where the bars of a node lie within its lane. See `stackBars`. */
+  stack(node, resource) {
+    if (!this.stacks[resource].has(node)) this.stacks[resource].set(node, stackBars(this, node, resource));
+    return this.stacks[resource].get(node);
+  }
+
+  /** Return the requested and allocatable amounts of those of the nodes that are in the cluster at a time. */
+  load(nodes, resource, at) {
+    const load = { requested: 0, capacity: 0, nodes: 0 };
+    for (const node of nodes) {
+      if (!covers(this.nodes, node, at)) continue;
+      load.nodes += 1;
+      load.capacity += this.capacity[resource][node];
+      load.requested += this.unattributed[resource][node];
+      for (const stay of this.staysOfNode[node]) {
+        if (covers(this.stays, stay, at)) load.requested += this.requests[resource][stay];
+      }
+    }
+    return load;
+  }
+
+  conditionsAt(node, at) {
+    return this.conditionsOfNode[node].filter((row) => covers(this.conditions, row, at));
+  }
+
+  /** Return the rows of the waits that cover a time, oldest first. */
+  waitsAt(at) {
+    const rows = [...this.waits.pod.keys()].filter((row) => covers(this.waits, row, at));
+    return rows.sort((first, second) => this.waits.start[first] - this.waits.start[second]);
+  }
+
+  /** Return the pods and nodes that have this name, job, workload or tenant, or else those that contain the text. */
+  find(text) {
+    const { name, job, workload, tenant } = this.pods;
+    const search = (test) => ({
+      pods: [...name.keys()].filter((pod) => [name, job, workload, tenant].some((column) => test(column[pod]))),
+      nodes: [...this.nodes.name.keys()].filter((node) => test(this.nodes.name[node])),
+    });
+    const exact = search((value) => value === text);
+    if (exact.pods.length + exact.nodes.length > 0) return exact;
+    const lowerCase = text.toLowerCase();
+    return search((value) => value.toLowerCase().includes(lowerCase));
+  }
+
+  /** Return the interval from a pod's first wait or stay to the end of its last. */
+  lifetime(pod) {
+    const stays = this.staysOfPod[pod].flatMap((row) => [this.stays.start[row], this.stays.end[row]]);
+    const waits = this.waitsOfPod[pod].flatMap((row) => [this.waits.start[row], this.waits.end[row]]);
+    return { start: Math.min(...stays, ...waits), end: Math.max(...stays, ...waits) };
+  }
+}

@@ -1,0 +1,138 @@
+"""What the explorer shows of one run or placement."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+import pandas as pd
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.resources import PODS, resource_of
+
+
+class Axis(StrEnum):
+    """The meaning of positions on the horizontal axis."""
+
+    TIME = "time"  # simulated seconds
+    ARRIVALS = "arrivals"  # the arrival index of a pod
+
+
+class Kind(StrEnum):
+    """The kind of an event or of a node's condition, which selects its symbol and color."""
+
+    FAILURE = "failure"
+    DRAIN = "drain"
+    EVICTION = "eviction"
+    SCALING = "scaling"
+
+
+class Event(NamedTuple):
+    """Something that happened at one time, on the node of this name or in the whole cluster."""
+
+    node: str | None
+    at: float
+    kind: Kind
+    text: str
+
+
+class Condition(NamedTuple):
+    """An interval in which the node of this name was not in normal service."""
+
+    node: str
+    start: float
+    end: float
+    kind: Kind
+    text: str
+
+
+class Steps(NamedTuple):
+    """A step function that has the value `value[k]` from `start[k]` on, and 0 before the first step."""
+
+    start: Floats
+    value: Floats
+
+    @classmethod
+    def total(cls, start: npt.ArrayLike, end: npt.ArrayLike, weight: npt.ArrayLike = 1.0) -> Steps:
+        """Return the total weight of the intervals [start, end) that cover each position."""
+        weights = np.broadcast_to(np.asarray(weight, dtype=np.float64), np.shape(start))
+        at, step = np.unique(np.concatenate([start, end]), return_inverse=True)
+        changes = np.bincount(step, np.concatenate([weights, -weights]), len(at))
+        return cls(at, np.cumsum(changes))
+
+
+@dataclass(frozen=True, eq=False)
+class Timeline:
+    """The nodes and pods of one run or placement. The columns `pod` and `node` of other tables are row numbers.
+
+    nodes      : name, zone, group, start, end, and the columns of `capacity_columns`
+    pods       : name, namespace, workload, job, tenant, wait, and one column of last requests per resource
+    stays      : pod, node, start, end, ended_by, and one column of requests per resource
+    waits      : pod, start, end
+    conditions : node, start, end, kind, text
+    events     : node (-1 for none), at, kind, text
+    nodes_over_time, cost_per_hour : for the overview; the cost is None if no node has a price
+    """
+
+    name: str
+    end: float
+    nodes: pd.DataFrame
+    pods: pd.DataFrame
+    stays: pd.DataFrame
+    waits: pd.DataFrame
+    conditions: pd.DataFrame
+    events: pd.DataFrame
+    nodes_over_time: Steps
+    cost_per_hour: Steps | None = None
+
+
+def request_columns(table: pd.DataFrame) -> list[str]:
+    """Return the names of the resource columns of a table of pods or stays."""
+    return [column for column in table.columns if resource_of(column) is not None]
+
+
+def with_requests(stays: pd.DataFrame, pods: pd.DataFrame) -> pd.DataFrame:
+    """Add each pod's requests to its stays."""
+    requests = {column: pods[column].to_numpy()[stays["pod"]] for column in request_columns(pods)}
+    return stays.assign(**requests)
+
+
+def described_pods(pods: pd.DataFrame, wait: npt.ArrayLike) -> pd.DataFrame:
+    """Return `Timeline.pods`. A pod without an owner gets its name without the number, which is that of its stream."""
+    stem = pods["pod"].astype(object).str.replace(r"[-_.\d]+$", "", regex=True)
+    workload = pods["workload"].astype(object).where(pods["workload"].notna(), stem)
+    table = pods[["pod", "namespace", "job", "tenant", *request_columns(pods)]].rename(columns={"pod": "name"})
+    return table.assign(workload=workload, wait=wait, **{PODS: 1})
+
+
+def node_rows(nodes: pd.DataFrame, names: pd.Series, at: pd.Series) -> Ints:
+    """Return the row of the node that has each name at each time, or -1. A new node can reuse a removed one's name."""
+    is_first = ~nodes["name"].duplicated().to_numpy()
+    found = pd.Index(nodes["name"][is_first]).get_indexer(names)
+    rows = np.append(np.flatnonzero(is_first), -1)[found]
+    for row in np.flatnonzero(~is_first):
+        rows[(names == nodes["name"].iloc[row]) & (at >= nodes["start"].iloc[row])] = row
+    return np.asarray(rows)
+
+
+def event_table(events: list[Event], nodes: pd.DataFrame) -> pd.DataFrame:
+    """Return `Timeline.events`, in time order."""
+    table = pd.DataFrame(events, columns=Event._fields).astype({"at": np.float64}).sort_values("at", kind="stable")
+    return table.assign(node=node_rows(nodes, table["node"], table["at"]))
+
+
+def condition_table(conditions: list[Condition], nodes: pd.DataFrame) -> pd.DataFrame:
+    """Return `Timeline.conditions`."""
+    table = pd.DataFrame(conditions, columns=Condition._fields).astype({"start": np.float64, "end": np.float64})
+    return table.assign(node=node_rows(nodes, table["node"], table["start"]))
+
+
+def lasting_conditions(nodes: pd.DataFrame) -> Iterator[Condition]:
+    """Yield a condition for the whole lifetime of each of these nodes whose column `state` is not ready."""
+    for node in nodes[nodes["state"] != "ready"].itertuples():
+        kind = Kind.DRAIN if node.state == "cordoned" else Kind.FAILURE
+        yield Condition(node.name, node.start, node.end, kind, node.state.replace("_", " ").capitalize())
