@@ -9,8 +9,17 @@ import typer
 from rich.console import Console
 
 from k8slab.cli.console import plain, print_json, print_message, print_table, report_spinner, show_answer
-from k8slab.cli.options import JsonOption, OutFolder, PolicyOption, WorkersOption, seed_option, seed_range, seeds_option
-from k8slab.cli.results import REPLAY_FILES, REPORT, result_folder, saved_on_interrupt
+from k8slab.cli.options import (
+    ExploreOption,
+    JsonOption,
+    OutFolder,
+    PolicyOption,
+    WorkersOption,
+    seed_option,
+    seed_range,
+    seeds_option,
+)
+from k8slab.cli.results import REPLAY_FILES, REPORT, explorer_files, result_folder, saved_on_interrupt, write_explorer
 from k8slab.cli.simulate import parse_time
 from k8slab.errors import InputError, Interrupted
 
@@ -221,6 +230,7 @@ def replay_command(
             help="The pod size of SWF and Batsim jobs on --cluster. Default: a typical node's free cores, up to 16.",
         ),
     ] = None,
+    explore: ExploreOption = False,
 ) -> None:
     """Replay a job trace, and compare queue policies by wait and completion time.
 
@@ -242,6 +252,7 @@ def replay_command(
     [bold]Output files[/bold]
 
       report.html       the comparison, a self-contained page
+      explorer.html     the jobs over time under each queue, with --explore
       jobs.csv          one row per queue and job, for the first seed
       runs.csv          one row of metrics per queue and seed
       summary.csv       the means of each queue
@@ -284,7 +295,8 @@ def replay_command(
         repair_dependencies=repair_dependencies,
     )
     nodes = read_cluster(cluster) if cluster else None
-    with result_folder(out, [*REPLAY_FILES, *(f"{name}.csv" for name in KUEUE_FRAMES if kueue)]) as output:
+    kueue_files = [f"{name}.csv" for name in KUEUE_FRAMES] if kueue else []
+    with result_folder(out, [*REPLAY_FILES, *kueue_files, *explorer_files(explore)]) as output:
         try:
             comparison = replay(
                 jobs.cleaned() if clean else jobs,
@@ -313,6 +325,8 @@ def replay_command(
         files = comparison.write_tables(output)
         with saved_on_interrupt(output, f"the tables are saved in {out}, without {REPORT}"), report_spinner():
             files["report"] = output.write_text(REPORT, comparison.report())
+            if explore:
+                files["explorer"] = write_explorer(output, comparison.explore())
     by_queue = comparison.kueue_frames.get("kueue_queues")
     explanations = [
         f"{name}: {run.explain_job(job, parse_time(at) if at else None)}"
@@ -336,7 +350,7 @@ def replay_command(
                 print_table(table, text_columns=2)
         for text in explanations:
             Console().print(plain(f"\n{text}"))
-        show_answer(comparison.answer(), files["report"])
+        show_answer(comparison.answer(), files["report"], files.get("explorer"))
 
 
 def _read_kueue(paths: list[Path], queues: dict[str, str], delay: str | None, fair: bool | None) -> list[Kueue]:

@@ -7,12 +7,15 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.cli.console import print_message
 from k8slab.errors import OutputError
 from k8slab.files.csv_writer import csv_line
 from k8slab.files.output import AppendLog, OutputFolder
+
+if TYPE_CHECKING:
+    from k8slab.analysis.explorer.view import Explorer
 
 REPORT: Final = "report.html"
 EXPLORER: Final = "explorer.html"
@@ -40,6 +43,23 @@ def simulation_files(suffix: str, *, store: bool, differences: bool) -> list[str
     if differences:
         tables.append("differences.csv")
     return [*tables, "manifest.json", "result.json", REPORT]
+
+
+def explorer_files(wanted: bool) -> list[str]:
+    """Return the files of `--explore`. Raises InputError if its extra is missing, so call it before the run."""
+    if not wanted:
+        return []
+    from k8slab.analysis.explorer.view import require_bokeh
+
+    require_bokeh()
+    return [EXPLORER]
+
+
+def write_explorer(output: OutputFolder, explorer: Explorer) -> Path:
+    """Add the explorer to a result, and print its notices."""
+    for notice in explorer.notices:
+        print_message(notice)
+    return output.write_text(EXPLORER, explorer.html)
 
 
 @contextmanager

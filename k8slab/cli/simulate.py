@@ -11,6 +11,7 @@ from rich.console import Console
 from k8slab.cli.console import plain, print_file, print_json, print_message, print_table, report_spinner, show_answer
 from k8slab.cli.inputs import report_version
 from k8slab.cli.options import (
+    ExploreOption,
     JsonOption,
     OutFolder,
     UntilOption,
@@ -22,9 +23,11 @@ from k8slab.cli.options import (
 )
 from k8slab.cli.results import (
     REPORT,
+    explorer_files,
     result_folder,
     saved_on_interrupt,
     simulation_files,
+    write_explorer,
 )
 from k8slab.cli.simulation_input import load_simulation
 from k8slab.errors import InputError, Interrupted
@@ -65,6 +68,7 @@ def simulate_command(
     parquet: Annotated[bool, typer.Option("--parquet", help="Write the tables as Parquet instead of CSV.")] = False,
     as_json: JsonOption = False,
     example: Annotated[bool, typer.Option("--example", help="Print a commented example scenario and exit.")] = False,
+    explore: ExploreOption = False,
 ) -> None:
     """Simulate a cluster over time, with autoscalers and failures.
 
@@ -97,7 +101,7 @@ def simulate_command(
     [bold]Examples[/bold]
 
       k8slab simulate --example > scenario.toml
-      k8slab simulate scenario.toml
+      k8slab simulate scenario.toml --explore
       k8slab simulate --example | k8slab simulate - --until 6h
       k8slab simulate scenario.toml --against most-allocated --seeds 10
       k8slab simulate scenario.toml --json | jq .summary
@@ -107,6 +111,7 @@ def simulate_command(
     [bold]Output files[/bold]
 
       report.html       the report, a self-contained page
+      explorer.html     nodes and pods over time, with --explore
       pods.csv ...      tables of pods, nodes, events and time series
       summary.csv       one row per metric
       differences.csv   paired differences, with --against
@@ -144,7 +149,7 @@ def simulate_command(
     check_table_format(suffix)
     names = simulation_files(suffix, store=loaded.simulation.store is not None, differences=against is not None)
     names += [f"jobs{suffix}"] if "queue" in loaded.simulation.manifest() else []
-    with result_folder(out, names) as output:
+    with result_folder(out, [*names, *explorer_files(explore)]) as output:
         try:
             run = loaded.simulation.run(loaded.until)
         except Interrupted as error:
@@ -162,10 +167,12 @@ def simulate_command(
                 files["differences"] = output.write_text("differences.csv", csv_text(other.frame))
             with report_spinner():
                 files["report"] = output.write_text(REPORT, render(run, other))
+                if explore:
+                    files["explorer"] = write_explorer(output, (other or run).explore())
     if as_json:
         print_json(**_as_json(run, other, files))
     else:
-        _print_summary(run, other, files["report"])
+        _print_summary(run, other, files)
 
 
 def parse_time(text: str | None) -> str | float | None:
@@ -190,7 +197,7 @@ def _as_json(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> 
     return document
 
 
-def _print_summary(run: Run, other: Counterfactual | None, report: Path) -> None:
+def _print_summary(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> None:
     if other is None:
         print_table(run.table())
     else:
@@ -201,4 +208,4 @@ def _print_summary(run: Run, other: Counterfactual | None, report: Path) -> None
             f"\nValues are means over {len(other.pairs)} seeds; the report has confidence intervals. "
             f"The summary below, the plots and the event tables show only seed {run.simulation.seed}."
         )
-    show_answer(run.answer(), report)
+    show_answer(run.answer(), files["report"], files.get("explorer"))

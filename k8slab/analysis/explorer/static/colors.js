@@ -64,14 +64,15 @@ function waitColoring() {
   };
 }
 
-/** Color by a column of pods. The values with the largest requests get the palette, and the others muted colors. */
-function categoryColoring(variants, column, resource) {
+/** Color by a text of each pod. Those with the largest requests get the palette, and the others muted colors. */
+function categoryColoring(variants, resource, categoryOf) {
   const areas = new Map();
   for (const { pods, stays, requests, aggregated } of variants) {
     if (aggregated) continue;
     stays.pod.forEach((pod, stay) => {
       const area = requests[resource][stay] * (stays.end[stay] - stays.start[stay]);
-      if (area > 0) areas.set(pods[column][pod], (areas.get(pods[column][pod]) ?? 0) + area);
+      const category = categoryOf(pods, pod);
+      if (area > 0) areas.set(category, (areas.get(category) ?? 0) + area);
     });
   }
   const values = [...areas.keys()].sort((first, second) => areas.get(second) - areas.get(first));
@@ -81,7 +82,7 @@ function categoryColoring(variants, column, resource) {
   if (values.length > PALETTE.length) {
     legend.push({ label: `${formatNumber(values.length - PALETTE.length)} more, in muted colors`, color: muted(9) });
   }
-  return { legend, color: (pods, pod) => colors.get(pods[column][pod]) ?? NO_POD_COLOR };
+  return { legend, color: (pods, pod) => colors.get(categoryOf(pods, pod)) ?? NO_POD_COLOR };
 }
 
 function legendEntry({ label, color }) {

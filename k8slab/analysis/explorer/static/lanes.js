@@ -6,7 +6,7 @@ const MAX_DRAWN_WAITS = 200;
 const BIN_PIXELS = 4;
 const MIN_LABEL_PIXELS = 11;
 const CHARACTER_PIXELS = 6.2;
-const DIMMED_ALPHA = 0.22;
+const DIMMED_ALPHA = 0.33;
 
 class Lanes {
   constructor(view, panel) {

@@ -70,7 +70,7 @@ class View {
     const varies = (table, column) =>
       this.variants.some((variant) => variant[table][column].some((value, _, values) => value !== values[0]));
     byId("resource").append(...this.resources.map(({ name }) => element("option", "", name)));
-    if (!varies("pods", "workload") && varies("pods", "tenant")) byId("color").value = "tenant";
+    byId("color").value = ["workload", "tenant"].find((column) => varies("pods", column)) ?? "request";
     byId("group").value = ["zone", "group"].find((column) => varies("nodes", column)) ?? "";
     byId("color").querySelector("[value=wait]").disabled = !this.hasTime;
     byId("longest").hidden = !this.hasTime || this.variants.every(({ waits }) => waits.pod.length === 0);
@@ -145,7 +145,11 @@ class View {
 
   recolor() {
     const column = byId("color").value;
-    this.coloring = column === "wait" ? waitColoring() : categoryColoring(this.variants, column, this.resource);
+    const categoryOf = (pods, pod) =>
+      column === "request"
+        ? formatAmount(pods.requests[this.resource][pod], this.resources[this.resource])
+        : pods[column][pod];
+    this.coloring = column === "wait" ? waitColoring() : categoryColoring(this.variants, this.resource, categoryOf);
     const entries = this.coloring.legend.map(legendEntry);
     if (this.variants.some(({ unattributed }) => unattributed[this.resource].some(Boolean))) {
       entries.push(legendEntry({ label: "unattributed", color: NO_POD_COLOR }));

@@ -4,6 +4,7 @@
 const PENDING_PIXELS = 30;
 const EVENT_PIXELS = 14;
 const NAME_PIXELS = 13;
+const MIN_NAMED_LANE_PIXELS = 5;
 const MAX_GAUGE_PIXELS = 8;
 const EVENT_REACH_PIXELS = 5;
 const CLICK_REACH_PIXELS = 4;
@@ -176,19 +177,22 @@ class Panel {
     return (Math.max(top, this.rows.end) + Math.min(bottom, this.rows.start)) / 2;
   }
 
-  /** Return the group headings, and the names of the nodes whose lanes are tall enough. */
+  /** Return the group headings, and the names of the nodes as far as they fit. */
   nameElements() {
     const { nodes } = this.variant;
     const elements = this.visible(this.layout.headings).map(({ group, top }) => {
       const size = element("span", "faint", ` (${formatNumber(group.nodes.length)})`);
       return positioned(element("div", "group", group.name, size), top, GROUP_PIXELS);
     });
+    let previous = -Infinity;
     for (const lane of this.visible(this.layout.lanes)) {
-      if (lane.bottom - lane.top < 0.7 * NAME_PIXELS) continue;
+      const middle = this.visibleMiddle(lane);
+      if (lane.bottom - lane.top < MIN_NAMED_LANE_PIXELS || middle - previous < NAME_PIXELS - 3) continue;
+      previous = middle;
       const name = element("div", "name", nodes.name[lane.node]);
       name.classList.toggle("found", this.found?.nodes.has(lane.node) ?? false);
       name.classList.toggle("absent", !covers(nodes, lane.node, this.view.cursor));
-      elements.push(positioned(name, this.visibleMiddle(lane) - NAME_PIXELS / 2, NAME_PIXELS));
+      elements.push(positioned(name, middle - NAME_PIXELS / 2, NAME_PIXELS));
     }
     return elements;
   }
