@@ -32,7 +32,7 @@ def state_at(scheduler: KueueScheduler, time_ns: int) -> tuple[KueueScheduler, d
             case EventKind.ADMIT:
                 past.admit(workload, event.usage or {}, event.flavors or {}, event.time_ns)
             case EventKind.PREEMPT:
-                workload.is_evicting = True
+                workload.queue.preempt(workload)
             case EventKind.EVICT:
                 past.evict(workload, event.time_ns, event.reason)
                 evicted_ns[number] = event.time_ns

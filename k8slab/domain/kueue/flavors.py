@@ -120,7 +120,7 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignme
     victims: Victims = {}
     if mode is PREEMPT:
         if workload.queue.preempts:
-            victims = find_victims(workload, _without_pods(workload.queue, usage, flavors), set(lacking), strategies)
+            victims = find_victims(workload, _without_pods(workload.queue, usage), set(lacking), strategies)
         if not victims:
             mode = NO_CANDIDATES
     return Assignment(workload, mode, level, usage, flavors, victims, resume if any(resume) else ())
@@ -132,14 +132,13 @@ def _total(usage: Usage, more: Usage) -> Usage:
     return {**usage, **{slot: amount + usage.get(slot, 0) for slot, amount in more.items()}}
 
 
-def _without_pods(queue: Queue, usage: Usage, flavors: Flavors) -> Usage:
+def _without_pods(queue: Queue, usage: Usage) -> Usage:
     """Return the usage for which victims are searched.
 
     Kueue derives it from the containers' requests, which lack the resource `pods`. The victims may therefore free too
     few pods, and the cycle then skips the workload.
     """
-    pod_slots = {queue.slots[assigned[PODS], PODS] for assigned in flavors.values() if PODS in assigned}
-    return {slot: amount for slot, amount in usage.items() if slot not in pod_slots}
+    return {slot: amount for slot, amount in usage.items() if slot not in queue.pod_slots}
 
 
 def _choose_flavor(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from typing import NamedTuple
 
-from k8slab.domain.kueue.preemption import may_have_victims
+from k8slab.domain.kueue.bounds import QuotaBound
 from k8slab.domain.kueue.quota import PodSet, Queue, Workload
 
 
@@ -104,35 +104,37 @@ class PendingWorkloads:
         return position >= 0
 
 
-def leading_failures(queue: Queue, shapes: list[Shape]) -> int:
+def leading_failures(queue: Queue, shapes: list[Shape], is_fair: bool) -> int:
     """Count the first shapes of a queue for whose heads `assign` surely finds no room, victims or resume position.
 
     This is much faster than `assign`, and may stop early.
     """
     available: dict[int, int] = {}
-    priority_without_victims = None
     for count, shape in enumerate(shapes):
-        workload = shape[0].workload
-        if not _lacks_quota(workload, available):
+        if not _lacks_quota(shape[0].workload, available, is_fair):
             return count
-        if queue.preempts and workload.priority != priority_without_victims:
-            if may_have_victims(workload):
-                return count
-            priority_without_victims = workload.priority
     return len(shapes)
 
 
-def _lacks_quota(workload: Workload, available: dict[int, int]) -> bool:
+def _lacks_quota(workload: Workload, available: dict[int, int], is_fair: bool) -> bool:
     """Return whether one of a workload's resource groups fits no flavor. `available` caches the amounts by slot."""
     for options in workload.demand.usages:
         for usage in options:
             for slot, amount in usage:
                 if slot not in available:
                     available[slot] = workload.queue.available(slot)
-                if amount > available[slot] and amount:
+                if amount > available[slot] and amount and not _may_preempt_for(workload, slot, amount, is_fair):
                     break  # Try the next flavor.
             else:
-                break  # The group fits this flavor.
+                break  # The group may fit this flavor.
         else:
             return True
     return False
+
+
+def _may_preempt_for(workload: Workload, slot: int, amount: int, is_fair: bool) -> bool:
+    queue = workload.queue
+    if not queue.preempts:
+        return False
+    # The search for victims ignores the number of pods, so it can succeed without freeing enough of them.
+    return slot in queue.pod_slots or QuotaBound.of(queue, workload.priority, is_fair).may_fit(slot, amount)

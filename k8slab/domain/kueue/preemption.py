@@ -2,22 +2,33 @@
 
 Both searches have three steps:
 
-1. `_candidates` lists the admitted workloads that the preemptor's policies allow and that hold quota which it lacks.
+1. `_candidates` yields the admitted workloads that the preemptor's policies allow and that hold quota which it lacks.
 2. The usage of one candidate after another is removed until the preemptor fits. The searches differ in this order.
 3. `_fill_back` spares those of the removed workloads that turn out not to be needed.
 
 The preemptor is the workload that waits, and a slot is one resource in one flavor. Within a queue, the lowest priority
 goes first, and then the latest admitted (`VictimOrder`). A search restores all usage before it returns.
+
+The queues keep their workloads in that order, so a search reads only those that it takes. It begins only if the
+`QuotaBound` leaves it a chance.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Iterator
 from enum import IntEnum, StrEnum
+from heapq import merge
 from typing import Final, NamedTuple
 
-from k8slab.domain.kueue.config import ANY, LOWER_OR_NEWER_EQUAL_PRIORITY, NEVER, FairStrategy, PreemptionPolicy
-from k8slab.domain.kueue.quota import Node, Queue, Share, Usage, Workload
+from k8slab.domain.kueue.bounds import (
+    QuotaBound,
+    competing_nodes,
+    highest_priority_while_borrowing,
+    highest_victim_priority,
+)
+from k8slab.domain.kueue.config import LOWER_OR_NEWER_EQUAL_PRIORITY, NEVER, FairStrategy
+from k8slab.domain.kueue.quota import Node, Queue, Share, Usage, VictimOrder, Workload
 
 
 class Reason(StrEnum):
@@ -41,25 +52,13 @@ def find_victims(
     lacking    : the slots that do not fit now. Each victim holds one of them
     strategies : those of fair sharing; () for classical preemption
     """
+    bound = QuotaBound.of(preemptor.queue, preemptor.priority, bool(strategies))
+    for slot in lacking:
+        if not bound.may_fit(slot, wanted.get(slot, 0)):
+            return {}
     if strategies:
         return _fair_victims(preemptor, wanted, lacking, strategies)
-    return _classical_victims(preemptor, wanted, lacking)
-
-
-def may_have_victims(preemptor: Workload) -> bool:
-    """Return False if the policies and the lowest priority in each queue leave no candidate. This is a quick test."""
-    own = preemptor.queue
-    if own.admitted and _may_preempt_priority(own.config.within_queue, preemptor, own.admitted[0].priority):
-        return True
-    policy = own.config.reclaim
-    if policy == NEVER:
-        return False
-    for queue in own.root.queues:
-        if queue is own or not queue.admitted:
-            continue
-        if _may_preempt_priority(policy, preemptor, queue.admitted[0].priority) and queue.borrows(queue.slots.values()):
-            return True
-    return False
+    return _classical_victims(preemptor, wanted, lacking, bound)
 
 
 def remove_usage(workloads: Iterable[Workload]) -> None:
@@ -74,30 +73,27 @@ def restore_usage(workloads: Iterable[Workload]) -> None:
         workload.queue.add(workload.usage or {})
 
 
-def _may_preempt_priority(policy: PreemptionPolicy, preemptor: Workload, priority: int) -> bool:
-    if priority < preemptor.priority:
-        return policy != NEVER
-    if priority == preemptor.priority and policy == LOWER_OR_NEWER_EQUAL_PRIORITY:
-        return True
-    return policy == ANY
+def _candidates(
+    preemptor: Workload, queue: Queue, lacking: Collection[int], highest: float = math.inf
+) -> Iterator[Workload]:
+    """Yield the workloads of a queue that the preemptor may preempt, up to the priority `highest`, in `VictimOrder`.
 
-
-def _candidates(preemptor: Workload, queue: Queue, lacking: Collection[int]) -> list[Workload]:
-    """Return the workloads of a queue that the preemptor may preempt, in `VictimOrder`."""
+    Those that are already being evicted come first, because taking them costs nothing.
+    """
     if not queue.config.is_active:  # Kueue's scheduler does not see an inactive queue, although its usage counts.
-        return []
+        return
     config = preemptor.queue.config
     policy = config.within_queue if queue is preemptor.queue else config.reclaim
+    highest = min(highest, highest_victim_priority(policy, preemptor.priority))
     spares_older = policy == LOWER_OR_NEWER_EQUAL_PRIORITY
-    found = []
-    for other in queue.admitted:
-        if not _may_preempt_priority(policy, preemptor, other.priority):
-            break  # The priorities ascend.
-        if spares_older and other.priority == preemptor.priority and other.queued_ns <= preemptor.queued_ns:
-            continue
-        if other.usage and not other.usage.keys().isdisjoint(lacking):
-            found.append(other)
-    return found
+    for is_evicting, workloads in ((True, queue.evicting), (False, queue.admitted)):
+        for other in workloads:
+            if other.priority > highest:
+                break  # The priorities ascend.
+            if spares_older and other.priority == preemptor.priority and other.queued_ns <= preemptor.queued_ns:
+                continue
+            if other.is_evicting == is_evicting and other.usage and not other.usage.keys().isdisjoint(lacking):
+                yield other
 
 
 def _fill_back(queue: Queue, wanted: Usage, removed: Victims, *, may_borrow: bool) -> Victims:
@@ -129,42 +125,68 @@ class _Group(IntEnum):
 _HIERARCHY, _PRIORITY, _OWN_QUEUE = _Group
 
 
-class _Candidate(NamedTuple):
-    """`borrowers` are its queue and the cohorts above it, up to but without the one shared with the preemptor."""
+class _Source(NamedTuple):
+    """A queue with candidates.
 
-    workload: Workload
+    borrowers : the queue and the cohorts above it, up to but without the one shared with the preemptor
+    """
+
+    queue: Queue
     group: _Group
     borrowers: tuple[Node, ...] = ()
 
+    def is_protected(self, lacking: Collection[int]) -> bool:
+        """Return whether removals have brought the queue or one of those cohorts back within its quota."""
+        for node in self.borrowers:  # noqa: SIM110  # three times as fast as any()
+            if not node.borrows(lacking):
+                return True
+        return False
 
-def _classical_victims(preemptor: Workload, wanted: Usage, lacking: Collection[int]) -> Victims:
+
+class _Candidate(NamedTuple):
+    """Candidates sort in the order in which they are taken."""
+
+    is_running: bool
+    group: _Group
+    victim_order: VictimOrder
+    workload: Workload
+    source: _Source
+
+
+def _classical_victims(preemptor: Workload, wanted: Usage, lacking: Collection[int], bound: QuotaBound) -> Victims:
     queue = preemptor.queue
-    in_cohort = _cohort_candidates(preemptor, wanted, lacking)
-    in_queue = [_Candidate(workload, _OWN_QUEUE) for workload in _candidates(preemptor, queue, lacking)]
-    if not in_cohort and not in_queue:
-        return {}
-    candidates = sorted(in_cohort + in_queue, key=_candidate_order)
+    in_cohort = _cohort_sources(preemptor, wanted, lacking)
+    sources = [*in_cohort, _Source(queue, _OWN_QUEUE)]
     for may_borrow in _borrowing_attempts(queue, in_cohort, lacking):
+        if not may_borrow and not bound.may_fit_without_borrowing(wanted):
+            continue
         removed: Victims = {}
-        for candidate in candidates:
-            reason = _classical_reason(preemptor, candidate, may_borrow=may_borrow)
-            # Earlier removals may have brought the candidate's queue back within its quota, which protects the rest.
-            if reason is None or not all(node.borrows(lacking) for node in candidate.borrowers):
+        for candidate in merge(*[_offered(preemptor, source, lacking, may_borrow=may_borrow) for source in sources]):
+            if candidate.source.is_protected(lacking):
                 continue
             remove_usage([candidate.workload])
-            removed[candidate.workload] = reason
+            removed[candidate.workload] = _classical_reason(preemptor, candidate)
             if queue.fits(wanted, may_borrow=may_borrow):
                 return _fill_back(queue, wanted, removed, may_borrow=may_borrow)
         restore_usage(removed)
     return {}
 
 
-def _candidate_order(candidate: _Candidate) -> tuple[object, ...]:
-    """Workloads that are already being evicted come first, because taking them costs nothing."""
-    return not candidate.workload.is_evicting, candidate.group, candidate.workload.victim_order
+def _offered(
+    preemptor: Workload, source: _Source, lacking: Collection[int], *, may_borrow: bool
+) -> Iterator[_Candidate]:
+    """Yield the candidates of one queue in one attempt, until the queue is protected."""
+    highest = math.inf
+    if may_borrow and source.group is _PRIORITY:
+        # Without borrowWithinCohort, a queue may take from others only to get back its own nominal quota.
+        highest = highest_priority_while_borrowing(preemptor.queue, preemptor.priority)
+    for workload in _candidates(preemptor, source.queue, lacking, highest):
+        yield _Candidate(not workload.is_evicting, source.group, workload.victim_order, workload, source)
+        if source.is_protected(lacking):
+            return
 
 
-def _borrowing_attempts(queue: Queue, in_cohort: list[_Candidate], lacking: Collection[int]) -> tuple[bool, ...]:
+def _borrowing_attempts(queue: Queue, in_cohort: list[_Source], lacking: Collection[int]) -> tuple[bool, ...]:
     """Return for each attempt whether the preemptor may borrow in it. The first attempt that succeeds is used.
 
     Borrowing needs fewer victims, but under borrowWithinCohort: Never it rules out the candidates of `_PRIORITY`.
@@ -174,27 +196,23 @@ def _borrowing_attempts(queue: Queue, in_cohort: list[_Candidate], lacking: Coll
     if queue.config.borrow_threshold is None:
         if any(queue.usage[slot] >= queue.quota[slot] for slot in lacking):
             return (True,)  # The queue has no unused nominal quota to reclaim.
-        if all(candidate.group is _PRIORITY for candidate in in_cohort):
+        if all(source.group is _PRIORITY for source in in_cohort):
             return False, True  # With borrowing, all victims would be the queue's own, so reclaiming goes first.
     return True, False
 
 
-def _classical_reason(preemptor: Workload, candidate: _Candidate, *, may_borrow: bool) -> Reason | None:
-    """Return the reason for preempting a candidate, or None if this attempt must spare it."""
+def _classical_reason(preemptor: Workload, candidate: _Candidate) -> Reason:
     if candidate.group is _OWN_QUEUE:
         return Reason.IN_CLUSTER_QUEUE
     if candidate.group is _HIERARCHY:
         return Reason.RECLAMATION
-    threshold = preemptor.queue.config.borrow_threshold
-    priority = candidate.workload.priority
-    if threshold is not None and priority <= threshold and priority < preemptor.priority:
+    if candidate.workload.priority <= highest_priority_while_borrowing(preemptor.queue, preemptor.priority):
         return Reason.RECLAIM_WHILE_BORROWING
-    # Without borrowWithinCohort, a queue may take from others only to get back its own nominal quota.
-    return None if may_borrow else Reason.RECLAMATION
+    return Reason.RECLAMATION
 
 
-def _cohort_candidates(preemptor: Workload, wanted: Usage, lacking: Collection[int]) -> list[_Candidate]:
-    """Return the candidates of other queues, going up from the preemptor's queue one cohort at a time."""
+def _cohort_sources(preemptor: Workload, wanted: Usage, lacking: Collection[int]) -> list[_Source]:
+    """Return the other queues with candidates, going up from the preemptor's queue one cohort at a time."""
     if preemptor.queue.config.reclaim == NEVER:
         return []
     found = []
@@ -208,8 +226,8 @@ def _cohort_candidates(preemptor: Workload, wanted: Usage, lacking: Collection[i
         if cohort.parent is not None:
             wanted = _beyond_local_quota(node, wanted)
         for queue in _borrowing_queues(cohort, lacking, without=node):
-            for workload in _candidates(preemptor, queue, lacking):
-                found.append(_Candidate(workload, group, queue.path[: -len(cohort.path)]))
+            if next(_candidates(preemptor, queue, lacking), None):
+                found.append(_Source(queue, group, queue.path[: -len(cohort.path)]))
     return found
 
 
@@ -237,20 +255,27 @@ def _borrowing_queues(cohort: Node, lacking: Collection[int], without: Node | No
 
 # -- Fair sharing ------------------------------------------------------------------------------------------------------
 
-# The candidates of each queue, in the order in which they are taken.
-_ByQueue = dict[Node, list[Workload]]
+
+class _Remaining:
+    """The candidates of each queue that have been neither taken nor rejected. `first` has the next of each queue."""
+
+    def __init__(self, candidates: dict[Node, Iterator[Workload]]) -> None:
+        self._later = candidates
+        self.first = {queue: first for queue, workloads in candidates.items() if (first := next(workloads, None))}
+
+    def pop(self, queue: Node) -> Workload:
+        workload = self.first.pop(queue)
+        if following := next(self._later[queue], None):
+            self.first[queue] = following
+        return workload
 
 
 def _fair_victims(
     preemptor: Workload, wanted: Usage, lacking: Collection[int], strategies: tuple[FairStrategy, ...]
 ) -> Victims:
     own = preemptor.queue
-    candidates: _ByQueue = {}
-    for queue in own.root.queues:
-        if (queue is own or queue.borrows(lacking)) and (found := _candidates(preemptor, queue, lacking)):
-            candidates[queue] = sorted(found, key=lambda workload: not workload.is_evicting)
-    if not candidates:
-        return {}
+    queues = [queue for queue in own.root.queues if queue is own or queue.borrows(lacking)]
+    candidates = _Remaining({queue: _candidates(preemptor, queue, lacking) for queue in queues})
     removed: Victims = {}
     # Shares are compared as they would be after the admission, so `wanted` counts as used, except in the test of fit.
     own.add(wanted)
@@ -267,32 +292,46 @@ def _fair_victims(
 
 
 def _fair_choices(
-    own: Queue, candidates: _ByQueue, strategies: tuple[FairStrategy, ...], *, is_within_nominal: bool
+    own: Queue, candidates: _Remaining, strategies: tuple[FairStrategy, ...], *, is_within_nominal: bool
 ) -> Iterator[tuple[Workload, Reason]]:
     """Yield victims and reasons. The caller removes the usage of each before it asks for the next.
 
     is_within_nominal : whether the preemptor stays within its nominal quota, which it reclaims whatever the shares are
     """
-    rejected: _ByQueue = {}
-    for target in _targets(own, candidates):
-        remaining = candidates[target]
+    first_rejected: dict[Node, Workload] = {}
+    for target in _targets(own, candidates.first):
         if target is own:
-            yield remaining.pop(0), Reason.IN_CLUSTER_QUEUE
+            yield candidates.pop(own), Reason.IN_CLUSTER_QUEUE
         elif is_within_nominal:
-            yield remaining.pop(0), Reason.RECLAMATION
+            yield candidates.pop(target), Reason.RECLAMATION
         else:
-            shares = _compared_shares(own, target)
-            while remaining and not _is_fair(strategies[0], shares, remaining[0]):
-                rejected.setdefault(target, []).append(remaining.pop(0))
-            if remaining:
-                yield remaining.pop(0), Reason.FAIR_SHARING
+            first = candidates.first[target]
+            victim = _pop_until_fair(candidates, target, strategies[0], _compared_shares(own, target))
+            if victim is not first:
+                first_rejected.setdefault(target, first)
+            if victim is not None:
+                yield victim, Reason.FAIR_SHARING
     if len(strategies) == 1:
         return
     # The second strategy is always INITIAL_SHARE. Kueue lets it take at most one workload from each queue.
-    for target in _targets(own, rejected):
-        workload = rejected.pop(target)[0]
+    for target in _targets(own, first_rejected):
+        workload = first_rejected.pop(target)
         if _is_fair(FairStrategy.INITIAL_SHARE, _compared_shares(own, target), workload):
             yield workload, Reason.FAIR_SHARING
+
+
+def _pop_until_fair(candidates: _Remaining, target: Node, strategy: FairStrategy, shares: _Shares) -> Workload | None:
+    """Remove the candidates of a queue up to the first whose preemption is fair, and return that one."""
+    if shares.preemptor > shares.target:  # No preemption raises the target's share.
+        del candidates.first[target]
+    unfair: list[Usage | None] = []
+    while target in candidates.first:
+        workload = candidates.pop(target)
+        if workload.usage not in unfair:
+            if _is_fair(strategy, shares, workload):
+                return workload
+            unfair.append(workload.usage)
+    return None
 
 
 class _Shares(NamedTuple):
@@ -304,9 +343,7 @@ class _Shares(NamedTuple):
 
 
 def _compared_shares(own: Node, target: Node) -> _Shares:
-    """Return the shares of the two children of the queues' lowest common cohort. Only siblings share the same quota."""
-    from_root = zip(reversed(own.path), reversed(target.path), strict=False)
-    own_side, target_side = next((ours, theirs) for ours, theirs in from_root if ours is not theirs)
+    own_side, target_side = competing_nodes(own, target)
     return _Shares(own_side.share(), target_side.share(), target_side)
 
 
@@ -320,12 +357,12 @@ def _is_fair(strategy: FairStrategy, shares: _Shares, victim: Workload) -> bool:
     return shares.preemptor <= final_share
 
 
-def _targets(own: Queue, candidates: _ByQueue) -> Iterator[Node]:
+def _targets(own: Queue, first_candidates: dict[Node, Workload]) -> Iterator[Node]:
     """Yield the queue with candidates that the highest shares lead to from the root, until there is none."""
     exhausted: set[Node] = set()
 
     def is_eligible(node: Node) -> bool:
-        if node in exhausted or (isinstance(node, Queue) and not candidates.get(node)):
+        if node in exhausted or (isinstance(node, Queue) and node not in first_candidates):
             return False
         return node in own.path or node.borrows(node.slots.values())
 
@@ -334,7 +371,7 @@ def _targets(own: Queue, candidates: _ByQueue) -> Iterator[Node]:
         is_cohort = not isinstance(node, Queue)
         if is_cohort:
             return node.share(), is_cohort
-        first = candidates[node][0]
+        first = first_candidates[node]
         earliness = [-key for key in first.victim_order]
         return node.share(), is_cohort, (first.is_evicting, node is not own, earliness)
 

@@ -6,11 +6,14 @@ A slot is the index of a (flavor, resource) pair. Source: pkg/cache/scheduler in
 from __future__ import annotations
 
 import math
+from bisect import bisect_left, insort
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
 
 from k8slab.domain.kueue.config import NEVER, ClusterQueue, Cohort, KueueConfig
+from k8slab.domain.resources import PODS
 
 # Amounts by slot.
 Usage = Mapping[int, int]
@@ -18,6 +21,7 @@ Usage = Mapping[int, int]
 Flavors = Mapping[str, Mapping[str, str]]
 # Whether a node borrows with a weight of 0, which ranks above all others, and its dominant resource share.
 Share = tuple[bool, float]
+_VICTIM_ORDER: Final = attrgetter("victim_order")
 
 
 class PodSet(NamedTuple):
@@ -222,8 +226,10 @@ class Queue(Node):
     """A ClusterQueue.
 
     admitted   : its workloads that hold quota, in `Workload.victim_order`
+    evicting   : those of them that have been preempted, in the same order
     generation : counts their admissions and releases
     preempts   : whether any of its preemption policies is on
+    pod_slots  : the slots of the resource `pods`
     """
 
     def __init__(self, config: ClusterQueue, parent: Node | None, slots: Mapping[tuple[str, str], int]) -> None:
@@ -231,8 +237,54 @@ class Queue(Node):
         self.config = config
         self.queues = [self]
         self.admitted: list[Workload] = []
+        self.evicting: list[Workload] = []
         self.generation = 0
         self.preempts = config.within_queue != NEVER or config.reclaim != NEVER
+        self.pod_slots = {slot for (_, resource), slot in slots.items() if resource == PODS}
+        self._usage_by_priority: dict[int, dict[int, int]] = {}
+
+    def admit(self, workload: Workload, usage: Usage, now_ns: int) -> None:
+        """Give quota to a workload."""
+        workload.usage = usage
+        workload.victim_order = VictimOrder(workload.priority, -now_ns, workload.number)
+        insort(self.admitted, workload, key=_VICTIM_ORDER)
+        self._charge(workload.priority, usage, 1)
+
+    def preempt(self, workload: Workload) -> None:
+        """Mark an admitted workload as a victim."""
+        workload.is_evicting = True
+        insort(self.evicting, workload, key=_VICTIM_ORDER)
+        self.root.memo.clear()
+
+    def release(self, workload: Workload) -> None:
+        """Take back the quota of a workload, if it has any."""
+        if workload.usage is None:
+            return
+        del self.admitted[bisect_left(self.admitted, workload.victim_order, key=_VICTIM_ORDER)]
+        if workload.is_evicting:
+            self.evicting.remove(workload)
+        self._charge(workload.priority, workload.usage, -1)
+        workload.usage = None
+        workload.is_evicting = False
+
+    def usage_up_to(self, highest_priority: float) -> Usage:
+        """Return the usage of the admitted workloads with at most some priority."""
+        total: dict[int, int] = {}
+        for priority, usage in self._usage_by_priority.items():
+            if priority <= highest_priority:
+                for slot, amount in usage.items():
+                    total[slot] = total.get(slot, 0) + amount
+        return total
+
+    def _charge(self, priority: int, usage: Usage, sign: int) -> None:
+        self.add(usage, sign)
+        total = self._usage_by_priority.setdefault(priority, {})
+        for slot, amount in usage.items():
+            total[slot] = total.get(slot, 0) + sign * amount
+        if not any(total.values()):
+            del self._usage_by_priority[priority]
+        self.generation += 1
+        self.root.memo.clear()
 
 
 def build_queues(config: KueueConfig) -> dict[str, Queue]:

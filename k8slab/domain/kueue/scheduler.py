@@ -7,23 +7,20 @@ it competes again in a later cycle.
 
 from __future__ import annotations
 
-from bisect import insort
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from functools import cache
-from operator import attrgetter
 from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import ANY, KueueConfig
 from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, demand_of
 from k8slab.domain.kueue.pending import PendingWorkloads, leading_failures
 from k8slab.domain.kueue.preemption import remove_usage, restore_usage
-from k8slab.domain.kueue.quota import Flavors, Node, Queue, Usage, VictimOrder, Workload, build_queues
+from k8slab.domain.kueue.quota import Flavors, Node, Usage, Workload, build_queues
 
 # A workload that preempts the same victim this often is in a preemption cycle.
 CYCLE_REPEATS: Final = 10
-_VICTIM_ORDER: Final = attrgetter("victim_order")
 
 
 class EventKind(StrEnum):
@@ -90,12 +87,9 @@ class KueueScheduler:
         """Give quota to a pending workload."""
         queue = workload.queue
         self.pending[queue].remove(workload)
-        workload.usage = usage
         workload.resume = ()
         workload.queued_ns = workload.created_ns
-        workload.victim_order = VictimOrder(workload.priority, -now_ns, workload.number)
-        insort(queue.admitted, workload, key=_VICTIM_ORDER)
-        self._charge(queue, usage, 1)
+        queue.admit(workload, usage, now_ns)
         self.log.append(Event(now_ns, EventKind.ADMIT, workload, usage, flavors))
 
     def finish(self, workload: Workload, now_ns: int) -> None:
@@ -158,7 +152,7 @@ class KueueScheduler:
 
         This changes no decision. It saves time because most of a backlog fails again after each release.
         """
-        cycles = _failing_cycles(queues)
+        cycles = _failing_cycles(queues, is_fair=bool(self.config.fair_strategies))
         if not cycles:
             return queues
         self._cycle += cycles
@@ -169,18 +163,9 @@ class KueueScheduler:
                 pending.park_first(cycles)
         return [pending for pending in queues if pending.active]
 
-    def _charge(self, queue: Queue, usage: Usage, sign: int) -> None:
-        queue.add(usage, sign)
-        queue.generation += 1
-        queue.root.memo.clear()
-
     def _release(self, workload: Workload) -> None:
         """Release a workload's quota, if it has any, and retry the parked workloads of its tree."""
-        if workload.usage is not None:
-            workload.queue.admitted.remove(workload)
-            self._charge(workload.queue, workload.usage, -1)
-        workload.usage = None
-        workload.is_evicting = False
+        workload.queue.release(workload)
         for queue in workload.queue.root.queues:
             pending = self.pending[queue]
             if pending.parked:
@@ -261,8 +246,7 @@ class KueueScheduler:
         for victim, reason in entry.victims.items():
             if victim.is_evicting:
                 continue
-            victim.is_evicting = True
-            root.memo.clear()
+            victim.queue.preempt(victim)
             self._evictions.append((now_ns + self._delay_ns, victim))
             self.log.append(Event(now_ns, EventKind.PREEMPT, victim, preemptor=preemptor, reason=reason.value))
             self._repeats[root][preemptor, victim] += 1
@@ -271,7 +255,7 @@ class KueueScheduler:
                 self.log.append(Event(now_ns, EventKind.CYCLE, preemptor))
 
 
-def _failing_cycles(queues: list[PendingWorkloads]) -> int:
+def _failing_cycles(queues: list[PendingWorkloads], *, is_fair: bool) -> int:
     """Return a number of cycles in which the heads of all these queues surely fail. Each failure parks one shape."""
     cycles = 0
     for pending in queues:
@@ -281,7 +265,7 @@ def _failing_cycles(queues: list[PendingWorkloads]) -> int:
         if not cycles or (pending.sticky and pending.head() is pending.sticky):
             return 0
         tried = pending.active[: 1 if pending.queue.config.is_strict else cycles]
-        failing = leading_failures(pending.queue, tried)
+        failing = leading_failures(pending.queue, tried, is_fair)
         if failing < len(tried):
             cycles = failing
     return cycles
