@@ -15,7 +15,8 @@ from k8slab.application.jobs.queued_job import QueuedJob
 
 def _width(job: QueuedJob) -> Any:
     """Return the GPUs of a job, or its cores if it has none."""
-    return np.where(job.gpus > 0, job.gpus, np.maximum(job.cpu, 0.001))
+    gpus = job.gpus
+    return np.where(gpus > 0, gpus, np.maximum(job.cpu, 0.001))
 
 
 def remaining_time(job: QueuedJob) -> Any:
@@ -47,9 +48,10 @@ class TiresiasOrder:
         return limit
 
     def __call__(self, job: QueuedJob) -> Any:
-        moves = job.running & (job.attained_s * _width(job) >= self.threshold(job))
+        running = job.running
+        moves = running & (job.attained_s * _width(job) >= self.threshold(job))
         # Within a queue, running jobs come first, then waiting jobs, and last those that have just moved there.
-        group = np.where(moves, 2, np.where(job.running, 0, 1))
+        group = np.where(moves, 2, np.where(running, 0, 1))
         queue = job.last_key + np.where(moves, 1, 0)
         return queue, group, np.where(moves, 0, job.position)
 
@@ -60,6 +62,7 @@ class TiresiasTimer(TiresiasOrder):
     def __call__(self, job: QueuedJob) -> Any:
         limit = self.threshold(job)
         width = _width(job)
+        attained_s = job.attained_s
         # The first formula is the simulator's. With several GPUs, it can come after the threshold is reached.
-        delay_s = np.where(width >= 1, np.floor((limit - job.attained_s) / width), limit / width - job.attained_s)
+        delay_s = np.where(width >= 1, np.floor((limit - attained_s) / width), limit / width - attained_s)
         return np.where(job.running, np.maximum(delay_s, 1), np.inf)

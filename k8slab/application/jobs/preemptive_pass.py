@@ -4,8 +4,8 @@
 
 1. The queue's order sorts the waiting and the running jobs together.
 2. Each waiting job, in that order, starts on free capacity if it can.
-3. Otherwise, the running jobs after it are its candidates for preemption (`_candidates`). On a copy of the capacity,
-   they are released one by one until the job fits, and those that it did not need are put back (`_select_victims`).
+3. Otherwise, the running jobs after it are its candidates for preemption (`Candidates`). On a copy of the capacity,
+   they are released one by one until the job fits, and those that it did not need are put back.
    If the job does not fit even without all candidates, none of them stops.
 4. The victims lose all their pods at once, without a grace period, and the placement policy places the job. If that
    fails after all, the victims return to their nodes as if nothing had happened (`_start_in_place_of`).
@@ -18,17 +18,18 @@ Kueue evicts jobs to reclaim quota (`domain.kueue.preemption`).
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import NamedTuple, Protocol
 
 import numpy as np
 
+from k8slab.application.jobs.candidates import Candidates
 from k8slab.application.jobs.progress import JobProgress
 from k8slab.application.jobs.queued_job import OrderInputs, order_keys
 from k8slab.application.jobs.scheduling_pass import QueueParts, SchedulingPass
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import PluginError
 
 
@@ -50,6 +51,14 @@ class _Binding(NamedTuple):
     units: Ints
 
 
+class _Start(NamedTuple):
+    """The start of a pass: the jobs in order, the least that each waiting one needs, and the total free capacity."""
+
+    jobs: Ints
+    least: Ints
+    free_total: Ints
+
+
 class PreemptivePass(SchedulingPass):
     """One pass at one time. `kernels.jobs.preemptive_loop` is its compiled equivalent.
 
@@ -57,10 +66,14 @@ class PreemptivePass(SchedulingPass):
     On several nodes, a job keeps its nodes unless an earlier job needs them.
     """
 
+    _start: _Start
+
     def __init__(self, parts: QueueParts, inputs: OrderInputs, progress: JobProgress, stopper: JobStopperPort) -> None:
         super().__init__(parts, inputs)
         self._progress = progress
         self._stopper = stopper
+        # What a job can reach on each node only shrinks during a pass, so a shape that has no room gets none later.
+        self._shapes_without_room: set[int] = set()
 
     def preempt_and_start(self) -> int:
         """Make the pass, and return the time at which the queue's timer asks for the next one, or NEVER."""
@@ -69,12 +82,13 @@ class PreemptivePass(SchedulingPass):
             return NEVER
         jobs = self._sorted(jobs)
         if self._waiting:
-            self._start_in_order(jobs.tolist())
+            self._start_in_order(jobs)
             self._progress.sync(self._inputs.now_ns)
         return self._timer_ns(jobs)
 
     def _active_jobs(self) -> Ints:
-        return np.fromiter({*self._waiting, *self._progress.running}, dtype=np.int64)
+        running = self._progress.running
+        return np.fromiter([*running, *(self._waiting.keys() - running.keys())], dtype=np.int64)
 
     def _sorted(self, jobs: Ints) -> Ints:
         """Sort jobs by the queue's order, and record the keys and positions, which the order can read next time."""
@@ -85,65 +99,59 @@ class PreemptivePass(SchedulingPass):
         self._progress.position[jobs] = np.arange(len(jobs))
         return jobs
 
-    def _start_in_order(self, jobs: list[int]) -> None:
-        candidates = self._candidates(jobs)
-        for job in jobs:
-            # Once its turn has come, a running job is safe: a job stops only those after it.
-            candidates.pop(job, None)
-            if job not in self._waiting or self._waiting[job].is_extra:
+    def _start_in_order(self, jobs: Ints) -> None:
+        self._start = _Start(jobs, self._parts.tracker.least.take(jobs, axis=0), self._free.total)
+        turns = self._turns(0)
+        while turns:
+            place = turns.pop()
+            job = jobs.item(place)
+            if self._try_start(job):
                 continue
-            is_started = self._try_start(job) or self._start_in_place_of(job, candidates)
-            # With "wait", no later job may overtake one that cannot start.
-            if not is_started and self._parts.queue.when_blocked == "wait" and self._blocks(job):
-                return
+            if self._start_in_place_of_victims(place):
+                turns = self._turns(place + 1)
+            elif self._parts.queue.when_blocked == "wait" and self._blocks(job):
+                return  # no later job may overtake one that cannot start
         # The optional pods of jobs that already run get what is left, and stop no job.
-        for job in jobs:
-            if job in self._waiting and self._waiting[job].is_extra:
+        is_extra = self._parts.tracker.is_extra
+        for job in jobs[is_extra[jobs]].tolist():
+            if job in self._waiting and is_extra[job]:
                 self._try_start(job)
 
-    def _candidates(self, jobs: list[int]) -> dict[int, Ints]:
-        """Return the running jobs with their total requests, int64[R], in the order in which they are preempted.
+    def _turns(self, first: int) -> list[int]:
+        """Return the places, from `first` on and in reverse, of the waiting jobs that have a chance to start."""
+        parts = self._parts
+        waiting = np.fromiter(self._waiting, dtype=np.int64)
+        places = self._progress.position[waiting[~parts.tracker.is_extra[waiting]]]
+        places = np.sort(places[places >= first])
+        # With "wait", a job that cannot start matters too.
+        if len(places) > 1 and self._candidates and parts.queue.when_blocked != "wait" and not parts.force:
+            places = places[self._candidates.may_make_room(places, self._free.total)]
+        turns: list[int] = places[::-1].tolist()
+        return turns
 
-        First come the jobs that would get no capacity if the cluster were emptied and filled in the queue's order,
-        because they must make way in any case. Within each of the two groups, the last in the queue comes first.
-        """
-        state = self._parts.state
-        requests = {
-            job: state.pod_request[pods].sum(axis=0)
-            for job, pods in self._progress.running.items()
-            if not is_terminating(state, pods).any()  # an eviction is already stopping the job
-        }
-        within_capacity = self._within_total_capacity(jobs, requests)
-        last_first = [job for job in reversed(jobs) if job in requests]
-        displaced = [job for job in last_first if job not in within_capacity]
-        others = [job for job in last_first if job in within_capacity]
-        return {job: requests[job] for job in displaced + others}
-
-    def _within_total_capacity(self, jobs: list[int], requests: dict[int, Ints]) -> set[int]:
-        """Return the jobs that fit if the cluster, taken as one pool, is filled in order without the candidates."""
+    @cached_property
+    def _candidates(self) -> Candidates | None:
+        """This is first read before a job is stopped, so the progress still has the running jobs of the start."""
         running = self._progress.running
-        minimum_requests = self._parts.tracker.least
-        # Lists are faster than arrays for a few resources.
-        left = (self._free.total + sum(requests.values())).tolist()
-        fitting = set()
-        for job in jobs:
-            if job in requests:
-                request = requests[job]
-            elif job in running:
-                continue  # it is terminating, and keeps its capacity until then
-            else:
-                request = minimum_requests[job]
-            after = [free - needed for free, needed in zip(left, request.tolist(), strict=True)]
-            if min(after) >= 0:
-                fitting.add(job)
-                left = after
-        return fitting
+        start = self._start
+        return Candidates(self._parts, start.jobs, running, start.least, start.free_total) if running else None
 
-    def _start_in_place_of(self, job: int, candidates: dict[int, Ints]) -> bool:
-        """Stop the candidates that the job needs, and start it. If that fails, stop none and return False."""
-        victims = self._select_victims(job, candidates)
-        if not victims:
+    def _start_in_place_of_victims(self, place: int) -> bool:
+        """Stop the candidates that a job needs, and start it. If that fails, stop none and return False."""
+        model = self._parts.model
+        job = self._start.jobs.item(place)
+        shape = model.shape(job)
+        if shape in self._shapes_without_room or self._candidates is None:
             return False
+        waiting = self._waiting[job]
+        if shape not in self._unfit_shapes and model.fits(self._free, job, waiting):
+            return False  # the job waits for something other than capacity
+        places = self._candidates.victims(place)
+        if not places:
+            if model.is_exact(waiting):
+                self._shapes_without_room.add(shape)
+            return False
+        victims = self._start.jobs[places].tolist()
         progress = self._progress
         now_ns = self._inputs.now_ns
         # Earlier changes must be applied now, because `_restore` skips all that are not.
@@ -158,7 +166,7 @@ class PreemptivePass(SchedulingPass):
             return False
         for victim in victims:
             progress.stop(victim, self._parts.queue.preemption or "restart", now_ns)
-            del candidates[victim]
+        self._candidates.remove(places)
         return True
 
     def _binding(self, job: int) -> _Binding:
@@ -174,38 +182,6 @@ class PreemptivePass(SchedulingPass):
         self._stopper.read_journal()
         self._progress.skip_journal()
         self._forget_capacity()
-
-    def _select_victims(self, job: int, candidates: dict[int, Ints]) -> list[int]:
-        """Return the candidates that must stop for a job to fit; none if stopping them would not help."""
-        if not candidates:
-            return []
-        total_without_candidates = self._free.total + sum(candidates.values())
-        minimum_request = self._parts.tracker.least[job]
-        if (minimum_request > total_without_candidates).any():
-            return []
-        model = self._parts.model
-        waiting = self._waiting[job]
-        running = self._progress.running
-        trial = model.free()
-        if model.fits(trial, job, waiting):
-            return []  # the job waits for something other than capacity
-        victims = []
-        for candidate in candidates:
-            victims.append(candidate)
-            model.release(trial, running[candidate])
-            if model.fits(trial, job, waiting):
-                break
-        else:
-            return []
-        # The last victim is needed, but earlier ones may have freed nodes that the job does not use. Those that are
-        # most entitled to run are put back first.
-        for victim in reversed(victims[:-1]):
-            model.charge(trial, running[victim])
-            if model.fits(trial, job, waiting):
-                victims.remove(victim)
-            else:
-                model.release(trial, running[victim])
-        return victims
 
     def _timer_ns(self, jobs: Ints) -> int:
         queue = self._parts.queue

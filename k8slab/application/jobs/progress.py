@@ -386,7 +386,7 @@ class JobProgress:
         """Continue after a compiled loop that has updated the columns. `jobs` are all that now wait or run."""
         for job, pods in self.running.items():
             self._pod_end[pods] = NEVER
-            self.speed[job] = self.gpus[job] = 0.0
+            self.gpus[job] = 0.0
         self.running = {}
         self._timers = []
         self._seen = self._state.version
@@ -398,7 +398,6 @@ class JobProgress:
             self._pod_end[pods] = end_ns[job]
             if self.since_ns[job] < NEVER:
                 self.running[job] = pods
-                self.speed[job] = 1.0
                 self.gpus[job] = self._table.total[job] @ self._milli_gpus / MILLI_PER_GPU
                 if end_ns[job] < NEVER:
                     heapq.heappush(self._timers, (end_ns.item(job), job))

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from numbers import Real
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-import numpy as np
-
 from k8slab.application.jobs.active_job import ActiveJob, JobInputs
+from k8slab.application.jobs.speed_models import GpuTypeSpeed, LocalitySpeed
 from k8slab.domain.arrays import Ints
 from k8slab.errors import InputError, PluginError
 from k8slab.policies.source_code import lambda_safe_hash
@@ -103,6 +103,7 @@ class JobSpeeds:
 
     timed : the jobs whose speed depended on the time or on progress. It is evaluated again at each pass of the queue.
     without_effect : the positions of the functions that have returned only 1
+    is_fixed_by_nodes : whether the functions are known to read only a job's constants and its nodes
     """
 
     def __init__(self, functions: Sequence[Speed], inputs: JobInputs) -> None:
@@ -112,14 +113,14 @@ class JobSpeeds:
         self._watched: dict[int, set[int]] = {}
         self.timed: set[int] = set()
         self.without_effect = list(range(len(functions)))
+        self.is_fixed_by_nodes = all(type(item) in (GpuTypeSpeed, LocalitySpeed, SpeedTable) for item in functions)
 
     def speed(self, job: int, now_ns: int) -> float:
         inputs = self._inputs
         inputs.now_ns = now_ns
         inputs.read_time = inputs.read_neighbors = False
         view = ActiveJob(inputs, job)
-        speeds = [_checked(function, view) for function in self._functions]
-        self.without_effect = [index for index in self.without_effect if speeds[index] == 1]
+        speed = self._running_speed(view)
         if inputs.read_time:
             self.timed.add(job)
         else:
@@ -127,7 +128,16 @@ class JobSpeeds:
         if inputs.read_neighbors:
             for node in view.node_rows.tolist():
                 self._watched.setdefault(node, set()).add(job)
-        return self._product(speeds, view)
+        return speed
+
+    def speed_at_start(self, job: int, pod_rows: Ints, node_rows: Ints) -> float:
+        """Like `speed`, for a job that a compiled loop has started on these nodes. Requires `is_fixed_by_nodes`."""
+        return self._running_speed(ActiveJob(self._inputs, job, trial=(pod_rows, node_rows)))
+
+    def _running_speed(self, job: ActiveJob) -> float:
+        speeds = [_checked(function, job) for function in self._functions]
+        self.without_effect = [index for index in self.without_effect if speeds[index] == 1]
+        return self._product(speeds, job)
 
     def speed_on(self, job: int, pod_rows: Ints, node_rows: Ints, now_ns: int) -> float:
         self._inputs.now_ns = now_ns
@@ -137,7 +147,7 @@ class JobSpeeds:
     def _product(self, speeds: list[float], job: ActiveJob) -> float:
         if 0 in speeds:  # also if another is infinite
             return 0.0
-        return float(np.prod(speeds)) * (job.scale if self._scales else 1.0)
+        return math.prod(speeds) * (job.scale if self._scales else 1.0)
 
     def affected(self, node_rows: set[int]) -> list[int]:
         return [job for node in node_rows for job in self._watched.pop(node, ())]

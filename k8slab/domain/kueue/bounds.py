@@ -27,6 +27,8 @@ def highest_priority_while_borrowing(queue: Queue, priority: int) -> float:
 
 def competing_nodes(own: Node, target: Node) -> tuple[Node, Node]:
     """Return the two children of the queues' lowest common cohort. Only siblings share the same quota."""
+    if own.parent is target.parent:
+        return own, target
     from_root = zip(reversed(own.path), reversed(target.path), strict=False)
     return next((ours, theirs) for ours, theirs in from_root if ours is not theirs)
 
@@ -92,25 +94,23 @@ class QuotaBound:
         queue = self._queue
         if queue.usage[slot] + amount <= queue.quota[slot]:
             return True
-        wanted = {slot: amount}
+        change = {own_slot: -own for own_slot, own in self._own.items()}
+        change[slot] = change.get(slot, 0) + amount
         rival_shares = self._rival_shares
-        queue.add(self._own, -1)
-        queue.add(wanted)
+        queue.add(change)
         is_fair = any(node.share() <= share for node, share in rival_shares.items())
-        queue.add(wanted, -1)
-        queue.add(self._own)
+        queue.add(change, -1)
         return is_fair
 
     @cached_property
     def _rival_shares(self) -> dict[Node, Share]:
         """For the queue and its ancestors, the highest share of a sibling that has candidates."""
         highest: dict[Node, Share] = {}
-        memo = self._queue.root.memo
         for other in self._borrowers:
             ours, theirs = competing_nodes(self._queue, other)
-            if theirs not in memo:
-                memo[theirs] = theirs.share()
-            highest[ours] = max(memo[theirs], highest.get(ours, memo[theirs]))
+            share = theirs.share()
+            if ours not in highest or share > highest[ours]:
+                highest[ours] = share
         return highest
 
     @cached_property

@@ -370,15 +370,17 @@ def _targets(own: Queue, first_candidates: dict[Node, Workload]) -> Iterator[Nod
         """On equal shares, a cohort beats a queue, and of two queues that whose first candidate is taken earlier."""
         is_cohort = not isinstance(node, Queue)
         if is_cohort:
-            return node.share(), is_cohort
+            return (is_cohort,)
         first = first_candidates[node]
         earliness = [-key for key in first.victim_order]
-        return node.share(), is_cohort, (first.is_evicting, node is not own, earliness)
+        return is_cohort, first.is_evicting, node is not own, earliness
 
     while is_eligible(own.root):
         node = own.root
         while children := list(filter(is_eligible, node.children)):
-            node = max(children, key=rank)
+            highest = max([child.share() for child in children])
+            tied = [child for child in children if child.share() == highest]
+            node = tied[0] if len(tied) == 1 else max(tied, key=rank)
         if isinstance(node, Queue):
             yield node
         else:

@@ -129,12 +129,15 @@ class Node:
         self.ceiling: list[float] = [math.inf] * len(slots)
         self.lendable: list[tuple[list[int], int]] = []
         self.memo: dict[Any, Any] = {}
+        self._share: Share | None = None
         self._declared = {slots[quota.flavor, quota.resource]: quota for quota in config.quotas}
         if parent:
             parent.children.append(self)
 
     def add(self, usage: Usage, sign: int = 1) -> None:
         """Add usage, or remove it with a sign of -1."""
+        for node in self.path:
+            node._share = None
         for slot, amount in usage.items():
             change = sign * amount
             for node in self.path:
@@ -185,13 +188,19 @@ class Node:
 
     def share(self) -> Share:
         """Return the weighted share of the parent's lendable resources that the node borrows, in thousandths."""
+        if self._share is None:
+            self._share = self._compute_share()
+        return self._share
+
+    def _compute_share(self) -> Share:
         ratio = 0.0
         for slots, lendable in self.lendable:
             borrowed = 0
             for slot in slots:
                 if self.usage[slot] > self.quota[slot]:
                     borrowed += self.usage[slot] - self.quota[slot]
-            ratio = max(ratio, borrowed * 1000.0 / lendable)
+            if borrowed:
+                ratio = max(ratio, borrowed * 1000.0 / lendable)
         if self.weight:
             return False, ratio / self.weight
         return ratio > 0, ratio

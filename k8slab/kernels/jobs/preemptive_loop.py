@@ -1,4 +1,4 @@
-"""A compiled event loop for preemptive queues whose jobs run at speed 1.
+"""A compiled event loop for preemptive queues whose jobs keep their speed while they run.
 
 It makes the decisions of `application.jobs.preemptive_pass`, which explains them, and keeps the accounts of
 `application.jobs.progress`. Each pass evaluates the order for the running jobs, and for the waiting jobs that are not
@@ -7,6 +7,7 @@ in the `backlog`.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 import numpy as np
@@ -59,6 +60,8 @@ IS_RUNNING, WAIT_S, ATTAINED_S, ATTAINED_GPU_S, POSITION, LAST_KEY, DONE_S, REMA
 SPARED = -1
 # The entry of `LoopState.counts` that holds the time of the queue's timer. This loop has no heap of heads.
 TIMER_NS = HEADS
+# A C function that writes the speed of a job that has just been placed to `Work.speed`, unless it fails.
+SetSpeed = Callable[[int], None]
 
 
 class Work(NamedTuple):
@@ -67,6 +70,7 @@ class Work(NamedTuple):
     saved_ns, end_ns : int64[J]  the work at the last checkpoint, and the time at which a running job ends
     interval_ns      : the time between checkpoints, or -1
     saves            : whether a preempted job keeps all its work
+    has_speeds       : whether the loop calls `SetSpeed`. Otherwise, every job runs at speed 1
     """
 
     done_ns: Ints
@@ -79,6 +83,7 @@ class Work(NamedTuple):
     lost_ns: Ints
     requeues: Ints
     preemptions: Ints
+    speed: Floats
     position: Ints
     last_key: Floats
     saved_ns: Ints
@@ -90,6 +95,7 @@ class Work(NamedTuple):
     start_cost_ns: int
     restart_cost_ns: int
     saves: bool
+    has_speeds: bool
 
 
 class Queue(NamedTuple):
@@ -136,7 +142,8 @@ def _read(work: Work, number: int, job: int, now_ns: int) -> float:
         return float((work.attained_ns[job] + held_ns) / 1e9)
     if number == ATTAINED_GPU_S:
         return float(work.attained_gpu_s[job] + held_ns / 1e9 * work.gpus[job])
-    done_ns = float(work.done_ns[job]) + max(now_ns - max(work.since_ns[job], work.resume_ns[job]), 0)
+    ran_ns = max(now_ns - max(work.since_ns[job], work.resume_ns[job]), 0)
+    done_ns = float(work.done_ns[job] + np.rint(ran_ns * min(work.speed[job], float(NEVER))))
     done_ns = min(done_ns, float(work.duration_ns[job]))
     if number == DONE_S:
         return done_ns / 1e9
@@ -168,6 +175,26 @@ def _sort(order: Program, backlog: Backlog, work: Work, jobs: Ints) -> None:
     sort_others(backlog, work.submit_ns, jobs)
 
 
+@inlined_kernel
+def _work_in(work: Work, job: int, span_ns: int) -> int:
+    """Return the work that a job does in some time, but at most what it has left."""
+    speed = work.speed[job]
+    if speed != 1:
+        span_ns = int(np.rint(span_ns * speed)) if span_ns * speed < 2.0**62 else NEVER // 2
+    return int(min(span_ns, work.duration_ns[job] - work.done_ns[job]))
+
+
+@inlined_kernel
+def _time_to_finish(work: Work, job: int) -> int:
+    speed = work.speed[job]
+    left_ns = work.duration_ns[job] - work.done_ns[job]
+    if work.duration_ns[job] == NEVER or (speed <= 0 and left_ns > 0):
+        return NEVER
+    if speed == 1 or left_ns == 0:  # exact, unlike a division
+        return int(left_ns)
+    return int(np.rint(left_ns / speed)) if left_ns / speed < 2.0**63 else NEVER
+
+
 @no_refcount_kernel
 def _stop(work: Work, job: int, now_ns: int) -> None:
     """Bring the accounts of a running job up to date, and mark it as not running."""
@@ -180,8 +207,9 @@ def _stop(work: Work, job: int, now_ns: int) -> None:
     if now_ns > begin_ns:
         checkpoint_ns = now_ns - (now_ns - resume_ns) % max(work.interval_ns, 1)
         if work.interval_ns >= 0 and checkpoint_ns > begin_ns:
-            work.saved_ns[job] = work.done_ns[job] + checkpoint_ns - begin_ns
-        work.done_ns[job] += now_ns - begin_ns
+            work.saved_ns[job] = work.done_ns[job] + _work_in(work, job, checkpoint_ns - begin_ns)
+        work.done_ns[job] += _work_in(work, job, now_ns - begin_ns)
+    work.speed[job] = 0.0
     work.since_ns[job] = work.resume_ns[job] = work.end_ns[job] = NEVER
 
 
@@ -202,7 +230,7 @@ def _preempt(loop: Loop, placing: Placing, work: Work, job: int, now_ns: int) ->
 
 
 @no_refcount_kernel
-def _start(loop: Loop, placing: Placing, work: Work, job: int, now_ns: int) -> bool:
+def _start(loop: Loop, placing: Placing, work: Work, set_speed: SetSpeed, job: int, now_ns: int) -> bool:
     if not place_job(loop, placing, job, loop.nodes):
         return False
     for pod in loop.jobs.members[member_span(loop.jobs, job)]:
@@ -211,8 +239,11 @@ def _start(loop: Loop, placing: Placing, work: Work, job: int, now_ns: int) -> b
     work.cost_ns[job] = work.restart_cost_ns if has_run else work.start_cost_ns
     work.since_ns[job] = now_ns
     work.resume_ns[job] = add_time(now_ns, work.cost_ns[job])
-    left_ns = work.duration_ns[job] - work.done_ns[job]
-    work.end_ns[job] = add_time(work.resume_ns[job], left_ns) if work.duration_ns[job] < NEVER else NEVER
+    work.speed[job] = -1.0 if work.has_speeds else 1.0
+    if work.has_speeds:
+        set_speed(job)
+    loop.state.counts[STOPPED] |= work.speed[job] < 0
+    work.end_ns[job] = add_time(work.resume_ns[job], _time_to_finish(work, job))
     return True
 
 
@@ -318,7 +349,7 @@ def _mark_within_capacity(loop: Loop, queue: Queue, work: Work, jobs: Ints) -> N
 
 
 @no_refcount_kernel
-def _start_in_order(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -> None:
+def _start_in_order(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: SetSpeed, now_ns: int) -> None:
     """Visit the queue in order, and start each waiting job that fits or can preempt.
 
     The capacity that a job can reach only shrinks on each node, so a shape that has failed fails for the whole pass.
@@ -337,7 +368,7 @@ def _start_in_order(loop: Loop, placing: Placing, queue: Queue, work: Work, now_
         shape = loop.jobs.shape[job]
         if not _is_running(work, job) and not has_failed(backlog, shape) and covers(queue.reachable, total[job]):
             fits = _make_room(loop, placing, queue, work, job, jobs[at : counts[QUEUED]], now_ns)
-            is_started = fits and _start(loop, placing, work, job, now_ns)
+            is_started = fits and _start(loop, placing, work, set_speed, job, now_ns)
             if is_started and in_backlog:
                 counts[QUEUED] += 1
                 take_out(backlog, index, jobs[: counts[QUEUED]], at)
@@ -426,7 +457,7 @@ def _finish_due(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: 
 
 
 @no_refcount_kernel
-def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -> bool:
+def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: SetSpeed, now_ns: int) -> bool:
     """End the due jobs, admit the due pods, and make one pass. Return False if a function's value is invalid."""
     state = loop.state
     counts = state.counts
@@ -446,7 +477,7 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -
         return False
     _sort(queue.order, queue.backlog, work, jobs)
     _mark_within_capacity(loop, queue, work, jobs)
-    _start_in_order(loop, placing, queue, work, now_ns)
+    _start_in_order(loop, placing, queue, work, set_speed, now_ns)
     for pod in arriving[first_arrival : counts[ARRIVED]]:
         if not _is_running(work, loop.jobs.job_of[pod]):
             record_delay(state, pod, now_ns)
@@ -457,11 +488,13 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: int) -
         counts[TIMER_NS] = add_time(now_ns, delay_ns)
     else:
         counts[TIMER_NS] = NEVER
-    return bool(is_valid and delay_s > 0)
+    return bool(is_valid and delay_s > 0 and not counts[STOPPED])
 
 
 @kernel
-def advance(loop: Loop, placing: Placing, queue: Queue, work: Work, before_ns: int, max_steps: int) -> None:
+def advance(
+    loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: SetSpeed, before_ns: int, max_steps: int
+) -> None:
     """Simulate the time steps before `before_ns`, while the event buffer has room, and at most `max_steps`.
 
     The counts NOW and STOPPED are then the time of the last step, and whether a function's value was invalid in it.
@@ -478,7 +511,7 @@ def advance(loop: Loop, placing: Placing, queue: Queue, work: Work, before_ns: i
         if now_ns >= before_ns or counts[EVENTS] + 3 * queue.pods.shape[0] > loop.events.pod.shape[0]:
             break
         counts[NOW] = now_ns
-        if not _step(loop, placing, queue, work, now_ns):
+        if not _step(loop, placing, queue, work, set_speed, now_ns):
             counts[STOPPED] = True
             return
     _empty_backlog(queue.backlog, work.position, loop.state.queue, counts)

@@ -6,13 +6,15 @@ Invariant. The journal, the events and the progress of the jobs equal those of a
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from functools import cached_property
+from ctypes import CFUNCTYPE, c_int64
+from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from k8slab.application.jobs.progress import JobProgress
 from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.speed import JobSpeeds
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import MILLI_PER_GPU, milli_units
@@ -22,7 +24,7 @@ from k8slab.domain.runtime.fast_paths import PREEMPTIVE_LOOP
 from k8slab.errors import PluginError
 from k8slab.kernels.jobs import backlog, loop_state, preemptive_loop
 from k8slab.kernels.jobs.expressions import Program
-from k8slab.kernels.jobs.preemptive_loop import TIMER_NS, Queue, Work
+from k8slab.kernels.jobs.preemptive_loop import TIMER_NS, Queue, SetSpeed, Work
 from k8slab.kernels.runtime.fast_forward_columns import ADDED
 from k8slab.kernels.scheduling.score_index import rescore
 from k8slab.policies.incremental.service import PlacementService
@@ -42,6 +44,7 @@ class _Loaded(NamedTuple):
     placing: loop_state.Placing
     queue: Queue
     work: Work
+    set_speed: SetSpeed
 
     @property
     def active_jobs(self) -> Ints:
@@ -65,6 +68,7 @@ class PreemptiveFastForwarder:
         self._timer = timer
         self._loaded: _Loaded | None = None
         self._version = -1
+        self._error: BaseException | None = None
         self.covers: tuple[ControllerPort, ...] = (
             world.arrivals,
             world.kubelets,
@@ -102,6 +106,8 @@ class PreemptiveFastForwarder:
         counts[TIMER_NS] = self._scheduler.planned_ns
         self._progress.export_work(loaded.active_jobs, loaded.work.saved_ns, loaded.work.end_ns)
         preemptive_loop.advance(*loaded, before_ns, MAX_STEPS)
+        if self._error is not None:
+            raise self._error
         if counts[loop_state.STOPPED]:
             raise PluginError(
                 f"queue {self._scheduler.parts.queue.name}: at {counts[loop_state.NOW] / 1e9:g} s, the order or the "
@@ -148,7 +154,17 @@ class PreemptiveFastForwarder:
             placing=inputs.new_placing(view, loop.running),
             queue=self._new_queue(shapes=len(loop.jobs.shape_bit)),
             work=self._new_work(),
+            set_speed=CFUNCTYPE(None, c_int64)(partial(self._set_speed, loop.running.node)),
         )
+
+    def _set_speed(self, node_of: Ints, job: int) -> None:
+        try:
+            speeds = self._progress.speeds
+            assert isinstance(speeds, JobSpeeds)
+            pods = self._scheduler.parts.table.pods_of(job)
+            self._progress.speed[job] = speeds.speed_at_start(job, pods, node_of[pods])
+        except BaseException as error:  # ctypes would print it, even KeyboardInterrupt, and go on
+            self._error = self._error or error
 
     def _new_work(self) -> Work:
         """Return the accounts of the jobs. The loop updates the columns of `JobProgress` in place."""
@@ -168,6 +184,7 @@ class PreemptiveFastForwarder:
             lost_ns=progress.lost_ns,
             requeues=progress.requeues,
             preemptions=progress.preemptions,
+            speed=progress.speed,
             position=progress.position,
             last_key=progress.last_key,
             saved_ns=zeros(table.count),
@@ -179,6 +196,7 @@ class PreemptiveFastForwarder:
             start_cost_ns=start_cost_ns,
             restart_cost_ns=restart_cost_ns,
             saves=checkpoints.saves_on(parts.queue.preemption or "restart"),
+            has_speeds=progress.speeds is not None,
         )
 
     def _new_queue(self, shapes: int) -> Queue:
@@ -242,7 +260,10 @@ def preemptive_fast_forwarder(
     progress = scheduler.progress
     if PREEMPTIVE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.preemption is None:
         return None
-    if progress is None or progress.speeds is not None or parts.table.nominal.any() or not parts.table.count:
+    if progress is None or parts.table.nominal.any() or not parts.table.count:
+        return None
+    speeds = progress.speeds
+    if speeds is not None and not (isinstance(speeds, JobSpeeds) and speeds.is_fixed_by_nodes):
         return None
     if parts.force or world.arrivals.gate is not None or world.workloads.names or world.kubelets.watched:
         return None

@@ -1,0 +1,76 @@
+"""The running jobs that the waiting jobs of one pass of a preemptive queue may stop."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import numpy as np
+
+from k8slab import kernels
+from k8slab.application.jobs.scheduling_pass import QueueParts
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.ports.state import is_terminating
+
+
+class Candidates:
+    """The jobs that run at the start of a pass, except those that an eviction is already stopping.
+
+    A waiting job may stop those that come after it in the queue. It first takes the jobs that would get no capacity if
+    the cluster were emptied and filled in the queue's order, because they must make way in any case. Within each of the
+    two groups, the last in the queue goes first.
+
+    jobs       : int64[n]     the waiting and the running jobs, in the queue's order
+    running    : job -> its bound pods, for one job or more
+    least      : int64[n, R]  `JobTracker.least` of each of the jobs, at the start of the pass
+    free_total : int64[R]     the free capacity at that time
+    """
+
+    def __init__(
+        self, parts: QueueParts, jobs: Ints, running: Mapping[int, Ints], least: Ints, free_total: Ints
+    ) -> None:
+        self._parts = parts
+        self._jobs = jobs
+        pods = np.concatenate(list(running.values()))
+        bounds = np.zeros(len(running) + 1, dtype=np.int64)
+        np.fromiter(map(len, running.values()), dtype=np.int64).cumsum(out=bounds[1:])
+        self._running = kernels.victims.RunningJobs(bounds, pods, *parts.model.held(pods))
+        place_of = np.empty(parts.table.count, dtype=np.int64)
+        place_of[jobs] = np.arange(len(jobs))
+        # The place in the queue of each running job.
+        self._place = place_of[np.fromiter(running, dtype=np.int64)]
+        stays = ~np.logical_or.reduceat(is_terminating(parts.state, pods), bounds[:-1])
+        requests = np.add.reduceat(parts.state.pod_request.take(pods, axis=0), bounds[:-1])
+        # By place in the queue. A terminating job keeps its capacity, so it neither frees nor asks for any.
+        self._requests = np.zeros_like(least)
+        self._requests[self._place] = requests * stays[:, None]
+        wanted = least.copy()
+        wanted[self._place] = self._requests[self._place]
+        within_capacity = np.empty(len(jobs), dtype=np.bool_)
+        kernels.victims.fill_in_order(free_total + self._requests.sum(axis=0), wanted, within_capacity)
+        order = np.argsort(within_capacity[self._place] * len(jobs) - self._place)
+        self._order = order[stays[order]]
+
+    def may_make_room(self, places: Ints, free_total: Ints) -> Mask:
+        """Return bool[k]: whether the free capacity and the later candidates add up to what each waiting job needs."""
+        held_from_last = self._requests[::-1].cumsum(axis=0)
+        reachable = free_total + held_from_last[len(self._jobs) - 1 - places]
+        return np.asarray((self._parts.tracker.least[self._jobs[places]] <= reachable).all(axis=1))
+
+    def victims(self, place: int) -> list[int]:
+        """Return the places of the candidates that must stop for a job that does not fit; none if all are too few."""
+        model = self._parts.model
+        job = self._jobs.item(place)
+        waiting = self._parts.tracker.waiting[job]
+        later = self._order[self._place[self._order] > place]
+        count = kernels.victims.select_victims(
+            model.free(), model.needs, waiting.pods, waiting.needed, model.domains(job, waiting), self._running, later
+        )
+        tried = later[:count]
+        return self._place[tried[tried >= 0]].tolist()
+
+    def remove(self, places: list[int]) -> None:
+        """Record that the jobs at these places have stopped."""
+        self._requests[places] = 0
+        is_stopped = np.zeros(len(self._jobs), dtype=np.bool_)
+        is_stopped[places] = True
+        self._order = self._order[~is_stopped[self._place[self._order]]]
