@@ -107,7 +107,7 @@ class PreemptivePass(SchedulingPass):
             job = jobs.item(place)
             if self._try_start(job):
                 continue
-            if self._start_in_place_of_victims(place):
+            if self._preempt_for(place):
                 turns = self._turns(place + 1)
             elif self._parts.queue.when_blocked == "wait" and self._blocks(job):
                 return  # no later job may overtake one that cannot start
@@ -136,7 +136,7 @@ class PreemptivePass(SchedulingPass):
         start = self._start
         return Candidates(self._parts, start.jobs, running, start.least, start.free_total) if running else None
 
-    def _start_in_place_of_victims(self, place: int) -> bool:
+    def _preempt_for(self, place: int) -> bool:
         """Stop the candidates that a job needs, and start it. If that fails, stop none and return False."""
         model = self._parts.model
         job = self._start.jobs.item(place)
@@ -151,7 +151,12 @@ class PreemptivePass(SchedulingPass):
             if model.is_exact(waiting):
                 self._shapes_without_room.add(shape)
             return False
-        victims = self._start.jobs[places].tolist()
+        if not self._start_in_place_of(job, self._start.jobs[places].tolist()):
+            return False
+        self._candidates.remove(places)
+        return True
+
+    def _start_in_place_of(self, job: int, victims: list[int]) -> bool:
         progress = self._progress
         now_ns = self._inputs.now_ns
         # Earlier changes must be applied now, because `_restore` skips all that are not.
@@ -166,7 +171,6 @@ class PreemptivePass(SchedulingPass):
             return False
         for victim in victims:
             progress.stop(victim, self._parts.queue.preemption or "restart", now_ns)
-        self._candidates.remove(places)
         return True
 
     def _binding(self, job: int) -> _Binding:

@@ -60,10 +60,7 @@ class QuotaBound:
         missing = amount - self._queue.available(slot) - self._own.get(slot, 0)
         if missing <= 0 or not amount:
             return True
-        if self._is_fair:
-            may_reclaim = self._may_get_fair_share(slot, amount)
-        else:
-            may_reclaim = amount <= self._claim(slot)
+        may_reclaim = self._may_get_fair_share(slot, amount) if self._is_fair else amount <= self._claim(slot)
         if may_reclaim:
             return missing <= self._held_by_borrowers(slot, self._highest)
         if self._is_fair or self._queue.config.borrow_threshold is None:

@@ -1,47 +1,69 @@
-"""The shortcuts of Kueue's scheduling cycles against cycles that assign flavors to every head."""
+"""The shortcuts of Kueue's scheduling cycles against cycles that search victims for every head, among all workloads."""
 
 from random import Random
 
 import pytest
 
-from k8slab.domain.kueue import scheduler
-from k8slab.domain.kueue.config import FAIR_STRATEGIES, ClusterQueue, Flavor, KueueConfig, Quota, ResourceGroup
+from k8slab.domain.kueue import flavors, scheduler
+from k8slab.domain.kueue.config import FAIR_STRATEGIES, ClusterQueue, Cohort, Flavor, KueueConfig, Quota, ResourceGroup
 from k8slab.domain.kueue.quota import PodSet, Workload
+from tests.reference import naive_kueue_victims
+
+STRATEGIES = [(), (), (), FAIR_STRATEGIES, FAIR_STRATEGIES, FAIR_STRATEGIES[:1], FAIR_STRATEGIES[1:]]
+
+
+def random_config(random):
+    pick = random.choice
+    resources = pick([("cpu",), ("cpu", "memory"), ("cpu", "memory", "pods")])
+    queues = {}
+    for name in "abcd":
+        names = pick([("x",), ("x",), ("x", "y")])
+        pairs = [(flavor, resource) for flavor in names for resource in resources]
+        queues[name] = ClusterQueue(
+            name,
+            pick(["one", "one", "two"]),
+            (ResourceGroup(resources, names),),
+            tuple(Quota(*pair, pick([2, 6, 9]), pick([None, None, 3]), pick([None, None, 1])) for pair in pairs),
+            weight=pick([1, 1, 2, 0]),
+            is_strict=random.random() < 0.2,
+            within_queue=pick(["Never", "Never", "LowerPriority", "LowerOrNewerEqualPriority"]),
+            reclaim=pick(["Never", "LowerPriority", "Any", "Any"]),
+            borrow_threshold=pick([None, None, 0, 1]),
+            stops_at_preemption=pick([False, True]),
+            prefers_preemption=random.random() < 0.2,
+        )
+    parent = pick(["", "root"])
+    cohorts = {name: Cohort(name, parent, quotas=pick([(), (Quota("x", "cpu", 3),)])) for name in ("one", "two")}
+    return KueueConfig({"x": Flavor(), "y": Flavor()}, cohorts, queues, {}, {}, pick(STRATEGIES))
 
 
 def decisions(seed):
     random = Random(seed)
-    pick, queues = random.choice, {}
-    for name in "abcd":
-        flavors = pick([("x",), ("x", "y")])
-        queues[name] = ClusterQueue(
-            name,
-            pick(["one", "one", "two"]),
-            (ResourceGroup(("cpu",), flavors),),
-            tuple(Quota(flavor, "cpu", pick([2, 6]), pick([None, 3]), pick([None, 1])) for flavor in flavors),
-            is_strict=random.random() < 0.3,
-            within_queue=pick(["Never", "LowerPriority", "LowerOrNewerEqualPriority"]),
-            reclaim=pick(["Never", "LowerPriority", "Any"]),
-            stops_at_preemption=pick([False, True]),
-        )
-    config = KueueConfig({"x": Flavor(), "y": Flavor()}, {}, queues, {}, {}, pick([(), FAIR_STRATEGIES]))
-    kueue, unfinished = scheduler.KueueScheduler(config, pick([0, 2])), []
-    for now in range(80):
+    pick = random.choice
+    config = random_config(random)
+    resources = [name for name in config.cluster_queues["a"].groups[0].resources if name != "pods"]
+    kueue = scheduler.KueueScheduler(config, pick([0, 2]))
+    unfinished = []
+    for now in range(70):
         admitted = [workload for workload in unfinished if workload.usage is not None]
         if admitted and random.random() < 0.6:
             unfinished.remove(done := pick(admitted))
             kueue.finish(done, now)
-        pod_sets = tuple(PodSet(name, 1, (("cpu", random.randint(1, 6)),)) for name in pick(["m", "m", "m", "mw"]))
-        unfinished.append(Workload(now, kueue.queues[pick("abcd")], pick([0, 0, 1]), now, pod_sets))
+        pod_sets = tuple(
+            PodSet(name, pick([1, 2]), tuple((resource, pick([1, 1, 2, 3, 6])) for resource in resources))
+            for name in pick(["m", "m", "m", "mw"])
+        )
+        unfinished.append(Workload(now, kueue.queues[pick("abcd")], pick([0, 0, 1, 2]), now, pod_sets))
         kueue.submit(unfinished[-1], now)
         kueue.run(now)
     return [(event.time_ns, event.kind, event.workload.number, event.flavors, event.reason) for event in kueue.log]
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(20))
-def test_skipping_heads_that_surely_fail_changes_no_decision(seed, monkeypatch):
+@pytest.mark.parametrize("seed", range(30))
+def test_bounds_and_skipped_heads_change_no_decision(seed, monkeypatch):
     fast = decisions(seed)
-    monkeypatch.setattr(scheduler, "leading_failures", lambda queue, workloads: 0)
+    monkeypatch.setattr(scheduler, "leading_failures", lambda *_: 0)
+    monkeypatch.setattr(flavors, "find_victims", naive_kueue_victims.find_victims)
     assert fast == decisions(seed)
     assert any(kind == "admit" for _, kind, *_ in fast)

@@ -5,9 +5,9 @@ import pandas as pd
 import pytest
 
 from k8slab import Checkpoints, QueuePolicy
-from k8slab.errors import PluginError
+from k8slab.errors import InputError, PluginError
 from k8slab.policies import policy
-from k8slab.simulation import ListedFailures
+from k8slab.simulation import ListedFailures, LocalitySpeed
 from k8slab.simulation.jobs import preemptive_fast_forward
 from tests.support.simulation.jobs import ZONE, job, nodes, random_jobs, run, run_stepwise, trace
 
@@ -32,6 +32,8 @@ QUEUES = [
     QueuePolicy(lambda job: (job.remaining_s // 30, -job.position), "skip", preemption="suspend"),
 ]  # fmt: skip
 CHECKPOINTS = [None, Checkpoints(15, 4, 1), Checkpoints(restart_cost=5), Checkpoints(25, on_preemption=True)]
+BY_SIZE = pd.DataFrame({"size": range(1, 7), "speed": [0.7, 1, np.pi, np.inf, 0, 1 / 3]})
+SPEEDS = [None, LocalitySpeed(0.83, 0.31, ZONE), [BY_SIZE, LocalitySpeed(0.9)]]
 
 
 def check_equal_runs(seed):
@@ -43,11 +45,14 @@ def check_equal_runs(seed):
     settings = {
         "queue": QUEUES[seed % len(QUEUES)],
         "checkpoints": CHECKPOINTS[rng.integers(4)],
+        "speed": SPEEDS[seed % len(SPEEDS)],
         "seed": seed,
         "policy": policy(rng.choice(["kube-default", "most-allocated"])).with_ties("random"),
         "faults": [ListedFailures(events=outages)] * (rng.random() < 0.4),
         "until": (500, None, None)[rng.integers(3)],
     }
+    if isinstance(settings["speed"], list):  # A job with speed 0 never ends.
+        settings["until"] = 900
     inputs = nodes(8, 6, 8, 8, zones="aabb", gpus=4), trace(*jobs)
     compiled, stepwise = run(*inputs, **settings), run_stepwise(*inputs, **settings)
     assert "fast-forward" in [use.path for use in compiled.placement_paths]
@@ -63,6 +68,17 @@ def check_equal_runs(seed):
 def test_compiled_loop_equals_step_by_step_run(seed, monkeypatch):
     monkeypatch.setattr(preemptive_fast_forward, "MAX_STEPS", 17)
     check_equal_runs(seed)
+
+
+def test_error_of_a_speed_model_is_raised_from_the_loop():
+    with pytest.raises(InputError, match="node n0 has no label 'rack'"):
+        run(nodes(4, 4), trace(job("a", 5), job("b", 9, cores=3, pods=2)), queue="srtf", speed=LocalitySpeed(0.8, 0.5))
+
+
+def test_speed_function_that_may_read_anything_runs_in_python():
+    result = run(nodes(4), trace(job("a", 5)), queue="srtf", speed=lambda job: 0.5)
+    assert "fast-forward" not in [use.path for use in result.placement_paths]
+    assert result.frames.jobs["end_s"].tolist() == [205]
 
 
 def test_run_with_a_timer_ends_although_a_job_is_too_large():
