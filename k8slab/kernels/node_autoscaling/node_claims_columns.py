@@ -65,3 +65,47 @@ class LaunchOptions(NamedTuple):
     pool: Ints
     price: npt.NDArray[np.float64]
     remaining: Ints
+
+
+class RelaxationSteps(NamedTuple):
+    """The relaxation steps of K kinds of pods. The first step has all preferences, and each later one drops one.
+
+    A step has one or more variants of the pod spec, and a node must satisfy all of them.
+
+    pod_class     : int64[P]      each pod's class in the resident tables, as which it counts for other pods
+    kind          : int64[P]
+    first_step    : int64[K + 1]  the steps of kind k are first_step[k] to first_step[k + 1], exclusive
+    retry         : bool[K]       whether to retry an unplaced pod, because other placements can make it feasible
+    first_variant : int64[S + 1]  the same offsets for the variants of each step
+    variant_class : int64[V]      each variant's class in the resident tables
+    requirement   : int64[S]      the node labels and taints that each step requires, as a row of the next two arrays
+    on_node       : bool[L, M]
+    on_option     : bool[L, G]
+    """
+
+    pod_class: Ints
+    kind: Ints
+    first_step: Ints
+    retry: Mask
+    first_variant: Ints
+    variant_class: Ints
+    requirement: Ints
+    on_node: Mask
+    on_option: Mask
+
+
+class TopologyHosts(NamedTuple):
+    """The node rows of the resident tables on which pods are counted, in D topology domains.
+
+    of_node : int64[M]     host of each node in `ClaimNodes`
+    empty   : int64[D]     a host in each domain that stays empty
+    new     : int64[., D]  the hosts in each domain that represent its claims
+    domain  : int64[G]     domain of each option
+    ranked  : int64[G]     options, cheapest first
+    """
+
+    of_node: Ints
+    empty: Ints
+    new: Ints
+    domain: Ints
+    ranked: Ints

@@ -1,9 +1,9 @@
 """Karpenter's scheduling simulation for pods with inter-pod constraints or preferences.
 
-Constraints are encoded as in `kernels.scheduling.inter_pod`, as pod counters per topology domain over H hosts. The
-hosts are the existing nodes, the upcoming nodes, and some empty nodes for each domain (zone, rack, ...) that a claim
-can be in. Counters are changed in place and restored on return, so one encoding serves all disruption candidates. Each
-pod and relaxation step costs at most one pass over the nodes.
+The resident tables count the pods on H hosts: the existing nodes, the upcoming nodes, and some empty nodes for each
+domain (zone, rack, ...) that a claim can be in. Resources are checked as in `node_claims`. All changes are undone on
+return, and the caller makes room for them in the log. Each pod and relaxation step costs at most one pass over the
+nodes.
 """
 
 from __future__ import annotations
@@ -32,80 +32,18 @@ from k8slab.kernels.node_autoscaling.node_claims import (
     merge_pods,
     sort_pods,
 )
-from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes, ClaimPods, LaunchOptions
-from k8slab.kernels.scheduling.inter_pod import (
-    AFFINITY,
-    ANTI_AFFINITY,
-    CONFLICTING_PORTS,
-    HARD_SPREAD,
-    INCREMENTS,
-    USED_PORTS,
-    InterPodTables,
+from k8slab.kernels.node_autoscaling.node_claims_columns import (
+    ClaimNodes,
+    ClaimPods,
+    LaunchOptions,
+    RelaxationSteps,
+    TopologyHosts,
 )
+from k8slab.kernels.trials.placement import passes_inter_pod
+from k8slab.kernels.trials.tables import Tables, add_pod, change_node, count_domains, undo
 
 # A further failure code: a domain has no host left for another claim.
 TOO_FEW_HOSTS = -4
-
-
-class RelaxationSteps(NamedTuple):
-    """The relaxation steps of K kinds of pods. The first step has all preferences, and each later one drops one.
-
-    A step has one or more variants of the pod spec, and a node must satisfy all of them.
-
-    kind         : int32[P]      kind of each pod; pods of one kind have equal constraints
-    step         : int64[K + 1]  the steps of kind k are step[k] to step[k + 1], exclusive
-    variant      : int64[S + 1]  the variants of step s are variant[s] to variant[s + 1], exclusive
-    key          : int64[V, 2]   selector class and host port class of each variant; see `InterPodTables`
-    base_variant : int64[K]      the variant under which a placed pod counts for other pods
-    retry        : bool[K]       whether to retry an unplaced pod, because other placements can make it feasible
-    label        : int64[S]      node label and taint requirements of each step, as a row of the next two arrays
-    on_host      : bool[L, H]
-    on_option    : bool[L, G]
-    """
-
-    kind: npt.NDArray[np.int32]
-    step: Ints
-    variant: Ints
-    key: Ints
-    base_variant: Ints
-    retry: Mask
-    label: Ints
-    on_host: Mask
-    on_option: Mask
-
-
-class TopologyHosts(NamedTuple):
-    """The H hosts on which pods are counted, in D topology domains.
-
-    of_node : int64[M]     host of each node in `Nodes`
-    empty   : int64[D]     a host in each domain that stays empty
-    new     : int64[., D]  the hosts in each domain that represent its claims
-    domain  : int64[G]     domain of each option
-    ranked  : int64[G]     options, cheapest first
-    contribution : int64[T, H]  contribution of each host's pods to each counter
-    """
-
-    of_node: Ints
-    empty: Ints
-    new: Ints
-    domain: Ints
-    ranked: Ints
-    contribution: Ints
-
-
-class TopologyCounts(NamedTuple):
-    """Inter-pod counters, which are restored before a kernel returns.
-
-    amounts, totals, ports : as in `kernels.scheduling.inter_pod`
-    hosts : int64[A]  number of hosts in the domain of each slot
-    limit : int64[.]  scratch, one entry per row of the relations
-    """
-
-    amounts: Ints
-    totals: Ints
-    ports: Mask
-    hosts: Ints
-    limit: Ints
 
 
 class _Constraints(NamedTuple):
@@ -113,8 +51,7 @@ class _Constraints(NamedTuple):
 
     steps: RelaxationSteps
     hosts: TopologyHosts
-    relations: InterPodTables
-    counts: TopologyCounts
+    resident: Tables
     volume_row: Ints
     by_volumes: Mask
 
@@ -148,76 +85,14 @@ class _Claims(NamedTuple):
 
 
 @no_refcount_kernel
-def _compute_limits(step, steps, relations, counts):
-    """Fill `counts.limit` with the current maximum pod count for spread and the minimum for affinity."""
-    start, rows, limit = relations.start, relations.rows, counts.limit
-    for v in range(steps.variant[step], steps.variant[step + 1]):
-        selector_class = steps.key[v, 0]
-        for j in range(start[HARD_SPREAD, selector_class], start[HARD_SPREAD, selector_class + 1]):
-            first, size = relations.counter[rows[j, 0], 1], relations.counter[rows[j, 0], 2]
-            min_count, domains = np.int64(2**31 - 1), 0
-            for slot in range(first + 1, first + 1 + size):
-                if counts.hosts[slot] > 0:
-                    domains += 1
-                    min_count = min(min_count, counts.amounts[slot])
-            limit[j] = rows[j, 2] + (min_count if domains >= rows[j, 3] else 0)
-        required = 0  # The first pod of a self-affine group may use any node that has the topology key.
-        for j in range(start[AFFINITY, selector_class], start[AFFINITY, selector_class + 1]):
-            if rows[j, 2] == 0 or counts.totals[rows[j, 0]] > 0:
-                required = 1
-        for j in range(start[AFFINITY, selector_class], start[AFFINITY, selector_class + 1]):
-            limit[j] = required
-
-
-@no_refcount_kernel
-def _satisfies(step, allowed, host, steps, relations, counts):
-    """Return whether a host satisfies a step, ignoring resources, and is `allowed`. Call `_compute_limits` first."""
-    start, rows, counter, amounts = relations.start, relations.rows, relations.counter, counts.amounts
-    if not (allowed[host] and steps.on_host[steps.label[step], host]):
+def _satisfies(pod: int, step: int, host: int, tables: _Constraints) -> bool:
+    """Return whether a host satisfies a pod's volumes and the variants of a step. Call `count_domains` first."""
+    if not tables.by_volumes[tables.volume_row[pod], host]:
         return False
-    for v in range(steps.variant[step], steps.variant[step + 1]):
-        selector_class, port = steps.key[v, 0], steps.key[v, 1]
-        for j in range(start[CONFLICTING_PORTS, port], start[CONFLICTING_PORTS, port + 1]):
-            if counts.ports[rows[j, 0], host]:
-                return False
-        for j in range(start[HARD_SPREAD, selector_class], start[HARD_SPREAD, selector_class + 1]):
-            slot = relations.layout[rows[j, 1], host]
-            if slot == 0 or amounts[counter[rows[j, 0], 1] + slot] > counts.limit[j]:
-                return False
-        for j in range(start[AFFINITY, selector_class], start[AFFINITY, selector_class + 1]):
-            slot = relations.layout[rows[j, 1], host]
-            if slot == 0 or amounts[counter[rows[j, 0], 1] + slot] < counts.limit[j]:
-                return False
-        for j in range(start[ANTI_AFFINITY, selector_class], start[ANTI_AFFINITY, selector_class + 1]):
-            if amounts[counter[rows[j, 0], 1] + relations.layout[rows[j, 1], host]] > 0:
-                return False
+    for variant in range(tables.steps.first_variant[step], tables.steps.first_variant[step + 1]):
+        if not passes_inter_pod(tables.resident, tables.steps.variant_class[variant], host):
+            return False
     return True
-
-
-@no_refcount_kernel
-def _count_pod(pod, host, sign, steps, relations, counts):
-    """Add a pod to the counters of a host (sign 1), or remove it (sign -1)."""
-    start, rows, variant = relations.start, relations.rows, steps.base_variant[steps.kind[pod]]
-    selector_class, port = steps.key[variant, 0], steps.key[variant, 1]
-    for j in range(start[INCREMENTS, selector_class], start[INCREMENTS, selector_class + 1]):
-        t = rows[j, 0]
-        slot = relations.layout[relations.counter[t, 0], host]
-        if slot > 0:
-            counts.amounts[relations.counter[t, 1] + slot] += sign * rows[j, 1]
-            counts.totals[t] += sign * rows[j, 1]
-    for j in range(start[USED_PORTS, port], start[USED_PORTS, port + 1]):
-        counts.ports[rows[j, 0], host] = sign > 0
-
-
-@no_refcount_kernel
-def _count_host(host, sign, hosts, relations, counts):
-    """Remove a host and its pods from the counters (sign -1), or restore them (sign 1)."""
-    for t in range(relations.counter.shape[0]):
-        slot = relations.layout[relations.counter[t, 0], host]
-        if slot > 0:
-            counts.amounts[relations.counter[t, 1] + slot] += sign * hosts.contribution[t, host]
-            counts.totals[t] += sign * hosts.contribution[t, host]
-            counts.hosts[relations.counter[t, 1] + slot] += sign
 
 
 # -- NodeClaims --------------------------------------------------------------------------
@@ -226,7 +101,7 @@ def _count_host(host, sign, hosts, relations, counts):
 @no_refcount_kernel
 def _fits_option(c, step, g, used, pods, options, steps):
     """Return whether option g fits a pod of class c in addition to `used`."""
-    fits = options.on_option[c, g] and steps.on_option[steps.label[step], g]
+    fits = options.on_option[c, g] and steps.on_option[steps.requirement[step], g]
     for r in range(used.shape[0]):
         request = pods.request[c, r]
         fits = fits and (request <= 0 or used[r] + request <= options.available[g, r])
@@ -249,22 +124,26 @@ def _narrow_claim(c, step, pods, options, steps, claim_options, used):
 
 @no_refcount_kernel
 def _cheapest_option(
-    c: int, step: int, allowed: Mask, pods: ClaimPods, options: LaunchOptions, tables: _Constraints, claims: _Claims
+    pod: int, step: int, pods: ClaimPods, options: LaunchOptions, tables: _Constraints, claims: _Claims
 ) -> int:
     """Return the cheapest option that fits the pod in the first pool that has one, or -1.
 
     `claims.feasible` is set to all options that fit in the same pool and domain.
     """
-    steps, hosts, feasible = tables.steps, tables.hosts, claims.feasible
+    c = pods.pod_class[pod]
+    hosts = tables.hosts
+    feasible = claims.feasible
     for k in range(claims.remaining.shape[0]):
         for g in range(feasible.shape[0]):
-            feasible[g] = options.pool[g] == k and _fits_option(c, step, g, claims.no_usage, pods, options, steps)
+            feasible[g] = options.pool[g] == k and _fits_option(
+                c, step, g, claims.no_usage, pods, options, tables.steps
+            )
             for r in range(claims.no_usage.shape[0]):
                 feasible[g] = feasible[g] and options.capacity[g, r] <= claims.remaining[k, r]
         for i in range(feasible.shape[0]):
             best = hosts.ranked[i]
             host = hosts.empty[hosts.domain[best]]
-            if feasible[best] and _satisfies(step, allowed, host, steps, tables.relations, tables.counts):
+            if feasible[best] and _satisfies(pod, step, host, tables):
                 for g in range(feasible.shape[0]):
                     feasible[g] = feasible[g] and hosts.domain[g] == hosts.domain[best]
                 return best
@@ -290,15 +169,15 @@ def _add_to_claim(
     pod: int, step: int, opened: int, pods: ClaimPods, options: LaunchOptions, tables: _Constraints, claims: _Claims
 ) -> int:
     """Add a pod to the feasible claim with the fewest pods, or to a new claim. Return that claim or a failure code."""
-    c, allowed = pods.pod_class[pod], tables.by_volumes[tables.volume_row[pod]]
+    c = pods.pod_class[pod]
     for position in range(opened):
         claim = claims.order[position]
-        if not _satisfies(step, allowed, claims.host[claim], tables.steps, tables.relations, tables.counts):
+        if not _satisfies(pod, step, claims.host[claim], tables):
             continue
         if _narrow_claim(c, step, pods, options, tables.steps, claims.options[claim], claims.used[claim]):
             count_claim_pod(position, opened, claims.count, claims.order)
             return claim
-    best = _cheapest_option(c, step, allowed, pods, options, tables, claims)
+    best = _cheapest_option(pod, step, pods, options, tables, claims)
     if best < 0:
         return UNSCHEDULABLE
     if opened == claims.options.shape[0]:
@@ -314,7 +193,8 @@ def _add_to_claim(
 
 @kernel
 def _no_claims(claim_options: Mask, options: LaunchOptions, hosts: TopologyHosts) -> _Claims:
-    most, resources = claim_options.shape[0], options.available.shape[1]
+    most = claim_options.shape[0]
+    resources = options.available.shape[1]
     return _Claims(
         claim_options,
         np.zeros((most, resources), dtype=np.int64),
@@ -342,14 +222,15 @@ def _find_target(
     claims: _Claims,
 ) -> int:
     """Return a pod's node or M + its claim under the strictest step that has one, or else a failure code."""
-    steps, c, count = tables.steps, pods.pod_class[pod], nodes.row.shape[0]
-    allowed = tables.by_volumes[tables.volume_row[pod]]
-    for step in range(steps.step[steps.kind[pod]], steps.step[steps.kind[pod] + 1]):
-        _compute_limits(step, steps, tables.relations, tables.counts)
+    steps = tables.steps
+    c = pods.pod_class[pod]
+    count = nodes.row.shape[0]
+    for step in range(steps.first_step[steps.kind[pod]], steps.first_step[steps.kind[pod] + 1]):
+        for variant in range(steps.first_variant[step], steps.first_variant[step + 1]):
+            count_domains(tables.resident, steps.variant_class[variant])
         for node in range(nodes.start[c], count):
-            if fits_node(c, node, pods, nodes) and _satisfies(
-                step, allowed, tables.hosts.of_node[node], steps, tables.relations, tables.counts
-            ):
+            fits = fits_node(c, node, pods, nodes) and steps.on_node[steps.requirement[step], node]
+            if fits and _satisfies(pod, step, tables.hosts.of_node[node], tables):
                 return node
         claim = _add_to_claim(pod, step, opened, pods, options, tables, claims)
         if claim != UNSCHEDULABLE:
@@ -358,16 +239,15 @@ def _find_target(
 
 
 @no_refcount_kernel
-def _move_pod(
-    pod: int, target: int, sign: int, pods: ClaimPods, nodes: ClaimNodes, tables: _Constraints, claims: _Claims
+def _add_to_target(
+    pod: int, target: int, pods: ClaimPods, nodes: ClaimNodes, tables: _Constraints, claims: _Claims
 ) -> None:
-    """Add a pod to the counters and the node of its target (sign 1), or remove it (sign -1)."""
     if target < nodes.row.shape[0]:
-        charge(pods.pod_class[pod], target, pods, nodes, sign)
+        charge(pods.pod_class[pod], target, pods, nodes, 1)
         host = tables.hosts.of_node[target]
     else:
         host = claims.host[target - nodes.row.shape[0]]
-    _count_pod(pod, host, sign, tables.steps, tables.relations, tables.counts)
+    add_pod(tables.resident, tables.steps.pod_class[pod], host)
 
 
 @no_refcount_kernel
@@ -392,7 +272,7 @@ def _place_pods(
         if strict and pods.role[pod] == MOVING and nodes.ready <= found < nodes.row.shape[0]:
             return UPCOMING
         if found >= 0:
-            _move_pod(pod, found, 1, pods, nodes, tables, claims)
+            _add_to_target(pod, found, pods, nodes, tables, claims)
             target[pod] = found
             opened = max(opened, found - nodes.row.shape[0] + 1)
             failures = 0
@@ -423,22 +303,23 @@ def _simulate(
     target: Ints,
 ) -> int:
     """Remove the closed nodes, place the pods, and undo both."""
+    mark = tables.resident.log.size[0]
     was_open = np.empty(closed.shape[0], dtype=np.bool_)
     for i in range(closed.shape[0]):
         was_open[i] = nodes.is_open[closed[i]]
         nodes.is_open[closed[i]] = False
-        _count_host(tables.hosts.of_node[closed[i]], -1, tables.hosts, tables.relations, tables.counts)
+        change_node(tables.resident, tables.hosts.of_node[closed[i]], np.int64(-1))
     for pod in queue:
         target[pod] = -1
     for domain in range(claims.in_domain.shape[0]):
         claims.in_domain[domain] = 0
     result = _place_pods(queue.copy(), strict, pods, nodes, options, tables, claims, target)
     for pod in queue:
-        if target[pod] >= 0:
-            _move_pod(pod, target[pod], -1, pods, nodes, tables, claims)
+        if 0 <= target[pod] < nodes.row.shape[0]:
+            charge(pods.pod_class[pod], target[pod], pods, nodes, -1)
     for i in range(closed.shape[0]):
         nodes.is_open[closed[i]] = was_open[i]
-        _count_host(tables.hosts.of_node[closed[i]], 1, tables.hosts, tables.relations, tables.counts)
+    undo(tables.resident, mark)
     return result
 
 
@@ -452,8 +333,7 @@ def schedule_with_constraints(
     options: LaunchOptions,
     steps: RelaxationSteps,
     hosts: TopologyHosts,
-    relations: InterPodTables,
-    counts: TopologyCounts,
+    resident: Tables,
     volume_row: Ints,
     by_volumes: Mask,
     target: Ints,
@@ -472,7 +352,7 @@ def schedule_with_constraints(
     target        : int64[P]    output for the pods of the queue: a node, M + claim, or -1
     claim_options : bool[X, G]  output: remaining options of each of at most X claims
     """
-    tables = _Constraints(steps, hosts, relations, counts, volume_row, by_volumes)
+    tables = _Constraints(steps, hosts, resident, volume_row, by_volumes)
     claims = _no_claims(claim_options, options, hosts)
     return _simulate(queue, closed, strict, pods, nodes, options, tables, claims, target)
 
@@ -491,15 +371,14 @@ def find_consolidatable_with_constraints(
     options: LaunchOptions,
     steps: RelaxationSteps,
     hosts: TopologyHosts,
-    relations: InterPodTables,
-    counts: TopologyCounts,
+    resident: Tables,
     outcome: npt.NDArray[np.int8],
 ) -> int:
     """The counterpart of `node_claims.find_consolidatable` for pods with constraints, but without volumes."""
     target = np.empty(pods.role.shape[0], dtype=np.int64)
     queue = np.empty_like(target)
-    all_hosts = np.ones((1, steps.on_host.shape[1]), dtype=np.bool_)
-    tables = _Constraints(steps, hosts, relations, counts, np.zeros_like(target), all_hosts)
+    all_hosts = np.ones((1, resident.present.shape[0]), dtype=np.bool_)
+    tables = _Constraints(steps, hosts, resident, np.zeros_like(target), all_hosts)
     claims = _no_claims(np.zeros((1, options.pool.shape[0]), dtype=np.bool_), options, hosts)
     for n in range(begin, candidates.shape[0]):
         sort_pods(movers, head[n], head[n + 1], pods.sort_key)

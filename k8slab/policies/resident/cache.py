@@ -22,6 +22,7 @@ from k8slab.policies.engine.compiled import (
     score_strategies,
     unsupported_field,
 )
+from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.incremental.pod_classes import class_label_keys
 from k8slab.policies.policy import Policy
 
@@ -72,7 +73,7 @@ class TableCache:
             raise
 
     def _supports(self, nodes: NodeColumns, pods: PodColumns | None) -> bool:
-        if not self._is_supported or SLICING_LABEL in nodes.labels:
+        if not self._is_supported or (SLICING_LABEL in nodes.labels and tracks_devices(self._policy)):
             return False
         if nodes.bound_specs is not self._specs or nodes.objects is not self._objects:
             self._specs = nodes.bound_specs

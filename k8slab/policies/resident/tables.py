@@ -6,6 +6,7 @@ of pod adds rows. Only a selector with a new label key, a new resource or a new 
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -25,6 +26,7 @@ from k8slab.policies.engine.compiled import _scoring, score_strategies
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.policy import Policy
+from k8slab.policies.resident.layouts import LayoutRule
 from k8slab.policies.resident.pod_classes import ResidentClasses
 from k8slab.policies.resident.static_rows import StaticRows
 from k8slab.policies.resident.topology import Topology
@@ -83,6 +85,11 @@ class ResidentTables:
         self._amount_bits = np.zeros(len(state.schema), dtype=np.int64)
         self._max_amount = np.zeros(len(state.schema), dtype=np.int64)
         self.is_exact = True
+        # The entry of the log of each added node.
+        self._additions: list[int] = []
+        # The results of `add_host`, and the layouts for which they hold.
+        self._hosts: dict[NodeTemplate, TemplateResults] = {}
+        self._host_rules: list[LayoutRule] = []
         self._version = state.version
         self._make_room_for_pods()
         rows = np.arange(len(self.nodes))
@@ -208,6 +215,14 @@ class ResidentTables:
 
         Return False if they would need too much memory, or if their amounts are not exact in float64.
         """
+        if not self.prepare_constraints(classes):
+            return False
+        rows = self._static.rows(self._classes.constraint_class[classes], pods, self.nodes)
+        self._classes.arrays.key[: scan.PORTS_KEY, classes] = rows
+        return self.is_exact
+
+    def prepare_constraints(self, classes: Ints) -> bool:
+        """Like `prepare`, but only for the inter-pod filters."""
         topology = self._topology
         selector_classes = self._classes.selector_class[classes].tolist()
         if topology.encode(selector_classes, self.nodes):
@@ -219,9 +234,7 @@ class ResidentTables:
                 return False
             if (first_counter := topology.allocate()) is not None:
                 kernels.fill_counters(self.arrays(), first_counter)
-        rows = self._static.rows(self._classes.constraint_class[classes], pods, self.nodes)
-        self._classes.arrays.key[: scan.PORTS_KEY, classes] = rows
-        return self.is_exact
+        return True
 
     # -- trials ------------------------------------------------------------------------------
 
@@ -244,8 +257,15 @@ class ResidentTables:
         static = self._static.evaluate(pods.take(samples), columns)
         return TemplateResults(template, columns, self._topology.layouts.included(columns)[:, 0], rows, static)
 
-    def add_node(self, row: int, results: TemplateResults) -> None:
-        """Make a spare row a node of a template. After undoing that, call `clear_node`."""
+    @property
+    def node_count(self) -> int:
+        """The number of node rows in use: those of the state, then the added ones."""
+        return len(self.nodes) + len(self._additions)
+
+    def add_node(self, results: TemplateResults) -> int:
+        """Add a node of a template, and return its row."""
+        row = self.node_count
+        self._additions.append(self.log_size)
         template = results.template
         self._make_room_for_nodes(row + 1)
         own_host = HOSTNAME not in template.labels
@@ -259,12 +279,39 @@ class ResidentTables:
             self._set_devices(np.array([row]), *tracked_devices(self._state.schema.names, results.columns.allocatable))
         self.make_room_in_log(1)
         kernels.change_node(self.arrays(), row, 1)
+        return row
 
-    def clear_node(self, row: int) -> None:
-        """Make a row spare again."""
-        self._topology.layouts.clear_node(row)
-        self._allocatable[:, row] = 0.0
-        self._static.tables.allowed[:, row] = False
+    def add_host(self, template: NodeTemplate) -> int:
+        """Like `add_node`, for the inter-pod filters only. The node has a hostname of its own."""
+        layouts = self._topology.layouts
+        if self._host_rules != layouts.rules:
+            self._host_rules = [*layouts.rules]
+            self._hosts = {}
+        if template not in self._hosts:
+            unnamed = replace(
+                template, labels={key: value for key, value in template.labels.items() if key != HOSTNAME}
+            )
+            columns = template_columns([unnamed], self._state.schema)
+            no_static = scan.StaticTables(*np.zeros((4, 0, 1)))
+            self._hosts[template] = TemplateResults(
+                unnamed, columns, layouts.included(columns)[:, 0], _NO_ROWS, no_static
+            )
+        return self.add_node(self._hosts[template])
+
+    def remove_node(self, row: int) -> None:
+        """Remove a node with its pods."""
+        self.make_room_in_log(1)
+        kernels.change_node(self.arrays(), row, -1)
+
+    def undo(self, size: int) -> None:
+        """Revert the changes from this size of the log on."""
+        kernels.undo(self.arrays(), size)
+        while self._additions and self._additions[-1] >= size:
+            self._additions.pop()
+            row = self.node_count
+            self._topology.layouts.clear_node(row)
+            self._allocatable[:, row] = 0.0
+            self._static.tables.allowed[:, row] = False
 
     def decide(self, pods: PodColumns, tie_break: TieBreak) -> Decisions | None:
         """Place pods as the scheduler does, and leave the tables unchanged. Return None if `prepare` fails."""

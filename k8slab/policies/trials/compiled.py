@@ -43,32 +43,24 @@ class CompiledTrial(Trial):
         self._classes = classes
         self._samples = samples
         self._templates: dict[NodeTemplate, TemplateResults] = {}
-        # The entry of the log of each added node.
-        self._additions: list[int] = []
 
     def checkpoint(self) -> int:
         return self._tables.log_size
 
     def undo(self, mark: int) -> None:
-        changes.undo(self._tables.arrays(), mark)
-        while self._additions and self._additions[-1] >= mark:
-            self._additions.pop()
-            self._tables.clear_node(self.node_count)
+        self._tables.undo(mark)
 
     @property
     def node_count(self) -> int:
-        return len(self._tables.nodes) + len(self._additions)
+        return self._tables.node_count
 
     def add_node(self, template: NodeTemplate) -> int:
         if template not in self._templates:
             self._templates[template] = self._tables.evaluate_template(template, self._classes, self._samples)
-        row = self.node_count
-        self._additions.append(self.checkpoint())
-        self._tables.add_node(row, self._templates[template])
-        return row
+        return self._tables.add_node(self._templates[template])
 
     def remove_node(self, node: int) -> None:
-        changes.change_node(self._arrays(1), int(node), -1)
+        self._tables.remove_node(int(node))
 
     def remove_pods(self, pods: Ints) -> None:
         if not len(pods):

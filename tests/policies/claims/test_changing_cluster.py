@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 
 import k8slab
+from k8slab.application.node_autoscaling.karpenter.inter_pod import CompiledSimulator
 from k8slab.application.node_autoscaling.karpenter.plugin_simulation import RelationalSimulator
 from k8slab.datasets.inputs import read_pending
 from k8slab.domain.claims.subjects import NodeFacts, claiming_pods
@@ -213,18 +214,20 @@ def nodes_with_volumes(seed, groups):
 
 @pytest.mark.long
 def test_compiled_consolidation_of_pods_with_volumes_equals_the_plugins(monkeypatch):
-    outcomes, run_compiled, simulate_trial = Counter(), RelationalSimulator._run_compiled, RelationalSimulator.run
+    outcomes, run_compiled, simulate_trial = Counter(), CompiledSimulator.run, RelationalSimulator.run
 
     def run_both(simulator, inputs, queue, marked, closed, *, strict, max_claims):
         expected = simulate_trial(simulator, inputs, queue, marked, closed, strict=strict, max_claims=max_claims)
         if strict and claiming_pods(simulator._state.pod_columns(inputs.rows[queue])):
-            result = run_compiled(simulator, inputs, queue, marked, closed, strict=strict, max_claims=max_claims)
+            result = run_compiled(
+                simulator._compiled, inputs, queue, marked, closed, strict=strict, max_claims=max_claims
+            )
             outcomes["declined" if result is None else "fits" if result[0] >= 0 else "fails"] += 1
             if result is not None:
                 np.testing.assert_equal(*(one[: 3 if expected[0] >= 0 else 2] for one in (result, expected)))
         return expected
 
-    monkeypatch.setattr(RelationalSimulator, "_run_compiled", lambda *_, **__: None)
+    monkeypatch.setattr(CompiledSimulator, "run", lambda *_, **__: None)
     monkeypatch.setattr(RelationalSimulator, "run", run_both)
     groups = [group for group in karpenter().groups if group.instance_type.name == "small"]
     for seed in range(6):

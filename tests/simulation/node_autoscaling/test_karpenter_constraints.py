@@ -10,6 +10,7 @@ import pytest
 
 from k8slab import Simulation
 from k8slab import simulation as sim
+from k8slab.application.node_autoscaling.karpenter.inter_pod import CompiledSimulator
 from k8slab.application.node_autoscaling.karpenter.plugin_simulation import RelationalSimulator
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 
@@ -82,17 +83,17 @@ def random_simulation(seed):
 @pytest.mark.parametrize("seed", range(4))
 def test_compiled_simulations_equal_the_plugins(seed, monkeypatch):
     compiled = random_simulation(seed).run("12m", progress=False)
-    results, run_compiled, run = Counter(), RelationalSimulator._run_compiled, RelationalSimulator.run
+    results, run_compiled, run = Counter(), CompiledSimulator.run, RelationalSimulator.run
 
     def run_both(simulator, *arguments, **settings):
         expected = run(simulator, *arguments, **settings)
-        result = run_compiled(simulator, *arguments, **settings)
+        result = run_compiled(simulator._compiled, *arguments, **settings)
         compared = 3 if expected[0] >= 0 else 2
         np.testing.assert_equal(result[:compared], expected[:compared])
         results[np.sign(result[0])] += 1
         return expected
 
-    monkeypatch.setattr(RelationalSimulator, "_run_compiled", lambda *_, **__: None)
+    monkeypatch.setattr(CompiledSimulator, "run", lambda *_, **__: None)
     monkeypatch.setattr(RelationalSimulator, "search", lambda _, inputs, search, marked, begin: begin)
     monkeypatch.setattr(RelationalSimulator, "run", run_both)
     reference = random_simulation(seed).run("12m", progress=False)

@@ -1,141 +1,245 @@
-"""Encode inter-pod constraints and preferences once for all scheduling simulations on the same input."""
+"""Karpenter's compiled simulations of pods with inter-pod constraints or preferences, on resident tables.
+
+The tables follow the cluster state. For each simulation input, the marked nodes are removed from them, and the upcoming
+nodes and a few empty ones are added. These changes are undone when the next input comes.
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
+from k8slab.application.node_autoscaling.karpenter.domains import ClaimDomains, claim_domains, topology_keys
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
-from k8slab.application.node_autoscaling.karpenter.preferences import NodeRequirements, PodPreferences, matching_nodes
-from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, NodeColumns, PodColumns
-from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns, with_node_name, with_templates
-from k8slab.policies.engine.compiled import group_equal_rows
-from k8slab.policies.engine.scan import InterPodEncoder
+from k8slab.application.node_autoscaling.karpenter.steps import StepTable
+from k8slab.application.node_autoscaling.karpenter.volumes import BoundVolumes, has_only_bound_volumes
+from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.claims.index import ClaimIndex
+from k8slab.domain.claims.subjects import claiming_pods
+from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimPods, RelaxationSteps, TopologyHosts
+from k8slab.policies.claims.filters import CLAIM_FILTERS
+from k8slab.policies.claims.view import claim_ledger
+from k8slab.policies.plugins import NodeResourcesFit
 from k8slab.policies.policy import Policy
-from k8slab.policies.snapshot import SchedulingSnapshot
+from k8slab.policies.resident.cache import TableCache
 
 if TYPE_CHECKING:
-    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import RelaxationSteps, TopologyCounts, TopologyHosts
-    from k8slab.kernels.scheduling.inter_pod import InterPodTables
+    from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
+    from k8slab.kernels.trials.tables import Tables
+
+# The factor by which the empty nodes grow when a simulation opens more claims than they can represent.
+_HOST_GROWTH: Final = 4
 
 
-class ConstraintTables(NamedTuple):
-    """The arguments of the `node_claims_inter_pod` kernel that depend only on the simulation input."""
+class _Encoding(NamedTuple):
+    """The kernel's arguments for one input.
+
+    with_claims : bool[P]  the pods that have volumes or resource claims
+    volumes     : None if no pod has claims, or if a preference splits a topology domain
+    """
 
     steps: RelaxationSteps
     hosts: TopologyHosts
-    relations: InterPodTables
-    counts: TopologyCounts
+    tables: Tables
+    with_claims: Mask
+    volumes: BoundVolumes | None
 
 
-def group_equivalent_pods(pods: PodColumns) -> tuple[npt.NDArray[np.int32], Ints]:
-    """Group pods with equal namespace, labels, spec and tolerations.
+class CompiledSimulator:
+    """Runs the `node_claims_inter_pod` kernel, which ignores GPU devices. It declines what else it does not support.
 
-    Returns the kind of each pod, int32[P], and one representative of each kind, int64[K].
+    policy : has only the filters that depend on other pods
     """
-    columns: list[Codes[Any]] = [pods.namespaces, pods.specs, pods.tolerations, *pods.labels.values()]
-    return group_equal_rows(np.column_stack([column.codes for column in columns]).astype(np.int64))
 
+    def __init__(
+        self,
+        policy: Policy,
+        state: ClusterStatePort,
+        provider: NodeProviderPort,
+        offerings: Offerings,
+        relaxation: RelaxationPolicy,
+    ) -> None:
+        self._state = state
+        self._provider = provider
+        self._offerings = offerings
+        self._relaxation = relaxation
+        self._claim_filters = [item for item in policy.filters if type(item) in CLAIM_FILTERS]
+        self._cache = TableCache(replace(policy, filters=(NodeResourcesFit(), *policy.filters)), state)
+        self._ranked = np.argsort(offerings.price, kind="stable")
+        self._steps: StepTable | None = None
+        self._encoded_pods: ClaimPods | None = None
+        self._encoding: _Encoding | None = None
+        self._read_groups(provider.groups)
 
-def build_inter_pod_tables(
-    policy: Policy,
-    nodes: NodeColumns,
-    upcoming: list[NodeTemplate],
-    of_node: Ints,
-    options: list[NodeTemplate],
-    domains: tuple[Ints, list[NodeTemplate]],
-    offerings: Offerings,
-    kind: npt.NDArray[np.int32],
-    pods: PodPreferences,
-    claims: int,
-) -> tuple[ConstraintTables, NodeColumns]:
-    """Return the tables for a policy's host port, topology spread and pod affinity filters, and the hosts.
+    def _read_groups(self, groups: Sequence[ManagedGroup]) -> None:
+        self._groups = groups
+        self._templates = [group.template for group in groups]
+        self._options = template_columns(self._templates, self._state.schema)
+        self._domains: dict[tuple[frozenset[str], ClaimIndex | None], ClaimDomains] = {}
 
-    nodes    : existing nodes
-    upcoming : upcoming nodes, which follow them
-    of_node  : int64[M]  index of each simulated node among both
-    options  : template of each launch option
-    domains  : the topology domain of each option, int64[G], and an empty node for each domain
-    kind     : int32[P]  kind of each simulated pod
-    pods     : one pod of each kind
-    """
-    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TopologyHosts
+    def run(
+        self,
+        inputs: SimulationInput,
+        queue: Ints,
+        marked: Mask,
+        closed: Sequence[int],
+        *,
+        strict: bool,
+        max_claims: int,
+    ) -> tuple[int, Ints, Mask] | None:
+        """Return the result of `RelationalSimulator.run`, or None to decline."""
+        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TOO_FEW_HOSTS
 
-    domain, empty = domains
-    spare = [
-        with_node_name(template, f"spare-{number}-{k}")
-        for k in range(1 + claims)
-        for number, template in enumerate(empty)
-    ]
-    first = len(nodes) + len(upcoming)
-    snapshot = policy.snapshot(with_templates(nodes, [*upcoming, *spare]), pods.columns)
-    related = InterPodEncoder(policy, snapshot, np.arange(len(pods.columns)))
-    relations = related.tables()
-    hosts = TopologyHosts(
-        of_node,
-        np.arange(first, first + len(empty)),
-        np.arange(first + len(empty), first + len(spare)).reshape(claims, -1),
-        domain,
-        np.argsort(offerings.price, kind="stable"),
-        _host_contributions(snapshot),
-    )
-    steps = _encode_steps(snapshot, template_columns(options, nodes.schema), related.keys(), kind, pods, first)
-    counts = _encode_counts(snapshot, related, len(relations.rows))
-    return ConstraintTables(steps, hosts, relations, counts), snapshot.nodes
+        encoding = self._encoded(inputs, marked)
+        while encoding is not None:
+            result = self._schedule(encoding, inputs, queue, closed, strict=strict, max_claims=max_claims)
+            if result is None or result[0] != TOO_FEW_HOSTS:
+                return result
+            encoding = self._encoding = self._encode(inputs, marked, _HOST_GROWTH * len(encoding.hosts.new))
+        return None
 
+    def _schedule(
+        self,
+        encoding: _Encoding,
+        inputs: SimulationInput,
+        queue: Ints,
+        closed: Sequence[int],
+        *,
+        strict: bool,
+        max_claims: int,
+    ) -> tuple[int, Ints, Mask] | None:
+        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import schedule_with_constraints
 
-def _encode_steps(
-    snapshot: SchedulingSnapshot,
-    options: NodeColumns,
-    key: Ints,
-    kind: npt.NDArray[np.int32],
-    pods: PodPreferences,
-    first: int,
-) -> RelaxationSteps:
-    """Encode the relaxation steps. `key` is int64[2, .], and `first` is the first empty host."""
-    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import RelaxationSteps
+        with_claims = queue[encoding.with_claims[queue]]
+        volumes = encoding.volumes if len(with_claims) else None
+        if len(with_claims) and (volumes is None or max_claims > 1 or self._needs_ledger(inputs.rows[with_claims])):
+            return None
+        if volumes is None:
+            by_volumes = np.zeros(len(inputs.rows), dtype=np.int64), np.ones_like(encoding.tables.present)[None]
+        else:
+            by_volumes = volumes.masks(with_claims)
+        target = np.full(len(inputs.rows), -1, dtype=np.int64)
+        claim_options = np.zeros((max_claims, len(inputs.options.pool)), dtype=np.bool_)
+        hosts = encoding.hosts
+        result = schedule_with_constraints(
+            queue,
+            np.array(closed, dtype=np.int64),
+            strict,
+            inputs.pods,
+            inputs.nodes,
+            inputs.options,
+            encoding.steps,
+            hosts,
+            encoding.tables,
+            *by_volumes,
+            target,
+            claim_options,
+        )
+        if volumes is not None:
+            host_of = np.append(hosts.of_node, [hosts.new[0, hosts.domain[claim_options.argmax()]], -1])
+            if not volumes.stay_within_limits(with_claims, host_of[target[with_claims]]):
+                return None
+        return result, target, claim_options[: max(result, 0)]
 
-    requirements: dict[NodeRequirements, int] = {}
-    step, variant, variants, label = [0], [0], list[int](), list[int]()
-    for item in range(pods.count):
-        for rows, node in pods.steps(item):
-            variants += rows
-            variant.append(len(variants))
-            label.append(requirements.setdefault(node, len(requirements)))
-        step.append(len(label))
-    base_variant = len(variants) + np.arange(pods.count)
-    variants += range(pods.count)
-    return RelaxationSteps(
-        kind,
-        np.array(step),
-        np.array(variant),
-        np.ascontiguousarray(key[:, variants].T),
-        base_variant,
-        np.array([pods.is_retryable(item) for item in range(pods.count)], dtype=np.bool_),
-        np.array(label),
-        # Empty hosts always match: their labels and taints are checked per option.
-        np.array(
-            [matching_nodes(item, snapshot.nodes) | (np.arange(len(snapshot.nodes)) >= first) for item in requirements]
-        ),
-        np.array([matching_nodes(item, options) for item in requirements]),
-    )
+    def search(self, inputs: SimulationInput, search: SingleNodeSearch, marked: Mask, begin: int, skip: Mask) -> int:
+        """Write the outcomes of the candidates from `begin` on, up to one with a pod that has claims or is in `skip`.
 
+        Returns that candidate, or an earlier one that is consolidatable, or else the number of candidates.
+        """
+        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import find_consolidatable_with_constraints
 
-def _encode_counts(snapshot: SchedulingSnapshot, encoder: InterPodEncoder, rows: int) -> TopologyCounts:
-    from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TopologyCounts
+        encoding = self._encoded(inputs, marked)
+        if encoding is None:
+            return begin
+        stops = skip | encoding.with_claims
+        if stops[search.base].any():
+            return begin
+        first = search.head[begin]
+        (later,) = stops[search.pods[first:]].nonzero()
+        end = search.head.searchsorted(first + later[0], side="right") - 1 if len(later) else len(search.nodes)
+        found: int = find_consolidatable_with_constraints(
+            begin,
+            search.nodes[:end],
+            search.price,
+            search.option,
+            search.head,
+            search.pods,
+            search.base,
+            inputs.pods,
+            inputs.nodes,
+            inputs.options,
+            encoding.steps,
+            encoding.hosts,
+            encoding.tables,
+            search.outcome,
+        )
+        return found
 
-    hosts = np.concatenate([np.zeros(0, dtype=np.int64), *(counter.layout.nodes for counter in snapshot.counters)])
-    return TopologyCounts(*encoder.counts(), snapshot.ports.copy(), hosts, np.zeros(rows, dtype=np.int64))
+    def _needs_ledger(self, rows: Ints) -> bool:
+        """Return whether one of these pods has a claim other than a bound volume."""
+        ledger = claim_ledger(self._state.node_columns())
+        pods = claiming_pods(self._state.pod_columns(rows))
+        return not all(has_only_bound_volumes(ledger, pod) for pod in pods.values())
 
+    # -- encoding ---------------------------------------------------------------------------
 
-def _host_contributions(snapshot: SchedulingSnapshot) -> Ints:
-    """Return the contribution of each host's pods to each counter, int64[T, H]."""
-    contribution = np.zeros((len(snapshot.counters), 1 + len(snapshot.nodes)), dtype=np.int64)
-    slot = np.arange(1, contribution.shape[1], dtype=np.int32)
-    for row, counter in zip(contribution, snapshot.counters, strict=True):
-        assert snapshot.placements is not None
-        snapshot.placements.tally(counter, slot, row)
-    return np.ascontiguousarray(contribution[:, 1:])
+    def _encoded(self, inputs: SimulationInput, marked: Mask) -> _Encoding | None:
+        if self._encoded_pods is not inputs.pods:
+            self._encoding = self._encode(inputs, marked, 1)
+            self._encoded_pods = inputs.pods
+        return self._encoding
+
+    def _encode(self, inputs: SimulationInput, marked: Mask, claims: int) -> _Encoding | None:
+        """Set up the tables for an input, with hosts for so many claims in each domain."""
+        if self._groups is not self._provider.groups:  # A DaemonSet has changed.
+            self._read_groups(self._provider.groups)
+        if self._steps is not None:
+            self._steps.tables.undo(0)
+        with self._cache.current(self._state.node_columns()) as tables:
+            if tables is None:
+                return None
+            if self._steps is None or self._steps.tables is not tables:
+                self._steps = StepTable(self._state, tables, self._relaxation)
+            nodes = inputs.nodes
+            steps = self._steps.prepare(inputs.rows, nodes.row[: nodes.ready], nodes.upcoming, self._options)
+            if steps is None:
+                return None
+            return self._add_hosts(self._steps, steps, inputs, marked, claims)
+
+    def _add_hosts(
+        self, table: StepTable, steps: RelaxationSteps, inputs: SimulationInput, marked: Mask, claims: int
+    ) -> _Encoding:
+        tables = table.tables
+        with_claims = table.with_claims[steps.kind]
+        index = claim_ledger(tables.nodes).index if with_claims.any() else None
+        keys = topology_keys(tables.nodes.bound_specs)
+        domains = self._claim_domains(keys | table.topology_keys(steps), index)
+        added: list[NodeTemplate] = [self._templates[option] for option in inputs.nodes.upcoming.tolist()]
+        first = len(tables.nodes) + len(added)
+        added += domains.templates * (1 + claims)
+        for node in np.flatnonzero(marked).tolist():
+            tables.remove_node(node)
+        for template in added:
+            tables.add_host(template)
+        spare = np.arange(first, len(tables.nodes) + len(added)).reshape(1 + claims, -1)
+        hosts = TopologyHosts(inputs.nodes.row, spare[0], spare[1:], domains.of_option, self._ranked)
+        volumes = None
+        # Which volumes a claim can attach must not depend on the preferences of pods that a simulation leaves out.
+        if index is not None and np.array_equal(domains.of_option, self._claim_domains(keys, index).of_option):
+            volumes = BoundVolumes(
+                self._claim_filters, tables.nodes, marked, added, self._state.pod_columns(inputs.rows)
+            )
+        tables.make_room_in_log(len(inputs.rows) + len(inputs.nodes.row))
+        return _Encoding(steps, hosts, tables.arrays(), with_claims & bool(self._claim_filters), volumes)
+
+    def _claim_domains(self, keys: frozenset[str], index: ClaimIndex | None) -> ClaimDomains:
+        if (keys, index) not in self._domains:
+            self._domains[keys, index] = claim_domains(self._templates, self._offerings.pool, keys, index)
+        return self._domains[keys, index]

@@ -1,7 +1,7 @@
 """Karpenter's scheduling simulation for pods with inter-pod constraints or preferences.
 
-It applies the rules of `kernels.node_claims` one pod at a time, using the filter plugins. Consolidation with only
-built-in filters, no GPU devices and no claims but bound volumes uses the `node_claims_inter_pod` kernel instead.
+It applies the rules of `kernels.node_claims` one pod at a time, using the filter plugins. A simulation with only
+built-in filters, no GPU devices and no claims but bound volumes uses the `CompiledSimulator` instead.
 """
 
 from __future__ import annotations
@@ -16,23 +16,17 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from k8slab.application.node_autoscaling.karpenter.devices import SimulatedDevices
-from k8slab.application.node_autoscaling.karpenter.inter_pod import (
-    ConstraintTables,
-    build_inter_pod_tables,
-    group_equivalent_pods,
-)
+from k8slab.application.node_autoscaling.karpenter.domains import claim_domains, topology_keys
+from k8slab.application.node_autoscaling.karpenter.inter_pod import CompiledSimulator
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.preferences import PodPreferences, PodStep, matching_nodes
-from k8slab.application.node_autoscaling.karpenter.volumes import BoundVolumes, has_only_bound_volumes
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.claims.index import INSTANCE_TYPE
-from k8slab.domain.claims.subjects import claiming_pods, has_claims
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.claims.subjects import has_claims
+from k8slab.domain.columns import NodeColumns
 from k8slab.domain.devices import device_requests
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns, with_node_name, with_templates
-from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.claims.filters import CLAIM_FILTERS
 from k8slab.policies.claims.view import claim_ledger
@@ -42,19 +36,14 @@ from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import (
     Filter,
     GpuDeviceFit,
-    InterPodAffinity,
-    NodePorts,
     NodeResourcesFit,
-    PodTopologySpread,
 )
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.policy import Policy
-from k8slab.policies.selection.specs import cached_by_identity
 from k8slab.policies.trial_placement import without_nodes
 
 if TYPE_CHECKING:
     from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
-    from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimPods
 
 # Copies of the constants in kernels.node_claims, whose import would load numba.
 PENDING, DRAINING, MOVING = range(3)
@@ -91,10 +80,7 @@ class RelationalSimulator:
         self._provider = provider
         self._offerings = offerings
         self._relaxation = relaxation
-        built_in = (NodePorts, PodTopologySpread, InterPodAffinity, *CLAIM_FILTERS)
-        self._can_compile = all(type(item) in built_in for item in filters)
-        self._claim_filters = [item for item in filters if type(item) in CLAIM_FILTERS]
-        self._encoding: _Encoding | None = None
+        self._compiled = CompiledSimulator(self._policy, state, provider, offerings, relaxation)
 
     def run(
         self,
@@ -114,11 +100,9 @@ class RelationalSimulator:
         marked : bool[N]  nodes that are treated as removed, with their pods
         closed : further removed nodes, as indices into the input's nodes
         """
-        state, gpu = self._state, self._gpu_filters
-        if gpu and not device_requests(state.schema.names, state.pod_request[inputs.rows[queue]]).any():
-            gpu = []
-        if self._can_compile and not gpu:
-            compiled = self._run_compiled(inputs, queue, marked, closed, strict=strict, max_claims=max_claims)
+        gpu = self._gpu_filters if self._needs_devices(inputs.rows[queue]).any() else []
+        if not gpu:
+            compiled = self._compiled.run(inputs, queue, marked, closed, strict=strict, max_claims=max_claims)
             if compiled is not None:
                 return compiled
         removed = marked.copy()
@@ -140,127 +124,13 @@ class RelationalSimulator:
 
         Returns the first candidate that is consolidatable or that needs `run`, or else the number of candidates.
         """
-        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import find_consolidatable_with_constraints
+        return self._compiled.search(inputs, search, marked, begin, self._needs_devices(inputs.rows))
 
-        if not self._can_compile:
-            return begin
-        needs_run = self._has_claims(inputs.rows)
-        if self._gpu_filters:
-            needs_run |= device_requests(self._state.schema.names, self._state.pod_request[inputs.rows]) > 0
-        if needs_run[search.base].any():
-            return begin
-        first = search.head[begin]
-        (special,) = needs_run[search.pods[first:]].nonzero()
-        end = int(search.head.searchsorted(first + special[0], side="right")) - 1 if len(special) else len(search.nodes)
-        if end == begin:
-            return begin
-        found: int = find_consolidatable_with_constraints(
-            begin,
-            search.nodes[:end],
-            search.price,
-            search.option,
-            search.head,
-            search.pods,
-            search.base,
-            inputs.pods,
-            inputs.nodes,
-            inputs.options,
-            *self._encoded(inputs, marked).tables,
-            search.outcome,
-        )
-        return found
-
-    def _has_claims(self, rows: Ints) -> Mask:
-        """Return which of these pods, bool[n], have claims that a filter checks."""
-        return has_claims(self._state.pod_columns(rows).specs) & bool(self._claim_filters)
-
-    def _run_compiled(
-        self,
-        inputs: SimulationInput,
-        queue: Ints,
-        marked: Mask,
-        closed: Sequence[int],
-        *,
-        strict: bool,
-        max_claims: int,
-    ) -> tuple[int, Ints, Mask] | None:
-        """Run the simulation in the kernel, or return None if the pods' claims need the plugins."""
-        from k8slab.kernels.node_autoscaling.node_claims_inter_pod import TOO_FEW_HOSTS, schedule_with_constraints
-
-        with_volumes = queue[self._has_claims(inputs.rows[queue])]
-        if len(with_volumes) and not (max_claims == 1 and self._has_only_bound_volumes(inputs.rows[with_volumes])):
-            return None
-        target = np.full(len(inputs.rows), -1, dtype=np.int64)
-        claim_options = np.zeros((max_claims, len(inputs.options.pool)), dtype=np.bool_)
-        encoding = self._encoded(inputs, marked)
-        if len(with_volumes) and not encoding.has_fixed_domains:
-            return None
-        while True:
-            result = schedule_with_constraints(
-                queue,
-                np.array(closed, dtype=np.int64),
-                strict,
-                inputs.pods,
-                inputs.nodes,
-                inputs.options,
-                *encoding.tables,
-                *encoding.volumes.masks(with_volumes),
-                target,
-                claim_options,
-            )
-            if result != TOO_FEW_HOSTS:
-                break
-            encoding = self._encode(inputs, marked, 4 * len(encoding.tables.hosts.new))
-        if len(with_volumes):
-            hosts = encoding.tables.hosts
-            host_of = np.append(hosts.of_node, [hosts.new[0, hosts.domain[claim_options.argmax()]], -1])
-            if not encoding.volumes.stay_within_limits(with_volumes, host_of[target[with_volumes]]):
-                return None
-        return result, target, claim_options[: max(result, 0)]
-
-    def _has_only_bound_volumes(self, rows: Ints) -> bool:
-        ledger, pods = claim_ledger(self._state.node_columns()), claiming_pods(self._state.pod_columns(rows))
-        return all(has_only_bound_volumes(ledger, pod) for pod in pods.values())
-
-    def _encoded(self, inputs: SimulationInput, marked: Mask) -> _Encoding:
-        if self._encoding is None or self._encoding.pods is not inputs.pods:
-            self._encoding = self._encode(inputs, marked, 1)
-        return self._encoding
-
-    def _encode(self, inputs: SimulationInput, marked: Mask, claims: int) -> _Encoding:
-        nodes, groups = self._state.node_columns(), self._provider.groups
-        kind, sample = group_equivalent_pods(all_pods := self._state.pod_columns(inputs.rows))
-        pods = PodPreferences(self._state, inputs.rows[sample], self._relaxation)
-        upcoming = [
-            with_node_name(groups[g].template, f"coming-{k}") for k, g in enumerate(inputs.nodes.upcoming.tolist())
-        ]
-        templates = [group.template for group in groups]
-        domains = _topology_domains(templates, self._offerings, nodes, pods.columns)
-        tables, hosts = build_inter_pod_tables(
-            self._policy,
-            without_nodes(nodes, marked),
-            upcoming,
-            inputs.nodes.row,
-            templates,
-            domains,
-            self._offerings,
-            kind,
-            pods,
-            claims,
-        )
-        is_fixed = len(pods.columns) == pods.count or np.array_equal(
-            domains[0], _topology_domains(templates, self._offerings, nodes, all_pods)[0]
-        )
-        return _Encoding(inputs.pods, tables, BoundVolumes(self._claim_filters, hosts, all_pods), is_fixed)
-
-
-class _Encoding(NamedTuple):
-    """The kernel's tables for one input. `has_fixed_domains` is False if a pod's preference splits a domain."""
-
-    pods: ClaimPods
-    tables: ConstraintTables
-    volumes: BoundVolumes
-    has_fixed_domains: bool
+    def _needs_devices(self, rows: Ints) -> Mask:
+        """Return which of these pods, bool[n], must be checked against single GPU devices."""
+        if not self._gpu_filters:
+            return np.zeros(len(rows), dtype=np.bool_)
+        return device_requests(self._state.schema.names, self._state.pod_request[rows]) > 0
 
 
 class _FeasibleTargets(NamedTuple):
@@ -306,7 +176,9 @@ class _SimulationState:
         templates = [group.template for group in provider.groups]
         self._templates = template_columns(templates, nodes.schema)
         self._devices = SimulatedDevices(gpu_filters, nodes, self._upcoming, self._templates, pods.columns)
-        self._domain, self._spare = _topology_domains(templates, offerings, nodes, pods.columns)
+        keys = topology_keys(nodes.bound_specs) | topology_keys(pods.columns.specs.compact().values)
+        index = claim_ledger(nodes).index if has_claims(pods.columns.specs).any() else None
+        self._domain, self._spare = claim_domains(templates, offerings.pool, keys, index)
         self._claims: list[NodeTemplate] = []
         self._count: list[int] = []
         self._order: list[int] = []
@@ -456,43 +328,3 @@ class _SimulationState:
         placed = np.flatnonzero(self.target >= 0)
         if len(placed):
             self._snapshot.assume_all(placed, np.array(self._snapshot_rows, dtype=np.int64)[self.target[placed]])
-
-
-def _topology_domains(
-    templates: Sequence[NodeTemplate], offerings: Offerings, nodes: NodeColumns, pods: PodColumns
-) -> tuple[Ints, list[NodeTemplate]]:
-    """Group the options by pool and by the topology labels that the pods' constraints and claims use.
-
-    Returns the domain of each option, int64[G], and an empty node for each domain.
-    """
-    keys = _topology_keys(nodes.bound_specs) | _topology_keys(pods.specs.compact().values)
-    index = claim_ledger(nodes).index if has_claims(pods.specs).any() else None
-    keys |= set() if index is None else index.topology_keys() - {HOSTNAME}
-    values = [
-        (pool, index and index.equipment(template.labels.get(INSTANCE_TYPE, "")), *map(template.labels.get, keys))
-        for pool, template in zip(offerings.pool.tolist(), templates, strict=True)
-    ]
-    distinct = list(dict.fromkeys(values))
-    spare = []
-    for domain in distinct:
-        members = [template for template, other in zip(templates, values, strict=True) if other == domain]
-        shared = set.intersection(*(set(template.labels.items()) for template in members))
-        if index is not None:  # the instance type tells which attach limits and devices the members have
-            shared |= {item for item in members[0].labels.items() if item[0] == INSTANCE_TYPE}
-        spare.append(replace(members[0], labels=dict(sorted(shared))))
-    return np.array([distinct.index(domain) for domain in values], dtype=np.int64), spare
-
-
-@cached_by_identity
-def _topology_keys(specs: tuple[PodSpec, ...]) -> set[str]:
-    return {key for spec in specs for key in _keys_of(spec)}
-
-
-def _keys_of(spec: PodSpec) -> set[str]:
-    keys = {term.topology_key for term in (*spec.affinity, *spec.anti_affinity)}
-    spread = {constraint.topology_key for constraint in spec.spread if constraint.hard}
-    if spread:
-        # A spread constraint ignores nodes that the pod may not use, so these keys matter too.
-        keys |= {key for key, _ in spec.node_selector}
-        keys |= {rule.key for term in spec.node_required or () for rule in term.expressions}
-    return (keys | spread) - {HOSTNAME}

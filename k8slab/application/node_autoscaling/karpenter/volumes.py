@@ -15,10 +15,12 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.subjects import ClaimingPod
 from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_node_name, with_templates
 from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Filter
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.snapshot import SchedulingSnapshot
+from k8slab.policies.trial_placement import without_nodes
 
 
 def has_only_bound_volumes(ledger: ClaimLedger, pod: ClaimingPod) -> bool:
@@ -30,10 +32,23 @@ def has_only_bound_volumes(ledger: ClaimLedger, pod: ClaimingPod) -> bool:
 
 
 class BoundVolumes:
-    """The results of the claim `filters` on H hosts, for those of P pods that `has_only_bound_volumes` accepts."""
+    """The results of the claim `filters` on H hosts, for those of P pods that `has_only_bound_volumes` accepts.
 
-    def __init__(self, filters: Sequence[Filter], hosts: NodeColumns, pods: PodColumns) -> None:
-        self._filters, self._hosts, self._pods = filters, hosts, pods
+    The hosts are the `nodes`, of which those in `removed` count as gone, followed by the `added` ones.
+    """
+
+    def __init__(
+        self,
+        filters: Sequence[Filter],
+        nodes: NodeColumns,
+        removed: Mask,
+        added: Sequence[NodeTemplate],
+        pods: PodColumns,
+    ) -> None:
+        self._filters = filters
+        named = [with_node_name(template, f"added-{number}") for number, template in enumerate(added)]
+        self._hosts = with_templates(without_nodes(nodes, removed), named)
+        self._pods = pods
         self._masks: dict[int, Mask] = {}
 
     @cached_property

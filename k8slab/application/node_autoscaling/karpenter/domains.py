@@ -1,0 +1,60 @@
+"""The topology domains (zone, rack, ...) in which Karpenter's simulation can open a NodeClaim."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.claims.index import INSTANCE_TYPE, ClaimIndex
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
+from k8slab.domain.pod_spec import HOSTNAME, PodSpec
+from k8slab.policies.selection.specs import cached_by_identity
+
+
+class ClaimDomains(NamedTuple):
+    """The domain of each launch option, int64[G], and an empty node for each domain."""
+
+    of_option: Ints
+    templates: list[NodeTemplate]
+
+
+def claim_domains(
+    templates: Sequence[NodeTemplate], pools: Ints, keys: frozenset[str], index: ClaimIndex | None
+) -> ClaimDomains:
+    """Group the options by pool, by these topology keys and, if a pod has claims, by what their `index` depends on."""
+    if index is not None:
+        keys |= index.topology_keys() - {HOSTNAME}
+    values = [
+        (pool, index and index.equipment(template.labels.get(INSTANCE_TYPE, "")), *map(template.labels.get, keys))
+        for pool, template in zip(pools.tolist(), templates, strict=True)
+    ]
+    distinct = list(dict.fromkeys(values))
+    spare = []
+    for domain in distinct:
+        members = [template for template, other in zip(templates, values, strict=True) if other == domain]
+        shared = set.intersection(*(set(template.labels.items()) for template in members))
+        if index is not None:  # the instance type tells which attach limits and devices the members have
+            shared |= {item for item in members[0].labels.items() if item[0] == INSTANCE_TYPE}
+        spare.append(replace(members[0], labels=dict(sorted(shared))))
+    return ClaimDomains(np.array([distinct.index(domain) for domain in values], dtype=np.int64), spare)
+
+
+@cached_by_identity
+def topology_keys(specs: tuple[PodSpec, ...]) -> frozenset[str]:
+    """Return the result of `keys_of` for all of these specs."""
+    return frozenset().union(*map(keys_of, specs))
+
+
+def keys_of(spec: PodSpec) -> frozenset[str]:
+    """Return the node labels, except the hostname, on which the required inter-pod constraints of a spec depend."""
+    keys = {term.topology_key for term in (*spec.affinity, *spec.anti_affinity)}
+    spread = {constraint.topology_key for constraint in spec.spread if constraint.hard}
+    if spread:
+        # A spread constraint ignores nodes that the pod may not use, so these keys matter too.
+        keys |= {key for key, _ in spec.node_selector}
+        keys |= {rule.key for term in spec.node_required or () for rule in term.expressions}
+    return frozenset(keys | spread) - {HOSTNAME}
