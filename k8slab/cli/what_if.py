@@ -3,23 +3,31 @@
 from __future__ import annotations
 
 import json
+import warnings
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 from rich.console import Console
+from rich.text import Text
 
-from k8slab.cli.console import plain, show_answer
+from k8slab.cli.console import plain, report_spinner, warn
 from k8slab.cli.inputs import report_version
 from k8slab.cli.options import JsonOption, PolicyOption, out_option, seed_option
 from k8slab.errors import InputError
 from k8slab.files.output import check_output_file
 
 if TYPE_CHECKING:
-    from k8slab.analysis.what_if.text import Section
+    from k8slab.analysis.what_if.text import FindingGroup, Section
+    from k8slab.domain.notices import Notice
     from k8slab.experiments.cluster_what_if.answers import Answer
 
 _MAX_ROWS: Final = 30
+_MAX_CAUSES: Final = 10
+_MAX_WORKLOADS: Final = 8
+_VERDICT_STYLES: Final = {"safe": "bold", "unsafe": "bold red", "not evaluated": "bold yellow"}
 _QUESTIONS: Final = "Questions"
 
 
@@ -39,7 +47,7 @@ def what_if_command(
         _question("--drain", metavar="NODES", text="Drain these nodes: names, or labels as KEY=VALUE. Takes commas."),
     ] = None,
     one_by_one: Annotated[
-        bool, _question("--one-by-one", text="Drain one node after another, and stop at the first that is blocked.")
+        bool, _question("--one-by-one", text="Drain one node after another, and report all that are blocked.")
     ] = False,
     uncordon: Annotated[
         bool, _question("--uncordon", text="With --one-by-one, uncordon each node after its drain.")
@@ -57,6 +65,17 @@ def what_if_command(
     ] = None,
     lose_zone: Annotated[
         list[str] | None, _question("--lose-zone", metavar="ZONE", text="Make all nodes of this zone unreachable.")
+    ] = None,
+    lose_node: Annotated[
+        list[str] | None, _question("--lose-node", metavar="NODES", text="Make these nodes unreachable.")
+    ] = None,
+    lose_any: Annotated[
+        str | None,
+        _question(
+            "--lose-any",
+            metavar="node|zone",
+            text="Lose each node or zone in turn, and list those that cannot be lost.",
+        ),
     ] = None,
     add_nodes: Annotated[
         int | None, _question("--add-nodes", metavar="N", min=1, text="Add N copies of existing nodes.")
@@ -100,6 +119,28 @@ def what_if_command(
             help="The namespace of manifests and workload names without one. Default: that of the existing workload.",
         ),
     ] = None,
+    with_autoscalers: Annotated[
+        bool, typer.Option("--with-autoscalers", help="Let the dump's Karpenter or cluster-autoscaler react.")
+    ] = False,
+    catalogue: Annotated[
+        Path | None,
+        typer.Option(
+            "--catalogue",
+            "--catalog",
+            metavar="FILE",
+            help="The instance types and prices for --with-autoscalers. Default: estimates for the dump's nodes.",
+        ),
+    ] = None,
+    fail_on: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--fail-on",
+            metavar="FINDINGS",
+            show_default=False,
+            help="The findings that give exit status 1, as in default,outage or default,-terminating. See below.",
+        ),
+    ] = None,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="List each affected pod.")] = False,
     policy: PolicyOption = "kube-default",
     seed: Annotated[int, seed_option("Seed for random ties.")] = 0,
     out: Annotated[Path, out_option("FILE", "The HTML report.")] = Path("what-if.html"),
@@ -107,9 +148,10 @@ def what_if_command(
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
-    Prints which pods move, and which stay Pending and why. The scheduler,
-    the workload controllers, disruption budgets, quotas and volumes are
-    simulated; autoscalers do not act. The real cluster is not contacted.
+    Prints a verdict (safe, unsafe or not evaluated), and then each finding
+    with its cause and a tested remedy. The scheduler, the workload
+    controllers, disruption budgets, quotas and volumes are simulated.
+    The real cluster is not contacted.
     Any other part of a change that may affect pods is named as unevaluated.
 
     All questions except --removable-nodes can be combined.
@@ -123,17 +165,23 @@ def what_if_command(
       k8slab what-if dump.json --restart deploy/web --namespace shop
       k8slab what-if dump.json --lose-zone eu-west-1a
       k8slab what-if dump.json --lose-zone eu-west-1a --add-nodes 6
+      k8slab what-if dump.json --lose-any zone --fail-on default,-terminating
+      k8slab what-if dump.json --apply nodepool.yaml --with-autoscalers
       helm template ./chart | k8slab what-if dump.json --apply - -n shop
       k8slab what-if dump.json --more-replicas shop/web
       k8slab what-if dump.json --removable-nodes --json
 
     [bold]Exit status[/bold]
 
-      0   every affected pod runs again
-      1   the change leaves pods Pending, Terminating or not created,
-          a disruption budget blocks the drain, a rollout is stuck,
-          or a part of the change could not be evaluated
+      0   the change is safe
+      1   a finding fails, or a part of the change was not evaluated
       2   an error, or Ctrl-C
+
+    [bold]Findings[/bold]
+
+      default   pending, blocked, terminating, unreachable, not-created,
+                stuck-rollout, not-admitted, eviction-loop
+      others    outage, deleted
     """
     given = {
         "drain": _split(drain),
@@ -146,33 +194,46 @@ def what_if_command(
         "taint": _taints(taint or []),
         "one_by_one": one_by_one,
         "uncordon": uncordon,
+        "lose_node": _split(lose_node),
+        "with_autoscalers": with_autoscalers,
+        "catalogue": catalogue and str(catalogue),
     }
     changes: dict[str, Any] = {name: value for name, value in given.items() if value}
-    _check_question(changes, more_replicas, removable)
+    _check_question(changes, more_replicas, removable, lose_any)
+    if fail_on and (removable or more_replicas is not None):
+        raise InputError("--fail-on applies to changes, not to --more-replicas or --removable-nodes")
     if namespace is not None and not (apply or restart or more_replicas):
         raise InputError("--namespace applies only to --apply, --restart and --more-replicas")
     if Path("-") in dump and Path("-") in (apply or ()):
         raise InputError("the dump and --apply are both stdin. Save one of them to a file")
     check_output_file(out)
+    from k8slab.experiments.cluster_what_if.findings.table import failing_kinds
     from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf
     from k8slab.policies.python_file import load_policy
 
+    failing = fail_on or "default"
+    failing_kinds(failing)  # Report a typo before the dump is read.
     chosen = load_policy(policy)
-    cluster = ClusterWhatIf(dump, policy=chosen, seed=seed)
+    with _deferred_warnings() as printed:
+        cluster = ClusterWhatIf(dump, policy=chosen, seed=seed)
+        answer: Answer
+        if removable:
+            answer = cluster.removable_nodes()
+        elif more_replicas is not None:
+            answer = cluster.more_replicas(more_replicas, **changes, namespace=namespace)
+        elif lose_any is not None:
+            answer = cluster.lose_any(lose_any, **changes, namespace=namespace, fail_on=failing)
+        else:
+            answer = cluster.change(**changes, namespace=namespace, fail_on=failing)
+        document = answer.to_dict()  # This tests the remedies, under a progress bar of its own.
+        with report_spinner():
+            answer.to_html(out)
+        if as_json:
+            print(json.dumps({**document, "report": str(out)}, indent=2))
+        else:
+            _print_answer(answer, out, verbose=verbose)
+            printed.update(notice.message for notice in (*answer.unevaluated, *answer.caveats))
     report_version(cluster.cluster, [chosen])
-    answer: Answer
-    if removable:
-        answer = cluster.removable_nodes()
-    elif more_replicas is not None:
-        answer = cluster.more_replicas(more_replicas, **changes, namespace=namespace)
-    else:
-        answer = cluster.change(**changes, namespace=namespace)
-    with Console(stderr=True).status("rendering the report ...", spinner="line"):
-        answer.to_html(out)
-    if as_json:
-        print(json.dumps({**answer.to_dict(), "report": str(out)}, indent=2))
-    else:
-        _print_answer(answer, out)
     if not answer.ok:
         raise typer.Exit(1)
 
@@ -195,7 +256,15 @@ def _taints(values: list[str]) -> dict[str, list[str]]:
     return taints
 
 
-def _check_question(changes: dict[str, Any], more_replicas: str | None, removable: bool) -> None:
+def _check_question(changes: dict[str, Any], more_replicas: str | None, removable: bool, lose_any: str | None) -> None:
+    if lose_any not in (None, "node", "zone"):
+        raise InputError(f"--lose-any {lose_any}: expected node or zone")
+    if lose_any and (removable or more_replicas is not None or changes.keys() & {"lose_zone", "lose_node"}):
+        raise InputError("--lose-any cannot be combined with another loss, --more-replicas or --removable-nodes")
+    if "catalogue" in changes and "with_autoscalers" not in changes:
+        raise InputError("--catalogue requires --with-autoscalers")
+    if "with_autoscalers" in changes and more_replicas is not None:
+        raise InputError("--more-replicas counts the room on the present nodes, so it takes no --with-autoscalers")
     if "like" in changes and "add_nodes" not in changes:
         raise InputError("--like requires --add-nodes, the number of nodes to add")
     if "one_by_one" in changes and "drain" not in changes:
@@ -204,21 +273,72 @@ def _check_question(changes: dict[str, Any], more_replicas: str | None, removabl
         raise InputError("--uncordon requires --drain and --one-by-one")
     if removable and (changes or more_replicas is not None):
         raise InputError("--removable-nodes cannot be combined with another question. Ask them separately")
-    if not (changes or removable or more_replicas is not None):
+    if not (changes or removable or lose_any or more_replicas is not None):
         raise InputError(
-            "no question is given; expected --drain, --cordon, --taint, --lose-zone, --add-nodes, --apply, "
-            "--restart, --more-replicas or --removable-nodes"
+            "no question is given; expected --drain, --cordon, --taint, --lose-zone, --lose-node, --lose-any, "
+            "--add-nodes, --apply, --restart, --more-replicas or --removable-nodes"
         )
 
 
-def _print_answer(answer: Answer, report: Path) -> None:
-    from k8slab.analysis.what_if.text import sections
+@contextmanager
+def _deferred_warnings() -> Iterator[set[str]]:
+    """Print warnings after the block, so that the verdict comes first. Skip the messages that it adds to the set."""
+    printed: set[str] = set()
+    caught: list[warnings.WarningMessage] = []
+    try:
+        with warnings.catch_warnings(record=True) as caught:
+            yield printed
+    finally:
+        for message in dict.fromkeys(str(item.message) for item in caught):
+            if message not in printed:
+                warn(message)
 
-    console = Console()
-    console.print(plain(answer.question), style="bold")
-    for section in sections(answer):
-        _print_section(console, section)
-    show_answer(answer.text, report)
+
+def _print_answer(answer: Answer, report: Path, *, verbose: bool) -> None:
+    from k8slab.analysis.what_if.text import finding_groups, sections
+
+    console = Console(soft_wrap=True)
+    console.print(plain(answer.headline), style=_VERDICT_STYLES[answer.verdict])
+    console.print(plain(f"Question: {answer.question}"), style="dim")
+    groups = finding_groups(answer)
+    _print_findings(console, "Findings", [group for group in groups if group.fails], verbose=verbose)
+    others = [group for group in groups if not group.fails]
+    _print_findings(console, "Findings that do not fail the check (see --fail-on)", others, verbose=verbose)
+    _print_notices(console, "Refused or not evaluated", answer.unevaluated)
+    _print_notices(console, "Notices that could change the verdict", answer.caveats)
+    listed = sections(answer)
+    for section in listed:
+        if verbose or not section.is_detail:
+            _print_section(console, section)
+    if notes := answer.notes:
+        console.print(plain("\n" + "\n".join(notes)))
+    hint = "" if verbose or not any(section.is_detail for section in listed) else " (--verbose prints its tables)"
+    console.print(Text.assemble("\nReport: ", (plain(report).plain, "bold"), hint))
+
+
+def _print_findings(console: Console, title: str, groups: list[FindingGroup], *, verbose: bool) -> None:
+    if not groups:
+        return
+    console.print(f"\n{title}", style="bold", highlight=False)
+    shown = groups if verbose else groups[:_MAX_CAUSES]
+    for group in shown:
+        lines = group.lines if verbose else group.lines[:_MAX_WORKLOADS]
+        for line in lines:
+            console.print(plain(f"  {line}"))
+        if len(lines) < len(group.lines):
+            console.print(plain(f"  ... and {len(group.lines) - len(lines):,} more"))
+        console.print(plain(f"      Cause: {group.cause}"))
+        if group.remedy:
+            console.print(plain(f"      Remedy: {group.remedy}"))
+    if hidden := sum(len(group.lines) for group in groups[len(shown) :]):
+        console.print(plain(f"  ... and {hidden:,} more with other causes"))
+
+
+def _print_notices(console: Console, title: str, notices: Sequence[Notice]) -> None:
+    if notices:
+        console.print(f"\n{title}", style="bold", highlight=False)
+    for notice in notices:
+        console.print(plain(f"  {notice}"))
 
 
 def _print_section(console: Console, section: Section) -> None:

@@ -30,8 +30,29 @@ def test_pending_pods_are_printed_with_their_reason_and_give_status_1(tmp_path):
     result = run("what-if", "dump.json", "--drain", "a1")
     assert result.exit_code == 1
     reason = "0/2 nodes are available: 1 Insufficient cpu, 1 node(s) were unschedulable."
-    for text in (result.stdout, (tmp_path / "what-if.html").read_text()):
+    assert result.stdout.startswith("Unsafe. 1 pod stays Pending. 1 pod moves.\n")
+    assert f"Cause: {reason}\n      Remedy: 1 more node like a1\n" in result.stdout
+    assert "Pods that move" not in result.stdout
+    verbose = run("what-if", "dump.json", "--drain", "a1", "--verbose")
+    for text in (verbose.stdout, (tmp_path / "what-if.html").read_text()):
         assert all(part in text for part in ("Pods that stay Pending (1)", "Pods that move (1)", reason))
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("default::k8slab.errors.InputWarning")
+def test_notices_follow_the_verdict_and_routine_ones_stay_apart(tmp_path):
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "key"}}
+    (tmp_path / "more.json").write_text(json.dumps(secret))
+    result = run("what-if", "dump.json", "more.json", "--drain", "b1")
+    assert result.output.startswith("Safe.")
+    assert "could change the verdict\n  The dump has no PodDisruptionBudget" in result.stdout
+    assert ("Secret" in result.stdout, "Secret" in result.stderr) == (False, True)
+
+
+@pytest.mark.long
+def test_fail_on_sets_the_exit_status():
+    assert run("what-if", "dump.json", "--lose-any", "node").exit_code == 1
+    assert run("what-if", "dump.json", "--lose-any", "node", "--fail-on", "-pending").exit_code == 0
 
 
 @pytest.mark.long
@@ -64,6 +85,9 @@ def test_each_question_has_a_json_answer(options, summary, tmp_path):
     [
         ([], "no question is given"),
         (["--drain", "a2"], "unknown node 'a2'"),
+        (["--lose-any", "rack"], "expected node or zone"),
+        (["--drain", "a1", "--fail-on", "pendng"], "unknown finding 'pendng'"),
+        (["--drain", "a1", "--catalogue", "types.csv"], "--catalogue requires --with-autoscalers"),
         (["--like", "a1"], "--like requires --add-nodes"),
         (["--one-by-one"], "--one-by-one requires --drain"),
         (["--drain", "a1", "--uncordon"], "--uncordon requires"),

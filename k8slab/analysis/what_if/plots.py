@@ -26,7 +26,7 @@ class _Side(NamedTuple):
 
 
 _SIDES: Final = (
-    _Side("before", ("ready", "drained", "lost"), style.ACCENT, offset=-0.2),
+    _Side("before", ("ready", "drained", "lost", "removed"), style.ACCENT, offset=-0.2),
     _Side("after", ("ready", "added"), style.SECOND, offset=0.2),
 )
 

@@ -1,30 +1,31 @@
-"""The HTML report of a what-if answer."""
+"""The HTML report and the notebook view of a what-if answer."""
 
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.page import embed_plot, template
-from k8slab.analysis.what_if.plots import plot_height, plot_zones
-from k8slab.analysis.what_if.text import sections, table_section
+from k8slab.analysis.what_if.text import finding_groups, sections
 
 if TYPE_CHECKING:
     from k8slab.experiments.cluster_what_if.answers import Answer
 
 _MAX_ROWS: Final = 2000
+_MAX_NOTEBOOK_ROWS: Final = 50
+# A notebook folds the findings after this many causes, and shortens the list of workloads of each.
+_MAX_NOTEBOOK_CAUSES: Final = 4
 # The figures of a summary that are shown even if they are 0.
 _MAIN_COUNTS: Final = ("moved", "pending", "more_replicas", "removable")
 
 
 def render(answer: Answer) -> str:
     """Return the report as a self-contained page."""
+    from k8slab.analysis.what_if.plots import plot_height, plot_zones
+
     tables = answer.tables
-    listed = sections(answer)
     figures = []
     if "workloads" in tables:
-        if len(tables["workloads"]):
-            listed.append(table_section("Affected workloads", tables["workloads"]))
         for resource in ("cpu", "memory"):
             draw = partial(plot_zones, tables["nodes"], resource)
             figures.append(embed_plot(draw, plot_height(tables["nodes"]), f"Requested {resource} by zone"))
@@ -32,10 +33,32 @@ def render(answer: Answer) -> str:
     facts = [(name.replace("_", " "), f"{count:,}") for name, count in counts.items() if count or name in _MAIN_COUNTS]
     return template("what_if.html").render(
         title=answer.question,
-        answer=answer.text,
+        answer=answer.headline,
+        text=answer.text,
         facts=facts,
-        sections=[(section.head(_MAX_ROWS), section.size) for section in listed],
         figures=figures,
-        notices=answer.notices,
         inputs=answer.inputs,
+        **_content(answer, _MAX_ROWS),
     )
+
+
+def notebook_view(answer: Answer) -> str:
+    """Return the verdict and the first findings as an HTML fragment, with everything else folded."""
+    return template("what_if_view.html").render(
+        question=answer.question,
+        headline=answer.headline,
+        shown=_MAX_NOTEBOOK_CAUSES,
+        **_content(answer, _MAX_NOTEBOOK_ROWS),
+    )
+
+
+def _content(answer: Answer, max_rows: int) -> dict[str, Any]:
+    important = (*answer.unevaluated, *answer.caveats)
+    return {
+        "findings": finding_groups(answer)[:max_rows],
+        "unevaluated": answer.unevaluated,
+        "caveats": answer.caveats,
+        "notes": answer.notes,
+        "sections": [(section.head(max_rows), section.size) for section in sections(answer)],
+        "notices": [notice for notice in answer.notices if notice not in important],
+    }

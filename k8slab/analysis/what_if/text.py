@@ -1,10 +1,12 @@
-"""The tables of a what-if answer as titled rows of text, for the terminal and the report."""
+"""The findings and the tables of a what-if answer as text, for the terminal, the notebook and the report."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pandas as pd
+
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     from k8slab.experiments.cluster_what_if.answers import Answer
@@ -20,6 +22,29 @@ _TITLES: Final = {
     "scheduled": "Pods that are newly scheduled",
     "already pending": "Pods that are Pending with or without the change",
 }
+# Finding -> what it says about a workload. {pods} is the number of pods with its noun, and {nodes} their nodes.
+_FINDINGS: Final = {
+    "pending": "{pods} Pending",
+    "blocked": "{pods} blocking the drain of {nodes}",
+    "terminating": "{pods} Terminating and not replaced",
+    "unreachable": "{pods} left on unreachable nodes",
+    "not created": "{pods} not created",
+    "stuck rollout": "rollout stuck with {pods} of the old template",
+    "not admitted": "not admitted by Kueue",
+    "eviction loop": "evicted again and again",
+    "outage": "outage",
+    "deleted": "deleted and not replaced",
+}
+_MAX_NODES: Final = 5
+
+
+class FindingGroup(NamedTuple):
+    """Findings with one cause and one remedy. `remedy` is "" if none was searched for."""
+
+    fails: bool
+    lines: list[str]
+    cause: str
+    remedy: str
 
 
 class Group(NamedTuple):
@@ -30,11 +55,12 @@ class Group(NamedTuple):
 
 
 class Section(NamedTuple):
-    """A titled table whose rows are grouped by reason."""
+    """A titled table whose rows are grouped by reason. The terminal shows a detail only with --verbose."""
 
     title: str
     headings: tuple[str, ...]
     groups: list[Group]
+    is_detail: bool = False
 
     @property
     def size(self) -> int:
@@ -49,6 +75,31 @@ class Section(NamedTuple):
         return self._replace(groups=[Group(group.reason, group.rows[:share]) for group in self.groups[:limit]])
 
 
+def finding_groups(answer: Answer) -> list[FindingGroup]:
+    """Return the findings of an answer, the failing ones first."""
+    tables = answer.tables
+    if "findings" not in tables:
+        return []
+    workloads = tables["workloads"].to_dict("records") if "workloads" in tables else []
+    readiness = {row["workload"]: row for row in workloads if row.get("ready_before")}
+    groups: dict[tuple[bool, str, str], list[str]] = {}
+    for row in tables["findings"].to_dict("records"):
+        line = _finding_line(row)
+        if counts := readiness.get(row["workload"]):
+            line += f" (ready: {counts['ready_before']:,} before, {counts['min_ready']:,} at the lowest)"
+        remedy = (row["remedy"] or "none found") if "remedy" in row else ""
+        groups.setdefault((row["fails"], row["cause"], remedy), []).append(line)
+    return [FindingGroup(fails, lines, cause, remedy) for (fails, cause, remedy), lines in groups.items()]
+
+
+def _finding_line(row: dict[Any, Any]) -> str:
+    names = row["nodes"].split(", ")
+    nodes = row["nodes"] if len(names) <= _MAX_NODES else counted(len(names), "node")
+    effect = _FINDINGS[row["finding"]].format(pods=counted(row["pods"], "pod"), nodes=nodes)
+    line = f"{row['workload']}: {effect}" if row["workload"] else f"the drain of {nodes} does not finish"
+    return f"without {row['lost']}, {line}" if "lost" in row else line
+
+
 def sections(answer: Answer) -> list[Section]:
     """Return the sections of an answer that have rows, most important first."""
     tables = answer.tables
@@ -58,6 +109,17 @@ def sections(answer: Answer) -> list[Section]:
             found.insert(0, table_section("Decisions of Kueue", decisions.drop(columns="reason"), decisions["reason"]))
         if (evictions := tables.get("evictions")) is not None:
             found.insert(0, _eviction_section(evictions))
+        if (actions := tables.get("autoscaling")) is not None:
+            found.append(table_section("Nodes of the autoscaler", actions.round({"time_s": 0, "price_per_hour": 4})))
+        found.append(table_section("Affected workloads", tables["workloads"]))
+        found = [section._replace(is_detail=True) for section in found]
+    elif "losses" in tables:
+        losses = tables["losses"]
+        is_safe = losses["verdict"] == "safe"
+        found = [
+            table_section("Losses that are not safe", losses[~is_safe]),
+            table_section("Losses that are safe", losses[is_safe])._replace(is_detail=True),
+        ]
     elif "moves" in tables:
         found = _removal_sections(tables["nodes"], tables["moves"])
     else:
@@ -103,5 +165,5 @@ def _removal_sections(nodes: pd.DataFrame, moves: pd.DataFrame) -> list[Section]
     return [
         table_section("Nodes that can be removed", nodes.loc[nodes["removable"], ["node", "pods_to_move"]]),
         table_section("Nodes that cannot be removed", kept[["node", "blocking_pod"]], kept["reason"]),
-        table_section("Pods that would move", moves[["pod", "from_node", "to_node"]]),
+        table_section("Pods that would move", moves[["pod", "from_node", "to_node"]])._replace(is_detail=True),
     ]

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any
+from typing import Any, Final
 
 from k8slab.datasets.kubernetes.claims.extended import ExtendedResources
 from k8slab.datasets.kubernetes.dump import Dump
@@ -20,6 +20,8 @@ from k8slab.domain.admission.limit_range import LIMIT_TYPES, LimitRangeItem, adm
 from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_limits
 from k8slab.domain.admission.resource_lists import exceeded
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
+
+_DEFAULT_PRIORITY: Final = {"priority": 0, "preemptionPolicy": "PreemptLowerPriority"}
 
 
 class _Rejected(Exception):
@@ -62,6 +64,26 @@ class Admission:
             self._limit_ranges(pod)
         except _Rejected as reason:
             return str(reason)
+        return ""
+
+    def preset_conflict(self, pod: ApiObject) -> str:
+        """Return which field of a new pod differs from what the Priority or RuntimeClass plugin computes, or "".
+
+        The API server rejects such a pod. `admit` does not, so that hand-written inputs need no classes. A class that
+        is not in the dump is assumed to match.
+        """
+        computed = self._priorities.get(pod.spec.text("priorityClassName"))
+        if computed is not None or not pod.spec.text("priorityClassName"):
+            for field, expected in (_DEFAULT_PRIORITY | (computed or {})).items():
+                if pod.spec.get(field) not in (None, expected):
+                    return f"{field} is {pod.spec.get(field)}, but its priorityClassName gives {expected}"
+        overhead = pod.spec.quantities("overhead")
+        name = pod.spec.text("runtimeClassName")
+        if overhead and not name:
+            return "overhead is set without a runtimeClassName"
+        runtime = self._dump.get("RuntimeClass", name) if overhead else None
+        if runtime is not None and runtime.root.inside("overhead").quantities("podFixed") != overhead:
+            return f"overhead differs from that of RuntimeClass {name}"
         return ""
 
     def has_limit_ranges(self, namespace: str) -> bool:

@@ -127,6 +127,9 @@ class Dump:
         The last DeschedulerPolicy of the inputs.
     """
 
+    # KEDA's objects, which are not simulated. The class default serves older pickles.
+    scaled_objects: tuple[ApiObject, ...] = ()
+
     def __init__(self) -> None:
         self.others: Counter[str] = Counter()
         self.report = Report()
@@ -160,6 +163,7 @@ class Dump:
         other._custom_kinds, other._unknown_kinds = self._custom_kinds, self._unknown_kinds
         other.server_version = self.server_version
         other.descheduler_policy = self.descheduler_policy
+        other.scaled_objects = self.scaled_objects
         return other
 
     @property
@@ -280,6 +284,8 @@ class Dump:
         is_named_config_map = obj.kind == "ConfigMap" and _has_name(obj)
         if is_named_config_map:
             self._config_maps[obj.full_name] = obj
+        if qualified == "ScaledObject.keda.sh" and _has_name(obj):
+            self.scaled_objects += (obj,)
         if kueue_object := _as_kueue_object(obj, api_version):
             self._add_kueue_object(kueue_object)
             name = kueue_object.kind

@@ -77,6 +77,7 @@ _MESSAGES: Final = {
     ),
     "webhook-setting": ("workload", "Admission changes the pods of {0} in a way that no running pod shows: {1}."),
     "other-replacement": ("workload", "The new pods of {0} may not run where their present pods would fit: {1}."),
+    "preset-field": ("workload", "Admission rejects the pods of {0} for a field that only it may compute: {1}."),
     "terminating-namespace": ("workload", "A terminating namespace rejects the new pods of {0}: {1}."),
     "absent-group": ("workload", "The dump lacks the pod group of {0}, which can hold back their new pods: {1}."),
     "pod-security": (

@@ -7,10 +7,15 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.domain.notices import Notice
+from k8slab.experiments.cluster_what_if.checks.verdict import IN_ANSWER
+from k8slab.simulation.adoption.cluster_autoscaler import has_cluster_autoscaler
 from k8slab.units import counted, joined
 
 NO_BUDGETS: Final = Notice("no-budgets", "The dump has no PodDisruptionBudget, so none limits the drain.")
 ONE_ORDER: Final = Notice("one-order", "Only one order of placing the pods was simulated; another seed tries another.")
+NO_AUTOSCALER: Final = Notice(
+    "node-autoscaler", "The dump has no NodePool or cluster-autoscaler that can be simulated, so no autoscaler acts."
+)
 _CODES: Final = (
     NO_BUDGETS.code,
     ONE_ORDER.code,
@@ -19,8 +24,14 @@ _CODES: Final = (
     "resized-replacement",
     "security-context",
     "node-autoscaler",
+    "outage-by-chance",
     "pod-autoscaler",
 )
+# The notices that only say what was done with input that is fully understood. Any other could change a verdict.
+_ROUTINE: Final = IN_ANSWER | {
+    "autoscaled", "autoscaler-group", "cron-job", "drifted-node", "finished", "helm-hook", "inactive", "kueue-other",
+    "node-age", "other-file", "resized", "static-node", "unused-kind", "vertical-autoscaler",
+}  # fmt: skip
 _NODE_POOL_LABEL: Final = "karpenter.sh/nodepool"
 _MAX_NAMED: Final = 3
 
@@ -30,17 +41,29 @@ def among(notices: Iterable[Notice]) -> list[Notice]:
     return [notice for notice in notices if notice.code in _CODES]
 
 
+def is_routine(notice: Notice) -> bool:
+    """Return whether a notice cannot change a verdict."""
+    return notice.code in _ROUTINE
+
+
 def node_autoscaler(dump: Dump) -> list[Notice]:
-    """Return the caveat for pods that do not fit, if the dump shows that Karpenter runs."""
+    """Return the caveat for pods that do not fit, if the dump shows that a node autoscaler runs."""
     pools = {pool.name for pool in dump.of("NodePool")}
     pools |= {node.labels[_NODE_POOL_LABEL] for node in dump.of("Node") if _NODE_POOL_LABEL in node.labels}
-    if not pools:
+    if pools:
+        left_out = f"Karpenter is left out, and {_named(sorted(pools), 'NodePool')} may"
+    elif has_cluster_autoscaler(dump):
+        left_out = "cluster-autoscaler is left out, and it may"
+    else:
         return []
-    message = (
-        f"Karpenter is left out, and {_named(sorted(pools), 'NodePool')} may launch nodes for pods that do not fit. "
-        "`k8slab simulate` includes it."
-    )
-    return [Notice("node-autoscaler", message, len(pools))]
+    message = f"{left_out} launch nodes for pods that do not fit. --with-autoscalers includes it."
+    return [Notice("node-autoscaler", message, max(1, len(pools)))]
+
+
+def outage_by_chance(workloads: list[str]) -> Notice:
+    """Return the caveat for workloads that have an outage only in other orders of placement."""
+    message = f"In another order of placing the pods, there is an outage of {_named(workloads, 'workload')}."
+    return Notice("outage-by-chance", message, len(workloads))
 
 
 def applied_autoscalers(before: Dump, after: Dump) -> list[Notice]:

@@ -18,6 +18,7 @@ from k8slab.experiments.cluster_what_if.checks.object_quotas import check_object
 from k8slab.experiments.cluster_what_if.manifests import apply_manifests, restart
 from k8slab.experiments.cluster_what_if.new_nodes import add_nodes, nodes_with_label
 from k8slab.limits import NODES
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.units import counted, joined
 from k8slab.validation import check_integer
 
@@ -46,13 +47,16 @@ class Change:
     taint: Mapping[str, Names] | None = None
     one_by_one: bool = False
     uncordon: bool = False
+    lose_node: Names = ()
+    with_autoscalers: bool = False
+    catalogue: InstanceCatalogue | str | None = None
 
     def __post_init__(self) -> None:
         check_integer(self.add_nodes, "add_nodes", 0)
         NODES.check(self.add_nodes, "add_nodes")
         if self.like is not None and not self.add_nodes:
             raise InputError(f"like={self.like!r} describes new nodes; also give the number of nodes to add")
-        for key in ("drain", "lose_zone", "restart", "cordon"):
+        for key in ("drain", "lose_zone", "lose_node", "restart", "cordon"):
             object.__setattr__(self, key, as_names(getattr(self, key), key))
         if self.namespace is not None and not (isinstance(self.namespace, str) and self.namespace):
             raise InputError(f"namespace={self.namespace!r}; expected a name")
@@ -62,11 +66,18 @@ class Change:
             raise InputError("one_by_one describes a drain; also give the nodes to drain")
         if self.uncordon and not self.one_by_one:
             raise InputError("uncordon applies between the drains of single nodes; also set one_by_one")
+        if self.catalogue is not None and not self.with_autoscalers:
+            raise InputError("catalogue has the instance types of an autoscaler; also set with_autoscalers")
 
     @property
     def is_empty(self) -> bool:
         """Whether nothing changes."""
-        return not (self.drain or self.lose_zone or self.edits_objects)
+        return not (self.takes_nodes_away or self.edits_objects or self.with_autoscalers)
+
+    @property
+    def takes_nodes_away(self) -> bool:
+        """Whether nodes are drained or lost."""
+        return bool(self.drain or self.lose_zone or self.lose_node)
 
     @property
     def edits_objects(self) -> bool:
@@ -76,7 +87,7 @@ class Change:
     @property
     def only_adds_nodes(self) -> bool:
         """Whether the change consists of new nodes."""
-        return bool(self.add_nodes) and not (self.drain or self.lose_zone or self._edits_existing_objects)
+        return bool(self.add_nodes) and not (self.takes_nodes_away or self._edits_existing_objects)
 
     @property
     def _edits_existing_objects(self) -> bool:
@@ -88,7 +99,7 @@ class Change:
         if self.add_nodes:
             add_nodes(copy, self.add_nodes, self.like)
         if self.apply is not None:
-            apply_manifests(copy, self.apply, self.namespace, schedulers)
+            apply_manifests(copy, self.apply, self.namespace, schedulers, node_pools=self.with_autoscalers)
         for name in self.restart:
             restart(copy, name, self.namespace)
         if self.apply is not None or self.restart:
@@ -101,18 +112,17 @@ class Change:
                 copy.patch(node, {"taints": _changed_taints(node, text)})
         return copy
 
-    def lost_nodes(self, dump: Dump) -> list[str]:
-        """Return the names of the nodes in the lost zones. Raises UnknownName or InputError for an unknown zone."""
+    def lost_nodes(self, original: Dump, edited: Dump) -> list[str]:
+        """Return the names of the lost nodes. Raises UnknownName or InputError for an unknown node or zone."""
+        names = select_nodes(self.lose_node, original, edited)
         if not self.lose_zone:
-            return []
-        zones = {node.name: node.labels.get(ZONE) or node.labels.get(_LEGACY_ZONE) for node in dump.of("Node")}
-        known = sorted({zone for zone in zones.values() if zone})
-        if not known:
-            raise InputError(f"{dump.origin}: no node has the label {ZONE}, so there is no zone to lose")
+            return names
+        zones = zones_by_node(edited)
+        known = sorted(set(zones.values()))
         for zone in self.lose_zone:
             if zone not in known:
                 raise UnknownName("zone", zone, known)
-        return [name for name, zone in zones.items() if zone in self.lose_zone]
+        return [*names, *(name for name, zone in zones.items() if zone in self.lose_zone and name not in names)]
 
     def __str__(self) -> str:
         steps = []
@@ -133,7 +143,19 @@ class Change:
             steps.append(f"{action} {_listed(self.drain, 'node')}{' one by one' if self.one_by_one else ''}")
         if self.lose_zone:
             steps.append(f"lose {'zone' if len(self.lose_zone) == 1 else 'zones'} {joined(self.lose_zone)}")
+        if self.lose_node:
+            steps.append(f"lose {_listed(self.lose_node, 'node')}")
+        if self.with_autoscalers:
+            return f"{', '.join(steps)}{' and ' if steps else ''}let the node autoscaler act"
         return ", ".join(steps)
+
+
+def zones_by_node(dump: Dump) -> dict[str, str]:
+    """Return the zone of each node that has one. Raises InputError if none does."""
+    zones = {node.name: node.labels.get(ZONE) or node.labels.get(_LEGACY_ZONE) for node in dump.of("Node")}
+    if not any(zones.values()):
+        raise InputError(f"{dump.origin}: no node has the label {ZONE}, so there is no zone to lose")
+    return {name: zone for name, zone in zones.items() if zone}
 
 
 def select_nodes(entries: Iterable[str], original: Dump, edited: Dump) -> list[str]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
@@ -17,14 +18,19 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.errors import InputError
 from k8slab.experiments import manifest
 from k8slab.experiments.cluster_what_if import caveats, descheduling
 from k8slab.experiments.cluster_what_if.answers import ChangeAnswer, ReplicasAnswer
-from k8slab.experiments.cluster_what_if.change import Change, select_nodes
+from k8slab.experiments.cluster_what_if.autoscaling import autoscaling_of
+from k8slab.experiments.cluster_what_if.change import Change, select_nodes, zones_by_node
 from k8slab.experiments.cluster_what_if.checks import verdict
 from k8slab.experiments.cluster_what_if.checks.affected_pods import AffectedPodChecks
+from k8slab.experiments.cluster_what_if.findings.remedies import Remedy, RemedySearch
+from k8slab.experiments.cluster_what_if.findings.table import DEFAULT_FAILURES, Finding
 from k8slab.experiments.cluster_what_if.headroom import add_replicas, find_workload
 from k8slab.experiments.cluster_what_if.kueue import Decision, admit_applied, decisions_table
+from k8slab.experiments.cluster_what_if.losses import LossAnswer, loss_answer
 from k8slab.experiments.cluster_what_if.new_nodes import add_nodes
 from k8slab.experiments.cluster_what_if.outcomes import (
     ALREADY_PENDING,
@@ -35,19 +41,25 @@ from k8slab.experiments.cluster_what_if.outcomes import (
     Comparison,
     Outcome,
     Pod,
+    given_up_pods,
+    in_order,
 )
-from k8slab.experiments.cluster_what_if.rollouts import rollout_table
-from k8slab.experiments.cluster_what_if.steady_state import FOREVER, SteadyState, run_to_steady_state
+from k8slab.experiments.cluster_what_if.rollouts import Rerun, rollout_table
+from k8slab.experiments.cluster_what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state
 from k8slab.experiments.cluster_what_if.tables import node_table, workload_table
 from k8slab.experiments.kueue.gating import report_gated_pods
-from k8slab.experiments.progress import progress_bar
+from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.policies import Policy
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.routing import scheduler_names
 from k8slab.policies.versions import version_notices, version_reason
 from k8slab.simulation.adoption.inputs import Adoption, adopt
+from k8slab.simulation.disruption.descheduling import Descheduler
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
+from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.specs import Part, StatefulSet
+from k8slab.units import counted
 
 _NOT_SETTLED: Final = Notice("not-settled", "Pods are still being evicted or replaced when the simulation ends.")
 _DEPENDS_ON_ORDER: Final = Notice(
@@ -59,21 +71,32 @@ _PODS_IN_ALL_ORDERS: Final = 500
 
 
 def adopt_without_autoscalers(
+    dump: Dump, earlier: Adoption | None = None, progress: Callable[[float], None] = lambda share: None
+) -> Adoption:
+    """Convert a dump for a simulation in which no autoscaler or descheduler acts."""
+    return adopt_for_steady_state(dump, earlier, progress)
+
+
+def adopt_for_steady_state(
     dump: Dump,
     earlier: Adoption | None = None,
     progress: Callable[[float], None] = lambda share: None,
     *,
     descheduler: bool = False,
+    node_autoscaler: bool = False,
+    catalogue: InstanceCatalogue | None = None,
 ) -> Adoption:
-    """Convert a dump for a simulation in which no autoscaler acts and no Job ends.
+    """Convert a dump for a simulation in which no pod autoscaler acts and no Job ends.
 
     descheduler : whether one cycle of the dump's descheduler policy runs at the start
+    node_autoscaler : whether the dump's Karpenter or cluster-autoscaler acts, with the types of `catalogue`
     """
     return adopt(
         dump,
         job_duration=FOREVER,
         pod_autoscalers=False,
-        node_pools=False,
+        node_pools=node_autoscaler,
+        catalogue=catalogue,
         job_deadlines=False,
         descheduler=descheduler,
         earlier=earlier,
@@ -103,7 +126,9 @@ class Baseline:
             self.steady_states[order] = self.settle(Change(), self.dump, self.adoption, order)
         return self.steady_states[order]
 
-    def settle(self, change: Change, dump: Dump, adoption: Adoption, order: int = 0) -> SteadyState:
+    def settle(
+        self, change: Change, dump: Dump, adoption: Adoption, order: int = 0, *, skip_blocked: bool = False
+    ) -> SteadyState:
         """Simulate a dump that has the edits of a change, with the drains and outages of that change."""
         nodes = select_nodes(change.drain, self.dump, dump)
         drains = [[node] for node in nodes] if change.one_by_one or not nodes else [nodes]
@@ -116,10 +141,13 @@ class Baseline:
                 self.seed,
                 bar,
                 drains=() if change.is_empty else drains,
-                lost=change.lost_nodes(dump),
+                lost=change.lost_nodes(self.dump, dump),
                 uncordon=change.uncordon,
                 order=order,
                 unattached_drivers=unattached,
+                skip_blocked=skip_blocked,
+                lost_zones=change.lose_zone,
+                at_once=bool(_autoscaler_name(adoption)) and change.apply is None and not change.restart,
             )
 
     def inputs(self) -> dict[str, Any]:
@@ -139,7 +167,9 @@ class Baseline:
 class Evaluation:
     """One change to a baseline. Creating it edits a copy of the objects, and warns about what that skips."""
 
-    def __init__(self, baseline: Baseline, change: Change) -> None:
+    def __init__(self, baseline: Baseline, change: Change, fail_on: tuple[str, ...] = DEFAULT_FAILURES) -> None:
+        self._fail_on = fail_on
+        self._catalogue = None if change.catalogue is None else as_catalogue(change.catalogue, "catalogue")
         self._baseline = baseline
         self._change = change
         self._schedulers = scheduler_names([baseline.policy])
@@ -147,11 +177,13 @@ class Evaluation:
         self._adoption = baseline.adoption
         self._decisions: list[Decision] = []
         self._applies_policy = False
-        if change.edits_objects:
+        # At most one run, in a list that the copies of this evaluation share.
+        self._unchanged: list[SteadyState] = []
+        if change.edits_objects or change.with_autoscalers:
             self._dump = change.edited(baseline.dump, self._schedulers)
             self._decisions = admit_applied(baseline.dump, self._dump)
             self._applies_policy = self._dump.descheduler_policy is not baseline.dump.descheduler_policy
-            self._adoption = adopt_without_autoscalers(self._dump, baseline.adoption, descheduler=self._applies_policy)
+            self._adoption = self._adopt(self._dump)
             emit_warnings(filter(self._is_news, self._adoption.cluster.notices))
 
     def change_answer(self) -> ChangeAnswer:
@@ -165,14 +197,40 @@ class Evaluation:
         orders = min(_MAX_ORDERS, _PODS_IN_ALL_ORDERS // size)
         if orders <= 1:
             return replace(answer, notices=(*answer.notices, caveats.ONE_ORDER))
+        interrupted: set[str] = set()
         for order in range(1, orders):
             other = self._answer_in_order(order)
             if not other.ok:
                 return replace(other, unevaluated=(*other.unevaluated, _DEPENDS_ON_ORDER))
+            interrupted.update(other.outages)
+        if by_chance := sorted(interrupted - set(answer.outages)):
+            return replace(answer, notices=(*answer.notices, caveats.outage_by_chance(by_chance)))
         return answer
+
+    def loss_answer(self, unit: str) -> LossAnswer:
+        """Return what the change does together with the loss of each "node" or "zone"."""
+        condition = "" if self._change.is_empty else f" if we {self._change}"
+        return loss_answer(f"Can any one {unit} be lost{condition}?", unit, self._each_loss(unit))
+
+    def _each_loss(self, unit: str) -> Iterator[tuple[str, ChangeAnswer]]:
+        if unit == "zone":
+            zones = sorted(set(zones_by_node(self._dump).values()))
+            changes = {zone: replace(self._change, lose_zone=zone) for zone in zones}
+        else:
+            changes = {node.name: replace(self._change, lose_node=node.name) for node in self._dump.of("Node")}
+        with progress_bar(f"losing each {unit}", len(changes), show=self._baseline.progress, announce=False) as bar:
+            for name, change in changes.items():
+                evaluation = copy(self)  # It shares the edited objects, so manifests are read once.
+                evaluation._change = change
+                with hidden_progress():
+                    answer = evaluation.change_answer()
+                yield name, answer
+                bar.advance()
 
     def replicas_answer(self, workload: str) -> ReplicasAnswer:
         """Return how many more replicas of a workload fit after the change."""
+        if self._change.with_autoscalers:
+            raise InputError("more_replicas counts the room on the present nodes, so it takes no with_autoscalers")
         adoption = self._adoption
         target = find_workload(self._dump, adoption.parts, workload, self._change.namespace)
         if isinstance(target, StatefulSet):  # An existing pod that is not ready would hold back all new ones.
@@ -205,33 +263,103 @@ class Evaluation:
         )
 
     def _answer_in_order(self, order: int) -> ChangeAnswer:
-        before = self._baseline.steady_state(order)
         after = self._baseline.settle(self._change, self._dump, self._adoption, order)
-        comparison = Comparison(before, after)
-        outcomes = [*self._rejected_manifests(), *comparison.outcomes()]
+        answer = self._compare(after, order, partial(self._settle_again, order))
+        if name := _autoscaler_name(self._adoption):
+            answer = self._with_autoscaling(answer, name, after)
+        if after.descheduler is not None:
+            answer = self._with_evictions(answer, after, order)
+        return replace(answer, find_remedies=partial(self._find_remedies, order))
+
+    def _compare(self, after: SteadyState, order: int, rerun: Rerun | None) -> ChangeAnswer:
+        """Return the differences of a run from the baseline. Without `rerun`, stuck rollouts get no remedy."""
+        before = self._baseline.steady_state(order)
+        comparison = Comparison(before, after, "node lost" if self._change.lose_node else "zone lost")
+        outcomes = comparison.outcomes()
+        if after.stopped_at:
+            outcomes = in_order([*outcomes, *self._later_blockers(after, order)])
+        outcomes = [*self._rejected_manifests(), *outcomes]
         pods = pd.DataFrame(outcomes, columns=Outcome._fields, dtype=object)
         if self._change.only_adds_nodes:  # The purpose of this change is to schedule these pods.
             pods.loc[pods["outcome"] == ALREADY_PENDING, "outcome"] = PENDING
-        rollouts = rollout_table(before, after, partial(self._settle_again, order))
+        rollouts = rollout_table(before, after, rerun)
         created = comparison.created_pods(outcomes)
         checks = self._pod_checks()
         checks.check_pods(created)
         self._report_gated(outcomes, checks.report)
         _report_claims(after, created, checks.report)
-        answer = ChangeAnswer(
+        lacks_room = (pods["outcome"] == PENDING).any() or rollouts["reason"].str.contains("Pending").any()
+        return ChangeAnswer(
             question=f"What if we {self._change}?",
             inputs=self._baseline.inputs(),
-            notices=self._notices(checks.report, lacks_room=bool((pods["outcome"] == PENDING).any())),
+            notices=self._notices(checks.report, lacks_room=bool(lacks_room)),
             pods=pods,
-            workloads=workload_table(outcomes, comparison.pods_before, comparison.pods_after, rollouts),
+            workloads=workload_table(outcomes, comparison, before, after, rollouts),
             nodes=node_table(before, after),
             settled_s=after.settled_s,
             stopped_at=after.stopped_at,
             rollouts=rollouts,
             admissions=decisions_table(self._decisions),
             unevaluated=self._unevaluated(after, checks.report),
+            fail_on=self._fail_on,
         )
-        return answer if after.descheduler is None else self._with_evictions(answer, after, order)
+
+    def _later_blockers(self, after: SteadyState, order: int) -> list[Outcome]:
+        """Return the pods that block the drains after the one at which a series stops."""
+        if after.stopped_at == select_nodes(self._change.drain, self._baseline.dump, self._dump)[-1]:
+            return []
+        continued = self._baseline.settle(self._change, self._dump, self._adoption, order, skip_blocked=True)
+        return [outcome for outcome in given_up_pods(continued) if outcome.from_node != after.stopped_at]
+
+    def _with_autoscaling(self, answer: ChangeAnswer, name: str, after: SteadyState) -> ChangeAnswer:
+        since_ns = after.start_ns if self._change.takes_nodes_away else 0
+        zones = dict(zip(answer.nodes["node"], answer.nodes["zone"], strict=True))
+        autoscaling = autoscaling_of(name, after, self._unchanged_with_autoscaler(), since_ns, zones)
+        unevaluated = answer.unevaluated
+        edits_pools = self._dump.of("NodePool") != self._baseline.dump.of("NodePool")
+        if edits_pools and autoscaling.still_drifted:
+            message = (
+                f"Karpenter does not replace {counted(len(autoscaling.still_drifted), 'drifted node')}, such as "
+                f"{autoscaling.still_drifted[0]}, in the simulated time. A budget or a pod that cannot move holds it."
+            )
+            unevaluated = (*unevaluated, Notice("still-drifted", message, len(autoscaling.still_drifted)))
+        return replace(answer, autoscaling=autoscaling, unevaluated=unevaluated)
+
+    def _unchanged_with_autoscaler(self) -> SteadyState:
+        """Return the state in which the node autoscaler leaves the cluster without the change."""
+        if not self._unchanged:
+            dump = self._baseline.dump.copy()
+            adoption = adopt_for_steady_state(
+                dump, self._baseline.adoption, node_autoscaler=True, catalogue=self._catalogue
+            )
+            self._unchanged.append(self._baseline.settle(Change(), dump, adoption))
+        return self._unchanged[0]
+
+    def _find_remedies(self, order: int, findings: list[Finding]) -> list[Finding]:
+        search = RemedySearch(findings, self._change, self._dump, self._adoption.workloads)
+        with progress_bar("testing remedies", len(search.rules), show=self._baseline.progress, announce=False) as bar:
+            return search.run(partial(self._try_remedies, order), bar)
+
+    def _try_remedies(self, order: int, remedies: Collection[Remedy]) -> list[Finding]:
+        trial = copy(self)
+        trial._dump = self._dump.copy()
+        for remedy in remedies:
+            remedy.edit(trial._dump)
+        trial._adoption = self._adopt(trial._dump)
+        with hidden_progress(), progress_bar("", 1) as bar:
+            after = self._baseline.settle(self._change, trial._dump, trial._adoption, order)
+            if any(remedy.force_deletes for remedy in remedies):
+                after = force_delete(after, bar)
+            return trial._compare(after, order, None).untested_findings
+
+    def _adopt(self, dump: Dump) -> Adoption:
+        return adopt_for_steady_state(
+            dump,
+            self._adoption,
+            descheduler=self._applies_policy,
+            node_autoscaler=self._change.with_autoscalers,
+            catalogue=self._catalogue,
+        )
 
     def _with_evictions(self, answer: ChangeAnswer, after: SteadyState, order: int) -> ChangeAnswer:
         """Add the cycles of the descheduler. This continues the run, so it must be the last use of `after`."""
@@ -268,7 +396,10 @@ class Evaluation:
         found += version_notices(self._baseline.policy, self._adoption.cluster.objects)
         if self._change.drain and not self._dump.of("PodDisruptionBudget"):
             found.append(caveats.NO_BUDGETS)
-        if lacks_room:
+        if self._change.with_autoscalers:
+            if not _autoscaler_name(self._adoption):
+                found.append(caveats.NO_AUTOSCALER)
+        elif lacks_room:
             found += caveats.node_autoscaler(self._dump)
         found += caveats.applied_autoscalers(self._baseline.dump, self._dump)
         return tuple(found)
@@ -289,7 +420,7 @@ class Evaluation:
         if more_nodes:
             dump = dump.copy()
             add_nodes(dump, more_nodes, self._change.like)
-            adoption = adopt_without_autoscalers(dump, adoption, descheduler=self._applies_policy)
+            adoption = self._adopt(dump)
         adoption = replace(adoption, parts=_with_strategies(adoption.parts, strategies))
         return self._baseline.settle(self._change, dump, adoption, order)
 
@@ -302,6 +433,14 @@ class Evaluation:
             if is_new and (reason := admission.rejection(pod)):
                 rejected.append(Outcome(pod.full_name, "", NOT_CREATED, reason=reason))
         return rejected
+
+
+def _autoscaler_name(adoption: Adoption) -> str:
+    """Return the name of the node autoscaler that acts, or ""."""
+    for item in adoption.autoscalers:
+        if not isinstance(item, Descheduler):
+            return "Karpenter" if isinstance(item, Karpenter) else "cluster-autoscaler"
+    return ""
 
 
 def _with_strategies(parts: Iterable[Part], strategies: Mapping[str, Strategy]) -> tuple[Part, ...]:

@@ -39,11 +39,14 @@ class _File(NamedTuple):
     items: list[Item]
 
 
-def apply_manifests(dump: Dump, source: Source, namespace: str | None, schedulers: Collection[str]) -> None:
+def apply_manifests(
+    dump: Dump, source: Source, namespace: str | None, schedulers: Collection[str], *, node_pools: bool = False
+) -> None:
     """Apply manifests, and record in the dump's report what cannot be evaluated.
 
     namespace : for manifests without one; by default, that of the existing workloads of their names, or "default"
     schedulers : the scheduler names that the policy serves
+    node_pools : whether Karpenter is simulated, so that a NodePool is evaluated
     """
     files = _read_files(source, dump)
     namespace = namespace or _likely_namespace(dump, _objects(files))
@@ -57,7 +60,8 @@ def apply_manifests(dump: Dump, source: Source, namespace: str | None, scheduler
     _add_files(dump, files, rollouts)
     applied = [obj for kind in API_VERSIONS for obj in dump.of(kind) if obj is not before.get(kind, obj.full_name)]
     for obj in applied:
-        check_update(obj, before, dump.report)
+        if not (node_pools and obj.kind == "NodePool"):
+            check_update(obj, before, dump.report)
         check_components(obj, before, dump)
     check_reloads(_objects(files), before, dump)
     check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)

@@ -30,11 +30,7 @@ def add_nodes(dump: Dump, number: int, like: str | None) -> None:
     `like` is a node name, an instance type or KEY=VALUE. By default, it is the most common kind of node.
     A control-plane node is copied only if no other node matches.
     """
-    nodes = _matching(dump, like)
-    workers = [node for node in nodes if not _is_control_plane(node)]
-    by_zone: dict[str | None, ApiObject] = {}
-    for node in _most_common_kind(workers or nodes):
-        by_zone.setdefault(node.labels.get(ZONE), node)
+    by_zone = models_by_zone(dump, like)
     attached = {model: _attached_objects(dump, model.name) for model in by_zone.values()}
     candidates = (f"new-node-{index}" for index in count())
     names = (name for name in candidates if dump.get("Node", name) is None)
@@ -42,6 +38,16 @@ def add_nodes(dump: Dump, number: int, like: str | None) -> None:
     for model, name in islice(zip(cycle(by_zone.values()), names), number):
         objects += [_node_copy(model, name), *(_attached_copy(item, name) for item in attached[model])]
     dump.add_source(objects)
+
+
+def models_by_zone(dump: Dump, like: str | None) -> dict[str | None, ApiObject]:
+    """Return the node that `add_nodes` copies in each zone."""
+    nodes = _matching(dump, like)
+    workers = [node for node in nodes if not _is_control_plane(node)]
+    by_zone: dict[str | None, ApiObject] = {}
+    for node in _most_common_kind(workers or nodes):
+        by_zone.setdefault(node.labels.get(ZONE), node)
+    return by_zone
 
 
 def nodes_with_label(dump: Dump, selector: str) -> list[ApiObject]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -14,10 +14,11 @@ from k8slab.application.disruption.evictor import CORDONED
 from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
-from k8slab.experiments.cluster_what_if.steady_state import SteadyState, evicting_nodes
+from k8slab.experiments.cluster_what_if.steady_state import SteadyState, evicting_nodes, eviction_refusal
 from k8slab.simulation.disruption.evictor import ensure_evictor
 
 # The values of the column "outcome". They are plain strings, because frames and JSON hold them.
@@ -66,6 +67,7 @@ class Pod(NamedTuple):
     status: str
     is_stateful: bool
     is_node_bound: bool
+    is_batch: bool
 
 
 def pods_of(steady: SteadyState) -> dict[str, Pod]:
@@ -97,6 +99,7 @@ def pods_of(steady: SteadyState) -> dict[str, Pod]:
             status=statuses[index],
             is_stateful=is_stateful,
             is_node_bound=bool(node_bound[index]),
+            is_batch=spec is not None and spec.owner is not None and spec.owner.kind == "Job",
         )
     return pods
 
@@ -114,14 +117,36 @@ def _statuses(steady: SteadyState, rows: Ints, node_bound: Mask) -> list[str]:
     return list(status)
 
 
+def given_up_pods(steady: SteadyState) -> list[Outcome]:
+    """Return the pods that have blocked the drains which a run gave up."""
+    state = steady.world.state
+    outcomes = []
+    for blocker in steady.blockers:
+        name = state.pod_name(blocker.row)
+        owner = int(state.pod_owner[blocker.row])
+        spec = state.pod_specs(np.array([blocker.row]))[0]
+        workload = steady.world.workloads.names[owner] if owner >= 0 else _controller_name(name, spec)
+        outcomes.append(Outcome(name, workload, BLOCKED, blocker.node, reason=blocker.reason))
+    return outcomes
+
+
+def in_order(outcomes: Iterable[Outcome]) -> list[Outcome]:
+    """Return outcomes in the order of OUTCOMES."""
+    return sorted(outcomes, key=lambda item: (OUTCOMES.index(item.outcome), item.workload, item.pod))
+
+
 def _controller_name(pod: str, spec: PodSpec | None) -> str:
     return "" if spec is None or spec.owner is None else f"{pod.partition('/')[0]}/{spec.owner.name}"
 
 
 class Comparison:
-    """The differences between a cluster without a change (`before`) and with it (`after`)."""
+    """The differences between a cluster without a change (`before`) and with it (`after`).
 
-    def __init__(self, before: SteadyState, after: SteadyState) -> None:
+    loss : the cause that is given for the pods of lost nodes
+    """
+
+    def __init__(self, before: SteadyState, after: SteadyState, loss: str = "zone lost") -> None:
+        self._loss = loss
         self._before = before
         self._after = after
         self.pods_before = _with_new_workloads(pods_of(before), after)
@@ -141,20 +166,31 @@ class Comparison:
 
     def outcomes(self) -> list[Outcome]:
         """Return one entry per pod that the change affects, or that is pending, in the order of OUTCOMES."""
-        predecessors, departed = _match_replacements(self.pods_before, self.pods_after, self._descheduled)
+        before = self._without_daemons_of_autoscaled_nodes(self.pods_before)
+        after = self._without_daemons_of_autoscaled_nodes(self.pods_after)
+        predecessors, departed = _match_replacements(before, after, self._descheduled)
         outcomes = []
-        for pod in self.pods_after.values():
-            old = self.pods_before.get(pod.name) or predecessors.get(pod.name)
+        for pod in after.values():
+            old = before.get(pod.name) or predecessors.get(pod.name)
             if old is None or self._is_affected(old, pod):
                 outcomes.append(self._outcome(old, pod))
         outcomes += [*self._without_replacement(departed), *self._rejected_pods(), *self._never_deleted()]
-        return sorted(outcomes, key=lambda item: (OUTCOMES.index(item.outcome), item.workload, item.pod))
+        return in_order(outcomes)
 
     def created_pods(self, outcomes: list[Outcome]) -> list[Pod]:
         """Return the pods that the change creates or schedules, whether or not they get a node."""
         names = {item.replacement or item.pod for item in outcomes if item.to_node or item.outcome == PENDING}
         names |= self.pods_after.keys() - self.pods_before.keys()
         return [pod for pod in self.pods_after.values() if pod.name in names]
+
+    def _without_daemons_of_autoscaled_nodes(self, pods: dict[str, Pod]) -> dict[str, Pod]:
+        """Leave out the DaemonSet pods that come and go with the nodes of an autoscaler."""
+        cloud = self._after.world.parts.cloud
+        if cloud is None:
+            return pods
+        rows = [lease.node_row for lease in cloud.leases if 0 < lease.joined_ns < NEVER or lease.end == "removed"]
+        nodes = _node_names(self._after, np.array(rows, dtype=np.int64))
+        return {name: pod for name, pod in pods.items() if not (pod.is_node_bound and pod.node in nodes)}
 
     def _is_affected(self, old: Pod, new: Pod) -> bool:
         if (old.status, new.status) != (RUNNING, RUNNING):
@@ -190,22 +226,22 @@ class Comparison:
             return _STUCK if pod.is_stateful else _JOB_WAITS
         world = self._after.world
         if pod.status == BLOCKED:
-            assert world.parts.evictor is not None
-            _, message = world.parts.evictor.budgets.admit(pod.row, world.clock.now())
-            return message.partition(": ")[2]
+            return eviction_refusal(world, pod.row)
         if world.kubelets.down(np.flatnonzero(world.state.node_alive)).all():
             return "Kubernetes evicts no pods when all nodes are unreachable"
         return "it tolerates the unreachable taint, so it is not evicted"
 
     def _cause(self, pod: Pod) -> str:
         if pod.node in self._lost:
-            return "zone lost"
+            return self._loss
         if pod.node in self._drained:
             return "node drained"
         if pod.name in self._preempted:
             return "preempted"
         if pod.name in self._descheduled:
             return "descheduled"
+        if pod.node and self._after.world.state.node_row(pod.node) < 0:
+            return "node removed by the autoscaler"
         return "node tainted" if pod.name in self._evicted and pod.node in self._tainted else _CHANGED
 
     def _has_local_data(self, pod: Pod) -> bool:
@@ -270,7 +306,8 @@ def _removed_pods(steady: SteadyState, action: str) -> set[str]:
 
 
 def _node_names(steady: SteadyState, rows: Ints) -> set[str]:
-    return {steady.world.state.node_name(row) for row in rows.tolist()}
+    names = steady.world.state.node_names
+    return {names[row] for row in rows.tolist()}
 
 
 def _with_new_workloads(pods: dict[str, Pod], after: SteadyState) -> dict[str, Pod]:

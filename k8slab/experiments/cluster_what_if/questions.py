@@ -12,10 +12,12 @@ from k8slab.datasets.kubernetes.sources import Source
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.streams import Streams
-from k8slab.errors import InputError
+from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if.answers import ChangeAnswer, RemovalAnswer, ReplicasAnswer
 from k8slab.experiments.cluster_what_if.change import Change, Names, as_names
 from k8slab.experiments.cluster_what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers
+from k8slab.experiments.cluster_what_if.findings.table import failing_kinds
+from k8slab.experiments.cluster_what_if.losses import LossAnswer
 from k8slab.experiments.cluster_what_if.removals import unevaluated_moves
 from k8slab.experiments.cluster_what_if.steady_state import SteadyState
 from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes
@@ -23,13 +25,15 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.routing import scheduler_names
 from k8slab.policies.versions import following_cluster, version_notices
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 
 
 class ClusterWhatIf:
     """Answers questions about a cluster dump, as `k8slab what-if` does.
 
     A change is simulated with the scheduler, the workload controllers, disruption budgets and quotas, until nothing
-    moves. Autoscalers do not act, and Jobs do not finish. Questions are independent of each other.
+    moves. Autoscalers act only with `with_autoscalers`, and Jobs do not finish.
+    Questions are independent of each other.
 
     Parameters
     ----------
@@ -102,7 +106,8 @@ class ClusterWhatIf:
             Node names, or labels as KEY=VALUE.
         one_by_one : bool, default False
             Whether to cordon and drain each node only after the previous one is empty, as in a pool upgrade, and stop
-            at the first drain that does not finish. By default, all nodes are cordoned before the first eviction.
+            at the first drain that does not finish. The pods that would block later drains are reported too. By
+            default, all nodes are cordoned before the first eviction.
         uncordon : bool, default False
             With `one_by_one`, whether each node returns to service after its drain, as in an in-place upgrade.
 
@@ -227,6 +232,10 @@ class ClusterWhatIf:
         taint: Mapping[str, Names] | None = None,
         one_by_one: bool = False,
         uncordon: bool = False,
+        lose_node: Names = (),
+        with_autoscalers: bool = False,
+        catalogue: InstanceCatalogue | str | None = None,
+        fail_on: Names = "default",
     ) -> ChangeAnswer:
         """Make several changes: first change the nodes and the workloads, then drain and lose nodes.
 
@@ -254,6 +263,15 @@ class ClusterWhatIf:
             One or more taints by node name or KEY=VALUE label; see `taint`.
         one_by_one, uncordon : bool, default False
             How the nodes are drained; see `drain`.
+        lose_node : str or sequence of str, default ()
+            The nodes that become unreachable for good, as names or KEY=VALUE labels.
+        with_autoscalers : bool, default False
+            Whether the dump's Karpenter or cluster-autoscaler reacts. The answer then has `autoscaling`.
+        catalogue : InstanceCatalogue or str, optional
+            The instance types and prices for the autoscaler, or their file. By default, they are estimated.
+        fail_on : str or sequence of str, default "default"
+            The kinds of findings that make the change unsafe, such as ``["default", "outage"]``. A leading "-" accepts
+            a kind, as in ``"-terminating"``. docs/reference/what-if.md lists them.
 
         Returns
         -------
@@ -277,10 +295,44 @@ class ClusterWhatIf:
             taint=taint,
             one_by_one=one_by_one,
             uncordon=uncordon,
+            lose_node=lose_node,
+            with_autoscalers=with_autoscalers,
+            catalogue=catalogue,
         )
+        kinds = failing_kinds(fail_on)
         if change.is_empty:
             raise InputError("no change is given; expected nodes to change, a zone to lose, manifests or a restart")
-        return Evaluation(self._baseline(), change).change_answer()
+        return Evaluation(self._baseline(), change, kinds).change_answer()
+
+    def lose_any(self, unit: str, *, fail_on: Names = "default", **changes: Any) -> LossAnswer:
+        """Lose each node or each zone in turn. This takes one simulation of the cluster for each.
+
+        Parameters
+        ----------
+        unit : {"node", "zone"}
+            What is lost.
+        fail_on : str or sequence of str, default "default"
+            The kinds of findings that make a loss unsafe; see `change`.
+        **changes
+            Changes to make first; see `change`.
+
+        Returns
+        -------
+        LossAnswer
+            The verdict and the findings for each loss.
+
+        Raises
+        ------
+        InputError
+            If the unit is unknown, no node has a zone, or `changes` has a loss too.
+        """
+        if unit not in ("node", "zone"):
+            raise UnknownName("unit to lose", unit, ("node", "zone"))
+        kinds = failing_kinds(fail_on)
+        change = Change(**changes)
+        if change.lose_zone or change.lose_node:
+            raise InputError("lose_any cannot be combined with the loss of a given node or zone")
+        return Evaluation(self._baseline(), change, kinds).loss_answer(unit)
 
     def more_replicas(self, workload: str, **changes: Any) -> ReplicasAnswer:
         """Count how many more replicas of a workload the scheduler places without preemption and quotas admit.

@@ -50,10 +50,11 @@ class _Candidate(NamedTuple):
     strategy: Strategy
 
 
-def rollout_table(before: SteadyState, after: SteadyState, rerun: Rerun) -> pd.DataFrame:
+def rollout_table(before: SteadyState, after: SteadyState, rerun: Rerun | None) -> pd.DataFrame:
     """Return the rollouts that the change starts or affects, and all unfinished ones, with the stuck ones first."""
     rows = [row for row in _rows(before, after) if row.is_new or row.rollout != COMPLETE]
-    remedies = _remedies(after, [row.workload for row in rows if row.rollout == STUCK and row.is_new], rerun)
+    stuck = [row.workload for row in rows if row.rollout == STUCK and row.is_new]
+    remedies = {} if rerun is None else _remedies(after, stuck, rerun)
     rows = [row._replace(remedy=remedies.get(row.workload, "")) for row in rows]
     rows.sort(key=lambda row: ((STUCK, HELD, COMPLETE).index(row.rollout), not row.is_new, row.min_ready, row.workload))
     return as_table(rows)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -20,6 +20,7 @@ from k8slab.domain.health.node_lifecycle.zones import EvictionRates, zone_key
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
 from k8slab.domain.ports import EVENT_TYPES
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.experiments.cluster_what_if.attachments import Attachments
 from k8slab.experiments.progress import ProgressBar
@@ -44,6 +45,16 @@ _START_NS: Final = _QUIET_NS
 _MAX_WAIT_NS: Final = 86_400 * SECOND_NS
 _END_NS: Final = 29 * _MAX_WAIT_NS
 _POLL_NS: Final = 5 * SECOND_NS
+# Longer than the usual delays of a scale-down and of consolidation, and than the longest backoff of a node group.
+_AUTOSCALER_QUIET_NS: Final = 3600 * SECOND_NS
+
+
+class Blocker(NamedTuple):
+    """A pod whose eviction is refused for good."""
+
+    row: int
+    node: str
+    reason: str
 
 
 @dataclass(frozen=True)
@@ -56,6 +67,7 @@ class SteadyState:
     settled : False if pods were still changing when the run ended
     unattached : by row, the pods that have a node but wait for a volume, with the reason
     descheduler : the controller of an applied policy, which has run one cycle
+    blockers : the pods of the drains that were given up
     """
 
     world: World
@@ -66,6 +78,7 @@ class SteadyState:
     settled: bool
     unattached: dict[int, str]
     descheduler: DeschedulerLoop | None = None
+    blockers: list[Blocker] = field(default_factory=list)
 
     def is_pending(self, rows: Ints) -> Mask:
         """Return which pods have no node or wait for a volume."""
@@ -164,8 +177,11 @@ def run_to_steady_state(
     uncordon: bool = False,
     order: int = 0,
     unattached_drivers: Collection[str] = (),
+    skip_blocked: bool = False,
+    lost_zones: Collection[str] = (),
+    at_once: bool = False,
 ) -> SteadyState:
-    """Run without autoscalers until no pod or node has changed for a while.
+    """Run with the autoscalers of the adoption until no pod or node has changed for a while.
 
     bar : advances after the setup, after the dump has settled, and after each drain
     drains : the nodes of each `kubectl drain` command; a command starts only if the previous one has finished
@@ -173,10 +189,15 @@ def run_to_steady_state(
     order : selects one of the orders that Kubernetes leaves to chance: of tied nodes, of the workloads' controllers,
         and of waiting and new pods
     unattached_drivers : the CSI drivers whose volumes need no attachment
+    skip_blocked : whether a drain that does not finish is given up, so that the next one starts
+    lost_zones : the zones in which an autoscaler cannot launch nodes
+    at_once : whether drains and outages begin before an autoscaler can change the cluster of the dump
     """
     reverses_workloads = order % 2 == 1
     pending_pods_go_first = order % 4 < 2
-    outages = [{"node": node, "at": _START_NS // SECOND_NS, "duration": FOREVER} for node in lost]
+    begin_ns = _POLL_NS if at_once else _START_NS
+    node_autoscalers = [item for item in adoption.autoscalers if not isinstance(item, Descheduler)]
+    outages = [{"node": node, "at": begin_ns // SECOND_NS, "duration": FOREVER} for node in lost]
     simulation = Simulation(
         adoption.cluster,
         adoption.parts[::-1] if reverses_workloads else adoption.parts,
@@ -184,12 +205,15 @@ def run_to_steady_state(
         # Tainting one node at a time would retry all pending pods once per node, on the way to the same state.
         health=Health(node_eviction_rate=math.inf),
         policy=policy,
+        autoscalers=node_autoscalers,
         namespaces=adoption.namespaces,
         priority_classes=adoption.priority_classes,
         seed=seed ^ order,
     )
     world = assemble(simulation, _END_NS, continues_dump=True, delays=False)
     evictor, _ = ensure_evictor(world)
+    if world.parts.cloud is not None:
+        world.parts.cloud.lose_zones(lost_zones)
     attachments = Attachments(world, unattached_drivers)
     world.calendar.add(attachments)
     if pending_pods_go_first:  # A pod that has been Pending for long is not in backoff, so it precedes new pods.
@@ -199,29 +223,37 @@ def run_to_steady_state(
     # New containers start instantly, so those that a rollout replaces stop promptly too.
     workloads.terminate = partial(evictor.delete, grace_ns=MIN_STEP_NS)
     min_ready_ns = (workloads.spec(owner).strategy.min_ready_ns for owner in range(len(workloads.names)))
-    quiet_ns = _QUIET_NS + max(min_ready_ns, default=0)
+    quiet_ns = (_AUTOSCALER_QUIET_NS if node_autoscalers else _QUIET_NS) + max(min_ready_ns, default=0)
     descheduler = next((item.build(world) for item in adoption.autoscalers if isinstance(item, Descheduler)), None)
     if descheduler is not None:
         descheduler.run_cycle(0)
     bar.advance()
-    world.calendar.run_until(_START_NS, lambda _: bar.tick())
+    world.calendar.run_until(begin_ns, lambda _: bar.tick())
     bar.advance()
-    if drains and not lost:
+    if drains and not (lost or node_autoscalers):
         _run_until_quiet(world, bar, quiet_ns)
     start_ns = world.clock.now()
-    drained, stopped_at = _drain_in_turn(world, evictor, drains, bar, uncordon=uncordon)
+    series = _drain_in_turn(world, evictor, drains, bar, uncordon=uncordon, skip_blocked=skip_blocked)
     evicting = np.union1d(lost_rows, evicting_nodes(world))
     settled = _run_until_quiet(world, bar, quiet_ns + _longest_toleration_ns(world, evicting))
     return SteadyState(
         world=world,
-        drained=np.array(drained, dtype=np.int64),
+        drained=np.array(series.drained, dtype=np.int64),
         lost=lost_rows,
         start_ns=start_ns,
-        stopped_at=stopped_at,
+        stopped_at=series.stopped_at,
         settled=settled,
         unattached=attachments.waiting,
         descheduler=descheduler,
+        blockers=series.blockers,
     )
+
+
+def force_delete(steady: SteadyState, bar: ProgressBar) -> SteadyState:
+    """Continue a run without the pods that stay Terminating, as after the taint node.kubernetes.io/out-of-service."""
+    state = steady.world.state
+    state.remove_pods(np.flatnonzero(is_terminating(state) & state.pod_alive))
+    return replace(steady, settled=_run_until_quiet(steady.world, bar, _QUIET_NS))
 
 
 def run_later_cycle(steady: SteadyState, bar: ProgressBar) -> bool:
@@ -233,26 +265,61 @@ def run_later_cycle(steady: SteadyState, bar: ProgressBar) -> bool:
     return True
 
 
+class _Series(NamedTuple):
+    """The result of drain commands. See `SteadyState` for the fields."""
+
+    drained: list[int]
+    blockers: list[Blocker]
+    stopped_at: str = ""
+
+
 def _drain_in_turn(
-    world: World, evictor: Evictor, drains: Sequence[Sequence[str]], bar: ProgressBar, *, uncordon: bool
-) -> tuple[list[int], str]:
-    """Run drain commands. Return the rows of the drained nodes, and the node whose drain did not finish or ""."""
+    world: World,
+    evictor: Evictor,
+    drains: Sequence[Sequence[str]],
+    bar: ProgressBar,
+    *,
+    uncordon: bool,
+    skip_blocked: bool,
+) -> _Series:
     drained: list[int] = []
+    blockers: list[Blocker] = []
     for nodes in drains:
-        rows = [world.state.node_row(node) for node in nodes]
+        # An autoscaler may have removed a node before its turn.
+        rows = [row for node in nodes if (row := world.state.node_row(node)) >= 0]
         drained += rows
         for row in rows:
             evictor.drain(row, "maintenance", world.clock.now(), owner="maintenance")
         if len(drains) == 1 and not uncordon:  # Nothing waits for this drain.
             break
         if not _run_until_drained(world, evictor, rows):
-            return drained, nodes[0]
+            if not skip_blocked:
+                return _Series(drained, blockers, stopped_at=nodes[0])
+            blockers += _give_up(world, evictor, rows[0])
         bar.advance()
         if uncordon:
             for row in rows:
-                evictor.uncordon(row, world.clock.now(), owner="maintenance")
+                if world.state.node_alive[row]:
+                    evictor.uncordon(row, world.clock.now(), owner="maintenance")
                 _run_until_quiet(world, bar, _POLL_NS)
-    return drained, ""
+    return _Series(drained, blockers)
+
+
+def _give_up(world: World, evictor: Evictor, node: int) -> list[Blocker]:
+    """End a drain as its timeout does, which leaves the node cordoned. Return the pods that it could not evict."""
+    now_ns = world.clock.now()
+    rows = [row for drain in evictor.drains if drain.node_row == node for row in drain.remaining]
+    blockers = [Blocker(row, world.state.node_name(node), eviction_refusal(world, row)) for row in rows]
+    evictor.uncordon(node, now_ns, owner="maintenance")
+    evictor.cordon(node, now_ns, owner="maintenance")
+    return blockers
+
+
+def eviction_refusal(world: World, row: int) -> str:
+    """Return why a budget refuses the eviction of a pod."""
+    assert world.parts.evictor is not None
+    _, message = world.parts.evictor.budgets.admit(row, world.clock.now())
+    return message.partition(": ")[2]
 
 
 def evicting_nodes(world: World) -> Ints:

@@ -12,7 +12,8 @@ from k8slab.application.workloads.rollouts import COMPLETE
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.experiments.cluster_what_if.outcomes import BLOCKED, RUNNING, Outcome, Pod
+from k8slab.experiments.cluster_what_if.findings.readiness import Readiness
+from k8slab.experiments.cluster_what_if.outcomes import BLOCKED, FAILURES, RUNNING, Comparison, Outcome, Pod
 from k8slab.experiments.cluster_what_if.steady_state import SteadyState
 
 
@@ -24,6 +25,10 @@ class WorkloadRow(NamedTuple):
     running_after: int
     rollout: str = COMPLETE
     running_old: int = 0
+    ready_before: int = 0
+    min_ready: int = 0
+    ready_after: int = 0
+    outage: bool = False
 
     @property
     def remaining_share(self) -> float:
@@ -32,18 +37,36 @@ class WorkloadRow(NamedTuple):
 
 
 def workload_table(
-    outcomes: list[Outcome], before: dict[str, Pod], after: dict[str, Pod], rollouts: pd.DataFrame
+    outcomes: list[Outcome], comparison: Comparison, before: SteadyState, after: SteadyState, rollouts: pd.DataFrame
 ) -> pd.DataFrame:
-    """Return the running pods and the rollout of each affected workload, with the largest loss first."""
-    running_before = _running_pods(before)
-    running_after = _running_pods(after)
+    """Return the running and ready pods and the rollout of each affected workload, with the largest loss first."""
+    running_before = _running_pods(comparison.pods_before)
+    running_after = _running_pods(comparison.pods_after)
     names = {*rollouts["workload"], *(item.workload for item in outcomes)} - {""}
-    rows = {name: WorkloadRow(name, running_before[name], running_after[name]) for name in names}
+    old = Readiness(before, comparison.pods_before.values(), names)
+    new = Readiness(after, comparison.pods_after.values(), names)
+    # Jobs serve no requests, and a workload without pods has been scaled to zero on purpose.
+    services = {pod.workload for pod in comparison.pods_after.values()}
+    services |= {item.workload for item in outcomes if item.outcome in FAILURES}
+    services -= {pod.workload for pod in comparison.pods_before.values() if pod.is_batch}
+    rows = {}
+    for name in names:
+        is_interrupted = new.outages[name] > old.outages[name] or not new.final[name]
+        rows[name] = WorkloadRow(
+            workload=name,
+            running_before=running_before[name],
+            running_after=running_after[name],
+            ready_before=old.final[name],
+            min_ready=min(old.final[name], new.final[name], new.lowest.get(name, old.final[name])),
+            ready_after=new.final[name],
+            outage=name in services and old.final[name] > 0 and is_interrupted,
+        )
     for name, ending, running_old in rollouts[["workload", "rollout", "running_old"]].to_numpy().tolist():
         rows[name] = rows[name]._replace(rollout=ending, running_old=running_old)
     ordered = sorted(rows.values(), key=lambda row: (row.remaining_share, row.workload))
-    counts = dict.fromkeys(("running_before", "running_after", "running_old"), np.int64)
-    return pd.DataFrame(ordered, columns=list(WorkloadRow._fields), dtype=object).astype(counts)
+    counts = ("running_before", "running_after", "running_old", "ready_before", "min_ready", "ready_after")
+    types = {**dict.fromkeys(counts, np.int64), "outage": np.bool_}
+    return pd.DataFrame(ordered, columns=list(WorkloadRow._fields), dtype=object).astype(types)
 
 
 def _running_pods(pods: dict[str, Pod]) -> Counter[str]:
@@ -62,6 +85,8 @@ def node_table(before: SteadyState, after: SteadyState) -> pd.DataFrame:
     status[old_rows < 0] = "added"
     status[drained] = "drained"
     status[after.lost] = "lost"
+    status[~new.node_alive & (status != "lost")] = "removed"
+    status[~new.node_alive & (old_rows < 0)] = "launched and removed"
     zones = new.node_label(ZONE)
     columns: dict[str, Any] = {
         "node": np.array(names, dtype=object),

@@ -72,6 +72,12 @@ def adopt_cluster_autoscaler(
     return [autoscaler], _with_members(cluster, members)
 
 
+def has_cluster_autoscaler(dump: Dump) -> bool:
+    """Return whether the dump has the workload or the status of a cluster-autoscaler that is not scaled to zero."""
+    found = _find_installation(dump.copy())
+    return found is not None and (found.workload is None or found.workload.spec.get("replicas") != 0)
+
+
 def label_members(dump: Dump, cluster: Cluster, given: ClusterAutoscaler) -> Cluster:
     """Return the cluster with the nodes labeled whose group in the dump has the name of one in `given`."""
     found = _find_installation(dump)

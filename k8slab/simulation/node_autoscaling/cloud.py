@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from functools import lru_cache, reduce
 from operator import is_
@@ -21,7 +21,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes, Codes32, Names, Taints
 from k8slab.domain.devices import device_capacity
 from k8slab.domain.node_autoscaling.node_template import MEMBER_LABEL, NodeTemplate
-from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import is_gpu
 from k8slab.errors import InputError
 from k8slab.simulation.distributions import as_distribution
@@ -188,6 +188,13 @@ class Cloud:
         if failed:
             self._failures.append(LaunchFailure(group, failed, OUT_OF_CAPACITY))
         return leases
+
+    def lose_zones(self, zones: Collection[str]) -> None:
+        """Make all further launches in these zones fail."""
+        for number, group in enumerate(self.node_groups):
+            if group.node_labels().get(ZONE) in zones:
+                failing = replace(group, instance_type=replace(group.instance_type, launch_failure=1.0))
+                self._samplers[number] = _LaunchSampler(failing, self._world.streams.generator(f"cloud/{group.name}"))
 
     def take_failures(self, late_ns: int, now_ns: int) -> list[LaunchFailure]:
         """Return the new launch failures, and cancel upcoming nodes requested before `late_ns`."""

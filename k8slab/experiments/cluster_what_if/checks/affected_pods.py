@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
+from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM, WORKLOAD_KINDS
@@ -143,6 +144,9 @@ class AffectedPodChecks:
         has_all_classes = all(self._dump.get("PriorityClass", name) for name in SYSTEM_CLASSES)
         if priority_class and has_all_classes and self._dump.get("PriorityClass", priority_class) is None:
             self.report.add("absent-reference", f"{source.owner.title} (PriorityClass {priority_class})")
+        # Its pods were admitted once, so a conflict means that a class has changed since.
+        if has_all_classes and source.owner.kind != "Pod" and (conflict := self._admission.preset_conflict(template)):
+            self.report.add("preset-field", f"{source.owner.title} ({conflict})")
         if missing := missing_group(template, self._dump):
             self.report.add("absent-group", f"{source.owner.title} ({missing})")
 
@@ -174,6 +178,10 @@ class AffectedPodChecks:
     def _shows_admission(source: PodSource, field: str) -> bool:
         """Return whether the running pod shows a field of the new pods, because the change leaves that field alone."""
         return bool(source.template.spec.get(field) == source.earlier_template.spec.get(field))
+
+    @cached_property
+    def _admission(self) -> Admission:
+        return Admission(self._dump)
 
     @cached_property
     def _assigned_schedulers(self) -> dict[str, str]:

@@ -71,7 +71,7 @@ _DEFAULTS: Final[Mapping[str, object]] = {
 }
 # What follows from an object of these kinds, for messages.
 _CONSEQUENCES: Final = {
-    "NodePool": "Karpenter may launch nodes, and replaces those that have drifted",
+    "NodePool": "Karpenter may launch nodes, and replaces those that have drifted; --with-autoscalers simulates it",
     "VerticalPodAutoscaler": "it may evict pods and change their requests",
     "HorizontalPodAutoscaler": "the replica count then depends on the load",
     "Namespace": "admission may then change or reject its pods",

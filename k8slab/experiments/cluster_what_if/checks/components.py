@@ -17,6 +17,7 @@ from k8slab.experiments.cluster_what_if.checks.affected_pods import is_queue_nam
 
 _DESCHEDULER: Final = "the descheduler"
 _RELOADER: Final = "reloader.stakater.com"
+_KEDA_LABEL: Final = "scaledobject.keda.sh/name"
 # Component -> the ends of the repositories of its images. A mirror changes only their start.
 _IMAGES: Final = {
     "a node autoscaler": "cluster-autoscaler(-a[mr][dm]64)?|karpenter|karpenter/controller|karpenter-controller",
@@ -53,12 +54,37 @@ def check_components(new: ApiObject, before: Dump, after: Dump) -> None:
         keys = []
     if keys:
         after.report.add("unsimulated-change", f"{new.title} (changes {', '.join(keys)}, on which a controller acts)")
+    if scaler := _keda_scaler(old, new, before):
+        after.report.add("unsimulated-change", f"{new.title} (KEDA sets the replicas, through {scaler.title})")
     if new.kind not in (*CONTROLLER_KINDS, "Pod") or _runs_as_before(old, new):
         return
     for component in _components(_pod_of(new)):
         if component == _DESCHEDULER and after.descheduler_policy is not before.descheduler_policy:
             continue  # The applied policy is simulated.
         after.report.add("unsimulated-change", f"{new.title} (it runs {component}, whose actions are not simulated)")
+
+
+def scales(scaler: ApiObject, workload: ApiObject) -> bool:
+    """Return whether a HorizontalPodAutoscaler or a ScaledObject has a workload as its target."""
+    target = scaler.spec.inside("scaleTargetRef")
+    named = (target.text("kind") or "Deployment", scaler.metadata.get("namespace") or "default", target.text("name"))
+    return named == (workload.kind, workload.namespace, workload.name)
+
+
+def _keda_scaler(old: ApiObject | None, new: ApiObject, before: Dump) -> ApiObject | None:
+    """Return the object through which KEDA overrides an applied replica count or autoscaler."""
+    if new.kind == "HorizontalPodAutoscaler" and old is not None:
+        return old if _belongs_to_keda(old) and old.spec.content != new.spec.content else None
+    if new.kind not in CONTROLLER_KINDS or (old is not None and old.spec.get("replicas") == new.spec.get("replicas")):
+        return None
+    # A snapshot has no ScaledObjects, but it has the autoscaler that KEDA creates for each.
+    scalers = (*before.scaled_objects, *filter(_belongs_to_keda, before.of("HorizontalPodAutoscaler")))
+    return next((scaler for scaler in scalers if scales(scaler, new)), None)
+
+
+def _belongs_to_keda(autoscaler: ApiObject) -> bool:
+    owners = [owner.text("kind") for owner in autoscaler.metadata.items("ownerReferences")]
+    return "ScaledObject" in owners or _KEDA_LABEL in autoscaler.labels or autoscaler.name.startswith("keda-hpa-")
 
 
 def check_reloads(manifests: Iterable[ApiObject], before: Dump, after: Dump) -> None:

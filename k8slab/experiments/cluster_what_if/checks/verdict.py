@@ -21,7 +21,17 @@ _DESCRIPTIVE: Final = frozenset({
 # Notices about which another check decides: `workloads.check_new_pods` about a class that is not in the dump,
 # and the reader about each object that Kueue's reader passes over.
 _DECIDED_ELSEWHERE: Final = frozenset({"missing-class", "kueue-other"})
-EVALUATED: Final = IN_ANSWER | _DESCRIPTIVE | _DECIDED_ELSEWHERE
+# Notices that describe the node autoscaler which is simulated, or what had to be assumed about it.
+_ABOUT_AUTOSCALER: Final = frozenset({
+    "assumed-sizes", "autoscaler-group", "autoscaler-off", "autoscaler-version", "booting-node", "default-flags",
+    "drifted-node", "estimated-price", "group-price", "group-size", "group-without-nodes", "guessed-group",
+    "mixed-group", "no-priorities", "node-age", "node-pool-setting", "static-node", "unmanaged-node",
+})  # fmt: skip
+EVALUATED: Final = IN_ANSWER | _DESCRIPTIVE | _DECIDED_ELSEWHERE | _ABOUT_AUTOSCALER
+# Notices that say that the change is known to fail, so that it is unsafe rather than not evaluated.
+REFUSALS: Final = frozenset({
+    "refused-manifest", "kueue-refused", "pod-security", "preset-field", "terminating-namespace",
+})  # fmt: skip
 
 
 def unevaluated(notices: Iterable[Notice]) -> list[Notice]:

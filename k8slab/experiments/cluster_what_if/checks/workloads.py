@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
+from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.claims.checks import report_missing_objects
 from k8slab.datasets.kubernetes.claims.objects import claim_objects
 from k8slab.datasets.kubernetes.claims.pods import pod_claims
@@ -49,7 +50,10 @@ def check_new_pods(pods: list[ApiObject], before: Dump, after: Dump, schedulers:
     ):
         _check_reference(reference, pods, before, after)
     _check_sysctls(pods, before, report)
+    admission = Admission(after)
     for pod in pods:
+        if conflict := admission.preset_conflict(pod):
+            report.add("preset-field", f"{(pod.controller or pod).title} ({conflict})")
         if pod.controller is None and (reason := _invalid_resources(pod.spec)):
             report.add("refused-manifest", f"{pod.title} ({reason})")
         if pod.controller is None and node_of(pod):  # The kubelet may reject it.
