@@ -47,7 +47,8 @@ if TYPE_CHECKING:
 AFFINITY, CAPACITY = "affinity", "room"
 VOLUME, RESOURCE_CLAIM, MISSING = "volume", "resource claim", "missing objects"
 EMPTY = ""
-_MAX_HTML_ROWS: Final = 20
+_MAX_HTML_ROWS: Final = 50
+_MAX_NAMED: Final = 10
 
 
 def removable_nodes(
@@ -151,11 +152,17 @@ class RemovableNodes:
         removable = int(self.frame["removable"].sum())
         held = [(str(kind), int(nodes)) for kind, nodes in self.summary.itertuples(index=False) if kind]
         blockers = ", ".join(f"{escape(kind)} {nodes:,}" for kind, nodes in held)
-        shown = self.frame.head(_MAX_HTML_ROWS).to_html(index=False, float_format=lambda value: f"{value:.1f}")
-        rest = f"<p>... and {len(self.frame) - _MAX_HTML_ROWS:,} more</p>" if len(self.frame) > _MAX_HTML_ROWS else ""
+        names = self.frame.loc[self.frame["removable"], "node"].tolist()
+        more = f" and {len(names) - _MAX_NAMED:,} more" if len(names) > _MAX_NAMED else ""
+        listed = f"<p>Removable: {escape(', '.join(names[:_MAX_NAMED]))}{more}</p>" if names else ""
+        rows = self.frame.sort_values("removable", ascending=False, kind="stable").head(_MAX_HTML_ROWS)
+        rows = rows.dropna(axis="columns", how="all").fillna({"pod": ""})
+        with pd.option_context("display.max_colwidth", None):
+            table = rows.to_html(index=False, na_rep="", float_format=lambda value: f"{value:.0f}")
         return (
             f"<p><b>{removable:,} of {len(self.frame):,} nodes are removable</b>, each considered separately"
-            f"{'; blocked by: ' + blockers if blockers else ''}{self._hint()}.</p>{shown}{rest}"
+            f"{'; blocked by: ' + blockers if blockers else ''}{self._hint()}.</p>{listed}"
+            f"<details><summary>Nodes ({len(rows):,} of {len(self.frame):,})</summary>{table}</details>"
         )
 
 

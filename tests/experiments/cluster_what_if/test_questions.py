@@ -46,7 +46,7 @@ def test_drain_moves_what_fits_and_explains_the_rest():
         "0/2 nodes are available: 1 Insufficient cpu, 1 node(s) were unschedulable."
     ]
     assert (set(answer.moved["to_node"]), answer.ok) == ({"b1"}, False)
-    assert answer.workloads.to_numpy().tolist() == [["default/web", 5, 4, "complete", 0]]
+    assert answer.workloads.to_numpy().tolist() == [["default/web", 5, 4, "complete", 0, 5, 2, 4, False]]
     assert answer.nodes[["status", "before_cpu_milli", "after_cpu_milli"]].to_numpy().tolist() == [
         ["drained", 4000, 0],
         ["ready", 2000, 4000],
@@ -163,7 +163,8 @@ def test_applied_manifest_rolls_out_preempts_and_leaves_pods_pending():
     assert list(outcomes(cluster.apply(manifest("Deployment", "web", pod_spec("3"), replicas=1))).values()) == [
         "deleted"
     ]
-    urgent = cluster.apply(manifest("Deployment", "urgent", pod_spec("4", priority=10)))
+    high = {"kind": "PriorityClass", "metadata": {"name": "high"}, "value": 10}
+    urgent = cluster.apply([high, manifest("Deployment", "urgent", pod_spec("4", priorityClassName="high"))])
     assert urgent.pods[["workload", "outcome"]].to_numpy().tolist() == [
         ["default/web", "pending"],
         ["default/urgent", "scheduled"],

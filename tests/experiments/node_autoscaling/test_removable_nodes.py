@@ -128,6 +128,7 @@ def test_every_blocking_reason_is_reported():
     assert [row[2] for row in rows[:6]] == ["p0", "p1", "p2", "p3", "p4", "p5"]
     assert found.frame["pods"].tolist() == [1, 1, 1, 1, 1, 1, 0, 0]
     assert "2 of 8 nodes are removable" in found._repr_html_()
+    assert not any(text in found._repr_html_() for text in ("NaN", "None"))
     assert "1 node blocked by pods without a built-in controller (pass bare_pods_move=True" in repr(found)
     assert found.summary["nodes"].sum() == 8
     moving = k8slab.removable_nodes(state, bare_pods_move=True, progress=False)
