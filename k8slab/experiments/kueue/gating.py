@@ -134,11 +134,16 @@ def report_gated_pods(pods: Iterable[tuple[str, str]], dump: Dump, report: Repor
     scope = Scope(dump)
     with_workload = {owner for workload in dump.kueue_objects("Workload") for owner in owners_of(workload)}
     reasons: dict[str, str] = {}
+    # By workload, so that its template is searched once for all of its pods.
+    controllers: dict[str, list[ApiObject]] = {}
     for name, workload in pods:
-        sources = [(obj, template_pod(obj)) for kind in CONTROLLER_KINDS if (obj := dump.get(kind, workload))]
+        sources = []
+        if workload not in controllers:
+            controllers[workload] = [obj for kind in CONTROLLER_KINDS if (obj := dump.get(kind, workload))]
+            sources = [(obj, template_pod(obj)) for obj in controllers[workload]]
         pod = dump.get("Pod", name)
-        if pod is not None and sources:
-            sources.append((sources[0][0], pod))  # A webhook may have labeled the pod, and not its template.
+        if pod is not None and controllers[workload]:
+            sources.append((controllers[workload][0], pod))  # A webhook may have labeled the pod, and not its template.
         elif pod is not None and owner_of(pod):
             sources.append((pod, pod))
         for owner, example in sources:

@@ -6,15 +6,23 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 
-def nested_fields(value: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the name and the value of each field of a parsed object, and of all objects within it."""
+def nested_fields(value: Any) -> list[tuple[str, Any]]:
+    """Return the name and the value of each field of a parsed object, and of all objects within it."""
+    fields: list[tuple[str, Any]] = []
+    _collect_fields(value, fields)
+    return fields
+
+
+def _collect_fields(value: Any, fields: list[tuple[str, Any]]) -> None:
+    # A what-if answer searches thousands of pods. Nested generators, and the test for Mapping, would be slow.
     if isinstance(value, list):
         for item in value:
-            yield from nested_fields(item)
-    elif isinstance(value, Mapping):
-        for key, child in value.items():
-            yield key, child
-            yield from nested_fields(child)
+            _collect_fields(item, fields)
+    elif type(value) is dict or isinstance(value, Mapping):
+        for field in value.items():
+            fields.append(field)
+            if type(field[1]) is not str:
+                _collect_fields(field[1], fields)
 
 
 def metadata_keys(content: Any) -> Iterator[str]:
