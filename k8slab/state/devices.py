@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
+from operator import mul, sub
 
 import numpy as np
 import numpy.typing as npt
@@ -11,6 +13,7 @@ from k8slab import kernels
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
 from k8slab.domain.devices import (
+    GPU_MEMORY,
     SLICINGS,
     DeviceAllocations,
     Devices,
@@ -21,6 +24,7 @@ from k8slab.domain.devices import (
     device_mask,
     device_requests,
     has_device_resources,
+    milli_units,
 )
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, NotEnoughCapacity
@@ -188,6 +192,37 @@ class DeviceLedger:
         np.add.at(self._slots.view, nodes, held.slots)  # a node's slots are disjoint, so their sum is their union
         return device_mask(held.amounts)
 
+    def hold_one(self, pod: int, node: int, request: list[int], explicit: npt.ArrayLike | None) -> int | None:
+        """Apply `choose` and `hold` to one pod on a node without MIG slices, and return the bit mask.
+
+        Return None, with nothing changed, unless the pod gets what it requests in milli-GPU from free units.
+        """
+        if not self._any or not self._capacity.width:
+            return 0
+        milli = sum(map(mul, request, _milli_units(self._names)))
+        if not milli:
+            return None if GPU_MEMORY in self._names else 0
+        used = self._used.view[node]
+        capacity = self._capacity.view[node].tolist()
+        free = list(map(sub, capacity, used.tolist()))
+        units = _best_fit(free, capacity, milli) if explicit is None else _fitting_units(explicit, free)
+        if units is None:
+            return None
+        held = self._held.view[pod]
+        held[:] = units
+        used += held
+        return sum([1 << device for device, amount in enumerate(units) if amount])
+
+    def release_one(self, pod: int, node: int) -> None:
+        """Like `release`, for one pod."""
+        if not self._held.width:
+            return
+        for of_nodes, of_pods in ((self._used, self._held), (self._slots, self._held_slots)):
+            held = of_pods.view[pod]
+            if any(held.tolist()):
+                of_nodes.view[node] -= held
+                held[:] = 0
+
     def release(self, pods: Ints, nodes: Ints) -> None:
         """Return the pods' allocations to these nodes."""
         if not self._held.width:
@@ -228,6 +263,39 @@ class DeviceLedger:
                     f"device {device} of node row {node} should have {expected[node, device]:,} in use but the column "
                     f"has {column[node, device]:,}"
                 )
+
+
+@cache
+def _milli_units(names: tuple[str, ...]) -> list[int]:
+    units: list[int] = milli_units(names).tolist()
+    return units
+
+
+def _best_fit(free: list[int], capacity: list[int], request: int) -> list[int] | None:
+    """Return `allocate_best_fit` for lists."""
+    size = max(capacity)
+    units = [0] * len(free)
+    if request < size:
+        enough = [amount for amount in free if amount >= request]
+        if not enough:
+            return None
+        units[free.index(min(enough))] = request
+        return units
+    idle = [device for device, amount in enumerate(free) if amount == capacity[device] > 0]
+    if not size or request % size or request // size > len(idle):
+        return None
+    for device in idle[: request // size]:
+        units[device] = size
+    return units
+
+
+def _fitting_units(explicit: npt.ArrayLike, free: list[int]) -> list[int] | None:
+    """Return the units that a policy has chosen for one pod, or None unless each device has them free."""
+    amounts = np.asarray(explicit, dtype=np.int64)
+    if amounts.shape != (1, len(free)):
+        return None
+    units: list[int] = amounts[0].tolist()
+    return units if min(units) >= 0 and min(map(sub, free, units)) >= 0 else None
 
 
 def _distinct(nodes: Ints) -> tuple[Ints, Ints]:

@@ -94,6 +94,18 @@ class Journal:
             self._first.append(self._write(count, time_ns, _EVENT_CODES[verb], pod_rows, node_rows, value))
             self.entries += 1
 
+    def append_one(self, time_ns: int, event_type: str, pod_row: int, node_row: int = -1, value: int = 0) -> None:
+        """Like `append`, and faster, for a mutation of one row."""
+        row = self._grow(1)
+        times, event_types, pods, nodes, values = self._data
+        times[row] = time_ns
+        event_types[row] = _EVENT_CODES[event_type]
+        pods[row] = pod_row
+        nodes[row] = node_row
+        values[row] = value
+        self._first.append(row)
+        self.entries += 1
+
     def append_many(
         self, firsts: Ints, at_ns: Ints, verbs: npt.NDArray[np.int8], pod_rows: Rows, node_rows: Rows, value: Rows
     ) -> None:
@@ -187,16 +199,17 @@ class Journal:
     def _read(self, since: int) -> list[Change]:
         edges = [*self._first[self._position(since) :], self._length]
         time_ns, event_types, pod, node, value = self._data
-        return [
-            self._change(EVENT_TYPES[event_types.item(k)], time_ns.item(k), pod[k:stop], node[k:stop], value[k:stop])
-            for k, stop in pairwise(edges)
-        ]
-
-    @staticmethod
-    def _change(event_type: str, time_ns: int, pod_rows: Ints, node_rows: Ints, value: Ints) -> Change:
-        if event_type != "BOUND":
-            return Change(time_ns, event_type, pod_rows, node_rows, value.item(0))
-        return Change(time_ns, event_type, pod_rows, node_rows, 0, value if np.count_nonzero(value) else None)
+        changes = []
+        for first, stop in pairwise(edges):
+            event_type = EVENT_TYPES[event_types.item(first)]
+            number = value.item(first)
+            devices = None
+            if event_type == "BOUND":
+                if number or (stop > first + 1 and value[first:stop].any()):
+                    devices = value[first:stop]
+                number = 0
+            changes.append(Change(time_ns.item(first), event_type, pod[first:stop], node[first:stop], number, devices))
+        return changes
 
     def pods_since(self, since: int) -> Ints:
         """Return the pods affected by the entries from number `since` onward.

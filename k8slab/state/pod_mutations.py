@@ -15,13 +15,13 @@ from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names, Toleration
 from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import StateConflict
-from k8slab.state.accounting import ResourceAccounting
 from k8slab.state.claims import ClaimTracker
 from k8slab.state.columns import FAILED, PENDING, RUNNING, SUCCEEDED, PodRows
 from k8slab.state.inputs import as_amounts, as_codes, as_priorities, check_lengths, check_unique_names
+from k8slab.state.single_pods import SinglePodMutations
 
 
-class PodMutations(ResourceAccounting):
+class PodMutations(SinglePodMutations):
     """Methods that move pods through their lifecycle."""
 
     @keyword_alias("terminating", "leaving")
@@ -132,6 +132,8 @@ class PodMutations(ResourceAccounting):
             If a pod has already arrived.
         """
         with self.lock:
+            if self._arrive_one(pod_rows):
+                return
             pods = self._check_pod_rows(pod_rows)
             reserved = ~self.pod_alive[pods] & (self.pod_phase[pods] == PENDING) & (self._pod_last_node.view[pods] < 0)
             if not reserved.all():
@@ -168,6 +170,8 @@ class PodMutations(ResourceAccounting):
             If `devices` has the wrong shape or does not match the pods' requests.
         """
         with self.lock:
+            if self._bind_one(pod_rows, node_rows, devices, force):
+                return
             pods, nodes = self._alive_pods(pod_rows), self._alive_nodes(node_rows)
             assert len(pods) == len(nodes), f"{len(pods)} pods but {len(nodes)} nodes"
             if not len(pods):
@@ -377,6 +381,8 @@ class PodMutations(ResourceAccounting):
         """
         with self.lock:
             assert code in (SUCCEEDED, FAILED), f"phase {code} is not terminal; expected {SUCCEEDED} or {FAILED}"
+            if self._finish_one(pod_rows, code):
+                return
             pods = self._alive_pods(pod_rows)
             if len(pods):
                 self._log("FINISHED", pod_rows=pods, node_rows=self._release(pods), value=code)

@@ -48,6 +48,8 @@ class StateQueries(StateColumns):
         StateConflict
             If the state was compacted after that version.
         """
+        if since >= self.journal.entries:
+            return []
         with self.lock:
             return self.journal.changes(since)
 
@@ -373,6 +375,14 @@ class StateQueries(StateColumns):
 
     # A negative row is a valid NumPy index, so every mutation calls these checks before it touches a column.
 
+    def _only_pod(self, pod_rows: PodRows) -> int:
+        """Return the row of the only pod of a batch, or -1 if there are others or the row is out of range."""
+        return _only_row(pod_rows, len(self._pod_alive.view))
+
+    def _only_node(self, node_rows: PodRows) -> int:
+        """Like `_only_pod`, for nodes."""
+        return _only_row(node_rows, len(self._node_alive.view))
+
     def _check_node_rows(self, node_rows: PodRows) -> Ints:
         nodes = np.array(node_rows, dtype=np.int64, ndmin=1)
         for node in _out_of_range(nodes, self.node_count):
@@ -404,6 +414,11 @@ class StateQueries(StateColumns):
         phase = POD_PHASES[int(self.pod_phase[pod_row])].value
         node = int(self.pod_node[pod_row])
         return f"it is {phase}" + (f" on node {self.node_name(node)!r}" if node >= 0 else "")
+
+
+def _only_row(rows: PodRows, count: int) -> int:
+    row = rows.item() if isinstance(rows, np.ndarray) and rows.shape == (1,) else rows
+    return row if type(row) is int and 0 <= row < count else -1
 
 
 def _out_of_range(rows: Ints, count: int) -> list[int]:

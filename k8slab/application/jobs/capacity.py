@@ -62,6 +62,7 @@ class CapacityModel:
         self._fits_drained: dict[int, bool] = {}
         self._shapes: dict[_Shape, int] = {}
         self._shape_of: dict[int, tuple[WaitingJob, int]] = {}
+        self._is_exact: dict[bytes, bool] = {}
         self.changed_jobs: set[int] = set()
         is_custom = policy.sampling or len(policy.profiles) > 1 or node_plugins_of(policy) or unsupported_field(policy)
         self.allows_batches = not (is_custom or policy.may_overfill)
@@ -160,8 +161,9 @@ class CapacityModel:
         """Return a copy of the current free capacity."""
         state: Any = self._state  # the released port has no devices
         gpus = self._device_capacity - state.node_devices.used if self.device_count else self._device_capacity
-        resources = np.ascontiguousarray(((state.allocatable - state.requested) * state.node_alive).T)
-        return kernels.capacity.FreeCapacity(resources=resources, gpus=gpus, total=np.maximum(resources, 0).sum(axis=0))
+        by_resource = (state.allocatable - state.requested) * state.node_alive
+        total = np.add.reduce(np.maximum(by_resource, 0), axis=1)
+        return kernels.capacity.FreeCapacity(resources=by_resource.T.copy(), gpus=gpus, total=total)
 
     def drained(self) -> FreeCapacity:
         """Return the free capacity if no job ran."""
@@ -190,7 +192,7 @@ class CapacityModel:
     def running(self, end_ns: Ints) -> RunningPods:
         """Return the running pods of all jobs, sorted by their expected ends, int64[n]."""
         running = self._tracker.running
-        order = np.argsort(end_ns)
+        order = end_ns.argsort()
         pods = np.fromiter(running, dtype=np.int64, count=len(running))
         nodes, units = self.held(pods)
         return kernels.capacity.RunningPods(end_ns=end_ns[order], row=order, pod=pods, node=nodes, units=units)
@@ -198,7 +200,7 @@ class CapacityModel:
     def held(self, pods: Ints) -> tuple[Ints, Ints]:
         """Return the node, int64[n], and the device units, int64[n, D], of bound pods."""
         state: Any = self._state
-        units = state.pod_devices.amounts[pods, : self.device_count]
+        units = state.pod_devices.amounts.take(pods, axis=0)[:, : self.device_count]
         return state.pod_node[pods].astype(np.int64), np.ascontiguousarray(units, dtype=np.int64)
 
     def domains(self, job: int, waiting: WaitingJob) -> Domains:
@@ -239,25 +241,34 @@ class CapacityModel:
 
     def fits_on(self, free: FreeCapacity, waiting: WaitingJob, nodes: Mask) -> bool:
         """Return whether first fit places enough of a job's pods on some nodes, bool[N]."""
-        return bool(kernels.capacity.packs(free, self.needs, waiting.pods, waiting.needed, np.flatnonzero(nodes)))
+        return bool(kernels.capacity.packs(free, self.needs, waiting.pods, waiting.needed, nodes.nonzero()[0]))
 
     def spare_nodes(self, free: FreeCapacity, future: FreeCapacity, head: int, pod: int) -> Mask | None:
         """Return bool[N]: the nodes that fit a pod now and beside the head later; None if all that fit now do."""
         waiting = self._tracker.waiting[head]
         domains = self.domains(head, waiting)
-        domain = max(kernels.capacity.first_domain(future, self.needs, waiting.pods, waiting.needed, domains, 0), 0)
+        domain = 0
+        if len(domains.bounds) > 2:
+            domain = max(kernels.capacity.first_domain(future, self.needs, waiting.pods, waiting.needed, domains, 0), 0)
         nodes = domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]
         found = np.zeros(len(free.resources), dtype=np.int64)
         count, is_restricted = kernels.capacity.spare_nodes(
             free, future, self.needs, waiting.pods, waiting.needed, nodes, pod, found
         )
-        return np.isin(np.arange(len(found)), found[:count]) if is_restricted else None
+        if not is_restricted:
+            return None
+        is_spare = np.zeros(len(found), dtype=np.bool_)
+        is_spare[found[:count]] = True
+        return is_spare
 
     def is_exact(self, waiting: WaitingJob) -> bool:
         """Return whether `fits` is exact for a job, apart from inter-pod constraints."""
         if len(waiting.pods) == 1:
             return True
-        return not self.irregular_pods(waiting.pods, np.array([0])).any()
+        key = self._state.pod_request.take(waiting.pods, axis=0).tobytes() + self._node_class[waiting.pods].tobytes()
+        if key not in self._is_exact:
+            self._is_exact[key] = not self.irregular_pods(waiting.pods, np.array([0])).any()
+        return self._is_exact[key]
 
     def irregular_pods(self, members: Ints, first: Ints) -> Mask:
         """Return bool[n]: the pods that are neither identical to the previous one of their job, nor last and smaller.

@@ -206,8 +206,10 @@ class JobProgress:
         jobs = self._table.jobs_of(pod_rows)
         done_ns = self._pod_done[pod_rows]
         is_bound = is_known = state.pod_node[pod_rows] >= 0
-        if is_bound.any():
-            is_known = is_bound & np.isin(pod_rows, np.concatenate([pod_rows[:0], *self.running.values()]))
+        if np.count_nonzero(is_bound):
+            is_running = np.zeros(state.pod_count, dtype=np.bool_)
+            is_running[np.concatenate([pod_rows[:0], *self.running.values()])] = True
+            is_known = is_bound & is_running[pod_rows]
         speeds = np.where(is_known, self.speed[jobs], speed)
         for job in set(jobs[is_bound & ~is_known].tolist()):  # bound since the last `sync`
             speeds[is_bound & (jobs == job)] = self.speed_with(job, jobs[:0], jobs[:0], now_ns)

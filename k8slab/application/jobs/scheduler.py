@@ -14,7 +14,7 @@ from k8slab.application.jobs.queued_job import OrderInputs
 from k8slab.application.jobs.scheduling_pass import GangPlacerPort, QueueParts, SchedulingPass
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.jobs.tracker import JobTracker
-from k8slab.application.scheduling.controller import SchedulingController
+from k8slab.application.scheduling.controller import SchedulingController, is_waiting
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
@@ -247,11 +247,18 @@ class JobScheduler(SchedulingController):
         if all(change.event_type == "BOUND" for change in self._state.changes(self._seen_version)):
             self._seen_version = self._state.version
 
+    def _still_pending(self, rows: Ints) -> Ints:
+        others = rows[self._table.jobs_of(rows) < 0]
+        return super()._still_pending(others) if len(others) else others
+
     def _needs_node(self, rows: Ints) -> Mask:
         return np.asarray(super()._needs_node(rows) & (self._table.jobs_of(rows) < 0))
 
     def _read_journal(self) -> None:
-        self._apply_interval()
+        if self._interval.rows:
+            self._apply_interval()
+        if self._read_version == self._state.version:
+            return
         changes = self._state.changes(self._read_version)
         self._read_version = self._state.version
         for change in changes:
@@ -263,15 +270,15 @@ class JobScheduler(SchedulingController):
 
     def _update_model(self, change: Change) -> None:
         rows = change.pod_rows
-        if change.event_type == "POD_ADDED" and len(unknown := rows[self._table.jobs_of(rows) < 0]):
-            added = self._register(unknown, change.time_ns)
+        if change.event_type == "POD_ADDED" and -1 in self._table.jobs_of(rows).tolist():
+            added = self._register(rows[self._table.jobs_of(rows) < 0], change.time_ns)
             self._model.add_pods(added)
             self._has_peer_constraints |= not self._state.plain(added).all()
         elif change.event_type == "POD_UPDATED":
             self._model.add_pods(rows[self._table.jobs_of(rows) >= 0])
         elif change.event_type in _NODE_EVENTS:
             self._model.nodes_changed()
-        if change.event_type in _USAGE_EVENTS and (self._table.jobs_of(rows) < 0).any():
+        if change.event_type in _USAGE_EVENTS and -1 in self._table.jobs_of(rows).tolist():
             self._model.other_pods_changed()
         # Only a new peak counts as growth. Otherwise the replacement of failed nodes could block the queue for good.
         if (
@@ -306,10 +313,10 @@ class JobScheduler(SchedulingController):
             # A filter may depend on time or usage, so retry as kube-scheduler does.
             self._retry_by(now_ns + MAX_UNSCHEDULABLE_NS)
         if tracker.new_rows:
-            rows = np.concatenate(tracker.new_rows)
+            failed_pods = [pod for rows in tracker.new_rows for pod in rows.tolist() if is_waiting(self._state, pod)]
             tracker.new_rows.clear()
-            if len(rows := rows[super()._needs_node(rows)]):
-                self._emit_failed(rows, now_ns)
+            if failed_pods:
+                self._emit_failed(np.array(failed_pods, dtype=np.int64), now_ns)
 
     def _shares(self) -> Floats:
         used = self._tracker.used[: len(self._table.tenants)]
@@ -342,7 +349,7 @@ class JobScheduler(SchedulingController):
 
         Gangs do not, because the victims for a part of a gang might be evicted in vain.
         """
-        if self.preempt is None:
+        if self.preempt is None or not len(jobs):
             return
         table = self._table
         is_single = (table.size[jobs] == 1) & (table.min_count[jobs] == 1)

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
+from operator import le
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import numpy as np
 
 from k8slab import kernels
 from k8slab.application.jobs.capacity import CapacityModel
-from k8slab.application.jobs.queue_policy import QueuePolicy
+from k8slab.application.jobs.queue_policy import QueuePolicy, submit_time
 from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.jobs.tracker import JobTracker, WaitingJob
@@ -110,6 +111,8 @@ class SchedulingPass:
         self._waiting = parts.tracker.waiting
         self._in_a_row = 0
         self._unfit_shapes: set[int] = set()
+        # The shapes that passed the capacity test since the free capacity last changed.
+        self._fitting_shapes: set[int] = set()
         self._shapes_without_spare: set[int] = set()
 
     @cached_property
@@ -181,7 +184,8 @@ class SchedulingPass:
         parts = self._parts
         table = parts.table
         jobs = table.by_submission(jobs)
-        jobs = jobs[sort_positions(parts.queue.order, self._inputs, jobs)]
+        if parts.queue.order is not submit_time:
+            jobs = jobs[sort_positions(parts.queue.order, self._inputs, jobs)]
         not_nominated = parts.state.pod_nominated[table.leaders(jobs)] < 0
         return jobs[np.lexsort((not_nominated, parts.tracker.is_extra[jobs]))]
 
@@ -189,7 +193,9 @@ class SchedulingPass:
         """Drop the jobs that do not fit the free capacity, with one test for each shape."""
         if self._parts.force or not len(jobs):
             return jobs
-        jobs = jobs[(self._parts.tracker.least[jobs] <= self._free.total).all(axis=1)]
+        jobs = jobs[_is_within(self._parts.tracker.least.take(jobs, axis=0), self._free.total)]
+        if not len(jobs):
+            return jobs
         shapes = [*map(self._parts.model.shape, jobs.tolist())]
         job_of_shape = dict(zip(shapes, jobs.tolist(), strict=True))
         fits = {shape: self._may_fit(job) for shape, job in job_of_shape.items()}
@@ -232,8 +238,11 @@ class SchedulingPass:
         shape = parts.model.shape(job)
         if shape in self._unfit_shapes:
             return False
-        is_covered = (parts.tracker.least[job] <= self._free.total).all()
+        if shape in self._fitting_shapes:
+            return True
+        is_covered = all(map(le, parts.tracker.least[job].tolist(), self._free.total.tolist()))
         if is_covered and (parts.model.fits(self._free, job, waiting) or not parts.model.is_exact(waiting)):
+            self._fitting_shapes.add(shape)
             return True
         self._unfit_shapes.add(shape)
         return False
@@ -258,11 +267,13 @@ class SchedulingPass:
     def _bind(self, pods: Ints, nodes: Ints) -> None:
         self._parts.bind(pods, nodes)
         self._shapes_without_spare.clear()
+        self._fitting_shapes.clear()
         vars(self).pop("_free", None)
 
     def _forget_capacity(self) -> None:
         """Discard what is known about the free capacity. A subclass calls this after it has stopped pods."""
         self._unfit_shapes.clear()
+        self._fitting_shapes.clear()
         vars(self).pop("_free", None)
 
     def _place(self, job: int, nodes: Mask | None = None) -> PlacedPods | None:
@@ -277,7 +288,10 @@ class SchedulingPass:
     def _accept(self, waiting: WaitingJob, nodes: Ints) -> PlacedPods | None:
         self._parts.attempts += len(nodes)
         placed = nodes >= 0
-        if np.count_nonzero(placed) >= waiting.needed:
+        count = np.count_nonzero(placed)
+        if count == len(nodes) >= waiting.needed:
+            return PlacedPods(waiting.pods, nodes)
+        if count >= waiting.needed:
             return PlacedPods(waiting.pods[placed], nodes[placed])
         self._parts.placer.forget(waiting.pods[placed])
         return None
@@ -327,22 +341,24 @@ class SchedulingPass:
             pods = np.array([self._waiting[job].pods.item(0) for job in jobs.tolist()])
             time_ns = progress.time_left_ns(pods, time_ns, now_ns, progress.top_speed)
         overruns = time_ns > window_ns
-        eligible = ~overruns | self._within_spare(reservation, head, jobs)
+        eligible = ~overruns
+        if reservation.has_spare:
+            eligible |= _is_within(self._parts.tracker.least.take(jobs, axis=0), self._spare(reservation, head))
         jobs = jobs[eligible]
         overruns = overruns[eligible]
         # Jobs that surely end in time need no further check, so each series of them can start as a batch.
         needs_check = overruns if progress is None else np.ones(len(jobs), dtype=np.bool_)
         first = 0
-        for position in np.flatnonzero(needs_check).tolist():
-            self._start_each(jobs[first:position])
+        for position in needs_check.nonzero()[0].tolist():
+            if first < position:
+                self._start_each(jobs[first:position])
             first = position + 1
             job = jobs.item(position)
             if not self._may_fit(job):
                 continue
             if not overruns[position] and self._start_in_time(job, window_ns):
                 continue
-            if self._within_spare(reservation, head, job):
-                self._start_on_spare(reservation, head, job)
+            self._start_on_spare(reservation, head, job)
         self._start_each(jobs[first:])
 
     def _start_in_time(self, job: int, window_ns: float) -> bool:
@@ -375,19 +391,21 @@ class SchedulingPass:
             model.running(parts.expected_ends(self._inputs)),
             self._inputs.now_ns,
         )
-        has_spare = is_exact and bool(parts.state.plain(waiting.pods).all())
+        has_spare = is_exact and all(parts.state.plain(waiting.pods).tolist())
         return _Reservation(shadow_ns, future, has_spare)
 
-    def _within_spare(self, reservation: _Reservation, head: int, jobs: int | Ints) -> Mask:
-        least = self._parts.tracker.least
-        return np.asarray((least[jobs] + least[head] <= reservation.future.total).all(axis=-1) & reservation.has_spare)
+    def _spare(self, reservation: _Reservation, head: int) -> Ints:
+        """Return the total capacity, int64[R], that the head leaves free at its shadow time."""
+        return np.asarray(reservation.future.total - self._parts.tracker.least[head])
 
     def _start_on_spare(self, reservation: _Reservation, head: int, job: int) -> None:
         """Start a job on nodes that the head does not need at its shadow time."""
         parts = self._parts
         model = parts.model
         waiting = self._waiting[job]
-        if model.shape(job) in self._shapes_without_spare:
+        if not reservation.has_spare or model.shape(job) in self._shapes_without_spare:
+            return
+        if not all(map(le, parts.tracker.least[job].tolist(), self._spare(reservation, head).tolist())):
             return
         spare = model.spare_nodes(self._free, reservation.future, head, waiting.pods.item(0))
         if spare is not None and not model.fits_on(self._free, waiting, spare):
@@ -413,12 +431,17 @@ class SchedulingPass:
         """Return whether a job's anti-affinity may keep the head off its nodes."""
         state = self._parts.state
         pods = self._waiting[job].pods
-        if state.plain(pods).all():
+        if all(state.plain(pods).tolist()):
             return False
         specs = state.pod_columns(pods).specs
         heads = state.pod_columns(self._waiting[head].pods)
         terms = {term for code in set(specs.codes.tolist()) - {-1} for term in specs.values[code].anti_affinity}
         return any(selector_mask(term.selector, heads.labels, len(heads)).any() for term in terms)
+
+
+def _is_within(requests: Ints, total: Ints) -> Mask:
+    """Return bool[n]: the requests, int64[n, R], that exceed `total`, int64[R], in no resource."""
+    return np.asarray(np.logical_and.reduce(requests <= total, axis=1))
 
 
 def _leading_count(flags: Mask) -> int:

@@ -69,8 +69,11 @@ class JobTable:
 
     def jobs_of(self, pod_rows: Ints) -> Ints:
         """Return the job of each pod, or -1."""
-        self.job_of = with_room(self.job_of, int(pod_rows.max(initial=-1)) + 1, -1)
-        return self.job_of[pod_rows]
+        try:
+            return self.job_of[pod_rows]
+        except IndexError:
+            self.job_of = with_room(self.job_of, int(pod_rows.max()) + 1, -1)
+            return self.job_of[pod_rows]
 
     def by_submission(self, jobs: Ints) -> Ints:
         """Sort jobs by submit time and then by number. A stable sort by a queue's order keeps this for its ties."""

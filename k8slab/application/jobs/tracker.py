@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.application.jobs.table import JobTable
+from k8slab.application.scheduling.controller import is_waiting
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.models import POD_PHASES, PodPhase
@@ -71,10 +72,11 @@ class JobTracker:
         if change.event_type not in _POD_EVENTS:
             return
         table = self._table
-        jobs = table.jobs_of(change.pod_rows)
-        in_job = jobs >= 0
-        pods = change.pod_rows[in_job]
-        jobs = jobs[in_job].tolist()
+        pods = change.pod_rows
+        jobs = table.jobs_of(pods).tolist()
+        if -1 in jobs:
+            pods = pods[np.array(jobs) >= 0]
+            jobs = [job for job in jobs if job >= 0]
         if change.event_type in ("POD_ADDED", "UNBOUND"):
             self.new_rows.append(pods[[job not in self.held for job in jobs]] if self.held and jobs else pods)
             self.least = with_room(self.least, table.count)
@@ -89,7 +91,7 @@ class JobTracker:
             if change.event_type in ("BOUND", "RESTARTED"):
                 self._record_start(pod, job, change.time_ns if change.event_type == "BOUND" else change.value)
             elif change.event_type in _RELEASES and self.running.pop(pod, None) is not None:
-                self.used[table.tenant[job]] -= self._charged.pop(pod)
+                self.used[table.tenant.item(job)] -= self._charged.pop(pod)
                 self._terminating.discard(pod)
         for job in dict.fromkeys(jobs):
             self._refresh(job)
@@ -133,7 +135,7 @@ class JobTracker:
     def _record_start(self, pod: int, job: int, at_ns: int) -> None:
         if pod not in self.running:
             self._charged[pod] = self._state.pod_request[pod].copy()
-            self.used[self._table.tenant[job]] += self._charged[pod]
+            self.used[self._table.tenant.item(job)] += self._charged[pod]
         self.running[pod] = min(at_ns + self._table.estimate_ns.item(job), NEVER)
 
     def set_held(self, jobs: Collection[int], is_held: bool) -> list[Ints]:
@@ -155,13 +157,14 @@ class JobTracker:
         self.waiting.pop(job, None)
         if len(pods) == 1 and self._table.min_count.item(job) == 1:  # most jobs, and NumPy is slow for one pod
             pod = pods.item(0)
-            is_pending = state.pod_node.item(pod) < 0 and state.pod_phase.item(pod) == _PENDING
-            if is_pending and state.pod_alive.item(pod) and not is_terminating(state, pod):
+            if is_waiting(state, pod):
                 self.waiting[job] = WaitingJob(pods.copy(), needed=1, is_extra=False, peer_node=-1)
                 self.is_extra[job] = False
                 self.least[job] = state.pod_request[pod]
             return
         phase = state.pod_phase[pods]
+        if _PENDING not in phase.tolist():
+            return
         nodes = state.pod_node[pods]
         stays = ~is_terminating(state, pods)
         pending = pods[state.pod_alive[pods] & (phase == _PENDING) & (nodes < 0) & stays]

@@ -264,15 +264,19 @@ class SchedulingController:
 
     def _newly_pending(self, changes: Sequence[Change]) -> Ints:
         """Return the pods that have become pending since the last run."""
-        batches = [self._initial_rows, *(change.pod_rows for change in changes if change.event_type in _PENDING_EVENTS)]
-        self._initial_rows = _NO_ROWS
-        rows = np.concatenate(batches) if len(batches) > 1 else batches[0]
-        return self._still_pending(rows) if len(rows) else rows
+        batches = [change.pod_rows for change in changes if change.event_type in _PENDING_EVENTS]
+        if len(self._initial_rows):
+            batches.insert(0, self._initial_rows)
+            self._initial_rows = _NO_ROWS
+        if not batches:
+            return _NO_ROWS
+        return self._still_pending(np.concatenate(batches) if len(batches) > 1 else batches[0])
 
     def _still_pending(self, rows: Ints) -> Ints:
         """Return those of these pods that still need a node, without duplicates, in arrival order."""
-        if len(rows) > 1:
-            rows = np.array([*dict.fromkeys(rows.tolist())], dtype=np.int64)
+        if len(rows) == 1:
+            return rows.copy() if is_waiting(self._state, rows.item()) else _NO_ROWS
+        rows = np.array([*dict.fromkeys(rows.tolist())], dtype=np.int64)
         return np.asarray(rows[self._needs_node(rows)])
 
     def _needs_node(self, rows: Ints) -> Mask:
@@ -455,6 +459,12 @@ class SchedulingController:
             node_row=-1,
             detail="no node fits",
         )
+
+
+def is_waiting(state: ClusterStatePort, pod: int) -> bool:
+    """Return whether one pod is pending, and neither bound nor terminating."""
+    is_pending = state.pod_node.item(pod) < 0 and state.pod_phase.item(pod) == _PENDING
+    return bool(is_pending and state.pod_alive.item(pod) and not state.pod_leaving.item(pod))
 
 
 def _timed_out(queue: UnschedulablePods, now_ns: int) -> Mask:

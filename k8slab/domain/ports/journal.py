@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -50,6 +51,10 @@ class Change(NamedTuple):
     def event_type(self) -> str:
         """The event type, one of `EVENT_TYPES`."""
         return self.verb
+
+
+# Every controller reads this for every change, so it runs no Python code.
+Change.event_type = property(itemgetter(1), doc=Change.event_type.__doc__)  # type: ignore[assignment, method-assign]
 
 
 class Record(NamedTuple):
