@@ -108,3 +108,26 @@ def place_scored(
     while pod < column.shape[0] and best_node(index, np.int64(column[pod]), -1.0) < 0:
         pod += 1
     return pod
+
+
+@kernel
+def place_among(
+    columns: Ints, pod_rows: Ints, index: ScoreIndex, tie_break: tuple[bool, Any], nodes: Ints, chosen: Ints
+) -> None:
+    """Like `score_index.place_each` for an index without plugins, on some of its nodes.
+
+    nodes : int64[n]  ascending
+    """
+    scratch = scratch_for(index)
+    total = np.empty(nodes.shape[0])
+    for pod in range(columns.shape[0]):
+        c = columns[pod]
+        for i in range(nodes.shape[0]):
+            encoded = encoded_score(index, nodes[i], c)
+            total[i] = encoded if encoded > 0 else -np.inf
+        best = select_total(total, nodes.shape[0], draw_for(pod_rows[pod], tie_break))
+        chosen[pod] = nodes[best] if best >= 0 else -1
+        if best >= 0:
+            charge(index, nodes[best], c, 1.0)
+            charge_gpus(index.gpus, 0, c, nodes[best], 1.0)
+            rescore_one(index, nodes[best], scratch)

@@ -246,6 +246,28 @@ class IndexedPlacer:
             return self._fallback.place(rows)
         return chosen
 
+    def place_within(self, pod_rows: Ints, nodes: Mask) -> Ints | None:
+        """Like `place`, on the nodes of a mask, bool[N]. Return None if the index alone cannot decide."""
+        from k8slab.kernels.scheduling.indexed_batch import place_among
+
+        # A static score can depend on which other nodes there are.
+        view = None if self._has_user_scores else self.index_for(pod_rows)
+        if view is None or len(view.scores.class_bonus):
+            return None
+        chosen = np.empty(len(pod_rows), dtype=np.int64)
+        (positions,) = nodes[view.node_rows].nonzero()
+        place_among(view.columns, pod_rows, view.scores, view.tie_break, positions, chosen)
+        return self._to_rows(chosen)
+
+    def _to_rows(self, chosen: Ints) -> Ints:
+        """Return the state's rows of the index nodes that were charged for a batch; -1 stays."""
+        rows = self._built.rows
+        nodes = [rows.item(position) if position >= 0 else -1 for position in chosen.tolist()]
+        # The caller may not bind these pods, so their nodes must be read from the state again.
+        self._stale.update(nodes)
+        self._stale.discard(-1)
+        return np.array(nodes, dtype=np.int64)
+
     def place_and_report(self, pod_rows: Ints) -> tuple[Ints, str, str]:
         """Return the result of `place`, the path that decided (the index or the fallback), and the reason."""
         fallback, batches = self._fallback, self._fallback.batches
@@ -291,11 +313,7 @@ class IndexedPlacer:
         if plugins is not None and chosen.min(initial=0) < -1:
             self._table = None
             return None
-        placed = chosen >= 0
-        chosen[placed] = table.rows[chosen[placed]]
-        # The caller may not bind these pods, so their nodes must be read from the state again.
-        self._stale.update(chosen[placed].tolist())
-        return chosen
+        return self._to_rows(chosen)
 
     def _nominations(self, rows: Ints) -> NominatedPods | None:
         """Return the reservations of nominated pods during this batch, or None if there are none."""

@@ -157,6 +157,11 @@ class PlacementService:
         int64[n]
             The node row of each pod; -1 where no node fits.
         """
+        if not self._cannot_index(self._policy):
+            self._last = indexed = self._placer_for(self._policy)
+            if (chosen := indexed.place_within(pod_rows, nodes)) is not None:
+                self._attempts[indexed.path, indexed.path_reason] += len(chosen)
+                return chosen
         placer = self._restricted or RestrictedPlacer(self._policy, self._required_state, seed=self._seed)
         self._last = self._restricted = placer
         chosen = placer.place_within(pod_rows, nodes)

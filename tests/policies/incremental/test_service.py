@@ -66,7 +66,7 @@ POLICIES = {
 class RandomCluster:
     """A state that changes at random."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, specs=SPECS) -> None:
         self.rng = np.random.default_rng(seed)
         self.state = ClusterState(SCHEMA)
         self.state.set_objects(ApiObjects(services=(Service("default", "db", (Requirement("app", "In", ("db",)),)),)))
@@ -74,7 +74,7 @@ class RandomCluster:
             self.add_node()
         self.kinds = [
             (self.pick([250, 500, 1000]), self.pick([0, 300, 700, 1000, 2000]), spec, self.pick(["web", "db"]))
-            for spec in SPECS * 2
+            for spec in specs * 2
         ]
         self.future = [self.add_pod(kind) for kind in [*self.kinds, *(self.pick(self.kinds) for _ in range(300))]]
 
@@ -156,6 +156,31 @@ def test_compiled_paths_equal_numpy_on_a_changing_state(name, seed):
             state.bind(rows[placed], chosen[placed], devices=devices)
         cluster.change()
     assert attempts(service, "scan") > 3 * attempts(service, "stepwise") > 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ties", ["lowest", "random"])
+def test_index_places_on_a_subset_of_the_nodes_like_numpy(ties):
+    rule = with_gpu_filters(policy("most-allocated")).with_ties(ties)
+    cluster = RandomCluster(0, specs=[None] * 4)
+    state = cluster.state
+    state.set_objects(ApiObjects())
+    for node in range(state.node_count):
+        state.update_node(node, taints=())
+    service = PlacementService(rule, state, seed=3)
+    for _ in range(40):
+        rows = cluster.arrive()
+        nodes = state.node_columns()
+        allowed = cluster.rng.random(len(nodes)) < 0.5
+        subset = replace(nodes, alive=nodes.alive & allowed)
+        expected = rule.place(subset, state.pod_columns(rows), seed=3, path="stepwise")
+        chosen = service.place_within(rows, allowed)
+        assert chosen.tolist() == expected.node_rows.tolist()
+        if cluster.pick([True, False]):
+            state.bind(rows[chosen >= 0], chosen[chosen >= 0])
+        else:
+            service.forget(rows)
+    assert attempts(service, "tree") == attempts(service, "tree", "scan", "stepwise") > 0
 
 
 def test_choose_reserves_nothing_and_survives_compaction():
