@@ -49,18 +49,19 @@ def _pods_by_node(cycle: Cycle, pods: Mask, resources: list[int]) -> dict[int, l
     if QOS in cycle.pods.labels:
         qos[cycle.pods.labels[QOS].equals(GUARANTEED)] = 2
     prefers_to_stay = cycle.has_label(PREFER_NO_EVICTION)
+    tolerations = [*(each or () for each in cycle.pods.tolerations.values), ()]
+    entries = map(
+        EvictablePod,
+        _indices(pods),
+        map(tuple, requests[pods][:, resources].tolist()),
+        cycle.pods.priority[pods].tolist(),
+        qos[pods].tolist(),
+        [tolerations[code] for code in cycle.pods.tolerations.codes[pods].tolist()],
+        prefers_to_stay[pods].tolist(),
+    )
     by_node = defaultdict(list)
-    for pod in _indices(pods):
-        by_node[int(cycle.node[pod])].append(
-            EvictablePod(
-                pod=pod,
-                request=tuple(requests[pod, resources].tolist()),
-                priority=int(cycle.pods.priority[pod]),
-                qos=int(qos[pod]),
-                tolerations=cycle.tolerations(pod),
-                prefers_to_stay=bool(prefers_to_stay[pod]),
-            )
-        )
+    for node, entry in zip(cycle.node[pods].tolist(), entries, strict=True):
+        by_node[node].append(entry)
     return by_node
 
 

@@ -26,7 +26,7 @@ from k8slab.policies.claims.filters import ClaimFilter
 from k8slab.policies.engine.compiled import group_equal_rows, is_static, unsupported_field
 from k8slab.policies.engine.static_tables import allowed_nodes_of_all
 from k8slab.policies.feasibility import gpu_feasible, tracks_devices
-from k8slab.policies.incremental.node_classes import ignores_node_labels, node_key
+from k8slab.policies.incremental.node_classes import ignores_hostnames, ignores_node_labels, node_key
 from k8slab.policies.plugins import GpuDeviceFit, InterPodAffinity, NodePorts, NodeResourcesFit, PodTopologySpread
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
@@ -82,6 +82,7 @@ class FeasibilityCache:
         # Node description -> bool[C]. Many nodes get the same labels and taints during a run.
         self._by_description: dict[Any, Mask] = {}
         self._ignores_labels = False
+        self._ignores_hostnames = True
 
     def class_of(self, pod_rows: Ints) -> Codes32:
         """Return the class of each of these pods, int32[n]."""
@@ -176,6 +177,7 @@ class FeasibilityCache:
         self._ignores_labels = ignores_node_labels(self._policy, pods)
         self._by_description.clear()
         specs = [pods.spec(index) for index in range(len(pods))]
+        self._ignores_hostnames = self._ignores_hostnames and ignores_hostnames(self._policy, specs)
         self._any_anti_affinity = self._any_anti_affinity or any(_has_anti_affinity(spec) for spec in specs)
         self.is_custom |= bool(unsupported_field(self._policy, pods.specs.values))
         all_relational = self.is_custom or self._any_anti_affinity
@@ -245,7 +247,7 @@ class FeasibilityCache:
         self._update_soft_taints(columns)
         if not self._sample:
             return
-        descriptions = {row: node_key(columns, row, self._ignores_labels) for row in others}
+        descriptions = {row: node_key(columns, row, self._ignores_labels, self._ignores_hostnames) for row in others}
         new = {key: row for row, key in descriptions.items() if key not in self._by_description}
         if new:
             results = self._run_static_filters(

@@ -38,6 +38,7 @@ from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.incremental.match_counts import MatchCounts
 from k8slab.policies.incremental.node_classes import (
     depends_on_other_pods,
+    ignores_hostnames,
     ignores_node_labels,
     node_key,
     selector_label_keys,
@@ -94,6 +95,7 @@ class _IndexState:
     samples  : int64[S]     one of `pods` for each constraint class
     units    : int64[R, 1]
     ignore_labels : whether state and taints are the only static node attributes that matter
+    ignore_hostname : whether the names of nodes do not matter
     column   : int64[K]     the column of each class
     fallback_columns : bool[C]  the columns of fallback classes, which allow no node
     needs_fallback   : bool[K]  the classes that cannot be evaluated node by node, and are left to a `Placer`
@@ -122,6 +124,7 @@ class _IndexState:
     extras: Ints
     by_node_key: dict[Any, tuple[Mask, Ints]] = field(default_factory=dict)
     templates: dict[NodeTemplate, tuple[Mask, Ints]] = field(default_factory=dict)
+    ignore_hostname: bool = False
 
     @cached_property
     def index_only(self) -> Mask | None:
@@ -596,7 +599,7 @@ class IndexedPlacer:
     def _sync_static(self, rows: Ints) -> bool:
         """Update these nodes' static results. Return False if they need a score that the index lacks."""
         table, columns = self._built, self._state.node_columns()
-        keys = {row: node_key(columns, row, table.ignore_labels) for row in rows.tolist()}
+        keys = {row: node_key(columns, row, table.ignore_labels, table.ignore_hostname) for row in rows.tolist()}
         new = {row: key for row, key in keys.items() if key not in table.by_node_key}
         if new:
             results = self._evaluate_nodes(columns.take(np.array([*new])))
@@ -746,6 +749,7 @@ class IndexedPlacer:
             score_offset,
             soft,
             np.stack(snapshot.incoming.extras(), axis=1),
+            ignore_hostname=ignores_hostnames(self._policy, snapshot.pods.specs.compact().values),
         )
         self._stale.clear()
 

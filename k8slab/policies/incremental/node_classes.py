@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Final
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import allowed_nodes, is_idle, is_static
 from k8slab.policies.plugins.base import Decision, call_optional
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
+from k8slab.policies.user import UserFilter, UserScore
 
 # For a pod without a spec, the static result of these filters depends only on the node's state and taints.
 _LABEL_FREE_FILTERS: Final = (
@@ -33,7 +36,23 @@ def ignores_node_labels(policy: Policy, pods: PodColumns) -> bool:
     return label_free and not adds_affinity and not len(pods.specs.values)
 
 
-def node_key(nodes: NodeColumns, row: int, ignore_labels: bool) -> Any:
+def ignores_hostnames(policy: Policy, specs: Iterable[PodSpec]) -> bool:
+    """Return whether the static plugins give equal results to nodes that differ only in name and hostname."""
+    items = [item for one in policy.profiles for item in (*one.filters, *(score for score, _ in one.scores))]
+    adds_affinity = any(
+        item.added_required is not None or item.added_preferred for item in items if type(item) is plugins.NodeAffinity
+    )
+    has_user_plugins = any(isinstance(item, UserFilter | UserScore) for item in items)
+    return not (adds_affinity or has_user_plugins or any(map(_selects_hosts, specs)))
+
+
+def _selects_hosts(spec: PodSpec) -> bool:
+    terms = (*(spec.node_required or ()), *(term for _, term in spec.node_preferred))
+    keys = [*(key for key, _ in spec.node_selector), *(rule.key for term in terms for rule in term.expressions)]
+    return bool(spec.node_name or HOSTNAME in keys or any(term.fields for term in terms))
+
+
+def node_key(nodes: NodeColumns, row: int, ignore_labels: bool, ignore_hostname: bool = False) -> Any:
     """Return a key that is equal for nodes with equal static filter results."""
     attributes = (
         nodes.state.item(row),
@@ -43,7 +62,8 @@ def node_key(nodes: NodeColumns, row: int, ignore_labels: bool) -> Any:
     )
     if ignore_labels:
         return attributes
-    labels = tuple(int(column.codes[row]) for column in nodes.labels.values())
+    ignored = HOSTNAME if ignore_hostname else None
+    labels = tuple(column.codes.item(row) for key, column in nodes.labels.items() if key != ignored)
     arrays = tuple(array[row].tobytes() for array in nodes.arrays.values())
     return attributes, labels, nodes.allocatable[:, row].tobytes(), arrays
 

@@ -73,6 +73,11 @@ class SpecTable:
         """The codes of the specs that have adjustments."""
         return [code for code, spec in enumerate(self._specs) if spec.adjustments]
 
+    @cached_property
+    def claiming(self) -> list[int]:
+        """The codes of the specs that have volumes or resource claims."""
+        return [code for code, spec in enumerate(self._specs) if spec.claims is not None]
+
     def adjustments(self, schema: ResourceSchema) -> Ints:
         """Return int64[3, S + 1, R]: the offsets `held`, `nonzero` and `scored` by spec code. Do not write to it."""
         if schema.names not in self._adjustments:

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.policies.plugins import ImageLocality
 from k8slab.policies.policy import Policy
 from k8slab.policies.resident.cache import TableCache
+from k8slab.policies.selection.specs import spec_table
 from k8slab.policies.trials.reference import SnapshotTrial
 from k8slab.policies.trials.trial import Trial
 
@@ -58,7 +58,8 @@ class TrialPlacement:
             return None
         classes, first = np.unique(tables.classes_of(pods), return_index=True)
         samples = self._state.pod_columns(pods[first])
-        if has_claims(samples.specs).any() or not tables.prepare(classes, samples):
+        claiming = spec_table(samples.specs.values).claiming
+        if (claiming and np.isin(samples.specs.codes, claiming).any()) or not tables.prepare(classes, samples):
             return None
         from k8slab.policies.trials.compiled import CompiledTrial
 

@@ -512,9 +512,9 @@ def _group_by(autoscalers: Sequence[T], key: Callable[[T], Any]) -> list[list[T]
 
 
 def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World, name: str) -> ControllerPort:
+    _check_deployments(autoscalers, world)
     workloads = []
     for scaler in autoscalers:
-        _check_deployment(scaler, world)
         hpa = scaler.hpa()
         # Prefix metric names with the autoscaler's name, so that two autoscalers can use the same metric name.
         specs = tuple(replace(m, name=f"{scaler.name}/{m.name}") if m.name else m for m in hpa.metrics)
@@ -559,8 +559,7 @@ def _without_window_edge(config: HpaConfig) -> HpaConfig:
 
 
 def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, name: str) -> ControllerPort:
-    for scaler in autoscalers:
-        _check_deployment(scaler, world)
+    _check_deployments(autoscalers, world)
     period_ns = duration_ns(autoscalers[0].period)
     targets = [
         (
@@ -589,13 +588,14 @@ def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, n
     )
 
 
-def _check_deployment(scaler: HorizontalAutoscaler | ThresholdAutoscaler, world: World) -> None:
+def _check_deployments(autoscalers: Sequence[HorizontalAutoscaler | ThresholdAutoscaler], world: World) -> None:
     specs = map(world.workloads.spec, range(len(world.workloads.names)))
     kinds = {spec.name: spec.kind for spec in specs if spec.kind in ("Deployment", "StatefulSet")}
-    if scaler.deployment not in kinds:
-        raise UnknownName("deployment", scaler.deployment, kinds, f"In {scaler}.")
-    if kinds[scaler.deployment] == "StatefulSet":
-        world.calendar.extra_rounds += scaler.max_replicas  # Its pods may start one after another in zero time.
+    for scaler in autoscalers:
+        if scaler.deployment not in kinds:
+            raise UnknownName("deployment", scaler.deployment, kinds, f"In {scaler}.")
+        if kinds[scaler.deployment] == "StatefulSet":
+            world.calendar.extra_rounds += scaler.max_replicas  # Its pods may start one after another in zero time.
 
 
 @contextmanager
