@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
+from dataclasses import dataclass
+from functools import cache
 from typing import Any, Final, NamedTuple
 
 from k8slab.application.jobs.scheduler import JobScheduler
@@ -58,7 +60,8 @@ class ManagedJobs(NamedTuple):
     templates: list[Template]
 
 
-class _JobShape(NamedTuple):
+@dataclass(frozen=True, eq=False)
+class _JobShape:
     """The pod sets of a job in the order of their first pods, and the name of the pod set of each pod, by row."""
 
     pod_sets: tuple[PodSet, ...]
@@ -91,6 +94,7 @@ class KueueController:
     applied    : the number of log entries that have reached the pods. The compiled queue loop can leave the entries of
                  the next time step, in which that step's arrivals and completions are then ignored
     edits_pods : whether admissions change the pods
+    variant_of : job -> the `variant` that all its pods have, if an admission has changed them
     """
 
     name = "kueue"
@@ -104,6 +108,7 @@ class KueueController:
         self.stopped: list[int] = []
         self.applied = 0
         self.edits_pods = any(flavor.labels or flavor.tolerations for flavor in kueue.config.flavors.values())
+        self.variant_of: dict[int, Hashable] = {}
         self._scheduler = scheduler
         self._state = scheduler.parts.state
         self._table = scheduler.parts.table
@@ -113,6 +118,7 @@ class KueueController:
         self._workloads: dict[int, Workload] = {}
         self._shape_of: dict[int, _JobShape] = {}
         self._shapes: dict[tuple[tuple[int, ...], ...], _JobShape] = {}
+        self._flavored = cache(self._with_flavors)
         scheduler.set_held(jobs.queues, True)
 
     @property
@@ -146,9 +152,8 @@ class KueueController:
         evicted, admitted = net_effect(events)
         for job in evicted:
             self._stop(job, now_ns)
-        if self.edits_pods:
-            for job, flavors in admitted.items():
-                self._apply_flavors(job, flavors)
+        if self.edits_pods and admitted:
+            self._edit_pods(admitted)
         self._scheduler.set_held(admitted, False)
         for job in changed_jobs & self._workloads.keys():
             self.set_ready(job, self._is_ready(job), now_ns)
@@ -157,6 +162,30 @@ class KueueController:
     def skip_journal(self) -> None:
         """Mark the journal as read."""
         self._seen = self._state.version
+
+    def variant(self, job: int, flavors: Flavors) -> Hashable:
+        """Return a key that is equal for jobs that placement cannot tell apart once they have these flavors.
+
+        It is None if the pod sets have different flavors.
+        """
+        names = {tuple(dict.fromkeys(chosen.values())) for chosen in flavors.values()}
+        if len(names) != 1:
+            return None
+        return self._shape_of[job], *names, self._table.priority.item(job), self._table.topology.item(job)
+
+    def apply_flavors(self, job: int, flavors: Flavors, live_pods: set[int] | None = None) -> None:
+        """Add the node labels and tolerations of flavors to the pods of a job, by default to all."""
+        state: Any = self._state  # the released port updates only requests
+        pods = sorted(self._table.pods_of(job).tolist())
+        for pod, pod_set in zip(pods, self._shape_of[job].names_by_pod, strict=True):
+            if live_pods is None or pod in live_pods:
+                tolerations, spec = self._flavored(self.jobs.template.item(pod), *flavors[pod_set].values())
+                state.update_pod(pod, tolerations=tolerations, spec=spec)
+        variant = self.variant(job, flavors)
+        if variant is not None and (live_pods is None or len(live_pods) == len(pods)):
+            self.variant_of[job] = variant
+        else:
+            self.variant_of.pop(job, None)
 
     def is_whole(self, job: int) -> bool:
         """Return whether all pods of a job have arrived and none has ended."""
@@ -252,17 +281,22 @@ class KueueController:
             self._shapes[kinds] = _JobShape(tuple(pod_sets.values()), [pod_sets[kind].name for kind in kinds])
         return self._shapes[kinds]
 
-    def _apply_flavors(self, job: int, flavors: Flavors) -> None:
-        state: Any = self._state  # the released port updates only requests
-        pods = sorted(self._table.pods_of(job).tolist())
-        for pod, pod_set in zip(pods, self._shape_of[job].names_by_pod, strict=True):
-            template = self.jobs.templates[self.jobs.template[pod]]
-            tolerations = template.tolerations
-            spec = template.spec
-            for name in dict.fromkeys(flavors[pod_set].values()):
-                tolerations, spec = self.kueue.config.flavors[name].applied_to(tolerations, spec)
-            if pod in self._live_pods[job]:
-                state.update_pod(pod, tolerations=tolerations, spec=spec)
+    def _edit_pods(self, admitted: Mapping[int, Flavors]) -> None:
+        changed_jobs = self._scheduler.parts.model.changed_jobs
+        self._scheduler.read_journal()
+        unchanged = [job for job in admitted if job not in changed_jobs]
+        for job, flavors in admitted.items():
+            self.apply_flavors(job, flavors, self._live_pods[job])
+        self._scheduler.read_journal()
+        # The compiled loop leaves changed jobs to Python, but it follows the variants.
+        changed_jobs -= {job for job in unchanged if job in self.variant_of}
+
+    def _with_flavors(self, template: int, *flavors: str) -> tuple[Tolerations, PodSpec]:
+        tolerations = self.jobs.templates[template].tolerations
+        spec = self.jobs.templates[template].spec
+        for name in dict.fromkeys(flavors):
+            tolerations, spec = self.kueue.config.flavors[name].applied_to(tolerations, spec)
+        return tolerations, spec
 
     def _stop(self, job: int, now_ns: int) -> None:
         """Take an evicted job off its nodes and out of the job queue."""

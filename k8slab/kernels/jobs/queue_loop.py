@@ -419,8 +419,7 @@ def _step(loop: Loop, placing: Placing, sort: Sort, gate: Gate, now_ns: int) -> 
         gate()
         for job in state.gated[: counts[WITHDRAWN]]:
             _withdraw(loop, placing, job, now_ns)
-        if counts[EVENTS] == first_event:  # the caller sees only steps with events
-            counts[STOPPED] |= counts[ENTERING] > 0
+        if counts[EVENTS] == first_event and counts[ENTERING] == 0:
             return
         if counts[WITHDRAWN] > 0 and jobs.reorders:
             _reorder(loop, sort)
@@ -477,7 +476,7 @@ def advance(
             now_ns = min(now_ns, conditions.arrival_ns[counts[ARRIVED]])
         if counts[GATE_NS] > 0:
             now_ns = min(now_ns, counts[GATE_NS])
-        if now_ns >= before_ns or (counts[EVENTS] >= max_events and now_ns > counts[NOW]):
+        if now_ns >= before_ns or (max(counts[EVENTS], counts[DELAYED]) >= max_events and now_ns > counts[NOW]):
             return
         # To undo the step.
         events = counts[EVENTS]

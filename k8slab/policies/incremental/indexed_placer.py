@@ -518,8 +518,14 @@ class IndexedPlacer:
         """Invalidate the classes of updated pods, and their nodes, which the journal entry does not name."""
         self._stale.update({*self._state.pod_node[rows].tolist()} - {-1})
         self._class_of[rows[rows < len(self._class_of)]] = -1
-        if not set(self._sample).isdisjoint(rows.tolist()):
-            self._reset_classes()
+        updated = set(rows.tolist())
+        for number in [number for number, row in enumerate(self._sample) if row in updated]:
+            (others,) = (self._class_of == number).nonzero()
+            if not len(others):
+                self._reset_classes()
+                break
+            # Pods tend to be updated in the order of their rows, so the last one lasts longest.
+            self._sample[number] = others.item(-1)
         self._sync_specs()
 
     def _sync_nodes(self, changes: Sequence[Change]) -> bool:

@@ -140,7 +140,7 @@ class QueueFastForwarder:
         self._failures = 0 if paid_off else self._failures + 1
         self._skips = min(self._failures // 2, _MAX_SKIPS)
         self._events = 0
-        plain_loop = self._inputs.new_loop(watched_nodes, MAX_EVENTS)
+        plain_loop = self._new_loop(watched_nodes)
         loop = plain_loop if progress is None else self._inputs.with_progress(plain_loop, progress)
         if loop is None:
             return None
@@ -151,6 +151,9 @@ class QueueFastForwarder:
         placing = self._inputs.new_placing(view, loop.running, chooser)
         return Loaded(loop=loop, placing=placing, sort=sort, gate=_NO_GATE, waiting=waiting)
 
+    def _new_loop(self, watched_nodes: Collection[int]) -> loop_state.Loop:
+        return self._inputs.new_loop(watched_nodes, MAX_EVENTS)
+
     def _advance(self, loaded: Loaded, before_ns: int, allow_pending: bool) -> bool:
         queue_loop.advance(*loaded, before_ns, MAX_EVENTS, allow_pending)
         if self._chooser is not None and self._chooser.error is not None:
@@ -159,8 +162,9 @@ class QueueFastForwarder:
         placing = loaded.placing
         counts = loop.state.counts
         count = counts.item(loop_state.EVENTS)
-        if count:
-            self._apply(loop, count, placing.chooser.devices[:count] if placing.chooser.address else None)
+        end_ns = self._end_ns(loop)
+        if end_ns >= 0:
+            self._apply(loop, end_ns, placing.chooser.devices[:count] if placing.chooser.address else None)
             if placing.scans:
                 # Scans leave the index stale. Counting finds the changed nodes without a sort; arrivals have node -1.
                 events_per_node = np.bincount(loop.events.node[:count] + 1)[1:]
@@ -171,23 +175,28 @@ class QueueFastForwarder:
         else:
             self._loaded = loaded._replace(waiting=loaded.waiting[:0])  # the loop now has them in its queue
         self._events += count
-        return count > 0
+        return end_ns >= 0
 
-    def _apply(self, loop: loop_state.Loop, count: int, shared_devices: Ints | None) -> None:
+    def _end_ns(self, loop: loop_state.Loop) -> int:
+        """Return the time of the last step of a call that had an effect, or -1."""
+        count = loop.state.counts.item(loop_state.EVENTS)
+        return loop.events.at_ns.item(count - 1) if count else -1
+
+    def _apply(self, loop: loop_state.Loop, end_ns: int, shared_devices: Ints | None) -> None:
         """Replay the events into the state, and update the covered controllers."""
         world = self._world
         counts = loop.state.counts
+        count = counts.item(loop_state.EVENTS)
         at_ns = loop.events.at_ns[:count]
         pods = loop.events.pod[:count]
-        nodes = loop.events.node[:count]
         event_type = loop.events.event_type[:count]
-        world.kubelets.take_before(at_ns.item(-1) + 1)
-        world.state.apply_events(at_ns, EVENT_CODES.take(event_type), pods, nodes, shared_devices=shared_devices)
-        world.clock.sleep_until(at_ns.item(-1))
+        world.kubelets.take_before(end_ns + 1)
+        self._change_state(loop, shared_devices)
+        world.clock.sleep_until(end_ns)
         (bound,) = (event_type == BOUND).nonzero()
         world.kubelets.skip_journal()
         if len(loop.state.gated):
-            world.kubelets.stop(pods[event_type == loop_state.UNBOUND], at_ns.item(-1))
+            world.kubelets.stop(pods[event_type == loop_state.UNBOUND], end_ns)
         world.kubelets.started(pods[bound], at_ns[bound])
         if self._scheduler.progress is not None:
             self._scheduler.progress.replay()
@@ -197,7 +206,20 @@ class QueueFastForwarder:
         delayed_ns, delayed_pods = loop.state.delayed[:, : counts[loop_state.DELAYED]]
         self._scheduler.record_fast_forward(attempts, delayed_ns, delayed_pods)
         self._service.record_fast_forward(attempts)
+
+    def _change_state(self, loop: loop_state.Loop, shared_devices: Ints | None) -> None:
+        self._play(loop, slice(loop.state.counts[loop_state.EVENTS]), shared_devices)
         self._index_owner.mark_synced()
+
+    def _play(self, loop: loop_state.Loop, span: slice, shared_devices: Ints | None) -> None:
+        """Apply some of the loop's events to the state."""
+        events = loop.events
+        codes = EVENT_CODES.take(events.event_type[span])
+        if len(codes):
+            devices = None if shared_devices is None else shared_devices[span]
+            self._world.state.apply_events(
+                events.at_ns[span], codes, events.pod[span], events.node[span], shared_devices=devices
+            )
 
 
 def _sort_queue(scheduler: JobScheduler, loop: loop_state.Loop) -> None:

@@ -76,10 +76,7 @@ class LoopInputs:
         self.rows: Ints = members[self.handled[job_of[members]]]
         self.staggered = self.rows[self._staggered_jobs()[job_of[self.rows]]]
 
-        shape, samples = self._group_by_shape(members, first, size)
-        singles = table.leaders(samples[(size[samples] == 1) & self.handled[samples]])
-        # One pod for each shape of a single pod, by ascending priority. Only these can preempt.
-        self._singles = singles[np.argsort(state.pod_priority[singles], kind="stable")]
+        shape = self._read_shapes(members, first, size)
         order = _initial_order(self._parts, scheduler.progress)
         self._jobs = LoopJobs(
             job_of=job_of,
@@ -109,10 +106,16 @@ class LoopInputs:
         arrival_ns[arriving] = at_ns
         return table.per_job(np.minimum, arrival_ns) < table.per_job(np.maximum, arrival_ns)
 
-    def _group_by_shape(self, members: Ints, first: Ints, size: Ints) -> tuple[Ints, Ints]:
-        """Return the shape of each job, int64[J], and one job of each shape, int64[S]."""
+    def regroup(self) -> None:
+        """Find the shapes again, after the node constraints of whole jobs have changed."""
+        jobs = self._jobs
+        shape = self._read_shapes(jobs.members, jobs.first, jobs.size)
+        self._jobs = jobs._replace(shape=shape, shape_bit=_shape_bits(shape))
+
+    def _read_shapes(self, members: Ints, first: Ints, size: Ints) -> Ints:
+        """Return the shape of each job, int64[J], and set `_singles`."""
         table = self._parts.table
-        jobs = slice(table.count)
+        jobs = slice(len(first))
         node_class = self._parts.model.needs.node_class[members[first]]
         keys = [*table.total[jobs].T, node_class, table.topology[jobs], table.priority[jobs], self.handled]
         if len(members) > len(first):
@@ -121,7 +124,10 @@ class LoopInputs:
             keys += list(self._world.state.pod_request[last].T)
         varying = [key for key in keys if (key != key[0]).any()]
         shape, samples = group_equal_rows(np.column_stack([size, *varying]))
-        return shape.astype(np.int64), samples
+        singles = table.leaders(samples[(size[samples] == 1) & self.handled[samples]])
+        # One pod for each shape of a single pod, by ascending priority. Only these can preempt.
+        self._singles = singles[np.argsort(self._world.state.pod_priority[singles], kind="stable")]
+        return np.asarray(shape, dtype=np.int64)
 
     def waiting_jobs(self) -> Ints | None:
         """Return the waiting jobs, or None unless the loop handles each of them and all their pods wait."""

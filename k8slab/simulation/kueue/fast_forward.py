@@ -1,22 +1,26 @@
 """Run the compiled queue loop with Kueue as its gate.
 
 The loop moves the pods, and calls the controller in each time step. Kueue's decisions cannot be undone, so if the loop
-discards a time step, the controller keeps them until Python repeats that step. The loop stops before
-a time step in which waitForPodsReady evicts or requeues a job.
+discards a time step, the controller keeps them until Python repeats that step.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from ctypes import CFUNCTYPE
 from functools import cached_property, partial
+from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from k8slab.application.kueue.controller import net_effect
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.kueue.quota import Flavors
 from k8slab.domain.kueue.scheduler import EventKind
 from k8slab.kernels.jobs.loop_state import (
+    ARRIVED,
     DELAYED,
     ENTERING,
     EVENTS,
@@ -24,12 +28,15 @@ from k8slab.kernels.jobs.loop_state import (
     NOW,
     STEPS,
     STOPPED,
+    TIMERS,
     UNBOUND,
     WITHDRAWN,
     Loop,
 )
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ENDED
+from k8slab.policies.engine.node_plugins import node_plugins_of
 from k8slab.simulation.jobs.fast_forward import Loaded, QueueFastForwarder
+from k8slab.simulation.kueue.loop_flavors import LoopFlavors, Variant
 from k8slab.simulation.runtime.world import World
 
 _HOLD_CHANGES: Final = (EventKind.ADMIT, EventKind.EVICT, EventKind.FINISH)
@@ -43,6 +50,7 @@ class _Decision(NamedTuple):
     entering       : the pods that enter the job queue
     next_call_ns   : when the gate must be called even if no pod arrives or ends, or 0
     stops_loop     : whether Python must run this time step
+    flavors, variants : those of the admitted jobs, if flavors change pods
     """
 
     logged: int
@@ -51,6 +59,8 @@ class _Decision(NamedTuple):
     entering: Sequence[int] = ()
     next_call_ns: int = 0
     stops_loop: bool = False
+    flavors: Mapping[int, Flavors] = MappingProxyType({})
+    variants: Mapping[int, Variant] = MappingProxyType({})
 
 
 class _JobLists(NamedTuple):
@@ -63,7 +73,7 @@ class _JobLists(NamedTuple):
 
 
 class KueueFastForwarder(QueueFastForwarder):
-    """Also fast-forwards the `KueueController`, unless its flavors change pods or containers can fail."""
+    """Also fast-forwards the `KueueController`, unless containers can fail."""
 
     def __init__(self, world: World, *parts: Any) -> None:
         super().__init__(world, *parts)
@@ -73,16 +83,17 @@ class KueueFastForwarder(QueueFastForwarder):
         # One for the start of a call, and one for each of its time steps. A call that the interpreter gives up and
         # repeats in compiled code reads them again.
         self._decisions: list[_Decision] = []
+        self._flavors: LoopFlavors | None = None
         self._error: BaseException | None = None
 
     def fast_forward(self, before_ns: int, *args: Any, **options: Any) -> bool:
         controller = self._controller
         now_ns = self._world.clock.now()
-        if controller.edits_pods or self._world.kubelets.watched or controller.applied < len(controller.kueue.log):
+        if self._world.kubelets.watched or controller.applied < len(controller.kueue.log):
             return False
         if controller.next_ns(now_ns) == now_ns:
             return False
-        return super().fast_forward(min(before_ns, controller.pods_ready_ns or before_ns), *args, **options)
+        return super().fast_forward(before_ns, *args, **options)
 
     def _current_conditions(self, watched_nodes: Collection[int]) -> tuple[int, ...]:
         return self._controller.applied, *super()._current_conditions(watched_nodes)
@@ -100,6 +111,8 @@ class KueueFastForwarder(QueueFastForwarder):
     def _load(self, watched_nodes: Collection[int]) -> Loaded | None:
         if (self._world.state.pod_nominated >= 0).any():
             return None
+        if self._controller.edits_pods and node_plugins_of(self._world.policy):
+            return None  # a plugin can read the constraints that a flavor changes
         loaded = super()._load(watched_nodes)
         if loaded is None:
             return None
@@ -108,21 +121,30 @@ class KueueFastForwarder(QueueFastForwarder):
         gated = np.zeros(2 * len(loop.jobs.job_of), np.int64)
         delayed = np.zeros((2, len(loop.events.pod)), np.int64)  # A withdrawn pod can be delayed again.
         loop = loop._replace(state=loop.state._replace(gated=gated, delayed=delayed))
-        gate = partial(
-            self._gate, loop.state.counts.data, gated.data, loop.events.event_type.data, loop.events.pod.data
-        )
+        if self._controller.edits_pods:
+            self._flavors = LoopFlavors(self._controller, loop, loaded.placing, self._inputs.handled)
+            loop = self._flavors.loop
+        gate = partial(self._gate, loop, loop.state.counts.data, gated.data)
         return loaded._replace(loop=loop, gate=CFUNCTYPE(None)(gate))
 
-    def _gate(self, counts: memoryview, gated: memoryview, event_types: memoryview, pods: memoryview) -> None:
+    def _new_loop(self, watched_nodes: Collection[int]) -> Loop:
+        if self._controller.edits_pods:
+            self._inputs.regroup()
+        return super()._new_loop(watched_nodes)
+
+    def _gate(self, loop: Loop, counts: memoryview, gated: memoryview) -> None:
         step = counts[STEPS] + 1
         try:
             if step == len(self._decisions):
-                self._decisions.append(self._decide(counts[NOW], counts[EVENTS], event_types, pods))
+                self._decisions.append(self._decide(loop, counts[NOW], counts[EVENTS]))
+            decision = self._decisions[step]
+            if self._flavors is not None:
+                for job, variant in decision.variants.items():
+                    self._flavors.apply(job, variant, job in decision.withdrawn)
         except BaseException as error:  # ctypes would print it, even KeyboardInterrupt, and go on
             self._error = error
             counts[STOPPED] = True
             return
-        decision = self._decisions[step]
         counts[WITHDRAWN] = len(decision.withdrawn)
         counts[ENTERING] = len(decision.withdrawn) + len(decision.entering)
         counts[GATE_NS] = decision.next_call_ns
@@ -130,7 +152,7 @@ class KueueFastForwarder(QueueFastForwarder):
         for position, row in enumerate((*decision.withdrawn, *decision.entering)):
             gated[position] = row
 
-    def _decide(self, now_ns: int, count: int, event_types: memoryview, pods: memoryview) -> _Decision:
+    def _decide(self, loop: Loop, now_ns: int, count: int) -> _Decision:
         """Pass the bindings of the previous time step and the arrivals and completions of this one to Kueue."""
         controller = self._controller
         jobs = self._jobs
@@ -138,8 +160,8 @@ class KueueFastForwarder(QueueFastForwarder):
         changes = []
         entering = []
         for event in range(previous.events, count):
-            event_type = event_types[event]
-            pod = pods[event]
+            event_type = loop.events.event_type.item(event)
+            pod = loop.events.pod.item(event)
             job = jobs.job_of[pod]
             if event_type == BOUND:
                 controller.set_ready(job, True, now_ns)
@@ -149,7 +171,8 @@ class KueueFastForwarder(QueueFastForwarder):
                 changes.append((True, pod, job))
                 if job not in controller.jobs.queues:
                     entering.append(pod)
-        if controller.pods_ready_ns == now_ns:
+        if not changes and not _has_events_ahead(loop):
+            # Timeouts alone can go on forever, so the caller decides whether the run has ended.
             return _Decision(previous.logged, count, stops_loop=True)
         controller.decide(changes, now_ns)
         evicted, admitted = net_effect(controller.kueue.log[previous.logged :])
@@ -159,13 +182,17 @@ class KueueFastForwarder(QueueFastForwarder):
         for job in (*evicted, *admitted):
             if jobs.size[job] > 1 and not controller.is_whole(job):
                 stops_loop = True
+        variants = {} if self._flavors is None else self._flavors.variants(admitted)
+        if stops_loop or variants is None:
+            return _Decision(len(controller.kueue.log), count, stops_loop=True)
         return _Decision(
             logged=len(controller.kueue.log),
             events=count,
             withdrawn=evicted,
             entering=entering,
             next_call_ns=controller.next_timer_ns or 0,
-            stops_loop=stops_loop,
+            flavors=admitted,
+            variants=variants,
         )
 
     def _advance(self, loaded: Loaded, before_ns: int, allow_pending: bool) -> bool:
@@ -183,6 +210,40 @@ class KueueFastForwarder(QueueFastForwarder):
             self._record_bindings(loaded.loop)
             self._record_holds(loaded.loop, logged)
         return advanced
+
+    def _end_ns(self, loop: Loop) -> int:
+        logged = self._decisions[loop.state.counts[STEPS]].logged
+        has_decided = logged > self._controller.applied
+        return max(super()._end_ns(loop), self._controller.kueue.log[logged - 1].time_ns if has_decided else -1)
+
+    def _change_state(self, loop: Loop, shared_devices: Ints | None) -> None:
+        """Update the pods of each admitted job between the evictions and the bindings of its time step."""
+        if self._flavors is None:
+            super()._change_state(loop, shared_devices)
+            return
+        events = loop.events
+        count = loop.state.counts.item(EVENTS)
+        played = 0
+        edited: set[int] = set()
+        for decision in self._decisions[: loop.state.counts[STEPS] + 1]:
+            if not decision.flavors:
+                continue
+            now_ns = self._controller.kueue.log[decision.logged - 1].time_ns
+            end = decision.events
+            while end < count and events.event_type.item(end) == UNBOUND and events.at_ns.item(end) == now_ns:
+                end += 1
+            self._play(loop, slice(played, end), shared_devices)
+            played = end
+            edited.update(decision.flavors)
+            self._world.clock.sleep_until(now_ns)
+            for job, flavors in decision.flavors.items():
+                self._controller.apply_flavors(job, flavors)
+        self._play(loop, slice(played, count), shared_devices)
+        # The index reads the edits from the journal, but the scheduler skips that.
+        parts = self._scheduler.parts
+        if edited:
+            parts.model.add_pods(np.concatenate([parts.table.pods_of(job) for job in edited]))
+            parts.model.changed_jobs -= edited
 
     def _record_bindings(self, loop: Loop) -> None:
         """Report the jobs that the loop has stopped, and those that it has started after the gate's last call."""
@@ -208,3 +269,11 @@ class KueueFastForwarder(QueueFastForwarder):
         # The last time that a job entered the queue decides its place among the waiting jobs.
         released = [job for job in dict.fromkeys(reversed([*last, *delayed])) if job not in held]
         self._scheduler.record_held(held, released[::-1])
+
+
+def _has_events_ahead(loop: Loop) -> bool:
+    """Return whether a pod has yet to arrive, or runs and will end."""
+    counts = loop.state.counts
+    if counts[ARRIVED] < len(loop.conditions.arriving):
+        return True
+    return bool(counts[TIMERS] and loop.state.timers[0, 0] < NEVER)

@@ -35,6 +35,10 @@ SCORED = {
     **{name: policy(name) for name in ("fgd", "fgd-best-fit", "fgd-gpu-packing", "fgd-random", "least-stranded")},
     "tetris": policy("kube-default").with_score(tetris, weight=50).with_ties("random"),
 }
+FLAVORS = (
+    ({"nodeLabels": {ZONE: "a"}}, {"nodeLabels": {ZONE: "b"}}),
+    ({"nodeLabels": {ZONE: "a"}, "tolerations": [{"operator": "Exists"}]}, {}),
+)
 
 
 def scenario(features, seed):
@@ -57,6 +61,8 @@ def scenario(features, seed):
         item["submit"] *= 2
         if "kueue" in features:  # small and long jobs borrow quota, and are then preempted
             item |= {"cores": item["cores"][:2], "run": 4 * item["run"], "gpu_milli": item["gpu_milli"] % 1000}
+        if "flavors" in features:  # the loop needs an earlier job of the same kind
+            item |= {"cores": [max(item["cores"][0], 2)] * len(item["cores"]), "gpu_milli": 300}
         if "topology" in features and random.random() < 0.5:
             item["topology"] = random.choice([ZONE, ZONE, "kubernetes.io/hostname", "absent"])
         if "priorities" in features:
@@ -97,12 +103,13 @@ def scenario(features, seed):
         settings["checkpoints"] = Checkpoints(random.choice([None, 0, "30s"]), **costs)
     if "progress order" in features:
         settings["queue"] = QueuePolicy(lambda job: (-job.done_s, job.remaining_s), "backfill")
+    flavors = random.choice(FLAVORS) if "flavors" in features else ({}, {})
     if "kueue" in features:
-        settings["kueue"] = random_kueue(random, ["t0", "t1", "t2"])
+        settings["kueue"] = random_kueue(random, ["t0", "t1", "t2"], flavors)
     if "timeouts" in features:
         strategy = {"backoffBaseSeconds": random.choice([0, 20]), "backoffLimitCount": random.choice([None, 2])}
         waiting = {"timeout": random.choice(["20s", "2m"]), "requeuingStrategy": strategy}
-        settings["kueue"] = random_kueue(random, ["t0", "t1", "t2"], waitForPodsReady=waiting)
+        settings["kueue"] = random_kueue(random, ["t0", "t1", "t2"], flavors, waitForPodsReady=waiting)
     if settings["faults"] or "autoscalers" in settings or "controllers" in settings:
         settings["until"] = "40m"
     return settings
@@ -178,6 +185,12 @@ def test_error_in_a_node_score_is_raised_from_the_loop():
     jobs = trace(*(job(f"j{number}", 1 + number, 100) for number in range(9)))
     with pytest.raises(PluginError, match="fails_later"):
         run(nodes(4), jobs, queue="fcfs", policy=policy("kube-default").with_score(fails_later))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "feature"), list(enumerate(["timeouts", "priorities", "faults", "order"] * 2)))
+def test_loop_equals_a_step_by_step_run_with_flavors_that_change_pods(seed, feature):
+    assert compiled_attempts((feature, "kueue", "flavors"), seed) > 0
 
 
 @pytest.mark.long

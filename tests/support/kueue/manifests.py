@@ -36,9 +36,10 @@ def two_teams(resource="cpu", **spec):
     return [kueue_object("ResourceFlavor", "std"), *reclaiming, *team("b", quota)]
 
 
-def random_kueue(random, tenants, **settings):
-    """Return random quotas on CPU in one cohort. The jobs of the last tenant may bypass them."""
-    pick, objects = random.choice, [kueue_object("ResourceFlavor", name) for name in "xy"]
+def random_kueue(random, tenants, flavors=({}, {}), **settings):
+    """Return random quotas on CPU in one cohort, given the specs of two flavors. The last tenant may bypass them."""
+    pick = random.choice
+    objects = [kueue_object("ResourceFlavor", name, **spec) for name, spec in zip("xy", flavors, strict=True)]
     for name in tenants:
         preemption = {
             "withinClusterQueue": pick(["Never", "LowerPriority", "LowerOrNewerEqualPriority"]),
