@@ -82,18 +82,37 @@ class CapacityModel:
         self._gpu_request = with_room(self._gpu_request, state.pod_count)
         keys = np.column_stack([pods.tolerations.codes, pods.specs.codes, model_codes(pods)]).astype(np.int64)
         inverse, first = group_equal_rows(keys)
-        known = len(self._classes)
-        classes = [self._classes.setdefault(tuple(key), len(self._classes)) for key in keys[first].tolist()]
-        self._samples += [row for row, number in zip(rows[first].tolist(), classes, strict=True) if number >= known]
+        known = len(self._samples)
+        classes = [*map(self._class_for, map(tuple, keys[first].tolist()), rows[first].tolist())]
         self._node_class[rows] = np.array(classes)[inverse]
+        self._replace_changed_samples()
         self._gpu_request[rows] = device_requests(state.schema.names, pods.requests)
         self._largest_job = max(self._largest_job, int(self._table.size[self._table.jobs_of(rows)].max()))
-        if self._needs is not None and len(self._classes) == known and self._largest_job == len(self._needs.trial_node):
+        if self._needs is not None and len(self._samples) == known and self._largest_job == len(self._needs.trial_node):
             self._needs = self._needs._replace(
                 request=state.pod_request, gpu_request=self._gpu_request, node_class=self._node_class
             )
         else:
             self._needs = None
+
+    def _class_for(self, key: tuple[int, ...], row: int) -> int:
+        """Return the class with this key. A new class gets the pod as its sample."""
+        if key not in self._classes:
+            self._classes[key] = len(self._samples)
+            self._samples.append(row)
+        return self._classes[key]
+
+    def _replace_changed_samples(self) -> None:
+        """Give each class whose sample has left it another one, or forget the class if it has no pods."""
+        for key, number in list(self._classes.items()):
+            if self._node_class.item(self._samples[number]) == number:
+                continue
+            rows = np.flatnonzero(self._node_class == number)
+            rows = rows[self._table.jobs_of(rows) >= 0]
+            if len(rows):
+                self._samples[number] = rows.item(-1)
+            else:
+                del self._classes[key]
 
     def nodes_changed(self) -> None:
         """Discard everything that depends on the nodes' attributes."""

@@ -88,6 +88,18 @@ def test_flavor_selects_the_nodes_and_a_job_can_have_quota_but_no_room():
     assert "has quota in flavor spot" in result.explain_job("j1")
 
 
+def test_nodes_of_a_flavor_stay_usable_after_its_first_job_has_moved_to_another():
+    objects = [kueue_object("ResourceFlavor", name, nodeLabels={"pool": name}) for name in "xy"]
+    objects += [*team("a", group(x=4), preemption={"reclaimWithinCohort": "Any"}), *team("b", group(x=0, y=4))]
+    columns = {"node": ["x", "y"], "cpu": [4, 4], "memory": ["1Gi", "1Gi"], "label:pool": ["x", "y"]}
+    workload = jobs(("moved", "b", 0, 1000, 4), ("owner", "a", 100, 50, 4), ("later", "a", 200, 50, 4))
+    assert ends(run(objects, workload, k8slab.Cluster.from_frame(columns))) == {
+        "moved": 1100,
+        "owner": 150,
+        "later": 250,
+    }
+
+
 def test_node_autoscaler_sees_only_admitted_jobs():
     machine = sim.InstanceType(name="m", resources={"cpu": 4, "memory": "8Gi"}, price_per_hour=1, boot="30s")
     groups = [sim.NodeGroup(name="g", instance_type=machine, initial=0, max_size=9)]
