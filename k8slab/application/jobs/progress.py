@@ -235,10 +235,6 @@ class JobProgress:
         left_ns = np.where(work_ns < NEVER, np.maximum(work_ns - done_ns, 0), NEVER)
         return np.asarray(cost_ns + np.minimum(left_ns, NEVER - cost_ns))
 
-    def has_interrupted_jobs(self) -> bool:
-        """Return whether a job holds nodes, but does not know when it will advance again."""
-        return bool((self.resume_ns[list(self.running)] == NEVER).any())
-
     def speed_with(self, job: int, pod_rows: Ints, node_rows: Ints, now_ns: int) -> float:
         """Return the speed that a job would have with its bound pods, and these further pods on these nodes."""
         bound = self._table.pods_of(job)

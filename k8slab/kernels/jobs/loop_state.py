@@ -137,6 +137,7 @@ class Conditions(NamedTuple):
     first_bound : int64[K + 2] the domains of topology key k, from -1 on, begin at `bounds[first_bound[k + 1]]`
     capacity    : float64[R]   the denominators of shares; infinite for resources that do not count
     weight      : float64[T]
+    last_shadow_ns : a later shadow time depends on expected ends that move with the time, so Python must find it
     """
 
     arrival_ns: Ints
@@ -149,6 +150,7 @@ class Conditions(NamedTuple):
     first_bound: Ints
     capacity: Floats
     weight: Floats
+    last_shadow_ns: int = NEVER
 
 
 class LoopState(NamedTuple):

@@ -333,6 +333,7 @@ def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> N
             continue
         if shadow_ns < 0:
             shadow_ns = _reserve(loop, head, now_ns)
+            state.counts[STOPPED] |= shadow_ns > loop.conditions.last_shadow_ns
             _update_spare(loop, head)
         if add_time(now_ns, jobs.estimate_ns[job]) <= shadow_ns:
             _try_start(loop, placing, job, now_ns)

@@ -127,9 +127,6 @@ class QueueFastForwarder:
             return None
         if np.count_nonzero(state.pod_nominated >= 0):
             return None  # the loop does not reserve capacity for preemptors
-        progress = self._scheduler.progress
-        if progress is not None and progress.has_interrupted_jobs():
-            return None  # the expected end of such a job moves with the time
         waiting = self._inputs.waiting_jobs()
         if waiting is None or not len(self._inputs.rows):
             return None
@@ -140,6 +137,7 @@ class QueueFastForwarder:
         self._failures = 0 if paid_off else self._failures + 1
         self._skips = min(self._failures // 2, _MAX_SKIPS)
         self._events = 0
+        progress = self._scheduler.progress
         plain_loop = self._new_loop(watched_nodes)
         loop = plain_loop if progress is None else self._inputs.with_progress(plain_loop, progress)
         if loop is None:

@@ -203,7 +203,16 @@ class LoopInputs:
         loop.conditions.stop_pods[pods[expected_ns != estimate_ns[job_of]]] = True
         if loop.conditions.stop_pods[self._scheduler.waiting_rows].any():
             return None
-        return loop._replace(jobs=jobs._replace(lifetime_ns=lifetime_ns, estimate_ns=estimate_ns))
+        # An interrupted job is always expected to resume now, so its expected end is only a lower bound.
+        running = loop.running.row[: loop.state.counts[loop_state.RUNNING]]
+        interrupted = running[progress.resume_ns[self._parts.table.job_of[running]] == NEVER]
+        first_moving_ns = int(loop.state.expected_ns[interrupted].min(initial=NEVER))
+        return loop._replace(
+            jobs=jobs._replace(lifetime_ns=lifetime_ns, estimate_ns=estimate_ns),
+            conditions=loop.conditions._replace(
+                last_shadow_ns=NEVER if first_moving_ns == NEVER else first_moving_ns - 1
+            ),
+        )
 
     def _running_pods(self, bound: Ints) -> RunningPods:
         """Return the nodes of the bound pods, and the pods of jobs sorted by their expected ends."""
