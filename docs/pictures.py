@@ -1,25 +1,29 @@
-"""Draw the pictures of the guides: `python docs/pictures.py docs/guides/PAGE.md ...`.
+"""Draw the pictures of pages: `python docs/pictures.py docs/guides/PAGE.md ...`.
 
-The Python blocks of a page run in order.
-Each image in `docs/images/guides/` shows the last figure drawn before its link.
+The Python blocks of a page run in order. Each image in a subfolder of `docs/images/` shows the last figure drawn before
+its link. An image whose name starts with "explorer" shows the last HTML file saved before it; this needs Chromium.
 """
 
 from __future__ import annotations
 
 import contextlib
+import io
 import re
+import shutil
 import sys
 import tempfile
 from pathlib import Path
 
 import matplotlib
 from matplotlib import pyplot as plt
+from PIL import Image
 
 BLOCK_OR_IMAGE = re.compile(
-    r"^```(?P<language>\w*)\n(?P<code>.*?)^```$|^!\[[^]]*\]\((?P<image>\.\./images/guides/[^)]+)\)",
+    r"^```(?P<language>\w*)\n(?P<code>.*?)^```$|^!\[[^]]*\]\((?P<image>\.\./images/\w+/[^)]+)\)",
     re.DOTALL | re.MULTILINE,
 )
 FILE_NAME = re.compile(r"^```\w*\n(# ([\w-]+\.\w+)\n.*?)^```$", re.DOTALL | re.MULTILINE)
+CHROMIUM_FLAGS = ("--disable-gpu", "--disable-background-networking", "--disable-component-update", "--disable-quic")
 
 
 def draw(page: Path) -> None:
@@ -36,10 +40,40 @@ def draw(page: Path) -> None:
                 padding = "\n" * text.count("\n", 0, match.start("code"))
                 exec(compile(padding + match["code"], page, "exec", dont_inherit=True), namespace)
             elif match["image"]:
-                if not plt.get_fignums():
-                    sys.exit(f"{page}: no example draws a figure before {match['image']}")
-                plt.gcf().savefig(page.parent / match["image"], dpi=90, bbox_inches="tight")
-                plt.close("all")
+                path = page.parent / match["image"]
+                save_small(screenshot(path) if path.name.startswith("explorer") else last_figure(path), path)
+
+
+def last_figure(image: Path) -> bytes:
+    if not plt.get_fignums():
+        sys.exit(f"no example draws a figure before {image.name}")
+    content = io.BytesIO()
+    plt.gcf().savefig(content, dpi=90, bbox_inches="tight")
+    plt.close("all")
+    return content.getvalue()
+
+
+def screenshot(image: Path) -> bytes:
+    from playwright.sync_api import sync_playwright
+
+    program = shutil.which("chromium")
+    if program is None:
+        sys.exit(f"{image.name} needs chromium on PATH")
+    newest = max(Path.cwd().glob("*.html"), key=lambda file: file.stat().st_mtime_ns)
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=program, args=CHROMIUM_FLAGS)
+        page = browser.new_page(viewport={"width": 1200, "height": 760})
+        page.goto(newest.as_uri())
+        page.wait_for_selector("#status:empty", state="attached", timeout=120_000)
+        page.evaluate("new Promise(requestAnimationFrame).then(() => new Promise(requestAnimationFrame))")
+        return page.screenshot()
+
+
+def save_small(content: bytes, path: Path) -> None:
+    """Save a picture with a palette of 256 colors, which makes the file several times smaller."""
+    picture = Image.open(io.BytesIO(content)).convert("RGB")
+    path.parent.mkdir(exist_ok=True)
+    picture.quantize(method=Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE).save(path, optimize=True)
 
 
 if __name__ == "__main__":

@@ -69,12 +69,15 @@ def build_document(timelines: Sequence[Timeline], axis: Axis, window: Window) ->
 
 
 def _requested_columns(timelines: Sequence[Timeline]) -> list[str]:
-    """Return the resources that pods request, with the one to show first: GPUs, or else CPU."""
+    """Return the resources that pods request, with the one to show first: GPUs if most pods do, or else CPU."""
     requested = [column for item in timelines for column in request_columns(item.pods) if item.pods[column].any()]
 
     def rank(column: str) -> tuple[bool, ...]:
         resource = resource_of(column) or ""
-        return not is_gpu(resource), resource != CPU, resource == PODS
+        is_common_gpu = is_gpu(resource) and any(
+            column in item.pods and item.pods[column].median() > 0 for item in timelines
+        )
+        return not is_common_gpu, resource != CPU, resource == PODS
 
     return sorted(dict.fromkeys([*requested, PODS]), key=rank)
 

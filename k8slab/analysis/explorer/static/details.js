@@ -155,9 +155,11 @@ function pendingList(view, panel) {
   const rows = panel.variant.waitsAt(cursor);
   const items = rows.slice(0, MAX_LISTED_PODS).map((row) => {
     const pod = waits.pod[row];
-    const request = formatAmount(pods.requests[resource][pod], view.resources[resource]);
-    const waited = view.hasTime ? `, ${formatDuration(cursor - waits.start[row], 1).split(" ", 2).join(" ")}` : "";
-    const item = element("button", "item", element("span", "", pods.name[pod]), element("span", "faint", request, waited));
+    const request = pods.requests[resource][pod];
+    const summary = request > 0 ? [formatAmount(request, view.resources[resource])] : [];
+    if (view.hasTime) summary.push(formatDuration(cursor - waits.start[row], 1).split(" ", 2).join(" "));
+    const name = element("span", "", pods.name[pod]);
+    const item = element("button", "item", name, element("span", "faint", summary.join(", ")));
     item.title = pods.name[pod];
     item.addEventListener("click", () => view.select(panel, pod));
     return item;

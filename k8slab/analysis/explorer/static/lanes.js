@@ -133,8 +133,8 @@ class Lanes {
       const interval = { start: scale.position(first * BIN_PIXELS), end: scale.position((bin + 1) * BIN_PIXELS) };
       first = bin + 1;
       if (share <= 0) return;
-      if (height < MIN_LABEL_PIXELS) this.bars.box(interval, band, theme.accent, share);
-      else this.bars.box(interval, { top: band.bottom - share * height, bottom: band.bottom }, theme.accent, 0.7);
+      if (height < MIN_LABEL_PIXELS) this.bars.box(interval, band, theme.faint, share);
+      else this.bars.box(interval, { top: band.bottom - share * height, bottom: band.bottom }, theme.faint, 0.6);
     });
   }
 

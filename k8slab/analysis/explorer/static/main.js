@@ -1,7 +1,8 @@
 // The state of the view, its controls, and the start of the page.
 "use strict";
 
-const DEFAULT_LANE_PIXELS = 26;
+const DEFAULT_LANE_PIXELS = 24;
+const MAX_DEFAULT_GROUPS = 6;
 const MAX_LAYOUT_PIXELS = 1e7;
 const PLAY_SECONDS = 15;
 // The parts of the page that can be out of date. Each also needs the parts that are numbered below it.
@@ -67,11 +68,11 @@ class View {
 
   connectControls() {
     const on = (id, type, listener) => byId(id).addEventListener(type, listener);
-    const varies = (table, column) =>
-      this.variants.some((variant) => variant[table][column].some((value, _, values) => value !== values[0]));
+    const distinct = (table, column) => Math.max(...this.variants.map((one) => new Set(one[table][column]).size));
+    const hasFewGroups = (column) => distinct("nodes", column) > 1 && distinct("nodes", column) <= MAX_DEFAULT_GROUPS;
     byId("resource").append(...this.resources.map(({ name }) => element("option", "", name)));
-    byId("color").value = ["workload", "tenant"].find((column) => varies("pods", column)) ?? "request";
-    byId("group").value = ["zone", "group"].find((column) => varies("nodes", column)) ?? "";
+    byId("color").value = ["workload", "tenant"].find((column) => distinct("pods", column) > 1) ?? "request";
+    byId("group").value = ["zone", "group"].find(hasFewGroups) ?? "";
     byId("color").querySelector("[value=wait]").disabled = !this.hasTime;
     byId("longest").hidden = !this.hasTime || this.variants.every(({ waits }) => waits.pod.length === 0);
     byId("fullscreen").hidden = !document.fullscreenEnabled;
@@ -136,7 +137,7 @@ class View {
       const headings = grouping ? groups[at].length * GROUP_PIXELS : 0;
       return Math.max(height - headings, height / 4) / (totals[at] || 1);
     });
-    const meanCapacity = sum(totals) / nodes.flat().length || 1;
+    const meanCapacity = Math.max(...totals.map((total, at) => total / (nodes[at].length || 1))) || 1;
     const wanted = (this.lanePixels ?? DEFAULT_LANE_PIXELS) / meanCapacity;
     const pixelsPerUnit = clamp(wanted, Math.min(...fitting), MAX_LAYOUT_PIXELS / Math.max(...totals));
     this.drawnLanePixels = pixelsPerUnit * meanCapacity;
@@ -294,7 +295,7 @@ async function main() {
     document.head.append(element("script", "", bokeh));
     window.view = new View(JSON.parse(data));
     await window.view.start();
-    byId("status").hidden = true;
+    byId("status").textContent = "";
   } catch (error) {
     byId("status").textContent = `The explorer could not start: ${error}`;
     throw error;

@@ -35,7 +35,7 @@ class Overview {
       peaks.forEach((intervals, position) => {
         drawCounter(this.boxes, this.scale, intervals, rows, highest, variants[position].color ?? theme[track.color]);
       });
-      return trackLabel(TRACK_PIXELS, track.name, `max ${formatNumber(highest)}`);
+      return trackLabel(TRACK_PIXELS, track.name, `max ${formatNumber(highest < 10 ? highest : Math.round(highest))}`);
     });
     document.querySelector("#overview .labels").replaceChildren(...labels);
     this.boxes.show();

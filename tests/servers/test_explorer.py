@@ -1,0 +1,156 @@
+"""The explorer in Chromium, as a file and inside JupyterLab."""
+
+import json
+
+import pytest
+from playwright.sync_api import expect
+
+import k8slab
+from k8slab.analysis.explorer import document
+from tests.servers.browser import chromium, jupyter_lab
+from tests.support.explorer import MARKUP, small_run
+
+pytestmark = pytest.mark.servers
+TIMEOUT_MS = 120_000  # only detects a hang
+expect.set_options(timeout=TIMEOUT_MS)
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as started:
+        yield started
+
+
+@pytest.fixture
+def page(browser):
+    with browser.new_page(viewport={"width": 1200, "height": 900}) as opened:
+        opened.set_default_timeout(TIMEOUT_MS)
+        yield opened
+
+
+@pytest.fixture
+def show(page, tmp_path):
+    """Open an explorer as a file. The test fails if the page has an error, or asks for anything else."""
+    problems = []
+    page.on("pageerror", problems.append)
+    page.on("console", lambda message: message.type in ("error", "warning") and problems.append(message.text))
+    page.on("request", lambda request: request.url.startswith("file:") or problems.append(request.url))
+
+    def open_file(explorer):
+        page.goto(explorer.save(tmp_path / "explorer.html").as_uri())
+        expect(page.locator("#status")).not_to_contain_text("Loading")
+        expect(page.locator("#status")).to_have_text("")
+
+    yield open_file
+    assert problems == []
+
+
+def drawn(page, expression):
+    """Evaluate an expression after the next redraw."""
+    return page.evaluate(f"new Promise(requestAnimationFrame).then(() => {expression})")
+
+
+def point_at(page, share_across, share_down):
+    box = page.locator(".lanes").first.bounding_box()
+    return box["x"] + share_across * box["width"], box["y"] + share_down * box["height"]
+
+
+def test_file_shows_details_and_follows_the_controls(page, show):
+    show(small_run(late=MARKUP).explore())
+    aside = page.locator(".panel aside")
+    expect(aside).to_contain_text(f"Pending pods: 1{MARKUP}2 cores")
+    expect(page.locator(".group")).to_have_text(["east (1)", "west (1)"])
+
+    page.mouse.move(*point_at(page, 1250 / 4000, 0.4))
+    expect(page.locator("#tooltip h3")).to_have_text(MARKUP)
+    expect(page.locator("#tooltip")).to_contain_text("CPU2 coresMemory1 GiBTotal wait15mNodeaBound16m 40s to 25m")
+    assert page.locator("img").count() == 0
+    assert MARKUP[:5] in "".join(drawn(page, "view.panels[0].lanes.labels.source.data.text"))
+
+    page.locator("#slider").fill("2100")
+    expect(aside).to_contain_text("At 35mNodes2With a fault1CPU requested38 %")
+    gauges = page.locator(".gauge").evaluate_all("all => all.map(one => one.style.getPropertyValue('--full'))")
+    assert gauges == ["0%", "75%"]
+
+    page.select_option("#color", "wait")
+    expect(page.locator("#legend")).to_contain_text("under 1h")
+    page.select_option("#resource", "Memory")
+    page.select_option("#group", "none")
+    expect(page.locator(".group")).to_have_count(0)
+
+    page.fill("#search", "SEC")
+    expect(aside).to_contain_text("evicted (taint node.kubernetes.io/unreachable)")
+    page.fill("#search", "b")
+    expect(page.locator("#matches")).to_have_text("1 node")
+    page.click("#longest")
+    expect(aside).to_contain_text("1m 40s: pending for 15m16m 40s: bound to a25m: succeeded")
+    assert drawn(page, "[view.range.start, view.range.end]") == [0, 1800]
+
+
+def test_variants_zoom_together_and_bars_never_overlap(page, show):
+    replay = k8slab.replay(until="2d", progress=False)
+    show(replay.explore())
+    expect(page.locator("h2")).to_have_text(["fcfs", "easy"])
+    bar_counts = "view.panels.map((panel) => panel.lanes.bars.source.data.left.length)"
+    before = drawn(page, bar_counts)
+    page.mouse.move(*point_at(page, 0.5, 0.5))
+    page.mouse.wheel(0, -300)
+    page.wait_for_function("() => view.scale.end - view.scale.start < 86400")
+    assert all(zoomed < whole for zoomed, whole in zip(drawn(page, bar_counts), before, strict=True))
+    start = drawn(page, "view.range.start")
+    page.mouse.down()
+    page.mouse.move(*point_at(page, 0.3, 0.5), steps=3)
+    page.mouse.up()
+    assert drawn(page, "view.range.start") > start
+
+    stack = page.evaluate("view.variants[1].stack(0, 0)")
+    run = replay.runs["easy"]
+    assert stack["full"] == run.frames.nodes["cpu_milli"].item()
+    area = sum((bar["end"] - bar["start"]) * (bar["high"] - bar["low"]) for bar in stack["bars"])
+    share = run.frames.nodes["cpu_requested_percent"].item() / 100
+    assert area == pytest.approx(share * stack["full"] * run.until_ns / 1e9)
+    for at in {bar["start"] for bar in stack["bars"]}:
+        live = sorted((bar["low"], bar["high"]) for bar in stack["bars"] if bar["start"] <= at < bar["end"])
+        edges = [edge for bar in live for edge in bar]
+        assert edges == sorted(edges)
+
+
+def test_placement_fills_up_and_many_nodes_show_means(page, show):
+    cluster, workload = k8slab.Cluster.synthetic(600, seed=1), k8slab.Workload.synthetic(1000, seed=1)
+    show(k8slab.schedule(cluster, workload).explore())
+    expect(page.locator(".panel aside")).to_contain_text("Bound pods1,000")
+    page.locator("#slider").fill("249.5")
+    expect(page.locator(".panel aside")).to_contain_text("Bound pods250")
+    expect(page.locator(".hint")).to_be_hidden()
+    page.fill("#search", "node-599")
+    expect(page.locator(".name.found")).to_be_in_viewport()
+    page.click("#rows-all")
+    expect(page.locator(".hint")).to_have_text("Mean requests are shown. Make the rows taller to see pods.")
+
+
+def test_aggregated_run_shows_a_notice(page, show, monkeypatch):
+    monkeypatch.setattr(document, "MAX_BARS", 3)
+    show(small_run().explore())
+    expect(page.locator(".notice").first).to_contain_text("4 pod intervals exceed the limit of 3")
+    expect(page.locator(".panel aside")).to_contain_text("Pending pods: up to 1")
+    assert drawn(page, "view.panels[0].lanes.bars.source.data.left.length") >= 4
+
+
+def test_notebook_shows_the_explorer_in_both_themes(page, tmp_path):
+    small_run().save(tmp_path / "run")
+    source = "import k8slab\nk8slab.load('run').explore()"
+    cell = {"cell_type": "code", "source": source, "metadata": {}, "outputs": [], "execution_count": None}
+    metadata = {"kernelspec": {"name": "python3", "display_name": "Python 3"}}
+    notebook = {"cells": [cell], "metadata": metadata, "nbformat": 4, "nbformat_minor": 4}
+    (tmp_path / "run.ipynb").write_text(json.dumps(notebook))
+    with jupyter_lab(tmp_path) as url:
+        page.goto(url.format("run.ipynb"))
+        expect(page.locator(".jp-Notebook-ExecutionIndicator")).to_have_attribute("data-status", "idle")
+        page.locator(".jp-Cell .cm-content").press("Control+Enter")
+        frame = page.frame_locator(".jp-OutputArea iframe")
+        expect(frame.locator("#status")).to_have_text("")
+        expect(frame.locator("html")).to_have_attribute("data-theme", "light")
+        frame.locator("#longest").click()
+        expect(frame.locator(".panel aside")).to_contain_text("pending for 15m")
+        page.evaluate("jupyterapp.commands.execute('apputils:change-theme', {theme: 'JupyterLab Dark'})")
+        expect(frame.locator("html")).to_have_attribute("data-theme", "dark")

@@ -1,0 +1,38 @@
+"""A small run with known times for the tests of the explorer, and the data of a page."""
+
+import base64
+import gzip
+import json
+import re
+
+import k8slab
+from k8slab.simulation import Drain, Health, ListedFailures
+
+MARKUP = "</script><img src=x onerror=alert(1)>$$a$$"
+
+
+def small_run(late="late"):
+    """Two nodes of 4 cores. The pod `late` waits from 100 s to 1,000 s. Node b fails at 2,000 s and a is drained."""
+    nodes = {"node": ["a", "b"], "cpu": [4, 4], "memory": "8Gi", "zone": ["east", "west"]}
+    pods = {
+        "pod": ["first", "second", late],
+        "cpu": [4, 3, 2],
+        "memory": "1Gi",
+        "tenant": ["red", "blue", "blue"],
+        "arrival_s": [0, 0, 100],
+        "duration_s": [1000, 3000, 500],
+    }
+    simulation = k8slab.Simulation(
+        k8slab.Cluster.from_frame(nodes),
+        k8slab.Workload.from_frame(pods),
+        policy="first-fit",
+        faults=[ListedFailures(events=[{"at": 2000, "duration": 600, "node": "b"}])],
+        health=Health(drains=[Drain(node="a", at=1600, uncordon=100)]),
+    )
+    return simulation.run(4000, progress=False)
+
+
+def page_data(explorer):
+    """Return the document in an explorer's page."""
+    packed = re.search(r'id="data" type="application/gzip">([^<]*)', explorer.html)[1]
+    return json.loads(gzip.decompress(base64.b64decode(packed)))
