@@ -1,17 +1,22 @@
 """Sphinx configuration: `python -m sphinx -W docs build/site`.
 
-The pages are plain Markdown. The navigation follows from the links on the section pages, and the notebooks and the API
-reference are written to `docs/_generated/` before each build.
+The pages are plain Markdown. The navigation and the gallery follow from the links on the section pages. The notebooks,
+their thumbnails and the API reference are written to `docs/_generated/` before each build.
 """
 
 from __future__ import annotations
 
+import base64
 import inspect
+import io
+import json
 import re
 import shutil
 from importlib import import_module
 from pathlib import Path
+from typing import Any
 
+from PIL import Image
 from sphinx.application import Sphinx
 
 import k8slab
@@ -20,15 +25,19 @@ DOCS = Path(__file__).parent
 GENERATED = DOCS / "_generated"
 # The first link in each table row of these pages is a child of the page.
 SECTIONS = ("index", "start", "guides", "examples", "reference", "internals")
+# A row of the table of examples: the question, the notebook without its suffix, and the topic.
+EXAMPLE_ROW = re.compile(r"^\| \[([^]]+)\]\(([\w/-]+)\.ipynb\) \| (.*) \|$", re.MULTILINE)
+THUMBNAIL_PIXELS = (560, 360)
 API_MODULES = (
-    "k8slab", "k8slab.datasets", "k8slab.simulation", "k8slab.raft", "k8slab.analysis", "k8slab.policies.plugins",
-    "k8slab.application", "k8slab.infrastructure", "k8slab.domain.ports", "k8slab.errors",
+    "k8slab", "k8slab.datasets", "k8slab.simulation", "k8slab.envs", "k8slab.raft", "k8slab.analysis",
+    "k8slab.policies.plugins", "k8slab.application", "k8slab.infrastructure", "k8slab.domain.ports", "k8slab.errors",
 )  # fmt: skip
 # Public classes that users receive from functions, and that no module above exports.
 RESULT_CLASSES = (
     "k8slab.experiments.runtime.run.Run",
     "k8slab.experiments.runtime.stepping.SteppedRun",
     "k8slab.experiments.runtime.counterfactual.Counterfactual",
+    "k8slab.analysis.explorer.view.Explorer",
     "k8slab.experiments.scheduling.explanation.Explanation",
     "k8slab.experiments.cluster_what_if.answers.ChangeAnswer",
     "k8slab.experiments.cluster_what_if.answers.ReplicasAnswer",
@@ -37,7 +46,7 @@ RESULT_CLASSES = (
 
 project = "k8slab"
 release = k8slab.__version__
-extensions = ["sphinx.ext.autodoc", "sphinx.ext.autosummary", "numpydoc", "myst_nb"]
+extensions = ["sphinx.ext.autodoc", "sphinx.ext.autosummary", "numpydoc", "myst_nb", "sphinx_copybutton"]
 default_role = "literal"
 myst_heading_anchors = 4
 nb_execution_mode = "off"  # the notebooks are committed executed, and the tests run them
@@ -46,9 +55,15 @@ autodoc_typehints = "none"
 autodoc_member_order = "bysource"
 toc_object_entries_show_parents = "hide"
 numpydoc_show_class_members = False
+# Printed output gets no copy button, and prompts are not copied.
+copybutton_selector = "div:not(.highlight-text, .output) > div.highlight > pre"
+copybutton_prompt_text = r">>> |\.\.\. "
+copybutton_prompt_is_regexp = True
 
 html_theme = "pydata_sphinx_theme"
 html_title = f"k8slab {release}"
+html_static_path = ["_static"]
+html_css_files = ["site.css"]
 html_show_copyright = False
 html_show_sourcelink = False
 html_copy_source = False
@@ -60,6 +75,26 @@ def write_notebooks() -> None:
     for notebook in (DOCS.parent / "notebooks").glob("*.ipynb"):
         text = notebook.read_text(encoding="utf-8").replace("](../docs/", "](../")
         (GENERATED / notebook.name).write_text(text, encoding="utf-8")
+        thumbnail(json.loads(text)).save(GENERATED / f"{notebook.stem}.png")
+
+
+def thumbnail(notebook: dict[str, Any]) -> Image.Image:
+    """Return a small copy of a notebook's first picture, or of the explorer's if it has none."""
+    outputs = [output.get("data", {}) for cell in notebook["cells"] for output in cell.get("outputs", ())]
+    pictures = (io.BytesIO(base64.b64decode("".join(data["image/png"]))) for data in outputs if "image/png" in data)
+    picture = Image.open(next(pictures, DOCS / "images/guides/explorer.png")).convert("RGBA")
+    picture.thumbnail(THUMBNAIL_PIXELS)
+    return picture
+
+
+def with_gallery(text: str) -> str:
+    """Replace the table of examples by a card for each row."""
+    cards = [
+        f"[![{topic}]({notebook}.png) **{question}** *{topic}*]({notebook}.ipynb)"
+        for question, notebook, topic in EXAMPLE_ROW.findall(text)
+    ]
+    gallery = "\n\n".join(["```{container} gallery", *cards, "```\n"])
+    return re.sub(r"(?:^\|.*\n)+", lambda _: gallery, text, count=1, flags=re.MULTILINE)
 
 
 def write_reference(title: str, page: str, paths: list[str], seen: set[int]) -> None:
@@ -102,6 +137,8 @@ def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
     text = re.sub(r"\]\(((?:\.\./)*)\.\./notebooks/", r"](\1_generated/", source[0])
     if page in SECTIONS:
         children = re.findall(r"^\| \[[^]]+\]\(([\w/-]+)\.(?:md|ipynb)\)", text, re.MULTILINE)
+        if page == "examples":
+            text = with_gallery(text)
         text += "\n".join(["", "```{toctree}", ":hidden:", *children, "```", ""])
     elif page == "reference/api":
         title, introduction, rest = text.split("\n\n", 2)

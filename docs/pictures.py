@@ -2,6 +2,7 @@
 
 The Python blocks of a page run in order. Each image in a subfolder of `docs/images/` shows the last figure drawn before
 its link. An image whose name starts with "explorer" shows the last HTML file saved before it; this needs Chromium.
+Other pages can show the pictures of the guides, and do not draw them.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ def draw(page: Path) -> None:
                 # With the line numbers of the page, `inspect` finds the source of the example's functions.
                 padding = "\n" * text.count("\n", 0, match.start("code"))
                 exec(compile(padding + match["code"], page, "exec", dont_inherit=True), namespace)
-            elif match["image"]:
+            elif match["image"] and (page.parent.name == "guides" or "/guides/" not in match["image"]):
                 path = page.parent / match["image"]
                 save_small(screenshot(path) if path.name.startswith("explorer") else last_figure(path), path)
 

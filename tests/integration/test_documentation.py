@@ -13,6 +13,12 @@ import pytest
 
 import k8slab
 from k8slab import simulation
+from k8slab.analysis.jobs.report import ReplayPlots
+from k8slab.analysis.node_autoscaling.backtest_plots import BacktestPlots
+from k8slab.analysis.plots import ComparisonPlots, PlacementPlots
+from k8slab.analysis.raft.plots import LabPlots
+from k8slab.analysis.runtime.run_plots import RunPlots
+from k8slab.analysis.sweeps.plots import SweepPlots
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe
 from k8slab.experiments.runtime.scenario import AUTOSCALERS, TOP_LEVEL_KEYS, WORKLOADS, parse_scenario
@@ -100,6 +106,12 @@ def test_section_pages_list_every_page_and_notebook_once():
 def test_api_page_lists_every_public_name():
     listed = {span.removeprefix("k8slab.") for span in code_spans(read("docs/reference/api.md"))}
     assert set(k8slab.__all__) - listed == {"__version__"}
+
+
+def test_plots_page_shows_every_plot_method():
+    owners = (PlacementPlots, ComparisonPlots, RunPlots, ReplayPlots, BacktestPlots, SweepPlots, LabPlots)
+    names = {name for owner in owners for name in dir(owner) if not name.startswith("_")}
+    assert names - set(re.findall(r"\.plot\.(\w+)\(", read("docs/reference/plots.md"))) == set()
 
 
 def keys_of(*classes: type) -> set[str]:

@@ -145,7 +145,7 @@ def test_notebook_shows_the_explorer_in_both_themes(page, tmp_path):
     (tmp_path / "run.ipynb").write_text(json.dumps(notebook))
     with jupyter_lab(tmp_path) as url:
         page.goto(url.format("run.ipynb"))
-        expect(page.locator(".jp-Notebook-ExecutionIndicator")).to_have_attribute("data-status", "idle")
+        expect(page.locator("#jp-main-statusbar")).to_contain_text("(ipykernel) | Idle")
         page.locator(".jp-Cell .cm-content").press("Control+Enter")
         frame = page.frame_locator(".jp-OutputArea iframe")
         expect(frame.locator("#status")).to_have_text("")
