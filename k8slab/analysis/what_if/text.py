@@ -109,6 +109,10 @@ def sections(answer: Answer) -> list[Section]:
             found.insert(0, table_section("Decisions of Kueue", decisions.drop(columns="reason"), decisions["reason"]))
         if (evictions := tables.get("evictions")) is not None:
             found.insert(0, _eviction_section(evictions))
+        if (later := tables.get("later_blockers")) is not None:
+            found.append(
+                table_section("Pods that would block later drains", later[["pod", "from_node"]], later["reason"])
+            )
         if (actions := tables.get("autoscaling")) is not None:
             found.append(table_section("Nodes of the autoscaler", actions.round({"time_s": 0, "price_per_hour": 4})))
         found.append(table_section("Affected workloads", tables["workloads"]))

@@ -223,8 +223,7 @@ class ChangeAnswer(Answer):
     settled_s : float
         The most seconds from the start of a drain or an outage to the last binding. Containers start instantly.
     stopped_at : str, default ""
-        If nodes are drained one by one, the node whose drain does not finish. Later nodes are not drained, but the
-        pods that would block them are among the blocked ones.
+        If nodes are drained one by one, the node whose drain does not finish. Later nodes are not drained.
     rollouts : pandas.DataFrame, optional
         One row per rollout that the change starts or that does not finish: workload, rollout, is_new (False if it
         ends the same way without the change), running_old, pending_old, and min_ready, the lowest number of ready
@@ -243,6 +242,8 @@ class ChangeAnswer(Answer):
         The kinds of `findings` that make the change unsafe.
     autoscaling : Autoscaling, optional
         With `with_autoscalers`, the nodes that the autoscaler launches and removes, and the costs.
+    later_blockers : pandas.DataFrame, optional
+        With `stopped_at`, the pods that would block the drains of later nodes, with the columns of `pods`.
     find_remedies : callable, optional
         Adds tested remedies to findings. `findings` calls it on first use.
     """
@@ -258,6 +259,7 @@ class ChangeAnswer(Answer):
     later_cycles: descheduling.LaterCycles | None = None
     fail_on: tuple[str, ...] = DEFAULT_FAILURES
     autoscaling: Autoscaling | None = None
+    later_blockers: pd.DataFrame | None = None
     find_remedies: Callable[[list[Finding]], list[Finding]] | None = None
 
     @property
@@ -323,6 +325,8 @@ class ChangeAnswer(Answer):
     def tables(self) -> dict[str, pd.DataFrame]:
         tables = {"pods": self.pods, "workloads": self.workloads, "rollouts": self.rollouts, "nodes": self.nodes}
         tables["findings"] = self.findings
+        if self.later_blockers is not None:
+            tables["later_blockers"] = self.later_blockers
         if self.autoscaling is not None:
             tables["autoscaling"] = self.autoscaling.nodes
         if self.later_cycles is not None:
@@ -337,7 +341,7 @@ class ChangeAnswer(Answer):
         if self._leaves_no_failure:
             sentences.insert(0, "The change leaves no pod Pending.")
         if self.stopped_at:
-            sentences.insert(0, f"The drain stops at node {self.stopped_at}.")
+            sentences.insert(0, self._describe_stop())
         frame = self.workloads
         down = frame.loc[(frame["running_before"] > 0) & (frame["running_after"] == 0), "workload"].tolist()
         if down:
@@ -362,7 +366,7 @@ class ChangeAnswer(Answer):
         if self._leaves_no_failure:
             sentences.append("The change leaves no pod Pending.")
         if self.stopped_at:
-            sentences.append(f"The drain stops at node {self.stopped_at}.")
+            sentences.append(self._describe_stop())
         if len(self.stuck):
             sentences.append(f"{counted(len(self.stuck), 'rollout')} {'is' if len(self.stuck) == 1 else 'are'} stuck.")
         if self.later_cycles is not None and self.later_cycles.repeating:
@@ -395,6 +399,14 @@ class ChangeAnswer(Answer):
     @property
     def _leaves_no_failure(self) -> bool:
         return not self.unevaluated and not any(item.finding in DEFAULT_FAILURES for item in self.untested_findings)
+
+    def _describe_stop(self) -> str:
+        text = f"The drain stops at node {self.stopped_at}."
+        if self.later_blockers is None or self.later_blockers.empty:
+            return text
+        nodes = self.later_blockers["from_node"].unique().tolist()
+        names = joined(nodes) if len(nodes) <= _MAX_NAMED else counted(len(nodes), "later node")
+        return f"{text} It would also be blocked at {names}."
 
     def _describe_time_and_nodes(self) -> list[str]:
         sentences = []

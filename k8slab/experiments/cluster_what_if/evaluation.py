@@ -42,7 +42,7 @@ from k8slab.experiments.cluster_what_if.outcomes import (
     Outcome,
     Pod,
     given_up_pods,
-    in_order,
+    outcome_table,
 )
 from k8slab.experiments.cluster_what_if.rollouts import Rerun, rollout_table
 from k8slab.experiments.cluster_what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state
@@ -275,11 +275,8 @@ class Evaluation:
         """Return the differences of a run from the baseline. Without `rerun`, stuck rollouts get no remedy."""
         before = self._baseline.steady_state(order)
         comparison = Comparison(before, after, "node lost" if self._change.lose_node else "zone lost")
-        outcomes = comparison.outcomes()
-        if after.stopped_at:
-            outcomes = in_order([*outcomes, *self._later_blockers(after, order)])
-        outcomes = [*self._rejected_manifests(), *outcomes]
-        pods = pd.DataFrame(outcomes, columns=Outcome._fields, dtype=object)
+        outcomes = [*self._rejected_manifests(), *comparison.outcomes()]
+        pods = outcome_table(outcomes)
         if self._change.only_adds_nodes:  # The purpose of this change is to schedule these pods.
             pods.loc[pods["outcome"] == ALREADY_PENDING, "outcome"] = PENDING
         rollouts = rollout_table(before, after, rerun)
@@ -302,6 +299,7 @@ class Evaluation:
             admissions=decisions_table(self._decisions),
             unevaluated=self._unevaluated(after, checks.report),
             fail_on=self._fail_on,
+            later_blockers=outcome_table(self._later_blockers(after, order)) if after.stopped_at else None,
         )
 
     def _later_blockers(self, after: SteadyState, order: int) -> list[Outcome]:

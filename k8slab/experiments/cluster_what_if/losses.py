@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import pandas as pd
 
+from k8slab.domain.notices import Notice
 from k8slab.experiments.cluster_what_if.answers import NOT_EVALUATED, SAFE, UNSAFE, Answer, ChangeAnswer
 from k8slab.experiments.cluster_what_if.findings.table import Finding, as_frame
 from k8slab.units import counted, joined
@@ -91,8 +92,8 @@ def loss_answer(question: str, unit: str, answers: Iterable[tuple[str, ChangeAns
     rows = []
     names = []
     findings: list[Finding] = []
-    notices = {}
-    unevaluated = {}
+    notices: dict[Notice, None] = {}
+    unevaluated: dict[Notice, None] = {}
     for name, answer in answers:
         found = answer.untested_findings
         rows.append(LossRow(name, answer.verdict, len(answer.failed), len(answer.moved), len(answer.outages)))

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from operator import attrgetter
 from typing import Final, NamedTuple
 
 import numpy as np
+import pandas as pd
 
 from k8slab.analysis.runtime.descheduling_frames import moves_frame
 from k8slab.application.disruption.evictor import CORDONED
@@ -130,9 +131,9 @@ def given_up_pods(steady: SteadyState) -> list[Outcome]:
     return outcomes
 
 
-def in_order(outcomes: Iterable[Outcome]) -> list[Outcome]:
-    """Return outcomes in the order of OUTCOMES."""
-    return sorted(outcomes, key=lambda item: (OUTCOMES.index(item.outcome), item.workload, item.pod))
+def outcome_table(outcomes: list[Outcome]) -> pd.DataFrame:
+    """Return outcomes as a frame."""
+    return pd.DataFrame(outcomes, columns=Outcome._fields, dtype=object)
 
 
 def _controller_name(pod: str, spec: PodSpec | None) -> str:
@@ -175,7 +176,7 @@ class Comparison:
             if old is None or self._is_affected(old, pod):
                 outcomes.append(self._outcome(old, pod))
         outcomes += [*self._without_replacement(departed), *self._rejected_pods(), *self._never_deleted()]
-        return in_order(outcomes)
+        return sorted(outcomes, key=lambda item: (OUTCOMES.index(item.outcome), item.workload, item.pod))
 
     def created_pods(self, outcomes: list[Outcome]) -> list[Pod]:
         """Return the pods that the change creates or schedules, whether or not they get a node."""

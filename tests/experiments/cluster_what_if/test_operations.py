@@ -73,11 +73,8 @@ def test_drain_one_by_one_stops_at_the_first_blocked_node():
     answer = what_if(*web).drain("pool=old", one_by_one=True)
     assert (answer.ok, answer.stopped_at, answer.summary["stopped_at"]) == (False, "b", "b")
     assert answer.nodes["status"].tolist() == ["drained", "drained", "ready"]
-    assert answer.pods[["outcome", "from_node"]].to_numpy().tolist() == [
-        ["pending", "a"],
-        ["blocked", "b"],
-        ["blocked", "c"],
-    ]
+    assert answer.pods[["outcome", "from_node"]].to_numpy().tolist() == [["pending", "a"], ["blocked", "b"]]
+    assert answer.later_blockers["from_node"].tolist() == ["c"]
     in_place = what_if(*web).drain("pool=old", one_by_one=True, uncordon=True)
     assert (in_place.ok, len(in_place.moved), set(in_place.nodes["status"])) == (True, 3, {"ready"})
     assert not in_place.pods["reason"].str.contains("tolerates").any()

@@ -38,7 +38,7 @@ def test_stuck_rollout_names_its_cause_the_serving_pods_and_a_remedy_that_works(
     cluster = k8slab.ClusterWhatIf([*NODES, *running("Deployment", "web", NAMES, pod_spec(affinity=APART))])
     answer = cluster.apply(manifest("Deployment", "web", release(affinity=APART), replicas=3))
     assert not answer.ok
-    assert answer.workloads.to_numpy().tolist() == [["default/web", 3, 3, "stuck", 3]]
+    assert answer.workloads.to_numpy().tolist() == [["default/web", 3, 3, "stuck", 3, 3, 3, 3, False]]
     assert answer.text.startswith("The rollout of default/web is stuck: a new pod stays Pending (0/3 nodes")
     assert "3 pods still serve: default/web-5d9-0, " in answer.text
     assert "It finishes with maxUnavailable: 1." in answer.text
@@ -83,7 +83,7 @@ def test_daemon_set_that_surges_onto_its_own_host_port_is_stuck():
 def test_daemon_set_leaves_the_nodes_that_its_new_template_excludes():
     cluster = k8slab.ClusterWhatIf([*NODES, *running("DaemonSet", "web", NAMES)])
     answer = cluster.apply(manifest("DaemonSet", "web", pod_spec(nodeSelector={"kubernetes.io/hostname": "a1"})))
-    assert answer.workloads.to_numpy().tolist() == [["default/web", 3, 1, "complete", 0]]
+    assert answer.workloads.to_numpy().tolist() == [["default/web", 3, 1, "complete", 0, 3, 0, 1, True]]
 
 
 def test_rollout_waits_for_a_long_min_ready_seconds():

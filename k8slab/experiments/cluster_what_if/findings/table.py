@@ -71,7 +71,8 @@ def failing_kinds(fail_on: Names) -> tuple[str, ...]:
 def findings_of(answer: ChangeAnswer) -> list[Finding]:
     """Return the findings, the failing ones first. Only those of stuck rollouts have a remedy yet."""
     by_workload: defaultdict[str, list[Outcome]] = defaultdict(list)
-    for row in map(Outcome._make, answer.pods.to_numpy().tolist()):
+    later = [] if answer.later_blockers is None else answer.later_blockers.to_numpy().tolist()
+    for row in map(Outcome._make, [*answer.pods.to_numpy().tolist(), *later]):
         by_workload[row.workload or row.pod].append(row)
     found = [*_of_pods(by_workload), *_of_controllers(answer), *_outages(answer.workloads, by_workload)]
     if answer.stopped_at and not any(item.finding == outcomes.BLOCKED for item in found):
