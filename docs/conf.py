@@ -39,6 +39,7 @@ RESULT_CLASSES = (
     "k8slab.experiments.runtime.counterfactual.Counterfactual",
     "k8slab.analysis.explorer.view.Explorer",
     "k8slab.experiments.scheduling.explanation.Explanation",
+    "k8slab.experiments.explain.result.RunExplanation",
     "k8slab.experiments.cluster_what_if.answers.ChangeAnswer",
     "k8slab.experiments.cluster_what_if.answers.ReplicasAnswer",
     "k8slab.experiments.cluster_what_if.answers.RemovalAnswer",

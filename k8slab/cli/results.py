@@ -26,7 +26,7 @@ COMPARISON_FILES: Final = (
 )  # fmt: skip
 REPLAY_FILES: Final = (
     REPORT, "jobs.csv", "pod_intervals.csv", "runs.csv", "summary.csv", "differences.csv", "manifest.json",
-    "result.json",
+    "result.json", "wait_causes.csv", "longest_waits.csv",
 )  # fmt: skip
 REPRODUCTION_FILES: Final = (
     REPORT, "results.csv", "results.parquet", "curves.csv", "failures.csv", "differences.csv", "manifest.json",
@@ -36,10 +36,10 @@ REPRODUCTION_FILES: Final = (
 
 def simulation_files(suffix: str, *, store: bool, differences: bool) -> list[str]:
     """Return the names of the files that `k8slab simulate` writes."""
-    from k8slab.experiments.runtime.run import FRAME_NAMES, STORE_FRAMES
+    from k8slab.experiments.runtime.run import FRAME_NAMES, STORE_FRAMES, WAIT_TABLES
 
     frames = (*FRAME_NAMES, *STORE_FRAMES) if store else FRAME_NAMES
-    tables = [f"{name}{suffix}" for name in (*frames, "summary")]
+    tables = [f"{name}{suffix}" for name in (*frames, "summary", *WAIT_TABLES)]
     if differences:
         tables.append("differences.csv")
     return [*tables, "manifest.json", "result.json", REPORT]

@@ -6,11 +6,12 @@ import threading
 from bisect import bisect_left
 from copy import deepcopy
 from dataclasses import dataclass
+from functools import cache
 from typing import Any, Final, Never
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, NOT_STARTED
 from k8slab.domain.devices import SLICING_LABEL, device_requests
 from k8slab.domain.ports import EVENT_TYPES
@@ -24,7 +25,6 @@ from k8slab.state.plugin_inputs import Measurements, SeenPods
 from k8slab.state.tables import CodeColumn
 
 _CODES: Final = {name: code for code, name in enumerate(EVENT_TYPES)}
-_MOVES_POD: Final = np.isin(EVENT_TYPES, ["BOUND", "UNBOUND", "FINISHED", "POD_REMOVED"])
 # The columns that journal rows change, with their values before the first row.
 _INITIAL_VALUES: Final = {
     "_node_alive": False,
@@ -38,6 +38,11 @@ _INITIAL_VALUES: Final = {
 }
 _OTHER_CHANGING: Final = ("_node_state", "_requested", "_pod_request", "_devices")
 _CODED: Final = ("_node_taints", "_pod_tolerations", "_pod_specs")
+
+
+@cache
+def _type_mask(event_types: tuple[str, ...]) -> Mask:
+    return np.isin(EVENT_TYPES, event_types)
 
 
 class NotRecorded(StateConflict):
@@ -77,6 +82,7 @@ class PastState(ResourceAccounting):
         self._history = final.history
         self._rows = final.journal.export()
         self._update_rows = [update.journal_row for update in self._history.updates]
+        self._node_event_rows = np.flatnonzero(self._rows["pod_row"] < 0)
         self.now_ns = 0
         self._rewind()
 
@@ -84,6 +90,11 @@ class PastState(ResourceAccounting):
     def position(self) -> int:
         """The number of journal rows that have been applied."""
         return len(self.journal)
+
+    @property
+    def node_version(self) -> int:
+        """The number of changes to nodes so far, apart from their pods."""
+        return int(self._node_event_rows.searchsorted(self.position))
 
     def position_after(self, at_ns: int) -> int:
         """Return the position after all events up to and including a time."""
@@ -96,6 +107,10 @@ class PastState(ResourceAccounting):
             self._rewind()
         self._advance(position)
         self.now_ns = at_ns
+
+    def is_pending(self, pods: Ints) -> Mask:
+        """Return which of these pods exist and wait for a node."""
+        return np.asarray(self.pod_alive[pods] & (self.pod_phase[pods] == PENDING) & (self.pod_node[pods] < 0))
 
     def _now(self) -> int:
         return self.now_ns
@@ -150,7 +165,7 @@ class PastState(ResourceAccounting):
         self.journal.append_many(np.append(start, entries) - start, time_ns, event, pod, node, value)
 
         def rows_of(*event_types: str) -> Ints:
-            return np.flatnonzero(np.logical_or.reduce([event == _CODES[name] for name in event_types]))
+            return np.flatnonzero(_type_mask(event_types)[event])
 
         # Where an index repeats, NumPy keeps the last value, which is that of the latest event.
         rows = rows_of("NODE_ADDED", "NODE_REMOVED")
@@ -167,7 +182,7 @@ class PastState(ResourceAccounting):
         phases = np.where(event[rows] == _CODES["UNBOUND"], PENDING, value[rows])
         self.pod_phase[pod[rows]] = np.where(event[rows] == _CODES["BOUND"], RUNNING, phases)
 
-        moves = np.flatnonzero(_MOVES_POD[event])[::-1]
+        moves = rows_of("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")[::-1]
         moved, latest = np.unique(pod[moves], return_index=True)
         self._free(moved)
         self._apply_updates(start, stop)

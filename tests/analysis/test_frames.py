@@ -259,6 +259,8 @@ def simulation_frames() -> dict[str, Any]:
         "run_rollouts": run.simulation.replaced(updates=[update]).run("10m").frames.rollouts,
         "run_jobs": of_jobs.jobs,
         "run_job_segments": of_jobs.job_segments,
+        "run_wait_causes": run.wait_causes(),
+        "run_longest_waits": run.longest_waits(),
         "run_summary": run.summary(),
         "counterfactual": other.frame,
         "counterfactual_pods": other.pods(),

@@ -1,9 +1,11 @@
-"""The frames and report sections that explain a run."""
+"""The tables that explain a run."""
 
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
+
+import pandas as pd
 
 from k8slab.analysis.explain.stays import pod_intervals_frame
 from k8slab.analysis.runtime.reporter import Frames, Reporter
@@ -17,3 +19,10 @@ class ExplanationReporter(Reporter):
 
     def frames(self, run: RunRecord) -> Frames:
         return {"pod_intervals": partial(pod_intervals_frame, run)}
+
+
+class WaitTables(NamedTuple):
+    """What reports show about the waits of a run, and what a saved run keeps. The fields name the saved files."""
+
+    wait_causes: pd.DataFrame
+    longest_waits: pd.DataFrame

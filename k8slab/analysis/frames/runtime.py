@@ -60,6 +60,21 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("wait_s", "float64", "s", "time that the pod was pending directly before this stay"),
         Column("pod_row", "int64", "", "the pod's position in the frame of pods, in which names can repeat"),
     ),
+    # Run.wait_causes(): one row per cause, the largest first.
+    "run_wait_causes": (
+        Column("cause", "string", "", "the cause, such as full, fragmented, quota or queue order"),
+        Column("wait_s", "float64", "s", "time that pods or jobs waited for this cause, summed over them"),
+        Column("percent", "float64", "percent", "share of the total wait"),
+        Column("margin_percent", "float64", "percent", "95 % margin of that share if it is an estimate; 0 if exact"),
+        Column("meaning", "string", "", "the cause in words"),
+    ),
+    # Run.longest_waits(): one row per pod or job, the longest wait first.
+    "run_longest_waits": (
+        Column("name", "string", "", "the pod or job"),
+        Column("wait_s", "float64", "s", "its total wait"),
+        Column("cause", "string", "", "the cause of most of it"),
+        Column("detail", "string", "", "the evidence at a typical moment"),
+    ),
     # Run.frames.jobs: one row per submitted job, in order of submission.
     "run_jobs": (
         Column("job", "string", "", "the trace's id; without one, the name of the gang or the pod"),

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.explain.sections import causes_section, longest_section
 from k8slab.analysis.jobs import job_plots
 from k8slab.analysis.kueue.reporter import kueue_sections
 from k8slab.analysis.methods import seeds_text
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.jobs.replay import QueueComparison
 
 _GANTT_JOBS: Final = 100
+_LONGEST_WAITS: Final = 3
 _DISTRIBUTIONS: Final = {"jct": "job completion time", "wait": "wait time", "bounded_slowdown": "bounded slowdown"}
 
 
@@ -68,7 +70,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any]) -> str:
     if comparison.kueue_frames:
         sections += render_sections(kueue_sections(comparison.kueue_frames))
     if len(jobs):
-        sections += _sections(comparison)
+        sections += [*_waits(comparison), *_sections(comparison)]
     sections += about.get("sections", ())
     sections.append(_inputs(comparison, source, completed_rows(about.get("inputs", ()), manifest)))
     title = f"{', '.join(comparison.runs)} on {source.partition(',')[0]}"
@@ -91,6 +93,19 @@ def metric_table(comparison: QueueComparison, metrics: Iterable[str]) -> pd.Data
         if name in first
     ]
     return pd.DataFrame(rows, columns=["metric", *comparison.metrics])
+
+
+def _waits(comparison: QueueComparison) -> list[dict[str, Any]]:
+    """Return the causes of waiting, unless no job waited or an earlier release saved the result."""
+    tables = {name: run.wait_tables for name, run in comparison.runs.items() if run.wait_tables is not None}
+    if not any(len(causes) for causes, _ in tables.values()):
+        return []
+    scope = " It covers the first seed, including any warm-up."
+    sections = [causes_section({name: causes for name, (causes, _) in tables.items()}, "job", scope)]
+    for name, (_, longest) in tables.items():
+        if len(longest):
+            sections.append(longest_section(longest.head(_LONGEST_WAITS), "job", f"Longest waits under {name}"))
+    return sections
 
 
 def _sections(comparison: QueueComparison) -> list[dict[str, Any]]:

@@ -20,7 +20,7 @@ from k8slab.domain.kueue.pods_ready import DEACTIVATED, TIMEOUT_REASONS
 from k8slab.domain.kueue.preemption import REASONS
 from k8slab.domain.kueue.scheduler import CYCLE_REPEATS, Event, EventKind
 from k8slab.domain.notices import Notice
-from k8slab.errors import InputError, UnknownName
+from k8slab.errors import InputError
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
@@ -208,22 +208,31 @@ class KueueOutcomes:
                     rows.append(row)
         return _frame(rows, KUEUE["run_kueue_usage"])
 
+    def _interval_at(self, job: int, at_ns: int) -> _Interval | None:
+        return next((item for item in reversed(self._intervals.get(job, ())) if item.start_ns <= at_ns), None)
+
+    def is_pending(self, job: int, at_ns: int) -> bool:
+        """Return whether a job waits for quota after the events of a time."""
+        current = self._interval_at(job, at_ns)
+        return current is not None and current.state is _State.PENDING
+
+    def manages(self, name: str) -> bool:
+        """Return whether a job of this name arrived in a LocalQueue."""
+        return any(self.names[job] == name for job in self._arrivals)
+
     def explain(self, name: str, at_ns: int | None) -> str:
         """Describe the state of a job at a time; by default at the end if it still waits, else in its longest wait."""
-        found = [job for job in self._arrivals if self.names[job] == name]
-        if not found:
-            hint = "Only the jobs that arrived in a LocalQueue can be explained."
-            raise UnknownName("job", name, {self.names[job] for job in self._arrivals}, hint)
-        return " ".join(self._explain(job, at_ns) for job in found)
+        return " ".join(self.describe(job, at_ns) for job in self._arrivals if self.names[job] == name)
 
-    def _explain(self, job: int, at_ns: int | None) -> str:
+    def describe(self, job: int, at_ns: int | None) -> str:
+        """Like `explain`, for one job of the table."""
         intervals = self._intervals[job]
         waits = [item for item in intervals if item.state in (_State.PENDING, _State.NO_ROOM)]
         if at_ns is None:
             longest = max(waits, key=lambda item: item.length_ns)
             at_ns = self._run.until_ns if intervals[-1] is waits[-1] else longest.start_ns
         self._check_exists(job, at_ns)
-        current = [item for item in intervals if item.start_ns <= at_ns][-1]
+        current = self._interval_at(job, at_ns) or intervals[0]
         local_queue, _ = self._queues[job]
         subject = f"Job {self.names[job]} in LocalQueue {local_queue}"
         start = format_duration(current.start_ns)
@@ -274,7 +283,7 @@ class KueueOutcomes:
     def _left_in(self, state: _State, code: str, text: str) -> Iterator[Notice]:
         jobs = [job for job, intervals in self._intervals.items() if intervals[-1].state is state]
         if jobs:
-            yield Notice(code, f"{text.format(counted(len(jobs), 'job'))} {self._explain(jobs[0], None)}", len(jobs))
+            yield Notice(code, f"{text.format(counted(len(jobs), 'job'))} {self.describe(jobs[0], None)}", len(jobs))
 
     def _cycle_notices(self) -> list[Notice]:
         preemptions = [(event.preemptor, event) for event in self._log if event.preemptor]

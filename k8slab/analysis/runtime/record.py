@@ -26,13 +26,17 @@ from k8slab.units import counted, duration_ns, format_duration
 if TYPE_CHECKING:
     import pandas as pd
 
+    from k8slab.analysis.explain.diagnosis import Diagnosis
+    from k8slab.analysis.explain.reporter import WaitTables
     from k8slab.analysis.jobs.share_curves import ShareCurves
     from k8slab.analysis.kueue.outcomes import KueueOutcomes
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.simulation.runtime.world import World
 
 # The other files of a saved run, and the frames that only some runs have.
-_RESERVED_FRAMES: Final = ("summary", "differences", "manifest", "result", "report", "commits", "leaderless")
+_RESERVED_FRAMES: Final = (
+    "summary", "differences", "manifest", "result", "report", "commits", "leaderless", "wait_causes", "longest_waits",
+)  # fmt: skip
 
 
 def built_in_reporters() -> tuple[Reporter, ...]:
@@ -217,6 +221,27 @@ class RunRecord:
         from k8slab.analysis.kueue.outcomes import KueueOutcomes
 
         return KueueOutcomes(self)
+
+    @cached_property
+    def diagnosis(self) -> Diagnosis:
+        """The earlier states of the run. Like `world`, it is internal and may change between releases."""
+        from k8slab.analysis.explain.diagnosis import Diagnosis
+
+        return Diagnosis(self)
+
+    @cached_property
+    def waiting_kind(self) -> str:
+        """Whose waits are explained by default: "job" if the run has gangs or a queue policy, and otherwise "pod"."""
+        return "job" if isinstance(self.world.scheduler, JobScheduler) else "pod"
+
+    @cached_property
+    def wait_tables(self) -> WaitTables | None:
+        """The default results of `wait_causes` and `longest_waits`. A run that release 0.2.0 saved has none."""
+        from k8slab.analysis.explain import waits
+        from k8slab.analysis.explain.reporter import WaitTables
+
+        kind = self.waiting_kind
+        return WaitTables(waits.causes_frame(self.diagnosis, kind), waits.longest_frame(self.diagnosis, kind))
 
     @cached_property
     def frames(self) -> RunFrames:

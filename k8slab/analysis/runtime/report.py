@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pandas as pd
 
+from k8slab.analysis.explain.sections import causes_section, longest_section
 from k8slab.analysis.methods import run_methods
 from k8slab.analysis.page import section, template
 from k8slab.analysis.runtime.input_summary import completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.record import RunRecord, built_in_reporters
-from k8slab.analysis.runtime.reporter import Section
 from k8slab.analysis.runtime.sections import render_sections
 from k8slab.units import format_duration
 
@@ -34,7 +34,7 @@ def render(run: RunRecord, against: Counterfactual | None = None) -> str:
         methods=run_methods(run, against),
         facts=_facts(run),
         notices=run.notices,
-        sections=[*_sections(run), metrics, *_longest_waits(run), _inputs(run, manifest)],
+        sections=[*_sections(run), *_waits(run), metrics, _inputs(run, manifest)],
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
     )
@@ -96,14 +96,16 @@ def _note(run: RunRecord, against: Counterfactual | None) -> str:
     return note + (pairs_note if pairs > 1 else "")
 
 
-def _longest_waits(run: RunRecord) -> list[dict[str, Any]]:
-    pods = run.frames.pods
-    longest = pods[pods["pending_s"] > 0].nlargest(_MAX_PODS_LISTED, "pending_s", keep="first")
-    table = longest[["pod", "pending_s", "outcome", "restarts", "evictions"]].assign(
-        pending_s=[format_metric(seconds, "s") for seconds in longest["pending_s"]]
-    )
-    table = table.rename(columns={"pending_s": "wait time", "outcome": "final state"})
-    return render_sections([Section("Longest wait times", table=table)] if len(table) else [])
+def _waits(run: RunRecord) -> list[dict[str, Any]]:
+    if not run.metrics["pending_max"][0] > 0:
+        return []
+    if run.wait_tables is None:
+        longest = run.frames.pods.query("pending_s > 0").nlargest(_MAX_PODS_LISTED, "pending_s")
+        longest = longest[["pod", "pending_s"]].set_axis(["name", "wait_s"], axis="columns")
+        return [longest_section(longest.assign(cause="not saved"), "pod")]
+    causes, longest = run.wait_tables
+    kind = run.waiting_kind
+    return [causes_section({"wait time": causes}, kind), longest_section(longest, kind)] if len(causes) else []
 
 
 def _inputs(run: RunRecord, manifest: dict[str, Any]) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from k8slab.simulation.health.fault_base import Fault
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
+    from k8slab.experiments.explain.result import RunExplanation
     from k8slab.experiments.runtime.counterfactual import Counterfactual
     from k8slab.experiments.runtime.simulation import Simulation
 
@@ -114,7 +115,7 @@ def answer(result: Counterfactual) -> str:
     return f"{cause} changed {len(changed)} of {len(verdicts)} metrics: {examples}. {evidence}{note}"
 
 
-def render(result: Counterfactual) -> str:
+def render(result: Counterfactual, difference: RunExplanation | None) -> str:
     """Return the report as HTML with embedded plots."""
     from k8slab.analysis.page import section
     from k8slab.analysis.trials.report import means_figures, page
@@ -126,6 +127,8 @@ def render(result: Counterfactual) -> str:
     )
     sections = [section("Metrics that changed", text, table=table(result, changed))] if changed else []
     sections += [section("Main changes", figures=means_figures(result, changed[:3]))] if changed else []
+    if difference is not None:
+        sections.append(section("First difference", " ".join([difference.answer, *difference.details])))
     same = [name for name in result.main_metrics if name not in changed]
     values = table(result, same).iloc[:, :2].set_axis(["metric", "value"], axis="columns")
     sections += [section("Metrics with equal means", table=values)] if same else []

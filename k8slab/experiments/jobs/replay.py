@@ -259,8 +259,8 @@ class QueueComparison(TrialResult):
     Attributes
     ----------
     runs : dict of str to Run
-        The run of each queue policy with the first seed. After `k8slab.load`, it has only `frames.jobs` and
-        `frames.pod_intervals`.
+        The run of each queue policy with the first seed. After `k8slab.load`, it has only `frames.jobs`,
+        `frames.pod_intervals` and the causes of waits.
     metrics : dict of str to dict
         The `Run.job_metrics` of each, followed by the metrics of custom reporters.
     frame : pandas.DataFrame
@@ -377,6 +377,17 @@ class QueueComparison(TrialResult):
 
         return job_plots.cdf({name: run.frames.jobs for name, run in self.runs.items()}, metric, self.warmup_ns, ax)
 
+    def wait_causes(self) -> pd.DataFrame:
+        """Return `Run.wait_causes` of the first seed's runs, with the first column `queue`. It includes the warm-up.
+
+        For a single job, use ``result.runs[queue].explain(job)``.
+        """
+        return _stacked({name: run.wait_causes() for name, run in self.runs.items()})
+
+    def longest_waits(self) -> pd.DataFrame:
+        """Return `Run.longest_waits` of the first seed's runs, with the first column `queue`."""
+        return _stacked({name: run.longest_waits() for name, run in self.runs.items()})
+
     def explore(self, start: str | float | None = None, end: str | float | None = None) -> Explorer:
         """Return an interactive view of the first seed's runs, one above the other on one time axis.
 
@@ -448,6 +459,8 @@ class QueueComparison(TrialResult):
             frames["job_segments"] = self._by_queue("job_segments")
         if all(hasattr(run.frames, "pod_intervals") for run in self.runs.values()):
             frames["pod_intervals"] = self._by_queue("pod_intervals")
+        if all(run.wait_tables is not None for run in self.runs.values()):
+            frames |= {"wait_causes": self.wait_causes(), "longest_waits": self.longest_waits()}
         return ResultWriter(output, "replay").write(
             frames | self.kueue_frames,
             self.manifest(),
@@ -487,6 +500,10 @@ class QueueComparison(TrialResult):
         from k8slab.analysis.jobs.report import render
 
         return render(self, self._about)
+
+    def _repr_html_(self) -> str:
+        steps = "<code>.wait_causes()</code>, <code>.runs[queue].explain()</code> and <code>.explore()</code>"
+        return f"{super()._repr_html_()}<p>To see why jobs waited, use {steps}.</p>"
 
     def __repr__(self) -> str:
         return f"<QueueComparison of {', '.join(self.runs)}: {self.answer()}>"

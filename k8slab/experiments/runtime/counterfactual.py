@@ -18,6 +18,7 @@ from k8slab.analysis.trials.text import run_heading
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import execute
+from k8slab.experiments.explain.result import RunExplanation
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.folder import ResultReader, ResultWriter
@@ -207,6 +208,30 @@ class Counterfactual(TrialResult):
         """Name the settings that differ and the metrics that changed most."""
         return text.answer(self)
 
+    def first_difference(self) -> RunExplanation:
+        """Explain the first decision at which the two runs of the first seed differ.
+
+        Returns
+        -------
+        RunExplanation
+            The binding, eviction, scaling or other event, and each run's reasons at that time. Its `history` lists
+            the first events that only one run has.
+
+        Raises
+        ------
+        InputError
+            If release 0.2.0 saved the result.
+        """
+        if self._first_difference is None:
+            raise InputError("an earlier release saved this result, without its first difference. Run it again")
+        return self._first_difference
+
+    @cached_property
+    def _first_difference(self) -> RunExplanation | None:
+        from k8slab.experiments.explain.difference import first_difference
+
+        return first_difference(dict(zip(self.names, (self.base, self.other), strict=True)))
+
     def explore(self, start: str | float | None = None, end: str | float | None = None) -> Explorer:
         """Return an interactive view of the first seed's two runs, one above the other on one time axis.
 
@@ -267,6 +292,8 @@ class Counterfactual(TrialResult):
         frames = {"runs": self.trials.runs, "differences": self.frame, "pod_pairs": self.pods()}
         units = dict(zip(self.frame["metric"], self.frame["unit"], strict=True))
         attributes = {"units": units, "methods": self._methods, "notices": self.notices}
+        if self._first_difference is not None:
+            attributes["first_difference"] = self._first_difference.to_json()
         return list(ResultWriter(output, "counterfactual").write(frames, self._manifest, **attributes).values())
 
     @classmethod
@@ -281,6 +308,9 @@ class Counterfactual(TrialResult):
             notices=saved["notices"],
             _methods=saved["methods"],
             _manifest=reader.manifest,
+            _first_difference=RunExplanation.from_json(saved["first_difference"])
+            if "first_difference" in saved
+            else None,
             _pods=reader.frame("pod_pairs"),
         )
         return result
@@ -329,7 +359,12 @@ class Counterfactual(TrialResult):
 
     def report(self) -> str:
         """Return the report as self-contained HTML."""
-        return text.render(self)
+        return text.render(self, self._first_difference)
+
+    def _repr_html_(self) -> str:
+        return (
+            f"{super()._repr_html_()}<p>To see where the runs first differ, use <code>.first_difference()</code>.</p>"
+        )
 
     def __repr__(self) -> str:
         changed = f"{len(self.changed_metrics)} of {len(self.frame)} metrics changed"

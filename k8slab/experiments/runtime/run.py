@@ -15,6 +15,7 @@ from k8slab.analysis.runtime.record import RunRecord
 from k8slab.analysis.runtime.reporter import Metrics as Metrics
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import InputError, UnknownName
+from k8slab.experiments.explain.questions import RunExplanations
 from k8slab.extras import install_hint
 from k8slab.files.output import OutputFolder, write_text
 from k8slab.units import duration_ns, format_duration
@@ -35,9 +36,11 @@ DERIVED_FRAMES: Final = ("pods", "nodes", "utilization", "autoscaling", "availab
 FRAME_NAMES: Final = (*DERIVED_FRAMES, *TABLES)
 # The additional frames of a run that has a store.
 STORE_FRAMES: Final = ("commits", "leaderless")
+# The tables that a saved run has besides its frames.
+WAIT_TABLES: Final = ("wait_causes", "longest_waits")
 
 
-class Run(RunRecord):
+class Run(RunRecord, RunExplanations):
     """The result of simulating a cluster from time 0 to `until_ns`.
 
     `Simulation.run` creates it. A run cannot be pickled, but its frames and metrics can.
@@ -141,27 +144,29 @@ class Run(RunRecord):
         return job_metrics(frames.job_outcomes, frames.jobs, duration_ns(warmup, "warmup"), weights)
 
     def explain_job(self, job: str, at: str | float | None = None) -> str:
-        """Say why a job waits under Kueue: for which quota, or for room on the nodes.
+        """Say in a few sentences why a job waits. `explain` has more.
 
         Parameters
         ----------
         job : str
             A name in `frames.jobs`.
         at : str or float, optional
-            The simulated time. By default the end of the run if the job still waits, or else the start of its longest
-            wait.
+            The simulated time. By default all of the job's waiting is summarized. Under Kueue, the default is the end
+            of the run if the job still waits, or else the start of its longest wait.
 
         Returns
         -------
         str
-            A few sentences.
 
         Raises
         ------
         InputError
-            If the run has no Kueue configuration, or the job is unknown or has not arrived at that time.
+            If the job is unknown, or has not arrived at that time.
         """
-        return self.kueue_outcomes.explain(str(job), None if at is None else duration_ns(at, "at"))
+        if self.world.parts.kueue is not None and self.kueue_outcomes.manages(str(job)):
+            return self.kueue_outcomes.explain(str(job), None if at is None else duration_ns(at, "at"))
+        explanation = self.explain(str(job), at, kind="job")
+        return " ".join([explanation.answer, *explanation.details[:1]])
 
     # -- Counterfactuals -----------------------------------------------------------------
 
@@ -427,8 +432,22 @@ class Run(RunRecord):
         return (
             f"<p><b>{escape(self.simulation.policy.name)}</b>: {format_duration(self.until_ns)} of "
             f"{self.nodes_text()}{elapsed} (seed {self.simulation.seed}){interruption}</p>"
-            f"<table>{rows}</table>"
+            f"<p>{escape(self.answer())}</p>{self._next_steps_html()}"
+            f"<details><summary>All metrics (<code>.summary()</code>)</summary><table>{rows}</table></details>"
         )
+
+    def _next_steps_html(self) -> str:
+        steps = {
+            ".plot.timeline(), .plot.utilization()": "Plots; .plot lists them all",
+            ".explore()": "An interactive view of the nodes and their pods over time",
+            ".explain(name)": "What happened to a pod, job, node or workload, and why",
+        }
+        if self._metrics["pending_max"][0] > 0:
+            steps[".explain()"] = "The cause of the longest wait"
+            steps[".wait_causes(), .longest_waits()"] = "The causes of all waiting, and of the ten longest waits"
+        cell = "<td style='text-align:left'>"
+        rows = "".join(f"<tr>{cell}<code>{code}</code></td>{cell}{text}</td></tr>" for code, text in steps.items())
+        return f"<table>{rows}</table>"
 
 
 def check_table_format(suffix: str) -> None:

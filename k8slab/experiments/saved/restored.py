@@ -12,9 +12,11 @@ from typing import Any, Never, cast
 
 import pandas as pd
 
+from k8slab.analysis.explain.reporter import WaitTables
 from k8slab.analysis.jobs.share_curves import ShareCurves
 from k8slab.analysis.runtime.input_summary import InputSummary
 from k8slab.errors import InputError, PluginError
+from k8slab.experiments.explain.questions import SavedExplanations
 from k8slab.experiments.jobs.replay import QueueComparison
 from k8slab.experiments.runtime.run import Run, RunFrames
 from k8slab.experiments.saved.folder import ResultReader
@@ -89,7 +91,7 @@ class _SavedFrames(RunFrames):
         return cast("pd.DataFrame", self._cache["job_segments"])
 
 
-class SavedRun(Run):
+class SavedRun(SavedExplanations, Run):
     """A loaded run. It has no simulation state, and `seconds` is NaN."""
 
     def __init__(self, reader: ResultReader, policy: Policy, metrics: dict[str, tuple[float, str]]) -> None:
@@ -103,7 +105,12 @@ class SavedRun(Run):
         self.until_ns = self._manifest["until_ns"]
         self.interrupted = self._manifest["interrupted"]
         self.seconds = float("nan")
-        self.frames = _SavedFrames({name: reader.frame(name) for name in reader.frame_names if name != "summary"})
+        frames = {name: reader.frame(name) for name in reader.frame_names if name != "summary"}
+        # Earlier releases did not save the causes of waits.
+        has_causes = self._attributes.get("has_wait_tables", False)
+        self.wait_tables = WaitTables(*map(frames.pop, WaitTables._fields)) if has_causes else None
+        self.waiting_kind = self._attributes.get("waiting_kind", "pod")
+        self.frames = _SavedFrames(frames)
         if self._attributes["share_curves"] is not None:
             self.frames.share_curves = ShareCurves(**self._attributes["share_curves"])
         self._metrics, self._pending = metrics, []
@@ -197,6 +204,14 @@ class SavedTables:
         return f"<Saved tables of a {self.kind}: {', '.join(self.frames)}>"
 
 
+class _SavedQueueRun(SavedExplanations, SimpleNamespace):
+    """The run of one queue in a loaded replay."""
+
+
+def _rows_of(frame: pd.DataFrame, queue: str) -> pd.DataFrame:
+    return frame[frame["queue"] == queue].drop(columns="queue").reset_index(drop=True)
+
+
 class SavedReplay(QueueComparison, SavedTables):
     """A loaded replay. It also has the `kind` and `frames` of `SavedTables`, which is how release 0.1.0 loaded it."""
 
@@ -213,9 +228,10 @@ class SavedReplay(QueueComparison, SavedTables):
             self.metrics[name] = {metric: (row[metric], unit) for metric, unit in saved["units"].items()}
             views = SimpleNamespace(jobs=jobs.reset_index(drop=True), share_curves=curves and ShareCurves(**curves))
             for key in frames.keys() & {"job_segments", "pod_intervals"}:
-                own = frames[key][frames[key]["queue"] == name]
-                setattr(views, key, own.drop(columns="queue").reset_index(drop=True))
-            run: Any = SimpleNamespace(frames=views, until_ns=queue["until_ns"])
+                setattr(views, key, _rows_of(frames[key], name))
+            run: Any = _SavedQueueRun(frames=views, until_ns=queue["until_ns"], waiting_kind="job", wait_tables=None)
+            if frames.keys() >= set(WaitTables._fields):
+                run.wait_tables = WaitTables(*(_rows_of(frames[key], name) for key in WaitTables._fields))
             run.simulation, self.runs[name] = SimpleNamespace(queue=SimpleNamespace(name=name)), run
 
     manifest = SavedTables.manifest

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from html import escape
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     import pandas as pd
     from matplotlib.axes import Axes
 
+    from k8slab.domain.columns import Names
     from k8slab.experiments.scheduling.placement import Placement
     from k8slab.experiments.scheduling.smallest_change import SmallestChange
     from k8slab.policies import Evaluation
@@ -110,25 +111,13 @@ class Explanation:
         node = int(placement.node_rows[row]) if eviction is None else eviction.node_row
         replayed = evaluation.chosen if preemption is None or evaluation.chosen >= 0 else preemption.node_row
         assert replayed == node, f"pod row {row} is on node row {node}, but the replay chose {replayed}"
-        totals = np.where(evaluation.feasible, evaluation.total, -np.inf)
-        best = float(totals.max(initial=-np.inf))
-        tied = int((totals == best).sum()) if evaluation.chosen >= 0 else 0
-        if node >= 0:
-            totals[node] = -np.inf
-        second = int(np.argmax(totals)) if np.isfinite(totals).any() else -1
-        return cls(
-            pod=placement.workload.names[row],
-            policy=profile.name + (f" (profile {profile.scheduler_name})" if placement.policy.profiles[1:] else ""),
-            frame=_node_frame(evaluation, names.to_array()),
+        policy = profile.name + (f" (profile {profile.scheduler_name})" if placement.policy.profiles[1:] else "")
+        return replace(
+            explain_evaluation(placement.workload.names[row], policy, evaluation, names),
             chosen=names[node] if node >= 0 else None,
-            runner_up=names[second] if second >= 0 else None,
-            message=evaluation.message(),
-            tied=tied,
-            gate=evaluation.gate,
             victims=tuple(victim.name for victim in preemption.victims) if preemption else (),
             preemption=preemption.message if preemption else "",
             gone_for=None if eviction is None else placement.workload.names[int(placement.arrival[eviction.by])],
-            promised=evaluation.nominated,
             _change=lambda: smallest_change_on(profile, placement.snapshot(number), row),
         )
 
@@ -208,6 +197,26 @@ class Explanation:
         from k8slab.analysis.scheduling.decision_view import decision_html
 
         return decision_html(self)
+
+
+def explain_evaluation(pod: str, policy: str, evaluation: Evaluation, names: Names) -> Explanation:
+    """Return the explanation of a decision without preemption. `names` are those of the nodes."""
+    node = evaluation.chosen
+    totals = np.where(evaluation.feasible, evaluation.total, -np.inf)
+    tied = int((totals == totals.max()).sum()) if node >= 0 else 0
+    if node >= 0:
+        totals[node] = -np.inf
+    return Explanation(
+        pod=pod,
+        policy=policy,
+        frame=_node_frame(evaluation, names.to_array()),
+        chosen=names[node] if node >= 0 else None,
+        runner_up=names[int(np.argmax(totals))] if np.isfinite(totals).any() else None,
+        message=evaluation.message(),
+        tied=tied,
+        gate=evaluation.gate,
+        promised=evaluation.nominated,
+    )
 
 
 def find_eviction(placement: Placement, row: int) -> Eviction | None:

@@ -377,18 +377,6 @@ class ClusterAutoscaler:
         groups: Any = self.groups
         cloud = Cloud(world, groups)
         evictor, budgets = ensure_evictor(world)
-        classifier = DrainClassifier(
-            world.state,
-            lambda rows: daemon_pods(world, rows),
-            bare_block=not self.evict_bare_pods,
-            protected=budgets.protects,
-            created_before=partial(created_before, world.state),
-            expendable_below=self.expendable_pods_priority_cutoff,
-            custom_block=self.skip_nodes_with_custom_controller_pods,
-            storage_block=self.skip_nodes_with_local_storage,
-            system_block=self.skip_nodes_with_system_pods,
-            system_timeout_ns=duration_ns(self.blocking_system_pod_timeout),
-        )
         world.calendar.add(cloud)
         if isinstance(world.calendar.fast_forwarder, FastForwarder):
             world.calendar.fast_forwarder.add_cloud(cloud)
@@ -400,13 +388,39 @@ class ClusterAutoscaler:
             world.policy,
             unschedulable=lambda: world.scheduler.waiting_rows,
             expander=self._build_expander(cloud, world, lambda: controller.nodes),
-            classifier=classifier,
+            classifier=self.drain_classifier(world),
             evictor=evictor,
             budgets=budgets,
             config=self.config(),
             name=self.name,
         )
         return controller
+
+    def drain_classifier(self, world: World) -> DrainClassifier:
+        """Return the rules for which pods block a scale-down.
+
+        Parameters
+        ----------
+        world : World
+            The components of the simulation run.
+
+        Returns
+        -------
+        DrainClassifier
+        """
+        _, budgets = ensure_evictor(world)
+        return DrainClassifier(
+            world.state,
+            lambda rows: daemon_pods(world, rows),
+            bare_block=not self.evict_bare_pods,
+            protected=budgets.protects,
+            created_before=partial(created_before, world.state),
+            expendable_below=self.expendable_pods_priority_cutoff,
+            custom_block=self.skip_nodes_with_custom_controller_pods,
+            storage_block=self.skip_nodes_with_local_storage,
+            system_block=self.skip_nodes_with_system_pods,
+            system_timeout_ns=duration_ns(self.blocking_system_pod_timeout),
+        )
 
     def _resource_ranges(self) -> tuple[ResourceRange, ...]:
         ranges = []

@@ -5,14 +5,7 @@ import pytest
 
 import k8slab
 from k8slab.simulation import Deployment, ListedFailures, WorkloadUpdate
-
-
-def nodes(count):
-    return k8slab.Cluster.from_frame(pd.DataFrame({"name": [f"n{k}" for k in range(count)], "cpu": 4, "memory": "8Gi"}))
-
-
-def pods(**columns):
-    return k8slab.Workload.from_frame(pd.DataFrame({"memory": "1Gi", **columns}))
+from tests.support.simulation.small_inputs import nodes, pods
 
 
 def rows(run, *columns):

@@ -1,0 +1,120 @@
+"""The facts behind the cause of a wait that are too costly to collect at every time, such as who held the capacity."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explain.causes import Cause, Finding
+from k8slab.analysis.explain.diagnosis import Diagnosis
+from k8slab.analysis.explain.fit import Fit, amount_text, listed
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.resources import PODS
+from k8slab.state.past import NotRecorded
+from k8slab.units import counted, format_duration
+
+# The causes that a new node can remove.
+_NEED_NODES = (
+    Cause.NO_MATCHING_NODE,
+    Cause.TOO_LARGE,
+    Cause.UNAVAILABLE,
+    Cause.FULL,
+    Cause.FRAGMENTED,
+    Cause.CONSTRAINTS,
+)
+
+
+def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding:
+    """Like `Diagnosis.find`, with a fuller detail."""
+    cause, detail = diagnosis.find(pod, at_ns, end_ns)
+    sentences = [detail]
+    if cause is Cause.QUOTA:
+        sentences.append(diagnosis.run.kueue_outcomes.describe(diagnosis.job_of(pod), at_ns))
+    if cause in _NEED_NODES:
+        fit = diagnosis.fit(pod)
+        sentences += _outages(diagnosis, fit) if len(fit.unavailable) else []
+        sentences += _holders(diagnosis, fit) if cause in (Cause.FULL, Cause.FRAGMENTED) else []
+        sentences += _filter_message(fit)
+        sentences += _scale_ups(diagnosis, fit) if diagnosis.run.world.has_node_autoscaler else []
+    if cause in (Cause.FULL, Cause.FRAGMENTED, Cause.QUEUE_ORDER, Cause.RESERVATION):
+        sentences += _position(diagnosis, pod)
+    return Finding(cause, " ".join(filter(None, sentences)))
+
+
+def _filter_message(fit: Fit) -> list[str]:
+    with suppress(NotRecorded):
+        subject = "its largest pod" if len(fit.demand.pods) > 1 else "it"
+        return [f"kube-scheduler's message for {subject}: {fit.evaluation.message()}"]
+    return []
+
+
+def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:
+    """Name the faults and drains of the nodes that the pod could not use."""
+    state, frames = diagnosis.state, diagnosis.run.frames
+    names = state.node_names.take(fit.unavailable).to_array()
+    faults = frames.faults[frames.faults["node"].isin(names) & frames.faults["pod"].isna()]
+    faults = faults[(faults["start_ns"] <= state.now_ns) & (state.now_ns <= faults["end_ns"])]
+    sentences = [f"Down, cordoned or being removed: {counted(len(names), 'matching node')} ({listed(names)})."]
+    sentences += [
+        f"The fault {name!r} affected {len(rows):,} of them from {format_duration(rows['start_ns'].min())} to "
+        f"{format_duration(rows['end_ns'].max())}."
+        for name, rows in faults.groupby("fault")
+    ]
+    actions = frames.healing[frames.healing["node"].isin(names) & (frames.healing["time_ns"] <= state.now_ns)]
+    latest = actions[actions["action"].isin(["drain", "uncordon"])].drop_duplicates("node", keep="last")
+    for reason, rows in latest[latest["action"] == "drain"].groupby("reason"):
+        sentences.append(f"A drain ({reason}) had cordoned {listed(rows['node'])}.")
+    return sentences
+
+
+def _holders(diagnosis: Diagnosis, fit: Fit) -> list[str]:
+    """Name the workloads or jobs that held most of a resource that was lacking, or most of the pod's largest."""
+    state = diagnosis.state
+    request = state.pod_request[fit.demand.pods[0]]
+    scarcity = request / np.maximum(fit.free[:, fit.matching].max(axis=1), 1e-9)
+    resource = int(fit.lacking[0] if len(fit.lacking) else scarcity.argmax())
+    pods = np.flatnonzero(state.pod_node >= 0)
+    pods = pods[fit.matching[state.pod_node[pods]] & (state.pod_request[pods, resource] > 0)]
+    if not len(pods):
+        return []
+    outcomes, name = diagnosis.run.frames.job_outcomes, state.schema.names[resource]
+    holders = state.pod_names.take(pods).to_array()
+    jobs, owners = outcomes.table.jobs_of(pods), state.pod_owner[pods]
+    holders[jobs >= 0] = outcomes.names(jobs[jobs >= 0])
+    holders[owners >= 0] = np.array(diagnosis.run.world.workloads.names, dtype=object)[owners[owners >= 0]]
+    amounts = pd.Series(state.pod_request[pods, resource]).groupby(holders).sum().nlargest(3)
+    largest = listed(f"{holder} ({amount_text(name, amount)})" for holder, amount in amounts.items())
+    what = "pod slots" if name == PODS else name
+    sentences = [f"The largest holders of {what} were {largest}."]
+    if len(pending := state.pending_rows()) > len(fit.demand.pods):
+        backlog = amount_text(name, int(state.pod_request[pending, resource].sum()))
+        sentences.append(f"In all, {len(pending):,} pods were pending, with requests for {backlog}.")
+    return sentences
+
+
+def _scale_ups(diagnosis: Diagnosis, fit: Fit) -> list[str]:
+    """Quote the node autoscaler's latest message about the pod, and count the nodes that were booting."""
+    run, now_ns = diagnosis.run, diagnosis.state.now_ns
+    events = run.frames.events
+    names = diagnosis.state.pod_names.take(fit.demand.pods).to_array()
+    events = events[events["event"].isin(["NotTriggerScaleUp", "FailedScheduling"]) & events["pod"].isin(names)]
+    events = events[events["controller"] != run.world.scheduler.name]
+    # The first message follows the start of a wait by up to one scan.
+    shown = events[events["time_ns"] <= now_ns].tail(1) if (events["time_ns"] <= now_ns).any() else events.head(1)
+    sentences = [
+        f"At {format_duration(time_ns)}, {controller} reported: {detail.rstrip('.')}."
+        for time_ns, controller, detail in shown[["time_ns", "controller", "detail"]].to_numpy()
+    ]
+    nodes, now_s = run.frames.node_intervals, now_ns / SECOND_NS
+    booting = (nodes["launched_s"] <= now_s) & ~(nodes["joined_s"] <= now_s) & (now_s <= nodes["ended_s"])
+    if booting.any():
+        sentences.append(f"Nodes that were booting: {int(booting.sum()):,}.")
+    return sentences
+
+
+def _position(diagnosis: Diagnosis, pod: int) -> list[str]:
+    queue, job = diagnosis.queue, diagnosis.job_of(pod)
+    before = None if queue is None or job < 0 else queue.jobs_before(job)
+    return [] if before is None else [f"It was number {len(before) + 1:,} among the waiting jobs."]

@@ -1,0 +1,192 @@
+"""Find the cause for which a pod waits at one time, by running the scheduler's checks on the state of that time."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from k8slab.analysis.explain.causes import Cause, Finding
+from k8slab.analysis.explain.filters import PastFilters
+from k8slab.analysis.explain.fit import Demand, Fit, listed
+from k8slab.analysis.explain.job_queue import PastQueue
+from k8slab.analysis.explain.stays import Spans, pod_spans
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.job_columns import DEPENDS_ON
+from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS
+from k8slab.state.past import NotRecorded, PastState
+from k8slab.units import counted, format_duration
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+    from k8slab.simulation.node_autoscaling.cloud import Lease
+
+
+class Diagnosis:
+    """The past of one run. Questions are cheapest in order of time.
+
+    state : moves to the time of each question
+    queue : None if the run has no job scheduler
+    """
+
+    def __init__(self, run: RunRecord) -> None:
+        self.run = run
+        self.state = PastState(run.world.state)
+        self.filters = PastFilters(self.state, run.world.policy)
+        scheduler = run.world.scheduler
+        self.queue = PastQueue(run, scheduler, self.filters) if isinstance(scheduler, JobScheduler) else None
+
+    @cached_property
+    def spans(self) -> Spans:
+        """All waits and stays."""
+        return pod_spans(self.run)
+
+    @cached_property
+    def change_ns(self) -> Ints:
+        """The sorted times at which a cause can change."""
+        parts, journal = self.run.world.parts, self.run.world.state.journal.columns(copy=False)
+        matters = ~np.isin(EVENT_TYPES, list(OF_CONTAINERS))
+        others = [0]
+        if parts.kueue is not None:
+            others += [event.time_ns for event in parts.kueue.kueue.log]
+        if parts.cloud is not None:
+            others += [lease.launched_ns for lease in parts.cloud.leases]
+        if parts.store is not None:
+            others += parts.store.asked_ns
+        return np.union1d(journal["time_ns"][matters[journal["verb"]]], others)
+
+    def job_of(self, pod: int) -> int:
+        """Return the job with which a pod is scheduled, or -1."""
+        return -1 if self.queue is None else self.queue.job_of.item(pod)
+
+    def units_of(self, pods: Ints) -> Ints:
+        """Return a number for each pod that is equal for the pods of one job."""
+        jobs = np.full(len(pods), -1) if self.queue is None else self.queue.job_of[pods]
+        return np.where(jobs < 0, -1 - pods, jobs)
+
+    def fit(self, pod: int) -> Fit:
+        """Return the fit of a pending pod, or of its gang, at the time of `state`."""
+        return Fit(self.filters, self._demand(pod))
+
+    def _demand(self, pod: int) -> Demand:
+        if self.queue is not None and (job := self.job_of(pod)) >= 0:
+            return self.queue.demand(job)
+        pods = np.array([pod])
+        return Demand(pods[self.state.is_pending(pods)])
+
+    def find(self, pod: int, at_ns: int, end_ns: int) -> Finding:
+        """Say why a pod, or its job, waits after the events of a time. The wait lasts until `end_ns`."""
+        self.state.seek(at_ns)
+        demand = self._demand(pod)
+        try:
+            return self._before_filters(pod, demand) or self._by_filters(pod, Fit(self.filters, demand), end_ns)
+        except NotRecorded as error:
+            return Finding(Cause.UNKNOWN, f"It cannot be checked, because {error}.")
+
+    def _before_filters(self, pod: int, demand: Demand) -> Finding | None:
+        state = self.state
+        if not len(demand.pods):
+            parents = state.pod_columns(np.array([pod])).labels_of(0).get(DEPENDS_ON)
+            if parents and self.run.history.arrived_ns[pod] > state.now_ns:
+                return Finding(Cause.DEPENDENCY, f"It depends on {parents}.")
+            return Finding(Cause.UNKNOWN, "It had no pod that the scheduler could try.")
+        if self.queue is not None and self.queue.lacks_quota(self.job_of(pod)):
+            return Finding(Cause.QUOTA, "")
+        if len(demand.pods) < demand.needed:
+            return Finding(Cause.GANG, f"It needs {demand.needed:,} pods, and had {len(demand.pods):,} pending.")
+        return None
+
+    def _by_filters(self, pod: int, fit: Fit, end_ns: int) -> Finding:
+        if fit.gate:
+            return Finding(Cause.GATE, f"The scheduler reports: {fit.gate}.")
+        if not fit.fits:
+            return self._victims(pod) or self._booting(pod, end_ns) or fit.why_not(self._capacity())
+        held = None
+        if self.queue is not None and (job := self.job_of(pod)) >= 0:
+            held = self.queue.why_held(job)
+        unknown = Finding(Cause.UNKNOWN, "It passed all filters, and no check shows why it did not start.")
+        return held or self._commit() or unknown
+
+    def _victims(self, pod: int) -> Finding | None:
+        state = self.state
+        if (node := state.pod_nominated.item(pod)) < 0:
+            return None
+        pods = state.pods_on(node)
+        pods = pods[state.pod_leaving[pods] != 0]
+        if not len(pods):
+            return None
+        names = listed(state.pod_names.take(pods).to_array())
+        return Finding(
+            Cause.PREEMPTION, f"It was nominated to {state.node_name(node)}, and waited for {names} to stop."
+        )
+
+    def _booting(self, pod: int, end_ns: int) -> Finding | None:
+        leases = self.new_nodes(pod, end_ns)
+        booting = [lease for lease in leases if lease.launched_ns <= self.state.now_ns < lease.joined_ns]
+        if not booting:
+            return None
+        last = max(booting, key=lambda lease: lease.joined_ns)
+        others = f" It also needed {counted(len(booting) - 1, 'other booting node')}." if booting[1:] else ""
+        return Finding(
+            Cause.BOOTING,
+            f"Node {self.state.node_name(last.node_row)} was launched at {format_duration(last.launched_ns)}, and took "
+            f"{format_duration(last.joined_ns - last.launched_ns)} to join.{others}",
+        )
+
+    def new_nodes(self, pod: int, end_ns: int) -> list[Lease]:
+        """Return the nodes that joined during a wait, and to which the pod or its gang was bound at its end."""
+        return list(self._new_nodes.get((self.units_of(np.array([pod])).item(), end_ns), {}).values())
+
+    @cached_property
+    def _new_nodes(self) -> dict[tuple[int, int], dict[int, Lease]]:
+        cloud = self.run.world.parts.cloud
+        if cloud is None:
+            return {}
+        leases = {lease.node_row: lease for lease in cloud.leases}
+        stays = self.spans.take(self.spans.node >= 0)
+        joined_ns, _ = self.run.history.node_lifetimes()
+        # After the first pod has left a node, a binding may be due to that instead.
+        first_release_ns = np.full(self.state.node_count, NEVER)
+        np.minimum.at(first_release_ns, stays.node, np.where(stays.end_ns > stays.start_ns, stays.end_ns, NEVER))
+        joined_in_wait = joined_ns[stays.node] > stays.start_ns - stays.wait_ns
+        stays = stays.take(joined_in_wait & (stays.start_ns < first_release_ns[stays.node]))
+        found: dict[tuple[int, int], dict[int, Lease]] = defaultdict(dict)
+        for unit, at_ns, node in np.column_stack([self.units_of(stays.pod), stays.start_ns, stays.node]).tolist():
+            found[unit, at_ns][node] = leases[node]
+        return found
+
+    def _commit(self) -> Finding | None:
+        asked_ns, committed_ns = self._commits
+        now_ns = self.state.now_ns
+        index = asked_ns.searchsorted(now_ns, side="right") - 1
+        if index < 0 or committed_ns[index] <= now_ns:
+            return None
+        latency = format_duration(committed_ns[index] - asked_ns[index])
+        return Finding(Cause.STORE, f"It fit, but a commit of the scheduler took {latency}.")
+
+    @cached_property
+    def _commits(self) -> Ints:
+        """int64[2, K]: when the scheduler's commits began and ended."""
+        store = self.run.world.parts.store
+        if store is None:
+            return np.zeros((2, 0), dtype=np.int64)
+        own = np.array(store.controller, dtype=object) == self.run.world.scheduler.name
+        return np.array([store.asked_ns, store.committed_ns], dtype=np.int64)[:, own]
+
+    def _capacity(self) -> Ints:
+        """Return int64[R, N]: what would be free on each node with only its DaemonSet pods."""
+        state = self.state
+        pods = self._daemon_pods[state.pod_node[self._daemon_pods] >= 0]
+        capacity = state.allocatable - state.foreign
+        np.subtract.at(capacity.T, state.pod_node[pods], state.pod_request[pods])
+        return np.maximum(capacity, 0)
+
+    @cached_property
+    def _daemon_pods(self) -> Ints:
+        workloads = self.run.world.workloads
+        is_daemon = [workloads.spec(owner).kind == "DaemonSet" for owner in range(len(workloads.names))]
+        return np.flatnonzero(np.array([*is_daemon, False])[self.state.pod_owner])

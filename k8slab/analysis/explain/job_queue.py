@@ -1,0 +1,161 @@
+"""The job queue at an earlier time, and why it held back a job that fit."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from k8slab.analysis.explain.causes import Cause, Finding
+from k8slab.analysis.explain.filters import PastFilters
+from k8slab.analysis.explain.fit import Demand, Fit
+from k8slab.application.jobs.capacity import share_capacity
+from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NEVER
+from k8slab.errors import PluginError
+from k8slab.state.columns import SUCCEEDED
+from k8slab.state.past import NotRecorded
+from k8slab.units import format_duration
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+
+
+class PastQueue:
+    """The jobs of a run's `JobScheduler`, at the time of a `PastState`."""
+
+    def __init__(self, run: RunRecord, scheduler: JobScheduler, filters: PastFilters) -> None:
+        self._run = run
+        self._state = state = filters.state
+        self._filters = filters
+        self._scheduler = scheduler
+        self._queue = run.simulation.queue
+        self._table = run.frames.job_outcomes.table
+        self.job_of = self._table.jobs_of(np.arange(state.pod_count))
+        self._by_job = np.argsort(self.job_of, kind="stable")
+        self._bounds = self.job_of[self._by_job].searchsorted(np.arange(self._table.count + 1))
+
+    def pods_of(self, job: int) -> Ints:
+        """Return all pods that a job ever had."""
+        return self._by_job[self._bounds[job] : self._bounds[job + 1]]
+
+    def demand(self, job: int) -> Demand:
+        """Return the pending pods of a job, and how many it needs. This follows `JobTracker`."""
+        state, table = self._state, self._table
+        pods = self.pods_of(job)
+        needed = table.min_count.item(job) - int(np.count_nonzero(state.pod_phase[pods] == SUCCEEDED))
+        pods = pods[state.pod_leaving[pods] == 0]
+        peer_node = int(state.pod_node[pods].max(initial=-1))
+        pods = pods[state.is_pending(pods)]
+        pods = pods[np.lexsort(-state.pod_request[pods].T[::-1])]
+        key = list(table.topology_keys)[table.topology[job]] if table.topology[job] >= 0 else ""
+        return Demand(pods, 1 if peer_node >= 0 else max(needed, 1), key, peer_node)
+
+    def lacks_quota(self, job: int) -> bool:
+        """Return whether Kueue holds a job back."""
+        return self._run.world.parts.kueue is not None and self._run.kueue_outcomes.is_pending(job, self._state.now_ns)
+
+    def _waiting_jobs(self) -> Ints:
+        jobs = np.unique(self.job_of[self._state.pending_rows()])
+        return self._table.by_submission(jobs[jobs >= 0])
+
+    def jobs_before(self, job: int) -> Ints | None:
+        """Return the waiting jobs that precede a waiting job, or None if the order reads progress that is lost."""
+        state, table, jobs = self._state, self._table, self._waiting_jobs()
+        inputs = OrderInputs(table, state.now_ns, self._shares)
+        if self._run.world.parts.progress is not None and self._any_has_run(jobs):
+            inputs.progress = _NoProgress()  # type: ignore[assignment]
+        try:
+            jobs = jobs[sort_positions(self._queue.order, inputs, jobs)]
+        except PluginError:
+            return None
+        jobs = jobs[np.argsort(state.pod_nominated[table.leaders(jobs)] < 0, kind="stable")]
+        jobs = jobs[: np.argmax(jobs == job)]
+        if self._run.world.parts.kueue is None:
+            return jobs
+        return np.array([other for other in jobs.tolist() if not self.lacks_quota(other)], dtype=np.int64)
+
+    def _any_has_run(self, jobs: Ints) -> bool:
+        return bool((self._run.frames.job_outcomes.start_ns[jobs] <= self._state.now_ns).any())
+
+    def _running_pods(self) -> Ints:
+        return np.flatnonzero((self._state.pod_node >= 0) & (self.job_of >= 0))
+
+    def _shares(self) -> Floats:
+        pods = self._running_pods()
+        used = np.zeros((len(self._table.tenants), len(self._state.schema)), dtype=np.int64)
+        np.add.at(used, self._table.tenant[self.job_of[pods]], self._state.pod_request[pods])
+        return np.asarray((used / share_capacity(self._state)).max(axis=1) / self._scheduler.tenant_weights())
+
+    def why_held(self, job: int) -> Finding | None:
+        """Say why a job that fits did not start, or return None if the queue gives no reason."""
+        queue = self._queue
+        if queue.allocate is not None:
+            when = "last call" if queue.every is None else f"last round, which it holds every {queue.every}"
+            return Finding(Cause.QUEUE_ORDER, f"Queue {queue.name} had not allocated these pods in its {when}.")
+        if queue.when_blocked == "skip":
+            return None
+        before = self.jobs_before(job)
+        for head in (self._waiting_jobs() if before is None else before).tolist():
+            demand = self.demand(head)
+            if demand.peer_node >= 0 or len(demand.pods) < demand.needed or self.lacks_quota(head):
+                continue
+            fit = Fit(self._filters, demand)
+            if not fit.fits and self._blocks(fit):
+                return self._behind_unknown(head) if before is None else self._behind(job, head, fit)
+        return None
+
+    def _behind_unknown(self, blocked: int) -> Finding | None:
+        """Without the order, the queue is the cause by exclusion, unless a store can delay the scheduler too."""
+        if self._run.world.parts.store is not None:
+            return None
+        return Finding(
+            Cause.QUEUE_ORDER if self._queue.when_blocked == "wait" else Cause.RESERVATION,
+            f"It fit, but queue {self._queue.name} protects the first job that does not, and job "
+            f"{self._table.name_of(blocked)} did not fit. The run does not record the order of that time.",
+        )
+
+    def _blocks(self, head: Fit) -> bool:
+        """Return whether a job that does not fit can block the queue: it fits once all others have ended."""
+        return self._scheduler.has_autoscaler or bool(len(head.domains_with_room(self._free_by(head, NEVER))))
+
+    def _expected_ends(self, pods: Ints) -> Ints:
+        started_ns = self._state.pod_runs_ns[pods]
+        return np.asarray(started_ns + np.minimum(self._table.estimate_ns[self.job_of[pods]], NEVER - started_ns))
+
+    def _free_by(self, fit: Fit, at_ns: int) -> Ints:
+        """Return the free amounts, int64[R, N], after the pods of jobs that are expected to end by a time."""
+        pods = self._running_pods()
+        pods = pods[self._expected_ends(pods) <= at_ns]
+        free = fit.free.copy()
+        np.add.at(free.T, self._state.pod_node[pods], self._state.pod_request[pods])
+        return free
+
+    def _behind(self, job: int, head: int, fit: Fit) -> Finding | None:
+        start = f"It fit, but it was behind job {self._table.name_of(head)}, which did not."
+        if self._queue.when_blocked == "wait":
+            return Finding(Cause.QUEUE_ORDER, f"{start} Queue {self._queue.name} lets no job overtake.")
+        if self._run.world.parts.progress is not None or not fit.depends_on_amounts:
+            return Finding(Cause.RESERVATION, f"{start} Queue {self._queue.name} starts no job that may delay it.")
+        now_ns, estimate_ns = self._state.now_ns, self._table.estimate_ns.item(job)
+        ends_ns = np.unique(self._expected_ends(self._running_pods())).tolist()
+        first = bisect_left(ends_ns, True, key=lambda end: len(fit.domains_with_room(self._free_by(fit, end))) > 0)
+        shadow_ns = max([*ends_ns, NEVER][first], now_ns)
+        if now_ns + estimate_ns <= shadow_ns or shadow_ns == NEVER:
+            return None
+        estimate = "no end" if estimate_ns == NEVER else f"an estimate of {format_duration(estimate_ns)}"
+        return Finding(
+            Cause.RESERVATION,
+            f"{start} That job had a reservation for {format_duration(shadow_ns)}, and this one, with {estimate}, "
+            "would have run past it.",
+        )
+
+
+class _NoProgress:
+    """Takes the place of `JobProgress`, whose earlier values are lost."""
+
+    def __getattr__(self, name: str) -> None:
+        raise NotRecorded(name)

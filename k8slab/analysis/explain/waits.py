@@ -1,0 +1,173 @@
+"""Split the waits of pods or jobs by cause."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explain.causes import MEANINGS, Cause
+from k8slab.analysis.explain.context import describe
+from k8slab.analysis.explain.diagnosis import Diagnosis
+from k8slab.analysis.jobs.outcomes import REJECTED
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import UnknownName
+from k8slab.units import format_duration
+
+_SAMPLES: Final = 1000
+_MIN_SAMPLES: Final = 100
+# The default number of samples, times the number of bound pods that a check may have to read.
+_POD_READS: Final = 2_000_000
+_LONGEST: Final = 10
+_Z_95: Final = 1.96
+
+
+class Waits(NamedTuple):
+    """K intervals without a node, of positive length. `pod` stands for its job in a job's wait. All are int64[K]."""
+
+    pod: Ints
+    start_ns: Ints
+    end_ns: Ints
+
+    def take(self, chosen: Ints | Mask) -> Waits:
+        """Return some of the waits."""
+        return Waits(*(column[chosen] for column in self))
+
+
+def waits_of(diagnosis: Diagnosis, kind: str) -> Waits:
+    """Return the waits of all pods or of all jobs."""
+    if kind not in ("pod", "job"):
+        raise UnknownName("kind", str(kind), ("pod", "job"))
+    return pod_waits(diagnosis) if kind == "pod" else _job_waits(diagnosis)
+
+
+def pod_waits(diagnosis: Diagnosis) -> Waits:
+    """Return the intervals in which pods were pending."""
+    spans = diagnosis.spans
+    return Waits(spans.pod, spans.start_ns, spans.end_ns).take((spans.node < 0) & (spans.end_ns > spans.start_ns))
+
+
+def _job_waits(diagnosis: Diagnosis) -> Waits:
+    """Return the intervals in which jobs had no nodes, between their submission and their end."""
+    outcomes = diagnosis.run.frames.job_outcomes
+    table, segments = outcomes.table, outcomes.segments
+    jobs = outcomes.submitted[outcomes.status[outcomes.submitted] != REJECTED]
+    job = np.concatenate([jobs, segments.job])
+    start_ns = np.concatenate([table.submit_ns[jobs], segments.end_ns])
+    end_ns = np.concatenate([np.minimum(outcomes.end_ns[jobs], diagnosis.run.until_ns), segments.start_ns])
+    # Each job has as many starts as ends, so sorting both pairs them.
+    waits = Waits(table.leaders(np.sort(job)), start_ns[np.lexsort((start_ns, job))], end_ns[np.lexsort((end_ns, job))])
+    return waits.take(waits.end_ns > waits.start_ns)
+
+
+def default_samples(diagnosis: Diagnosis) -> int:
+    """Return the number of moments that can be checked in a few seconds."""
+    bound = int(np.cumsum(diagnosis.run.history.running.change).max(initial=1))
+    return min(max(_POD_READS // bound, _MIN_SAMPLES), _SAMPLES)
+
+
+def moments(diagnosis: Diagnosis, waits: Waits, samples: float) -> pd.DataFrame:
+    """Choose the times at which to check some waits.
+
+    Each row has the `pod` and `end_ns` of a wait, a time `at_ns`, and the `weight_ns` of waiting that it stands for. If
+    `samples` suffice, there is a row for each change of the state. Otherwise the total wait is cut into equal parts,
+    with one random time in each, and the column `sampled` is True.
+    """
+    keys = pd.DataFrame({"unit": diagnosis.units_of(waits.pod), **waits._asdict()})
+    # The pods of a gang wait for the same cause.
+    shared = keys.groupby(["unit", "start_ns", "end_ns"], as_index=False)["pod"].agg(["first", "size"])
+    pod, start_ns, end_ns, pods = (shared[name].to_numpy() for name in ("first", "start_ns", "end_ns", "size"))
+    change_ns = diagnosis.change_ns
+    first = change_ns.searchsorted(start_ns, side="right") - 1
+    counts = change_ns.searchsorted(end_ns) - first
+    sampled = counts.sum() > samples
+    if sampled:
+        count = int(samples)
+        ends = np.cumsum((end_ns - start_ns) * pods.astype(np.float64))
+        points = (np.arange(count) + np.random.default_rng(0).random(count)) * ends[-1] / count
+        wait = ends.searchsorted(points).clip(max=len(ends) - 1)
+        before_end_ns = np.maximum((ends[wait] - points) / pods[wait], 1).astype(np.int64)
+        change = change_ns.searchsorted(end_ns[wait] - before_end_ns, side="right") - 1
+        at_ns = np.maximum(change_ns[change], start_ns[wait])
+        weight_ns = np.full(count, ends[-1] / count)
+    else:
+        wait = np.repeat(np.arange(len(pod)), counts)
+        change = np.arange(len(wait)) + (first - np.cumsum(counts) + counts)[wait]
+        at_ns = np.maximum(change_ns[change], start_ns[wait])
+        next_ns = np.minimum(np.append(change_ns, diagnosis.run.until_ns)[change + 1], end_ns[wait])
+        weight_ns = (next_ns - at_ns) * pods[wait].astype(np.float64)
+    columns = {"pod": pod[wait], "at_ns": at_ns, "end_ns": end_ns[wait], "weight_ns": weight_ns}
+    return pd.DataFrame(columns).assign(sampled=sampled)
+
+
+def with_causes(diagnosis: Diagnosis, chosen: pd.DataFrame) -> pd.DataFrame:
+    """Return the result of `moments` in order of time, with the column `cause`."""
+    chosen = chosen.sort_values("at_ns", kind="stable", ignore_index=True)
+    questions = list(map(tuple, chosen[["pod", "at_ns", "end_ns"]].to_numpy().tolist()))
+    causes = {question: diagnosis.find(*question).cause.value for question in dict.fromkeys(questions)}
+    return chosen.assign(cause=np.array([causes[question] for question in questions], dtype=object))
+
+
+def totals_frame(checked: pd.DataFrame) -> pd.DataFrame:
+    """Sum the result of `with_causes` by cause."""
+    wait_ns = checked.groupby("cause")["weight_ns"].sum().sort_values(ascending=False, kind="stable")
+    share = wait_ns.to_numpy() / max(wait_ns.sum(), 1)
+    margin = np.zeros(len(share))
+    if checked["sampled"].any():
+        # The Agresti-Coull interval, which is not empty for a share of 100 %.
+        count = len(checked) + _Z_95**2
+        center = (share * len(checked) + _Z_95**2 / 2) / count
+        margin = _Z_95 * np.sqrt(center * (1 - center) / count)
+    return pd.DataFrame(
+        {
+            "cause": wait_ns.index.to_numpy(object),
+            "wait_s": wait_ns.to_numpy() / SECOND_NS,
+            "percent": 100 * share,
+            "margin_percent": 100 * margin,
+            "meaning": np.array([MEANINGS[Cause(cause)] for cause in wait_ns.index], dtype=object),
+        }
+    )
+
+
+def causes_frame(diagnosis: Diagnosis, kind: str, samples: float | None = None) -> pd.DataFrame:
+    """Split the total wait of all pods or jobs by cause (`run_wait_causes`)."""
+    chosen = moments(diagnosis, waits_of(diagnosis, kind), samples or default_samples(diagnosis))
+    return totals_frame(with_causes(diagnosis, chosen))
+
+
+def typical_moment(checked: pd.DataFrame, cause: str) -> tuple[int, int, int]:
+    """Return the arguments of `describe` for the time by which half of the waiting for a cause had passed."""
+    rows = checked[checked["cause"] == cause]
+    passed = rows["weight_ns"].cumsum().to_numpy()
+    pod, at_ns, end_ns = rows[["pod", "at_ns", "end_ns"]].to_numpy()[passed.searchsorted(passed[-1] / 2)].tolist()
+    return pod, at_ns, end_ns
+
+
+def longest_frame(diagnosis: Diagnosis, kind: str) -> pd.DataFrame:
+    """Return the pods or jobs with the longest total wait, and the main cause of each (`run_longest_waits`)."""
+    waits = waits_of(diagnosis, kind)
+    total_ns = pd.Series(waits.end_ns - waits.start_ns).groupby(waits.pod).sum().nlargest(_LONGEST)
+    pods = total_ns.index.to_numpy(np.int64)
+    samples = max(default_samples(diagnosis) // 30, 5)
+    chosen = [moments(diagnosis, waits.take(waits.pod == pod), samples) for pod in pods]
+    rows = {}
+    if chosen:
+        by_pod = with_causes(diagnosis, pd.concat(chosen)).groupby("pod")
+        typical = [typical_moment(checked, totals_frame(checked)["cause"][0]) for _, checked in by_pod]
+        for pod, at_ns, end_ns in sorted(typical, key=lambda moment: moment[1]):
+            cause, detail = describe(diagnosis, pod, at_ns, end_ns)
+            rows[pod] = cause.value, f"At {format_duration(at_ns)}: {detail}"
+    outcomes = diagnosis.run.frames.job_outcomes
+    names = diagnosis.state.pod_names.take(pods).to_array()
+    if kind == "job":
+        names = outcomes.names(outcomes.table.jobs_of(pods))
+    return pd.DataFrame(
+        {
+            "name": names,
+            "wait_s": total_ns.to_numpy() / SECOND_NS,
+            "cause": np.array([rows[pod][0] for pod in pods], dtype=object),
+            "detail": np.array([rows[pod][1] for pod in pods], dtype=object),
+        }
+    )

@@ -1,0 +1,1 @@
+"""The answers of `Run.explain` and `Run.at`, and the first difference between two runs."""

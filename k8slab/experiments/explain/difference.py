@@ -1,0 +1,162 @@
+"""The first event at which two runs differ."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.domain.ports import EVENT_TYPES
+from k8slab.experiments.explain.decisions import placement_of
+from k8slab.experiments.explain.result import RunExplanation, history_frame
+from k8slab.experiments.explain.subjects import explain
+from k8slab.units import format_duration
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+    from k8slab.experiments.scheduling.explanation import Explanation
+
+# The journal events that are compared, as predicates.
+_PREDICATES: Final = {
+    "POD_ADDED": "arrived",
+    "BOUND": "was bound to ",
+    "NOMINATED": "was nominated to ",
+    "LEAVING": "began to terminate",
+    "UNBOUND": "lost its node ",
+    "FINISHED": "ended",
+    "POD_REMOVED": "was deleted",
+    "RESTARTED": "restarted",
+    "NODE_ADDED": "joined",
+    "NODE_STATE": "changed its state",
+    "NODE_REMOVED": "was removed",
+}
+_KEYS: Final = ["time_ns", "kind", "name", "predicate"]
+_FIRST_ROWS: Final = 4096
+_EVENTS_LISTED: Final = 10
+
+
+def first_difference(runs: Mapping[str, RunRecord]) -> RunExplanation:
+    """See `Counterfactual.first_difference`. `runs` has two entries."""
+    differing = _differing_events(runs)
+    if not len(differing):
+        return RunExplanation("run", "", "The runs did not differ in any binding, eviction, scaling or node change.")
+    first, *_ = rows = differing.head(_EVENTS_LISTED).to_dict("records")
+    at_ns, kind, name = first["time_ns"], first["kind"], first["name"]
+    same_subject = differing[(differing[_KEYS[:3]] == [at_ns, kind, name]).all(axis=1)]
+    events = {row["side"]: row for row in same_subject.drop_duplicates("side").to_dict("records")}
+    subject = f"{kind} {name}"
+    if len(events) == 1:
+        (other,) = runs.keys() - events.keys()
+        what = f"{subject} {first['predicate']} under {first['side']}, but not under {other}"
+    else:
+        what = f"{subject} " + ", but ".join(f"{events[side]['predicate']} under {side}" for side in runs)
+    history = history_frame(
+        (row["time_ns"], f"only under {row['side']}: {row['kind']} {row['name']} {row['predicate']}") for row in rows
+    )
+    answer = f"The runs first differ at {format_duration(at_ns)}: {what}."
+    return RunExplanation(kind, name, answer, tuple(_reasons(runs, first, events)), history)
+
+
+def _differing_events(runs: Mapping[str, RunRecord]) -> pd.DataFrame:
+    """Return the first events that only one run has, in order. Runs usually differ early, so the search grows."""
+    time_ns = next(iter(runs.values())).world.state.journal.columns(copy=False)["time_ns"]
+    rows = _FIRST_ROWS
+    while True:
+        is_last = rows >= len(time_ns)
+        until_ns = max(run.until_ns for run in runs.values()) if is_last else time_ns.item(rows)
+        events = pd.concat([_events(run, until_ns).assign(side=side) for side, run in runs.items()])
+        events = events.drop_duplicates([*_KEYS, "occurrence"], keep=False)
+        if len(events) or is_last:
+            return events.sort_values(["time_ns", "order"], kind="stable")
+        rows *= 8
+
+
+def _events(run: RunRecord, until_ns: int) -> pd.DataFrame:
+    """Return a run's events up to a time. Within a time step, the decisions of autoscalers precede their effects."""
+    events = pd.concat([_scalings(run), _journal_events(run, until_ns)], ignore_index=True)
+    events = events[events["time_ns"] <= until_ns]
+    return events.assign(occurrence=events.groupby(_KEYS).cumcount())
+
+
+def _journal_events(run: RunRecord, until_ns: int) -> pd.DataFrame:
+    state = run.world.state
+    journal = state.journal.columns(copy=False)
+    rows = np.arange(journal["time_ns"].searchsorted(until_ns, side="right"))
+    predicates = np.array([_PREDICATES.get(name, "") for name in EVENT_TYPES], dtype=object)[journal["verb"][rows]]
+    event, node, value = (journal[key][rows] for key in ("verb", "node_row", "value"))
+    is_undone = ((event == EVENT_TYPES.index("NOMINATED")) & (node < 0)) | (
+        (event == EVENT_TYPES.index("LEAVING")) & (value == 0)
+    )
+    rows = rows[(predicates != "") & ~is_undone]
+    predicates, pod, time_ns = predicates[rows], journal["pod_row"][rows], journal["time_ns"][rows]
+    names = np.append(state.node_names.to_array(), "")[node[rows]]
+    names_node = np.array([text.endswith(" ") for text in predicates], dtype=np.bool_)
+    predicates[names_node] += names[names_node]
+    names[pod >= 0] = state.pod_names.take(pod[pod >= 0]).to_array()
+    return pd.DataFrame(
+        {
+            "time_ns": time_ns,
+            "kind": np.where(pod >= 0, "pod", "node").astype(object),
+            "name": names,
+            "predicate": predicates,
+            "order": rows - journal["time_ns"].searchsorted(time_ns),
+            "journal_row": np.where(event[rows] == EVENT_TYPES.index("BOUND"), rows, -1),
+        }
+    )
+
+
+def _scalings(run: RunRecord) -> pd.DataFrame:
+    scaling, actions = run.frames.scaling, run.frames.node_scaling
+    rows = [
+        (row["time_ns"], "workload", row["workload"], f"was scaled from {row['replicas']:,} to {row['desired']:,}")
+        for row in scaling[scaling["desired"] != scaling["replicas"]].to_dict("records")
+    ]
+    for row in actions.to_dict("records"):
+        if row["action"] == "scale-up":
+            rows.append((row["time_ns"], "node group", row["group"], f"was scaled up by {row['nodes']:,}"))
+        elif row["action"] in ("scale-down", "scale-down-empty"):
+            rows.append((row["time_ns"], "node", row["node"], "was chosen for removal"))
+    return pd.DataFrame(rows, columns=_KEYS).astype({"time_ns": np.int64}).assign(order=-1, journal_row=-1)
+
+
+def _reasons(runs: Mapping[str, RunRecord], first: Mapping[Any, Any], events: Mapping[str, Any]) -> list[str]:
+    """Return each run's explanation of the subject at that time, as far as it has one."""
+    at_ns, kind, name = first["time_ns"], first["kind"], first["name"]
+    reasons, decisions = [], {}
+    for side, run in runs.items():
+        if side in events and events[side]["journal_row"] >= 0:
+            decisions[side], text = placement_of(run.diagnosis, events[side]["journal_row"])
+            reasons.append(f"Under {side}: {text}")
+        elif at_ns <= run.until_ns and _exists(run, kind, name, at_ns):
+            explanation = explain(run.diagnosis, name, at_ns, kind)
+            reasons.append(" ".join([f"Under {side}:", explanation.answer, *explanation.details[:1]]))
+    scored = {side: decision for side, decision in decisions.items() if decision is not None}
+    return [*_score_leads(scored), *reasons] if len(scored) == 2 else reasons
+
+
+def _exists(run: RunRecord, kind: str, name: str, at_ns: int) -> bool:
+    if kind == "pod":
+        return bool((run.history.arrived_ns[run.world.state.pod_names.to_array() == name] <= at_ns).any())
+    return name in {"node": run.world.state.node_names, "workload": run.world.workloads.names}.get(kind, ())
+
+
+def _score_leads(decisions: Mapping[str, Explanation]) -> list[str]:
+    """Say for each run what favored its node over the node that the other run chose."""
+    nodes = [decision.chosen for decision in decisions.values()]
+    sentences = []
+    for (side, decision), own, other in zip(decisions.items(), nodes, reversed(nodes), strict=True):
+        frame = decision.frame.set_index("node")
+        if other not in frame.index or not frame.loc[other, "feasible"]:
+            reason = frame.loc[other, "reason"] if other in frame.index else "it did not exist"
+            sentences.append(f"Under {side}, {other} was not feasible: {reason}.")
+            continue
+        scores = frame.filter(like=":weighted").fillna(0)
+        leads = scores.loc[own] - scores.loc[other]
+        if leads.sum() > 0:
+            plugin = str(leads.idxmax()).removesuffix(":weighted")
+            sentences.append(f"Under {side}, {own} outscored {other} by {leads.sum():g}, most of all in {plugin}.")
+        else:
+            sentences.append(f"Under {side}, {own} did not outscore {other}; a tie or a nomination decided.")
+    return [" ".join(sentences)]

@@ -1,0 +1,109 @@
+"""Explain why a node was launched, kept or removed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explain.diagnosis import Diagnosis
+from k8slab.analysis.explain.fit import listed
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import NODE_STATES
+from k8slab.domain.resources import PODS
+from k8slab.experiments.explain.kept_nodes import why_kept
+from k8slab.experiments.explain.result import Event, RunExplanation, history_frame
+from k8slab.simulation.node_autoscaling.cloud import Lease
+from k8slab.units import counted, format_duration, joined
+
+
+def explain_node(diagnosis: Diagnosis, node: int, at_ns: int | None) -> RunExplanation:
+    """Explain a node's launch, and its removal or why it was still there at a time; by default at the end."""
+    run = diagnosis.run
+    name, cloud = run.world.state.node_name(node), run.world.parts.cloud
+    lease = None if cloud is None else next((item for item in cloud.leases if item.node_row == node), None)
+    joined_ns, removed_ns = (times.item(node) for times in run.history.node_lifetimes())
+    when_ns = run.until_ns if at_ns is None else at_ns
+    origin, details = _origin(diagnosis, node, lease)
+    if when_ns < joined_ns:
+        fate = f"At {format_duration(when_ns)}, it had not yet joined."
+    elif when_ns >= removed_ns:
+        fate = _removal(diagnosis, name, removed_ns)
+    else:
+        when = "the end of the run" if at_ns is None else format_duration(at_ns)
+        fate = f"At {when}, it was still there: {why_kept(diagnosis, node, lease, when_ns)}."
+        details.append(_load(diagnosis, node, when_ns))
+    stays = diagnosis.spans.take(diagnosis.spans.node == node)
+    details.append(f"Over the run, it had {counted(len(stays.pod), 'binding')}.")
+    events = [*_events(diagnosis, name), *([] if removed_ns == NEVER else [(removed_ns, "left the cluster")])]
+    return RunExplanation("node", name, f"Node {name} {origin} {fate}", tuple(details), history_frame(events))
+
+
+def _origin(diagnosis: Diagnosis, node: int, lease: Lease | None) -> tuple[str, list[str]]:
+    """Return the predicate of a sentence about the launch, and its details."""
+    world = diagnosis.run.world
+    if lease is None or world.parts.cloud is None or node < len(world.cluster):
+        return "was in the cluster from the start.", []
+    group, actions = world.parts.cloud.groups[lease.group].name, diagnosis.run.frames.node_scaling
+    launches = actions[(actions["time_ns"] == lease.launched_ns) & (actions["action"] == "scale-up")]
+    launches = launches[launches["group"] == group]
+    reasons = " or ".join(dict.fromkeys(filter(None, launches["reason"]))) or "no reason was recorded"
+    by = f" by {launches['autoscaler'].iloc[0]}" if len(launches) else ""
+    details = [f"It joined at {format_duration(lease.joined_ns)}, in group {group}."]
+    spans = diagnosis.spans
+    waited = spans.pod[(spans.node == node) & (spans.start_ns - spans.wait_ns <= lease.launched_ns)]
+    if len(waited):
+        names = listed(world.state.pod_names.take(waited).to_array())
+        details[0] += f" Of the pods that were pending at its launch, it received {names}."
+    return f"was launched at {format_duration(lease.launched_ns)}{by} ({reasons}).", details
+
+
+def _removal(diagnosis: Diagnosis, name: str, removed_ns: int) -> str:
+    actions = diagnosis.run.frames.node_scaling
+    actions = actions[(actions["node"] == name) & actions["action"].isin(["scale-down", "scale-down-empty", "removed"])]
+    # The decision has the fuller reason, unless it failed and something else removed the node.
+    actions = actions[actions["autoscaler"] == actions["autoscaler"].iloc[-1]].tail(2) if len(actions) else actions
+    if not len(actions):
+        return f"It was removed at {format_duration(removed_ns)}; the cause is unknown."
+    reason = actions["reason"].iloc[0] or "no reason was recorded"
+    return f"It was removed at {format_duration(removed_ns)} by {actions['autoscaler'].iloc[0]} ({reason})."
+
+
+def _load(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
+    state = diagnosis.state
+    state.seek(at_ns)
+    shares = [
+        f"{100 * state.requested[row, node] / state.allocatable[row, node]:.0f} % of its {name}"
+        for row, name in enumerate(state.schema.names)
+        if name != PODS and state.allocatable[row, node]
+    ]
+    taints = "".join(f" It had the taint {taint}." for taint in state.node_taints(node))
+    pods = counted(int(np.count_nonzero(state.pod_node == node)), "pod")
+    requests = f", with requests for {joined(shares)}" if shares else ""
+    return f"It was {NODE_STATES[state.node_state[node]].value} and held {pods}{requests}.{taints}"
+
+
+def _events(diagnosis: Diagnosis, name: str) -> Iterator[Event]:
+    frames = diagnosis.run.frames
+
+    def rows(frame: pd.DataFrame) -> list[dict[Any, Any]]:
+        own = frame[(frame["node"] == name) & (frame["pod"].isna() if "pod" in frame else True)]
+        return own.to_dict("records")
+
+    for row in rows(frames.node_intervals):
+        yield round(row["launched_s"] * SECOND_NS), f"billing began in group {row['group']}"
+    for row in rows(frames.node_scaling):
+        yield row["time_ns"], f"{row['autoscaler']}: {row['action']} ({row['reason']})"
+    for row in rows(frames.disruptions):
+        yield row["time_ns"], f"{row['autoscaler']}: {row['decision']} ({row['detail'] or row['method']})"
+    for row in rows(frames.faults):
+        yield row["start_ns"], f"fault {row['fault']} ({row['detail']}) until {format_duration(row['end_ns'])}"
+    for row in rows(frames.health):
+        yield row["time_ns"], f"detector {row['detector']} reported {row['condition']}"
+    for row in rows(frames.healing):
+        yield row["time_ns"], f"{row['action']} {row['reason']} {row['detail']}".strip()
+    for row in rows(frames.events):
+        yield row["time_ns"], f"{row['controller']} reported {row['event']}: {row['detail']}"

@@ -1,0 +1,151 @@
+"""The events of a pod or a job in words, and the events that ended a wait."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from k8slab.analysis.explain.diagnosis import Diagnosis
+from k8slab.analysis.explain.fit import listed
+from k8slab.analysis.explain.stays import BOUND, Spans, stay_ends
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.kueue.explanation import flavor_text
+from k8slab.domain.kueue.scheduler import EventKind
+from k8slab.domain.models import NODE_STATES
+from k8slab.domain.ports import EVENT_TYPES
+from k8slab.experiments.explain.result import Event
+from k8slab.units import counted, joined
+
+_ENDINGS: Final = {
+    "succeeded": "succeeded on",
+    "failed": "failed on",
+    "evicted": "was evicted from",
+    "preempted": "was preempted on",
+    "node_removed": "lost the removed node",
+    "requeued": "was returned to the queue from",
+    "deleted": "was deleted from",
+}
+_ACTIONS: Final = {
+    "evict": "eviction began",
+    "preempt": "preemption began",
+    "restart": "restarted",
+    "refuse": "a disruption budget rejected its eviction",
+}
+
+
+def pod_events(diagnosis: Diagnosis, pods: Ints, stays: Spans) -> list[Event]:
+    """Return the history of some pods in order of time. Equal events of several pods are merged."""
+    arrived_ns = diagnosis.run.history.arrived_ns[pods]
+    events = [
+        (at_ns, "arrived" if len(pods) == 1 else f"{counted(count, 'pod')} arrived")
+        for at_ns, count in np.column_stack(np.unique(arrived_ns[arrived_ns < NEVER], return_counts=True)).tolist()
+    ]
+    events += _kueue_events(diagnosis, pods.item(0))
+    events += _controller_events(diagnosis, pods)
+    events += _stay_events(diagnosis, stays)
+    return sorted(dict.fromkeys(events), key=lambda event: event[0])
+
+
+def _stay_events(diagnosis: Diagnosis, stays: Spans) -> Iterator[Event]:
+    state, ends = diagnosis.run.world.state, stay_ends(diagnosis.run, stays)
+    nodes: dict[tuple[int, str], dict[str, None]] = defaultdict(dict)
+    for stay, ended_by in enumerate(ends["ended_by"]):
+        node = state.node_name(stays.node.item(stay))
+        nodes[stays.start_ns.item(stay), "was bound to"][node] = None
+        if ended_by != "running":
+            nodes[stays.end_ns.item(stay), _ENDINGS[ended_by]][node] = None
+    for (at_ns, verb), names in nodes.items():
+        is_requeued = verb == _ENDINGS["requeued"]
+        successors = _successors(diagnosis, stays.take(stays.end_ns == at_ns)) if is_requeued else ""
+        yield at_ns, f"{verb} {listed(names)}{successors}"
+
+
+def _successors(diagnosis: Diagnosis, stays: Spans) -> str:
+    """Name the other jobs that got the nodes of some stays in the time step of their end."""
+    spans, outcomes = diagnosis.spans, diagnosis.run.frames.job_outcomes
+    bounds = spans.start_ns.searchsorted([stays.end_ns[0], stays.end_ns[0] + 1])
+    started = spans.take(np.arange(*bounds))
+    jobs = np.setdiff1d(
+        diagnosis.units_of(started.pod[np.isin(started.node, stays.node)]), diagnosis.units_of(stays.pod)
+    )
+    return f"; job {listed(outcomes.names(jobs[jobs >= 0]))} started there" if (jobs >= 0).any() else ""
+
+
+def _controller_events(diagnosis: Diagnosis, pods: Ints) -> Iterator[Event]:
+    world = diagnosis.run.world
+    healing, events = world.sink.columns("healing"), world.sink.columns("events")
+    for row in np.flatnonzero(np.isin(healing["pod_row"], pods)).tolist():
+        action, reason, detail = (healing[name][row] for name in ("action", "reason", "detail"))
+        yield healing["time_ns"].item(row), f"{_ACTIONS.get(action, 'its container ended')}: {reason} {detail}".strip()
+    # The scheduler's own event says only that no node fits.
+    for row in np.flatnonzero(np.isin(events["pod_row"], pods) & (events["controller"] != world.scheduler.name)):
+        controller, event, detail = (events[name][row] for name in ("controller", "event", "detail"))
+        yield events["time_ns"].item(row), f"{controller} reported {event}: {detail}"
+    journal = world.state.journal.columns(copy=False)
+    is_nomination = (journal["verb"] == EVENT_TYPES.index("NOMINATED")) & (journal["node_row"] >= 0)
+    for row in np.flatnonzero(is_nomination & np.isin(journal["pod_row"], pods)).tolist():
+        yield journal["time_ns"].item(row), f"was nominated to {world.state.node_name(journal['node_row'].item(row))}"
+
+
+def _kueue_events(diagnosis: Diagnosis, pod: int) -> Iterator[Event]:
+    kueue, job = diagnosis.run.world.parts.kueue, diagnosis.job_of(pod)
+    if kueue is None:
+        return
+    for event in kueue.kueue.log[: kueue.applied]:
+        if event.workload.number != job:
+            continue
+        if event.kind is EventKind.ADMIT:
+            yield (
+                event.time_ns,
+                f"Kueue admitted it to {event.workload.queue.name} in flavor {flavor_text(event.flavors)}",
+            )
+        elif event.preemptor is not None:
+            preemptor = diagnosis.run.kueue_outcomes.names[event.preemptor.number]
+            yield event.time_ns, f"Kueue preempted it for job {preemptor} ({event.reason})"
+        elif event.kind is EventKind.EVICT and event.reason:
+            yield event.time_ns, f"Kueue evicted it ({event.reason})"
+
+
+def wait_end(diagnosis: Diagnosis, stays: Spans) -> str:
+    """Return a clause with what preceded some simultaneous bindings in their time step, on their nodes if anything."""
+    run, at_ns = diagnosis.run, stays.start_ns.item(0)
+    state = run.world.state
+    journal = state.journal.columns(copy=False)
+    rows = np.arange(journal["time_ns"].searchsorted(at_ns), stays.first.item(0))
+    rows = rows[~np.isin(journal["pod_row"][rows], stays.pod)]
+    nearby = rows[np.isin(journal["node_row"][rows], stays.node)]
+    clauses = [text for time_ns, text in _kueue_events(diagnosis, stays.pod.item(0)) if time_ns == at_ns]
+    clauses += _changes(diagnosis, nearby) or _changes(diagnosis, rows)
+    bound = journal["pod_row"][rows[journal["verb"][rows] == BOUND]]
+    jobs = np.unique(diagnosis.units_of(bound[run.history.arrived_ns[bound] < at_ns]))
+    if (jobs >= 0).any():
+        clauses.append(f"job {listed(run.frames.job_outcomes.names(jobs[jobs >= 0]))} started before it")
+    nodes = listed(dict.fromkeys(state.node_names.take(stays.node).to_array()))
+    return f" on {nodes}, when {joined(clauses)}" if clauses else f" on {nodes}"
+
+
+def _changes(diagnosis: Diagnosis, rows: Ints) -> list[str]:
+    """Describe the journal rows that can make room."""
+    state = diagnosis.run.world.state
+    journal = state.journal.columns(copy=False)
+    subjects: dict[str, dict[str, None]] = defaultdict(dict)
+    for event, pod, node, value in np.column_stack([journal[key][rows] for key in list(journal)[1:]]).tolist():
+        match EVENT_TYPES[event]:
+            case "FINISHED" if node >= 0:
+                subjects["ended"][state.pod_name(pod)] = None
+            case "UNBOUND" | "POD_REMOVED" if node >= 0:
+                subjects["left"][state.pod_name(pod)] = None
+            case "NODE_ADDED":
+                subjects["joined"][state.node_name(node)] = None
+            case "NODE_STATE":
+                subjects[f"became {NODE_STATES[value].value}"][state.node_name(node)] = None
+            case "NODE_UPDATED":
+                subjects["had a change of taints"][state.node_name(node)] = None
+    if "became ready" in subjects:
+        # A node that recovers also loses its taints and its terminating pods.
+        return [f"{listed(subjects['became ready'])} became ready"]
+    return [f"{listed(names)} {verb}" for verb, names in subjects.items()]

@@ -1,0 +1,171 @@
+"""Explain a pod or a job: its history, the causes of its waits, and its placement."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explain.causes import MEANINGS, Cause
+from k8slab.analysis.explain.context import describe
+from k8slab.analysis.explain.diagnosis import Diagnosis
+from k8slab.analysis.explain.fit import listed
+from k8slab.analysis.explain.waits import Waits, default_samples, moments, totals_frame, typical_moment, with_causes
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import InputError
+from k8slab.experiments.explain.decisions import decision_at, placement_of
+from k8slab.experiments.explain.pod_history import pod_events, wait_end
+from k8slab.experiments.explain.result import Event, RunExplanation, history_frame
+from k8slab.experiments.scheduling.explanation import Explanation
+from k8slab.units import counted, format_duration
+
+_CAUSES_DESCRIBED: Final = 4
+# The causes for which the filters reject the pod.
+_REJECTED: Final = frozenset(Cause) - {Cause.DEPENDENCY, Cause.QUOTA, Cause.GANG, Cause.UNKNOWN}
+
+
+class PodStory:
+    """The explanation of one pod, or of the pods of one job. `waits` are those of the pod or job."""
+
+    def __init__(self, diagnosis: Diagnosis, kind: str, name: str, pods: Ints, waits: Waits) -> None:
+        self._diagnosis = diagnosis
+        self._run = diagnosis.run
+        self._kind = kind
+        self._name = name
+        self._subject = f"{kind.capitalize()} {name}"
+        self._pods = pods
+        self._waits = waits
+        spans = diagnosis.spans
+        self._stays = spans.take(np.isin(spans.pod, pods) & (spans.node >= 0))
+        self._checked = with_causes(diagnosis, moments(diagnosis, waits, default_samples(diagnosis) // 2))
+
+    def explain(self, at_ns: int | None) -> RunExplanation:
+        """Explain the state at a time, or else the waiting as a whole."""
+        events = pod_events(self._diagnosis, self._pods, self._stays)
+        if at_ns is not None:
+            result = self._at(at_ns, events)
+        elif len(self._waits.pod):
+            result = self._all_waits()
+        else:
+            result = self._without_wait(events)
+        return replace(result, history=history_frame([*events, *self._wait_events()]), waits=self._periods())
+
+    def _result(self, answer: str, details: list[str], stay: int | None) -> RunExplanation:
+        if stay is None:
+            return RunExplanation(self._kind, self._name, answer, tuple(details))
+        placement, text = placement_of(self._diagnosis, self._stays.first.item(stay))
+        return RunExplanation(self._kind, self._name, answer, (*details, text), placement=placement)
+
+    def _without_wait(self, events: list[Event]) -> RunExplanation:
+        if not len(self._stays.pod):
+            latest = f" At {format_duration(events[-1][0])}: {events[-1][1]}." if events else ""
+            return self._result(f"{self._subject} neither waited nor ran.{latest}", [], None)
+        nodes = listed(dict.fromkeys(self._run.world.state.node_names.take(self._stays.node).to_array()))
+        answer = f"{self._subject} did not wait. It ran on {nodes} from {format_duration(self._stays.start_ns[0])}."
+        return self._result(answer, [], 0)
+
+    def _all_waits(self) -> RunExplanation:
+        waits, totals = self._waits, totals_frame(self._checked)
+        lengths_ns = waits.end_ns - waits.start_ns
+        longest = int(lengths_ns.argmax())
+        main = Cause(totals["cause"][0])
+        when = self._span(longest) if len(lengths_ns) == 1 else f"in {len(lengths_ns):,} waits"
+        share = f"For {totals['percent'][0]:.0f} % of that time, it" if len(totals) > 1 else "It"
+        answer = f"{self._subject} waited {format_duration(lengths_ns.sum())}, {when}. {share} waited because "
+        details = []
+        for cause, wait_s in totals[["cause", "wait_s"]].head(_CAUSES_DESCRIBED).to_numpy():
+            moment = typical_moment(self._checked, cause)
+            heading = f"{cause.capitalize()}, for {format_duration(round(wait_s * SECOND_NS))}."
+            details.append(f"{heading} At {format_duration(moment[1])}: {describe(self._diagnosis, *moment).detail}")
+        if len(totals) > _CAUSES_DESCRIBED:
+            details.append(f"Other causes: {', '.join(totals['cause'][_CAUSES_DESCRIBED:])}.")
+        details.append(self._ending(longest, "The wait" if len(lengths_ns) == 1 else "The longest wait"))
+        if self._checked["sampled"].any():
+            details.append(f"The split by cause is estimated from {len(self._checked):,} moments of the waiting.")
+        result = self._result(f"{answer}{MEANINGS[main]}.", details, self._stay_after(longest))
+        return replace(
+            result, cause=main.value, rejection=self._rejection(main, *typical_moment(self._checked, main)[:2])
+        )
+
+    def _at(self, at_ns: int, events: list[Event]) -> RunExplanation:
+        waits, stays, start = self._waits, self._stays, f"At {format_duration(at_ns)}, {self._kind} {self._name}"
+        is_open = np.array([self._is_open(wait) for wait in range(len(waits.pod))], dtype=np.bool_)
+        for wait in np.flatnonzero((waits.start_ns <= at_ns) & ((at_ns < waits.end_ns) | is_open)).tolist():
+            pod = waits.pod.item(wait)
+            cause, detail = describe(self._diagnosis, pod, at_ns, waits.end_ns.item(wait))
+            details = [detail, self._ending(wait, f"The wait began at {format_duration(waits.start_ns[wait])}, and")]
+            result = self._result(f"{start} was waiting because {MEANINGS[cause]}.", details, self._stay_after(wait))
+            return replace(result, cause=cause.value, rejection=self._rejection(cause, pod, at_ns))
+        (current,) = ((stays.start_ns <= at_ns) & ((at_ns < stays.end_ns) | (stays.last < 0))).nonzero()
+        if len(current):
+            nodes = listed(dict.fromkeys(self._run.world.state.node_names.take(stays.node[current]).to_array()))
+            since = format_duration(stays.start_ns[current].max())
+            return self._result(f"{start} was on {nodes}, since {since}.", [], current.item(0))
+        earlier = [event for event in events if event[0] <= at_ns]
+        if not earlier:
+            arrival = f" It arrived at {format_duration(events[0][0])}." if events else ""
+            raise InputError(f"{self._kind} {self._name} had not arrived at {format_duration(at_ns)}.{arrival}")
+        last_ns, last = earlier[-1]
+        return self._result(f"{start} neither waited nor ran. At {format_duration(last_ns)}: {last}.", [], None)
+
+    def _is_open(self, wait: int) -> bool:
+        """Return whether only the end of the run ended a wait."""
+        is_last = self._waits.end_ns[wait] == self._run.until_ns and self._stay_after(wait) is None
+        return bool(is_last and (self._run.history.ended_ns[self._pods] == NEVER).any())
+
+    def _span(self, wait: int) -> str:
+        end = "the end of the run" if self._is_open(wait) else format_duration(self._waits.end_ns[wait])
+        return f"from {format_duration(self._waits.start_ns[wait])} to {end}"
+
+    def _stay_after(self, wait: int) -> int | None:
+        (stays,) = (self._stays.start_ns == self._waits.end_ns[wait]).nonzero()
+        return stays.item(0) if len(stays) else None
+
+    def _ending(self, wait: int, subject: str) -> str:
+        """Say what ended a wait, and how many later arrivals started during it."""
+        start_ns, end_ns = self._waits.start_ns.item(wait), self._waits.end_ns.item(wait)
+        if self._is_open(wait):
+            text = f"{subject} had not ended when the run did."
+        elif self._stay_after(wait) is None:
+            text = f"{subject} ended at {format_duration(end_ns)}, when the {self._kind} failed or was deleted."
+        else:
+            stays = self._stays.take(self._stays.start_ns == end_ns)
+            text = f"{subject} ended at {format_duration(end_ns)}{wait_end(self._diagnosis, stays)}."
+        history = self._run.history
+        overtaking = np.count_nonzero((history.arrived_ns > start_ns) & (history.bound_ns < end_ns))
+        return f"{text} Meanwhile, {counted(overtaking, 'pod')} arrived and got a node." if overtaking else text
+
+    def _rejection(self, cause: Cause, pod: int, at_ns: int) -> Explanation | None:
+        if cause not in _REJECTED:
+            return None
+        self._diagnosis.state.seek(at_ns)
+        fit = self._diagnosis.fit(pod)
+        return None if fit.evaluation.feasible.any() else decision_at(self._diagnosis, fit.demand.pods.item(0), at_ns)
+
+    def _wait_events(self) -> list[Event]:
+        """Return an event for the start of each wait, with its causes."""
+        by_end: dict[int, list[str]] = defaultdict(list)
+        weights = self._checked.groupby(["end_ns", "cause"])["weight_ns"].sum().sort_values(ascending=False)
+        for end_ns, cause in weights.index:
+            by_end[end_ns].append(cause)
+        return [
+            (start_ns, f"waited {format_duration(end_ns - start_ns)}: {', '.join(by_end[end_ns]) or 'not checked'}")
+            for start_ns, end_ns in zip(self._waits.start_ns.tolist(), self._waits.end_ns.tolist(), strict=True)
+        ]
+
+    def _periods(self) -> pd.DataFrame:
+        checked = self._checked
+        is_new_wait = checked["end_ns"] != checked["end_ns"].shift()
+        first = checked[is_new_wait | (checked["cause"] != checked["cause"].shift())]
+        # A sampled period is extended to the start of its wait, or to the next sample with another cause.
+        wait_start_ns = self._waits.start_ns[self._waits.end_ns.searchsorted(first["end_ns"])]
+        start_ns = np.where(is_new_wait[first.index], wait_start_ns, first["at_ns"])
+        end_ns = np.minimum(first["end_ns"].to_numpy(), np.append(start_ns[1:], NEVER)[: len(first)])
+        return pd.DataFrame(
+            {"start_s": start_ns / SECOND_NS, "end_s": end_ns / SECOND_NS, "cause": first["cause"].to_numpy(object)}
+        )

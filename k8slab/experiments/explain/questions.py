@@ -1,0 +1,195 @@
+"""The methods by which a run, live or loaded, is asked why something happened."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final, Literal, Never
+
+from k8slab.analysis.explain.causes import MEANINGS, Cause
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import InputError
+from k8slab.units import duration_ns, format_duration
+from k8slab.validation import is_integer
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+    from k8slab.analysis.explain.diagnosis import Diagnosis
+    from k8slab.analysis.explain.reporter import WaitTables
+    from k8slab.datasets import Cluster
+    from k8slab.experiments.explain.result import RunExplanation
+
+_NO_JOURNAL: Final = (
+    "a loaded run has frames.pod_intervals, the default wait_causes() and longest_waits(), and explain() for those "
+    "longest waits. Other explanations and at() need the live run, so run the simulation again"
+)
+_NO_CAUSES: Final = "an earlier release saved this run, without the causes of its waits. Run the simulation again"
+
+
+class RunExplanations:
+    """The explaining methods of a `Run`, whose `RunRecord` provides the attributes."""
+
+    diagnosis: Diagnosis
+    wait_tables: WaitTables | None
+    waiting_kind: str
+    until_ns: int
+
+    def explain(
+        self, name: str | None = None, at: str | float | None = None, *, kind: str | None = None
+    ) -> RunExplanation:
+        """Say what happened to a pod, job, node or workload, and why.
+
+        For a pod or job, it gives the causes of its waits, what ended them, and the scores of its placement. For a
+        node, it says why it was launched, kept or removed. For a workload, it shows the arithmetic of its autoscaler.
+
+        Parameters
+        ----------
+        name : str, optional
+            The name, as in the frames. By default, the pod or job with the longest wait.
+        at : str or float, optional
+            A simulated time to explain, after all events of that time. By default, the whole run.
+        kind : {"pod", "job", "workload", "node"}, optional
+            What the name refers to. By default, the first of these that has the name.
+
+        Returns
+        -------
+        RunExplanation
+            It displays itself, and `text` is the same as a string.
+
+        Raises
+        ------
+        UnknownName
+            If nothing has that name.
+        InputError
+            If the time is outside the run or before the pod's arrival, or the run was loaded from a folder.
+
+        Examples
+        --------
+        >>> import k8slab
+        >>> cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": [4], "memory": ["8Gi"]})
+        >>> pods = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": [3, 2], "duration_s": [600, 60]})
+        >>> k8slab.Simulation(cluster, pods).run("1h").explain("b").cause
+        'full'
+        """
+        from k8slab.experiments.explain.subjects import explain
+
+        return explain(
+            self.diagnosis, None if name is None else str(name), None if at is None else self._time(at), kind
+        )
+
+    def wait_causes(self, kind: str | None = None, *, samples: int | Literal["all"] | None = None) -> pd.DataFrame:
+        """Split the total wait by cause, such as a full cluster, a fragmented one, a quota or the queue's order.
+
+        A cause is found by running the scheduler's checks on the state at a moment of a wait.
+        docs/reference/explanations.md defines the causes.
+
+        Parameters
+        ----------
+        kind : {"pod", "job"}, optional
+            Whose waits to add up. By default those of jobs if the run has gangs or a queue policy, or else of pods.
+        samples : int or "all", optional
+            The most moments to check. If the waits span more changes of the state, the split is an estimate with a
+            margin. By default 1,000, and down to 100 in large clusters. "all" is exact, but can take minutes.
+
+        Returns
+        -------
+        pandas.DataFrame
+            One row per cause, the largest first, with `cause`, `wait_s`, `percent`, `margin_percent` and `meaning`.
+
+        Raises
+        ------
+        InputError
+            If an argument is invalid. A loaded run has only the result for the default arguments.
+        """
+        from k8slab.analysis.explain.waits import causes_frame
+
+        if samples not in (None, "all") and not (is_integer(samples) and int(samples or 0) > 0):
+            raise InputError(f"samples is {samples!r}; expected a positive integer, or 'all'")
+        if kind in (None, self.waiting_kind) and samples is None and self.wait_tables is not None:
+            return self.wait_tables.wait_causes.copy()
+        return causes_frame(self.diagnosis, kind or self.waiting_kind, math.inf if samples == "all" else samples)
+
+    def longest_waits(self, kind: str | None = None) -> pd.DataFrame:
+        """Return the ten pods or jobs with the longest total wait, and the main cause of each.
+
+        Parameters
+        ----------
+        kind : {"pod", "job"}, optional
+            As in `wait_causes`.
+
+        Returns
+        -------
+        pandas.DataFrame
+            The columns are `name`, `wait_s`, `cause` and `detail`. The cause is the most frequent in a few samples.
+
+        Raises
+        ------
+        InputError
+            If `kind` is invalid. A loaded run has only the result for the default.
+        """
+        from k8slab.analysis.explain.waits import longest_frame
+
+        if kind in (None, self.waiting_kind) and self.wait_tables is not None:
+            return self.wait_tables.longest_waits.copy()
+        return longest_frame(self.diagnosis, kind or self.waiting_kind)
+
+    def at(self, time: str | float) -> Cluster:
+        """Return the cluster as it was at a time, for `schedule` and its plots.
+
+        Parameters
+        ----------
+        time : str or float
+            Text such as "14h30m", or a number of seconds. All events of that time have happened.
+
+        Returns
+        -------
+        Cluster
+            The nodes of that time, with their states and taints, and their bound and nominated pods.
+
+        Raises
+        ------
+        InputError
+            If the time is outside the run, or the run was loaded from a folder.
+        """
+        from k8slab.experiments.explain.clusters import cluster_at
+
+        return cluster_at(self.diagnosis, self._time(time))
+
+    def _time(self, time: str | float) -> int:
+        at_ns = duration_ns(time, "the time")
+        if at_ns > self.until_ns:
+            raise InputError(
+                f"the time is {format_duration(at_ns)}, but the run ends at {format_duration(self.until_ns)}"
+            )
+        return at_ns
+
+
+class SavedExplanations(RunExplanations):
+    """The explanations that remain without the journal."""
+
+    @property
+    def diagnosis(self) -> Never:  # type: ignore[override]
+        raise InputError(_NO_CAUSES if self.wait_tables is None else _NO_JOURNAL)
+
+    def explain(
+        self, name: str | None = None, at: str | float | None = None, *, kind: str | None = None
+    ) -> RunExplanation:
+        """Return the saved cause of one of the longest waits. Raises InputError for all else, which needs the run."""
+        from k8slab.experiments.explain.result import RunExplanation
+
+        rows = self.longest_waits()
+        rows = rows if name is None else rows[rows["name"] == str(name)]
+        if at is not None or kind not in (None, self.waiting_kind) or not len(rows):
+            raise InputError(_NO_JOURNAL)
+        name, wait_s, cause, detail = rows.iloc[0]
+        answer = (
+            f"{self.waiting_kind.capitalize()} {name} waited {format_duration(round(wait_s * SECOND_NS))}, mainly "
+            f"because {MEANINGS[Cause(cause)]}."
+        )
+        note = "The run was loaded from a folder. For the history and the scores, run the simulation again."
+        return RunExplanation(self.waiting_kind, str(name), answer, (detail, note), cause=cause)
+
+    def explain_job(self, job: str, at: str | float | None = None) -> str:
+        """Return the start of `explain` for a job."""
+        explanation = self.explain(job, at, kind=self.waiting_kind)
+        return f"{explanation.answer} {explanation.details[0]}"

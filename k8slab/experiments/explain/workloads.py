@@ -1,0 +1,166 @@
+"""Explain the replicas of a workload: the inputs and arithmetic of its autoscaler, and what kept pods from running."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import Any, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explain.diagnosis import Diagnosis
+from k8slab.analysis.explain.waits import default_samples, moments, pod_waits, totals_frame, with_causes
+from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
+from k8slab.experiments.explain.result import Event, RunExplanation, history_frame
+from k8slab.units import counted, format_duration
+
+_LIMITS: Final = {
+    "TooManyReplicas": "maxReplicas",
+    "TooFewReplicas": "minReplicas",
+    "ScaleUpLimit": "the limit on the rate of scale-ups",
+    "ScaleDownLimit": "the limit on the rate of scale-downs",
+}
+
+
+def explain_workload(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> RunExplanation:
+    """Explain the latest scaling decision before a time, or else the one that set the most replicas."""
+    run, state = diagnosis.run, diagnosis.state
+    name = run.world.workloads.names[owner]
+    scaling = run.frames.scaling[run.frames.scaling["workload"] == name]
+    rescales = scaling[scaling["desired"] != scaling["replicas"]]
+    when_ns = run.until_ns if at_ns is None else at_ns
+    state.seek(when_ns)
+    pods = np.flatnonzero(state.pod_owner == owner)
+    pods = pods[state.pod_leaving[pods] == 0]
+    bound = int(np.count_nonzero(state.pod_node[pods] >= 0))
+    pending = np.count_nonzero(state.is_pending(pods))
+    when = "the end of the run" if at_ns is None else format_duration(at_ns)
+    answer = f"At {when}, {run.world.workloads.spec(owner).kind} {name} had {counted(bound, 'pod')} on nodes"
+    answer += f" and {pending:,} pending." if pending else "."
+    if at_ns is None and len(rescales):
+        low, high = (function(rescales[["replicas", "desired"]].to_numpy()) for function in (np.min, np.max))
+        answer += f" It was rescaled {counted(len(rescales), 'time')}, between {low:,} and {high:,} replicas."
+        shown = rescales.nlargest(1, "desired")
+    else:
+        shown = scaling[scaling["time_ns"] <= when_ns].tail(1)
+    details = []
+    for row in shown.to_dict("records"):
+        answer += f" At {format_duration(row['time_ns'])}, autoscaler {row['autoscaler']} {_change(row)}."
+        details.append(_arithmetic(diagnosis, row))
+    details += _latest_sample(diagnosis, name, when_ns)
+    details += _waiting(diagnosis, owner, at_ns)
+    return RunExplanation("workload", name, answer, tuple(details), history_frame(_events(diagnosis, name, scaling)))
+
+
+def _change(row: dict[Any, Any]) -> str:
+    if row["desired"] == row["replicas"]:
+        return f"kept {counted(row['replicas'], 'replica')}"
+    return f"scaled it from {row['replicas']:,} to {counted(row['desired'], 'replica')}"
+
+
+def _hpa(diagnosis: Diagnosis, name: str) -> HorizontalPodAutoscaler | None:
+    controllers = (getattr(item, "loop", item) for item in diagnosis.run.world.calendar.controllers)
+    scaled = (one for item in controllers if isinstance(item, HorizontalScaler) for one in item.autoscalers)
+    return next((one.hpa for one in scaled if one.name == name), None)
+
+
+def _arithmetic(diagnosis: Diagnosis, row: dict[Any, Any]) -> str:
+    """Describe one row of `frames.scaling`: the metric, the proposal, and what changed the proposal."""
+    hpa, metric, used = _hpa(diagnosis, row["autoscaler"]), row["metric"], row["utilization_percent"]
+    if not metric:
+        return f"It used no metric in that decision. Its conditions were: {_conditions(row) or 'none'}."
+    samples = diagnosis.run.frames.autoscaling
+    samples = samples[(samples["autoscaler"] == row["autoscaler"]) & (samples["metric"] == metric)]
+    target = (
+        f", and the target is {samples['target'].iloc[0]:g} {samples['unit'].iloc[0]}".rstrip() if len(samples) else ""
+    )
+    if math.isnan(used):
+        text = f"The metric {metric} proposed {counted(row['proposed'], 'replica')}{target}."
+    else:
+        text = f"The metric {metric} was at {used:g} % of requests{target}."
+    if hpa is None:
+        return f"{text} This autoscaler adds or removes one replica at a time."
+    if len(samples) and not math.isnan(used):
+        text += f" {_formula(diagnosis, row, samples['target'].iloc[0])}"
+    if row["limited"] in _LIMITS:
+        text += f" The result was set to {row['desired']:,} by {_LIMITS[row['limited']]} ({row['limited']})."
+    elif row["desired"] != row["proposed"]:
+        text += f" The stabilization window, which holds earlier proposals, changed that to {row['desired']:,}."
+    return f"{text} The range is {hpa.min_replicas:,} to {hpa.max_replicas:,} replicas."
+
+
+def _formula(diagnosis: Diagnosis, row: dict[Any, Any], target: float) -> str:
+    """Show the HPA's formula if it gives the recorded proposal."""
+    used, proposed = row["utilization_percent"], row["proposed"]
+    ready = diagnosis.run.frames.availability
+    ready = ready[(ready["workload"] == row["workload"]) & (ready["time_s"] < row["time_ns"] / SECOND_NS)]
+    counts = {"replica": row["replicas"], "ready pod": int(ready["ready"].tail(1).sum())}
+    for noun, count in counts.items():
+        if math.ceil(used / target * count) == proposed:
+            return f"The proposal is ceil({counted(count, noun)} × {used:g} / {target:g}) = {proposed:,}."
+    return (
+        f"The proposal was {proposed:,}, and not ceil({row['replicas']:,} × {used:g} / {target:g}). The HPA ignores "
+        "ratios within its tolerance and discounts unready or unmeasured pods; the run does not record which applied."
+    )
+
+
+def _conditions(row: dict[Any, Any]) -> str:
+    return ", ".join(filter(None, (row["able"], row["active"], row["limited"])))
+
+
+def _latest_sample(diagnosis: Diagnosis, name: str, at_ns: int) -> list[str]:
+    samples = diagnosis.run.frames.autoscaling
+    samples = samples[samples["workload"] == name]
+    if not len(samples):
+        return ["No HPA or threshold autoscaler scales it."]
+    samples = samples[samples["time_ns"] == samples.loc[samples["time_ns"] <= at_ns, "time_ns"].max()]
+    return [
+        f"In the sample of {format_duration(row['time_ns'])}, with {row['ready']:,} of {row['replicas']:,} replicas "
+        f"ready, {row['metric']} was {'unavailable' if math.isnan(row['value']) else format(row['value'], 'g')}, for a "
+        f"target of {row['target']:g} {row['unit']}".rstrip()
+        + "."
+        for row in samples.to_dict("records")
+    ]
+
+
+def _waiting(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> list[str]:
+    """Say why the pods waited: all of them, or those that were pending at a time."""
+    waits = pod_waits(diagnosis)
+    waits = waits.take(diagnosis.state.pod_owner[waits.pod] == owner)
+    if at_ns is not None:
+        waits = waits.take((waits.start_ns <= at_ns) & (at_ns < waits.end_ns))
+    if not len(waits.pod):
+        return []
+    totals = totals_frame(with_causes(diagnosis, moments(diagnosis, waits, default_samples(diagnosis) // 2)))
+    causes = ", ".join(f"{cause} ({percent:.0f} %)" for cause, percent in totals[["cause", "percent"]].to_numpy())
+    lengths_ns = waits.end_ns - waits.start_ns
+    longest = diagnosis.state.pod_name(waits.pod.item(lengths_ns.argmax()))
+    subject = "Its pods" if at_ns is None else "The pods that were pending then"
+    return [
+        f"{subject} waited {format_duration(lengths_ns.sum())} in total, by cause: {causes}. The longest wait, "
+        f"{format_duration(lengths_ns.max())}, was that of {longest}."
+    ]
+
+
+def _events(diagnosis: Diagnosis, name: str, scaling: pd.DataFrame) -> Iterator[Event]:
+    frames = diagnosis.run.frames
+    for row in scaling.to_dict("records"):
+        used = "" if math.isnan(row["utilization_percent"]) else f"{row['metric']} {row['utilization_percent']:g} %, "
+        yield (
+            row["time_ns"],
+            f"{row['autoscaler']} {_change(row)} ({used}proposal {row['proposed']:,}; {_conditions(row)})",
+        )
+    for row in frames.rollouts[frames.rollouts["workload"] == name].to_dict("records"):
+        yield (
+            round(row["start_s"] * SECOND_NS),
+            f"rollout of revision {row['revision']} began; final state: {row['state']}",
+        )
+    sized = frames.right_sizing[frames.right_sizing["workload"] == name]
+    for row in sized.to_dict("records"):
+        yield row["time_ns"], f"{row['autoscaler']} chose to {row['action']} {row['pod']}"
+    events = frames.events[frames.events["detail"].map(lambda detail: detail.startswith(f"{name}: ")).astype(bool)]
+    for row in events.to_dict("records"):
+        yield row["time_ns"], f"{row['controller']} reported {row['event']}: {row['detail']}"
