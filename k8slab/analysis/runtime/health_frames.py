@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -85,8 +86,8 @@ def availability_frame(world: World) -> pd.DataFrame:
     ready = ready_intervals(world)
     serving = serving_intervals(world, ready)
     frame: dict[str, list[Any]] = {name: [] for name in ("time_s", "workload", "ready", "serving")}
-    for owner, name in enumerate(world.workloads.names):
-        counts = [workload_steps(world, intervals, owner) for intervals in (ready, serving)]
+    by_workload = [workload_steps(world, intervals) for intervals in (ready, serving)]
+    for name, *counts in zip(world.workloads.names, *by_workload, strict=True):
         at = np.unique(np.concatenate([steps.at_ns for steps in counts]))
         frame["time_s"].append(at / SECOND_NS)
         frame["workload"].append(np.full(len(at), name, dtype=object))
@@ -111,11 +112,13 @@ def unavailable_percent(parts: Sequence[Part], world: World) -> float | None:
     until_ns, scaling = world.clock.now(), world.sink.columns("scaling")
     serving = serving_intervals(world, ready_intervals(world))
     missing_pod_ns = desired_pod_ns = 0
-    for owner, name in enumerate(world.workloads.names):
+    scaling_rows = defaultdict(list)
+    for row, name in enumerate(scaling["workload"].tolist()):
+        scaling_rows[name].append(row)
+    for name, serving_steps in zip(world.workloads.names, workload_steps(world, serving), strict=True):
         if name not in initial_replicas:
             continue
-        serving_steps = workload_steps(world, serving, owner)
-        selected = np.asarray(scaling["workload"] == name)
+        selected = np.array(scaling_rows[name], dtype=np.int64)
         desired_steps = CountSeries(
             np.append(0, scaling["time_ns"][selected]), np.append(initial_replicas[name], scaling["desired"][selected])
         )

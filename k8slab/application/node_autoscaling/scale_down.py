@@ -365,16 +365,17 @@ class ScaleDownPlanner:
 
         remaining : how many nodes each group may lose
         """
-        group_of = self._provider.group_of()
-        has_pods = dict(zip(nodes.tolist(), self._snapshot.count_pods_to_evict(nodes)[0] > 0, strict=True))
+        is_empty = self._snapshot.count_pods_to_evict(nodes)[0] == 0
+        has_pods = set(nodes[~is_empty].tolist())
+        ordered = np.concatenate([nodes[is_empty], nodes[~is_empty]])
         within_sizes = []
-        for node in sorted(has_pods, key=has_pods.__getitem__):
-            if remaining[group_of[node]] > 0:
-                remaining[group_of[node]] -= 1
+        for node, group in zip(ordered.tolist(), self._provider.group_of()[ordered].tolist(), strict=True):
+            if remaining[group] > 0:
+                remaining[group] -= 1
                 within_sizes.append(node)
         removable = self._totals.above_minimum(within_sizes, self._deleting_nodes())
-        empty = [node for node in removable if not has_pods[node]]
-        return self._by_group(empty), self._by_group([node for node in removable if has_pods[node]])
+        empty = [node for node in removable if node not in has_pods]
+        return self._by_group(empty), self._by_group([node for node in removable if node in has_pods])
 
     def _by_group(self, nodes: list[int]) -> list[GroupNodes]:
         members: dict[str, list[str]] = {}

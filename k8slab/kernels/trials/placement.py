@@ -24,6 +24,8 @@ IS_PORT = 2
 BY_STATIC_FILTER, BY_RESOURCES, BY_DEVICES, BY_PORTS, BY_AFFINITY, BY_SKEW = (1 << bit for bit in range(6))
 # The outcomes of a drain other than a pod that does not fit, as in `policies.trials.trial`.
 DRAINED, OVER_BUDGET = -1, -2
+# The number of search starts of a shape: one for all nodes, and one for each slot of a topology key with few domains.
+STARTS = 16
 
 
 # -- filters -----------------------------------------------------------------------------
@@ -138,16 +140,39 @@ def refusals(tables: Tables, c: int, node: int) -> int:
 # -- placement ---------------------------------------------------------------------------
 
 
+@inlined_kernel
+def _skip_full_nodes(tables: Tables, c: int, nodes: Ints, start: Ints) -> int:
+    """Advance the search starts of a class's shape, and return an index before which no node is feasible.
+
+    start : int64[STARTS]  at 0, no earlier node has room; at a slot, no earlier node of that domain has
+    """
+    while start[0] < nodes.shape[0] and not has_room(tables, c, nodes[start[0]]):
+        start[0] += 1
+    inter_pod = tables.inter_pod
+    key = tables.classes.key[SELECTOR_KEY, c]
+    row = inter_pod.start[HARD_SPREAD, key]
+    if row == inter_pod.start[HARD_SPREAD, key + 1] or inter_pod.counter[inter_pod.rows[row, 0], 2] >= STARTS:
+        return int(start[0])
+    # The first hard spread constraint has few domains. Without their starts, each pod would pass all nodes of the
+    # zones that it may not use.
+    counter = inter_pod.counter[inter_pod.rows[row, 0]]
+    slots = inter_pod.layout[inter_pod.rows[row, 1]]
+    first = nodes.shape[0]
+    for slot in range(1, 1 + counter[2]):
+        if tables.counts[counter[1] + slot] <= inter_pod.rows[row, MAX_COUNT]:
+            i = max(start[slot], start[0])
+            while i < first and not (slots[nodes[i]] == slot and has_room(tables, c, nodes[i])):
+                i += 1
+            start[slot] = i
+            first = min(first, i)
+    return int(first)
+
+
 @no_refcount_kernel
 def _first_fit(tables: Tables, c: int, nodes: Ints, start: Ints) -> int:
-    """Return the first feasible one of `nodes`, or -1. start : by shape, an index before which no node has room"""
-    shape = tables.shape[c]
-    first = start[shape]
-    while first < nodes.shape[0] and not has_room(tables, c, nodes[first]):
-        first += 1
-    start[shape] = first
+    """Return the first feasible one of `nodes`, or -1. start : int64[shapes, STARTS]"""
     count_domains(tables, c)
-    for i in range(first, nodes.shape[0]):
+    for i in range(_skip_full_nodes(tables, c, nodes, start[tables.shape[c]]), nodes.shape[0]):
         if passes_inter_pod(tables, c, nodes[i]) and has_room(tables, c, nodes[i]):
             return int(nodes[i])
     return -1
@@ -158,11 +183,12 @@ def place_first_fit(tables: Tables, classes: Ints, nodes: Ints, stops: bool, sta
     """Add each pod to the first feasible one of `nodes`.
 
     stops   : whether to stop at the first pod that does not fit
-    start   : int64[shapes]  scratch
-    targets : int64[n]       output, -1 on entry
+    start   : int64[shapes, STARTS]  scratch
+    targets : int64[n]  output, -1 on entry
     """
     for c in classes:
-        start[tables.shape[c]] = 0
+        for slot in range(STARTS):
+            start[tables.shape[c], slot] = 0
     for i in range(classes.shape[0]):
         targets[i] = _first_fit(tables, classes[i], nodes, start)
         if targets[i] >= 0:
@@ -176,7 +202,7 @@ class DrainArrays(NamedTuple):
 
     first_entry : the size of the log before the first drain
     queue       : int64[n]          scratch: the pods of one drain
-    start       : int64[2, shapes]  the search starts, and those after the last successful drain; 0 at first
+    start       : int64[2, shapes, STARTS]  the search starts, and those after the last successful drain; 0 at first
     outcomes    : int64[K]          output: DRAINED, OVER_BUDGET, or the index of the pod that does not fit
     """
 
@@ -240,15 +266,16 @@ def drain_in_order(tables: Tables, drains: DrainArrays, first: int, nodes: Ints)
         if size + 1 + count > tables.log.entries.shape[0]:
             return k
         drains.outcomes[k] = _drain(tables, drains, k, count, nodes)
-        if drains.outcomes[k] != DRAINED:
+        is_drained = drains.outcomes[k] == DRAINED
+        if not is_drained:
             undo(tables, size)
+        source = 0 if is_drained else 1
         for i in range(count):
             pod = drains.queue[i]
             shape = tables.shape[drains.classes[pod]]
-            if drains.outcomes[k] == DRAINED:
-                drains.start[1, shape] = drains.start[0, shape]
+            for slot in range(STARTS):
+                drains.start[1 - source, shape, slot] = drains.start[source, shape, slot]
+            if is_drained:
                 for budget in range(drains.allowed.shape[0]):
                     drains.allowed[budget] -= drains.protected[budget, pod]
-            else:
-                drains.start[0, shape] = drains.start[1, shape]
     return int(drains.nodes.shape[0])

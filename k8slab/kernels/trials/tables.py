@@ -40,7 +40,7 @@ class Tables(NamedTuple):
     """The nodes, their pods and the pod classes. See `scan` and `inter_pod` for the fields that they share.
 
     present   : bool[W]      the nodes that exist. Only their pods are in `counts` and `totals`
-    shape     : int64[C]     equal for classes with equal requests and static filter results
+    shape     : int64[C]     equal for classes with equal requests, static filter results and first hard spread key
     allowed   : bool[., W]   the results of the static filters
     members   : int64[L, .]  the number of present nodes in each slot of each layout
     gpus      : `held` is by entry of the log. All requests are 0 if devices are not tracked

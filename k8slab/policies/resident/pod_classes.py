@@ -92,7 +92,8 @@ class ResidentClasses:
             self.selector_class[number] = self._topology.class_number(selector_class)
             self.arrays.key[SELECTOR_KEY, number] = list_key(self.selector_class.item(number))
             self.constraint_class[number] = self._static.constraint_class(pods, pod, bool(gpu_request[index]))
-            shape = request[index].tobytes(), self.constraint_class.item(number)
+            spread_keys = [item.topology_key for item in selector_class.spec.spread if item.hard]
+            shape = request[index].tobytes(), self.constraint_class.item(number), *spread_keys[:1]
             self.shape[number] = self._shapes.setdefault(shape, len(self._shapes))
 
     def _make_room(self) -> None:

@@ -42,6 +42,7 @@ class CompiledTrial(Trial):
         self._tables = tables
         self._classes = classes
         self._samples = samples
+        self._shapes = 1 + int(tables.arrays().shape[classes].max(initial=0))
         self._templates: dict[NodeTemplate, TemplateResults] = {}
 
     def checkpoint(self) -> int:
@@ -98,7 +99,8 @@ class CompiledTrial(Trial):
         arrays = self._arrays(len(pods))
         nodes = np.arange(self.node_count) if among is None else _contiguous(among)
         targets = np.full(len(pods), -1, dtype=np.int64)
-        placement.place_first_fit(arrays, classes, nodes, stops, np.empty_like(arrays.shape), targets)
+        start = np.empty((self._shapes, placement.STARTS), dtype=np.int64)
+        placement.place_first_fit(arrays, classes, nodes, stops, start, targets)
         return targets
 
     def _place_by_scores(self, classes: Ints, among: Ints | None, *, stops: bool) -> Ints:
@@ -133,7 +135,7 @@ class CompiledTrial(Trial):
             allowed=drains.allowed.copy(),
             first_entry=self.checkpoint(),
             queue=np.empty(len(drains.pods), dtype=np.int64),
-            start=np.zeros((2, len(self._tables.arrays().shape)), dtype=np.int64),
+            start=np.zeros((2, self._shapes, placement.STARTS), dtype=np.int64),
             outcomes=np.empty(len(drains.nodes), dtype=np.int64),
         )
         done = 0

@@ -8,6 +8,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
+from k8slab.policies.selection.classes import RowsByCode
 from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
@@ -104,11 +105,16 @@ def _take(intervals: PodIntervals, mask: np.ndarray) -> PodIntervals:
     return PodIntervals(*(column[mask] for column in intervals))
 
 
-def workload_steps(world: World, intervals: PodIntervals, owner: int) -> CountSeries:
-    """Return the number of a workload's pods that the intervals cover, over time."""
-    owned = world.state.pod_owner[intervals.pod_rows] == owner
+def workload_steps(world: World, intervals: PodIntervals) -> list[CountSeries]:
+    """Return, for each workload, the number of its pods that the intervals cover over time."""
+    workloads = len(world.workloads.names)
+    owned = RowsByCode(world.state.pod_owner[intervals.pod_rows], workloads)
+    return [_count_steps(world, intervals, owned[owner]) for owner in range(workloads)]
+
+
+def _count_steps(world: World, intervals: PodIntervals, owned: Ints) -> CountSeries:
     at = np.concatenate([intervals.start_ns[owned], intervals.end_ns[owned]])
-    change = np.repeat([1, -1], int(owned.sum()))
+    change = np.repeat([1, -1], len(owned))
     times, where = np.unique(at, return_inverse=True)
     value = np.cumsum(np.bincount(where, weights=change, minlength=len(times))).astype(np.int64)
     # Intervals that last until the end of the run do not decrease the count.

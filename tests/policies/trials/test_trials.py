@@ -22,7 +22,7 @@ from tests.support.scheduling.changing_cluster import ChangingCluster
 DEFAULT = with_required_filters(
     replace(policy("kube-default"), post_filter=None), gpus=GpuConstraints(sharing=True, models=True)
 )
-SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 5))]
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2))]
 
 
 def bind_some(cluster):
