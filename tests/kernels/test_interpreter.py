@@ -17,7 +17,11 @@ from k8slab.kernels._numba import interpreter
 from k8slab.kernels._numba.dispatcher import Kernel
 from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.utilization import usage
+from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.placement import TrialPlacement
+from tests.policies.trials.test_trials import DEFAULT, bind_some, exercise
 from tests.support.paths import ROOT
+from tests.support.scheduling.changing_cluster import ChangingCluster
 
 
 @kernel
@@ -115,6 +119,19 @@ def compared(monkeypatch):
 def test_interpreted_job_queue_equals_compiled(compared, queue):
     k8slab.replay(k8slab.datasets.example_trace(150), queues=[queue], workers=1, progress=False)
     assert compared["advance"]
+
+
+@pytest.mark.long
+def test_interpreted_trials_equal_compiled(compared):
+    cluster = ChangingCluster(0)
+    placement = TrialPlacement(filters_only(DEFAULT, scoring=False), cluster.state)
+    for step in range(8):
+        bind_some(cluster)
+        cluster.change()
+        pending = cluster.add_pods(9)
+        with placement.trial(np.flatnonzero(cluster.state.pod_alive)) as trial:
+            exercise(trial, cluster, step, pending)
+    assert compared["drain_in_order"]
 
 
 @pytest.mark.long
