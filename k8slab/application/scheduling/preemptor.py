@@ -286,8 +286,12 @@ class Preemptor:
         if profile.post_filter is None:
             return None
         budgets, compiled_search = self._current_budgets(now_ns), self._compiled_search.get(profile)
-        if compiled_search is not None and compiled_search.supports(pod):
-            return compiled_search.find(pod, nominated, budgets)
+        if compiled_search is not None:
+            if compiled_search.supports(pod):
+                return compiled_search.find(pod, nominated, budgets)
+            with compiled_search.filtered(pod) as filtered:
+                if filtered is not None:
+                    return compiled_search.find(pod, nominated, budgets, filtered)
         spec, node = pod.spec(0), self._state.node_name(nominated) if nominated >= 0 else ""
         if spec.nominated_to != node:
             pod = replace(pod, specs=Codes.of([replace(spec, nominated_to=node)]))
@@ -297,9 +301,6 @@ class Preemptor:
         evaluation = profile.evaluate_snapshot(snapshot, 0, seed=self._seed)
         if evaluation.chosen >= 0:
             return None
-        chances = None if compiled_search is None else compiled_search.candidate_nodes(snapshot, evaluation)
-        if compiled_search is not None and chances is not None:
-            return compiled_search.find(pod, nominated, budgets, chances)
         selection = profile.preempt(snapshot, 0, evaluation, seed=self._seed)
         if not selection.eligible:
             return None

@@ -1,6 +1,7 @@
-"""Victim selection: kube-scheduler's preemption dry run, for preemptors that are limited only by resources.
+"""Victim selection: kube-scheduler's preemption dry run.
 
-The caller checks that precondition. Removing or reprieving a pod then changes only the free resources of one node.
+Removing or reprieving a pod changes the free resources of one node. For a preemptor with inter-pod constraints, it also
+changes the counts of the resident tables, which each dry run restores.
 
 Each node keeps its pods in a linked list, from least to most important, and a version number. The result of a dry run
 is cached for preemptors with equal requests. It stays valid until the node's pods change or a disruption budget of one
@@ -22,6 +23,8 @@ from k8slab.kernels._numba.jit import inlined_kernel
 from k8slab.kernels._numba.jit import no_refcount_kernel as kernel
 from k8slab.kernels.arrays import Ints, Mask
 from k8slab.kernels.scheduling.gpu_fit import allocate, request_limit
+from k8slab.kernels.trials.nominees import Nominees, refusals_with_nominees
+from k8slab.kernels.trials.tables import Tables, count_bound_pod, count_domains
 
 Codes = npt.NDArray[np.int32]
 
@@ -101,6 +104,17 @@ class DeviceSearch(NamedTuple):
     scratch: Ints
 
 
+class ConstraintSearch(NamedTuple):
+    """The inter-pod constraints of a search. The preemptor is the only incoming pod of `nominees`.
+
+    ignored : the bits of `trials.placement.refusals` that do not apply
+    """
+
+    tables: Tables
+    nominees: Nominees
+    ignored: int
+
+
 class SearchScratch(NamedTuple):
     """Scratch buffers of a search. B disruption budgets.
 
@@ -115,6 +129,7 @@ class SearchScratch(NamedTuple):
     resources  : int64[R]  the rows of the resources that the preemptor needs
     victims    : int32[G]  the victims on the chosen node, most important first
     gpus       : None if GPU devices are not tracked
+    constraints : None if no inter-pod filter applies to the preemptor
     """
 
     tied: Ints
@@ -128,6 +143,7 @@ class SearchScratch(NamedTuple):
     resources: Ints
     victims: Codes
     gpus: DeviceSearch | None = None
+    constraints: ConstraintSearch | None = None
 
 
 # -- Pod lists ------------------------------------------------------------------
@@ -397,12 +413,15 @@ def _dry_run(position, request, priority, resource_count, costs, node, nodes, re
             return 0
     if not _release_devices(scratch.gpus, node, scratch.lower, lower):
         return 0
+    if not _release_counts(scratch.constraints, node, scratch.lower, lower):
+        return 0
     if _mark_violating(lower, records, scratch):
         violations = _reprieve(node, lower, True, request, resource_count, records.rows, scratch)
         _reprieve(node, lower, False, request, resource_count, records.rows, scratch)
     else:
         violations = 0
         _reprieve(node, lower, False, request, resource_count, records.rows, scratch)
+    _count_victims(scratch.constraints, scratch.lower, scratch.victim, lower)
     priority_sum, count = np.int64(0), 0
     for i in range(lower - 1, -1, -1):
         if scratch.victim[i]:
@@ -472,6 +491,50 @@ def _keep_devices(gpus: DeviceSearch | None, node: int, pod: int) -> bool:
     return True
 
 
+@inlined_kernel
+def _count_pod(constraints: ConstraintSearch | None, pod: int, sign: int) -> None:
+    if constraints is not None:
+        count_bound_pod(constraints.tables, np.int64(pod), np.int64(sign))
+
+
+@kernel
+def _meets_constraints(constraints: ConstraintSearch, node: int) -> bool:
+    count_domains(constraints.tables, constraints.nominees.incoming_class[0])
+    return not refusals_with_nominees(constraints.tables, constraints.nominees, np.int64(0), node, constraints.ignored)
+
+
+@inlined_kernel
+def _release_counts(constraints: ConstraintSearch | None, node: int, pods: Codes, count: int) -> bool:
+    """Stop counting the first `count` of `pods` if the preemptor then meets its constraints; return whether it does."""
+    if constraints is not None:
+        for i in range(count):
+            _count_pod(constraints, pods[i], -1)
+        if not _meets_constraints(constraints, node):
+            for i in range(count):
+                _count_pod(constraints, pods[i], 1)
+            return False
+    return True
+
+
+@inlined_kernel
+def _keep_counts(constraints: ConstraintSearch | None, node: int, pod: int) -> bool:
+    """Count a pod again if the preemptor still meets its constraints; return whether it does."""
+    if constraints is not None:
+        _count_pod(constraints, pod, 1)
+        if not _meets_constraints(constraints, node):
+            _count_pod(constraints, pod, -1)
+            return False
+    return True
+
+
+@inlined_kernel
+def _count_victims(constraints: ConstraintSearch | None, pods: Codes, is_victim: Mask, count: int) -> None:
+    """End a dry run by counting the victims among the first `count` of `pods` again."""
+    for i in range(count):
+        if is_victim[i]:
+            _count_pod(constraints, pods[i], 1)
+
+
 @kernel
 def _mark_violating(lower, records, scratch):
     """Fill `scratch.violating`, charging budgets from the most important pod on. Return whether any is set."""
@@ -508,7 +571,10 @@ def _reprieve(node, lower, violating, request, resource_count, rows, scratch):
             for a in range(resource_count):
                 r = scratch.resources[a]
                 reprieved &= request[r] <= scratch.free[r] - rows[pod, HELD + r]
-            reprieved = reprieved and _keep_devices(scratch.gpus, node, pod)
+            reprieved = reprieved and _keep_counts(scratch.constraints, node, pod)
+            if reprieved and not _keep_devices(scratch.gpus, node, pod):
+                _count_pod(scratch.constraints, pod, -1)
+                reprieved = False
             scratch.victim[i] = not reprieved
             victims += not reprieved
             if reprieved:

@@ -21,7 +21,8 @@ SPREAD_MET, SKEWED, MISSING_KEY = range(3)
 # The column of an ANTI_AFFINITY row that is 1 if the row stands for a host port.
 IS_PORT = 2
 # The bits of `refusals`.
-BY_STATIC_FILTER, BY_RESOURCES, BY_DEVICES, BY_PORTS, BY_AFFINITY, BY_SKEW = (1 << bit for bit in range(6))
+BY_STATIC_FILTER, BY_RESOURCES, BY_DEVICES, BY_PORTS = 1, 2, 4, 8
+BY_SKEW, BY_MISSING_KEY, BY_AFFINITY, BY_ANTI_AFFINITY = 16, 32, 64, 128
 # The outcomes of a drain other than a pod that does not fit, as in `policies.trials.trial`.
 DRAINED, OVER_BUDGET = -1, -2
 # The number of search starts of a shape: one for all nodes, and one for each slot of a topology key with few domains.
@@ -98,13 +99,13 @@ def _meets_affinity(tables: Tables, c: int, node: int) -> bool:
 
 @inlined_kernel
 def _conflicts(tables: Tables, c: int, node: int) -> int:
-    """Return BY_PORTS if a host port is taken, plus BY_AFFINITY if an anti-affinity term is violated."""
+    """Return BY_PORTS if a host port is taken, plus BY_ANTI_AFFINITY if an anti-affinity term is violated."""
     start = tables.inter_pod.start
     key = tables.classes.key[SELECTOR_KEY, c]
     found = 0
     for j in range(start[ANTI_AFFINITY, key], start[ANTI_AFFINITY, key + 1]):
         if _count_at(tables, j, node) > 0:
-            found |= BY_PORTS if tables.inter_pod.rows[j, IS_PORT] else BY_AFFINITY
+            found |= BY_PORTS if tables.inter_pod.rows[j, IS_PORT] else BY_ANTI_AFFINITY
     return found
 
 
@@ -125,16 +126,24 @@ def find_feasible(tables: Tables, c: int, feasible: Mask) -> None:
 
 
 @no_refcount_kernel
-def refusals(tables: Tables, c: int, node: int) -> int:
-    """Return the BY_ bits of the filters that reject a node for a class."""
-    count_domains(tables, c)
+def node_refusals(tables: Tables, c: int, node: int) -> int:
+    """Return the BY_ bits of the filters that reject a node for a class. Call `count_domains` first."""
     found: int = _conflicts(tables, c, node)
     found |= 0 if _is_allowed(tables, c, node) else BY_STATIC_FILTER
     found |= 0 if _has_resources(tables, c, node) else BY_RESOURCES
     found |= 0 if _has_devices(tables, c, node) else BY_DEVICES
     found |= 0 if _meets_affinity(tables, c, node) else BY_AFFINITY
-    found |= BY_SKEW if check_spread(tables, c, node) == SKEWED else 0
+    spread = check_spread(tables, c, node)
+    found |= BY_SKEW if spread == SKEWED else 0
+    found |= BY_MISSING_KEY if spread == MISSING_KEY else 0
     return found
+
+
+@no_refcount_kernel
+def refusals(tables: Tables, c: int, node: int) -> int:
+    """Call `count_domains`, and return the result of `node_refusals`."""
+    count_domains(tables, c)
+    return int(node_refusals(tables, c, node))
 
 
 # -- placement ---------------------------------------------------------------------------

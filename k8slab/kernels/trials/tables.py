@@ -81,6 +81,12 @@ def _count_pod(tables: Tables, c: int, node: int, sign: int, first_counter: int)
 
 
 @no_refcount_kernel
+def count_bound_pod(tables: Tables, pod: int, sign: int) -> None:
+    """Add a pod of a present node to the counters (sign 1), or subtract it (sign -1), without a log entry."""
+    _count_pod(tables, tables.pod_class[pod], tables.bound.node[pod], sign, 0)
+
+
+@no_refcount_kernel
 def _count_node(tables: Tables, node: int, sign: int, first_counter: int) -> None:
     """Add the pods of a node to the counters from `first_counter` on, or subtract them."""
     pod = tables.bound.first[node]

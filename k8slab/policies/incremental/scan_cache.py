@@ -37,7 +37,9 @@ SHORT: Final = "The run is so short that NumPy finishes before the compiled kern
 _COMPILING: Final = "The compiled scan is being compiled in the background."
 _UNSTABLE: Final = "Nodes or pod classes change so often that building the compiled tables would take longer."
 _CLAIMS: Final = "A pod has volumes or resource claims, which are checked on a snapshot."
-_NOMINATED: Final = "A pending pod has a nominated node, which the compiled scan does not support."
+_NOMINATED: Final = (
+    "A pending pod has a nominated node, and the compiled scan does not support that for this policy or pod."
+)
 
 
 class ScanCache:
@@ -83,14 +85,14 @@ class ScanCache:
             self._reset()  # Compacting or restoring the state replaces its journal and renumbers its pods.
         if not 0 < len(pods) <= SMALL_PODS or len(self._policy.profiles) > 1:
             self.reason = ""
-        elif nodes.nominated is not None:
-            self.reason = _NOMINATED
         elif pods.specs.values and has_claims(pods.specs).any():
             self.reason = _CLAIMS
         elif not (len(nodes) and (known := len(self._state.pod_node)) and self._calls + known > SHORT_RUN):
             self.reason = SHORT
         elif (decisions := self._decide_on_tables(nodes, pods, search_start)) is not None:
             return decisions
+        elif nodes.nominated is not None:
+            self.reason = _NOMINATED
         else:
             try:
                 decisions = self._decide(nodes, pods, search_start)
@@ -110,7 +112,15 @@ class ScanCache:
         if self._tables is None or self._calls <= self._numpy_decisions:
             return None
         with self._tables.current(nodes, pods) as tables:
-            decisions = None if tables is None else tables.decide(pods, tie_break_args(pods, self._seed, self._ties))
+            if tables is None:
+                return None
+            tie_break = tie_break_args(pods, self._seed, self._ties)
+            if nodes.nominated is None:
+                decisions = tables.decide(pods, tie_break)
+            else:
+                from k8slab.policies.resident.nominees import decide_with_nominees
+
+                decisions = decide_with_nominees(tables, pods, tie_break)
         return decisions and replace(decisions, next_start=search_start)
 
     def _decide(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
+from functools import cached_property
+from itertools import dropwhile
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
 from k8slab.domain.api_objects import DisruptionBudget
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import LEAVING, Codes32, NodeColumns, PodColumns, to_read
 from k8slab.domain.devices import SLICING_LABEL, device_requests
 from k8slab.domain.pod_spec import PodTerm, Selector
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.domain.runtime.fast_paths import PLACEMENT
 from k8slab.domain.selectors import selects
-from k8slab.policies.engine.compiled import INTER_POD_FILTERS
+from k8slab.policies.engine.compiled import is_static
 from k8slab.policies.engine.preemption import (
     SearchCache,
     budget_lists,
@@ -27,18 +30,18 @@ from k8slab.policies.engine.preemption import (
     search_scratch,
 )
 from k8slab.policies.feasibility import tracks_devices
-from k8slab.policies.filtering import filter_node, run_filters
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.plugins import NodeResourcesFit, PodTopologySpread
-from k8slab.policies.plugins.base import UNSCHEDULABLE, Decision
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
-from k8slab.policies.results import Evaluation
+from k8slab.policies.resident.cache import TableCache
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.ties import draw01
+from k8slab.policies.trial_placement import filters_only
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.preemption import DeviceSearch, DryRunCache, NodeRecords, SearchScratch
+    from k8slab.policies.resident.preemptors import FilteredPod
 
 _PREEMPTED: Final = LEAVING.index("preempted")
 _NODE_EVENTS: Final = {code for code, event_type in enumerate(EVENT_TYPES) if event_type.startswith("NODE_")}
@@ -54,26 +57,24 @@ class VictimSet(NamedTuple):
     victims: Ints
 
 
-class CandidateNodes(NamedTuple):
-    """The nodes on which preemption might help a pod with inter-pod constraints.
-
-    node_rows : int64[K]  ascending
-    blocked   : bool[K]   whether the pods that cannot be preempted still exclude it from the node
-    """
-
-    node_rows: Ints
-    blocked: Mask
-
-
 def without_pods(nodes: NodeColumns) -> NodeColumns:
     """Return the nodes without their bound and nominated pods."""
     return replace(nodes, bound=None, bound_specs=(), nominated=None)
 
 
-class VictimFinder:
-    """Selects victims as a policy's post_filter does, if potential victims affect the preemptor only by resources.
+def _empty_cache(nodes: Ints) -> DryRunCache:
+    """Return a cache without dry runs for these potential nodes."""
+    from k8slab.kernels.scheduling.preemption import COSTS, DryRunCache
 
-    The pod lists follow the state's journal, and the dry run for a node is cached until that node changes.
+    count = len(nodes)
+    return DryRunCache(count, nodes.astype(np.int32), np.full(count, -1, np.int32), np.empty((count, COSTS), np.int64))
+
+
+class VictimFinder:
+    """Selects victims as a policy's post_filter does.
+
+    The pod lists follow the state's journal. If only resources limit the preemptor, the dry run for a node is cached
+    until that node changes. Inter-pod constraints are checked on resident tables.
 
     seed : as in `Policy.preempt`
     """
@@ -105,7 +106,7 @@ class VictimFinder:
         return self._supported and not self._ignores_requests
 
     def supports(self, pod: PodColumns) -> bool:
-        """Return whether no inter-pod filter applies to this single pod, so that `find` needs no `candidates`."""
+        """Return whether no inter-pod filter applies to this single pod, so that `find` needs no `filtered`."""
         self._sync_specs()
         spec = pod.spec(0)
         constrained = (
@@ -120,46 +121,32 @@ class VictimFinder:
             self._supported and not constrained and not (self._anti_affinity_terms and self._matches_anti_affinity(pod))
         )
 
-    def candidate_nodes(self, snapshot: SchedulingSnapshot, evaluation: Evaluation) -> CandidateNodes | None:
-        """Return the candidate nodes for the first pod of a snapshot, which has inter-pod constraints.
-
-        Returns None if the kernel does not apply, for example because a potential victim affects those constraints.
-
-        evaluation : the policy's result for the pod, with no feasible node
-        """
+    @contextmanager
+    def filtered(self, pod: PodColumns) -> Iterator[FilteredPod | None]:
+        """Run the filters for a single pod that `supports` rejects. Yield None if the kernel does not apply."""
         self._sync_specs()
-        spec = snapshot.pods.spec(0)
-        if not self._supported or spec.gates or spec.claims or self._victims_affect_filters(snapshot):
-            return None
-        filters, decision = self._policy.filters, Decision.on(snapshot, 0)
-        inter_pod_filters = [index for index in evaluation.active if isinstance(filters[index], INTER_POD_FILTERS)]
-        blocked = np.zeros(len(snapshot.nodes), dtype=np.bool_)
-        for _, rejection in run_filters(filters, inter_pod_filters, decision):
-            blocked |= rejection.nodes
-        for node in snapshot.nominating_nodes(0):
-            blocked[node] = bool(filter_node(filters, inter_pod_filters, decision.only(node), node))
-        rows = np.flatnonzero(evaluation.code == UNSCHEDULABLE)
-        return CandidateNodes(rows, blocked[rows])
+        spec = pod.spec(0)
+        if not self._supported or spec.gates or spec.claims or self._tables is None:
+            yield None
+            return
+        from k8slab.policies.resident.preemptors import filter_pod
 
-    @staticmethod
-    def _victims_affect_filters(snapshot: SchedulingSnapshot) -> bool:
-        """Return whether a bound pod of lower priority affects the first pod's inter-pod filters."""
-        bound, spec = snapshot.bound, snapshot.pods.spec(0)
-        lower = np.flatnonzero(bound.pods.priority < snapshot.pods.priority[0])
-        selector_classes = np.unique(bound.selector_class[lower]) if len(bound.selector_class) else bound.selector_class
-        codes = np.unique(bound.pods.specs.codes[lower]) if spec.ports else ()
-        taken = (port for code in codes if code >= 0 for port in bound.pods.specs.values[code].ports)
-        counted = {class_id for counter in snapshot.counters for class_id in counter.trial_gain}
-        return not counted.isdisjoint(selector_classes.tolist()) or any(
-            port.conflicts(own_port) for port in taken for own_port in spec.ports
-        )
+        with self._tables.current(self._state.node_columns(), pod) as tables:
+            yield None if tables is None else filter_pod(self._policy, self._state, tables, pod)
+
+    @cached_property
+    def _tables(self) -> TableCache | None:
+        """None if a static filter follows another one, because the tables report all static filters as one."""
+        if any(map(is_static, dropwhile(is_static, self._policy.filters))):
+            return None
+        return TableCache(filters_only(self._policy, scoring=False), self._state)
 
     def find(
         self,
         pod: PodColumns,
         nominated_row: int,
         budgets: Sequence[DisruptionBudget],
-        candidates: CandidateNodes | None = None,
+        filtered: FilteredPod | None = None,
     ) -> VictimSet | None:
         """Select victims for a single pod.
 
@@ -168,9 +155,9 @@ class VictimFinder:
 
         nominated_row : the pod's nominated node, or -1
         budgets       : the current disruption budgets
-        candidates    : required for an unschedulable pod that `supports` rejects
+        filtered      : required for a pod that `supports` rejects
         """
-        if not pod.spec(0).may_preempt:
+        if not pod.spec(0).may_preempt or (filtered is not None and filtered.fits):
             return None
         self._catch_up()
         self._sync_budgets(budgets)
@@ -181,7 +168,7 @@ class VictimFinder:
         if tracks_devices(self._policy):
             gpus = self._device_search(pod, state.pod_nominated[nominees], state.pod_request[nominees])
             self._scratch = self._scratch._replace(gpus=gpus)
-        found = self._search(pod, priority, nominated_row, candidates)
+        found = self._search(pod, priority, nominated_row, filtered)
         self._charge(nominees, -1)
         return found
 
@@ -196,23 +183,24 @@ class VictimFinder:
         return device_search(int(device_requests(names, pod.requests)[0]), free, size, held, nominated)
 
     def _search(
-        self, pod: PodColumns, priority: int, nominated_row: int, candidates: CandidateNodes | None
+        self, pod: PodColumns, priority: int, nominated_row: int, filtered: FilteredPod | None
     ) -> VictimSet | None:
         from k8slab.kernels.scheduling import preemption
 
         state, searches, nodes, scratch = self._state, self._searches, self._nodes, self._scratch
         request = to_read(pod.requests[0])
-        if candidates is None:
+        if filtered is None:
             key = request.tobytes(), pod.tolerations[0], pod.specs[0], priority, int(model_codes(pod)[0])
             cache = searches.entry(key, lambda: SchedulingSnapshot(without_pods(state.node_columns()), pod), 0)
         else:
-            cache = self._cache_for(candidates)
+            cache = _empty_cache(filtered.potential)
+            scratch = scratch._replace(constraints=filtered.constraints)
         potential = cache.potential[: cache.size]
         count = preemption.fitting_nodes(
             request, searches.checked, potential, nodes.allocatable, nodes.requested, scratch.tied
         )
         gpus = scratch.gpus
-        if candidates is None and any(
+        if filtered is None and any(
             gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in scratch.tied[:count].tolist()
         ):
             return None
@@ -223,15 +211,6 @@ class VictimFinder:
             request, priority, searches.checked, searches.limit, draw, cache, nodes, self._records, scratch
         )
         return VictimSet(node, np.sort(scratch.victims[:count]).astype(np.int64))
-
-    def _cache_for(self, candidates: CandidateNodes) -> DryRunCache:
-        """Return a new dry run cache in which the blocked nodes are already ruled out."""
-        from k8slab.kernels.scheduling.preemption import COSTS, NO_CANDIDATE, DryRunCache
-
-        rows, blocked = candidates
-        version = np.where(blocked, self._nodes.version[rows], -1).astype(np.int32)
-        costs = np.full((len(rows), COSTS), NO_CANDIDATE, dtype=np.int64)
-        return DryRunCache(len(rows), rows.astype(np.int32), version, costs)
 
     def _has_terminating_victims(self, node: int, priority: int) -> bool:
         state, bound = self._state, self._state.pods_on(node)

@@ -324,12 +324,19 @@ class ResidentTables:
         return Decisions(chosen, "scan", (), devices)
 
     def place_by_scores(
-        self, classes: Ints, tie_break: TieBreak, *, stops: bool = False, bonus: Floats | None = None
+        self,
+        classes: Ints,
+        tie_break: TieBreak,
+        *,
+        stops: bool = False,
+        bonus: Floats | None = None,
+        among: Mask | None = None,
     ) -> Ints:
         """Place pods of prepared classes on the best nodes, with one entry of the log each. Return the nodes, or -1.
 
         stops : whether to stop at the first pod that does not fit
         bonus : float64[W]  added to the scores
+        among : bool[W]     the nodes that may be feasible
         """
         count = len(classes)
         self.make_room_in_log(count)
@@ -339,6 +346,8 @@ class ResidentTables:
             static = scan.StaticTables(static.allowed, *np.zeros((3, *static.allowed.shape)))
         if self.log_size:
             static = static._replace(allowed=static.allowed & self._present)
+        if among is not None:
+            static = static._replace(allowed=static.allowed & among)
         if bonus is not None:
             static = static._replace(bonus=static.bonus + bonus)
         gpus = self._gpus._replace(held=self._gpus.held[self.log_size :]) if self.has_devices else None

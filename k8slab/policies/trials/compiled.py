@@ -19,11 +19,12 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.resident.tables import ResidentTables, TemplateResults
 from k8slab.policies.trials.trial import Drains, Trial
 
-_REFUSAL_BITS: Final[dict[type, int]] = {
+REFUSAL_BITS: Final[dict[type, int]] = {
     plugins.NodeResourcesFit: placement.BY_RESOURCES,
     plugins.GpuDeviceFit: placement.BY_DEVICES,
     plugins.NodePorts: placement.BY_PORTS,
-    plugins.InterPodAffinity: placement.BY_AFFINITY,
+    plugins.PodTopologySpread: placement.BY_SKEW | placement.BY_MISSING_KEY,
+    plugins.InterPodAffinity: placement.BY_AFFINITY | placement.BY_ANTI_AFFINITY,
 }
 # More than any sum of scores, and small enough to leave float64 the digits for a node's rank.
 _PREFERRED: Final = 2.0**31
@@ -88,7 +89,7 @@ class CompiledTrial(Trial):
     def is_skewed(self, pod: int, node: int) -> bool:
         earlier = 0
         for item in takewhile(lambda item: type(item) is not plugins.PodTopologySpread, self._policy.filters):
-            earlier |= placement.BY_STATIC_FILTER if is_static(item) else _REFUSAL_BITS.get(type(item), 0)
+            earlier |= placement.BY_STATIC_FILTER if is_static(item) else REFUSAL_BITS.get(type(item), 0)
         refusals = placement.refusals(self._tables.arrays(), self._class_of(pod), int(node))
         return bool(refusals & placement.BY_SKEW and not refusals & earlier)
 

@@ -187,16 +187,23 @@ def test_failed_search_is_not_repeated_for_equal_pods(monkeypatch, compiled: boo
     assert state.pod_nominated.tolist() == [-1, 0, *[-1] * 8]
 
 
-@pytest.mark.parametrize(("app", "asked"), [("b", 0), ("a", 1)])
-def test_policy_fallback_is_used_only_if_victim_affects_constraints(monkeypatch, app: str, asked: int) -> None:
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("spec", "leaving", "asked"), [(APART, "", 0), (WEB, "", 1), (EVEN, "", 0), (EVEN, "preempted", 1)]
+)
+def test_policy_fallback_is_used_only_for_counts_that_the_tables_lack(monkeypatch, spec, leaving, asked) -> None:
+    """Two victims share a host port, and may be terminating."""
     state = ClusterState(clock=VirtualClock())
-    node = state.add_nodes(["n"], [[1000], [1000], [5]])
-    state.bind(state.add_pods(["low"], [[1000, 0, 1]], labels={"app": Codes.of([app])}), node)
-    (waits,) = state.add_pods(["vip"], [[1000, 0, 1]], priority=5, specs=Codes.of([APART])).tolist()
+    node = state.add_nodes(["n"], [[1000], [1000], [5]], labels={"disk": Codes.of(["ssd"])})
+    low = state.add_pods(["a", "b"], [[500, 0, 1]] * 2, labels={"app": Codes.of("aa")}, specs=Codes.of([WEB] * 2))
+    state.bind(low, node.repeat(2))
+    if leaving:
+        state.set_leaving(low, LEAVING.index(leaving))
+    (waits,) = state.add_pods(["vip"], [[1000, 0, 1]], priority=5, specs=Codes.of([spec])).tolist()
     search, calls = DefaultPreemption.preempt, []
     monkeypatch.setattr(DefaultPreemption, "preempt", lambda *given: calls.append(1) or search(*given))
     preemptor = Preemptor(state, KUBE, Evictor(state, EventLog()), DisruptionBudgets(state), EventLog(), compiled=True)
-    assert search_victims(preemptor, state, waits, 0) == (0, [0])
+    assert search_victims(preemptor, state, waits, 0) == (0, [0, 1])
     assert len(calls) == asked
 
 
