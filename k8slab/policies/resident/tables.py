@@ -6,7 +6,7 @@ of pod adds rows. Only a selector with a new label key, a new resource or a new 
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -87,8 +87,8 @@ class ResidentTables:
         self.is_exact = True
         # The entry of the log of each added node.
         self._additions: list[int] = []
-        # The results of `add_host`, and the layouts for which they hold.
-        self._hosts: dict[NodeTemplate, TemplateResults] = {}
+        # By template of `add_hosts`: its columns, and in which of the layouts `_host_rules` it has a domain.
+        self._hosts: dict[NodeTemplate, tuple[NodeColumns, Mask]] = {}
         self._host_rules: list[LayoutRule] = []
         self._version = state.version
         self._make_room_for_pods()
@@ -281,22 +281,26 @@ class ResidentTables:
         kernels.change_node(self.arrays(), row, 1)
         return row
 
-    def add_host(self, template: NodeTemplate) -> int:
-        """Like `add_node`, for the inter-pod filters only. The node has a hostname of its own."""
+    def add_hosts(self, templates: Sequence[NodeTemplate]) -> None:
+        """Add nodes for the inter-pod filters only, each with a hostname of its own."""
         layouts = self._topology.layouts
         if self._host_rules != layouts.rules:
             self._host_rules = [*layouts.rules]
             self._hosts = {}
-        if template not in self._hosts:
-            unnamed = replace(
-                template, labels={key: value for key, value in template.labels.items() if key != HOSTNAME}
-            )
-            columns = template_columns([unnamed], self._state.schema)
-            no_static = scan.StaticTables(*np.zeros((4, 0, 1)))
-            self._hosts[template] = TemplateResults(
-                unnamed, columns, layouts.included(columns)[:, 0], _NO_ROWS, no_static
-            )
-        return self.add_node(self._hosts[template])
+        rows = range(self.node_count, self.node_count + len(templates))
+        self._make_room_for_nodes(rows.stop)
+        for row, template in zip(rows, templates, strict=True):
+            if template not in self._hosts:
+                columns = template_columns([template], self._state.schema)
+                self._hosts[template] = columns, layouts.included(columns)[:, 0]
+            columns, included = self._hosts[template]
+            layouts.set_node(row, columns, 0, included, own_host=True)
+        self._topology.allocate()
+        self._additions += range(self.log_size, self.log_size + len(rows))
+        self.make_room_in_log(len(rows))
+        arrays = self.arrays()
+        for row in rows:
+            kernels.change_node(arrays, row, 1)
 
     def remove_node(self, row: int) -> None:
         """Remove a node with its pods."""

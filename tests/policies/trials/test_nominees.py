@@ -17,7 +17,7 @@ from k8slab.policies.incremental.victims import VictimFinder
 from k8slab.policies.resident.cache import TableCache
 from k8slab.policies.resident.nominees import decide_with_nominees
 from tests.support.scheduling.changing_cluster import ChangingCluster
-from tests.support.strategies import examples
+from tests.support.strategies import at_least
 
 PREEMPTING = policy("kube-default").with_filter(plugins.GpuDeviceFit())
 PLACING = replace(PREEMPTING, post_filter=None)
@@ -38,7 +38,7 @@ def bind(state, rows, nodes):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(examples(4)))
+@pytest.mark.parametrize("seed", range(at_least(3)))
 def test_placement_with_nominated_pods_equals_the_plugins(seed):
     cluster, compared = ChangingCluster(seed), 0
     state, cache = cluster.state, TableCache(PLACING, cluster.state)
@@ -59,7 +59,7 @@ def test_placement_with_nominated_pods_equals_the_plugins(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(examples(4)))
+@pytest.mark.parametrize("seed", range(at_least(3)))
 def test_victims_of_pods_with_constraints_equal_those_of_the_plugins(seed, monkeypatch):
     cluster, outcomes, find = ChangingCluster(seed), Counter(), VictimFinder.find
     state, sink = cluster.state, EventLog()

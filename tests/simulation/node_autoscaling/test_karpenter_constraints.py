@@ -13,6 +13,7 @@ from k8slab import simulation as sim
 from k8slab.application.node_autoscaling.karpenter.inter_pod import CompiledSimulator
 from k8slab.application.node_autoscaling.karpenter.plugin_simulation import RelationalSimulator
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from tests.support.strategies import at_least
 
 TYPES = [
     sim.InstanceType(name=f"x{cpu}", resources={"cpu": cpu, "memory": "16Gi"}, price_per_hour=cpu**0.9, boot="30s")
@@ -80,7 +81,7 @@ def random_simulation(seed):
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:Pods used more CPU")
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(at_least(3)))
 def test_compiled_simulations_equal_the_plugins(seed, monkeypatch):
     compiled = random_simulation(seed).run("12m", progress=False)
     results, run_compiled, run = Counter(), CompiledSimulator.run, RelationalSimulator.run

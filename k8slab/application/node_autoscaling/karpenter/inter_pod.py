@@ -21,7 +21,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
-from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
+from k8slab.domain.node_autoscaling.node_template import template_columns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimPods, RelaxationSteps, TopologyHosts
 from k8slab.policies.claims.filters import CLAIM_FILTERS
@@ -221,14 +221,13 @@ class CompiledSimulator:
         index = claim_ledger(tables.nodes).index if with_claims.any() else None
         keys = topology_keys(tables.nodes.bound_specs)
         domains = self._claim_domains(keys | table.topology_keys(steps), index)
-        added: list[NodeTemplate] = [self._templates[option] for option in inputs.nodes.upcoming.tolist()]
+        added = [self._templates[option] for option in inputs.nodes.upcoming.tolist()]
         first = len(tables.nodes) + len(added)
         added += domains.templates * (1 + claims)
         for node in np.flatnonzero(marked).tolist():
             tables.remove_node(node)
-        for template in added:
-            tables.add_host(template)
-        spare = np.arange(first, len(tables.nodes) + len(added)).reshape(1 + claims, -1)
+        tables.add_hosts(added)
+        spare = np.arange(first, tables.node_count).reshape(1 + claims, -1)
         hosts = TopologyHosts(inputs.nodes.row, spare[0], spare[1:], domains.of_option, self._ranked)
         volumes = None
         # Which volumes a claim can attach must not depend on the preferences of pods that a simulation leaves out.

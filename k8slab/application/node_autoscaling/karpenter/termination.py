@@ -104,8 +104,8 @@ class NodeTerminator:
         # Terminating pods delay the removal. DaemonSet pods are deleted with the node.
         remaining = rows[(statuses != STAYS) | is_terminating(state, rows)]
         entry.evicted_ns = min(entry.evicted_ns, now_ns) if (statuses == STAYS).all() else NEVER
-        grace_ns = int(self._evictor.grace_periods_ns(remaining).max(initial=0))
-        if not len(remaining) or now_ns - entry.evicted_ns > grace_ns + STUCK_NS:
+        overdue_ns = now_ns - entry.evicted_ns - STUCK_NS
+        if not len(remaining) or (overdue_ns > 0 and overdue_ns > self._evictor.grace_periods_ns(remaining).max()):
             self._evictor.forget(entry.node)
             self._provider.terminate(entry.node, now_ns)
             return True
