@@ -178,6 +178,7 @@ def replay_methods(replay: QueueComparison, about: Mapping[str, Any]) -> str:
         f"{software(manifest['versions'])}, under each queue policy ({joined(replay.runs)}), using the placement "
         f"policy {manifest['policy']['name']}, a load factor of {manifest.get('load_factor', 1):g} and "
         f"{seeds_text(replay.trials.seeds)}.",
+        _resampling_sentence(manifest["resampling"]) if "resampling" in manifest else "",
         _model_sentence([manifest, *manifest["queues"]]),
         f"The metrics omit the jobs that were submitted in the first {format_duration(warmup)}." if warmup else "",
         analysis_sentences(replay.trials, "queue policies"),
@@ -185,10 +186,24 @@ def replay_methods(replay: QueueComparison, about: Mapping[str, Any]) -> str:
     )
 
 
+def _resampling_sentence(resampling: Mapping[str, Any]) -> str:
+    return (
+        f"Each seed drew a sample of the trace's {resampling['blocks']:,} blocks of "
+        f"{format_duration(resampling['block_ns'])} with replacement, keeping sessions and workflows together; the "
+        "number of jobs is that of the first sample."
+    )
+
+
 def analysis_sentences(trials: Trials, compared: str) -> str:
     """Describe the statistics of variants, which are called `compared`."""
     if trials.seed_independent.all():
         return "The seed had no effect on the results, so the values are exact."
+    if trials.blocks:
+        return (
+            "We report means over the samples, with 95 % confidence intervals from Student's t and the bootstrap "
+            f"standard error. Differences between {compared} are paired by sample, and count as significant if the "
+            "corresponding two-sided test gives p ≤ 0.05 after Holm's correction within each metric."
+        )
     seeds = int(trials.finished.all(axis=0).sum())
     return statistics_sentences(seeds, compared=compared if len(trials.keys) > 1 else "")
 

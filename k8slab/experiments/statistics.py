@@ -139,6 +139,61 @@ def bootstrap_mean(values: npt.ArrayLike, *, confidence: float = CONFIDENCE, see
     return Interval(mean, float(low), float(high))
 
 
+def resampled_mean(values: npt.ArrayLike, blocks: int, *, confidence: float = CONFIDENCE) -> Interval:
+    """Return the mean of a metric over samples of one trace, with an interval for the process behind the trace.
+
+    The samples are not independent traces. Their standard deviation estimates the standard error of the one trace
+    (Künsch, The Annals of Statistics 17(3), 1989), so more samples do not narrow the interval; a longer trace does.
+
+    Parameters
+    ----------
+    values : array-like of shape (samples,)
+        The metric in each sample.
+    blocks : int
+        The number of blocks from which each sample was drawn.
+    confidence : float, default 0.95
+        The confidence level.
+
+    Returns
+    -------
+    Interval
+        Student's t interval.
+    """
+    from scipy.special import stdtrit
+
+    sample = np.asarray(values, dtype=np.float64)
+    mean = float(sample.mean())
+    if len(sample) < 2:
+        return Interval(mean, np.nan, np.nan)
+    error, degrees = _resampling_error(sample, blocks)
+    half = error * float(stdtrit(degrees, (1.0 + confidence) / 2.0))
+    return Interval(mean, mean - half, mean + half)
+
+
+def mean_interval(values: Floats, blocks: int, *, confidence: float = CONFIDENCE) -> Interval:
+    """Return `resampled_mean` if the values come from samples of that many blocks, or else `bootstrap_mean`."""
+    if blocks:
+        return resampled_mean(values, blocks, confidence=confidence)
+    return bootstrap_mean(values, confidence=confidence)
+
+
+def resampled_p(differences: Floats, blocks: int) -> float:
+    """Return the two-sided p-value for a mean difference of zero that belongs to the interval of `resampled_mean`."""
+    from scipy.special import stdtr
+
+    if len(differences) < 2 or not differences.any():
+        return 1.0
+    error, degrees = _resampling_error(differences, blocks)
+    return 2.0 * float(stdtr(degrees, -abs(differences.mean()) / error)) if error else 0.0
+
+
+def _resampling_error(sample: Floats, blocks: int) -> tuple[float, float]:
+    """Return the standard error and its degrees of freedom. Both the blocks and the samples are limited in number."""
+    # Resampling understates the variance by (blocks - 1) / blocks, and the mean of the samples has an error of its own.
+    variance = float(sample.var(ddof=1)) * (blocks / (blocks - 1) + 1 / len(sample))
+    return variance**0.5, 1 / (1 / (blocks - 1) + 1 / (len(sample) - 1))
+
+
 def sign_flip_p(differences: npt.ArrayLike, *, seed: int = 0) -> float:
     """Return the two-sided p-value of the sign-flip test for a mean difference of zero.
 
@@ -230,7 +285,7 @@ def identical_runs(values: npt.ArrayLike) -> bool:
 
 
 def paired_differences(
-    values: Floats, baseline: Floats, *, confidence: float = CONFIDENCE, exact: npt.ArrayLike = False
+    values: Floats, baseline: Floats, *, confidence: float = CONFIDENCE, exact: npt.ArrayLike = False, blocks: int = 0
 ) -> list[Difference]:
     """Compare each policy with a baseline, pairing the runs by seed.
 
@@ -245,6 +300,8 @@ def paired_differences(
     exact : bool or array-like of shape (policies,), default False
         True where the seed affects neither the policy nor the baseline. These differences are not tested and do
         not count in Holm's correction. Their interval bounds and p-value are NaN.
+    blocks : int, default 0
+        If the seeds draw samples of one trace, its number of blocks; see `resampled_mean`.
 
     Returns
     -------
@@ -256,12 +313,12 @@ def paired_differences(
     gaps = [gap[~np.isnan(gap)] for gap in all_gaps]
     tested = ~np.broadcast_to(np.asarray(exact, dtype=np.bool_), len(gaps))
     p_values = np.full(len(gaps), np.nan)
-    p_values[tested] = holm([sign_flip_p(gap) for gap in compress(gaps, tested)])
-    needed = seeds_needed(int(tested.sum()), confidence=confidence)
+    p_values[tested] = holm([resampled_p(gap, blocks) if blocks else sign_flip_p(gap) for gap in compress(gaps, tested)])
+    needed = 2 if blocks else seeds_needed(int(tested.sum()), confidence=confidence)
     differences = []
     for gap, p, is_tested in zip(gaps, p_values.tolist(), tested, strict=True):
         if is_tested:
-            interval = bootstrap_mean(gap, confidence=confidence)
+            interval = mean_interval(gap, blocks, confidence=confidence)
             verdict = _verdict(gap, interval, p <= 1.0 - confidence, len(gap) >= needed)
             differences.append(Difference(interval, p, verdict))
         else:

@@ -30,6 +30,7 @@ class Trials:
     variants    : for each run, the number of its variant
     exact       : the number of identical runs that show that the seed has no effect, or the answer for each variant
     pairwise    : whether every finite value counts. Otherwise only the seeds that all variants finished count
+    blocks      : if the seeds draw samples of one trace, its number of blocks
     """
 
     keys: pd.DataFrame
@@ -39,6 +40,7 @@ class Trials:
     variants: Ints
     exact: int | Sequence[bool]
     pairwise: bool = False
+    blocks: int = 0
     _intervals: dict[str, pd.DataFrame] = field(default_factory=dict, init=False)
 
     @classmethod
@@ -86,7 +88,7 @@ class Trials:
             values, shared, rows = self.values(metric), self.finished.all(axis=0), []
             counted = ~np.isnan(values) if self.pairwise else self.finished & (shared | ~shared.any())
             for sample in map(np.compress, counted, values):
-                interval = astuple(statistics.bootstrap_mean(sample)) if len(sample) else (np.nan,) * 3
+                interval = astuple(statistics.mean_interval(sample, self.blocks)) if len(sample) else (np.nan,) * 3
                 rows.append((metric, *interval, len(sample)))
             frame = pd.DataFrame(rows, columns=list(_SUMMARY_COLUMNS))
             lowest, highest = possible_range(metric)
@@ -112,7 +114,7 @@ class Trials:
             pairs = np.isfinite(values - values[baselines]).sum(axis=1)
             others = np.flatnonzero((baselines != np.arange(len(baselines))) & (pairs > 0))
             exact = self.seed_independent[others] & self.seed_independent[baselines[others]]
-            gaps = statistics.paired_differences(values[others], values[baselines[others]], exact=exact)
+            gaps = statistics.paired_differences(values[others], values[baselines[others]], exact=exact, blocks=self.blocks)
             numbers += others.tolist()
             rows += [
                 (

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import warnings
 from dataclasses import dataclass, replace
+from datetime import timedelta
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -12,19 +13,23 @@ import numpy.typing as npt
 from k8slab.datasets._parts import html_table
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.traces import pods as conversion
+from k8slab.datasets.traces import resampling
 from k8slab.datasets.traces.card import DROPPED, IMPUTED, TraceCard
 from k8slab.datasets.traces.parents import with_parents
 from k8slab.domain.job_columns import DEPENDS_ON
-from k8slab.domain.notices import Notice
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, InputWarning
-from k8slab.units import Quantity, counted, format_duration, memory_bytes
-from k8slab.validation import check_integer
+from k8slab.units import Quantity, counted, duration_ns, format_duration, memory_bytes
+from k8slab.validation import check_integer, check_positive, check_seed
 
 if TYPE_CHECKING:
     import pandas as pd
 
     from k8slab.datasets.workload import Workload
+
+Span = str | float | timedelta
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -63,6 +68,10 @@ class Trace:
     tasks : DataFrame, optional
         If a job consists of tasks with different pods, the `pods` and requests of each task, and its job's `line`.
         The requests in `jobs` are then the means.
+    warmup_s : float, default 0
+        The warm-up of a `window`, which `replay` leaves out of the metrics.
+    load_factor : float, default 1
+        The factor by which `with_load` has divided the submit times.
     """
 
     jobs: pd.DataFrame
@@ -74,6 +83,8 @@ class Trace:
     has_totals: bool = False
     states_cpu: bool = True
     tasks: pd.DataFrame | None = None
+    warmup_s: float = 0.0
+    load_factor: float = 1.0
 
     def __len__(self) -> int:
         return len(self.jobs)
@@ -197,6 +208,126 @@ class Trace:
         if not keep.any():
             raise InputError(f"{self.card.file}: the selection has no jobs")
         return replace(self, jobs=self.jobs[keep].reset_index(drop=True))
+
+    def window(self, start: Span, end: Span, warmup: Span = 0) -> Trace:
+        """Keep the jobs of a period, and those of a warm-up before it, which fill the cluster.
+
+        Parameters
+        ----------
+        start, end : str or float
+            The period in which the jobs were submitted, without its end.
+        warmup : str or float, default 0
+            The length of the warm-up. `replay` leaves its jobs out of the metrics.
+
+        Returns
+        -------
+        Trace
+            The jobs. The warm-up starts at time 0.
+
+        Examples
+        --------
+        >>> from k8slab.datasets import example_trace
+        >>> example_trace().window("6h", "12h", warmup="2h").warmup_s
+        7200.0
+        """
+        start_s = duration_ns(start, "start") / SECOND_NS
+        end_s = duration_ns(end, "end") / SECOND_NS
+        warmup_s = duration_ns(warmup, "warmup") / SECOND_NS
+        if warmup_s > start_s:
+            raise InputError(f"the warm-up of {warmup} would begin before the trace; start the window later")
+        submit_s = self.jobs["submit_s"].to_numpy()
+        if not ((start_s <= submit_s) & (submit_s < end_s)).any():
+            raise InputError(f"{self.card.file}: no job was submitted from {start} to {end}. The trace is {self}")
+        first_s = start_s - warmup_s
+        rows = np.flatnonzero((first_s <= submit_s) & (submit_s < end_s))
+        window = resampling.with_jobs_at(self, rows, submit_s[rows] - first_s)
+        window = replace(window, origin_s=self.origin_s + first_s * self.load_factor, warmup_s=warmup_s)
+        return resampling.with_note(window, f"only the jobs from {start} to {end}, after a warm-up of {warmup}")
+
+    def offered_load(self, processors: float | None = None, gpus: float | None = None) -> float:
+        """Return the work of the jobs, divided by the capacity during the time in which they are submitted.
+
+        Parameters
+        ----------
+        processors, gpus : float, optional
+            The capacity. By default, the processors that the file states. With both, the higher load counts.
+
+        Returns
+        -------
+        float
+            The load. Above 1, the queue grows without limit.
+        """
+        if processors is None and gpus is None:
+            processors = self.processors
+        sizes = {"processors": processors, "gpus": gpus}
+        sizes = {name: check_positive(size, name) for name, size in sizes.items() if size is not None}
+        if not sizes:
+            raise InputError(f"{self.card.file} states no machine size; pass processors or gpus")
+        work = resampling.work_seconds(self)
+        for name in sizes:
+            if not work[name].any() or (name == "processors" and not self.states_cpu):
+                raise InputError(f"{self.card.file}: the jobs request no {name}, so they put no load on them")
+        span_s = float(np.ptp(self.jobs["submit_s"].to_numpy()))
+        if not span_s:
+            raise InputError(f"{self.card.file}: all jobs are submitted at once, so the trace has no load over time")
+        return max(float(work[name].sum()) / (size * span_s) for name, size in sizes.items() if size)
+
+    def with_load(self, load: float, processors: float | None = None, gpus: float | None = None) -> Trace:
+        """Divide the submit times by one factor, so that `offered_load` is a given value.
+
+        Parameters
+        ----------
+        load : float
+            The load, such as 0.9.
+        processors, gpus : float, optional
+            The capacity; see `offered_load`.
+
+        Returns
+        -------
+        Trace
+            The jobs, with unchanged sizes and run times.
+
+        Examples
+        --------
+        >>> from k8slab.datasets import example_trace
+        >>> round(example_trace().with_load(0.9).offered_load(), 6)
+        0.9
+        """
+        if endless := int(np.isinf(self.jobs["duration_s"]).sum()):
+            remedy = "Leave them out with select(trace.jobs.duration_s < math.inf)"
+            raise InputError(f"{self.card.file}: the load is undefined with {counted(endless, 'endless job')}. {remedy}")
+        factor = check_positive(load, "load") / self.offered_load(processors, gpus)
+        scaled = resampling.with_jobs_at(self, np.arange(len(self)), self.jobs["submit_s"].to_numpy() / factor)
+        scaled = replace(scaled, warmup_s=self.warmup_s / factor, load_factor=self.load_factor * factor)
+        return resampling.with_note(scaled, f"divided the submit times by {factor:.4g}, for a load of {load:g}")
+
+    def resample(self, seed: int = 0, block: Span = "1d") -> Trace:
+        """Cut the trace into blocks of time, and draw as many of them with replacement.
+
+        A job keeps its time within its block. The jobs of a user's session, which a pause of an hour ends, and those
+        of a workflow stay with the first of them. `replay(resample=...)` computes intervals from such samples.
+
+        Parameters
+        ----------
+        seed : int, default 0
+            The seed of the draw.
+        block : str or float, default "1d"
+            The length of a block in the original time, before `with_load`. Whole days keep the daily cycle, and "7d"
+            also keeps the weekly one. The trace needs at least five blocks.
+
+        Returns
+        -------
+        Trace
+            The sample. Each job's name ends in the position of its block, and `line` is its position from 0.
+
+        Warns
+        -----
+        InputWarning
+            If the last block is incomplete and left out, or the blocks are too short.
+        """
+        blocks = resampling.Blocks.of(self, duration_ns(block, "block", least_ns=1))
+        emit_warnings(blocks.notices())
+        return blocks.sample(check_seed(seed))
 
     def cleaned(self) -> Trace:
         """Apply the usual cleaning of backfilling studies, so that 0 < run time <= estimate.

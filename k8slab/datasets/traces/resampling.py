@@ -1,0 +1,196 @@
+"""Derive traces from a trace: a time window, another load, or a sample of its blocks of time."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.datasets.dependencies import SEPARATOR
+from k8slab.datasets.tables.job_cells import nanoseconds
+from k8slab.datasets.traces.parents import COLUMN as PARENTS
+from k8slab.datasets.traces.pods import ListedPods, pod_groups
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import Codes, Names
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.job_columns import DEPENDS_ON, GANG, JOB
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.units import counted, format_duration
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+    from k8slab.datasets.traces.trace import Trace
+
+DERIVED: Final = "derived-trace"
+DOUBTFUL_BLOCKS: Final = "doubtful-blocks"
+MIN_BLOCKS: Final = 5
+_DAY_NS: Final = 86_400 * SECOND_NS
+# A pause of this length ends a user's session, as in Zakay and Feitelson, "On Identifying User Session Boundaries in
+# Parallel Workload Logs", JSSPP 2012.
+_SESSION_GAP_S: Final = 3600.0
+# A trace ends with a submission, so its last block is never quite complete.
+_COMPLETE_SHARE: Final = 0.9
+
+
+def with_jobs_at(trace: Trace, rows: Ints, submit_s: Floats, copies: Ints | None = None) -> Trace:
+    """Return the jobs in `rows` with new submit times.
+
+    With `copies`, a row may be repeated. Each job's name then ends in its number in `copies`, and so do its parents.
+    """
+    order = np.argsort(submit_s, kind="stable")
+    rows = rows[order]
+    jobs = trace.jobs.take(rows).reset_index(drop=True).assign(submit_s=submit_s[order])
+    suffixes = None if copies is None else [f".{copy}" for copy in copies[order].tolist()]
+    if suffixes is not None:
+        jobs["line"] = np.arange(len(jobs))
+        for column in jobs.columns.intersection(["job", PARENTS]):
+            renamed = _renamed(jobs[column].astype(object).where(jobs[column].notna(), None).tolist(), suffixes)
+            jobs[column] = jobs[column].mask(jobs[column].notna(), renamed)
+    lines = jobs["line"].to_numpy()
+    old_lines = trace.jobs["line"].to_numpy()[rows]
+    if trace.tasks is not None:
+        tasks, job = _members(trace.tasks["line"].to_numpy(), old_lines)
+        trace = replace(trace, tasks=trace.tasks.take(tasks).assign(line=lines[job]).reset_index(drop=True))
+    if trace.listed_pods is not None:
+        pod_rows, job = _members(trace.listed_pods.lines, old_lines)
+        pods = trace.listed_pods.workload.take(pod_rows)
+        assert pods.arrival_ns is not None
+        shift_ns = nanoseconds(jobs["submit_s"].to_numpy()) - nanoseconds(trace.jobs["submit_s"].to_numpy()[rows])
+        pods = replace(pods, arrival_ns=np.maximum(pods.arrival_ns + shift_ns[job], 0))
+        if suffixes is not None:
+            endings = [suffixes[row] for row in job.tolist()]
+            names = trace.listed_pods.workload.names.take(pod_rows)
+            keys = pods.labels.keys() & {GANG, JOB, DEPENDS_ON}
+            labels = {key: Codes.of(_renamed(pods.labels[key].to_array().tolist(), endings)) for key in keys}
+            pod_names = Names([name + ending for name, ending in zip(names, endings, strict=True)])
+            pods = replace(pods, names=pod_names, labels={**pods.labels, **labels})
+        trace = replace(trace, listed_pods=ListedPods(pods, lines[job]))
+    return replace(trace, jobs=jobs)
+
+
+def _members(member_lines: Ints, job_lines: Ints) -> tuple[Ints, Ints]:
+    """Return the rows of the tasks or pods of each job, and the position of each one's job."""
+    order = np.argsort(member_lines, kind="stable")
+    first = np.searchsorted(member_lines[order], job_lines, side="left")
+    counts = np.searchsorted(member_lines[order], job_lines, side="right") - first
+    job = np.repeat(np.arange(len(job_lines)), counts)
+    within_job = np.arange(len(job)) - (np.cumsum(counts) - counts)[job]
+    return order[first[job] + within_job], job
+
+
+def _renamed(lists: list[str | None], suffixes: list[str]) -> list[str | None]:
+    """Append a suffix to each name in each list of names."""
+    return [
+        text and SEPARATOR.join(name + suffix for name in text.split(SEPARATOR))
+        for text, suffix in zip(lists, suffixes, strict=True)
+    ]
+
+
+def with_note(trace: Trace, text: str) -> Trace:
+    """Record on the card how a trace was derived."""
+    notice = Notice(DERIVED, f"{trace.card.file}: {text}")
+    return replace(trace, card=replace(trace.card, notices=(*trace.card.notices, notice)))
+
+
+def work_seconds(trace: Trace) -> dict[str, Floats]:
+    """Return the core-seconds and the GPU-seconds of each job. A job without an end counts until the last arrival."""
+    jobs = trace.jobs
+    groups, job = pod_groups(trace)
+    seconds = jobs["duration_s"].where(np.isfinite(jobs["duration_s"]), jobs["submit_s"].max() - jobs["submit_s"])
+    pods = groups["pods"].to_numpy(np.float64)
+    return {
+        name: np.bincount(job, pods * groups[column].to_numpy() / 1000, len(jobs)) * seconds.to_numpy()
+        for name, column in (("processors", "cpu_milli"), ("gpus", "gpu_milli"))
+    }
+
+
+@dataclass(frozen=True, eq=False)
+class Blocks:
+    """A trace that is cut into blocks of equal length, from which samples are drawn with replacement.
+
+    length_s : the length of a block in the trace's current time, which `Trace.with_load` may have changed
+    numbers  : int64[jobs]  the block of each job; `count` or more for the jobs that are left out
+    """
+
+    trace: Trace
+    block_ns: int
+    length_s: float
+    start_s: float
+    count: int
+    numbers: Ints
+
+    @classmethod
+    def of(cls, trace: Trace, block_ns: int) -> Blocks:
+        """Cut a trace. Raises InputError if it has too few blocks for a meaningful sample."""
+        submit_s = trace.jobs["submit_s"].to_numpy()
+        length_s = block_ns / SECOND_NS / trace.load_factor
+        start_s = float(submit_s.min())
+        span_s = float(submit_s.max()) - start_s
+        count = int(span_s / length_s + 1 - _COMPLETE_SHARE)
+        if count < MIN_BLOCKS:
+            span = format_duration(round(span_s * trace.load_factor * SECOND_NS))
+            raise InputError(
+                f"{trace.card.file}: the jobs were submitted in {span}, which is {counted(count, 'block')} of "
+                f"{format_duration(block_ns)}; resampling needs at least {MIN_BLOCKS}. Choose a shorter block"
+            )
+        first_s = _first_of_group(trace.jobs, _SESSION_GAP_S / trace.load_factor, length_s / 2)
+        return cls(trace, block_ns, length_s, start_s, count, ((first_s - start_s) // length_s).astype(np.int64))
+
+    def sample(self, seed: int) -> Trace:
+        """Return a trace of as many blocks, each drawn from all of them."""
+        drawn = np.random.default_rng(seed).integers(self.count, size=self.count)
+        rows, slots = _members(self.numbers, drawn)
+        if not len(rows):
+            raise InputError(f"{self.trace.card.file}: the sample of seed {seed} has no jobs. Choose a longer block")
+        submit_s = self.trace.jobs["submit_s"].to_numpy()[rows] + (slots - drawn[slots]) * self.length_s
+        sample = with_jobs_at(self.trace, rows, np.maximum(submit_s, 0.0), slots)
+        return with_note(sample, f"resampled in {self.count:,} blocks of {format_duration(self.block_ns)}")
+
+    def notices(self) -> list[Notice]:
+        """Return what the samples leave out, and the reasons to doubt intervals from them."""
+        block = format_duration(self.block_ns)
+        texts = []
+        if left_out := int((self.numbers >= self.count).sum()):
+            texts.append(f"resampling leaves out {counted(left_out, 'job')} of the last, incomplete block")
+        if self.block_ns % _DAY_NS and self.block_ns * self.count > _DAY_NS:
+            texts.append(f"blocks of {block} do not keep the daily cycle; whole days do")
+        correlation = max(map(self._correlation, work_seconds(self.trace).values()))
+        # Two standard errors of the autocorrelation of independent blocks.
+        if correlation > 2 / np.sqrt(self.count):
+            texts.append(
+                f"consecutive blocks of {block} have similar loads (correlation {correlation:.2f}), so the samples "
+                "lack the trace's long busy periods, and can understate waits. Choose a longer block"
+            )
+        return [Notice(DOUBTFUL_BLOCKS, f"{self.trace.card.file}: {text}") for text in texts]
+
+    def _correlation(self, work: Floats) -> float:
+        totals = np.bincount(self.numbers, work, self.count)[: self.count]
+        deviations = totals - totals.mean()
+        return float(deviations[1:] @ deviations[:-1] / (deviations @ deviations)) if deviations.any() else 0.0
+
+
+def _first_of_group(jobs: pd.DataFrame, gap_s: float, longest_s: float) -> Floats:
+    """Return for each job the first submit time of its group: the jobs of a user's session or of a workflow.
+
+    A tenant that submits without a pause for more than `longest_s` is a team or a program, and has no sessions.
+    """
+    from scipy.sparse import coo_array
+    from scipy.sparse.csgraph import connected_components
+
+    submit_s = jobs["submit_s"]
+    is_first = ~(submit_s.groupby(jobs["tenant"]).diff() < gap_s)
+    sessions = submit_s.groupby([jobs["tenant"], is_first.groupby(jobs["tenant"]).cumsum()])
+    is_short = sessions.transform("max") - sessions.transform("min") <= longest_s
+    previous = jobs.index.to_series().groupby(jobs["tenant"]).shift()
+    follows = previous[is_short & ~is_first]
+    links = list(zip(follows.index, follows.astype(np.int64), strict=True))
+    if PARENTS in jobs:
+        row_of = {name: row for row, name in enumerate(jobs["job"])}
+        for row, parents in jobs[PARENTS].dropna().items():
+            links += [(row, row_of[name]) for name in parents.split(SEPARATOR) if name in row_of]
+    ends = np.array(links, dtype=np.int64).reshape(-1, 2).T
+    graph = coo_array((np.ones(len(links)), (ends[0], ends[1])), shape=(len(jobs), len(jobs)))
+    return submit_s.groupby(connected_components(graph, directed=False)[1]).transform("min").to_numpy()
