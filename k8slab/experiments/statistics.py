@@ -313,7 +313,9 @@ def paired_differences(
     gaps = [gap[~np.isnan(gap)] for gap in all_gaps]
     tested = ~np.broadcast_to(np.asarray(exact, dtype=np.bool_), len(gaps))
     p_values = np.full(len(gaps), np.nan)
-    p_values[tested] = holm([resampled_p(gap, blocks) if blocks else sign_flip_p(gap) for gap in compress(gaps, tested)])
+    p_values[tested] = holm(
+        [resampled_p(gap, blocks) if blocks else sign_flip_p(gap) for gap in compress(gaps, tested)]
+    )
     needed = 2 if blocks else seeds_needed(int(tested.sum()), confidence=confidence)
     differences = []
     for gap, p, is_tested in zip(gaps, p_values.tolist(), tested, strict=True):

@@ -114,7 +114,9 @@ class Trials:
             pairs = np.isfinite(values - values[baselines]).sum(axis=1)
             others = np.flatnonzero((baselines != np.arange(len(baselines))) & (pairs > 0))
             exact = self.seed_independent[others] & self.seed_independent[baselines[others]]
-            gaps = statistics.paired_differences(values[others], values[baselines[others]], exact=exact, blocks=self.blocks)
+            gaps = statistics.paired_differences(
+                values[others], values[baselines[others]], exact=exact, blocks=self.blocks
+            )
             numbers += others.tolist()
             rows += [
                 (

@@ -80,6 +80,21 @@ def referenced_values(function: types.FunctionType) -> dict[str, Any]:
     return referenced | {name: cell.cell_contents for name, cell in cells if _is_filled(cell)}
 
 
+def with_variables(function: types.FunctionType, values: Mapping[str, Any]) -> types.FunctionType:
+    """Return a copy of a function in which some of its `referenced_values` are replaced."""
+    cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
+    closure = tuple(types.CellType(values[name]) if name in values else cell for name, cell in cells)
+    replaced_globals = {name: value for name, value in values.items() if name not in function.__code__.co_freevars}
+    namespace = function.__globals__ | replaced_globals if replaced_globals else function.__globals__
+    result = types.FunctionType(function.__code__, namespace, function.__name__, function.__defaults__, closure)
+    result.__kwdefaults__ = function.__kwdefaults__
+    result.__qualname__ = function.__qualname__
+    vars(result).update(vars(function))
+    if replaced_globals and namespace.get(function.__name__) is function:  # for recursive calls
+        namespace[function.__name__] = result
+    return result
+
+
 def _is_filled(cell: types.CellType) -> bool:
     try:
         cell.cell_contents  # noqa: B018

@@ -8,6 +8,7 @@ A `k8slab.Simulation` is configured with these classes:
 - Resource usage: Usage, Load, RecordedLoad
 - Job queues: QueuePolicy, whose order function receives a QueuedJob
 - Progress of jobs: Checkpoints, and the ActiveJob and Capacity that speed and allocation functions receive
+- Allocation functions of papers: ConservativeBackfilling, Optimus, GavelLas, Themis
 - Speed of jobs: GpuTypeSpeed, LocalitySpeed, CpuContention
 - Pod autoscaling: HorizontalAutoscaler, ThresholdAutoscaler, VerticalAutoscaler
 - Node autoscaling: ClusterAutoscaler, Karpenter (with NodePool and NodeBudget)
@@ -36,6 +37,10 @@ if TYPE_CHECKING:
     from k8slab.application.custom_controllers.view import ClusterView as ClusterView
     from k8slab.application.jobs.active_job import ActiveJob as ActiveJob
     from k8slab.application.jobs.allocation import Capacity as Capacity
+    from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling as ConservativeBackfilling
+    from k8slab.application.jobs.baselines.gavel import GavelLas as GavelLas
+    from k8slab.application.jobs.baselines.optimus import Optimus as Optimus
+    from k8slab.application.jobs.baselines.themis import Themis as Themis
     from k8slab.application.jobs.progress import Checkpoints as Checkpoints
     from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
     from k8slab.application.jobs.queued_job import QueuedJob as QueuedJob
@@ -107,6 +112,10 @@ _EXPORTS = {
     "k8slab.application.jobs.progress": ["Checkpoints"],
     "k8slab.application.jobs.queue_policy": ["QueuePolicy"],
     "k8slab.application.jobs.queued_job": ["QueuedJob"],
+    "k8slab.application.jobs.baselines.conservative": ["ConservativeBackfilling"],
+    "k8slab.application.jobs.baselines.gavel": ["GavelLas"],
+    "k8slab.application.jobs.baselines.optimus": ["Optimus"],
+    "k8slab.application.jobs.baselines.themis": ["Themis"],
     "k8slab.application.jobs.speed_models": ["CpuContention", "GpuTypeSpeed", "LocalitySpeed"],
     "k8slab.simulation.disruption.descheduling": ["Descheduler"],
     "k8slab.simulation.disruption.drains": ["Drain"],

@@ -24,7 +24,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, PODS
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.jobs.completion import early_end_notices
-from k8slab.units import format_duration
+from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -53,7 +53,18 @@ class JobReporter(Reporter):
             is_complete = run.to_completion and not notices
             notices += run.frames.job_outcomes.notices(to_completion=is_complete)
         of_speeds = [*contention_notices(run), *unused_speed_notices(run), *slowdown_notices(run)]
-        return [*notices, *of_speeds, *order_notices(run.world)]
+        return [*notices, *of_speeds, *order_notices(run.world), *_unplaced_notices(run)]
+
+
+def _unplaced_notices(run: RunRecord) -> list[Notice]:
+    allocator = run.world.parts.allocator
+    if allocator is None or not allocator.unplaced:
+        return []
+    message = (
+        f"Queue {run.simulation.queue.name} asked for {counted(allocator.unplaced, 'start')} that did not fit the "
+        "nodes, so those jobs waited. The free resources were fragmented, or a filter ruled them out."
+    )
+    return [Notice("unplaced-allocations", message, allocator.unplaced)]
 
 
 def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
@@ -220,11 +231,16 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
 
 
 def busy_window(outcomes: JobOutcomes, warmup_ns: int = 0) -> Ints:
-    """Return the first submission or the warm-up, and the last end of a job; that of the run if jobs are left."""
+    """Return the first submission or the warm-up, and the last end of a job; that of the run if jobs are left.
+
+    A run to completion idles for a while before it gives up on jobs that never start. That time does not count.
+    """
     jobs, until_ns = outcomes.submitted, outcomes.history.until_ns
     start_ns = max(int(outcomes.table.submit_ns[jobs].min(initial=until_ns)), warmup_ns)
     end_ns = outcomes.end_ns[jobs]
-    is_busy = np.isin(outcomes.status[jobs], [RUNNING, WAITING]).any() or not (end_ns < NEVER).any()
+    gave_up = outcomes.to_completion and until_ns < outcomes.world.until_ns
+    unfinished = [RUNNING] if gave_up else [RUNNING, WAITING]
+    is_busy = np.isin(outcomes.status[jobs], unfinished).any() or not (end_ns < NEVER).any()
     return np.array([start_ns, max(until_ns if is_busy else int(end_ns[end_ns < NEVER].max()), start_ns)])
 
 

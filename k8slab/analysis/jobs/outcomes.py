@@ -56,9 +56,10 @@ class Segments(NamedTuple):
 class JobOutcomes:
     """The results of the J jobs of a run's table, including those that were not submitted before its end."""
 
-    def __init__(self, world: World, history: History) -> None:
+    def __init__(self, world: World, history: History, *, to_completion: bool = False) -> None:
         self.world = world
         self.history = history
+        self.to_completion = to_completion
 
     @cached_property
     def table(self) -> JobTable:
@@ -107,6 +108,8 @@ class JobOutcomes:
             if self.world.has_node_autoscaler:  # it may still add the nodes for a recent job
                 jobs = jobs[table.submit_ns[jobs] + SCALE_UP_TIMEOUT_NS <= self.history.until_ns]
             status[jobs] = TOO_LARGE
+        if self.world.parts.allocator is not None:
+            status[self.world.parts.allocator.rejected] = REJECTED
         return status
 
     @property

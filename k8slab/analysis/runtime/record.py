@@ -247,7 +247,7 @@ class RunRecord:
     def frames(self) -> RunFrames:
         """The result tables, such as ``run.frames.pods``."""
         frames = RunFrames({name: frame for item in built_in_reporters() for name, frame in item.frames(self).items()})
-        frames.job_outcomes = JobOutcomes(self.world, self.history)
+        frames.job_outcomes = JobOutcomes(self.world, self.history, to_completion=self.to_completion)
         frames._complete = self._run_custom_reporters
         return frames
 

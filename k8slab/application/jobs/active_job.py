@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -14,6 +14,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU
+from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.progress import JobProgress
@@ -73,6 +74,11 @@ class ActiveJob(QueuedJob):
         return self._table.name_of(self._jobs)
 
     @property
+    def number(self) -> int:
+        """A number that identifies the job within its run."""
+        return self._jobs
+
+    @property
     def pod_rows(self) -> Ints:
         """int64[size]: the rows of the running pods."""
         running = self._inputs.progress.running
@@ -125,6 +131,44 @@ class ActiveJob(QueuedJob):
         self._inputs.read_neighbors = True
         jobs = self._table.jobs_of(self._inputs.state.pods_on(np.unique(self.node_rows)))
         return [ActiveJob(self._inputs, job) for job in np.unique(jobs).tolist() if job not in (-1, self._jobs)]
+
+    @property
+    def gpu_indexes(self) -> list[tuple[int, ...]]:
+        """The indexes of each running pod's GPUs on its node. They are empty if GPUs are pooled."""
+        state: Any = self._inputs.state
+        return [tuple(np.flatnonzero(units).tolist()) for units in state.pod_devices.amounts[self.pod_rows]]
+
+    @property
+    def gpu_neighbors(self) -> list[ActiveJob]:
+        """The other jobs that have a share of one of this job's GPUs."""
+        own = self._gpus()
+        return [other for other in self.neighbors if own & other._gpus()]
+
+    def _gpus(self) -> set[tuple[int, int]]:
+        pods = zip(self.node_rows.tolist(), self.gpu_indexes, strict=True)
+        return {(node, index) for node, indexes in pods for index in indexes}
+
+    def speed_on(self, nodes: Sequence[str]) -> float:
+        """Return the speed that the job would have with one pod on each of these nodes.
+
+        Parameters
+        ----------
+        nodes : sequence of str
+            The node of each pod. Their free capacity does not matter.
+
+        Returns
+        -------
+        float
+            The seconds of work per second, according to the run's `speed`.
+        """
+        rows = np.array([self._inputs.state.node_row(name) for name in nodes], dtype=np.int64)
+        pods = self._table.pods_of(self._jobs)
+        if (rows < 0).any() or not 0 < len(rows) <= len(pods):
+            raise InputError(f"speed_on({list(nodes)}): expected 1 to {len(pods):,} names of existing nodes")
+        speeds = self._inputs.progress.speeds
+        if speeds is None:
+            return ActiveJob(self._inputs, self._jobs, trial=(pods[: len(rows)], rows)).scale
+        return speeds.speed_on(self._jobs, pods[: len(rows)], rows, self._inputs.now_ns)
 
     def node_labels(self, key: str) -> list[str | None]:
         """Return a label of each running pod's node, such as its GPU model or rack.

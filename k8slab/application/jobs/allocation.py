@@ -3,134 +3,67 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from copy import deepcopy
-from functools import cached_property
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
-from numbers import Integral, Real
-from typing import Any, NamedTuple
+from numbers import Integral
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from k8slab.application.jobs.active_job import ActiveJob, JobInputs
+from k8slab.application.jobs.allocation_capacity import Capacity as Capacity
+from k8slab.application.jobs.allocation_capacity import NodeCapacity as NodeCapacity
+from k8slab.application.jobs.allocation_capacity import nodes_with_labels
 from k8slab.application.jobs.preemptive_pass import JobStopperPort
 from k8slab.application.jobs.progress import StopReason
 from k8slab.application.jobs.queued_job import sort_positions
-from k8slab.application.jobs.scheduling_pass import QueueParts, SchedulingPass
+from k8slab.application.jobs.scheduling_pass import PlacedPods, QueueParts, SchedulingPass
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
-from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, device_requests
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports.state import is_terminating
-from k8slab.domain.resources import CPU, MEMORY
-from k8slab.errors import InputError, PluginError
+from k8slab.errors import InputError, NotEnoughCapacity, PluginError
 from k8slab.units import counted, duration_ns, format_duration
 
-
-class NodeCapacity(NamedTuple):
-    """What one node offers to jobs.
-
-    Attributes
-    ----------
-    name : str
-    labels : dict of str to str
-    cpu : float
-        In cores.
-    memory_bytes : int
-    gpus : float
-        In devices.
-    """
-
-    name: str
-    labels: dict[str, str]
-    cpu: float
-    memory_bytes: int
-    gpus: float
-
-
-class Capacity:
-    """The second argument of an allocation function: the resources that it can divide among the jobs.
-
-    That is what the schedulable nodes would have free if none of these jobs ran.
-
-    Parameters
-    ----------
-    parts : QueueParts
-        The state of the queue.
-    pod_rows : int64[n]
-        The running pods of the jobs.
-    now_ns : int
-        The time.
-
-    Attributes
-    ----------
-    now_s : float
-        The time in seconds.
-    cpu, gpus : float
-        The cores and the GPUs of all nodes together.
-    """
-
-    def __init__(self, parts: QueueParts, pod_rows: Ints, now_ns: int) -> None:
-        model = parts.model
-        names = parts.table.resources
-        free = model.free()
-        model.release(free, pod_rows)
-        self._state = parts.state
-        self._now_ns = now_ns
-        self._next_ns = NEVER
-        self._rows = np.flatnonzero(model.needs.allowed.any(axis=0))
-        amounts = np.maximum(free.resources[self._rows], 0)
-        self._milli_cpu = amounts[:, names.index(CPU)]
-        self._memory = amounts[:, names.index(MEMORY)]
-        self._milli_gpus = amounts @ milli_units(names)
-        self.now_s = now_ns / SECOND_NS
-        self.cpu = int(self._milli_cpu.sum()) / 1000
-        self.gpus = int(self._milli_gpus.sum()) / MILLI_PER_GPU
-
-    @cached_property
-    def nodes(self) -> list[NodeCapacity]:
-        """The nodes, each with its `name`, `labels`, `cpu`, `memory_bytes` and `gpus`."""
-        state: Any = self._state
-        cpu = (self._milli_cpu / 1000).tolist()
-        memory_bytes = self._memory.tolist()
-        gpus = (self._milli_gpus / MILLI_PER_GPU).tolist()
-        return [
-            NodeCapacity(state.node_name(row), state.node_labels(row), cpu[at], memory_bytes[at], gpus[at])
-            for at, row in enumerate(self._rows.tolist())
-        ]
-
-    def call_at(self, time_s: float) -> None:
-        """Ask for another call at this time. The next call cancels the request, even if it comes earlier.
-
-        Parameters
-        ----------
-        time_s : float
-            A time after `now_s`, in seconds.
-        """
-        if not isinstance(time_s, Real) or not time_s > self.now_s:
-            raise InputError(f"call_at({time_s!r}): expected a time after {self.now_s:g} s")
-        at_ns = round(min(time_s * SECOND_NS, NEVER))
-        # Rounding must not lead back to the current time step.
-        self._next_ns = min(self._next_ns, max(at_ns, self._now_ns + 1))
+_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
+_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
+_FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 
 
 class _Wanted(NamedTuple):
-    """One job's part of an answer: its size, and the row of each pod's node or a mask of the allowed nodes."""
+    """One job's part of an answer: its size, and the row of each pod's node or a mask of the allowed nodes.
+
+    gpus : the indexes of each pod's GPUs on its node, if the answer names them
+    """
 
     size: int
     nodes: list[int] | None = None
     allowed: Mask | None = None
+    gpus: list[tuple[int, ...]] | None = None
 
 
 class Allocator:
-    """Runs a copy of a queue's `allocate`, after each event or in rounds."""
+    """Runs a queue's `allocate` after each event or in rounds, and tells its hooks of arrivals and completions.
 
-    def __init__(self, parts: QueueParts, inputs: JobInputs, stopper: JobStopperPort) -> None:
+    sets_speeds : whether a speed function reads the state of the user's object, so that any call can change a speed
+    function    : the run's copy of `allocate`
+    rejected    : the jobs that the function has rejected
+    unplaced    : the number of starts that did not fit the nodes, under ``when_blocked="skip"``
+    """
+
+    def __init__(self, parts: QueueParts, inputs: JobInputs, stopper: JobStopperPort, *, sets_speeds: bool) -> None:
         assert parts.queue.allocate is not None
         self._parts = parts
         self._inputs = inputs
         self._stopper = stopper
-        self._function = deepcopy(parts.queue.allocate)
+        self.function = parts.queue.allocate
+        self._sets_speeds = sets_speeds
+        self.rejected: list[int] = []
+        self.unplaced = 0
+        # The jobs of which the hooks have heard the arrival, but not the end.
+        self._announced: set[int] = set()
         self._period_ns = 0 if parts.queue.every is None else duration_ns(parts.queue.every)
         # The times of the next round, of the call that the function has asked for, and of the last call.
         self._round_ns = NEVER
@@ -142,6 +75,9 @@ class Allocator:
         state = self._parts.state
         progress = self._inputs.progress
         period_ns = self._period_ns
+        self._inputs.now_ns = now_ns
+        if self._parts.queue.on_arrival or self._parts.queue.on_completion:
+            self._call_hooks(now_ns)
         if not (progress.running or self._parts.tracker.waiting):
             self._round_ns = self._asked_ns = NEVER
             return NEVER
@@ -156,12 +92,42 @@ class Allocator:
             progress.update_timed_speeds(now_ns)
             self._last_ns = now_ns
             self._round_ns = (now_ns // period_ns + 1) * period_ns if period_ns else NEVER
+        if self._sets_speeds:
+            self._update_speeds(now_ns)
         return min(self._round_ns, self._asked_ns)
+
+    def _call_hooks(self, now_ns: int) -> None:
+        parts = self._parts
+        active = {*self._inputs.progress.running, *parts.tracker.waiting}
+        absent = np.fromiter(self._announced - active, dtype=np.int64)
+        for job in parts.table.by_submission(absent).tolist():
+            if (parts.state.pod_phase[parts.table.pods_of(job)] == _SUCCEEDED).all():
+                self._announced.remove(job)
+                self._call_hook("on_completion", job, now_ns)
+        for job in parts.table.by_submission(np.fromiter(active - self._announced, dtype=np.int64)).tolist():
+            self._announced.add(job)
+            self._call_hook("on_arrival", job, now_ns)
+
+    def _call_hook(self, name: str, job: int, now_ns: int) -> None:
+        queue = self._parts.queue
+        if (hook := getattr(queue, name)) is None:
+            return
+        try:
+            hook(ActiveJob(self._inputs, job), now_ns / SECOND_NS)
+        except Exception as error:
+            where = f"queue {queue.name} at {format_duration(now_ns)}"
+            raise PluginError(f"{where}: {name} failed with {type(error).__name__}: {error}") from error
+
+    def _update_speeds(self, now_ns: int) -> None:
+        progress = self._inputs.progress
+        assert progress.speeds is not None
+        for job in sorted(progress.running):
+            if progress.speeds.speed(job, now_ns) != progress.speed[job]:
+                progress.update_speed(job, now_ns)
 
     def _allocate(self, jobs: Ints, now_ns: int) -> None:
         parts = self._parts
         inputs = self._inputs
-        inputs.now_ns = now_ns
         jobs = parts.table.by_submission(jobs)
         jobs = jobs[sort_positions(parts.queue.order, inputs, jobs)]
         inputs.progress.position[jobs] = np.arange(len(jobs))
@@ -169,16 +135,29 @@ class Allocator:
         capacity = Capacity(parts, np.concatenate([jobs[:0], *(view.pod_rows for view in views)]), now_ns)
         where = f"queue {parts.queue.name} at {format_duration(now_ns)}"
         try:
-            answer = self._function(list(views), capacity)
+            answer = self.function(list(views), capacity)
         except Exception as error:
             raise PluginError(f"{where}: allocate failed with {type(error).__name__}: {error}") from error
         if not isinstance(answer, Mapping):
             raise PluginError(f"{where}: allocate returned {type(answer).__name__}; expected a dict from job to size")
         self._asked_ns = capacity._next_ns
         try:
-            self._apply(self._changes(answer, views), now_ns)
+            changes = self._changes(answer, views)
+            self._reject(capacity._rejected, changes)
+            self._apply(changes, now_ns)
         except InputError as error:
             raise PluginError(f"{where}: infeasible allocation: {error}") from None
+
+    def _reject(self, jobs: Sequence[ActiveJob], changes: Mapping[int, _Wanted]) -> None:
+        state = self._parts.state
+        for job in dict.fromkeys(jobs):
+            if job.number in changes:
+                raise InputError(f"job {job.name} was both rejected and given pods")
+            pods = self._parts.table.pods_of(job.number)
+            state.finish(pods[state.pod_alive[pods] & (state.pod_phase[pods] == _PENDING)], _FAILED)
+            self._stopper.read_journal()
+            self._announced.discard(job.number)
+            self.rejected.append(job.number)
 
     def _changes(self, answer: Mapping[Any, Any], views: Mapping[ActiveJob, int]) -> dict[int, _Wanted]:
         """Return the jobs whose size or nodes the answer changes. Those that it omits must wait."""
@@ -195,9 +174,7 @@ class Allocator:
     def _read(self, job: ActiveJob, value: Any) -> _Wanted:
         state: Any = self._parts.state
         if isinstance(value, tuple) and len(value) == 2 and isinstance(value[1], Mapping):
-            allowed = np.ones(state.node_count, dtype=np.bool_)
-            for key, label in value[1].items():
-                allowed &= False if (column := state.node_label(key)) is None else column.equals(label)
+            allowed = nodes_with_labels(state, value[1])
             if value[0] and not allowed.any():
                 raise InputError(f"job {job.name} was given nodes with the labels {dict(value[1])}, and there are none")
             return self._read(job, value[0])._replace(allowed=allowed)
@@ -205,8 +182,11 @@ class Allocator:
             if -1 in (rows := [state.node_row(name) for name in value]):
                 raise InputError(f"job {job.name} was given node {value[rows.index(-1)]!r}, which does not exist")
             return self._read(job, len(value))._replace(nodes=rows)
+        if isinstance(value, list) and all(isinstance(item, tuple) and len(item) == 2 for item in value):
+            gpus = [_gpu_indexes(job, indexes) for _, indexes in value]
+            return self._read(job, [node for node, _ in value])._replace(gpus=gpus)
         if not isinstance(value, Integral) and not (isinstance(value, float) and value.is_integer()):
-            expected = "a number of pods, a node name for each pod, or (number, node labels)"
+            expected = "a number of pods, (number, node labels), or for each pod a node name or (node name, GPUs)"
             raise InputError(f"job {job.name} was given {value!r}; expected {expected}")
         size = int(value)
         if size not in (0, job.size) and not job.min_size <= size <= job.max_size:
@@ -228,13 +208,32 @@ class Allocator:
         starts = [(job, wanted) for job, wanted in changes.items() if wanted.size]
         # The jobs with the least freedom go first.
         for job, wanted in sorted(starts, key=lambda item: (item[1].nodes is None, item[1].allowed is None)):
-            _Placing(parts, self._inputs).start(job, wanted)
+            try:
+                _Placing(parts, self._inputs, self._stopper).start(job, wanted)
+            except _DoesNotFit:
+                if parts.queue.when_blocked != "skip":
+                    raise
+                self.unplaced += 1
         progress.sync(now_ns)
+
+
+class _DoesNotFit(InputError):
+    """The pods of a job cannot be placed as an answer says."""
+
+
+def _gpu_indexes(job: ActiveJob, value: Any) -> tuple[int, ...]:
+    indexes = list(value) if isinstance(value, Iterable) else [value]
+    if not all(isinstance(index, Integral) for index in indexes) or not 0 < len(set(indexes)) == len(indexes):
+        raise InputError(f"job {job.name} was given the GPUs {value!r}; expected an index, or a list of distinct ones")
+    return tuple(sorted(map(int, indexes)))
 
 
 def _is_unchanged(job: ActiveJob, wanted: _Wanted) -> bool:
     if wanted.size != job.size:
         return False
+    if wanted.nodes is not None and wanted.gpus is not None:
+        held = zip(job.node_rows.tolist(), job.gpu_indexes, strict=True)
+        return Counter(zip(wanted.nodes, wanted.gpus, strict=True)) == Counter(held)
     if wanted.nodes is not None:
         return Counter(wanted.nodes) == Counter(job.node_rows.tolist())
     return wanted.allowed is None or bool(wanted.allowed[job.node_rows].all())
@@ -243,9 +242,13 @@ def _is_unchanged(job: ActiveJob, wanted: _Wanted) -> bool:
 class _Placing(SchedulingPass):
     """Starts jobs with given sizes. The placement policy applies its filters, and chooses among the allowed nodes."""
 
+    def __init__(self, parts: QueueParts, inputs: JobInputs, stopper: JobStopperPort) -> None:
+        super().__init__(parts, inputs)
+        self._stopper = stopper
+
     def start(self, job: int, wanted: _Wanted) -> None:
-        """Bind `wanted.size` pods of a waiting job. Raises InputError if they do not fit."""
-        waiting = self._waiting[job]
+        """Bind `wanted.size` pods of a waiting job. If they do not fit, bind none and raise `_DoesNotFit`."""
+        waiting = whole_job = self._waiting[job]
         pods = waiting.pods
         for count, allowed, description in self._groups(wanted):
             self._waiting[job] = waiting._replace(pods=pods[:count], needed=count)
@@ -253,12 +256,39 @@ class _Placing(SchedulingPass):
             if placed is None:
                 reason = self._shortage(pods[:count], allowed)
                 name = self._parts.table.name_of(job)
-                raise InputError(f"{counted(count, 'pod')} of job {name} cannot run on {description}: {reason}")
-            self._parts.bind(placed.pods, placed.nodes)
+                self._waiting[job] = whole_job
+                if len(pods) < len(whole_job.pods):
+                    self._stopper.unbind_job(job)
+                raise _DoesNotFit(f"{counted(count, 'pod')} of job {name} cannot run on {description}: {reason}")
+            if wanted.gpus is None:
+                self._parts.bind(placed.pods, placed.nodes)
+            else:
+                first = len(whole_job.pods) - len(pods)
+                self._bind_to_gpus(job, placed, wanted.gpus[first : first + count])
             pods = pods[count:]
             # Later groups must stay in the topology domain of this one.
             waiting = waiting._replace(peer_node=placed.nodes.item(0))
             self._free = self._parts.model.free()
+
+    def _bind_to_gpus(self, job: int, placed: PlacedPods, gpus: Sequence[tuple[int, ...]]) -> None:
+        """Bind pods of one node, and divide each pod's GPU request equally among its GPUs."""
+        state = self._parts.state
+        where = f"job {self._parts.table.name_of(job)} on node {state.node_name(placed.nodes.item(0))}"
+        requests = device_requests(state.schema.names, state.pod_request[placed.pods])
+        units = np.zeros((len(gpus), self._parts.model.device_count), dtype=np.int64)
+        for pod, indexes in enumerate(gpus):
+            if not requests[pod] or indexes[0] < 0 or indexes[-1] >= units.shape[1]:
+                raise InputError(f"{where} was given the GPUs {list(indexes)}, which it cannot use")
+            if len(indexes) != -(-requests[pod] // MILLI_PER_GPU) and GPU_MEMORY not in state.schema.names:
+                needed = f"{requests[pod] / MILLI_PER_GPU:g}"
+                raise InputError(f"{where} was given {counted(len(indexes), 'GPU')} for a pod that requests {needed}")
+            units[pod, list(indexes)] = requests[pod] // len(indexes)
+        self._parts.placer.forget(placed.pods)
+        try:
+            state.bind(placed.pods, placed.nodes, devices=units)
+        except NotEnoughCapacity as error:
+            raise InputError(f"{where}: {error}") from None
+        self._stopper.read_journal()
 
     def _groups(self, wanted: _Wanted) -> list[tuple[int, Mask | None, str]]:
         """Return each group of pods that is placed together: its size, its allowed nodes, and their description."""

@@ -12,6 +12,10 @@ from typing import Any, Final, Literal, get_args
 import numpy as np
 
 from k8slab.application.jobs import preemptive_orders
+from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling
+from k8slab.application.jobs.baselines.gavel import GavelLas
+from k8slab.application.jobs.baselines.optimus import Optimus
+from k8slab.application.jobs.baselines.themis import Themis
 from k8slab.application.jobs.queued_job import QueuedJob
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.python_file import load_object, names_python_file
@@ -21,6 +25,7 @@ from k8slab.units import duration_ns
 Order = Callable[[QueuedJob], Any]
 WhenBlocked = Literal["wait", "skip", "backfill"]
 Preemption = Literal["suspend", "restart"]
+FUNCTIONS: Final = ("order", "backfill_order", "timer", "allocate", "on_arrival", "on_completion")
 _WHEN_BLOCKED: Final = {
     "wait": "No later job starts.",
     "skip": "Every later job that fits starts.",
@@ -74,10 +79,15 @@ class QueuePolicy:
         pass, or infinity. Without it, passes follow only events such as arrivals and completions.
     allocate : callable, optional
         Decides in place of a pass. It takes a list of `ActiveJob`, sorted by `order`, and the `Capacity`. It returns a
-        dict from job to its number of pods, to (number, node labels), or to a list with a node name for each pod. Other
-        jobs wait, and are suspended unless `preemption` is "restart". Each run calls its own deep copy.
+        dict from job to its number of pods, to (number, node labels), or to a list with a node name or (node name, GPU
+        indexes) for each pod. Other jobs wait, and are suspended unless `preemption` is "restart". An answer that does
+        not fit the nodes is an error; with ``when_blocked="skip"`` that job waits instead. Each run calls its own deep
+        copy, `Run.allocator`, and the queue's other functions and the speed functions then refer to that copy too.
     every : str or float, optional
         Call `allocate` at the multiples of this duration, instead of after each event.
+    on_arrival, on_completion : callable, optional
+        With `allocate`, these take an `ActiveJob` and the time in seconds when it arrives or completes, also between
+        rounds. Completions are reported first, then arrivals, and then `allocate` is called.
 
     Raises
     ------
@@ -98,6 +108,8 @@ class QueuePolicy:
     timer: Order | None = None
     allocate: Callable[[list[Any], Any], Mapping[Any, Any]] | None = None
     every: str | float | None = None
+    on_arrival: Callable[[Any, float], object] | None = None
+    on_completion: Callable[[Any, float], object] | None = None
 
     def __post_init__(self) -> None:
         if not callable(self.order) or not (self.backfill_order is None or callable(self.backfill_order)):
@@ -123,8 +135,12 @@ class QueuePolicy:
             raise InputError("QueuePolicy: timer requires preemption, and no allocate")
         if self.every is not None and not allocates:
             raise InputError("QueuePolicy: every requires allocate")
-        if allocates and self.when_blocked != "wait":
-            raise InputError("QueuePolicy: when_blocked has no effect with allocate")
+        if allocates and self.when_blocked == "backfill":
+            raise InputError('QueuePolicy: when_blocked="backfill" has no effect with allocate')
+        for name in ("on_arrival", "on_completion"):
+            hook = getattr(self, name)
+            if hook is not None and not (allocates and callable(hook)):
+                raise InputError(f"QueuePolicy: {name} must be a function of a job and the time, and requires allocate")
         if self.preemption and self.when_blocked == "backfill":
             raise InputError('QueuePolicy: preemption requires when_blocked="wait" or "skip"')
 
@@ -159,7 +175,7 @@ class QueuePolicy:
         dict of str to str
             The name and `when_blocked`. A custom policy also has a hash of the code of each order.
         """
-        functions = () if self in QUEUES.values() else ("order", "backfill_order", "timer", "allocate")
+        functions = () if self in QUEUES.values() else FUNCTIONS
         hashes = {key: lambda_safe_hash(getattr(self, key)) for key in functions if getattr(self, key) is not None}
         settings = {key: str(getattr(self, key)) for key in ("preemption", "every") if getattr(self, key) is not None}
         return {"name": self.name, "when_blocked": self.when_blocked, **settings, **hashes}
@@ -198,6 +214,10 @@ QUEUES: Final = {
         QueuePolicy(preemptive_orders.remaining_service, "skip", name="srsf", preemption="suspend"),
         QueuePolicy.tiresias(),
         QueuePolicy(preemptive_orders.priority_then_running, "skip", name="priority", preemption="restart"),
+        QueuePolicy(when_blocked="skip", name="conservative", allocate=ConservativeBackfilling()),
+        QueuePolicy(when_blocked="skip", name="optimus", allocate=Optimus(), every="10m"),
+        QueuePolicy(when_blocked="skip", name="gavel-las", allocate=GavelLas(), every="6m"),
+        QueuePolicy(when_blocked="skip", name="themis", allocate=Themis()),
     )
 }
 QueueLike = str | QueuePolicy | Order

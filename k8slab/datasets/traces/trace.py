@@ -16,9 +16,9 @@ from k8slab.datasets.traces import pods as conversion
 from k8slab.datasets.traces import resampling
 from k8slab.datasets.traces.card import DROPPED, IMPUTED, TraceCard
 from k8slab.datasets.traces.parents import with_parents
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, InputWarning
 from k8slab.units import Quantity, counted, duration_ns, format_duration, memory_bytes
@@ -295,7 +295,7 @@ class Trace:
         """
         if endless := int(np.isinf(self.jobs["duration_s"]).sum()):
             remedy = "Leave them out with select(trace.jobs.duration_s < math.inf)"
-            raise InputError(f"{self.card.file}: the load is undefined with {counted(endless, 'endless job')}. {remedy}")
+            raise InputError(f"{self.card.file}: there is no load with {counted(endless, 'endless job')}. {remedy}")
         factor = check_positive(load, "load") / self.offered_load(processors, gpus)
         scaled = resampling.with_jobs_at(self, np.arange(len(self)), self.jobs["submit_s"].to_numpy() / factor)
         scaled = replace(scaled, warmup_s=self.warmup_s / factor, load_factor=self.load_factor * factor)

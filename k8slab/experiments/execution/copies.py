@@ -13,13 +13,13 @@ from collections.abc import Iterable
 from copy import copy, deepcopy
 from enum import Enum
 from pathlib import PurePath
-from types import BuiltinFunctionType, CellType, CodeType, FunctionType, MethodType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final, TypeVar
 
 import numpy as np
 
 from k8slab.experiments.execution.job import is_user_module
-from k8slab.policies.source_code import referenced_values
+from k8slab.policies.source_code import referenced_values, with_variables
 
 _T = TypeVar("_T")
 _IMMUTABLE: Final = (str, bytes, int, float, complex, np.generic, range, type, ModuleType, Enum, PurePath, np.ufunc)
@@ -132,14 +132,9 @@ class _Copier:
         self.shares_state |= _assigns_variables(function.__code__)
         if not changed and _are_same(defaults, function.__defaults__ or ()) and has_same_keywords:
             return function
-        cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
-        closure = tuple(CellType(changed.pop(name)) if name in changed else cell for name, cell in cells)
-        namespace = function.__globals__ | changed if changed else function.__globals__
-        result = FunctionType(function.__code__, namespace, function.__name__, defaults or None, closure)
-        result.__kwdefaults__, result.__qualname__ = keywords or None, function.__qualname__
-        vars(result).update(vars(function))
-        if changed and namespace.get(function.__name__) is function:  # for recursive calls
-            namespace[function.__name__] = result
+        result = with_variables(function, changed)
+        result.__defaults__ = defaults or None
+        result.__kwdefaults__ = keywords or None
         return result
 
     def _referenced(self, value: Any) -> Any:

@@ -143,6 +143,12 @@ class Run(RunRecord, RunExplanations):
         frames, weights = self.frames, self.simulation.tenant_weights
         return job_metrics(frames.job_outcomes, frames.jobs, duration_ns(warmup, "warmup"), weights)
 
+    @property
+    def allocator(self) -> Any:
+        """This run's copy of the object in the queue's `allocate`, with its final state. None without `allocate`."""
+        allocator = self.world.parts.allocator
+        return None if allocator is None else getattr(allocator.function, "__self__", allocator.function)
+
     def explain_job(self, job: str, at: str | float | None = None) -> str:
         """Say in a few sentences why a job waits. `explain` has more.
 

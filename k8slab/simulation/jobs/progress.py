@@ -12,6 +12,7 @@ from k8slab.application.jobs.allocation import Allocator
 from k8slab.application.jobs.preemptive_pass import PreemptivePass
 from k8slab.application.jobs.progress import Checkpoints, JobProgress
 from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.shared_state import copy_allocator
 from k8slab.application.jobs.speed import JobSpeeds, Speed
 from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Floats, Ints
@@ -33,12 +34,14 @@ def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequen
     world.kubelets.time_left_s = partial(_time_left_s, world.clock, parts.table, progress)
     world.calendar.add(progress)
     inputs = JobInputs(scheduler.order_inputs(0), state, partial(world.usage.full, resource=state.schema.index(CPU)))
-    if speeds:
-        progress.speeds = JobSpeeds(speeds, inputs)
     if parts.queue.allocate is not None:
-        scheduler.plan = Allocator(parts, inputs, scheduler).run
+        parts.queue, speeds, shares_state = copy_allocator(parts.queue, speeds)
+        world.parts.allocator = Allocator(parts, inputs, scheduler, sets_speeds=shares_state)
+        scheduler.plan = world.parts.allocator.run
     elif parts.queue.preemption is not None:
         scheduler.plan = partial(_preemptive_pass, scheduler, progress)
+    if speeds:
+        progress.speeds = JobSpeeds(speeds, inputs)
 
 
 def _time_left_s(clock: VirtualClock, table: JobTable, progress: JobProgress, pod_rows: Ints, work_s: Floats) -> Floats:

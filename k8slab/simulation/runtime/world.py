@@ -23,6 +23,7 @@ from k8slab.state.cluster_state import ClusterState
 
 if TYPE_CHECKING:
     from k8slab.application.disruption.evictor import Evictor
+    from k8slab.application.jobs.allocation import Allocator
     from k8slab.application.jobs.progress import JobProgress
     from k8slab.application.kueue.controller import KueueController
     from k8slab.policies import Policy
@@ -68,6 +69,7 @@ class Parts:
     dependencies: Dependencies | None = None
     kueue: KueueController | None = None
     progress: JobProgress | None = None
+    allocator: Allocator | None = None
 
 
 @dataclass(eq=False)

@@ -13,6 +13,7 @@ import pandas as pd
 
 import k8slab
 from k8slab import Checkpoints, QueuePolicy
+from k8slab.simulation import Optimus
 from tests.support.paths import SHARED
 
 FOLDER = SHARED / "conformance" / "gpu-jobs"
@@ -209,21 +210,21 @@ class TwoQueues:
         return on_emptiest_nodes(fill(order, capacity), capacity)
 
 
-def optimus(jobs, capacity, models):
-    sizes, step_s = dict.fromkeys(jobs[:64], 1), lookup("elastic_sizes", "predicted_step_s", "model", "gpus")
-    model = {job: models[int(job.name)] for job in sizes}
-    remaining = lookup("elastic_remaining", "remaining_steps", "model")
-    steps = {job: remaining[model[job],][int(job.done_s / EPOCH_S + 1e-11)] for job in sizes}
+class ArtifactOptimus(Optimus):
+    """The shipped policy, with the artifact's predictions and placement."""
 
-    def gain(job):
-        now, then = step_s[model[job], sizes[job]], step_s.get((model[job], sizes[job] + 1))
-        return (now[0] - then[0]) * steps[job] if then else 0
+    def __init__(self, models):
+        self.models = models
 
-    gains = {job: gain(job) for job in sizes}
-    while gains and sum(sizes.values()) < 64 and gains[best := max(gains, key=gains.get)] > 0:
-        sizes[best] += 1
-        gains[best] = gain(best)
-    return on_emptiest_nodes(dict(sorted(sizes.items(), key=lambda item: item[1])), capacity)
+    def gain(self, job, size, capacity):
+        model = self.models[int(job.name)]
+        step_s = lookup("elastic_sizes", "predicted_step_s", "model", "gpus")
+        steps = lookup("elastic_remaining", "remaining_steps", "model")[model,][int(job.done_s / EPOCH_S + 1e-11)]
+        return (step_s[model, size][0] - step_s[model, size + 1][0]) * steps
+
+    def __call__(self, jobs, capacity):
+        sizes = super().__call__(jobs, capacity)
+        return on_emptiest_nodes(dict(sorted(sizes.items(), key=lambda item: item[1])), capacity)
 
 
 def pollux(key, policy="tiresias"):
@@ -232,7 +233,7 @@ def pollux(key, policy="tiresias"):
     kinds, tables, allocate = rows["kind"].tolist(), rigid_tables, TwoQueues()
     if policy == "optimus":
         kinds, tables = rows["model"].tolist(), elastic_tables
-        allocate, largest = partial(optimus, models=kinds), table("pollux/elastic_sizes").groupby("model")["gpus"].max()
+        allocate, largest = ArtifactOptimus(kinds), table("pollux/elastic_sizes").groupby("model")["gpus"].max()
         sizes = {"min_gpus": np.ones(len(rows)), "max_gpus": largest[kinds]}
     work_s = [len(tables(kind, 1)[0]) * EPOCH_S for kind in kinds]
     pods = gangs(rows["submit_s"], work_s, rows["gpus"].to_numpy(), **sizes)

@@ -1,0 +1,162 @@
+"""`Capacity`: what an allocation function can divide among the jobs, and what else it can ask for."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+from numbers import Real
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from k8slab.application.jobs.active_job import ActiveJob
+from k8slab.application.jobs.scheduling_pass import QueueParts
+from k8slab.application.jobs.tracker import WaitingJob
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER
+from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS, milli_units
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.errors import InputError
+
+
+class NodeCapacity(NamedTuple):
+    """What one node offers to jobs.
+
+    Attributes
+    ----------
+    name : str
+    labels : dict of str to str
+    cpu : float
+        In cores.
+    memory_bytes : int
+    gpus : float
+        In devices.
+    """
+
+    name: str
+    labels: dict[str, str]
+    cpu: float
+    memory_bytes: int
+    gpus: float
+
+    @property
+    def gpu_label(self) -> dict[str, str]:
+        """The label that names the node's GPU model, as a selector for an answer. Empty if it has none."""
+        return next(({key: self.labels[key]} for key in MODEL_LABELS if key in self.labels), {})
+
+
+class Capacity:
+    """The second argument of an allocation function: the resources that it can divide among the jobs.
+
+    That is what the schedulable nodes would have free if none of these jobs ran.
+
+    Parameters
+    ----------
+    parts : QueueParts
+        The state of the queue.
+    pod_rows : int64[n]
+        The running pods of the jobs.
+    now_ns : int
+        The time.
+
+    Attributes
+    ----------
+    now_s : float
+        The time in seconds.
+    cpu, gpus : float
+        The cores and the GPUs of all nodes together.
+    memory_bytes : int
+        Their memory.
+    """
+
+    def __init__(self, parts: QueueParts, pod_rows: Ints, now_ns: int) -> None:
+        model = parts.model
+        names = parts.table.resources
+        free = model.free()
+        model.release(free, pod_rows)
+        self._parts = parts
+        self._free = free
+        self._state = parts.state
+        self._rejected: list[ActiveJob] = []
+        self._now_ns = now_ns
+        self._next_ns = NEVER
+        self._rows = np.flatnonzero(model.needs.allowed.any(axis=0))
+        amounts = np.maximum(free.resources[self._rows], 0)
+        self._milli_cpu = amounts[:, names.index(CPU)]
+        self._memory = amounts[:, names.index(MEMORY)]
+        self._milli_gpus = amounts @ milli_units(names)
+        self.now_s = now_ns / SECOND_NS
+        self.cpu = int(self._milli_cpu.sum()) / 1000
+        self.gpus = int(self._milli_gpus.sum()) / MILLI_PER_GPU
+        self.memory_bytes = sum(self._memory.tolist())
+
+    @cached_property
+    def nodes(self) -> list[NodeCapacity]:
+        """The nodes, each with its `name`, `labels`, `cpu`, `memory_bytes` and `gpus`."""
+        state: Any = self._state
+        cpu = (self._milli_cpu / 1000).tolist()
+        memory_bytes = self._memory.tolist()
+        gpus = (self._milli_gpus / MILLI_PER_GPU).tolist()
+        return [
+            NodeCapacity(state.node_name(row), state.node_labels(row), cpu[at], memory_bytes[at], gpus[at])
+            for at, row in enumerate(self._rows.tolist())
+        ]
+
+    def could_run(self, job: ActiveJob, labels: Mapping[str, str] | None = None) -> bool:
+        """Return whether a job would fit the nodes with its fewest pods, if it had them to itself.
+
+        Parameters
+        ----------
+        job : ActiveJob
+            A job of this call.
+        labels : mapping of str to str, optional
+            Consider only the nodes with these labels.
+
+        Returns
+        -------
+        bool
+        """
+        model = self._parts.model
+        pods = self._parts.table.pods_of(job.number)
+        waiting = WaitingJob(pods, job.min_size, is_extra=False, peer_node=-1)
+        if labels and not model.fits_on(self._free, waiting, nodes_with_labels(self._state, labels)):
+            return False
+        return model.fits(self._free, job.number, waiting)
+
+    def reject(self, job: ActiveJob) -> None:
+        """Refuse a waiting job for good. It gets the status "rejected", and no later call sees it.
+
+        Parameters
+        ----------
+        job : ActiveJob
+            A job of this call that the answer leaves out.
+        """
+        if not isinstance(job, ActiveJob) or job.size:
+            raise InputError(f"reject({job!r}): expected a job that waits. Leave a running job out of one answer first")
+        if (self._state.pod_owner[self._parts.table.pods_of(job.number)] >= 0).any():
+            raise InputError(f"job {job.name} cannot be rejected, because its controller would create it again")
+        self._rejected.append(job)
+
+    def call_at(self, time_s: float) -> None:
+        """Ask for another call at this time. The next call cancels the request, even if it comes earlier.
+
+        Parameters
+        ----------
+        time_s : float
+            A time after `now_s`, in seconds.
+        """
+        if not isinstance(time_s, Real) or not time_s > self.now_s:
+            raise InputError(f"call_at({time_s!r}): expected a time after {self.now_s:g} s")
+        at_ns = round(min(time_s * SECOND_NS, NEVER))
+        # Rounding must not lead back to the current time step.
+        self._next_ns = min(self._next_ns, max(at_ns, self._now_ns + 1))
+
+
+def nodes_with_labels(state: Any, labels: Mapping[str, str]) -> Mask:
+    """Return bool[N]: the nodes that have all of these labels."""
+    matches = np.ones(state.node_count, dtype=np.bool_)
+    for key, value in labels.items():
+        column = state.node_label(key)
+        matches &= False if column is None else column.equals(value)
+    return matches

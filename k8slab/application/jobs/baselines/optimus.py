@@ -1,0 +1,86 @@
+"""The allocation of Optimus."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from k8slab.application.jobs.baselines.amounts import dominant_share, nodes_for, request, runnable, total
+
+if TYPE_CHECKING:
+    from k8slab.application.jobs.active_job import ActiveJob
+    from k8slab.application.jobs.allocation_capacity import Capacity
+
+
+@dataclass(frozen=True)
+class Optimus:
+    """Each further pod goes to the job whose remaining time it shortens most. The queue "optimus", in rounds of 10 min.
+
+    It follows Peng et al., "Optimus: An Efficient Dynamic Resource Scheduler for Deep Learning Clusters", EuroSys 2018.
+    Every job first gets its fewest pods, in the queue's order. The differences from the paper are:
+
+    - It knows the remaining work and the speed at each size, which the paper estimates from loss curves and samples.
+    - A job has only workers and no parameter servers, and the placement policy chooses their nodes.
+
+    Only elastic jobs have a choice of sizes. Other jobs start in the queue's order if they fit.
+    """
+
+    def __call__(self, jobs: list[ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
+        """Divide the capacity.
+
+        Parameters
+        ----------
+        jobs : list of ActiveJob
+            The running and the waiting jobs.
+        capacity : Capacity
+            The resources to divide.
+
+        Returns
+        -------
+        dict
+            The answer of an allocation function.
+        """
+        free = total(capacity)
+        sizes = {}
+        for job in runnable(jobs, capacity):
+            if (request(job, job.min_size) <= free).all():
+                sizes[job] = job.min_size
+                free -= request(job, job.min_size)
+        gains = {job: self.gain(job, size, capacity) for job, size in sizes.items() if size < job.max_size}
+        while gains:
+            job = max(gains, key=gains.__getitem__)
+            if gains[job] > 0 and (request(job, 1) <= free).all():
+                sizes[job] += 1
+                free -= request(job, 1)
+                gains[job] = self.gain(job, sizes[job], capacity) if sizes[job] < job.max_size else 0.0
+            else:
+                del gains[job]
+        return sizes
+
+    def gain(self, job: ActiveJob, size: int, capacity: Capacity) -> float:
+        """Return the seconds that one more pod saves a job, divided by the pod's dominant share of the cluster.
+
+        A subclass can override this with a prediction of its own.
+
+        Parameters
+        ----------
+        job : ActiveJob
+            The job.
+        size : int
+            Its number of pods so far.
+        capacity : Capacity
+            The resources to divide.
+
+        Returns
+        -------
+        float
+        """
+        nodes = nodes_for(job, size + 1, capacity.nodes)
+        if len(nodes) <= size:
+            return 0.0
+        before = job.speed_on(nodes[:size])
+        after = job.speed_on(nodes)
+        if after <= before:
+            return 0.0
+        saved_s = job.remaining_s * (1 / before - 1 / after) if before else float("inf")
+        return float(saved_s) / max(dominant_share(request(job, 1), total(capacity)), 1e-12)

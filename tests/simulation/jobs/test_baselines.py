@@ -1,0 +1,137 @@
+"""The queue policies of papers have the properties that their papers state."""
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab import QueuePolicy
+from k8slab import simulation as sim
+from k8slab.application.jobs.baselines.gavel import time_shares
+from tests.support.simulation.gpu_jobs import gangs, gpu_nodes
+
+
+def on_pool(table, queue, **size):
+    inputs = k8slab.datasets.load_trace(pd.DataFrame(table)).pool(**size)
+    return k8slab.Simulation(*inputs, queue=queue).run("completion", progress=False).frames.jobs
+
+
+def random_jobs(seed, count=40):
+    random = np.random.default_rng(seed)
+    submit = np.sort(random.integers(0, 600, count))
+    return {
+        "submit": submit - submit[0],
+        "duration": random.integers(1, 90, count),
+        "cpu": random.integers(1, 9, count),
+    }
+
+
+def reserved_starts(table, processors):
+    """Give each job in turn the first seconds in which it fits beside all earlier jobs."""
+    free = np.full(10_000, processors)
+    starts = []
+    for submit, duration, cpu in zip(table["submit"], table["duration"], table["cpu"], strict=True):
+        start = next(at for at in range(submit, len(free)) if free[at : at + duration].min() >= cpu)
+        free[start : start + duration] -= cpu
+        starts.append(start)
+    return starts
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_conservative_starts_each_job_at_its_reservation(seed):
+    table = random_jobs(seed)
+    assert on_pool(table, "conservative", processors=8)["start_s"].tolist() == reserved_starts(table, 8)
+
+
+def test_conservative_protects_the_second_waiting_job_and_easy_does_not():
+    table = {"submit": [0, 1, 2, 3], "duration": [100, 100, 100, 300], "cpu": [3, 3, 4, 1]}
+    assert on_pool(table, "conservative", processors=4)["start_s"].tolist() == [0, 100, 200, 300]
+    assert on_pool(table, "easy", processors=4)["start_s"].tolist() == [0, 100, 303, 3]
+
+
+class Promises(sim.ConservativeBackfilling):
+    def __call__(self, jobs, capacity):
+        answer = super().__call__(jobs, capacity)
+        for job, reservation in self._reserved.items():
+            vars(self).setdefault("promised_s", {}).setdefault(job.name, reservation.start_s)
+        return answer
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_conservative_keeps_its_first_promise_when_jobs_end_early(seed):
+    table = pd.DataFrame(random_jobs(seed))
+    trace = k8slab.datasets.load_trace(table.assign(estimate=table["duration"] * 1.7 + 3))
+    run = k8slab.Simulation(*trace.pool(8), queue=QueuePolicy(allocate=Promises())).run("completion")
+    jobs = run.frames.jobs
+    early_s = jobs["job"].map(run.allocator.promised_s) - jobs["start_s"]
+    assert early_s.min() >= -1e-6
+    assert early_s.max() > 100
+
+
+def test_conservative_survives_overruns():
+    table = pd.DataFrame(random_jobs(0))
+    jobs = on_pool(table.assign(estimate=table["duration"] / 3), "conservative", processors=8)
+    assert (jobs["status"] == "completed").all()
+    assert not jobs["preemptions"].any()
+
+
+def test_optimus_gives_pods_to_the_jobs_that_gain_most():
+    # The long job saves 3000, 1000, 500 and 300 s with its second to fifth pod, and the short one 600 and 200 s.
+    pods = gangs([0, 0], [6000, 1200], np.array([1, 1]), min_gpus=[1, 1], max_gpus=[8, 8])
+    run = k8slab.Simulation(gpu_nodes([6]), pods, queue="optimus").run("completion")
+    assert run.frames.job_segments.groupby("job")["pods"].first().tolist() == [4, 2]
+
+
+SPEEDS = np.array([[40.0, 10.0], [12.0, 4.0], [100.0, 50.0]])
+# The example of least attained service in the paper: three jobs, one V100 and one K80.
+SHARES = np.array([[0.45, 0.0], [0.45, 0.09], [0.09, 0.91]])
+
+
+def test_gavel_solves_the_example_of_its_paper():
+    assert time_shares(SPEEDS, np.ones(3), np.ones(2)).round(2) == pytest.approx(SHARES)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_gavel_gives_each_job_at_least_the_speed_of_an_equal_split(seed):
+    random = np.random.default_rng(seed)
+    speeds = random.uniform(0.1, 10, (12, 3))
+    gpus = random.integers(1, 5, 3).astype(float)
+    shares = time_shares(speeds, np.ones(12), gpus)
+    assert ((shares * speeds).sum(axis=1) >= speeds @ gpus / 12 - 1e-7).all()
+    assert (shares.sum(axis=0) <= gpus + 1e-7).all()
+    assert (shares.sum(axis=1) <= 1 + 1e-7).all()
+
+
+@pytest.mark.long
+def test_gavel_rounds_approach_the_fractions():
+    types = ["V100", "K80"]
+    speed = pd.DataFrame({"job": np.repeat(list("012"), 2), "label:gpu-model": types * 3, "speed": SPEEDS.ravel()})
+    pods = gangs([0, 0, 0], [1e9] * 3, np.ones(3, dtype=int))
+    with pytest.warns(k8slab.errors.InputWarning, match="before its trace"):
+        run = k8slab.Simulation(gpu_nodes([1, 1], types), pods, queue="gavel-las", speed=speed).run("11h")
+    stays = run.frames.pod_intervals.fillna({"end_s": 11 * 3600})
+    seconds = pd.crosstab(stays["pod"], stays["node"], stays["end_s"] - stays["start_s"], aggfunc="sum").fillna(0)
+    assert seconds.to_numpy() / (11 * 3600) == pytest.approx(SHARES, abs=0.02)
+
+
+@pytest.mark.long
+def test_themis_approaches_the_sharing_incentive_with_short_leases():
+    """No job is slower than on its own 1/N of the cluster, although long jobs came first."""
+    random = np.random.default_rng(2)
+    durations = [*random.integers(20_000, 40_000, 4), *random.integers(3000, 8000, 8)]
+    table = {"submit": [0] * 4 + list(range(100, 900, 100)), "duration": durations, "gpus": 1}
+    queues = ["fcfs", "themis", QueuePolicy(allocate=sim.Themis(lease="1m"))]
+    fcfs, default, short = (on_pool(table, queue, gpus=4)["finish_time_fairness"].max() for queue in queues)
+    print(fcfs, default, short)
+    assert fcfs > 3
+    assert short < 1.03
+    assert short < default < 1.15
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("queue", ["conservative", "optimus", "gavel-las", "themis"])
+def test_job_that_fits_no_node_holds_back_no_other(queue):
+    pods = gangs([0, 1, 2], [500] * 3, np.array([6, 4, 4]), np.array([6, 4, 4]))
+    with pytest.warns(k8slab.errors.InputWarning, match="too small for 1 job"):
+        jobs = k8slab.Simulation(gpu_nodes([4, 4]), pods, queue=queue).run("completion").frames.jobs
+    assert jobs["status"].tolist() == ["too_large", "completed", "completed"]
