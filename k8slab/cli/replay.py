@@ -70,7 +70,8 @@ def replay_command(
             "-q",
             metavar="NAME",
             help="kubernetes, fcfs, sjf, easy, easy-sjbf, drf; the preemptive srtf, srsf, priority and tiresias, or "
-            "tiresias:1h,10h with thresholds; or FILE.py:NAME for your own. Can be repeated. Default: fcfs and easy.",
+            "tiresias:1h,10h with thresholds; conservative, optimus, gavel-las and themis; or FILE.py:NAME for your "
+            "own. Can be repeated. Default: fcfs and easy.",
         ),
     ] = None,
     policy: PolicyOption = "kube-default",
@@ -90,6 +91,19 @@ def replay_command(
     ] = None,
     seed: Annotated[int, seed_option("Seed of random ties and the example.")] = 0,
     seeds: Annotated[int, seeds_option()] = 1,
+    resample: Annotated[
+        int | None,
+        typer.Option(
+            "--resample",
+            metavar="N",
+            min=2,
+            help="Run each queue on N samples of the trace, such as 20, to get confidence intervals from one trace.",
+        ),
+    ] = None,
+    block: Annotated[
+        str | None,
+        typer.Option("--block", metavar="TIME", help="The length of the blocks that --resample draws. Default: 1d."),
+    ] = None,
     workers: WorkersOption = None,
     as_json: JsonOption = False,
     kueue: Annotated[
@@ -244,7 +258,7 @@ def replay_command(
       k8slab replay log.swf.gz --queue easy --queue fcfs --out results
       k8slab replay log.swf --cluster nodes.csv --policy best-fit -q easy
       k8slab replay log.swf -q drf --weight user-3=2 --load-factor 1.5
-      k8slab replay sacct.txt --gpus 64
+      k8slab replay sacct.txt --gpus 64 --resample 20 --block 7d
       k8slab replay jobs.csv --kueue today.yaml --kueue lending.yaml
       k8slab replay jobs.csv --gpus 64 -q srtf -q tiresias --restart-cost 30s
       k8slab replay jobs.csv --column submit=t0 --unit submit=ms
@@ -275,7 +289,10 @@ def replay_command(
     from k8slab.policies.python_file import load_policy
     from k8slab.simulation.jobs.speed_file import load_speed
 
-    chosen, placer = seed_range(seed, seeds, workers), load_policy(policy)
+    if resample and seeds > 1:
+        raise InputError("each sample of --resample has its own seed; leave out --seeds")
+    chosen = seed_range(seed, resample or seeds, workers)
+    placer = load_policy(policy)
     queues = list(dict.fromkeys(map(load_queue, queue or (() if kueue else DEFAULT_QUEUES))))
     configurations = _read_kueue(kueue or [], _pairs(local_queue, "--local-queue"), eviction_delay, fair_sharing)
     if not kueue and (local_queue or eviction_delay or fair_sharing is not None or explain):
@@ -314,6 +331,8 @@ def replay_command(
                 kueue=configurations,
                 tenant_weights=weights,
                 seeds=chosen,
+                resample=resample is not None,
+                block=None if block is None else parse_time(block),
                 workers=workers,
             )
         except Interrupted as error:
@@ -348,6 +367,10 @@ def replay_command(
             for table in filter(len, queue_tables(by_queue)):
                 print()
                 print_table(table, text_columns=2)
+        if resample:
+            print()
+            print_table(comparison.table(["jct_mean", "wait_mean"]))
+            Console().print(plain("95 % confidence intervals are in parentheses. The report has paired differences."))
         for text in explanations:
             Console().print(plain(f"\n{text}"))
         show_answer(comparison.answer(), files["report"], files.get("explorer"))

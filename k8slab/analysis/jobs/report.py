@@ -63,6 +63,8 @@ def render(comparison: QueueComparison, about: Mapping[str, Any]) -> str:
     )
     if seeds > 1:
         text += " Values are means over the seeds. Distributions, schedules and shares show the first seed."
+    if comparison.trials.blocks:
+        text += " Each seed drew one sample of the trace."
     table = metric_table(comparison, comparison.trials.metrics)
     sections = [section("Metrics", text, table=table), *differences_sections(comparison, comparison.main_metrics)]
     if seeds > 1:

@@ -137,7 +137,9 @@ class Blocks:
                 f"{format_duration(block_ns)}; resampling needs at least {MIN_BLOCKS}. Choose a shorter block"
             )
         first_s = _first_of_group(trace.jobs, _SESSION_GAP_S / trace.load_factor, length_s / 2)
-        return cls(trace, block_ns, length_s, start_s, count, ((first_s - start_s) // length_s).astype(np.int64))
+        # Rounding must not move a job at the very start of a block into the one before.
+        numbers = np.floor((first_s - start_s) / length_s + 1e-9).astype(np.int64)
+        return cls(trace, block_ns, length_s, start_s, count, numbers)
 
     def sample(self, seed: int) -> Trace:
         """Return a trace of as many blocks, each drawn from all of them."""

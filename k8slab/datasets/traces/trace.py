@@ -259,18 +259,18 @@ class Trace:
         """
         if processors is None and gpus is None:
             processors = self.processors
-        sizes = {"processors": processors, "gpus": gpus}
-        sizes = {name: check_positive(size, name) for name, size in sizes.items() if size is not None}
+        sizes = {name: size for name, size in (("processors", processors), ("gpus", gpus)) if size is not None}
         if not sizes:
             raise InputError(f"{self.card.file} states no machine size; pass processors or gpus")
         work = resampling.work_seconds(self)
-        for name in sizes:
+        for name, size in sizes.items():
+            check_positive(size, name)
             if not work[name].any() or (name == "processors" and not self.states_cpu):
                 raise InputError(f"{self.card.file}: the jobs request no {name}, so they put no load on them")
         span_s = float(np.ptp(self.jobs["submit_s"].to_numpy()))
         if not span_s:
             raise InputError(f"{self.card.file}: all jobs are submitted at once, so the trace has no load over time")
-        return max(float(work[name].sum()) / (size * span_s) for name, size in sizes.items() if size)
+        return max(float(work[name].sum()) / (size * span_s) for name, size in sizes.items())
 
     def with_load(self, load: float, processors: float | None = None, gpus: float | None = None) -> Trace:
         """Divide the submit times by one factor, so that `offered_load` is a given value.
@@ -296,7 +296,8 @@ class Trace:
         if endless := int(np.isinf(self.jobs["duration_s"]).sum()):
             remedy = "Leave them out with select(trace.jobs.duration_s < math.inf)"
             raise InputError(f"{self.card.file}: there is no load with {counted(endless, 'endless job')}. {remedy}")
-        factor = check_positive(load, "load") / self.offered_load(processors, gpus)
+        check_positive(load, "load")
+        factor = load / self.offered_load(processors, gpus)
         scaled = resampling.with_jobs_at(self, np.arange(len(self)), self.jobs["submit_s"].to_numpy() / factor)
         scaled = replace(scaled, warmup_s=self.warmup_s / factor, load_factor=self.load_factor * factor)
         return resampling.with_note(scaled, f"divided the submit times by {factor:.4g}, for a load of {load:g}")

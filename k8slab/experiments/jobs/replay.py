@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
-from functools import cached_property
+from functools import cached_property, partial
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -29,6 +29,7 @@ from k8slab.errors import InputError, InputWarning, Interrupted
 from k8slab.experiments import statistics
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import check_workers, execute_all
+from k8slab.experiments.jobs.samples import Resampling, blocks_of, sample_seeds
 from k8slab.experiments.kueue import replay_inputs as kueue_inputs
 from k8slab.experiments.kueue.replay_inputs import KueueLike
 from k8slab.experiments.result import TrialResult
@@ -49,6 +50,10 @@ if TYPE_CHECKING:
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
 DEFAULT_QUEUES: Final = ("fcfs", "easy")
+_EQUAL_SEEDS: Final = (
+    "The seeds gave equal runs, so there are no intervals. For intervals from one trace, use resample=20 or "
+    "--resample 20."
+)
 _MAX_CORES_PER_POD: Final = 16
 _MAX_ADDED_NODES: Final = 512  # per node group, for sizing pods
 
@@ -74,6 +79,8 @@ def replay(
     processors: int | None = None,
     gpus: int | None = None,
     seeds: Iterable[int] | int = 1,
+    resample: int | bool = False,
+    block: str | float | None = None,
     workers: int | None = None,
     progress: bool = True,
     **settings: Any,
@@ -92,7 +99,8 @@ def replay(
         Kueue configurations, each of which is one more queue of the comparison. They replace the default `queues`.
         Without a `cluster`, the pool is as large as their quotas, so that only quota limits.
     warmup : str or float, default 0
-        Leave the jobs that were submitted before this time out of the metrics and distributions.
+        Leave the jobs that were submitted before this time out of the metrics and distributions. For a
+        `Trace.window`, 0 stands for the window's warm-up.
     until : str or float, default "completion"
         The end of each run; see `Simulation.run`.
     cores_per_pod : int, optional
@@ -102,6 +110,12 @@ def replay(
         The size of the pool, if there is no `cluster`; see `Trace.pool`.
     seeds : iterable of int or int, default 1
         The seeds, or their number, starting at `seed`. They determine random ties and faults, equally for all queues.
+    resample : int or bool, default False
+        Run every queue on this many samples of the trace, each drawn by one seed; see `Trace.resample`. True means one
+        for each of `seeds`, or else 20. The intervals then show how far the result could differ on another trace of
+        this length, so more samples do not narrow them.
+    block : str or float, optional
+        The length of the blocks that `resample` draws; by default one day.
     workers : int, optional
         The number of processes for the seeds after the first. By default, one per core after a few seconds.
     progress : bool, default True
@@ -133,25 +147,37 @@ def replay(
     groups = [group for autoscaler in settings["autoscalers"] for group in getattr(autoscaler, "groups", ())]
     source = example_trace() if trace is None else trace
     source = source if isinstance(source, Trace | Workload) else load_trace(source)
+    blocks = blocks_of(source, resample, block)
     configurations = kueue_inputs.configurations(kueue or (), has_cluster=cluster is not None)
     listed = queues if isinstance(queues, Sequence) and not isinstance(queues, str) else [queues]
     listed = [] if configurations and queues is DEFAULT_QUEUES else listed
     policies = _named_queues(listed, [item.name for item in configurations])
     kueue_of = {policy.name: item for policy, item in zip(policies[len(listed) :], configurations, strict=True)}
     if configurations and cluster is None and cores_per_pod is None:
-        cluster, workload = kueue_inputs.quota_pool(source, configurations, processors, gpus)
+        inputs_of = partial(kueue_inputs.quota_pool, variants=configurations, processors=processors, gpus=gpus)
         settings.setdefault("gpu_model", "pooled")
     else:
-        cluster, workload = _inputs(source, cluster, cores_per_pod, processors, gpus, groups)
-    base, runs = Simulation(cluster, workload, **settings), {}
-    chosen = seed_list(seeds, base.seed)
+        sizes: dict[str, Any] = {"cores_per_pod": cores_per_pod, "processors": processors, "gpus": gpus}
+        inputs_of = partial(_inputs, cluster=cluster, groups=groups, **sizes)
+    nodes, workload = inputs_of(source)
+    base = Simulation(nodes, workload, **settings)
+    if isinstance(source, Trace) and not duration_ns(warmup):
+        warmup = source.warmup_s / base.load_factor
+    runs: dict[str, Run] = {}
+    chosen = seed_list(sample_seeds(resample, seeds), base.seed)
+    resampling = None
+    if blocks is not None:
+        resampling = Resampling(workload.content_hash(), blocks.block_ns, blocks.count, tuple(blocks.notices()))
+        emit_warnings(resampling.notices)
     if "seed" in settings and chosen[0] != base.seed:
         raise InputError(f"seed={base.seed}, but seeds starts with {chosen[0]}; give only one of them")
 
     def simulate(policy: QueuePolicy, seed: int, show: bool = False) -> Run:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", InputWarning)  # issued below, once for all runs
-            simulation = base.replaced(queue=policy, seed=seed, kueue=kueue_of.get(policy.name))
+            # A sample runs on the pool of the whole trace, even if it lacks the largest job.
+            sample = base if blocks is None else Simulation(nodes, inputs_of(blocks.sample(seed))[1], **settings)
+            simulation = sample.replaced(queue=policy, seed=seed, kueue=kueue_of.get(policy.name))
             return copy_for_run(simulation).run(until, progress=show)
 
     def repeat(task: tuple[QueuePolicy, int]) -> Repeat:
@@ -163,16 +189,17 @@ def replay(
         try:
             runs[policy.name] = simulate(policy, chosen[0], progress)
         except Interrupted as error:
-            partial = QueueComparison(runs, warmup) if runs else None
-            raise Interrupted(f"{error}, in the run of queue {policy.name}", partial=partial) from None
+            finished = QueueComparison(runs, warmup, resampling=resampling) if runs else None
+            raise Interrupted(f"{error}, in the run of queue {policy.name}", partial=finished) from None
     tasks = [(policy, seed) for seed in chosen[1:] for policy in policies]
     try:
         repeats = execute_all(repeat, tasks, list, "replaying more seeds", workers=workers, progress=progress)
     except Interrupted as error:
-        raise Interrupted(f"{error} of further seeds", partial=QueueComparison(runs, warmup, error.partial)) from None
+        finished = QueueComparison(runs, warmup, error.partial, resampling)
+        raise Interrupted(f"{error} of further seeds", partial=finished) from None
     ends = [*(run.end_notices for run in runs.values()), *(item.notices for item in repeats)]
     emit_warnings(dict.fromkeys(notice for notices in ends for notice in notices))
-    return QueueComparison(runs, warmup, repeats)
+    return QueueComparison(runs, warmup, repeats, resampling)
 
 
 def _named_queues(queues: Sequence[QueueLike], kueue_names: Sequence[str]) -> list[QueuePolicy]:
@@ -255,6 +282,8 @@ class QueueComparison(TrialResult):
         The warm-up of the metrics.
     repeats : sequence of tuple, optional
         The queue, seed, job metrics and final notices of each run with a further seed.
+    resampling : tuple, optional
+        How the samples were drawn, if each seed ran on a sample of the trace.
 
     Attributes
     ----------
@@ -269,8 +298,14 @@ class QueueComparison(TrialResult):
         The notices of all runs, each listed once.
     """
 
+    _resampling: Resampling | None = None
+
     def __init__(
-        self, runs: Mapping[str, Run], warmup: str | float = 0, repeats: Sequence[Repeat] | None = None
+        self,
+        runs: Mapping[str, Run],
+        warmup: str | float = 0,
+        repeats: Sequence[Repeat] | None = None,
+        resampling: Resampling | None = None,
     ) -> None:
         self.runs = dict(runs)
         self.warmup_ns = duration_ns(warmup, "warmup")
@@ -286,12 +321,17 @@ class QueueComparison(TrialResult):
         complete = frame.groupby("seed")["queue"].transform("size") == len(self.runs)
         self.frame = frame[complete | (frame.index < len(self.runs))].reset_index(drop=True)
         self.notices = tuple(dict.fromkeys(notice for *_, notices in every for notice in notices))
+        if resampling is not None:
+            self._resampling = resampling
+            self.notices += resampling.notices
 
     @cached_property
     def trials(self) -> Trials:
         """The runs by queue policy and seed."""
         exact = 1 if self._about["deterministic"] else statistics.seeds_needed(1)
-        return Trials.by_name(self.frame, "queue", list(self.metrics), self.frame.columns[2:], exact)
+        trials = Trials.by_name(self.frame, "queue", list(self.metrics), self.frame.columns[2:], exact)
+        blocks = self._about.get("blocks")
+        return replace(trials, blocks=blocks, exact=[False] * len(self.metrics)) if blocks else trials
 
     @property
     def main_metrics(self) -> list[str]:
@@ -350,13 +390,21 @@ class QueueComparison(TrialResult):
         means = ", ".join(
             f"{format_metric(seconds, 's')} under {queue}" for queue, seconds in rows[["queue", "jct_mean"]].to_numpy()
         )
-        means += f", over {len(self.trials.seeds):,} seeds" if len(self.trials.seeds) > 1 else ""
+        seeds = len(self.trials.seeds)
+        if self.trials.blocks:
+            means += f", over {counted(seeds, 'sample')} of the trace"
+        elif seeds > 1:
+            means += f", over {seeds:,} seeds"
         fewest, most = int(self.frame["jobs_unfinished"].min()), int(self.frame["jobs_unfinished"].max())
         total = counted(int(rows["jobs_submitted"].max()), "job")
-        if not most:
-            return f"The mean job completion time of {total} was {means}."
+        if self.trials.blocks:
+            total = f"about {total}"
         unfinished = f"{most:,}" if fewest == most else f"{fewest:,} to {most:,}"
-        return f"The mean job completion time was {means}. It leaves out {unfinished} of {total} that did not complete."
+        text = f"The mean job completion time of {total} was {means}."
+        if most:
+            left_out = f"It leaves out {unfinished} of {total} that did not complete."
+            text = f"The mean job completion time was {means}. {left_out}"
+        return f"{text} {_EQUAL_SEEDS}" if seeds > 1 and self.trials.seed_independent.all() else text
 
     def cdf(self, metric: str = "jct", *, ax: Axes | None = None) -> Axes:
         """Plot the cumulative distribution of a job metric under each queue policy, for the first seed.
@@ -429,7 +477,10 @@ class QueueComparison(TrialResult):
         per_run = ("queue", "kueue", "until_ns", "interrupted")
         shared = {key: value for key, value in shared.items() if key not in per_run}
         seeds = {"seeds": self.frame["seed"].unique().tolist()} if len(self.frame) > len(self.runs) else {}
-        return {"kind": "replay", "format": 1, **shared, "queues": queues, "warmup_ns": self.warmup_ns, **seeds}
+        manifest = {"kind": "replay", "format": 1, **shared, "queues": queues, "warmup_ns": self.warmup_ns, **seeds}
+        if (drawn := self._resampling) is not None:
+            manifest["resampling"] = {"trace": drawn.trace, "block_ns": drawn.block_ns, "blocks": drawn.blocks}
+        return manifest
 
     def save(self, folder: str | Path) -> dict[str, Path]:
         """Write report.html, jobs.csv, runs.csv, summary.csv, differences.csv and what `k8slab.load` needs.
@@ -487,6 +538,7 @@ class QueueComparison(TrialResult):
         return {
             **({"custom_metrics": run.custom_metrics, "sections": sections} if simulation.reporters else {}),
             "gpus": sum(total / (1000 if name == GPU else 1) for name, total in totals if is_gpu(name)),
+            **({} if self._resampling is None else {"blocks": self._resampling.blocks}),
             "deterministic": no_choice and not has_draws,
             "nodes": run.nodes_text(),
             "cores": float(simulation.cluster.totals()[0] / 1000),

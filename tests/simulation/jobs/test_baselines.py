@@ -115,17 +115,15 @@ def test_gavel_rounds_approach_the_fractions():
 
 
 @pytest.mark.long
-def test_themis_approaches_the_sharing_incentive_with_short_leases():
-    """No job is slower than on its own 1/N of the cluster, although long jobs came first."""
-    random = np.random.default_rng(2)
+@pytest.mark.parametrize("seed", range(3))
+def test_themis_has_the_sharing_incentive(seed):
+    """None of 12 jobs is slower than on its own twelfth of the cluster, although the long ones came first."""
+    random = np.random.default_rng(seed)
     durations = [*random.integers(20_000, 40_000, 4), *random.integers(3000, 8000, 8)]
     table = {"submit": [0] * 4 + list(range(100, 900, 100)), "duration": durations, "gpus": 1}
-    queues = ["fcfs", "themis", QueuePolicy(allocate=sim.Themis(lease="1m"))]
-    fcfs, default, short = (on_pool(table, queue, gpus=4)["finish_time_fairness"].max() for queue in queues)
-    print(fcfs, default, short)
-    assert fcfs > 3
-    assert short < 1.03
-    assert short < default < 1.15
+    private_s = np.array(durations) * 12 / 4
+    assert (on_pool(table, "themis", gpus=4)["jct_s"] <= private_s).all()
+    assert (on_pool(table, "fcfs", gpus=4)["jct_s"] > 2 * private_s).any()
 
 
 @pytest.mark.long

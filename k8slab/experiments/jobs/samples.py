@@ -1,0 +1,47 @@
+"""The argument `resample` of `replay`: which samples of a trace are drawn, and from which blocks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from k8slab.datasets import Trace, Workload
+from k8slab.datasets.traces.resampling import Blocks
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.units import duration_ns
+from k8slab.validation import check_integer
+
+DEFAULT_SAMPLES: Final = 20
+
+
+class Resampling(NamedTuple):
+    """How the samples of a replay were drawn. `trace` is the checksum of the pods of the whole trace."""
+
+    trace: str
+    block_ns: int
+    blocks: int
+    notices: tuple[Notice, ...]
+
+
+def sample_seeds(resample: int | bool, seeds: Iterable[int] | int) -> Iterable[int] | int:
+    """Return the seeds of a replay, or their number. With `resample`, each seed draws one sample."""
+    has_seeds = not (isinstance(seeds, int) and seeds == 1)
+    if resample is False:
+        return seeds
+    if resample is True:
+        return seeds if has_seeds else DEFAULT_SAMPLES
+    if has_seeds:
+        raise InputError("each sample has its own seed; give the number of samples, or resample=True with seeds")
+    return check_integer(resample, "resample", 2)
+
+
+def blocks_of(source: Trace | Workload, resample: int | bool, block: str | float | None) -> Blocks | None:
+    """Return the blocks from which samples are drawn, or None without `resample`."""
+    if resample is False:
+        if block is not None:
+            raise InputError("the length of a block applies only to resampling; add resample, or --resample N")
+        return None
+    if not isinstance(source, Trace):
+        raise InputError("only a Trace can be resampled, not a Workload. Pass the trace and the cluster")
+    return Blocks.of(source, duration_ns("1d" if block is None else block, "block", least_ns=1))
