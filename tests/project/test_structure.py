@@ -27,7 +27,7 @@ FEATURES = {
     "fgd": {"scheduling"},
     "health": {"disruption", "runtime", "scheduling", "workloads"},
     "jobs": {"kueue", "node_autoscaling", "runtime", "scheduling", "workloads"},
-    "kueue": {"jobs", "runtime", "workloads"},
+    "kueue": {"jobs", "runtime", "scheduling", "workloads"},
     "node_autoscaling": {"admission", "disruption", "pod_autoscaling", "runtime", "scheduling", "workloads"},
     "pod_autoscaling": {"admission", "disruption", "runtime", "workloads"},
     "raft": {"health", "runtime", "workloads"},

@@ -699,7 +699,7 @@ def test_progress_goes_to_a_callback_or_a_bar(monkeypatch: pytest.MonkeyPatch):
     shown: list[int] = []
 
     class Drawing:
-        def __init__(self, label: str, total: int, started: float) -> None:
+        def __init__(self, label: str, total: int, started: float, percent: bool) -> None:
             assert (label, total) == ("placing pods", 300)
 
         def update(self, done: int) -> None:

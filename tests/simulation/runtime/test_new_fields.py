@@ -60,11 +60,11 @@ def paths_of(run):
 
 # The fields for which a path is switched off on purpose.
 UNSUPPORTED = {
-    ("FAST_FORWARD", "Parts"): "store dependencies kueue progress",
-    ("QUEUE_LOOP", "Parts"): "store dependencies progress",
-    ("QUEUE_LOOP", "QueuePolicy"): "preemption timer allocate every",
-    ("PREEMPTIVE_LOOP", "Parts"): "cloud store updater dependencies kueue",
-    ("PREEMPTIVE_LOOP", "QueuePolicy"): "backfill_order allocate every",
+    ("FAST_FORWARD", "Parts"): "store dependencies kueue progress allocator",
+    ("QUEUE_LOOP", "Parts"): "store dependencies allocator",
+    ("QUEUE_LOOP", "QueuePolicy"): "preemption timer allocate every on_arrival on_completion",
+    ("PREEMPTIVE_LOOP", "Parts"): "cloud store updater dependencies kueue allocator",
+    ("PREEMPTIVE_LOOP", "QueuePolicy"): "backfill_order allocate every on_arrival on_completion",
 }
 
 
