@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Final
 
 import numpy as np
 import pandas as pd
@@ -15,15 +16,9 @@ from k8slab.domain.resources import PODS
 from k8slab.state.past import NotRecorded
 from k8slab.units import counted, format_duration
 
+_NEED_CAPACITY: Final = (Cause.UNAVAILABLE, Cause.FULL, Cause.FRAGMENTED)
 # The causes that a new node can remove.
-_NEED_NODES = (
-    Cause.NO_MATCHING_NODE,
-    Cause.TOO_LARGE,
-    Cause.UNAVAILABLE,
-    Cause.FULL,
-    Cause.FRAGMENTED,
-    Cause.CONSTRAINTS,
-)
+_NEED_NODES: Final = (*_NEED_CAPACITY, Cause.NO_MATCHING_NODE, Cause.TOO_LARGE, Cause.CONSTRAINTS)
 
 
 def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding:
@@ -34,7 +29,7 @@ def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding
         sentences.append(diagnosis.run.kueue_outcomes.describe(diagnosis.job_of(pod), at_ns))
     if cause in _NEED_NODES:
         fit = diagnosis.fit(pod)
-        sentences += _outages(diagnosis, fit) if len(fit.unavailable) else []
+        sentences += _outages(diagnosis, fit) if cause in _NEED_CAPACITY and len(fit.unavailable) else []
         sentences += _holders(diagnosis, fit) if cause in (Cause.FULL, Cause.FRAGMENTED) else []
         sentences += _filter_message(fit)
         sentences += _scale_ups(diagnosis, fit) if diagnosis.run.world.has_node_autoscaler else []
@@ -58,7 +53,7 @@ def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:
     faults = faults[(faults["start_ns"] <= state.now_ns) & (state.now_ns <= faults["end_ns"])]
     sentences = [f"Down, cordoned or being removed: {counted(len(names), 'matching node')} ({listed(names)})."]
     sentences += [
-        f"The fault {name!r} affected {len(rows):,} of them from {format_duration(rows['start_ns'].min())} to "
+        f"A fault ({name}) affected {len(rows):,} of them from {format_duration(rows['start_ns'].min())} to "
         f"{format_duration(rows['end_ns'].max())}."
         for name, rows in faults.groupby("fault")
     ]
@@ -82,7 +77,8 @@ def _holders(diagnosis: Diagnosis, fit: Fit) -> list[str]:
     outcomes, name = diagnosis.run.frames.job_outcomes, state.schema.names[resource]
     holders = state.pod_names.take(pods).to_array()
     jobs, owners = outcomes.table.jobs_of(pods), state.pod_owner[pods]
-    holders[jobs >= 0] = outcomes.names(jobs[jobs >= 0])
+    if diagnosis.queue is not None:
+        holders[jobs >= 0] = "job " + outcomes.names(jobs[jobs >= 0])
     holders[owners >= 0] = np.array(diagnosis.run.world.workloads.names, dtype=object)[owners[owners >= 0]]
     amounts = pd.Series(state.pod_request[pods, resource]).groupby(holders).sum().nlargest(3)
     largest = listed(f"{holder} ({amount_text(name, amount)})" for holder, amount in amounts.items())

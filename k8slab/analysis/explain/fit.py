@@ -184,9 +184,10 @@ class Fit:
 
         pods = f" in {self.demand.needed:,} pods" if self.demand.needed > 1 else ""
         domain = f" within one {self.demand.topology_key}" if self.demand.topology_key else ""
+        nodes = "node" if free.shape[1] == 1 else f"{free.shape[1]:,} nodes"
         start = (
             f"It requests {text(self._total)}{pods}{domain}. "
-            f"The {counted(free.shape[1], 'node')} that it could use had {text(free.sum(axis=1))} {adjective}"
+            f"The {nodes} that it could use had {text(free.sum(axis=1))} {adjective}"
         )
         if too_little.any():
             return f"{start}."
@@ -208,7 +209,8 @@ class Fit:
             names = joined(item.name for item in filters)
             return Finding(Cause.CONSTRAINTS, f"{counted(int(has_room.sum()), 'node')} had room. Rejected by {names}.")
         if len(self._pods) == 1:
-            return Finding(Cause.CONSTRAINTS, "")
+            prefilter = self.evaluation.prefilter
+            return Finding(Cause.CONSTRAINTS, "" if prefilter is None else f"Rejected by {prefilter.plugin}.")
         cause = Cause.FRAGMENTED if self._state.plain(self.demand.pods).all() else Cause.CONSTRAINTS
         return Finding(
             cause, f"Enough was free in total, but fewer than {self.demand.needed:,} of its pods fit at once."

@@ -20,31 +20,31 @@ from k8slab.units import counted, format_duration
 
 
 def why_kept(diagnosis: Diagnosis, node: int, lease: Lease | None, at_ns: int) -> str:
-    """Return a clause with the reasons for which a node that exists at a time had not been removed."""
+    """Say why a node that exists at a time had not been removed; "" without cluster-autoscaler or Karpenter."""
     run = diagnosis.run
     cloud = run.world.parts.cloud
     scalers = [item for item in run.simulation.autoscalers if isinstance(item, ClusterAutoscaler | Karpenter)]
     if cloud is None or not scalers:
-        return "the run has neither cluster-autoscaler nor Karpenter"
+        return ""
     (scaler,) = scalers
     if lease is None:
-        return f"it is in no node group of {scaler.name}"
+        return f"It is in no node group of {scaler.name}."
     if isinstance(scaler, Karpenter):
         return _karpenter_decision(diagnosis, node, at_ns)
     reasons = list(_ScaleDownChecks(diagnosis, scaler, cloud, lease).obstacles(at_ns))
     if not reasons:
-        return f"why {scaler.name} kept it is unknown; its utilization, pods and group size would allow a removal"
-    return f"{scaler.name} kept it because {'; '.join(reasons)}"
+        return f"Why {scaler.name} kept it is unknown; its utilization, pods and group size would allow a removal."
+    return f"{scaler.name} kept it because {'; '.join(reasons)}."
 
 
 def _karpenter_decision(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
     rows = diagnosis.run.frames.disruptions
     rows = rows[(rows["node"] == diagnosis.state.node_name(node)) & (rows["time_ns"] <= at_ns)]
     if not len(rows):
-        return "Karpenter had recorded no decision about it"
+        return "Karpenter had recorded no decision about it."
     last = rows.iloc[-1]
     detail = last["detail"] or last["method"]
-    return f'Karpenter\'s latest decision, at {format_duration(last["time_ns"])}, was "{last["decision"]}" ({detail})'
+    return f'Karpenter\'s latest decision, at {format_duration(last["time_ns"])}, was "{last["decision"]}" ({detail}).'
 
 
 class _ScaleDownChecks:

@@ -34,8 +34,7 @@ def explain_node(diagnosis: Diagnosis, node: int, at_ns: int | None) -> RunExpla
         fate = _removal(diagnosis, name, removed_ns)
     else:
         when = "the end of the run" if at_ns is None else format_duration(at_ns)
-        fate = f"At {when}, it was still there: {why_kept(diagnosis, node, lease, when_ns)}."
-        details.append(_load(diagnosis, node, when_ns))
+        fate = f"At {when}, {_load(diagnosis, node, when_ns)} {why_kept(diagnosis, node, lease, when_ns)}".rstrip()
     stays = diagnosis.spans.take(diagnosis.spans.node == node)
     details.append(f"Over the run, it had {counted(len(stays.pod), 'binding')}.")
     events = [*_events(diagnosis, name), *([] if removed_ns == NEVER else [(removed_ns, "left the cluster")])]
@@ -80,10 +79,11 @@ def _load(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
         for row, name in enumerate(state.schema.names)
         if name != PODS and state.allocatable[row, node]
     ]
-    taints = "".join(f" It had the taint {taint}." for taint in state.node_taints(node))
     pods = counted(int(np.count_nonzero(state.pod_node == node)), "pod")
     requests = f", with requests for {joined(shares)}" if shares else ""
-    return f"It was {NODE_STATES[state.node_state[node]].value} and held {pods}{requests}.{taints}"
+    keys = dict.fromkeys(taint.key for taint in state.node_taints(node))
+    taints = f" Its taints were {joined(keys)}." if keys else ""
+    return f"its state was {NODE_STATES[state.node_state[node]].value}, and it held {pods}{requests}.{taints}"
 
 
 def _events(diagnosis: Diagnosis, name: str) -> Iterator[Event]:
