@@ -30,7 +30,7 @@ class PodClassTable:
 
     def find(self, pods: PodColumns) -> Ints | None:
         """Return the sample of each pod, int64[P], or None if some pod has none."""
-        group, first = (None, range(len(pods))) if len(pods) <= _FEW_PODS else group_pods(pods, self._label_keys)
+        group, first = pods_to_look_up(pods, self._label_keys)
         found = [self._samples.get(self._key(pods, pod), -1) for pod in first]
         if -1 in found:
             return None
@@ -48,6 +48,11 @@ def class_label_keys(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> tu
     snapshot, items = SchedulingSnapshot(nodes, pods), (*policy.filters, *(score for score, _ in policy.scores))
     selected = {key for item in items if hasattr(item, "label_keys") for key in item.label_keys(snapshot)}
     return tuple(sorted({SPEC_LABEL, *selected}))
+
+
+def pods_to_look_up(pods: PodColumns, label_keys: Sequence[str]) -> tuple[Ints | None, Sequence[int]]:
+    """Return `group_pods`, or None and all pods if there are few."""
+    return (None, range(len(pods))) if len(pods) <= _FEW_PODS else group_pods(pods, label_keys)
 
 
 def group_pods(pods: PodColumns, label_keys: Sequence[str]) -> tuple[Ints, list[int]]:

@@ -140,7 +140,7 @@ class ClassConstraints:
         return [(*self._count(Selected(selector), key), int(selects(selector, self._labels))) for key in keys]
 
     def _preferred(self, plugin: InterPodAffinity) -> list[Row]:
-        rows = [(*self._incoming(term), weight) for weight, term in self._spec.near_preferred]
+        rows: list[Row] = [(*self._incoming(term), weight) for weight, term in self._spec.near_preferred]
         rows += [(*self._incoming(term), -weight) for weight, term in self._spec.far_preferred]
         if plugin.ignore_preferred_of_existing and not rows:
             return []
@@ -150,7 +150,7 @@ class ClassConstraints:
                 rows.append((*self._existing(listed), weight))
             elif kind == "hard" and plugin.hard_weight > 0:
                 rows.append((*self._existing(listed), plugin.hard_weight))
-        return [*rows]
+        return rows
 
     def _existing_terms(self) -> list[ListedTerm]:
         """Return the terms of all classes that match this class."""

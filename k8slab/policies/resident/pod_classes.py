@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
-from typing import Final
 
 import numpy as np
 
@@ -14,16 +13,13 @@ from k8slab.domain.resources import ResourceSchema
 from k8slab.domain.selectors import NAMESPACE
 from k8slab.kernels.scheduling.scan import KEYS, SELECTOR_KEY, PodClasses
 from k8slab.policies.feasibility import tracks_devices
-from k8slab.policies.incremental.pod_classes import group_pods
+from k8slab.policies.incremental.pod_classes import pods_to_look_up
 from k8slab.policies.plugins import NodeResourcesFit
 from k8slab.policies.policy import Policy
 from k8slab.policies.resident.pod_groups import SelectorClass
 from k8slab.policies.resident.static_rows import StaticRows
 from k8slab.policies.resident.topology import Topology, list_key
 from k8slab.policies.snapshot import PodSet
-
-# Up to this many pods are looked up one by one, which is faster than grouping them first.
-_FEW_PODS: Final = 8
 
 
 class ResidentClasses:
@@ -57,7 +53,7 @@ class ResidentClasses:
 
     def find(self, pods: PodColumns) -> Ints:
         """Return the class of each pod, int64[n], and add the new ones."""
-        group, first = (None, range(len(pods))) if len(pods) <= _FEW_PODS else group_pods(pods, self._label_keys)
+        group, first = pods_to_look_up(pods, self._label_keys)
         known = len(self)
         columns = [(key, pods.labels[key]) for key in self._label_keys if key in pods.labels]
         columns.append((NAMESPACE, pods.namespaces))

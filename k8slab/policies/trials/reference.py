@@ -100,6 +100,11 @@ class SnapshotTrial(Trial):
         targets = np.full(len(pods), -1, dtype=np.int64)
         if not len(pods):
             return targets
+        if among is None and not stops and not any(isinstance(each, _Placed | _RemovedNode) for each in self._changes):
+            # The policy can choose a faster path for a large batch.
+            targets[:] = self._policy.place(self._changed_nodes(), self._state.pod_columns(pods)).node_rows
+            self.assume(pods[targets >= 0], targets[targets >= 0])
+            return targets
         snapshot = self._snapshot_for(pods.tolist())
         for number, pod in enumerate(pods.tolist()):
             targets[number] = node = _choose(self.evaluate(pod), among)
