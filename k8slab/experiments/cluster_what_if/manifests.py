@@ -21,6 +21,7 @@ from k8slab.experiments.cluster_what_if.checks.applied_objects import check_mani
 from k8slab.experiments.cluster_what_if.checks.components import check_components, check_reloads
 from k8slab.experiments.cluster_what_if.checks.workloads import check_new_pods, refusal
 from k8slab.experiments.kueue.gating import report_gated_manifests
+from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 from k8slab.units import joined
 
 _INT32: Final = 2**31 - 1
@@ -60,13 +61,24 @@ def apply_manifests(
     _add_files(dump, files, rollouts)
     applied = [obj for kind in API_VERSIONS for obj in dump.of(kind) if obj is not before.get(kind, obj.full_name)]
     for obj in applied:
-        if not (node_pools and obj.kind == "NodePool"):
+        if node_pools and obj.kind == "NodePool":
+            _link_node_pool(obj, before, dump)
+        else:
             check_update(obj, before, dump.report)
         check_components(obj, before, dump)
     check_reloads(_objects(files), before, dump)
     check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)
     _enforce_autoscaler_bounds(dump, {obj.title for obj in applied})
     report_gated_manifests(as_given, namespace, dump)
+
+
+def _link_node_pool(pool: ApiObject, before: Dump, dump: Dump) -> None:
+    """Give an applied NodePool its earlier version, from which drift follows, or report that the dump lacks it."""
+    old = before.get(pool.kind, pool.full_name)
+    if old is not None:
+        dump.put(replace(pool, previous=old))  # A dump that was written by hand has no uids.
+    elif any(node.labels.get(POOL_LABEL) == pool.name for node in before.of("Node")):
+        dump.report.add("unsimulated-change", f"{pool.title} (the dump lacks its present version, so drift is unknown)")
 
 
 def _read_files(source: Source, dump: Dump) -> list[_File]:

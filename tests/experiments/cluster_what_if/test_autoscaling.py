@@ -64,10 +64,14 @@ def test_edit_of_a_node_pool_shows_its_drift_and_cost():
 
 def test_drift_that_a_budget_holds_back_is_not_evaluated():
     *_, pool = karpenter(template={"metadata": {"labels": {"team": "a"}}}, disruption={"budgets": [{"nodes": "0"}]})
-    objects = karpenter()
-    objects[-1]["metadata"]["uid"] = "main"
-    answer = k8slab.ClusterWhatIf([*objects, *PODS]).change(apply=pool, with_autoscalers=True)
+    answer = k8slab.ClusterWhatIf([*karpenter(), *PODS]).change(apply=pool, with_autoscalers=True)
     assert (answer.verdict, answer.autoscaling.still_drifted) == ("not evaluated", ("a", "b"))
+
+
+def test_edit_of_a_node_pool_that_the_dump_lacks_is_not_evaluated():
+    *nodes, pool = karpenter()
+    answer = k8slab.ClusterWhatIf([*nodes, *PODS]).change(apply=pool, with_autoscalers=True)
+    assert (answer.verdict, "drift is unknown" in answer.text) == ("not evaluated", True)
 
 
 def test_answer_says_that_the_dump_has_no_autoscaler():

@@ -73,6 +73,7 @@ class RemedySearch:
         # The least invasive come first.
         self.rules: tuple[Callable[[Finding], Remedy | None], ...] = (
             partial(self._spread_setting, "nodeTaintsPolicy", "Honor"),
+            partial(self._more_nodes, 0.25),  # Most of a pending gang may fit on the present nodes.
             partial(self._more_nodes, 1),
             self._higher_quota,
             self._evict_unhealthy_pods,
@@ -88,8 +89,11 @@ class RemedySearch:
     def run(self, trial: Trial, bar: ProgressBar) -> list[Finding]:
         """Return the findings, each with the first remedy that resolves it and causes no other failure."""
         found = {item.key: item for item in self._findings}
+        tried: set[tuple[Key, str]] = set()
         for rule in self.rules:
             proposed = {key: remedy for key, item in found.items() if not item.remedy and (remedy := rule(item))}
+            proposed = {key: remedy for key, remedy in proposed.items() if (key, remedy.text) not in tried}
+            tried.update((key, remedy.text) for key, remedy in proposed.items())
             for key, text in self._test(proposed, trial).items():
                 found[key] = found[key]._replace(remedy=text)
             bar.advance()
@@ -135,7 +139,7 @@ class RemedySearch:
         patch = partial(_patch, controller, {"template": {"spec": {_SPREAD: constraints}}})
         return Remedy(f"{field}: {value} in its {_SPREAD}", finding.workload, patch)
 
-    def _more_nodes(self, factor: int, finding: Finding) -> Remedy | None:
+    def _more_nodes(self, factor: float, finding: Finding) -> Remedy | None:
         if finding.workload not in self._pending or self._controller(finding, "DaemonSet"):
             return None
         like = self._like(self._pending[finding.workload])
@@ -146,7 +150,7 @@ class RemedySearch:
         if not usable:
             return None
         # New nodes go to each zone in turn, also to a lost one.
-        count = math.ceil(factor * math.ceil(self._node_counts[like]) * len(zones) / usable)
+        count = math.ceil(math.ceil(factor * math.ceil(self._node_counts[like])) * len(zones) / usable)
         text = counted(count, "more node") + (f" like {like}" if like else "")
         return Remedy(text, edit=partial(add_nodes, number=count, like=like))
 
