@@ -1,4 +1,4 @@
-"""Generated inputs that resemble real ones: a cluster dump, and a GPU cluster with its jobs."""
+"""Generated inputs that resemble real ones: a cluster dump, services on node groups, and GPU jobs with quotas."""
 
 import itertools
 
@@ -7,11 +7,15 @@ import pandas as pd
 
 import k8slab
 from k8slab import Cluster
+from k8slab import simulation as sim
 
 ZONE, HOST = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 ZONES = ("a", "b", "c")
 STARTED = "2026-01-01T00:00:00Z"
 DAEMONS = ("cni", "logs", "metrics")
+NODE_TYPE = sim.InstanceType(name="m-16", resources={"cpu": 16, "memory": "64Gi"}, price_per_hour=0.77)
+GPU_NODE_TYPE = sim.InstanceType(name="gpu-8", resources={"cpu": 96, "memory": "768Gi", "gpu": 8}, price_per_hour=30)
+FAULTS = [sim.NodeFailures(mtbf="30d")]
 
 
 # -- A generated cluster dump ----------------------------------------------------------
@@ -196,6 +200,47 @@ def dump(nodes, load=0.6, constraints=True, volumes=True):
             items.append(hpa(app, namespace, replicas, int(rng.integers(40, 80))))
 
 
+# -- Services and batch pods on node groups ------------------------------------------------
+
+
+def node_groups(initial, largest, instance_type=NODE_TYPE):
+    """Return one group per zone, with `initial` nodes in all, and up to `largest` in each."""
+    return [
+        sim.NodeGroup(
+            name=zone, zone=zone, instance_type=instance_type, initial=initial // 3, min_size=1, max_size=largest
+        )
+        for zone in ZONES
+    ]
+
+
+def services(count, constraints=("", "", "soft-anti", "hard-spread")):
+    """Return Deployments with a daily load, which have these placement constraints in turn."""
+    deployments = []
+    for number in range(count):
+        name = f"web-{number}"
+        deployment = sim.Deployment(
+            name,
+            {"cpu": f"{250 * (1 + number % 4)}m", "memory": f"{512 * (1 + number % 3)}Mi"},
+            labels={"app": name},
+            replicas=8,
+            startup="20s",
+            load=sim.Load(cpu=3 + number % 7, swing=0.6),
+            spec=constraint(constraints[number % len(constraints)], name),
+        )
+        deployments.append(deployment)
+    return deployments
+
+
+def hpas(deployments):
+    return [sim.HorizontalAutoscaler(deployment.name, 2, 80) for deployment in deployments]
+
+
+def batch_pods(nodes, priority=0):
+    """Return a stream that keeps three small pods per node running."""
+    shapes = {"pod": list("abc"), "cpu": [0.5, 1, 2], "memory": ["1Gi", "2Gi", "4Gi"], "priority": [priority] * 3}
+    return sim.PodStream("batch", k8slab.Workload.from_frame(shapes), sim.Poisson(300 / nodes), sim.Exponential("15m"))
+
+
 # -- A generated GPU cluster and its jobs ------------------------------------------------
 
 
@@ -238,3 +283,30 @@ def gpu_jobs(nodes, jobs, load=0.85, **columns):
     for name, value in columns.items():
         frame[name] = value(frame)
     return k8slab.datasets.load_trace(frame).workload()
+
+
+def team_quotas(nodes, node_labels=None):
+    """Return Kueue with an eighth of a GPU cluster for each tenant, in one cohort in which each reclaims its quota."""
+
+    def kueue_object(kind, name, **spec):
+        return {"apiVersion": "kueue.x-k8s.io/v1beta2", "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+    amounts = {"nvidia.com/gpu": nodes, "cpu": 12 * nodes, "memory": f"{96 * nodes}Gi"}
+    quotas = [{"name": name, "nominalQuota": amount} for name, amount in amounts.items()]
+    group = {"coveredResources": list(amounts), "flavors": [{"name": "a100", "resources": quotas}]}
+    flavor = {"nodeLabels": node_labels} if node_labels else {}
+    objects = [kueue_object("ResourceFlavor", "a100", **flavor)]
+    for number in range(8):
+        team = f"team-{number}"
+        objects.append(kueue_object("LocalQueue", team, clusterQueue=team))
+        objects.append(
+            kueue_object(
+                "ClusterQueue",
+                team,
+                cohortName="lab",
+                namespaceSelector={},
+                resourceGroups=[group],
+                preemption={"reclaimWithinCohort": "Any"},
+            )
+        )
+    return k8slab.Kueue(objects)

@@ -4,67 +4,34 @@ In a `-growth` case, a ratio of 10 is linear. Times exclude generating the input
 Each case asserts a digest of its results, so that an optimization cannot change a decision.
 """
 
-import gc
-import hashlib
-import time
 from collections.abc import Callable
 from functools import cache, partial
 from typing import NamedTuple
 
 import numpy as np
 import pytest
-from numba.core import event
 
 import k8slab
 from benchmarks.figures import publish_duration, publish_growth
-from benchmarks.generated import DAEMONS, constraint, dump, gpu_cluster, gpu_jobs, manifest
+from benchmarks.generated import (
+    DAEMONS,
+    FAULTS,
+    GPU_NODE_TYPE,
+    NODE_TYPE,
+    constraint,
+    dump,
+    gpu_cluster,
+    gpu_jobs,
+    manifest,
+)
 from benchmarks.measuring import data_path, digest, report
+from benchmarks.timing import Timing, cpu
 from k8slab import Cluster, Workload
 from k8slab import simulation as sim
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump or trace lacks
 MOVES = ["pod", "outcome", "to_node"]
 BINDINGS = ["pod", "node", "bound_s"]
-NODE_TYPE = sim.InstanceType(name="m-16", resources={"cpu": 16, "memory": "64Gi"}, price_per_hour=0.77)
-
-
-# -- Measuring ---------------------------------------------------------------------------
-
-
-class CompilerTime(event.Listener):
-    """Sums the CPU time in which numba compiles or loads kernels."""
-
-    depth = seconds = 0
-
-    def on_start(self, _):
-        self.seconds -= 0 if self.depth else time.process_time()
-        self.depth += 1
-
-    def on_end(self, _):
-        self.depth -= 1
-        self.seconds += 0 if self.depth else time.process_time()
-
-
-class Timing(NamedTuple):
-    seconds: float
-    answer: str
-
-
-def cpu(job):
-    """Time a job: the best of up to three runs, which stop after a second in total.
-
-    The job returns its answer as a text or a frame, or a function that computes the answer outside the timing.
-    """
-    times = []
-    gc.freeze()  # so that the inputs of earlier cases do not lengthen garbage collections
-    while len(times) < 3 and sum(times) < 1:
-        with event.install_listener("numba:compiler_lock", CompilerTime()) as compiler:
-            start = time.process_time()
-            result = job()
-            times.append(time.process_time() - start - compiler.seconds)
-    result = result() if callable(result) else result
-    text = result if isinstance(result, str) else result.to_csv(index=False)
-    return Timing(min(times), hashlib.sha256(text.encode()).hexdigest()[:6])
 
 
 # -- What-if questions -------------------------------------------------------------------
@@ -245,8 +212,9 @@ def against_easy(nodes=64, jobs=500, load=0.85, columns=None, **settings):
 
 
 def with_autoscaler(nodes=64, jobs=500):
-    kind = sim.InstanceType(name="gpu-8", resources={"cpu": 96, "memory": "768Gi", "gpu": 8}, price_per_hour=30)
-    groups = [sim.NodeGroup(name="gpu", instance_type=kind, initial=nodes // 2, min_size=nodes // 4, max_size=nodes)]
+    groups = [
+        sim.NodeGroup(name="gpu", instance_type=GPU_NODE_TYPE, initial=nodes // 2, min_size=nodes // 4, max_size=nodes)
+    ]
     workload, scaler = gpu_jobs(nodes, jobs), sim.ClusterAutoscaler(groups=groups)
     base = replay(gpu_cluster(nodes), workload, queue="easy")
     return base, replay(sim.cluster_of(groups), workload, queue="easy", autoscalers=[scaler])
@@ -282,7 +250,6 @@ def preemption(nodes, priorities):
     return simulate(k8slab.Simulation(cluster, streams), "1h", 20 * nodes)
 
 
-FAULTS = [sim.NodeFailures(mtbf="30d")]
 AGING = k8slab.QueuePolicy(lambda job: job.estimate_s - job.wait_s / 2, when_blocked="backfill", name="aging")
 RACKS = {"topology_key": lambda jobs: np.where(jobs["pods"] > 1, "rack", "")}
 PRIORITIES = {"priority": lambda jobs: np.arange(len(jobs)) % 3}
@@ -331,12 +298,6 @@ CASES = {
         lambda: (batch_work(100, False), batch_work(100, True)),
         "88352da92efb",
         limit=2.5,
-    ),
-    "dump-hpa-growth": Case(
-        "Simulate six hours of a dump of 20 nodes, with HPAs, affinity and spread",
-        lambda: (daily_load(20), daily_load(200)),
-        "e869187474d6",
-        limit=10,
     ),
     "dump-node-score": Case(
         "Six hours of a dump of 50 nodes with HPAs and a `node_score`, against none",

@@ -1,0 +1,23 @@
+"""No random combination of features is far slower per pod than the others, or grows much faster than its size."""
+
+from random import Random
+from statistics import median
+
+import pytest
+
+from benchmarks.combinations import draw, measure, ranking
+from benchmarks.measuring import report
+
+# The limits on the time per pod: as a multiple of the median, and its growth from 12 to 48 nodes.
+TIME_LIMIT = 20
+GROWTH_LIMIT = 3
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a trace lacks
+def test_random_combinations():
+    random = Random(0)
+    measurements = [measure(draw(random), 12, 48) for _ in range(20)]
+    report("Random combinations of features", f"\n{ranking(measurements)}")
+    usual_s = median(each.large_s for each in measurements)
+    assert [each for each in measurements if each.large_s > TIME_LIMIT * usual_s] == []
+    assert [each for each in measurements if each.growth > GROWTH_LIMIT] == []

@@ -1,0 +1,161 @@
+"""CPU time of whole studies as users set them up, on 24 and on 240 nodes.
+
+The workload grows with the nodes, so a growth of 10 is linear. Each study is also compared with the plain study of its
+kind on 240 nodes. A digest of the bindings on 24 nodes ensures that an optimization changes no decision.
+"""
+
+from collections.abc import Callable
+from functools import cache, partial
+from typing import NamedTuple
+
+import pandas as pd
+import pytest
+
+import k8slab
+from benchmarks.figures import publish_growth
+from benchmarks.generated import (
+    FAULTS,
+    GPU_NODE_TYPE,
+    ZONES,
+    batch_pods,
+    gpu_cluster,
+    gpu_jobs,
+    hpas,
+    node_groups,
+    services,
+    team_quotas,
+)
+from benchmarks.measuring import report
+from benchmarks.timing import cpu
+from k8slab import simulation as sim
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a trace lacks
+SMALL = 24
+LARGE = 240
+GROWTH_LIMIT = 18
+UNTIL = {"services": "6h", "jobs": "completion"}
+PLAIN = {"services": "services-fixed", "jobs": "jobs-easy"}
+
+
+def with_services(nodes, initial, *autoscalers, batch_priority=0):
+    """Return `nodes` Deployments with HPAs, and batch pods, on `initial` nodes."""
+    web = services(nodes)
+    cluster = sim.cluster_of(node_groups(initial, initial))
+    return k8slab.Simulation(cluster, [*web, batch_pods(nodes, batch_priority)], autoscalers=[*hpas(web), *autoscalers])
+
+
+def with_jobs(nodes, **settings):
+    return k8slab.Simulation(gpu_cluster(nodes), gpu_jobs(nodes, 40 * nodes), **{"queue": "easy", **settings})
+
+
+def with_kueue(nodes, node_labels=None):
+    frame = pd.DataFrame({"node": [f"n{row}" for row in range(nodes)], **GPU_NODE_TYPE.resources, "label:pool": "a100"})
+    cluster = k8slab.Cluster.from_frame(frame)
+    return k8slab.Simulation(cluster, gpu_jobs(nodes, 40 * nodes), kueue=team_quotas(nodes, node_labels))
+
+
+class Study(NamedTuple):
+    """`build` takes the number of nodes. `limit` is the highest ratio to the plain study."""
+
+    description: str
+    build: Callable[[int], k8slab.Simulation]
+    limit: float
+
+
+STUDIES = {
+    "services-fixed": Study(
+        "Simulate six hours of 24 services with HPAs, half with affinity or spread, and batch pods",
+        lambda nodes: with_services(nodes, nodes * 3 // 2),
+        limit=1,
+    ),
+    "services-autoscaler": Study(
+        "The same services under cluster-autoscaler",
+        lambda nodes: with_services(nodes, nodes, sim.ClusterAutoscaler(groups=node_groups(nodes, nodes))),
+        limit=12,
+    ),
+    "services-karpenter": Study(
+        "The same services under Karpenter",
+        lambda nodes: with_services(nodes, 3, sim.Karpenter(node_pools=[{"zones": list(ZONES)}])),
+        limit=40,
+    ),
+    "services-preemption": Study(
+        "The same services on half the nodes, where they preempt the batch pods",
+        lambda nodes: with_services(nodes, nodes * 3 // 4, batch_priority=-5),
+        limit=12,
+    ),
+    "services-descheduler": Study(
+        "The same services with the descheduler",
+        lambda nodes: with_services(nodes, nodes * 3 // 2, sim.Descheduler()),
+        limit=12,
+    ),
+    "jobs-easy": Study("Replay 960 GPU jobs under `easy`, on 24 nodes at 85 % load", with_jobs, limit=1),
+    "jobs-fgd": Study("The same jobs with the policy `fgd`", partial(with_jobs, policy="fgd"), limit=18),
+    "jobs-least-stranded": Study(
+        "The same jobs with the policy `least-stranded`", partial(with_jobs, policy="least-stranded"), limit=18
+    ),
+    "jobs-checkpoints": Study(
+        "The same jobs with checkpoints and node failures",
+        partial(with_jobs, checkpoints=k8slab.Checkpoints("10m", restart_cost=30), faults=FAULTS),
+        limit=20,
+    ),
+    "jobs-tiresias-locality": Study(
+        "The same jobs under `tiresias`, with a speed model",
+        partial(with_jobs, queue="tiresias", speed=sim.LocalitySpeed(across_nodes=0.8)),
+        limit=70,
+    ),
+    "jobs-kueue": Study("The same jobs under Kueue, with eight queues that reclaim their quota", with_kueue, limit=70),
+    "jobs-kueue-labels": Study(
+        "The same jobs under Kueue, with a flavor that has node labels",
+        partial(with_kueue, node_labels={"pool": "a100"}),
+        limit=70,
+    ),
+}
+# The digest of each study on SMALL nodes.
+ANSWERS = {
+    "services-fixed": "821ecb",
+    "services-autoscaler": "b7bfcc",
+    "services-karpenter": "c87e24",
+    "services-preemption": "ff9053",
+    "services-descheduler": "821ecb",
+    "jobs-easy": "afafae",
+    "jobs-fgd": "d92127",
+    "jobs-least-stranded": "dc92df",
+    "jobs-checkpoints": "68b03c",
+    "jobs-tiresias-locality": "52fff6",
+    "jobs-kueue": "26db42",
+    "jobs-kueue-labels": "26db42",
+}
+
+
+@cache
+def measure(name, nodes):
+    simulation = STUDIES[name].build(nodes)
+
+    def job():
+        run = simulation.run(UNTIL[name.partition("-")[0]], progress=False)
+        assert run.metrics["pods_placed"][0] > 40 * nodes
+        return partial(checked_bindings, run, has_jobs=name.startswith("jobs"))
+
+    return cpu(job)
+
+
+def checked_bindings(run, has_jobs):
+    """Check the final state of a run, and return its bindings."""
+    run.world.state.check()
+    if has_jobs:
+        assert (run.frames.jobs["status"] == "completed").all()
+    return run.frames.pods[["pod", "node", "bound_s"]]
+
+
+@pytest.mark.published
+@pytest.mark.parametrize("name", STUDIES)
+def test_study(name):
+    study = STUDIES[name]
+    measure(name, SMALL // 2)  # imports and first calls
+    small = measure(name, SMALL)
+    assert small.answer == ANSWERS[name]
+    large = measure(name, LARGE)
+    ratio = large.seconds / measure(PLAIN[name.partition("-")[0]], LARGE).seconds
+    report(name, f"{ratio:.1f} times the plain study, limit {study.limit:g}")
+    publish_growth(study.description, small.seconds, large.seconds, limit=GROWTH_LIMIT)
+    assert ratio <= study.limit

@@ -1,0 +1,44 @@
+"""CPU time of a study without compilation, and a digest of its results."""
+
+import gc
+import hashlib
+import time
+from typing import NamedTuple
+
+from numba.core import event
+
+
+class CompilerTime(event.Listener):
+    """Sums the CPU time in which numba compiles or loads kernels."""
+
+    depth = seconds = 0
+
+    def on_start(self, _):
+        self.seconds -= 0 if self.depth else time.process_time()
+        self.depth += 1
+
+    def on_end(self, _):
+        self.depth -= 1
+        self.seconds += 0 if self.depth else time.process_time()
+
+
+class Timing(NamedTuple):
+    seconds: float
+    answer: str
+
+
+def cpu(job):
+    """Time a job: the best of up to three runs, which stop after a second in total.
+
+    The job returns its answer as a text or a frame, or a function that computes the answer outside the timing.
+    """
+    times = []
+    gc.freeze()  # so that the inputs of earlier cases do not lengthen garbage collections
+    while len(times) < 3 and sum(times) < 1:
+        with event.install_listener("numba:compiler_lock", CompilerTime()) as compiler:
+            start = time.process_time()
+            result = job()
+            times.append(time.process_time() - start - compiler.seconds)
+    result = result() if callable(result) else result
+    text = result if isinstance(result, str) else result.to_csv(index=False)
+    return Timing(min(times), hashlib.sha256(text.encode()).hexdigest()[:6])
