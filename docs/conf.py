@@ -107,7 +107,7 @@ def write_reference(title: str, page: str, paths: list[str], seen: set[int]) -> 
         if not (inspect.isclass(value) or inspect.isfunction(inspect.unwrap(value))) or id(value) in seen:
             continue
         seen.add(id(value))
-        members = "\n   :members:\n   :inherited-members: BaseException, tuple, str, int, dict"
+        members = "\n   :members:\n   :inherited-members: BaseException, tuple, str, int, dict, Env, VectorEnv"
         directive = f"autoclass:: {path}{members}" if inspect.isclass(value) else f"autofunction:: {path}"
         # Names that differ only in case would be one file on Windows and macOS.
         children.append(f"{path}-class" if inspect.isclass(value) else path)

@@ -125,7 +125,7 @@ def test_placement_fills_up_and_many_nodes_show_means(page, show):
     page.fill("#search", "node-599")
     expect(page.locator(".name.found")).to_be_in_viewport()
     page.click("#rows-all")
-    expect(page.locator(".hint")).to_have_text("Mean requests are shown. Make the rows taller to see pods.")
+    expect(page.locator(".hint")).to_contain_text("mean requested share. Make the rows taller to see pods.")
 
 
 def test_aggregated_run_shows_a_notice(page, show, monkeypatch):

@@ -4,6 +4,8 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+from matplotlib import pyplot as plt
+
 from tests.support.paths import ROOT
 
 # Its examples need servers, so tests/servers/test_adapters_page.py runs them.
@@ -55,6 +57,7 @@ def run_examples(page: str, examples: list[Block], folder: Path, monkeypatch, ca
         if block.language == "python":
             # The padding makes tracebacks show the line numbers of the page.
             exec(compile("\n" * block.line + block.code, ROOT / page, "exec", dont_inherit=True), namespace)
+            plt.close("all")  # as a notebook does after each cell; pyplot warns about many open figures
             printed = capsys.readouterr().out
             if block.output is not None:
                 message = f"{page}, line {block.line} printed:\n{printed}"

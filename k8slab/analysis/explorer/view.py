@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
 # The files in static/. They share one global scope.
 _SCRIPTS: Final = ("text", "variant", "layout", "colors", "plots", "overview", "lanes", "panel", "details", "main")
-_HEADER_PIXELS: Final = 260
-_MIN_PANEL_PIXELS: Final = 300
+_HEADER_PIXELS: Final = 250
+_MIN_PANEL_PIXELS: Final = 340
 _MIN_PIXELS: Final = 720
 
 

@@ -70,14 +70,17 @@ function stayDetails(view, variant, stay) {
   return [heading(pods.name[pod]), facts([...pairs])];
 }
 
-/** Return a pod's attributes, followed by its waits and stays in time order. */
+function waitText(view, { waits, end }, row) {
+  if (!view.hasTime) return "unschedulable";
+  const text = `pending for ${formatDuration(waits.end[row] - waits.start[row])}`;
+  return waits.end[row] < end ? text : `${text}, until the run ended`;
+}
+
+/** Return a pod's waits and stays in time order, followed by its attributes. */
 function podDetails(view, variant, pod) {
   const { stays, waits, pods, nodes } = variant;
   const history = [
-    ...variant.waitsOfPod[pod].map((row) => ({
-      at: waits.start[row],
-      text: view.hasTime ? `pending for ${formatDuration(waits.end[row] - waits.start[row])}` : "unschedulable",
-    })),
+    ...variant.waitsOfPod[pod].map((row) => ({ at: waits.start[row], text: waitText(view, variant, row) })),
     ...variant.staysOfPod[pod].flatMap((row) => [
       { at: stays.start[row], text: `bound to ${nodes.name[stays.node[row]]}` },
       { at: stays.end[row], text: stays.ended_by[row] },
@@ -86,9 +89,9 @@ function podDetails(view, variant, pod) {
   history.sort((first, second) => first.at - second.at);
   return [
     heading(pods.name[pod]),
-    facts(podFacts(view, variant, pod)),
     ...history.map(({ at, text }) => element("p", "", element("span", "faint", `${view.axis.position(at)}: `), text)),
     note(`For the reasons, call explain(${JSON.stringify(pods.name[pod])}).`),
+    facts(podFacts(view, variant, pod)),
   ];
 }
 
@@ -129,10 +132,14 @@ function eventDetails(view, { events, nodes }, rows) {
 /** Return the column beside a panel: the selected pod, the load at the cursor, and the pods that wait. */
 function cursorDetails(view, panel) {
   const { variant, selectedPod } = panel;
+  const sections = selectedPod === null ? [] : [podDetails(view, variant, selectedPod)];
+  if (view.cursor > variant.end) sections.push([note(`This run ended at ${view.axis.position(variant.end)}.`)]);
+  else sections.push(clusterDetails(view, variant), pendingList(view, panel));
+  return sections.map((content) => element("div", "", ...content));
+}
+
+function clusterDetails(view, variant) {
   const { cursor, axis } = view;
-  const selected = selectedPod === null ? [] : podDetails(view, variant, selectedPod);
-  const title = heading(`At ${axis.position(cursor)}`);
-  if (cursor > variant.end) return [...selected, title, note(`This run ended at ${axis.position(variant.end)}.`)];
   const loads = view.resources.map((_, position) => variant.load(variant.nodes.name.keys(), position, cursor));
   const shares = view.resources.map(({ name, countsPods }, position) => {
     const { requested, capacity } = loads[position];
@@ -145,7 +152,7 @@ function cursorDetails(view, panel) {
     return [nodes, count > 0 ? formatNumber(count) : ""];
   });
   const summary = facts([["Nodes", formatNumber(loads[0].nodes)], ...affected, ...shares]);
-  return [...selected, title, summary, ...pendingList(view, panel)];
+  return [heading(`${variant.aggregated ? "Means around" : "At"} ${axis.position(cursor)}`), summary];
 }
 
 function pendingList(view, panel) {

@@ -4,6 +4,7 @@
 const MAX_DRAWN_BARS = 30000;
 const MAX_DRAWN_WAITS = 200;
 const BIN_PIXELS = 4;
+const MIN_LEVELS = 20;
 const MIN_LABEL_PIXELS = 11;
 const CHARACTER_PIXELS = 6.2;
 const DIMMED_ALPHA = 0.33;
@@ -37,6 +38,7 @@ class Lanes {
     const lanes = this.panel.visible(layout.lanes);
     const bands = this.panel.visible(layout.bands);
     const obstacle = this.obstacleToBars(lanes, bands);
+    const isThin = bands.length * MIN_LABEL_PIXELS > this.panel.height;
     this.showsPods = obstacle === null;
     this.grid.grid_line_color = this.view.theme.ink;
     for (const rows of this.panel.visible(layout.headings)) {
@@ -46,11 +48,11 @@ class Lanes {
     if (this.showsPods) {
       for (const lane of lanes) this.drawBars(lane);
     } else {
-      for (const band of bands) this.drawMeans(band);
+      for (const band of bands) this.drawMeans(band, isThin);
     }
     this.drawFound();
     for (const layer of [this.background, this.bars, this.conditions, this.labels, this.events]) layer.show();
-    return this.showsPods ? "" : `Mean requests are shown. ${obstacle}`;
+    return this.showsPods ? "" : `${isThin ? "Shades" : "Heights"} show the mean requested share. ${obstacle}`;
   }
 
   obstacleToBars(lanes, bands) {
@@ -121,11 +123,11 @@ class Lanes {
     this.labels.add({ x: start, y: (rows.top + rows.bottom) / 2 + 0.5, text });
   }
 
-  /** Draw the mean requested share of a band's nodes: as a height, or in a thin band as an intensity. */
-  drawMeans(band) {
+  /** Draw the mean requested share of a band's nodes: as a height, or if the bands are thin as a shade. */
+  drawMeans(band, isThin) {
     const { scale, theme } = this.view;
     const height = band.bottom - band.top;
-    const levels = Math.max(Math.round(height), 12);
+    const levels = Math.max(Math.round(height), MIN_LEVELS);
     const shares = this.meanShares(band).map((share) => Math.ceil(Math.min(share, 1) * levels - 1e-6) / levels);
     let first = 0;
     shares.forEach((share, bin) => {
@@ -133,7 +135,7 @@ class Lanes {
       const interval = { start: scale.position(first * BIN_PIXELS), end: scale.position((bin + 1) * BIN_PIXELS) };
       first = bin + 1;
       if (share <= 0) return;
-      if (height < MIN_LABEL_PIXELS) this.bars.box(interval, band, theme.faint, share);
+      if (isThin) this.bars.box(interval, band, theme.ink, 0.85 * share);
       else this.bars.box(interval, { top: band.bottom - share * height, bottom: band.bottom }, theme.faint, 0.6);
     });
   }

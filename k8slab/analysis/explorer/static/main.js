@@ -75,6 +75,7 @@ class View {
     byId("group").value = ["zone", "group"].find(hasFewGroups) ?? "";
     byId("color").querySelector("[value=wait]").disabled = !this.hasTime;
     byId("longest").hidden = !this.hasTime || this.variants.every(({ waits }) => waits.pod.length === 0);
+    byId("color").disabled = this.variants.every(({ aggregated }) => aggregated);
     byId("fullscreen").hidden = !document.fullscreenEnabled;
     on("resource", "change", () => {
       this.resource = byId("resource").selectedIndex;
@@ -231,7 +232,8 @@ class View {
       if (this.matches.length === 0) this.matches = matches;
     }
     const parts = Object.entries(counts).flatMap(([noun, count]) => (count ? [counted(count, noun)] : []));
-    byId("matches").textContent = text ? parts.join(", ") || "No match" : "";
+    const nothing = this.variants.some(({ aggregated }) => aggregated) ? "No node; pods are aggregated" : "No match";
+    byId("matches").textContent = text ? parts.join(", ") || nothing : "";
     this.invalidate(Stale.RANGE);
   }
 
