@@ -6,16 +6,19 @@ from contextlib import suppress
 from typing import Final
 
 import numpy as np
+import numpy.typing as npt
 import pandas as pd
 
 from k8slab.analysis.explain.causes import Cause, Finding
 from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.fit import Fit, amount_text, listed
+from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.resources import PODS
 from k8slab.state.past import NotRecorded
-from k8slab.units import counted, format_duration
+from k8slab.units import counted, format_duration, joined
 
+# Smaller holders of a resource are not named.
+_LEAST_SHARE: Final = 0.02
 _NEED_CAPACITY: Final = (Cause.UNAVAILABLE, Cause.FULL, Cause.FRAGMENTED)
 # The causes that a new node can remove.
 _NEED_NODES: Final = (*_NEED_CAPACITY, Cause.NO_MATCHING_NODE, Cause.TOO_LARGE, Cause.CONSTRAINTS)
@@ -65,29 +68,39 @@ def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:
 
 
 def _holders(diagnosis: Diagnosis, fit: Fit) -> list[str]:
-    """Name the workloads or jobs that held most of a resource that was lacking, or most of the pod's largest."""
+    """Name the largest holders of the scarcest resource, and give the total that pending pods requested of it."""
     state = diagnosis.state
-    request = state.pod_request[fit.demand.pods[0]]
-    scarcity = request / np.maximum(fit.free[:, fit.matching].max(axis=1), 1e-9)
+    scarcity = state.pod_request[fit.demand.pods[0]] / np.maximum(fit.free[:, fit.matching].max(axis=1), 1e-9)
     resource = int(fit.lacking[0] if len(fit.lacking) else scarcity.argmax())
+    name = state.schema.names[resource]
     pods = np.flatnonzero(state.pod_node >= 0)
-    pods = pods[fit.matching[state.pod_node[pods]] & (state.pod_request[pods, resource] > 0)]
-    if not len(pods):
-        return []
-    outcomes, name = diagnosis.run.frames.job_outcomes, state.schema.names[resource]
-    holders = state.pod_names.take(pods).to_array()
-    jobs, owners = outcomes.table.jobs_of(pods), state.pod_owner[pods]
-    if diagnosis.queue is not None:
-        holders[jobs >= 0] = "job " + outcomes.names(jobs[jobs >= 0])
-    holders[owners >= 0] = np.array(diagnosis.run.world.workloads.names, dtype=object)[owners[owners >= 0]]
-    amounts = pd.Series(state.pod_request[pods, resource]).groupby(holders).sum().nlargest(3)
-    largest = listed(f"{holder} ({amount_text(name, amount)})" for holder, amount in amounts.items())
-    what = "pod slots" if name == PODS else name
-    sentences = [f"The largest holders of {what} were {largest}."]
+    pods = pods[fit.matching[state.pod_node[pods]]]
+    held = pd.Series(state.pod_request[pods, resource]).groupby(_holder_names(diagnosis, pods)).sum()
+    largest = held[held > _LEAST_SHARE * held.sum()].nlargest(3)
+    sentences = []
+    if len(largest):
+        holders = joined(f"{holder} ({amount_text(name, amount)})" for holder, amount in largest.items())
+        sentences.append(f"The largest requests on these nodes were those of {holders}.")
     if len(pending := state.pending_rows()) > len(fit.demand.pods):
         backlog = amount_text(name, int(state.pod_request[pending, resource].sum()))
         sentences.append(f"In all, {len(pending):,} pods were pending, with requests for {backlog}.")
     return sentences
+
+
+def _holder_names(diagnosis: Diagnosis, pods: Ints) -> npt.NDArray[np.object_]:
+    """Return the workload, stream or job of each pod, or else its name."""
+    state, world = diagnosis.state, diagnosis.run.world
+    names = state.pod_names.take(pods).to_array()
+    holders = names.copy()
+    if diagnosis.queue is not None:
+        jobs = diagnosis.queue.job_of[pods]
+        holders[jobs >= 0] = "job " + diagnosis.run.frames.job_outcomes.names(jobs[jobs >= 0])
+    for stream in (bare for bare in world.jobs.bare if not bare.is_trace):
+        in_stream = np.isin(pods, stream.rows)
+        holders[in_stream] = [f"stream {name.rpartition('-')[0]}" for name in names[in_stream]]
+    owners = state.pod_owner[pods]
+    holders[owners >= 0] = np.array(world.workloads.names, dtype=object)[owners[owners >= 0]]
+    return holders
 
 
 def _scale_ups(diagnosis: Diagnosis, fit: Fit) -> list[str]:

@@ -131,7 +131,8 @@ def _reasons(runs: Mapping[str, RunRecord], first: Mapping[Any, Any], events: Ma
             reasons.append(f"Under {side}: {text}")
         elif at_ns <= run.until_ns and _exists(run, kind, name, at_ns):
             explanation = explain(run.diagnosis, name, at_ns, kind)
-            reasons.append(" ".join([f"Under {side}:", explanation.answer, *explanation.details[:1]]))
+            details = () if kind == "node" else explanation.details[:1]
+            reasons.append(" ".join([f"Under {side}:", explanation.answer, *details]))
     scored = {side: decision for side, decision in decisions.items() if decision is not None}
     return [*_score_leads(scored), *reasons] if len(scored) == 2 else reasons
 
@@ -154,9 +155,11 @@ def _score_leads(decisions: Mapping[str, Explanation]) -> list[str]:
             continue
         scores = frame.filter(like=":weighted").fillna(0)
         leads = scores.loc[own] - scores.loc[other]
-        if leads.sum() > 0:
+        if decision.nominated:
+            sentences.append(f"Under {side}, {own} was the pod's nominated node.")
+        elif leads.sum() > 0:
             plugin = str(leads.idxmax()).removesuffix(":weighted")
             sentences.append(f"Under {side}, {own} outscored {other} by {leads.sum():g}, most of all in {plugin}.")
         else:
-            sentences.append(f"Under {side}, {own} did not outscore {other}; a tie or a nomination decided.")
+            sentences.append(f"Under {side}, {own} tied with {other}, and the policy's rule for ties decided.")
     return [" ".join(sentences)]

@@ -31,6 +31,9 @@ def why_kept(diagnosis: Diagnosis, node: int, lease: Lease | None, at_ns: int) -
         return f"It is in no node group of {scaler.name}."
     if isinstance(scaler, Karpenter):
         return _karpenter_decision(diagnosis, node, at_ns)
+    diagnosis.state.seek(at_ns)
+    if node_deletion.TAINT in diagnosis.state.node_taints(node):
+        return f"{scaler.name} had begun to remove it."
     reasons = list(_ScaleDownChecks(diagnosis, scaler, cloud, lease).obstacles(at_ns))
     if not reasons:
         return f"Why {scaler.name} kept it is unknown; its utilization, pods and group size would allow a removal."
@@ -68,9 +71,6 @@ class _ScaleDownChecks:
         """Yield a clause for each condition that fails at a time."""
         state, node = self._state, self._node
         state.seek(at_ns)
-        if node_deletion.TAINT in state.node_taints(node):
-            yield "its removal had begun, but was not complete"
-            return
         if not self._config.scale_down or state.node_labels(node).get(SCALE_DOWN_DISABLED) == "true":
             yield "scale-down was disabled"
         leases = (item for item in self._cloud.leases if item.group == self._lease.group)

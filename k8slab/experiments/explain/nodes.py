@@ -77,7 +77,7 @@ def _load(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
     shares = [
         f"{100 * state.requested[row, node] / state.allocatable[row, node]:.0f} % of its {name}"
         for row, name in enumerate(state.schema.names)
-        if name != PODS and state.allocatable[row, node]
+        if name != PODS and state.allocatable[row, node] and state.requested[row, node]
     ]
     pods = counted(int(np.count_nonzero(state.pod_node == node)), "pod")
     requests = f", with requests for {joined(shares)}" if shares else ""
