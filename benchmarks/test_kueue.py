@@ -20,15 +20,16 @@ pytestmark = pytest.mark.filterwarnings("ignore:Preemption cycle")
 QUEUES, CORES = 30, 16
 
 
-def configuration(policy: str) -> k8slab.Kueue:
+def configuration(policy: str, cores: int = CORES) -> k8slab.Kueue:
     def manifest(kind: str, name: str, **spec: Any) -> dict[str, Any]:
         return {"apiVersion": "kueue.x-k8s.io/v1beta2", "kind": kind, "metadata": {"name": name}, "spec": spec}
 
-    quotas = [{"name": "cpu", "nominalQuota": CORES}, {"name": "memory", "nominalQuota": f"{4 * CORES}Gi"}]
+    quotas = [{"name": "cpu", "nominalQuota": cores}, {"name": "memory", "nominalQuota": f"{4 * cores}Gi"}]
+    preemption = {"withinClusterQueue": "Never" if policy == "Any" else policy, "reclaimWithinCohort": policy}
     shared = {
         "namespaceSelector": {},
         "resourceGroups": [{"coveredResources": ["cpu", "memory"], "flavors": [{"name": "any", "resources": quotas}]}],
-        "preemption": {"withinClusterQueue": policy, "reclaimWithinCohort": policy},
+        "preemption": preemption,
     }
     objects = [manifest("ResourceFlavor", "any")]
     for team in range(QUEUES):
@@ -37,10 +38,10 @@ def configuration(policy: str) -> k8slab.Kueue:
     return k8slab.Kueue(objects)
 
 
-def jobs(count: int, priorities: int = 3) -> k8slab.Workload:
+def jobs(count: int, priorities: int = 3, quota: int = CORES) -> k8slab.Workload:
     rng = np.random.default_rng(0)
     cores, duration_s = rng.choice([1, 2, 4, 8], count), rng.integers(60, 1200, count)
-    span_s = (cores * duration_s).sum() / (1.1 * QUEUES * CORES)
+    span_s = (cores * duration_s).sum() / (1.1 * QUEUES * quota)
     return k8slab.Workload.from_frame(
         {
             "pod": [f"job-{number}" for number in range(count)],
@@ -54,8 +55,8 @@ def jobs(count: int, priorities: int = 3) -> k8slab.Workload:
     )
 
 
-def simulate(workload: k8slab.Workload, **settings: Any) -> pd.DataFrame:
-    pool = k8slab.Cluster.from_frame({"node": ["pool"], "cpu": [QUEUES * CORES], "memory": ["2Ti"], "pods": [1000]})
+def simulate(workload: k8slab.Workload, cores: int = QUEUES * CORES, **settings: Any) -> pd.DataFrame:
+    pool = k8slab.Cluster.from_frame({"node": ["pool"], "cpu": [cores], "memory": ["32Ti"], "pods": [10_000]})
     frame = k8slab.Simulation(pool, workload, **settings).run("completion", progress=False).frames.jobs
     assert (frame["status"] == "completed").all()
     return frame
@@ -96,3 +97,17 @@ def test_ten_times_the_jobs(policy: str, priorities: int) -> None:
     large_s, small_s = times.pop(2), np.mean(times)
     print(f"\n{policy}, {priorities}: {small_s:.1f} s; ten times the jobs take {large_s / small_s:.1f} times as long")
     assert large_s <= 15 * small_s
+
+
+def test_ten_times_the_quota_with_reclaiming() -> None:
+    """Each cohort then has ten times the running jobs, which a search for victims must not visit."""
+    seconds = []
+    for factor in (1, 10):
+        quota = factor * CORES
+        workload = jobs(2000 * factor, priorities=1, quota=quota)
+        frame, run_s = cpu_seconds(partial(simulate, workload, QUEUES * quota, kueue=configuration("Any", quota)))
+        assert frame["requeues"].any()
+        seconds.append(run_s)
+    small_s, large_s = seconds
+    print(f"\n{large_s:.1f} s, {large_s / small_s:.1f} times the time")
+    assert large_s <= 18 * small_s

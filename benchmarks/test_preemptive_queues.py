@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import runpy
 from functools import partial
+from typing import Any
 
 import numpy as np
 import pandas as pd
@@ -18,6 +19,7 @@ from benchmarks.figures import publish_against
 from benchmarks.measuring import cpu_seconds, peak_bytes, report
 from benchmarks.test_cliffs import data_path
 from k8slab.datasets import Trace, load_trace
+from k8slab.simulation import LocalitySpeed
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 POLICIES = {"srtf": "shortest", "srsf": "shortest-gpu", "tiresias": "dlas-gpu"}
@@ -38,8 +40,8 @@ def on_nodes(trace: Trace, nodes: int = 80) -> tuple[k8slab.Cluster, k8slab.Work
     return cluster, trace.workload(cluster)
 
 
-def simulate(queue: str, cluster: k8slab.Cluster, workload: k8slab.Workload) -> pd.DataFrame:
-    return k8slab.Simulation(cluster, workload, queue=queue).run("completion", progress=False).frames.jobs
+def simulate(queue: str, cluster: k8slab.Cluster, workload: k8slab.Workload, **settings: Any) -> pd.DataFrame:
+    return k8slab.Simulation(cluster, workload, queue=queue, **settings).run("completion", progress=False).frames.jobs
 
 
 def reference_ends(trace: Trace, gpus: int, queue: str) -> list[int]:
@@ -75,3 +77,14 @@ def test_ten_times_the_jobs_on_80_nodes(queue: str) -> None:
     print(f"\n{queue}: {large_s:.1f} s, {large_s / small_s:.1f} times the time, peak {peak / 1e6:,.0f} MB", end="")
     assert large_s / small_s <= 15
     assert peak < 1e9
+
+
+def test_ten_times_the_nodes_with_a_speed_model() -> None:
+    run = partial(simulate, "tiresias", speed=LocalitySpeed(across_nodes=0.8))
+    small, large = (on_nodes(gpu_jobs(40 * nodes, 8 * nodes, load=0.8), nodes) for nodes in (24, 240))
+    _, small_s = cpu_seconds(partial(run, *small))
+    jobs, large_s = cpu_seconds(partial(run, *large))
+    assert (jobs["status"] == "completed").all()
+    assert jobs["preemptions"].any()
+    print(f"\n{large_s:.1f} s, {large_s / small_s:.1f} times the time", end="")
+    assert large_s / small_s <= 25

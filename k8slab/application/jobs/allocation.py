@@ -73,6 +73,7 @@ class Allocator:
     def run(self, now_ns: int) -> int:
         """Allocate if a call is due. Return the time of the next call that needs no event, or NEVER."""
         state = self._parts.state
+        table = self._parts.table
         progress = self._inputs.progress
         period_ns = self._period_ns
         self._inputs.now_ns = now_ns
@@ -86,7 +87,8 @@ class Allocator:
             earliest_ns = max(now_ns, self._last_ns + 1)
             self._round_ns = earliest_ns + -earliest_ns % period_ns
         if not period_ns or now_ns >= min(self._round_ns, self._asked_ns):
-            ending = {job for job, pods in progress.running.items() if is_terminating(state, pods).any()}
+            pods = np.concatenate([table.members[:0], *progress.running.values()])
+            ending = set(table.job_of[pods[is_terminating(state, pods)]].tolist())
             active = {*progress.running, *self._parts.tracker.waiting} - ending
             self._allocate(np.fromiter(active, dtype=np.int64), now_ns)
             progress.update_timed_speeds(now_ns)

@@ -381,16 +381,16 @@ class JobProgress:
         end_ns[jobs] = self._pod_end[pods]
 
     def import_work(self, jobs: Ints, saved_ns: Ints, end_ns: Ints) -> None:
-        """Continue after a compiled loop that has updated the columns. `jobs` are all that now wait or run."""
-        for job, pods in self.running.items():
-            self._pod_end[pods] = NEVER
-            self.gpus[job] = 0.0
-        self.running = {}
-        self._timers = []
+        """Continue after a compiled loop that has updated the columns.
+
+        jobs : those that it has changed, except for any that both arrived and ended in it
+        """
         self._seen = self._state.version
-        has_started = (self.attained_ns[jobs] > 0) | (self.since_ns[jobs] < NEVER)
+        has_started = (self.attained_ns[jobs] > 0) | (self.since_ns[jobs] < NEVER) | np.isin(jobs, list(self.running))
         for job in jobs[has_started].tolist():
             pods = self._table.pods_of(job)
+            self.running.pop(job, None)
+            self.gpus[job] = 0.0
             self._pod_done[pods] = self.done_ns[job]
             self._pod_saved[pods] = saved_ns[job]
             self._pod_end[pods] = end_ns[job]

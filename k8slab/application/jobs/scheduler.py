@@ -175,7 +175,7 @@ class JobScheduler(SchedulingController):
             self._emit_failed(failed_rows.copy(), failed_ns.copy())
 
     def reload(self, jobs: Ints, planned_ns: int) -> None:
-        """Follow `record_fast_forward` for an interval with preemptions. `jobs` are all that now wait or run."""
+        """Follow `record_fast_forward` for an interval with preemptions. See `JobProgress.import_work` for `jobs`."""
         self._interval = _NO_INTERVAL
         self._retry_ns = self.planned_ns = planned_ns
         self._tracker.reload(jobs)

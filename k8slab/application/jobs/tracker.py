@@ -122,12 +122,12 @@ class JobTracker:
         return started
 
     def reload(self, jobs: Ints) -> None:
-        """Read the state anew. `jobs` are all that wait or run."""
-        self.used[:] = 0
-        for known in (self.waiting, self.running, self._charged):
-            known.clear()
+        """Read the state of some jobs anew."""
         for job in jobs.tolist():
             pods = self._table.pods_of(job)
+            for pod in pods.tolist():
+                if self.running.pop(pod, None) is not None:
+                    self.used[self._table.tenant.item(job)] -= self._charged.pop(pod)
             for pod in pods[self._state.pod_node[pods] >= 0].tolist():
                 self._record_start(pod, job, self._state.pod_runs_ns.item(pod))
             self._refresh(job)

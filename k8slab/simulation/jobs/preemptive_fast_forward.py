@@ -105,6 +105,7 @@ class PreemptiveFastForwarder:
         counts[loop_state.NOW] = -1
         counts[TIMER_NS] = self._scheduler.planned_ns
         self._progress.export_work(loaded.active_jobs, loaded.work.saved_ns, loaded.work.end_ns)
+        active_before = loaded.active_jobs.copy()
         preemptive_loop.advance(*loaded, before_ns, MAX_STEPS)
         if self._error is not None:
             raise self._error
@@ -115,7 +116,7 @@ class PreemptiveFastForwarder:
             )
         if counts[loop_state.NOW] < 0:
             return False
-        self._apply(loaded)
+        self._apply(loaded, active_before)
         return True
 
     @cached_property
@@ -225,7 +226,7 @@ class PreemptiveFastForwarder:
             reachable=zeros(len(state.schema)),
         )
 
-    def _apply(self, loaded: _Loaded) -> None:
+    def _apply(self, loaded: _Loaded, active_before: Ints) -> None:
         """Replay the events into the state, and update the covered controllers."""
         world = self._world
         loop = loaded.loop
@@ -242,11 +243,13 @@ class PreemptiveFastForwarder:
         world.kubelets.skip_journal()
         world.workloads.skip_journal()
         world.arrivals.advance(int(np.count_nonzero(event_type == ADDED)))
-        self._progress.import_work(loaded.active_jobs, loaded.work.saved_ns, loaded.work.end_ns)
+        active = np.union1d(active_before, loaded.active_jobs)
+        changed = active[np.isin(active, loop.jobs.job_of[loop.events.pod[:count]])]
+        self._progress.import_work(changed, loaded.work.saved_ns, loaded.work.end_ns)
         attempts = counts.item(loop_state.ATTEMPTS)
         delayed_ns, delayed_pods = loop.state.delayed[:, : counts[loop_state.DELAYED]]
         self._scheduler.record_fast_forward(attempts, delayed_ns, delayed_pods)
-        self._scheduler.reload(loaded.active_jobs, counts.item(TIMER_NS))
+        self._scheduler.reload(changed, counts.item(TIMER_NS))
         self._service.record_fast_forward(attempts)
         self._service.mark_synced()
         self._version = world.state.version
