@@ -41,8 +41,8 @@ class Program(NamedTuple):
 def _rare(operation: int, a: float, b: float) -> float:
     if operation in (MINIMUM, MAXIMUM):
         return a if a != a or (a < b if operation == MINIMUM else a > b) else b
-    if operation <= FLOOR_DIVIDE:
-        return a / b if operation == DIVIDE else float(np.floor_divide(a, b))
+    if operation == FLOOR_DIVIDE:
+        return float(np.floor_divide(a, b))
     return float(np.floor(a) if operation == FLOOR else abs(a) if operation == ABSOLUTE else np.sqrt(a))
 
 
@@ -61,6 +61,9 @@ def _apply(operation: int, a: Floats, b: Floats, c: Floats, out: Floats) -> None
     elif operation == MULTIPLY:
         for i in range(out.shape[0]):
             out[i] = a[i] * b[i]
+    elif operation == DIVIDE:
+        for i in range(out.shape[0]):
+            out[i] = a[i] / b[i]
     elif LESS <= operation <= EQUAL:
         if_less = 0.0 if operation == EQUAL else 1.0
         if_equal = 0.0 if operation == LESS else 1.0

@@ -2,7 +2,7 @@
 
 It makes the decisions of `application.jobs.preemptive_pass`, which explains them, and keeps the accounts of
 `application.jobs.progress`. Each pass evaluates the order for the running jobs, and for the waiting jobs that are not
-in the `backlog`.
+in the `backlog`. It then visits the queue from the first waiting job on.
 """
 
 from __future__ import annotations
@@ -164,10 +164,12 @@ def _run(program: Program, work: Work, jobs: Ints, now_ns: int) -> bool:
 
 @no_refcount_kernel
 def _sort(order: Program, backlog: Backlog, work: Work, jobs: Ints) -> None:
+    for k in range(order.results.shape[0]):
+        values = order.registers[order.results[k]]
+        for slot in range(jobs.shape[0]):
+            backlog.keys[np.uint64(jobs[slot]), k] = values[slot]
     for slot in range(jobs.shape[0]):
         job = jobs[slot]
-        for k in range(order.results.shape[0]):
-            backlog.keys[job, k] = order.registers[order.results[k], slot]
         # The next pass reads the first key as `last_key`, so a new value can change the order again.
         has_same_inputs = not _is_running(work, job) and work.last_key[job] == backlog.keys[job, 0]
         backlog.steady[job] = order.registers[order.steady, slot] if has_same_inputs else CHANGING
@@ -326,21 +328,30 @@ def _fill(loop: Loop, queue: Queue, job: int) -> None:
         mark_failed(queue.backlog, loop.jobs.shape[job])
 
 
+@inlined_kernel
+def _count_safe(backlog: Backlog, work: Work, jobs: Ints) -> int:
+    """Count the running jobs before the first waiting one. Nothing can happen to them in this pass."""
+    at = 0
+    while at < jobs.shape[0] and backlog.before[at] == 0 and _is_running(work, jobs[at]):
+        at += 1
+    return at
+
+
 @no_refcount_kernel
-def _mark_within_capacity(loop: Loop, queue: Queue, work: Work, jobs: Ints) -> None:
-    """Set `reachable` to the capacity without jobs, and fill a copy of it with the jobs in order."""
+def _mark_within_capacity(loop: Loop, queue: Queue, work: Work, jobs: Ints, safe: int) -> None:
+    """Set `reachable` to the capacity with only the safe jobs, and fill a copy of it with the other jobs in order."""
     backlog = queue.backlog
     reachable = queue.reachable
     for r in range(reachable.shape[0]):
         reachable[r] = loop.free.total[r]
-    for job in jobs:
+    for job in jobs[safe:]:
         if _is_running(work, job):
             _add_total(reachable, loop.jobs.total, job, 1)
     for r in range(reachable.shape[0]):
         queue.left[r] = reachable[r]
     begin_visit(backlog)
     index = 0
-    for at in range(jobs.shape[0]):
+    for at in range(safe, jobs.shape[0]):
         index = next_open(backlog, index, at)
         while index < backlog.before[at]:
             _fill(loop, queue, backlog.jobs[index])
@@ -349,8 +360,10 @@ def _mark_within_capacity(loop: Loop, queue: Queue, work: Work, jobs: Ints) -> N
 
 
 @no_refcount_kernel
-def _start_in_order(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: SetSpeed, now_ns: int) -> None:
-    """Visit the queue in order, and start each waiting job that fits or can preempt.
+def _start_in_order(
+    loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: SetSpeed, safe: int, now_ns: int
+) -> None:
+    """Visit the queue after the safe jobs, and start each waiting job that fits or can preempt.
 
     The capacity that a job can reach only shrinks on each node, so a shape that has failed fails for the whole pass.
     """
@@ -360,8 +373,8 @@ def _start_in_order(loop: Loop, placing: Placing, queue: Queue, work: Work, set_
     backlog = queue.backlog
     begin_visit(backlog)
     # The queue is the merge of `jobs` from `at` on, and of the backlog from `index` on.
-    at = 0
-    index = next_open(backlog, 0, 0)
+    at = safe
+    index = next_open(backlog, 0, at)
     while at < counts[QUEUED] or index < backlog.before[at]:
         in_backlog = index < backlog.before[at]
         job = backlog.jobs[index] if in_backlog else jobs[at]
@@ -402,8 +415,7 @@ def _end_pass(loop: Loop, queue: Queue, work: Work) -> float:
             delay_s = min(delay_s, timer.registers[result, at])
         least_s = min(least_s, delay_s)
         is_steady = backlog.steady[job] != CHANGING and timer.registers[timer.steady, at] == CONSTANT_RESULTS
-        shares_delay = delay_s == backlog.delay_s[0] or not backlog.counts[SIZE]
-        if is_steady and shares_delay and not _is_running(work, job):
+        if is_steady and not _is_running(work, job) and (delay_s == backlog.delay_s[0] or not backlog.counts[SIZE]):
             backlog.delay_s[0] = delay_s
             add(backlog, index, job, loop.jobs.shape[job])
         else:
@@ -476,8 +488,9 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: Set
     if not _run(queue.order, work, jobs, now_ns):
         return False
     _sort(queue.order, queue.backlog, work, jobs)
-    _mark_within_capacity(loop, queue, work, jobs)
-    _start_in_order(loop, placing, queue, work, set_speed, now_ns)
+    safe = _count_safe(queue.backlog, work, jobs)
+    _mark_within_capacity(loop, queue, work, jobs, safe)
+    _start_in_order(loop, placing, queue, work, set_speed, safe, now_ns)
     for pod in arriving[first_arrival : counts[ARRIVED]]:
         if not _is_running(work, loop.jobs.job_of[pod]):
             record_delay(state, pod, now_ns)
